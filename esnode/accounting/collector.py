@@ -29,7 +29,7 @@ class ReportTooLarge(Exception):
 
 
 class _NoAnswer(Exception):
-    """The arguments are the reason."""
+    """A node did not deliver a page. The argument is the reason."""
 
 
 async def collect_report(
@@ -63,35 +63,36 @@ async def collect_report(
         replies, errors = await ask_all(peers, [peer], RPC, msgspec.json.encode(wanted), UsagePage)
         if errors:
             raise _NoAnswer(*errors.values())
-        return replies[0][1]
+        _, page = replies[0]
+        return page
 
     async def read_node(
         name: str, rack: str, read: Callable[[UsageQuery], Awaitable[UsagePage]]
     ) -> None:
         nonlocal row_count
-        whole = UsagePage()
+        merged = UsagePage()
+        # Stays in place if the deadline cancels this task.
         unreachable[name] = "timed out"
         async with limiter:
             while row_count <= ROWS_MAX:
                 try:
-                    page = await read(msgspec.structs.replace(query, after=whole.last))
+                    page = await read(msgspec.structs.replace(query, after=merged.last))
                 except _NoAnswer as reason:
                     unreachable[name] = str(reason)
                     return
                 row_count += len(page.rows)
-                whole.rows += page.rows
-                whole = msgspec.structs.replace(page, rows=whole.rows)
+                merged.rows += page.rows
+                merged = msgspec.structs.replace(page, rows=merged.rows)
                 if page.last is None:
                     del unreachable[name]
-                    answers.append((name, rack, whole))
+                    answers.append((name, rack, merged))
                     return
 
     namesakes: dict[str, list[PeerNode]] = {}
     for peer in members:
         namesakes.setdefault(peer.name, []).append(peer)
-    with trio.move_on_after(
-        _ALL_SECONDS + min(_MORE_SECONDS_MAX, len(members) // _NODES_PER_SECOND)
-    ):
+    timeout_seconds = _ALL_SECONDS + min(_MORE_SECONDS_MAX, len(members) // _NODES_PER_SECOND)
+    with trio.move_on_after(timeout_seconds):
         async with trio.open_nursery() as nursery:
             nursery.start_soon(read_node, peers.own_name(), own.rack if own else "", read_local)
             for peer in members:
@@ -100,10 +101,10 @@ async def collect_report(
                 with trio.CancelScope(shield=True):  # so that every node is at least named
                     await trio.lowlevel.checkpoint()
     names = [peers.own_name(), *namesakes, *(name for name, _ in removed.values())]
-    for node_id, (name, unix) in removed.items():
-        if unix > query.hours.start * HOUR_SECONDS:
+    for node_id, (name, removed_at) in removed.items():
+        if removed_at > query.hours.start * HOUR_SECONDS:
             label = f"{name} ({node_id.short})" if names.count(name) > 1 else name
-            unreachable[label] = f"removed from the cluster at {utc_text(unix)}"
+            unreachable[label] = f"removed from the cluster at {utc_text(removed_at)}"
     if row_count > ROWS_MAX:
         raise ReportTooLarge(
             f"The report has more than {ROWS_MAX:,} rows. Choose a shorter period, or group by "

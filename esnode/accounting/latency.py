@@ -24,13 +24,15 @@ class LatencyMeter:
         gpus = server_gpus(snapshot, workloads)
         # A server that misses scrapes is likely to be slow, so its baseline must survive.
         owned = {app.endpoint: app for app in snapshot.app.endpoints if gpus.get(app.endpoint)}
-        silent = [item for item in self._last.items() if item[0] not in owned]
+        silent = [(endpoint, app) for endpoint, app in self._last.items() if endpoint not in owned]
         last = self._last
         self._last = dict(silent[-_SILENT_MAX:]) | owned
         for endpoint, app in owned.items():
-            users = [one for one in workloads if set(one.gpus) & set(gpus[endpoint])]
-            users = [one for one in users if one.app == app] or users
-            if (before := last.get(endpoint)) is None or before is app or len(users) != 1:
+            owners = [
+                workload for workload in workloads if set(workload.gpus) & set(gpus[endpoint])
+            ]
+            owners = [workload for workload in owners if workload.app == app] or owners
+            if (before := last.get(endpoint)) is None or before is app or len(owners) != 1:
                 continue
             usage = Usage()
             usage.first_token_seconds, usage.first_tokens = _increase(
@@ -39,10 +41,11 @@ class LatencyMeter:
             usage.next_token_seconds, usage.next_tokens = _increase(
                 before.token_latency, app.token_latency
             )
-            yield users[0], usage
+            yield owners[0], usage
 
 
 def _increase(before: LatencyTotal | None, after: LatencyTotal | None) -> tuple[float, float]:
+    """Return the seconds and the count that were added between two scrapes."""
     if before is None or after is None:
         return 0.0, 0.0
     if after.count < before.count or after.seconds < before.seconds:  # the server restarted

@@ -43,6 +43,7 @@ _GAP_DRAW_RATIO_MIN = 0.03
 _ALIASES_MAX = 200
 _TEXT_CHARACTERS_MAX = 320
 """Fits ``namespace/pod``."""
+_KindAndId = tuple[str, str]
 _Shares = dict[Consumer, float]
 """The part of one GPU that each workload holds."""
 _IDLE: _Shares = {Consumer(IDLE): 1.0}
@@ -81,7 +82,12 @@ class GpuMark(msgspec.Struct):
 
 
 class UsageMeter:
-    """Accumulates usage in `pending`. Persisting it together with `marks` makes restarts exact."""
+    """Accumulates usage in `pending`.
+
+    Each GPU has a mark: the time and counter value up to which it is accounted. `observe` divides
+    the interval since the mark among the GPU's consumers and hours, and moves the mark. Persisting
+    `pending` together with `marks` therefore makes restarts exact.
+    """
 
     def __init__(
         self, marks: Mapping[str, GpuMark] | None = None, draws: UncappedDraws | None = None
@@ -93,14 +99,15 @@ class UsageMeter:
         """Of the running workloads."""
         self.measured: set[Consumer] = set()
         """The workloads whose speed is measured."""
-        self.renamed: dict[tuple[str, str], Consumer] = {}
+        self.renamed: dict[_KindAndId, Consumer] = {}
         """By kind and ID: consumers whose stored rows belong to a job that a scheduler lists."""
-        self.accounts: dict[tuple[str, str], str] = {}
+        self.accounts: dict[_KindAndId, str] = {}
         """By kind and ID: the Slurm accounts of the jobs whose usage is not written yet."""
         self.total = Usage()
         """The work since the agent started."""
-        self._aliases: dict[tuple[str, str], Consumer] = {}
+        self._aliases: dict[_KindAndId, Consumer] = {}
         self._held_at: dict[str, float] = {}
+        """When each GPU last had no unmanaged consumer."""
         self._optimizer_joules: Mapping[tuple[str, str], float] = {}
         self._latency = LatencyMeter()
         self._unused = UnusedGpus()
@@ -131,11 +138,12 @@ class UsageMeter:
             now = snapshot.taken_at_seconds - (gpu.age_seconds or 0)
             mark = self.marks.get(gpu.uuid)
             if mark is not None and abs(now - mark.at_seconds) < 1e-3:
-                continue
+                continue  # no new reading
             shares = _shares(gpu, consumers) if consumers else _IDLE
             if not any(consumer.kind == UNMANAGED for consumer in shares):
                 self._held_at[gpu.uuid] = now
             elif mark and now - self._held_at.get(gpu.uuid, -_STALE_SECONDS) < _STALE_SECONDS:
+                # A job that has just exited still shows as load without an owner.
                 shares = dict(mark.shares)
             if mark is not None:
                 self._account(gpu, mark, now, shares, saved_watts, context)
@@ -152,21 +160,23 @@ class UsageMeter:
         """Give a job one name, although its processes can precede or outlast its listing."""
         consumer = _consumer(workload)
         if workload.tracked is None:
-            return self._aliases.get(consumer[:2], consumer)
+            return self._aliases.get(_kind_and_id(consumer), consumer)
         if consumer.kind == "slurm" and (account := workload.labels.get("account")):
-            self.accounts[consumer[:2]] = (
-                account[:_TEXT_CHARACTERS_MAX].encode(errors="replace").decode()
-            )
-        keys = {consumer[:2], (consumer.kind, workload.tracked.job.cgroup_id)}
+            self.accounts[_kind_and_id(consumer)] = _storable(account)
+        keys = {_kind_and_id(consumer), (consumer.kind, workload.tracked.job.cgroup_id)}
         if any(self._aliases.get(key) != consumer for key in keys):
             aliases = dict.fromkeys(keys, consumer)
             self._aliases = dict(list((self._aliases | aliases).items())[-_ALIASES_MAX:])
             self.renamed |= aliases
-            for bucket in [one for one in self.pending if one.consumer[:2] in keys]:
+            misnamed = [bucket for bucket in self.pending if _kind_and_id(bucket.consumer) in keys]
+            for bucket in misnamed:
                 usage = self.pending.pop(bucket)
                 self.pending.setdefault(bucket._replace(consumer=consumer), Usage()).add(usage)
             for mark in self.marks.values():
-                mark.shares = [(aliases.get(one[:2], one), share) for one, share in mark.shares]
+                mark.shares = [
+                    (aliases.get(_kind_and_id(holder), holder), share)
+                    for holder, share in mark.shares
+                ]
         return consumer
 
     def _estimate(
@@ -180,21 +190,21 @@ class UsageMeter:
         saved_watts = {}
         self.measured = set()
         for workload, consumer in consumers:
-            own = [readings[uuid] for uuid in workload.gpus if uuid in readings]
-            draw_ratio = self._draws.ratio(own[0].identity.uuid) if own else None
+            gpus = [readings[uuid] for uuid in workload.gpus if uuid in readings]
+            draw_ratio = self._draws.ratio(gpus[0].identity.uuid) if gpus else None
             job = workload.job
             curve = (context.curve_of(job) if job else None) or running_curve(
-                job, own, draw_ratio, context.site_curve
+                job, gpus, draw_ratio, context.site_curve
             )
-            if context.own_curve_of and (learned := context.own_curve_of(workload, own)):
+            if context.own_curve_of and (learned := context.own_curve_of(workload, gpus)):
                 curve = learned.curve
                 if learned.is_measured:
                     self.measured.add(consumer)
             expected = job and job.spec and job.spec.expected_watts
-            if not draw_ratio and expected and own and own[0].power_limit_max_watts:
-                draw_ratio = expected / own[0].power_limit_max_watts
+            if not draw_ratio and expected and gpus and gpus[0].power_limit_max_watts:
+                draw_ratio = expected / gpus[0].power_limit_max_watts
             speed = estimate_speed(
-                own,
+                gpus,
                 curve,
                 context.static_position,
                 context.limit_source,
@@ -208,7 +218,7 @@ class UsageMeter:
                 hour = int(context.unix_seconds // HOUR_SECONDS)
                 self._usage(hour, consumer, context).saved_joules += saved
             elif draw_ratio and speed and speed.is_capped:
-                gpu = own[0]
+                gpu = gpus[0]
                 if context.limit_source(gpu.identity.uuid) == "policy":
                     uncapped_watts = draw_ratio * (gpu.power_limit_max_watts or 0.0)
                     saved_watts[consumer] = uncapped_watts * speed.ratio - (gpu.power_watts or 0.0)
@@ -224,42 +234,50 @@ class UsageMeter:
         saved_watts: Mapping[Consumer, float],
         context: MeterContext,
     ) -> None:
+        """Divide the time and the energy since a GPU's mark among its consumers and hours."""
         assert gpu.reading is not None
         seconds = max(0.0, now - mark.at_seconds)
         is_gap = seconds > context.gap_seconds
         joules, is_measured = _energy(gpu, mark, seconds, is_gap=is_gap)
         before = dict(mark.shares)
         idle_joules = _IDLE_DRAW_RATIO * (gpu.reading.power_watts or 0.0) * seconds
+        # A gap is charged to the present consumers only if nothing shows that others ran in it.
         if is_gap and (
-            {one[:2] for one in before} != {one[:2] for one in shares}
+            set(map(_kind_and_id, before)) != set(map(_kind_and_id, shares))
             or (shares == _IDLE and (joules or 0.0) > idle_joules)
         ):
             shares = _UNOBSERVED
         elif shares == _IDLE:
             shares = before or _IDLE  # a job that ended since the last reading
-        busy = sum(share for consumer, share in shares.items() if consumer.kind != IDLE)
+        busy_share = sum(share for consumer, share in shares.items() if consumer.kind != IDLE)
         is_exact = is_measured and len(shares) == 1 and not gpu.reading.is_mig_enabled
         is_use_known = gpu.reading.utilization_ratio is not None
         for hour, part in _hours(context.unix_seconds, seconds):
             for consumer, share in shares.items():
                 usage = self._usage(hour, consumer, context)
-                held = seconds * part * share
-                usage.gpu_seconds += held
-                weight = 1.0 if not busy else 0.0 if consumer.kind == IDLE else share / busy
+                held_seconds = seconds * part * share
+                usage.gpu_seconds += held_seconds
+                # Idle MIG instances get no energy while a workload uses the GPU.
+                if not busy_share:
+                    weight = 1.0
+                elif consumer.kind == IDLE:
+                    weight = 0.0
+                else:
+                    weight = share / busy_share
                 held_joules = (joules or 0.0) * part * weight
                 if joules is not None:
-                    _add_energy(usage, held_joules, held, is_exact=is_exact)
+                    _add_energy(usage, held_joules, held_seconds, is_exact=is_exact)
                     context.rates.apply(usage)
                 if consumer.kind == IDLE or (is_use_known and not is_gap):
-                    usage.use_known_seconds += held
-                    pause = Usage(unused_seconds=held, unused_joules=held_joules)
+                    usage.use_known_seconds += held_seconds
+                    pause = Usage(unused_seconds=held_seconds, unused_joules=held_joules)
                     self._add_pause(gpu.uuid, consumer, hour, pause, context)
                 if not is_gap and (speed := self.speeds.get(consumer)):
-                    _add_work(usage, speed, held, gpu.reading.utilization_ratio)
-                    _add_work(self.total, speed, held, gpu.reading.utilization_ratio)
+                    _add_work(usage, speed, held_seconds, gpu.reading.utilization_ratio)
+                    _add_work(self.total, speed, held_seconds, gpu.reading.utilization_ratio)
                     if speed.is_capped and consumer in self.measured:
-                        usage.measured_seconds += held
-                    usage.saved_joules += saved_watts.get(consumer, 0.0) * held
+                        usage.measured_seconds += held_seconds
+                    usage.saved_joules += saved_watts.get(consumer, 0.0) * held_seconds
 
     def _add_pause(
         self, gpu: str, consumer: Consumer, hour: int, pause: Usage, context: MeterContext
@@ -278,13 +296,20 @@ class UsageMeter:
         return self.pending.get(bucket) or self.pending.setdefault(bucket, Usage())
 
 
+def _kind_and_id(consumer: Consumer) -> _KindAndId:
+    return consumer.kind, consumer.id
+
+
+def _storable(text: str) -> str:
+    """Shorten a text, and replace the characters that UTF-8 cannot encode."""
+    return text[:_TEXT_CHARACTERS_MAX].encode(errors="replace").decode()
+
+
 def _uncorrected(mark: GpuMark) -> GpuMark:
     """Return a stored mark in terms of the device's counter, from which a new agent starts."""
-    joules = (
-        mark.joules - mark.correction_joules
-        if mark.is_counter and mark.joules is not None
-        else None
-    )
+    joules = None
+    if mark.is_counter and mark.joules is not None:
+        joules = mark.joules - mark.correction_joules
     return GpuMark(mark.at_seconds, joules, mark.is_counter, mark.shares)
 
 
@@ -300,7 +325,8 @@ def _add_energy(usage: Usage, joules: float, seconds: float, *, is_exact: bool) 
 def _add_work(usage: Usage, speed: Speed, seconds: float, utilization: float | None) -> None:
     work = seconds * (1.0 if utilization is None else utilization)  # MIG hides the utilization
     usage.limit_known_seconds += seconds
-    usage.capped_seconds += seconds * speed.is_capped
+    if speed.is_capped:
+        usage.capped_seconds += seconds
     usage.uncapped_work += work
     usage.work += work * speed.ratio
     if speed.static_ratio is not None:
@@ -317,18 +343,22 @@ def _energy(
     assert gpu.reading is not None
     total = gpu.energy_joules_total
     is_counter = gpu.energy_source == "counter"
-    most = gpu.reading.plausible_watts_max * (seconds + _STALE_SECONDS)
+    joules_max = gpu.reading.plausible_watts_max * (seconds + _STALE_SECONDS)
     draw = gpu.reading.power_watts
     is_measured = is_counter and mark.is_counter
     if total is not None and mark.joules is not None and (is_measured or not is_gap):
-        least = _GAP_DRAW_RATIO_MIN * (draw or 0.0) * seconds if is_gap else 0.0
-        if least <= total - mark.joules <= most:
+        joules_min = _GAP_DRAW_RATIO_MIN * (draw or 0.0) * seconds if is_gap else 0.0
+        if joules_min <= total - mark.joules <= joules_max:
             return total - mark.joules, is_measured
-        if is_gap and total < mark.joules and total <= most:  # the counter was reset during the gap
+        if (
+            is_gap and total < mark.joules and total <= joules_max
+        ):  # the counter was reset during the gap
             return total, False
     if gpu.reading.is_secondary_die:
         return 0.0, True
-    return None if is_gap or draw is None else draw * seconds, False
+    if is_gap or draw is None:
+        return None, False
+    return draw * seconds, False
 
 
 def _hours(end: float, seconds: float) -> Iterator[tuple[int, float]]:
@@ -356,14 +386,18 @@ def _consumer(workload: Workload) -> Consumer:
     elif job is not None:
         name = job.job.name
         user = job.job.user
-    texts = (text[:_TEXT_CHARACTERS_MAX] for text in (workload.id, name, user))
-    return Consumer(kind, *(text.encode(errors="replace").decode() for text in texts))
+    return Consumer(kind, _storable(workload.id), _storable(name), _storable(user))
 
 
 def _shares(gpu: GpuState, consumers: Sequence[tuple[Workload, Consumer]]) -> _Shares:
     """Divide a GPU equally, or by MIG instance. Services beside a job are its overhead."""
-    users = [pair for pair in consumers if gpu.uuid in pair[0].gpus]
-    users = [pair for pair in users if pair[0].job or pair[0].kind in SCHEDULED_KINDS] or users
+    users = [(workload, consumer) for workload, consumer in consumers if gpu.uuid in workload.gpus]
+    jobs = [
+        (workload, consumer)
+        for workload, consumer in users
+        if workload.job or workload.kind in SCHEDULED_KINDS
+    ]
+    users = jobs or users
     if not users:
         return _IDLE
     sizes = {
@@ -378,9 +412,11 @@ def _shares(gpu: GpuState, consumers: Sequence[tuple[Workload, Consumer]]) -> _S
                 holders.setdefault(use.mig_uuid, set()).add(consumer)
     everyone = dict.fromkeys(consumer for _, consumer in users)
     if set().union(*holders.values()) != everyone.keys():
+        # Not every consumer is known to hold a MIG instance.
         return dict.fromkeys(everyone, 1 / len(everyone))
     shares: _Shares = {}
     for uuid, size in sizes.items():
-        for consumer in (sharing := holders.get(uuid) or _IDLE):
+        sharing = holders.get(uuid) or _IDLE
+        for consumer in sharing:
             shares[consumer] = shares.get(consumer, 0) + size / sum(sizes.values()) / len(sharing)
     return shares

@@ -55,7 +55,13 @@ class _Position(msgspec.Struct):
 
 
 class UsageRecorder:
-    """The accounting controller. Only a worker thread touches the disk."""
+    """The accounting controller.
+
+    `observe` feeds the `UsageMeter` on each tick. `run` moves the meter's pending usage to the
+    `UsageStore`, together with the position up to which the GPUs are accounted. `page` answers a
+    query from both. Only a worker thread touches the disk, and usage stays in memory while the disk
+    fails.
+    """
 
     def __init__(
         self, sources: UsageSources, store: UsageStore, draws: UncappedDraws | None = None
@@ -72,7 +78,9 @@ class UsageRecorder:
         self._thread = trio.CapacityLimiter(1)
         self._is_writing = False
         self._names: dict[str, str] = {}
-        self._write_error = self._load_error = self._boot_id = ""
+        self._write_error = ""
+        self._load_error = ""
+        self._boot_id = ""
         self._losses: dict[str, tuple[float, float]] = {}
         self._node_energy: dict[int, NodeEnergy] = {}
         """Not written yet, by hour."""
@@ -145,21 +153,22 @@ class UsageRecorder:
         if node is not None and total is not None and before is not None and total > before:
             energy = self._node_energy.setdefault(int(unix_seconds() // HOUR_SECONDS), NodeEnergy())
             energy.joules += total - before
-            energy.estimated_joules += (total - before) * node.is_estimated
+            if node.is_estimated:
+                energy.estimated_joules += total - before
 
     def _note_loss(self, reason: str, since: float, until: float) -> None:
         """Remember a loss for as long as the lost usage would have been kept."""
         if until > unix_seconds() - HOURS_MAX * HOUR_SECONDS:
-            known = self._losses.get(reason, (since, until))
-            self._losses[reason] = min(since, known[0]), max(until, known[1])
+            known_since, known_until = self._losses.get(reason, (since, until))
+            self._losses[reason] = min(since, known_since), max(until, known_until)
 
     def _errors(self, hours: range) -> str:
-        losses = (
-            f"usage {f'from {utc_text(since)} to' if since else 'before'} {utc_text(until)} "
-            f"is lost: {reason}"
-            for reason, (since, until) in self._losses.items()
-            if since < hours.stop * HOUR_SECONDS and until > hours.start * HOUR_SECONDS
-        )
+        """Return every reason why the usage of these hours may be incomplete."""
+        losses = []
+        for reason, (since, until) in self._losses.items():
+            if since < hours.stop * HOUR_SECONDS and until > hours.start * HOUR_SECONDS:
+                start = f"from {utc_text(since)} to" if since else "before"
+                losses.append(f"usage {start} {utc_text(until)} is lost: {reason}")
         starting = "" if self._downtime is None else _STARTING
         return "; ".join(filter(None, (self._write_error, self._load_error, starting, *losses)))
 
@@ -206,16 +215,18 @@ class UsageRecorder:
         hours = query.hours
         for bucket, usage in meter.pending.items():
             if bucket.hour in hours:
-                sums.setdefault(bucket[1:], Usage()).add(usage)
+                sums.setdefault((bucket.consumer, bucket.currency), Usage()).add(usage)
         for (consumer, priced_in), usage in sums.items():
             if priced_in != currency:
-                usage.cost, usage.unpriced_joules = 0.0, usage.joules
+                usage.cost = 0.0
+                usage.unpriced_joules = usage.joules
             rows.append(UsageRow(consumer, usage))
         rows = [row for row in rows if query.job in ("", row.consumer.id, row.consumer.name)]
         for row in rows:
             row.consumer = self._named(row.consumer)
             if query.by == "account":
-                row.consumer = row.consumer._replace(id=meter.accounts.get(row.consumer[:2], ""))
+                account = meter.accounts.get((row.consumer.kind, row.consumer.id), "")
+                row.consumer = row.consumer._replace(id=account)
         return [
             row
             for row in rows
@@ -224,6 +235,7 @@ class UsageRecorder:
         ]
 
     async def _load_marks(self) -> dict[str, GpuMark]:
+        """Return the stored marks, and restore the losses. Empty if there is no usable position."""
         if damaged := await self._in_thread(self._store.damaged_unix_seconds):
             self._note_loss(DAMAGED, 0.0, damaged)  # the last agent may not have persisted this
         try:
@@ -246,14 +258,17 @@ class UsageRecorder:
         return position.marks
 
     async def _write(self, meter: UsageMeter) -> None:
+        """Store the pending usage and the position together. On failure, the usage stays
+        pending.
+        """
         await self._look_up_users(meter)
         async with self._lock:
             if not (meter.pending or self._node_energy):
                 return
-            taken: dict[Bucket, Usage] = {}
+            batch: dict[Bucket, Usage] = {}
             for bucket, usage in meter.pending.items():
                 named = bucket._replace(consumer=self._named(bucket.consumer))
-                taken.setdefault(named, Usage()).add(usage)
+                batch.setdefault(named, Usage()).add(usage)
             position = _Position(self._boot_id, unix_seconds(), copy.deepcopy(meter.marks))
             position.uncapped_draws = self._draws.records()
             renamed = dict(meter.renamed)
@@ -267,7 +282,7 @@ class UsageRecorder:
                 await self._in_thread(
                     partial(
                         self._store.add,
-                        taken,
+                        batch,
                         encoded,
                         renamed=renamed,
                         node_energy=node_energy,
@@ -282,19 +297,25 @@ class UsageRecorder:
                     await add()  # starts a new file, with the loss
                 self._write_error = ""
                 meter.renamed = dict(meter.renamed.items() - renamed.items())
-                recent = {bucket.consumer[:2] for bucket in (*taken, *meter.pending)}
-                meter.accounts = {k: name for k, name in meter.accounts.items() if k in recent}
+                recent = {
+                    (bucket.consumer.kind, bucket.consumer.id)
+                    for bucket in (*batch, *meter.pending)
+                }
+                meter.accounts = {
+                    job: account for job, account in meter.accounts.items() if job in recent
+                }
                 self._forget_written(node_energy)
             except StoreError as error:
                 for bucket, usage in meter.pending.items():
-                    taken.setdefault(bucket, Usage()).add(usage)
-                meter.pending = taken
+                    batch.setdefault(bucket, Usage()).add(usage)
+                meter.pending = batch
                 if not self._write_error:
                     log.warning("usage_not_persisted", detail=str(error))
                 self._write_error = f"new usage is only in memory: cannot write {error}"
             self._is_writing = False
 
     def _forget_written(self, written: dict[int, NodeEnergy]) -> None:
+        """Subtract the written energy, and keep what was added during the write."""
         for hour, energy in written.items():
             left = self._node_energy[hour]
             left.joules -= energy.joules
@@ -303,7 +324,7 @@ class UsageRecorder:
                 del self._node_energy[hour]
 
     async def _look_up_users(self, meter: UsageMeter) -> None:
-        """Telemetry knows only the UID of a process."""
+        """Find the names of new users, because telemetry knows only the UID of a process."""
         for user in {bucket.consumer.user for bucket in meter.pending} - self._names.keys():
             if user.isdecimal() and len(user) < 10:
                 self._names[user] = await name_of(int(user))

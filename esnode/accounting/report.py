@@ -109,6 +109,8 @@ class Report(TypedDict):
 
 @dataclass(slots=True)
 class _Sum:
+    """The usage of one row of the report, added up over the nodes."""
+
     consumer: Consumer
     usage: Usage = field(default_factory=Usage)
     idle_seconds: float = 0.0
@@ -148,7 +150,9 @@ def build_report(
     for node, rack, page in answers:
         for row in page.rows:
             group = _group(query.by, row.consumer, node, rack)
-            entry = sums.get(group[:2]) or sums.setdefault(group[:2], _Sum(group))
+            key = (group.kind, group.id)
+            entry = sums.get(key) or sums.setdefault(key, _Sum(group))
+            # Prefer the description of a node that knows the job's name or user.
             is_named = group.name != group.id and entry.consumer.name == entry.consumer.id
             if is_named or (group.user and not entry.consumer.user):
                 entry.consumer = group
@@ -156,16 +160,18 @@ def build_report(
             total.add(row, node, page.currency)
         first = optional_utc_text(page.first_hour and page.first_hour * HOUR_SECONDS)
         energy = None if query.job else page.node_energy
+        kilowatt_hours = None
+        is_estimated = False
+        if energy is not None:
+            kilowatt_hours = round(energy.joules / _JOULES_PER_KILOWATT_HOUR, 7)
+            is_estimated = energy.estimated_joules > _ESTIMATED_RATIO * energy.joules
         nodes.append(
             ReportNode(
                 name=node,
                 recorded_since=first,
                 error=page.error or None,
-                node_kilowatt_hours=None
-                if energy is None
-                else round(energy.joules / _JOULES_PER_KILOWATT_HOUR, 7),
-                is_node_estimated=energy is not None
-                and energy.estimated_joules > _ESTIMATED_RATIO * energy.joules,
+                node_kilowatt_hours=kilowatt_hours,
+                is_node_estimated=is_estimated,
             )
         )
     ordered = sorted(sums.values(), key=lambda entry: (-entry.usage.joules, entry.consumer))
@@ -176,12 +182,13 @@ def build_report(
         "until": utc_text(min(now, query.hours.stop * HOUR_SECONDS)),
         "rows": [_row(entry, query.by) for entry in ordered],
         "total": _figures(total),
-        "nodes": sorted(nodes, key=lambda one: one["name"]),
+        "nodes": sorted(nodes, key=lambda node: node["name"]),
         "unreachable": dict(unreachable),
     }
 
 
 def _group(by: str, consumer: Consumer, node: str, rack: str) -> Consumer:
+    """Return the row of the report to which a consumer's usage is added."""
     if by in ("node", "rack"):
         name = node if by == "node" else rack
         return Consumer(by, name, name)
@@ -189,7 +196,9 @@ def _group(by: str, consumer: Consumer, node: str, rack: str) -> Consumer:
         return Consumer(consumer.kind)
     if by == "account":
         return Consumer(by, consumer.id, consumer.id)
-    return consumer if by == "job" else Consumer(by, consumer.user, consumer.user, consumer.user)
+    if by == "job":
+        return consumer
+    return Consumer(by, consumer.user, consumer.user, consumer.user)
 
 
 def _row(entry: _Sum, by: str) -> ReportRow:
@@ -214,6 +223,7 @@ def _mean(seconds: float, count: float) -> float | None:
 
 
 def _figures(entry: _Sum) -> ReportFigures:
+    """Convert a sum to the report's units. A figure that nothing has measured is None, not 0."""
     usage = entry.usage
     is_metered = usage.metered_seconds > 0
     is_priced = is_metered and len(entry.currencies) == 1 and not usage.unpriced_joules
@@ -223,6 +233,9 @@ def _figures(entry: _Sum) -> ReportFigures:
     # Idle GPUs beside a job of unknown utilization must not turn its figure into a zero.
     is_only_idle = usage.use_known_seconds > 0 and held_seconds < 1e-6
     is_use_known = entry.held_known_seconds > 0 or is_only_idle
+    gained_points = None
+    if usage.compared_work and isclose(usage.compared_static_work, usage.static_work):
+        gained_points = round(100 * usage.gained_work / usage.compared_work, 2)
 
     def hours(seconds: float) -> float:
         return round(seconds / HOUR_SECONDS, 6)
@@ -252,9 +265,7 @@ def _figures(entry: _Sum) -> ReportFigures:
         "is_slowdown_measured": usage.measured_seconds > _MEASURED_RATIO * usage.capped_seconds,
         "saved_kilowatt_hours": energy(usage.saved_joules) if usage.saved_joules else None,
         "gained_gpu_hours": hours(usage.gained_work) if usage.static_work else None,
-        "gained_points": round(100 * usage.gained_work / usage.compared_work, 2)
-        if usage.compared_work and isclose(usage.compared_static_work, usage.static_work)
-        else None,
+        "gained_points": gained_points,
         "gained_ratio": (
             round(usage.gained_work / usage.static_work, 4) if usage.static_work else None
         ),

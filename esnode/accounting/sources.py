@@ -48,7 +48,8 @@ class UsageSources:
         self._policies = policies
         self._curves = curves
         self._scheduler = scheduler
-        self._static: tuple[float, float | None] = (-math.inf, None)
+        self._static_cap_position: float | None = None
+        self._static_updated_at = -math.inf
 
     async def wait_until_ready(self) -> None:
         """Wait for the job journal and the collectors, or running jobs would seem to have ended."""
@@ -76,13 +77,16 @@ class UsageSources:
     def context(self, *, is_busy: bool) -> MeterContext:
         """Return the meter's other inputs."""
         now = self._power.now()
-        if is_busy and now - self._static[0] >= _STATIC_REFRESH_SECONDS:
-            self._static = now, self._static_position()
+        if is_busy and now - self._static_updated_at >= _STATIC_REFRESH_SECONDS:
+            self._static_cap_position = self._static_position()
+            self._static_updated_at = now
         return MeterContext(
             unix_seconds=unix_seconds(),
             rates=self.rates(),
             gap_seconds=max(30.0, 3 * self._config().scrape_interval),
-            static_position=self._static[1] if is_busy and self._is_cap_in_force() else None,
+            static_position=(
+                self._static_cap_position if is_busy and self._is_cap_in_force() else None
+            ),
             limit_source=lambda uuid: self._power.limit_source(uuid),
             own_limit=lambda uuid: self._power.limits.job_limit_watts(uuid),
             own_curve_of=self._curves.own_curve_of,

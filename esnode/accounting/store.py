@@ -47,10 +47,11 @@ CREATE TABLE position (id INTEGER PRIMARY KEY, data BLOB NOT NULL);
 PRAGMA user_version = {FORMAT_VERSION};
 COMMIT;
 """
+_INCREMENTS = ", ".join(f"{name} = {name} + excluded.{name}" for name in FIELDS)
 _ADD = f"""
 INSERT INTO usage (hour, kind, id, name, user, currency, {", ".join(FIELDS)})
 VALUES ({", ".join("?" * (6 + len(FIELDS)))})
-ON CONFLICT ({_KEY}) DO UPDATE SET {", ".join(f"{n} = {n} + excluded.{n}" for n in FIELDS)}
+ON CONFLICT ({_KEY}) DO UPDATE SET {_INCREMENTS}
 """
 _NODE_SCHEMA = """
 CREATE TABLE IF NOT EXISTS node_energy (
@@ -81,7 +82,12 @@ class UsageLost(StoreError):
 
 
 class UsageStore:
-    """One node's usage file. One thread at a time may call it."""
+    """One node's usage file. One thread at a time may call it.
+
+    Each call opens the file anew, so a deleted or damaged file is noticed and reported as
+    `UsageLost`. New columns and tables are added on demand, and older agents ignore them, so the
+    format version need not change.
+    """
 
     def __init__(self, folder: Path, bytes_max: int = BYTES_MAX) -> None:
         self._path = folder.absolute() / FILE_NAME
@@ -159,13 +165,17 @@ class UsageStore:
             account = "''" if _missing_columns(db, ["account"]) else "account"
             found = db.execute(sql.format(sums=sums, account=account), values).fetchall()
             return UsagePage(
-                rows=[UsageRow(Consumer(*row[:4]), Usage(*row[4:])) for row in found],
+                rows=[
+                    UsageRow(Consumer(kind, key, name, user), Usage(*totals))
+                    for kind, key, name, user, *totals in found
+                ],
                 last=found[-1][:2] if len(found) == PAGE_ROWS else None,
                 first_hour=db.execute("SELECT MIN(hour) FROM usage").fetchone()[0],
                 node_energy=_node_energy(db, query.hours),
             )
 
     def _prune(self, db: sqlite3.Connection) -> None:
+        """Delete the oldest hours beyond `HOURS_MAX`, and beyond the size limit."""
         (newest,) = db.execute("SELECT MAX(hour) FROM usage").fetchone()
         if newest != self._pruned_hour:
             # Not a subquery: some SQLite versions return a row there for too large an offset.
@@ -178,9 +188,8 @@ class UsageStore:
             f"(SELECT hour FROM node_energy ORDER BY hour DESC LIMIT {HOURS_MAX})"
         )
         while _used_bytes(db) > self._bytes_max:
-            if not db.execute(
-                "DELETE FROM usage WHERE hour = (SELECT MIN(hour) FROM usage)"
-            ).rowcount:
+            deleted = db.execute("DELETE FROM usage WHERE hour = (SELECT MIN(hour) FROM usage)")
+            if not deleted.rowcount:
                 break
 
     @contextmanager
@@ -209,6 +218,7 @@ class UsageStore:
         except OSError as error:
             raise StoreError(f"{FILE_NAME}: {error.strerror}") from None
         except sqlite3.Error as error:
+            # The low byte of an extended result code is the primary code.
             code = getattr(error, "sqlite_errorcode", 0) & 0xFF
             if code in (sqlite3.SQLITE_CORRUPT, sqlite3.SQLITE_NOTADB) and self._set_aside():
                 self._has_tables = False
@@ -225,7 +235,7 @@ class UsageStore:
 
 def _missing_columns(db: sqlite3.Connection, names: Sequence[str] = FIELDS) -> list[str]:
     """Return the fields that are newer than the file."""
-    present = {row[1] for row in db.execute("PRAGMA table_info(usage)")}
+    present = {name for _, name, *_ in db.execute("PRAGMA table_info(usage)")}
     return [name for name in names if name not in present]
 
 
@@ -247,8 +257,8 @@ def _node_energy(db: sqlite3.Connection, hours: range) -> NodeEnergy | None:
 
 
 def _used_bytes(db: sqlite3.Connection) -> int:
-    pages, free, size = (
+    pages, free_pages, page_bytes = (
         int(db.execute(f"PRAGMA {name}").fetchone()[0])
         for name in ("page_count", "freelist_count", "page_size")
     )
-    return (pages - free) * size
+    return (pages - free_pages) * page_bytes

@@ -9,6 +9,7 @@ IDLE = "idle"
 UNOBSERVED = "unobserved"
 """GPU use while the agent was down, if the GPU's workloads changed meanwhile."""
 _Time = Annotated[float, msgspec.Meta(ge=0, le=1e11)]
+_JOULES_PER_KILOWATT_HOUR = 3.6e6
 
 
 class Usage(msgspec.Struct, omit_defaults=True):
@@ -90,10 +91,11 @@ class Rates(NamedTuple):
     def apply(self, usage: Usage) -> None:
         """Charge the energy that no rate has covered yet."""
         if self.price is not None:
-            usage.cost += usage.unpriced_joules / 3.6e6 * self.price
+            usage.cost += usage.unpriced_joules / _JOULES_PER_KILOWATT_HOUR * self.price
             usage.unpriced_joules = 0.0
         if self.carbon_grams is not None:
-            usage.carbon_grams += usage.unrated_joules / 3.6e6 * self.carbon_grams
+            kilowatt_hours = usage.unrated_joules / _JOULES_PER_KILOWATT_HOUR
+            usage.carbon_grams += kilowatt_hours * self.carbon_grams
             usage.unrated_joules = 0.0
 
 
@@ -111,7 +113,9 @@ class UsageQuery(msgspec.Struct, frozen=True):
     @property
     def hours(self) -> range:
         """The hours that overlap the period."""
-        return range(int(self.since // HOUR_SECONDS), int(-(-self.until // HOUR_SECONDS)))
+        first = int(self.since // HOUR_SECONDS)
+        end = int(-(-self.until // HOUR_SECONDS))  # rounded up
+        return range(first, end)
 
     def group_of(self, consumer: Consumer) -> tuple[str, str]:
         """Return the key by which a node sums and pages its rows."""
@@ -120,7 +124,9 @@ class UsageQuery(msgspec.Struct, frozen=True):
         kind = consumer.kind if consumer.kind in (IDLE, UNOBSERVED) else ""
         if self.by == "account":  # such a row has the account as its ID
             return kind, consumer.id
-        return kind, consumer.user if self.by == "user" else ""
+        if self.by == "user":
+            return kind, consumer.user
+        return kind, ""
 
 
 class UsageRow(msgspec.Struct):

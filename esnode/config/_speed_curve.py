@@ -12,13 +12,18 @@ def curve_points(text: str | None) -> tuple[tuple[float, float], ...]:
     if not text:
         return ()
     try:
-        pairs = [(float(x), float(y)) for x, y in (one.split(":") for one in text.split(","))]
+        cells = (pair.split(":") for pair in text.split(","))
+        pairs = [(float(power), float(speed)) for power, speed in cells]
     except ValueError:
         raise BadValue("must be POWER:SPEED pairs, such as 0.4:0.5,0.7:0.9") from None
     if len(pairs) > POINTS_MAX:
         raise BadValue(f"has more than {POINTS_MAX} points")
     points = tuple(dict.fromkeys(((0.0, 0.0), *pairs, (1.0, 1.0))))
-    if points[-1] != (1, 1) or not all(a[0] < b[0] and a[1] <= b[1] for a, b in pairwise(points)):
+    is_rising = all(
+        power < next_power and speed <= next_speed
+        for (power, speed), (next_power, next_speed) in pairwise(points)
+    )
+    if points[-1] != (1, 1) or not is_rising:
         raise BadValue("must rise from 0:0 to 1:1 in both power and speed")
     return points
 

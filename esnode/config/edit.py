@@ -54,6 +54,7 @@ def _read(file: Path) -> str:
 
 
 def _set(document: tomlkit.TOMLDocument, name: str, text: str) -> None:
+    """Validate one setting and put it in the document, in place of any older name of it."""
     for key in KEYS.values():
         if name in dict(key.file_aliases):
             raise ConfigError([f"{name}: is an older name; set {key.name} instead"])
@@ -64,10 +65,10 @@ def _set(document: tomlkit.TOMLDocument, name: str, text: str) -> None:
         value = _as_toml(key, text)
         if name == "socket" and is_remote_socket(text):  # not checked on load: agents ignore it
             check_socket_url(text)
-    except BadValue as bad:
+    except BadValue as error:
         shown = "the value" if key.is_secret else without_credentials(repr(text))
-        raise ConfigError([f"{name}: {shown} {bad}"]) from None
-    table_name, _, inner = name.rpartition(".")
+        raise ConfigError([f"{name}: {shown} {error}"]) from None
+    table_name, _, key_in_table = name.rpartition(".")
     target: tomlkit.TOMLDocument | Table = document
     if table_name:
         table = document.setdefault(table_name, tomlkit.table())
@@ -76,7 +77,7 @@ def _set(document: tomlkit.TOMLDocument, name: str, text: str) -> None:
         target = table
     for alias, _ in key.file_aliases:
         target.pop(alias, None)
-    target[inner] = value
+    target[key_in_table] = value
 
 
 def _as_toml(key: Key, text: str) -> object:
@@ -105,24 +106,28 @@ def _as_toml(key: Key, text: str) -> object:
 
 
 def _replace(file: Path, text: str) -> None:
+    """Write a temporary file, check that it loads, and rename it over the original."""
     try:
-        old = file.stat() if file.exists() else None
+        old_status = file.stat() if file.exists() else None
         handle, name = tempfile.mkstemp(dir=file.resolve().parent, prefix=f".{file.name}.")
     except OSError as error:
         raise ConfigError([f"{file}: cannot be written: {error.strerror}"]) from None
     temporary = Path(name)
     try:
-        with os.fdopen(handle, "w", encoding="utf-8") as out:
-            out.write(text)
-            out.flush()
-            os.fsync(out.fileno())
+        with os.fdopen(handle, "w", encoding="utf-8") as stream:
+            stream.write(text)
+            stream.flush()
+            os.fsync(stream.fileno())
         load(flags={}, environment={}, file=temporary)
-        if old is not None:
-            if not system.IS_WINDOWS and (old.st_uid, old.st_gid) != (os.geteuid(), os.getegid()):
+        if old_status is not None:
+            if not system.IS_WINDOWS and (old_status.st_uid, old_status.st_gid) != (
+                os.geteuid(),
+                os.getegid(),
+            ):
                 # An agent that does not run as root must still be able to read its file.
                 with suppress(PermissionError):
-                    os.chown(temporary, old.st_uid, old.st_gid)
-            temporary.chmod(old.st_mode & 0o777)
+                    os.chown(temporary, old_status.st_uid, old_status.st_gid)
+            temporary.chmod(old_status.st_mode & 0o777)
         temporary.replace(file.resolve())
     except ConfigError as error:
         raise ConfigError(

@@ -450,12 +450,15 @@ TABLES = ("orchestrator",)
 """TOML tables that contain configuration keys."""
 
 
-def _key_of(of: Field[Any]) -> Key:
-    name = of.name
+def _key_of(definition: Field[Any]) -> Key:
+    """Return a field's key. The field `orchestrator_token` is the key `orchestrator.token`."""
+    name = definition.name
     for table in TABLES:
         if name.startswith(table + "_"):
             name = f"{table}.{name.removeprefix(table + '_')}"
-    return Key(name=name, default=of.default, **cast("dict[str, Any]", of.metadata["key"]))
+    return Key(
+        name=name, default=definition.default, **cast("dict[str, Any]", definition.metadata["key"])
+    )
 
 
 _INHERITED = {definition.name for definition in fields(WorkKeys)}

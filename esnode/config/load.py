@@ -9,7 +9,7 @@ import os
 import re
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 from cluster.base import system
 from cluster.base.structs import dataclass
@@ -90,17 +90,17 @@ def find_file(flag: str | None, environment: Mapping[str, str], directory: Path)
     Raises:
         ConfigError: an explicitly named file is missing or not a regular file.
     """
-    for named, how in ((flag, "--config"), (environment.get("ESNODE_CONFIG"), "ESNODE_CONFIG")):
-        if named:
-            path = Path(os.path.expanduser(named))
+    for name, setting in ((flag, "--config"), (environment.get("ESNODE_CONFIG"), "ESNODE_CONFIG")):
+        if name:
+            path = Path(os.path.expanduser(name))
             if os.path.exists(path) and not os.path.isfile(path):
-                raise ConfigError([f"{how}: {path} is not a regular file"])
+                raise ConfigError([f"{setting}: {path} is not a regular file"])
             if not os.path.isfile(path):
-                raise ConfigError([f"{how}: no file {path}; create it or name another"])
+                raise ConfigError([f"{setting}: no file {path}; create it or name another"])
             return path
-    for found in (directory / FILE_NAME, SYSTEM_FILE, user_file(environment)):
-        if found and os.path.isfile(found):  # unlike Path.is_file, returns False on EACCES
-            return found
+    for candidate in (directory / FILE_NAME, SYSTEM_FILE, user_file(environment)):
+        if candidate and os.path.isfile(candidate):  # unlike Path.is_file, returns False on EACCES
+            return candidate
     return None
 
 
@@ -126,28 +126,30 @@ def load(
     """
     parsed: dict[str, Any] = {}
     origins: dict[str, Origin] = dict.fromkeys(KEYS, _DEFAULT)
-    in_file: list[str] = []
-    errors: dict[str, list[str]] = {"file": in_file, "environment": [], "flag": []}
-    for name, parse, raw, origin, label in _candidates(flags, environment, file, in_file):
+    file_errors: list[str] = []
+    errors: dict[str, list[str]] = {"file": file_errors, "environment": [], "flag": []}
+    for name, parse, raw, origin, label in _candidates(flags, environment, file, file_errors):
         try:
             value = parse(raw)
             if isinstance(value, str) and KEYS[name].metavar.startswith("PATH"):
                 value = _expand_home(value, environment)
             parsed[KEYS[name].attribute] = value
-        except BadValue as bad:
-            errors[origin.source].append(f"{label}: {_display_value(KEYS[name], raw)} {bad}")
+        except BadValue as error:
+            errors[origin.source].append(f"{label}: {_display_value(KEYS[name], raw)} {error}")
         else:
             origins[name] = origin
     typos, warnings = _unknown_variables(environment)
-    given = [*errors["environment"], *typos, *errors["flag"]]
-    problems = [*in_file, *given, *_apply_legacy_modes(parsed, origins)]
+    override_errors = [*errors["environment"], *typos, *errors["flag"]]
+    problems = [*file_errors, *override_errors, *_apply_legacy_modes(parsed, origins)]
     _apply_control_mode(parsed, origins)
     loaded = LoadedConfig(
         config=Config(**parsed), origins=origins, file=file, warnings=tuple(warnings)
     )
+    # Settings are checked against each other only if each is valid by itself.
     problems = problems or _cross_key_errors(loaded.config) + _meter_errors(loaded)
     if problems:
-        raise ConfigError(first_errors(problems), None if given else loaded)
+        valid_settings = None if override_errors else loaded
+        raise ConfigError(first_errors(problems), valid_settings)
     return loaded
 
 
@@ -171,17 +173,18 @@ LEGACY_MODE_KEYS = (
 
 def _apply_legacy_modes(parsed: dict[str, Any], origins: dict[str, Origin]) -> Iterator[str]:
     """Set controller modes from legacy keys; yield an error for each conflict."""
-    for name, older in LEGACY_MODE_KEYS:
-        if not parsed.get(KEYS[older].attribute):
+    for name, legacy_name in LEGACY_MODE_KEYS:
+        if not parsed.get(KEYS[legacy_name].attribute):
             continue
         if parsed.get(name, "enforce") != "enforce":
             yield (
-                f"{name}: is {parsed[name]}, but {older} = true means enforce; remove one of them"
+                f"{name}: is {parsed[name]}, but {legacy_name} = true means enforce; "
+                "remove one of them"
             )
             continue
         parsed[name] = "enforce"
         if origins[name].source == "default":
-            origins[name] = _inherited(origins, older)
+            origins[name] = _inherited(origins, legacy_name)
 
 
 CONTROLLER_MODES = (
@@ -207,30 +210,48 @@ def _inherited(origins: Mapping[str, Origin], name: str) -> Origin:
     return Origin(source=origins[name].source, where=origins[name].where, via=name)
 
 
+class _Candidate(NamedTuple):
+    """An unparsed value of a setting, from one source."""
+
+    name: str
+    parse: Parser
+    raw: object
+    origin: Origin
+    label: str
+    """Says in an error message where the value was written."""
+
+
 def _candidates(
     flags: Mapping[str, str],
     environment: Mapping[str, str],
     file: Path | None,
-    in_file: list[str],
-) -> Iterator[tuple[str, Parser, object, Origin, str]]:
+    problems: list[str],
+) -> Iterator[_Candidate]:
+    """Yield the values of all sources, lowest precedence first.
+
+    Errors in the file are appended to `problems`.
+    """
     if file is not None:
         origin = Origin(source="file", where=str(file))
         try:
             text = read_file(file, streams=False)
             lines = _key_lines(text)
-            for written, name, parse, raw in _file_entries(parse_toml(text), lines, file, in_file):
-                yield name, parse, raw, origin, f"{file}{lines.get(written, '')}: {written}"
+            for written_name, name, parse, raw in _file_entries(
+                parse_toml(text), lines, file, problems
+            ):
+                label = f"{file}{lines.get(written_name, '')}: {written_name}"
+                yield _Candidate(name, parse, raw, origin, label)
         except BadSyntax as error:
-            in_file.append(f"{file}:{error.line}: {error.reason}")
+            problems.append(f"{file}:{error.line}: {error.reason}")
         except BadDocument as error:
             prefix = "cannot be read: " if isinstance(error.__cause__, OSError) else ""
-            in_file.append(f"{file}: {prefix}{error}")
+            problems.append(f"{file}: {prefix}{error}")
     yield from _environment_entries(environment)
     known = _file_names()
-    for written, raw in flags.items():
-        name, parse = known[written]
-        flag = "--" + written.replace(".", "-").replace("_", "-")
-        yield name, parse, raw, Origin(source="flag", where=flag), flag
+    for written_name, raw in flags.items():
+        name, parse = known[written_name]
+        flag = "--" + written_name.replace(".", "-").replace("_", "-")
+        yield _Candidate(name, parse, raw, Origin(source="flag", where=flag), flag)
 
 
 _UNSET_IF_EMPTY = ("gpu_visible_devices", "mig_config_devices")
@@ -240,6 +261,7 @@ _UNSET_IF_EMPTY = ("gpu_visible_devices", "mig_config_devices")
 def _file_entries(
     document: Mapping[str, object], lines: Mapping[str, str], file: Path, problems: list[str]
 ) -> Iterator[tuple[str, str, Parser, object]]:
+    """Yield each setting's written name, standard name, parser and value."""
     flat: list[tuple[str, object]] = []
     for name, value in document.items():
         if name not in TABLES:
@@ -256,11 +278,13 @@ def _file_entries(
             if len(problems) > ERRORS_MAX:
                 continue
             line = lines.get(written, "")
-            what = unknown_key(written, known)
+            problem = unknown_key(written, known)
             if isinstance(value, dict) and not line:
                 line = lines.get(f"[{written}]", "")
-                what = f"there is no section [{shortened(written)}]; write its keys above all [...]"
-            problems.append(f"{file}{line}: {what}")
+                problem = (
+                    f"there is no section [{shortened(written)}]; write its keys above all [...]"
+                )
+            problems.append(f"{file}{line}: {problem}")
             continue
         name, parse = known[written]
         if name in seen:
@@ -275,6 +299,7 @@ def _file_entries(
 
 
 def _file_names() -> dict[str, tuple[str, Parser]]:
+    """Map every name that a file may use to the setting's standard name and its parser."""
     names: dict[str, tuple[str, Parser]] = {}
     for key in KEYS.values():
         names[key.name] = (key.name, key.parse)
@@ -293,36 +318,37 @@ def unknown_key(name: str, known: Collection[str]) -> str:
 def _environment_names() -> dict[str, tuple[Key, Parser]]:
     known: dict[str, tuple[Key, Parser]] = {}
     for key in KEYS.values():
-        plain_seconds = dict(key.file_aliases)
+        alias_parsers = dict(key.file_aliases)
         # Aliases first: our own name wins when both are set.
         for alias in key.environment_aliases:
             file_alias = alias.removeprefix("ESNODE_").lower()
-            known[alias] = (key, plain_seconds.get(file_alias, key.parse))
+            known[alias] = (key, alias_parsers.get(file_alias, key.parse))
         known[key.environment] = (key, key.parse)
     return known
 
 
 def _environment_entries(
     environment: Mapping[str, str],
-) -> Iterator[tuple[str, Parser, object, Origin, str]]:
+) -> Iterator[_Candidate]:
     for variable, (key, parse) in _environment_names().items():
         raw = environment.get(variable)
         if raw is not None and raw.strip():
-            yield key.name, parse, raw, Origin(source="environment", where=variable), variable
+            origin = Origin(source="environment", where=variable)
+            yield _Candidate(key.name, parse, raw, origin, variable)
 
 
 def _unknown_variables(environment: Mapping[str, str]) -> tuple[list[str], list[str]]:
     """Return errors for mistyped settings, and warnings for other ``ESNODE_*`` variables."""
     known = _environment_names()
     # Compared without the common prefix, which would make all names similar.
-    ours = [name.removeprefix("ESNODE_") for name in known if name.startswith("ESNODE_")]
+    setting_names = [name.removeprefix("ESNODE_") for name in known if name.startswith("ESNODE_")]
     errors = []
     warnings = []
     for variable, value in sorted(environment.items()):
         if variable in known or not _may_mean_a_key(variable, value):
             continue
         name = variable.removeprefix("ESNODE_").upper()
-        near = difflib.get_close_matches(name, ours, n=1)
+        near = difflib.get_close_matches(name, setting_names, n=1)
         hint = f"; did you mean ESNODE_{near[0]}?" if near else ""
         if difflib.get_close_matches(name, near, cutoff=_TYPO_SIMILARITY):
             errors.append(f"{variable}: no such setting{hint}")
@@ -428,10 +454,14 @@ def state_directory(config: Config, environment: Mapping[str, str]) -> Path:
 
 def agent_folder(loaded: LoadedConfig, environment: Mapping[str, str] = os.environ) -> Path:
     """Return the local agent's state directory. A user who has none gets the system service's."""
-    own = state_directory(loaded.config, environment)
-    system = Path("/var/lib/esnode")
-    has_own = loaded.config.state_dir is not None or os.path.exists(own)
-    return system if not has_own and os.path.exists(system / "agent.sock") else own
+    own_folder = state_directory(loaded.config, environment)
+    system_folder = Path("/var/lib/esnode")
+    has_own = loaded.config.state_dir is not None or os.path.exists(own_folder)
+    return (
+        system_folder
+        if not has_own and os.path.exists(system_folder / "agent.sock")
+        else own_folder
+    )
 
 
 def selected_socket(loaded: LoadedConfig) -> str | None:

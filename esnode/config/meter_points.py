@@ -46,9 +46,12 @@ def points_of(
         for item in parse_items(value):
             try:
                 point = parse(item, is_meter)
-                key = point.address, point.encoding if parse is parse_mapping else ""
-                if points.setdefault(key, point) is not point:
+                # One MQTT topic may be listed once for each JSON path.
+                json_path = point.encoding if parse is parse_mapping else ""
+                key = (point.address, json_path)
+                if key in points:
                     raise BadValue("is listed twice")
+                points[key] = point
             except BadValue as error:
                 raise BadValue(f"entry {shortened(without_credentials(item))!r} {error}") from None
         if is_meter and not any(point.sensor_type == "power" for point in points.values()):
@@ -76,6 +79,7 @@ def parse_analog_input(text: str, is_meter: bool) -> PointSpec:
 def parse_register(text: str, is_meter: bool) -> PointSpec:
     """Parse ``ADDRESS:TYPE:FORMAT[:SCALE]``. A register count as the format means unsigned."""
     address, sensor_type, form, scale = _fields(text, "ADDRESS:TYPE:FORMAT:SCALE", required=3)
+    # `uint16` becomes `u16`, and `float32` becomes `f32`.
     form = re.sub(r"^(uint|int|float)", lambda word: word[0][0], form.lower())
     form = REGISTER_COUNTS.get(form, form)
     if form not in MODBUS_TYPES:
@@ -100,9 +104,11 @@ def parse_mapping(text: str, is_meter: bool) -> PointSpec:
             raise BadValue("has a wildcard, which could hide a missing feed; list each topic")
         if unit.lower() not in WATTS_PER_UNIT:
             raise BadValue("has an unknown power unit; write watts or kW")
-        if WATTS_PER_UNIT[unit.lower()] == factor != 1:
+        watts_per_unit = WATTS_PER_UNIT[unit.lower()]
+        if watts_per_unit != 1 and factor == watts_per_unit:
             raise BadValue("converts kW twice; remove the scale, or write watts")
-        unit, factor = "watts", factor * WATTS_PER_UNIT[unit.lower()]
+        unit = "watts"
+        factor *= watts_per_unit
     path = re.sub(r"\[([0-9]+)\]", r".\1", path).lstrip("$.") or "value"
     return PointSpec(
         address=check_topic(topic), sensor_type=kind, unit=unit, scale=factor, encoding=path
@@ -112,8 +118,9 @@ def parse_mapping(text: str, is_meter: bool) -> PointSpec:
 def _with_every_field(mapping: str) -> str:
     """Add the optional fields as empty ones, so that the topic may contain colons."""
     fields = [field.strip().lower() for field in mapping.split(":")]
-    for omitted, at in enumerate(range(len(fields) - 4, len(fields) - 1)):
-        if at > 0 and fields[at] in UNITS:
+    # TYPE is the fourth field from the end, or later if optional fields were omitted.
+    for omitted, type_position in enumerate(range(len(fields) - 4, len(fields) - 1)):
+        if type_position > 0 and fields[type_position] in UNITS:
             return mapping + ":" * omitted
     return mapping
 
@@ -156,7 +163,8 @@ def _sensor_type(text: str) -> str:
 
 
 def _address(text: str) -> str:
-    if re.fullmatch(r"[0-9]{1,5}|0x[0-9a-f]{1,4}", text := text.lower()):
+    text = text.lower()
+    if re.fullmatch(r"[0-9]{1,5}|0x[0-9a-f]{1,4}", text):
         address = int(text, 16 if "x" in text else 10)
         if address <= 65_535:
             return str(address)

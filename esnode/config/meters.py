@@ -58,7 +58,10 @@ class InvalidTable:
 
 
 class _Table:
-    """The keys of a table and of its `params`; either place is accepted."""
+    """Reads the keys of a table and of its `params`; either place is accepted.
+
+    It remembers which keys were asked for, so that `refuse_unknown_keys` can report the others.
+    """
 
     def __init__(self, table: Mapping[str, object]) -> None:
         params = table.get("params", {})
@@ -130,6 +133,7 @@ def parse_meters(
 
 
 def _meter(table: _Table) -> MeterSpec:
+    """Build a meter from one table, with its protocol's defaults, or raise `BadValue`."""
     protocol = table.require("protocol", _choice(*PORTS))
     if "preset" in table.given or protocol == "redfish":
         table.require("role", parse_text, f"; write one of {', '.join(MAX_WATTS)}")
@@ -140,13 +144,19 @@ def _meter(table: _Table) -> MeterSpec:
     tls = _tls(table, protocol, scheme) if protocol in TLS_PORTS else None
     is_fast = role in (*GOSSIPED_ROLES, "node") and protocol != "redfish"
     interval = table.get("interval", parse_interval_seconds, 2.0 if is_fast else 5.0)
-    max_age = 10.0 if protocol != "mqtt" else 3600.0 if role == "sensor" else 60.0
+    if protocol != "mqtt":
+        max_age = 10.0
+    elif role == "sensor":
+        max_age = 3600.0
+    else:
+        max_age = 60.0
+    default_ports = TLS_PORTS if tls else PORTS
     meter = MeterSpec(
         id=table.require("id", _meter_id),
         protocol=protocol,
         role=role,
         host=host,
-        port=port or (TLS_PORTS if tls else PORTS)[protocol],
+        port=port or default_ports[protocol],
         options=_options(table, protocol, role, tls),
         interval_seconds=interval,
         timeout_seconds=table.get("timeout", parse_interval_seconds, 2.0 if is_fast else 5.0),
@@ -169,10 +179,12 @@ def _meter(table: _Table) -> MeterSpec:
 
 
 def _check_conflicts(meter: MeterSpec, earlier: Sequence[MeterSpec]) -> None:
+    """Raise `BadValue` if a meter clashes with an earlier one that may be in its rack."""
     in_rack = [
         spec for spec in earlier if not (spec.rack and meter.rack) or spec.rack == meter.rack
     ]
     for other in in_rack:
+        # Meters on different nodes clash only if both are gossiped under one ID.
         if other.nodes and meter.nodes and set(other.nodes).isdisjoint(meter.nodes):
             if other.role == meter.role in GOSSIPED_ROLES and other.id == meter.id:
                 raise BadValue("another meter of this rack has the same id")
@@ -228,7 +240,8 @@ def _snmp(table: _Table, role: str) -> specs.SnmpOptions:
     if options.priv_password and not options.auth_password:
         raise BadValue("priv_password needs auth_password")
     is_v3 = options.version == "3"
-    if is_v3 != bool(username) or (options.community if is_v3 else options.auth_password):
+    has_other_versions_secret = options.community if is_v3 else options.auth_password
+    if is_v3 != bool(username) or has_other_versions_secret:
         raise BadValue("SNMP version 3 takes a username and passwords; 1 and 2c take a community")
     return options
 
@@ -292,6 +305,7 @@ def _tls(table: _Table, protocol: str, scheme: str) -> specs.TlsOptions | None:
 
 
 def _target(value: object, protocol: str) -> tuple[str, str, int | None]:
+    """Return the scheme, the host and the port of a target."""
     text = parse_text(value)
     if "@" in text:
         raise BadValue("contains credentials; move them to their own keys")
@@ -338,6 +352,8 @@ def _verbatim(value: object) -> str:
 
 
 def _choice(*choices: str) -> Callable[[object], str]:
+    """Return a parser that ignores case and separators, and accepts `SYNONYMS`."""
+
     def parse(value: object) -> str:
         word = re.sub(r"\b[-_ ]\b|_", "", str(value).strip().lower())
         word = SYNONYMS.get(word, word)

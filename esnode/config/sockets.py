@@ -71,4 +71,5 @@ def parse_ssh_url(url: str) -> SshTarget:
     path = None if path in (None, "/") else unquote(path)
     if path is not None and not path.isprintable():
         raise BadValue(f"has a control character in its socket path; {_FORM}")
-    return SshTarget(host.strip("[]"), user, None if port is None else int(port), path)
+    port_number = None if port is None else int(port)
+    return SshTarget(host.strip("[]"), user, port_number, path)

@@ -73,9 +73,10 @@ def parse_gpu_list(value: object) -> str:
     entries: list[str] = []
     for entry in re.findall(r"""[^ ,;"'\[\]]+""", text):
         if span := re.fullmatch(r"([0-9]{1,3})-([0-9]{1,3})", entry):
-            if int(span[1]) > int(span[2]):
-                raise BadValue(f"has a descending range; write {span[2]}-{span[1]}")
-            entries += map(str, range(int(span[1]), int(span[2]) + 1))
+            first, last = span.groups()
+            if int(first) > int(last):
+                raise BadValue(f"has a descending range; write {last}-{first}")
+            entries += map(str, range(int(first), int(last) + 1))
         else:
             entries.append(entry)
         if len(entries) > 1000:
@@ -121,7 +122,7 @@ def parse_watts(value: object) -> float:
 
 
 def size_in(unit_bytes: int, suffix: str = "") -> Callable[[object], int]:
-    """Parser for a key that names its unit. Other units are converted and rounded up."""
+    """Return a parser for a key that names its unit. Other units are converted and rounded up."""
 
     def parse(value: object) -> int:
         size = value.strip().removesuffix(suffix) if isinstance(value, str) else value
@@ -281,18 +282,19 @@ def list_of(parse_item: Callable[[object], str]) -> Callable[[object], tuple[str
 def _parse_list_item(parse_item: Callable[[object], str], item: object, count: int) -> str:
     try:
         return parse_item(item)
-    except BadValue as bad:
+    except BadValue as error:
         if count == 1 and isinstance(item, str):
             raise
         shown = without_credentials(item) if isinstance(item, str) else item
-        raise BadValue(f"contains {shortened(repr(shown))}, which {bad}") from None
+        raise BadValue(f"contains {shortened(repr(shown))}, which {error}") from None
 
 
 def without_credentials(text: str) -> str:
     """Mask the user and password of every URL in the text."""
 
     def mask(url: re.Match[str]) -> str:
-        return f"://{MASK}@{url[0].rpartition('@')[2]}" if "@" in url[0] else url[0]
+        _, at_sign, address = url[0].rpartition("@")
+        return f"://{MASK}@{address}" if at_sign else url[0]
 
     return re.sub(r"://[^\s,'\"]*", mask, text)
 
@@ -326,11 +328,12 @@ def parse_pairs(value: object) -> tuple[tuple[str, str], ...]:
     if isinstance(value, str):
         pairs = []
         for item in value.split(","):
+            if not item.strip():
+                continue
             name, equals, text = item.partition("=")
-            if item.strip() and (not equals or not name.strip()):
+            if not equals or not name.strip():
                 raise BadValue("is not a list of pairs; write e.g. env=prod,row=7")
-            if item.strip():
-                pairs.append((name.strip(), text.strip()))
+            pairs.append((name.strip(), text.strip()))
         value = each_key_once(pairs)
     if not isinstance(value, Mapping):
         raise BadValue(f'is {_kind_of(value)}, not a table; write e.g. {{ env = "prod" }}')
@@ -342,7 +345,7 @@ def parse_pairs(value: object) -> tuple[tuple[str, str], ...]:
 
 def parse_tables(value: object) -> tuple[Mapping[str, object], ...]:
     """Parse a TOML array of tables."""
-    if not isinstance(value, list | tuple) or not all(isinstance(v, Mapping) for v in value):
+    if not isinstance(value, list | tuple) or not all(isinstance(item, Mapping) for item in value):
         raise BadValue("is not an array of tables; write [[drivers]] sections")
     return tuple(dict(table) for table in value)
 

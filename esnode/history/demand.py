@@ -64,14 +64,16 @@ class DemandRecorder(Recorder):
             limits = levels(self._power.rack_state.limits, config.budget_watts, now, now)
             yield record.BUDGET, min([config.budget_watts, *limits.values()])
         if verdict := self._verdict():
-            yield record._RACK_DRAW, verdict["draw_watts"] if verdict["is_draw_complete"] else None
+            draw_watts = verdict["draw_watts"] if verdict["is_draw_complete"] else None
+            yield record._RACK_DRAW, draw_watts
             yield record._RACK_CAPS, verdict["caps_watts"]
             yield record._RACK_PEAK, verdict["peak_watts"]
 
 
 def _node_samples(snapshot: Snapshot) -> Iterator[tuple[str, float | None]]:
     if (node := snapshot.power.node) is not None:
-        yield record.NODE_ESTIMATE if node.is_estimated else record.NODE_DRAW, node.power_watts
+        name = record.NODE_ESTIMATE if node.is_estimated else record.NODE_DRAW
+        yield name, node.power_watts
     node_key = min((gpu.uuid for gpu in snapshot.gpus), default="")
     jobs = {
         job.uuid: checksum

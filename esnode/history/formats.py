@@ -73,12 +73,16 @@ class _Summary:
     def __init__(self) -> None:
         self._low = math.inf
         self._high = -math.inf
-        self._sum = self._last = 0.0
+        self._sum = 0.0
+        self._last = 0.0
         self._count = 0
 
     def add(self, point: Point) -> Point:
-        value = self._last = point[1]
-        self._low, self._high = min(self._low, value), max(self._high, value)
+        """Count a point and return it, so that this can be mapped over a stream."""
+        _, value = point
+        self._last = value
+        self._low = min(self._low, value)
+        self._high = max(self._high, value)
         self._sum += value
         self._count += 1
         return point

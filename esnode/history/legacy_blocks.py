@@ -49,6 +49,7 @@ def read_block(path: Path) -> LegacyBlock:
     digest = hashlib.sha256()
     decoder = msgspec.json.Decoder(_Sample)
     pairs: dict[str, array[float]] = {}
+    """By series key: timestamps and values in turn, which takes less memory than tuples."""
     invalid_count = 0
     first_error = ""
     with path.open("rb") as file:
@@ -78,5 +79,6 @@ def read_block(path: Path) -> LegacyBlock:
 
 
 def _by_time(flat: Sequence[float]) -> tuple[Sequence[float], Sequence[float]]:
+    """Sort interleaved timestamps and values by time, and keep one value for each time."""
     values = dict(sorted(zip(flat[::2], flat[1::2], strict=True)))
     return array("d", values), array("d", values.values())

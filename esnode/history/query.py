@@ -25,6 +25,13 @@ class _Block(NamedTuple):
     """None for the head."""
 
 
+class _Series(NamedTuple):
+    key: str
+    id: int
+    position: int | None
+    """In the rows of the head; None if the head lacks the series."""
+
+
 class Query:
     """The selected series between two inclusive times, as of the query's creation."""
 
@@ -37,11 +44,11 @@ class Query:
         with closing(connect(folder)) as db, transaction(db, "DEFERRED"):
             self.known_names: set[str] = set()
             """All recorded metrics, selected or not."""
-            self._series: list[tuple[str, int, int | None]] = []
-            for row in db.execute("SELECT key, id, position FROM series"):
-                self.known_names.add(row[0].partition("{")[0])
-                if any(selector.matches(row[0]) for selector in selectors):
-                    self._series.append(row)
+            self._series: list[_Series] = []
+            for key, series_id, position in db.execute("SELECT key, id, position FROM series"):
+                self.known_names.add(key.partition("{")[0])
+                if any(selector.matches(key) for selector in selectors):
+                    self._series.append(_Series(key, series_id, position))
             bounds = (from_ms, to_ms)
             self._head: dict[int, bytes] = dict(
                 db.execute("SELECT * FROM head WHERE at_ms BETWEEN ? AND ?", bounds)
@@ -54,7 +61,7 @@ class Query:
         if self._head:
             self._blocks.append(_Block(min(self._head), max(self._head), None))
         self._blocks.sort(key=lambda block: block.first_ms)
-        self._series.sort(key=lambda row: row[0].partition("{"))  # keeps families together
+        self._series.sort(key=lambda series: series.key.partition("{"))  # keeps families together
 
     def series(self) -> Iterator[tuple[str, Iterator[Point]]]:
         """Yield each key with its points in time order; read them before the next series."""
@@ -62,13 +69,15 @@ class Query:
         columns = head_columns(list(self._head.values()), positions)
         with closing(connect(self._folder)) as db:
             for key, series_id, position in self._series:
-                yield key, self._points(db, series_id, () if position is None else next(columns))
+                head_values = () if position is None else next(columns)
+                yield key, self._points(db, series_id, head_values)
 
     def _points(
         self, db: sqlite3.Connection, series_id: int, head_values: Sequence[float]
     ) -> Iterator[Point]:
         pending: dict[int, float] = {}  # merges blocks that overlap
         for block in self._blocks:
+            # Blocks are sorted by their start, so no later block has these times.
             for at_ms in sorted(at_ms for at_ms in pending if at_ms < block.first_ms):
                 yield at_ms, pending.pop(at_ms)
             samples = (
@@ -90,4 +99,7 @@ def _read_chunk(db: sqlite3.Connection, block: int, series: int) -> Iterable[tup
         "WHERE block = ? AND series = ?",
         (block, series),
     ).fetchone()
-    return () if row is None else zip(unpack(row[0]), unpack(row[1]), strict=False)
+    if row is None:
+        return ()
+    times, values = row
+    return zip(unpack(times), unpack(values), strict=False)

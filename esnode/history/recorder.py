@@ -26,7 +26,12 @@ STALL_SECONDS = 30.0
 
 
 class Recorder:
-    """Appends the latest metrics to the store once per `scrape_interval`."""
+    """Appends the latest metrics to the store once per `scrape_interval`.
+
+    `observe` runs on each tick and only wakes `run`, which calls `record` in a thread. A slow disk
+    therefore leaves a gap in the history and never delays a tick. After an error the store is
+    closed, and the next write opens it again.
+    """
 
     def __init__(
         self, folder: Path, config: Config, latest: Callable[[], tuple[float, bytes]]
@@ -55,6 +60,7 @@ class Recorder:
 
     def observe(self, snapshot: Snapshot) -> None:
         """Wake the writer if a sample is due. Ticks during a slow write become a gap."""
+        # The half second keeps a tick that comes slightly early from being skipped.
         if snapshot.taken_at_seconds - self._tick_seconds > self.interval_seconds - 0.5:
             self._tick_seconds = snapshot.taken_at_seconds
             self._due.set()
@@ -64,7 +70,8 @@ class Recorder:
         limiter = trio.CapacityLimiter(1)
         while True:
             await self._due.wait()
-            self._due, self._writing_since = trio.Event(), self._tick_seconds
+            self._due = trio.Event()
+            self._writing_since = self._tick_seconds
             await trio.to_thread.run_sync(
                 self.record,
                 self._tick_seconds,
@@ -77,7 +84,9 @@ class Recorder:
     def record(self, monotonic_seconds: float, unix_seconds: float, exposition: bytes) -> None:
         """Write one tick. Blocks. A failure is reported in `stats`, and the next tick retries."""
         try:
-            store = self._store = self._store or self._open()
+            if self._store is None:
+                self._store = self._open()
+            store = self._store
             store.prune(self._cutoff_ms(store, monotonic_seconds, unix_seconds))
             store.append(round(unix_seconds * 1000), parse_exposition(exposition))
             stats = HistoryStats(size_bytes=store.size_bytes(), dropped_count=store.dropped_series)
@@ -128,11 +137,12 @@ class Recorder:
 def parse_exposition(body: bytes) -> Iterator[tuple[str, float]]:
     """Yield the series and value of each line of the agent's own exposition."""
     for line in body.decode().split("\n"):
-        if line and line[0] != "#":
+        if line and not line.startswith("#"):
             series, _, value = line.rpartition(" ")
             yield series, float(value)
 
 
 def _is_damage(error: Exception) -> bool:
+    # The low byte of an extended result code is the primary code.
     code = getattr(error, "sqlite_errorcode", 0) & 0xFF
     return code in (sqlite3.SQLITE_CORRUPT, sqlite3.SQLITE_NOTADB)

@@ -29,9 +29,14 @@ class Selector:
         name = key.partition("{")[0]
         stem = self.name.removesuffix("*")
         spellings = (stem, f"esnode_{stem}")
-        if not (name in spellings if stem == self.name else name.startswith(spellings)):
+        is_prefix = stem != self.name
+        is_name_selected = name.startswith(spellings) if is_prefix else name in spellings
+        if not is_name_selected:
             return False
-        return not self.labels or self.labels.items() <= split_key(key)[1].items()
+        if not self.labels:
+            return True
+        _, labels = split_key(key)
+        return self.labels.items() <= labels.items()
 
 
 def series_key(name: str, labels: Mapping[str, str]) -> str:
@@ -69,6 +74,7 @@ def _unescape(text: str) -> str:
 
 
 def _match_all(pattern: re.Pattern[str], text: str) -> list[Sequence[str]]:
+    """Return the groups of consecutive matches, which must cover the whole text."""
     groups: list[Sequence[str]] = []
     position = 0
     while position < len(text):

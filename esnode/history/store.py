@@ -22,7 +22,12 @@ Chunk = tuple[str, bytes | None, bytes]
 
 
 class HistoryStore:
-    """An open history. Only one process may `append`. After an error, close and reopen it."""
+    """An open history. Only one process may `append`. After an error, close and reopen it.
+
+    `append` adds a row to the head, and seals a full head into a block; `database` describes both.
+    `prune` deletes whole blocks. Writes are refused while the history is at its size limit, or
+    while they would use the disk space that the agent's own state needs.
+    """
 
     def __init__(self, folder: Path, bytes_max: int) -> None:
         self._folder = folder
@@ -131,6 +136,7 @@ class HistoryStore:
         self._positions: dict[str, int] = {}
 
     def _fits_head(self, at_ms: int) -> bool:
+        """Whether a tick can join the head. A clock that has stepped back starts a new head."""
         return (
             self._times[-1] < at_ms < self._times[0] + HEAD_SPAN_MS
             and len(self._times) < HEAD_TICKS_MAX
@@ -138,6 +144,9 @@ class HistoryStore:
         )
 
     def _assign_position(self, text: str) -> int | None:
+        """Return a series' position in the head's rows, adding one if needed; None if it
+        is full.
+        """
         if len(self._positions) >= SERIES_MAX:
             return None
         key = series_key(*split_key(text))

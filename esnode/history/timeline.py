@@ -88,7 +88,8 @@ def merge(timelines: Mapping[str, Sequence[Event]]) -> list[Document]:
     merged: list[tuple[Event, list[str]]] = []
     latest: dict[tuple[str | None, ...], tuple[Event, list[str]]] = {}
     stopped_at: dict[str, float] = {}
-    for event, reporter in sorted(reports, key=lambda pair: (pair[0].unix_seconds, pair[0].id)):
+    reports.sort(key=_time_order)
+    for event, reporter in reports:
         if _follows_clean_stop(event, stopped_at):
             continue
         key = (event.kind, event.node, event.subject, event.record or event.after or event.reason)
@@ -108,7 +109,13 @@ def merge(timelines: Mapping[str, Sequence[Event]]) -> list[Document]:
     return [_describe(event, nodes) for event, nodes in merged]
 
 
+def _time_order(report: tuple[Event, str]) -> tuple[float, int]:
+    event, _ = report
+    return event.unix_seconds, event.id
+
+
 def _with_code(event: Event) -> Event:
+    """Derive the code of an event that an older agent stored without one."""
     if event.code:
         return event
     code, rack_change = decode_event(msgspec.structs.asdict(event))

@@ -38,7 +38,11 @@ RETRY_SECONDS = 5.0
 
 
 class TimelineLog:
-    """The durable copy of `ClusterEvents`."""
+    """The durable copy of `ClusterEvents`.
+
+    `run` appends new events to the file. `local` reads the file and the unwritten events under the
+    same lock, so that a query sees each event once. `cluster` merges the answers of all nodes.
+    """
 
     def __init__(self, folder: Path, events: ClusterEvents, peers: ClusterPeers) -> None:
         self._path = folder / FILE_NAME
@@ -50,18 +54,19 @@ class TimelineLog:
 
     async def run(self) -> None:
         """Append events as they occur. While the disk fails, they wait in memory."""
-        reported = ""
-        while new := await self._events.newer(self._written_id):
-            lines = b"".join(msgspec.json.encode(event) + b"\n" for event in _to_events(new))
+        logged_error = ""
+        while new_events := await self._events.newer(self._written_id):
+            lines = b"".join(msgspec.json.encode(event) + b"\n" for event in _to_events(new_events))
             write = partial(append_lines, self._path, lines, fsync=False, bytes_max=FILE_BYTES_MAX)
             try:
                 async with self._files:
                     await trio.to_thread.run_sync(write, abandon_on_cancel=True)
-                    self._written_id = int(str(new[-1]["id"]))
-                    reported = ""
+                    self._written_id = int(str(new_events[-1]["id"]))
+                    logged_error = ""
             except OSError as error:
-                if str(error) != reported:
-                    log.warning("timeline_not_persisted", detail=(reported := str(error)))
+                if str(error) != logged_error:
+                    logged_error = str(error)
+                    log.warning("timeline_not_persisted", detail=logged_error)
                 await trio.sleep(RETRY_SECONDS)
 
     async def local(self, wanted: EventFilter) -> NodeTimeline:

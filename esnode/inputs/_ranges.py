@@ -4,11 +4,22 @@ import re
 from collections import Counter
 from collections.abc import Iterable, Iterator
 from itertools import islice, product
+from typing import NamedTuple
 
 from cluster.base.errors import Malformed
 
 NAMES_MAX = 100_000
 _RANGE = re.compile(r"([0-9]{1,9})(?:-([0-9]{1,9}))?")
+
+_Frame = tuple[str, str | None]
+"""The text before and after one number in a name. The latter is None if there is no number."""
+
+
+class _Split(NamedTuple):
+    """A name, taken apart at one of its numbers."""
+
+    frame: _Frame
+    digits: str
 
 
 def expand_names(texts: Iterable[str]) -> list[str]:
@@ -16,22 +27,27 @@ def expand_names(texts: Iterable[str]) -> list[str]:
     names: list[str] = []
     for text in texts:
         for pattern in re.findall(r",((?:\[[^][]*\]|[^,])*)", f",{text}"):
-            found = [""]
-            for at, part in enumerate(re.split(r"\[([^][]*)\]", pattern)):
+            expanded = [""]
+            # The split alternates between literal text and the ranges between brackets.
+            for position, part in enumerate(re.split(r"\[([^][]*)\]", pattern)):
                 if "[" in part or "]" in part:
                     raise _invalid(pattern)
-                endings = islice(_numbers(part, pattern), NAMES_MAX + 1) if at % 2 else [part]
-                found = list(islice(map("".join, product(found, endings)), NAMES_MAX + 1))
-                if len(names) + len(found) > NAMES_MAX:
+                endings = islice(_numbers(part, pattern), NAMES_MAX + 1) if position % 2 else [part]
+                expanded = list(islice(map("".join, product(expanded, endings)), NAMES_MAX + 1))
+                if len(names) + len(expanded) > NAMES_MAX:
                     raise Malformed(f"{text[:60]!r} lists more than {NAMES_MAX:,} names")
-            names += found
+            names += expanded
     return names
 
 
 def _numbers(ranges: str, pattern: str) -> Iterator[str]:
     for text in ranges.split(","):
         match = _RANGE.fullmatch(text.strip())
-        if not match or (first := int(match[1])) > (last := int(match[2] or first)):
+        if not match:
+            raise _invalid(pattern)
+        first = int(match[1])
+        last = int(match[2] or first)
+        if first > last:
             raise _invalid(pattern)
         yield from (str(number).zfill(len(match[1])) for number in range(first, last + 1))
 
@@ -42,35 +58,48 @@ def _invalid(pattern: str) -> Malformed:
 
 def range_list(names: Iterable[str], runs_max: int = 8) -> str:
     """Write names as ranges. Those beyond `runs_max` runs of consecutive numbers are counted."""
-    splits = {
-        name: [
-            ((name[: m.start()], name[m.end() :]), m[0]) for m in re.finditer("[0-9]{1,9}", name)
-        ]
-        for name in names
-    }
-    shared = Counter(frame for some in splits.values() for frame, _ in some)
-    groups: dict[tuple[str, str | None], list[str]] = {}
-    for name, some in splits.items():  # vary the number that the most names differ in
-        frame, digits = max(some[::-1], key=lambda one: shared[one[0]], default=((name, None), ""))
-        groups.setdefault(frame, []).append(digits)
+    splits_by_name = {name: _splits(name) for name in names}
+    frame_counts = Counter(split.frame for splits in splits_by_name.values() for split in splits)
+    numbers_by_frame: dict[_Frame, list[str]] = {}
+    for name, splits in splits_by_name.items():
+        # Vary the number that the most names differ in; on a tie, the last number.
+        best = max(
+            reversed(splits),
+            key=lambda split: frame_counts[split.frame],
+            default=_Split((name, None), ""),
+        )
+        numbers_by_frame.setdefault(best.frame, []).append(best.digits)
+
     parts = []
-    left = len(splits)
-    for (before, after), numbers in groups.items():
+    unlisted_count = len(splits_by_name)
+    for (before, after), numbers in numbers_by_frame.items():
         if runs := list(islice(_runs(numbers), runs_max)):
             count = sum(map(len, runs))
-            text = ",".join(f"{run[0]}-{run[-1]}" if run[1:] else run[0] for run in runs)
-            parts.append(before + (f"[{text}]" if count > 1 else text) + (after or ""))
-            runs_max = runs_max - len(runs)
-            left = left - count
-    return ",".join(parts) + f" and {left:,} more" * bool(left)
+            text = ",".join(f"{run[0]}-{run[-1]}" if len(run) > 1 else run[0] for run in runs)
+            if count > 1:
+                text = f"[{text}]"
+            parts.append(before + text + (after or ""))
+            runs_max -= len(runs)
+            unlisted_count -= count
+    more = f" and {unlisted_count:,} more" if unlisted_count else ""
+    return ",".join(parts) + more
+
+
+def _splits(name: str) -> list[_Split]:
+    return [
+        _Split((name[: number.start()], name[number.end() :]), number[0])
+        for number in re.finditer("[0-9]{1,9}", name)
+    ]
 
 
 def _runs(numbers: list[str]) -> Iterator[list[str]]:
-    run, *rest = ([one] for one in sorted(numbers, key=lambda one: (len(one), one)))
-    for one in rest:
-        if one[0] == str(int(run[-1]) + 1).zfill(len(run[0])):
-            run += one
+    """Yield the runs of consecutive numbers that have the same zero padding."""
+    first, *others = sorted(numbers, key=lambda number: (len(number), number))
+    run = [first]
+    for number in others:
+        if number == str(int(run[-1]) + 1).zfill(len(run[0])):
+            run.append(number)
         else:
             yield run
-            run = one
+            run = [number]
     yield run

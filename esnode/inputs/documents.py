@@ -50,7 +50,8 @@ def decode_text(data: bytes | str, *, errors: str = "strict") -> str:
         except UnicodeDecodeError as error:
             line = error.object.count(b"\n", 0, error.start) + 1
             raise BadDocument(f"is not {encoding} text (line {line}); save it as UTF-8") from None
-    return data.lstrip("\ufeff").replace("\r\n" if "\n" in data else "\r", "\n")
+    line_end = "\r\n" if "\n" in data else "\r"
+    return data.lstrip("\ufeff").replace(line_end, "\n")
 
 
 def parse_toml(text: str) -> dict[str, Any]:
@@ -82,7 +83,9 @@ def parse_json(text: str) -> object:
         raise BadDocument(TOO_DEEP) from None
     except json.JSONDecodeError as error:
         hint = paste_hint(text)
-        if text[: error.pos].rstrip()[-1:] + text[error.pos : error.pos + 1] in (",}", ",]"):
+        character_before = text[: error.pos].rstrip()[-1:]
+        character_at = text[error.pos : error.pos + 1]
+        if character_before + character_at in (",}", ",]"):
             hint = "; remove the trailing comma"
         reason = f"is not JSON: {error.msg} (column {error.colno}){hint}"
         raise BadSyntax(error.lineno, reason) from None

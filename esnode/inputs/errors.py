@@ -34,12 +34,10 @@ def shortened_list(names: Sequence[str], count_max: int = 4, *, is_literal: bool
 
     `is_literal` prevents that, for names that the user must copy.
     """
-    if (
-        not is_literal
-        and len(names) > count_max
-        and "[" in (ranges := range_list(names, count_max))
-    ):
-        return ranges
+    if not is_literal and len(names) > count_max:
+        ranges = range_list(names, count_max)
+        if "[" in ranges:
+            return ranges
     more = f" and {len(names) - count_max} more" if len(names) > count_max else ""
     return ", ".join(names[:count_max]) + more
 

@@ -66,5 +66,5 @@ def _looks_like_yaml(text: str) -> bool:
 
 
 def _open_nonblocking(path: str, flags: int) -> int:
-    """A blocking open of a named pipe would wait for a writer forever."""
+    """Open without blocking, because opening a named pipe would wait for a writer forever."""
     return os.open(path, flags | system.NONBLOCK)

@@ -80,7 +80,12 @@ def parse_bytes(value: object, *, bare_unit_bytes: int = 1) -> int:
         raise BadValue("is not a size; write e.g. 40GiB or 500MB")
     is_count = scale == 1 or not unit
     # 64.000 MB is likely 64 GB, whereas 1.125 GiB is an ordinary fraction.
-    ambiguous = "." if is_count else ".," if scale < 10**9 else ","
+    if is_count:
+        ambiguous = "."
+    elif scale < 10**9:
+        ambiguous = ".,"
+    else:
+        ambiguous = ","
     amount = _decimal(number, unit, ambiguous=ambiguous)
     if is_count and amount != int(amount):
         raise BadValue("must be a whole number, or have a unit such as GiB")
@@ -107,6 +112,7 @@ def parse_seconds(value: object, *, bare_unit: str = "") -> float:
     total = Decimal(0)
     position = 0
     previous_scale = float("inf")
+    # Add up the terms, whose units must get smaller, as in `1h30m`.
     while position == 0 or position < len(text):
         term = _TERM.match(text, position)
         scale = _MILLISECONDS.get(term[2].lower()) if term else None
@@ -160,13 +166,15 @@ def _decimal(number: str, unit: str, *, ambiguous: str) -> Decimal:
     Fractions of a small unit are rare, so ``1,500 W`` is clear and ``1.500 W`` is suspect.
     For a large unit the reverse holds.
     """
-    either = _GROUPED_OR_DECIMAL.fullmatch(number)
-    if either and either[2] in ambiguous:
-        whole, separator, digits = either.groups()
+    grouped_or_decimal = _GROUPED_OR_DECIMAL.fullmatch(number)
+    if grouped_or_decimal and grouped_or_decimal[2] in ambiguous:
+        whole, separator, digits = grouped_or_decimal.groups()
+        # Suggest a decimal that does not have exactly three digits after its point.
         fraction = digits.rstrip("0") if digits.endswith("0") else f"{digits}0"
+        as_decimal = f"{whole}.{fraction}".rstrip(".")
         raise BadValue(
             f"is ambiguous: '{separator}' could be a decimal or a thousands separator; "
-            f"write {f'{whole}.{fraction}'.rstrip('.')}{unit} or {whole}{digits}{unit}"
+            f"write {as_decimal}{unit} or {whole}{digits}{unit}"
         )
     if grouped := _GROUPED.fullmatch(number):
         return Decimal(number.replace(grouped[1], ""))

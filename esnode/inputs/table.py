@@ -43,15 +43,18 @@ def parse_table(path: Path, parse: Callable[[Iterator[list[str]]], _Parsed]) -> 
 def _convert(lines: Iterator[list[str]], kind: type[Row]) -> list[Row]:
     header = [name.lower().replace(" ", "_") for name in next(lines, [])]
     for field in msgspec.structs.fields(kind):
-        if not field.required <= header.count(field.encode_name) <= 1:
+        count = header.count(field.encode_name)
+        if count > 1 or (field.required and not count):
             raise BadDocument(f"the header needs one column named {field.encode_name}")
-    texts = {field.encode_name for field in msgspec.structs.fields(kind) if field.type is str}
+    text_columns = {
+        field.encode_name for field in msgspec.structs.fields(kind) if field.type is str
+    }
     rows = []
     for cells in lines:
         if len(cells) < len(header) or any(cells[len(header) :]):
             raise BadDocument(f"has {len(cells)} columns; the header has {len(header)}")
         row = {
-            name: cell if name in texts or cell.lower() not in _UNKNOWN else None
+            name: cell if name in text_columns or cell.lower() not in _UNKNOWN else None
             for name, cell in zip(header, cells, strict=False)
         }
         rows.append(msgspec.convert(row, kind, strict=False))
@@ -64,9 +67,8 @@ def _read_text(path: Path) -> str:
     try:
         with open(path, "rb") as file:
             is_compressed = file.peek(2).startswith(b"\x1f\x8b")
-            data = (gzip.GzipFile(fileobj=file) if is_compressed else file).read(
-                TABLE_BYTES_MAX + 1
-            )
+            stream = gzip.GzipFile(fileobj=file) if is_compressed else file
+            data = stream.read(TABLE_BYTES_MAX + 1)
     except (OSError, EOFError, zlib.error) as error:
         raise BadDocument(getattr(error, "strerror", None) or f"is damaged: {error}") from None
     check_size(len(data), TABLE_BYTES_MAX)

@@ -59,8 +59,10 @@ def parse_time(text: str, now_unix_seconds: int, zone: tzinfo | None = None) -> 
     hour = int(match["hour"])
     try:
         if match["half"]:
+            # `%I` rejects an hour outside 1 to 12.
             hour = datetime.strptime(f"{hour} +0000", "%I %z").hour % 12
-            hour += 12 * (match["half"].lower() == "p")
+            if match["half"].lower() == "p":
+                hour += 12
         clock = time(hour, int(match["minute"] or 0), int(match["second"] or 0))
         day = date.fromisoformat(match["date"]) if match["date"] else None
     except ValueError:
@@ -89,8 +91,9 @@ def _parse_zone(text: str) -> tzinfo:
     if text.upper() in ("Z", "UTC", "GMT"):
         return UTC
     if match := _OFFSET.fullmatch(text):
-        offset = timedelta(hours=int(match[2]), minutes=int(match[3] or 0))
-        return timezone(offset if match[1] == "+" else -offset)
+        sign, hours, minutes = match.groups()
+        offset = timedelta(hours=int(hours), minutes=int(minutes or 0))
+        return timezone(offset if sign == "+" else -offset)
     if "/" not in text:
         raise BadValue(f"has an ambiguous or unknown time zone; write {_ZONES}")
     if _HOST_ZONES not in zoneinfo.TZPATH and "PYTHONTZPATH" not in os.environ:

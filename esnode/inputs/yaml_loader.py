@@ -76,9 +76,14 @@ class _Composer(yaml.SafeLoader):
         """Refuse ``[--steps, 1,000]``, but not a list that is written ``[0,1,2]`` throughout."""
         node = super().compose_sequence_node(anchor)
         pairs = list(pairwise(node.value if node.flow_style else ()))
-        tight = [(a, b) for a, b in pairs if b.start_mark.index == a.end_mark.index + 1]
-        continuation = "[0-9]" if len(tight) < len(pairs) else "0[0-9]"
-        for before, after in tight:
+        unspaced = [
+            (before, after)
+            for before, after in pairs
+            if after.start_mark.index == before.end_mark.index + 1
+        ]
+        # In a list without any spaces, only a leading zero shows that a number was split.
+        continuation = "[0-9]" if len(unspaced) < len(pairs) else "0[0-9]"
+        for before, after in unspaced:
             is_number = _is_plain(before) and _is_plain(after) and before.value[-1].isdigit()
             if is_number and re.match(continuation, after.value):
                 raise self._split_error(before, after)
@@ -120,6 +125,7 @@ class _Builder:
         raise _error(node, f"unsupported YAML tag {shortened(tag)!r}; remove it or quote the value")
 
     def _mapping(self, node: yaml.Node, path: str, depth: int, *, is_text: bool) -> object:
+        """Build a mapping. Its own keys override those that `<<` merges in."""
         own: dict[str, object] = {}
         merged: dict[str, object] = {}
         for key, value in node.value:

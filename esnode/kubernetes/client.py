@@ -86,6 +86,7 @@ class KubernetesClient:
             ) from None
 
     def _connect(self) -> httpx.AsyncClient:
+        """Read the credentials and return a client. Blocks."""
         settings = self.settings
         try:
             token = Path(settings.token_path).read_text("ascii", "replace").strip()
@@ -114,6 +115,7 @@ def _parse(data: bytes) -> Object:
 
 
 def _refusal(status: int, body: bytes) -> KubernetesError:
+    """Return the error for a failed response, naming any disruption budget that caused it."""
     try:
         failure = _parse(body)
         causes = (failure.get("details") or {}).get("causes", ())

@@ -87,16 +87,20 @@ async def find_members(client: KubernetesClient, port: int) -> tuple[str, ...]:
     nodes = (await client.request("GET", "/api/v1/nodes", params=params))["items"] or []
     random.Random().shuffle(nodes)
     hosts = [host for node in sorted(nodes, key=_is_down) if (host := _address_of(node))]
-    return tuple(f"[{host}]:{port}" if ":" in host else f"{host}:{port}" for host in hosts)[
-        :_SEEDS_MAX
-    ]
+    return tuple(
+        f"[{host}]:{port}" if ":" in host else f"{host}:{port}" for host in hosts[:_SEEDS_MAX]
+    )
 
 
 def _is_down(node: Object) -> bool:
     conditions = node["status"].get("conditions", ())
-    return not any((one["type"], one["status"]) == ("Ready", "True") for one in conditions)
+    return not any(
+        (condition["type"], condition["status"]) == ("Ready", "True") for condition in conditions
+    )
 
 
 def _address_of(node: Object) -> str:
     addresses = node["status"].get("addresses", ())
-    return next((one["address"] for one in addresses if one["type"] == "InternalIP"), "")
+    return next(
+        (address["address"] for address in addresses if address["type"] == "InternalIP"), ""
+    )

@@ -22,7 +22,12 @@ GPU_RESOURCES = ("nvidia.com/", "amd.com/gpu", "gpu.intel.com/")
 
 
 class PodWatch:
-    """The pods bound to this node."""
+    """Keeps the pods that are bound to this node, and collects the events that disrupt them.
+
+    One `Reflector` watches the pods, and another optionally watches Events. A disruption comes
+    either from a change of a pod's status, or from an Event about a known pod. `drain_events` hands
+    both kinds to the caller.
+    """
 
     def __init__(
         self, client: KubernetesClient, unix_clock: Callable[[], float], *, with_events: bool = True

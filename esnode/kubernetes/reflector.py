@@ -20,7 +20,11 @@ a restart of the API server does not make every agent list again."""
 
 
 class Reflector:
-    """Delivers every change of a collection."""
+    """Delivers every change of a collection.
+
+    It lists the collection once, and then watches from the version of the last change. It lists
+    again only if the server rejects that version, or sends an unexpected response.
+    """
 
     def __init__(
         self,
@@ -52,6 +56,7 @@ class Reflector:
             try:
                 await self._sync()
             except KubernetesError as error:
+                # An expired version is routine, so it is not reported as an error.
                 self._fail("" if error.status == HTTPStatus.GONE else str(error))
                 if error.status in _VERSION_REJECTED:
                     self._version = ""
@@ -64,6 +69,7 @@ class Reflector:
             delay = min(2 * delay, RETRY_SECONDS_MAX)
 
     async def _sync(self) -> None:
+        """List the collection if no version is known, then watch it until the server stops."""
         self._version = self._version or await self._list()
         params = self._params | {"resourceVersion": self._version}
         await self._client.watch(self._path, params, self._handle, self._on_accepted)
@@ -72,6 +78,7 @@ class Reflector:
         self.error = ""
 
     async def _list(self) -> str:
+        """Deliver every object, page by page, and return the collection's version."""
         uids = set()
         params = self._params | {"limit": str(PAGE_SIZE)}
         while True:

@@ -94,13 +94,15 @@ def served_metrics(
     aliases: Iterable[str], *, is_kubernetes: bool, has_dcgm_extras: bool = False
 ) -> tuple[Metric, ...]:
     """Return the canonical families followed by the enabled alias sets."""
-    metrics = METRICS[:-1]
+    metrics = METRICS[:-1]  # without `DROPPED`, which must stay last
     if "esnode-core" in aliases:
         metrics = tuple(map(with_index, metrics))
     for name, family in ALIASES.items():
         if name in aliases:
-            is_extended = has_dcgm_extras and family is DCGM
-            metrics = (*metrics, *(map(with_latest_labels, family) if is_extended else family))
+            if has_dcgm_extras and family is DCGM:
+                metrics += tuple(map(with_latest_labels, family))
+            else:
+                metrics += family
     if is_kubernetes:
         metrics = (*metrics, *KUBERNETES)
     return (*metrics, DROPPED)

@@ -27,8 +27,8 @@ def _age(status: SourceStatus, now: float) -> Value:
     return None if last is None else max(0.0, now - last)
 
 
-def _success(one: SourceOutcome) -> Value:
-    return None if one.state in ("pending", "unavailable") else one.state == "ok"
+def _success(result: SourceOutcome) -> Value:
+    return None if result.state in ("pending", "unavailable") else result.state == "ok"
 
 
 def _stalled_seconds(status: SourceStatus, now: float) -> Value:
@@ -38,7 +38,7 @@ def _stalled_seconds(status: SourceStatus, now: float) -> Value:
 
 def _disabled(view: MetricsView) -> Iterator[Sample]:
     disabled = set(view.snapshot.disabled)
-    running = dict.fromkeys(one.labels[0] for one in view.outcomes)
+    running = dict.fromkeys(result.labels[0] for result in view.outcomes)
     for collector in sorted({*disabled, *running}):
         yield (collector,), collector in disabled
 
@@ -82,12 +82,12 @@ AGENT = (
     *_family(
         ("collector", "target"),
         ("agent_collector_success", "gauge", "1 if the collector's last read succeeded; absent if the collector is unavailable.", outcome(_success)),
-        ("agent_collector_available", "gauge", "0 if the collector is unavailable on this host; /status gives the reason.", outcome(lambda one: one.state != "unavailable")),
+        ("agent_collector_available", "gauge", "0 if the collector is unavailable on this host; /status gives the reason.", outcome(lambda result: result.state != "unavailable")),
         ("agent_collector_duration_seconds", "gauge", "Duration of the last completed read.", source(lambda status, now: status.duration_seconds)),
         ("agent_collector_age_seconds", "gauge", "Time since the last successful read started.", source(_age)),
         ("agent_collector_stalled_seconds", "gauge", "Duration of the currently stalled read; 0 if none.", source(_stalled_seconds)),
-        ("agent_collector_errors_total", "counter", "Failed collector reads.", outcome(lambda one: one.errors_total)),
-        ("agent_collector_stalls_total", "counter", "Collector reads that exceeded their deadline.", outcome(lambda one: one.stalls_total)),
+        ("agent_collector_errors_total", "counter", "Failed collector reads.", outcome(lambda result: result.errors_total)),
+        ("agent_collector_stalls_total", "counter", "Collector reads that exceeded their deadline.", outcome(lambda result: result.stalls_total)),
     ),
     *_family(("collector",), ("agent_collector_disabled", "gauge", "1 when the configuration turns the collector off.", _disabled)),
     *_family(

@@ -70,7 +70,10 @@ def node_row(
 
     `successor` is the equivalent canonical family, if there is one.
     """
-    kind = "counter" if name.endswith("_total") else "info" if name.endswith("_info") else kind
+    if name.endswith("_total"):
+        kind = "counter"
+    elif name.endswith("_info"):
+        kind = "info"
     successor = successor or SUCCESSORS.get(name, "")
     text = f"Alias for node_exporter; use esnode_{successor}." if successor else NO_EQUIVALENT_HELP
     return Metric(name=f"node_{name}", kind=kind, help=text, group=group, labels=labels, read=read)

@@ -53,7 +53,8 @@ def with_index(metric: Metric) -> Metric:
     def read(view: MetricsView) -> Iterator[Sample]:
         index = {state.uuid: as_text(state.index) for state in view.snapshot.gpus}
         for labels, value in metric.read(view):
-            yield (labels[0], index.get(labels[0], ""), *labels[1:]), value
+            uuid, *others = labels
+            yield (uuid, index.get(uuid, ""), *others), value
 
     return replace(metric, labels=("uuid", "index", *metric.labels[1:]), read=read)
 
@@ -78,6 +79,7 @@ def _legacy(
     group: str,
     labels: Labels = (),
 ) -> Metric:
+    """Declare an esnode-core alias. `successor` is the canonical family."""
     return Metric(
         name=f"esnode_{name}", kind=kind, group=group, labels=labels, read=read,
         help=f"Alias for esnode-core; use {successor}.",
@@ -135,6 +137,8 @@ def _latency(snapshot: Snapshot) -> Iterator[Sample]:
 def _flag(
     kind: str, subjects: Callable[[Snapshot], Iterable[str]]
 ) -> Callable[[MetricsView], Iterable[Sample]]:
+    """Return a reader that yields, for each subject, whether it has a degradation flag."""
+
     def expand(snapshot: Snapshot) -> Iterator[Sample]:
         for subject in subjects(snapshot):
             yield (subject,), snapshot.health.has(kind, subject)
@@ -181,12 +185,12 @@ def _throttle(view: MetricsView) -> Iterator[Sample]:
     for state in view.snapshot.gpus:
         if state.reading is not None and state.reading.throttle_reasons is not None:
             active = state.reading.throttle_reasons
-            yield (state.uuid, "thermal"), any(r in _THERMAL for r in active)
-            yield (state.uuid, "power"), any(r in _POWER for r in active)
-            yield (
-                (state.uuid, "other"),
-                any(r not in (*_THERMAL, *_POWER, "gpu_idle") for r in active),
-            )
+            is_thermal = any(reason in _THERMAL for reason in active)
+            is_power = any(reason in _POWER for reason in active)
+            is_other = any(reason not in (*_THERMAL, *_POWER, "gpu_idle") for reason in active)
+            yield (state.uuid, "thermal"), is_thermal
+            yield (state.uuid, "power"), is_power
+            yield (state.uuid, "other"), is_other
 
 
 def _retired_pages(reading: GpuReading) -> int | None:
@@ -279,7 +283,7 @@ KUBERNETES = tuple(
     _legacy(f"gpu_{name}_compat", "gauge", _compat(get, get_mig), f"esnode_gpu_{successor}", group="gpu", labels=("gpu", "index"))
     for name, get, get_mig, successor in (
         ("utilization_percent", lambda r: times(r.utilization_ratio, 100), _mig_utilization, "utilization_ratio"),
-        ("memory_used_bytes", lambda r: r.memory_used_bytes, lambda one: one.memory_used_bytes, "memory_used_bytes"),
+        ("memory_used_bytes", lambda r: r.memory_used_bytes, lambda instance: instance.memory_used_bytes, "memory_used_bytes"),
         ("temperature_celsius", lambda r: r.temperature_celsius, None, "temperature_celsius"),
         ("power_watts", lambda r: r.power_watts, None, "power_watts"),
     )
@@ -316,8 +320,11 @@ def _dcgm(
                 elif not instances:
                     yield (*labels, "", ""), get(state)
                 else:
-                    for part in instances:
-                        yield (*labels, part.profile, str(part.gpu_instance)), get_mig(part)
+                    for instance in instances:
+                        yield (
+                            (*labels, instance.profile, str(instance.gpu_instance)),
+                            get_mig(instance),
+                        )
 
     names = _DCGM_LABELS if get_mig is None else (*_DCGM_LABELS, *_DCGM_INSTANCE_LABELS)
     return Metric(name=name, kind=kind, help=text, group="gpu", labels=names, read=read)
@@ -365,7 +372,9 @@ def _reason_bits(reading: GpuReading) -> int | None:
     if reading.throttle_reasons is None:
         return None
     return sum(
-        1 << THROTTLE_REASONS.index(r) for r in reading.throttle_reasons if r in THROTTLE_REASONS
+        1 << THROTTLE_REASONS.index(reason)
+        for reason in reading.throttle_reasons
+        if reason in THROTTLE_REASONS
     )
 
 

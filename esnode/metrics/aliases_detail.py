@@ -22,10 +22,10 @@ Expand = Callable[[GpuInstance, ComputeInstance], Iterable[tuple[Labels, Value]]
 
 def _errors(*severities: str) -> Callable[[GpuDetail], Value]:
     def count(reading: GpuDetail) -> Value:
-        errors = [
-            errors.errors_total for errors in reading.pcie_errors if errors.severity in severities
+        counts = [
+            entry.errors_total for entry in reading.pcie_errors if entry.severity in severities
         ]
-        return sum(errors) if errors else None
+        return sum(counts) if counts else None
 
     return count
 
@@ -54,10 +54,11 @@ def legacy_gpu(
 
 
 def _mig(view: MetricsView) -> Iterator[tuple[GpuState, GpuInstance, ComputeInstance]]:
+    """Yield each MIG compute instance, with its GPU and its GPU instance."""
     for state in view.snapshot.gpus:
         for instance in (state.detail.instances if state.detail else None) or ():
-            for inner in instance.compute_instances:
-                yield state, instance, inner
+            for compute in instance.compute_instances:
+                yield state, instance, compute
 
 
 def _legacy_mig(
@@ -67,10 +68,14 @@ def _legacy_mig(
     kind: Kind = "gauge",
     labels: Labels = ("mig",),
 ) -> Metric:
+    """Declare an esnode-core alias with the series that `expand` gives for each compute
+    instance.
+    """
+
     def read(view: MetricsView) -> Iterator[Sample]:
-        for state, instance, inner in _mig(view):
-            for more, value in expand(instance, inner):
-                yield (state.uuid, as_text(state.index), *more), value
+        for state, instance, compute in _mig(view):
+            for own_labels, value in expand(instance, compute):
+                yield (state.uuid, as_text(state.index), *own_labels), value
 
     return Metric(
         name=f"esnode_mig_{name}", kind=kind, group="gpu", read=read,
@@ -80,7 +85,8 @@ def _legacy_mig(
 
 
 def _value(get: Callable[[GpuInstance, ComputeInstance], Value]) -> Expand:
-    return lambda instance, inner: [((inner.uuid,), get(instance, inner))]
+    """Return an `Expand` with one series, labelled by the compute instance's UUID."""
+    return lambda instance, compute: [((compute.uuid,), get(instance, compute))]
 
 
 def _percent(instance: GpuInstance) -> Value:
@@ -93,6 +99,20 @@ def _uncorrected(instance: GpuInstance) -> Value:
     return sum(counts) if counts else None
 
 
+def _mig_info(instance: GpuInstance, compute: ComputeInstance) -> Iterator[Sample]:
+    yield (compute.uuid, compute.profile, as_text(instance.placement)), 1
+
+
+def _gpu_instance_info(instance: GpuInstance, compute: ComputeInstance) -> Iterator[Sample]:
+    if compute is instance.compute_instances[0]:  # once for each GPU instance
+        yield (str(instance.gpu_instance), instance.profile, as_text(instance.placement)), 1
+
+
+def _compute_instance_info(instance: GpuInstance, compute: ComputeInstance) -> Iterator[Sample]:
+    ids = (str(instance.gpu_instance), str(compute.compute_instance))
+    yield (*ids, compute.profile, as_text(compute.placement)), 1
+
+
 ESNODE_DETAIL = (
     legacy_gpu("gpu_pcie_correctable_errors_total", "counter", detail(_errors("correctable")), "gpu_pcie_errors_total"),
     legacy_gpu("gpu_pcie_uncorrectable_errors_total", "counter", detail(_errors("nonfatal", "fatal")), "gpu_pcie_errors_total"),
@@ -101,16 +121,16 @@ ESNODE_DETAIL = (
 )  # fmt: skip
 
 ESNODE_MIG = (
-    _legacy_mig("utilization_percent", _value(lambda instance, inner: _percent(instance)), "utilization_ratio"),
-    _legacy_mig("memory_used_bytes", _value(lambda instance, inner: instance.memory_used_bytes), "memory_used_bytes"),
-    _legacy_mig("memory_total_bytes", _value(lambda instance, inner: instance.memory_total_bytes), "memory_total_bytes"),
-    _legacy_mig("sm_count", _value(lambda instance, inner: inner.multiprocessor_count), "multiprocessors"),
-    _legacy_mig("ecc_uncorrected_total", _value(lambda instance, inner: _uncorrected(instance)), "ecc_errors_total", "counter"),
-    _legacy_mig("bar1_total_bytes", _value(lambda instance, inner: instance.bar1_total_bytes), "bar1_total_bytes"),
-    _legacy_mig("bar1_used_bytes", _value(lambda instance, inner: instance.bar1_used_bytes), "bar1_used_bytes"),
-    _legacy_mig("info", lambda instance, inner: [((inner.uuid, inner.profile, as_text(instance.placement)), 1)], "info", "info", ("mig", "profile", "placement")),
-    _legacy_mig("gpu_instance_info", lambda instance, inner: [((str(instance.gpu_instance), instance.profile, as_text(instance.placement)), 1)] if inner is instance.compute_instances[0] else (), "info", "info", ("gi", "profile", "placement")),
-    _legacy_mig("compute_instance_info", lambda instance, inner: [((str(instance.gpu_instance), str(inner.compute_instance), inner.profile, as_text(inner.placement)), 1)], "info", "info", ("gi", "ci", "profile", "placement")),
+    _legacy_mig("utilization_percent", _value(lambda instance, compute: _percent(instance)), "utilization_ratio"),
+    _legacy_mig("memory_used_bytes", _value(lambda instance, compute: instance.memory_used_bytes), "memory_used_bytes"),
+    _legacy_mig("memory_total_bytes", _value(lambda instance, compute: instance.memory_total_bytes), "memory_total_bytes"),
+    _legacy_mig("sm_count", _value(lambda instance, compute: compute.multiprocessor_count), "multiprocessors"),
+    _legacy_mig("ecc_uncorrected_total", _value(lambda instance, compute: _uncorrected(instance)), "ecc_errors_total", "counter"),
+    _legacy_mig("bar1_total_bytes", _value(lambda instance, compute: instance.bar1_total_bytes), "bar1_total_bytes"),
+    _legacy_mig("bar1_used_bytes", _value(lambda instance, compute: instance.bar1_used_bytes), "bar1_used_bytes"),
+    _legacy_mig("info", _mig_info, "info", "info", ("mig", "profile", "placement")),
+    _legacy_mig("gpu_instance_info", _gpu_instance_info, "info", "info", ("gi", "profile", "placement")),
+    _legacy_mig("compute_instance_info", _compute_instance_info, "info", "info", ("gi", "ci", "profile", "placement")),
 )  # fmt: skip
 
 
@@ -187,5 +207,5 @@ _DCGM_SUCCESSORS = {
 
 def with_successor(metric: Metric) -> Metric:
     """Append the canonical family's name to a DCGM alias's help text."""
-    ours = _DCGM_SUCCESSORS.get(metric.name.removeprefix("DCGM_FI_"), "gpu_activity_ratio")
-    return replace(metric, help=f"{metric.help.removesuffix('.')}; use esnode_{ours}.")
+    successor = _DCGM_SUCCESSORS.get(metric.name.removeprefix("DCGM_FI_"), "gpu_activity_ratio")
+    return replace(metric, help=f"{metric.help.removesuffix('.')}; use esnode_{successor}.")

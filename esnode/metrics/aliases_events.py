@@ -20,11 +20,14 @@ def _ecc(error: str) -> Callable[[MetricsView], Iterable[Sample]]:
 
 
 def _latest(view: MetricsView, *, is_xid: bool) -> dict[str, EventCount]:
-    """The last event of each GPU."""
+    """Return the last event of each GPU, or its last Xid."""
     counts = () if view.events is None else view.events.counts
     of_gpus = [count for count in counts if count.kind not in NODE_EVENT_KINDS]
     matching = [count for count in of_gpus if count.kind == XID or not is_xid]
-    return {count.device: count for count in sorted(matching, key=lambda c: c.last_at_unix_seconds)}
+    return {
+        count.device: count
+        for count in sorted(matching, key=lambda count: count.last_at_unix_seconds)
+    }
 
 
 def _last_xids(view: MetricsView) -> Iterator[Sample]:
@@ -42,7 +45,7 @@ def _dcgm_xids(view: MetricsView) -> Iterator[Sample]:
     if view.events is None:
         return
     latest = _latest(view, is_xid=True)
-    nothing = 0 if view.events.is_listening else None
+    code_without_xid = 0 if view.events.is_listening else None
     for state in view.snapshot.gpus:
         # A GPU that fell off the bus has no reading but must still be reported.
         identity = state.reading.identity if state.reading else state.last_identity
@@ -52,8 +55,9 @@ def _dcgm_xids(view: MetricsView) -> Iterator[Sample]:
                 str(identity.index), identity.uuid, as_text(identity.pci_bus_id).upper(),
                 f"nvidia{identity.index}", identity.name, view.hostname,
             )  # fmt: skip
-            code = last.code if last else nothing
-            yield (*labels, as_text(code), explain_xid(code).name if code else "No Error"), code
+            code = last.code if last else code_without_xid
+            message = explain_xid(code).name if code else "No Error"
+            yield (*labels, as_text(code), message), code
 
 
 def _switch_errors(view: MetricsView) -> Iterator[Sample]:

@@ -142,7 +142,11 @@ _MEMORY_ROWS = (
 
 
 def _disk(get: Callable[[BlockDeviceReading], Value]) -> Read:
-    return each(lambda s: (((d.device,), get(d)) for d in (s.disk.devices if s.disk else ())))
+    def expand(snapshot: Snapshot) -> Iterator[Sample]:
+        for device in snapshot.disk.devices if snapshot.disk else ():
+            yield (device.device,), get(device)
+
+    return each(expand)
 
 
 def _filesystem(get: Callable[[FilesystemReading], Value]) -> Read:
@@ -162,6 +166,8 @@ def _interface(attribute: str) -> Read:
 
 
 def _column(number: int) -> Read:
+    """Read a column of `/proc/net/dev` for each interface."""
+
     def expand(snapshot: Snapshot) -> Iterator[Sample]:
         for interface in snapshot.network.interfaces if snapshot.network else ():
             yield (interface.interface,), interface.columns[number]
@@ -237,7 +243,11 @@ def _edac(get: Callable[[MemoryErrorsReading], Value], *, is_by_row: bool) -> Re
 
 
 def _port(get: Callable[[RdmaPortReading], Value]) -> Read:
-    return each(lambda s: (((p.device, p.port), get(p)) for p in (s.rdma.ports if s.rdma else ())))
+    def expand(snapshot: Snapshot) -> Iterator[Sample]:
+        for port in snapshot.rdma.ports if snapshot.rdma else ():
+            yield (port.device, port.port), get(port)
+
+    return each(expand)
 
 
 def _port_counter(name: str, factor: int = 1) -> Read:
@@ -278,10 +288,14 @@ def _fans(snapshot: Snapshot) -> Iterator[Sample]:
 
 
 def _sensor_labels(snapshot: Snapshot) -> Iterator[Sample]:
-    hardware = snapshot.hardware
-    labels = [(t.chip, t.label, t.sensor) for t in (hardware.temperatures if hardware else ())]
-    labels += [(fan.chip, fan.label, fan.sensor) for fan in (hardware.fans if hardware else ())]
-    yield from ((label, 1) for label in labels if label[1])
+    if (hardware := snapshot.hardware) is None:
+        return
+    for sensor in hardware.temperatures:
+        if sensor.label:
+            yield (sensor.chip, sensor.label, sensor.sensor), 1
+    for fan in hardware.fans:
+        if fan.label:
+            yield (fan.chip, fan.label, fan.sensor), 1
 
 
 def _power(*, is_average: bool) -> Read:

@@ -6,6 +6,12 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from esnode.metrics.alias_rows import Read, node_row
 from esnode.metrics.model import Metric, Sample, Value, each, one
 from esnode.metrics.system import (
+    _arp_entries,
+    _bond_links,
+    _bond_links_up,
+    _nfs_requests,
+    _thermal_zones,
+    _unit_states,
     array_disks,
     core_throttles,
     named,
@@ -22,7 +28,13 @@ from esnode.metrics.system import (
 )
 from esnode.metrics.textfile import has_error, of_files
 from esnode.readings.snapshot import Snapshot
-from esnode.readings.system import NetworkDetail, ProcessorReading, RunQueueReading, SystemReading
+from esnode.readings.system import (
+    NetworkDetail,
+    ProcessorReading,
+    RunQueueReading,
+    SystemReading,
+    UnitsReading,
+)
 
 SOCKET_COUNTS = (
     "sockets_used", "TCP_inuse", "TCP_orphan", "TCP_tw", "TCP_alloc", "TCP_mem", "TCP_mem_bytes",
@@ -81,11 +93,13 @@ Documentation only: an alias that matches a pattern is still exported.
 
 
 def _cpus(get: Callable[[ProcessorReading], Value]) -> Read:
-    return of_system(lambda s: (((str(p.cpu),), get(p)) for p in s.processors))
+    return of_system(lambda system: (((str(cpu.cpu),), get(cpu)) for cpu in system.processors))
 
 
 def _queues(get: Callable[[RunQueueReading], Value]) -> Read:
-    return of_system(lambda s: (((str(q.cpu),), get(q)) for q in s.run_queues))
+    return of_system(
+        lambda system: (((str(queue.cpu),), get(queue)) for queue in system.run_queues)
+    )
 
 
 def _distribution(system: SystemReading) -> Iterator[Sample]:
@@ -139,8 +153,8 @@ def _nfs_packets(network: NetworkDetail) -> Iterable[Sample]:
 
 def _huge_pages(name: str) -> Read:
     def expand(snapshot: Snapshot) -> Iterator[Sample]:
-        for word, count in snapshot.memory.huge_pages if snapshot.memory else ():
-            if word == name:
+        for state, count in snapshot.memory.huge_pages if snapshot.memory else ():
+            if state == name:
                 yield (), count
 
     return each(expand)
@@ -150,18 +164,52 @@ def _device_errors(snapshot: Snapshot) -> Iterator[Sample]:
     """Yield an error flag per mount; device labels are empty if the mount never responded."""
     for status in snapshot.sources:
         if status.collector == "filesystem" and status.target and status.state != "pending":
-            mounts = (f.mount for f in snapshot.filesystems if f.mount.mountpoint == status.target)
+            mounts = (
+                filesystem.mount
+                for filesystem in snapshot.filesystems
+                if filesystem.mount.mountpoint == status.target
+            )
             mount = next(mounts, None)
             device = (mount.device, mount.filesystem_type) if mount else ("", "")
             yield (*device, status.target), status.state != "ok"
+
+
+def _current_clock_source(system: SystemReading) -> Iterator[Sample]:
+    if system.clock_source:
+        yield ("0", system.clock_source), 1
+
+
+def _available_clock_sources(system: SystemReading) -> Iterator[Sample]:
+    for name in system.clock_sources:
+        yield ("0", name), 1
+
+
+def _disks(system: SystemReading) -> Iterator[Sample]:
+    for disk in system.disks:
+        yield tuple(getattr(disk, name) for name in _DISK_LABELS), 1
+
+
+def _udp_queues(network: NetworkDetail) -> Iterator[Sample]:
+    for version, queue, queued_bytes in network.udp_queues_bytes:
+        yield (queue, version), queued_bytes
+
+
+def _tracked_connections_max(snapshot: Snapshot) -> Iterator[Sample]:
+    if snapshot.network:
+        yield (), snapshot.network.tracked_connections_max
+
+
+def _failed_units(units: UnitsReading) -> Iterator[Sample]:
+    for name in units.failed:
+        yield (name, "failed", ""), 1
 
 
 _SYSTEM = (
     node_row("os_info", of_system(_distribution), "os_info", group="system", labels=_OS_LABELS),
     node_row("os_version", of_system(_version), "os_info", group="system", labels=("id", "id_like", "name")),
     node_row("dmi_info", of_system(_board), "machine_info", group="system", labels=_BOARD_LABELS),
-    node_row("time_clocksource_current_info", of_system(lambda s: ((("0", s.clock_source), 1),) if s.clock_source else ()), "clock_source_info", group="system", labels=("device", "clocksource")),
-    node_row("time_clocksource_available_info", of_system(lambda s: ((("0", name), 1) for name in s.clock_sources)), group="system", labels=("device", "clocksource")),
+    node_row("time_clocksource_current_info", of_system(_current_clock_source), "clock_source_info", group="system", labels=("device", "clocksource")),
+    node_row("time_clocksource_available_info", of_system(_available_clock_sources), group="system", labels=("device", "clocksource")),
     node_row("filefd_allocated", one_of_system(lambda s: s.file_handles), "file_handles", group="system"),
     node_row("filefd_maximum", one_of_system(lambda s: s.file_handles_max), "file_handles_max", group="system"),
     node_row("entropy_available_bits", one_of_system(lambda s: s.entropy_available_bits), "entropy_available_bytes", group="system"),
@@ -174,8 +222,8 @@ _SYSTEM = (
     node_row("schedstat_running_seconds_total", _queues(lambda q: q.running_seconds_total), group="system", labels=("cpu",)),
     node_row("schedstat_waiting_seconds_total", _queues(lambda q: q.waiting_seconds_total), "cpu_waiting_seconds_total", group="system", labels=("cpu",)),
     node_row("schedstat_timeslices_total", _queues(lambda q: q.timeslices_total), group="system", labels=("cpu",)),
-    node_row("thermal_zone_temp", of_system(lambda s: (((z.zone, z.kind), z.temperature_celsius) for z in s.zones)), "thermal_zone_celsius", group="system", labels=("zone", "type")),
-    node_row("disk_info", of_system(lambda s: ((tuple(getattr(d, name) for name in _DISK_LABELS), 1) for d in s.disks)), "disk_info", group="system", labels=_DISK_LABELS),
+    node_row("thermal_zone_temp", of_system(_thermal_zones), "thermal_zone_celsius", group="system", labels=("zone", "type")),
+    node_row("disk_info", of_system(_disks), "disk_info", group="system", labels=_DISK_LABELS),
     node_row("md_disks", of_system(array_disks), "raid_disks", group="system", labels=("device", "state")),
     node_row("md_disks_required", of_arrays(lambda a: a.disks_required), "raid_disks_required", group="system", labels=("device",)),
     node_row("md_state", of_system(_array_states), "raid_state", group="system", labels=("device", "state")),
@@ -196,21 +244,21 @@ _NETWORK = (
     node_row("network_carrier_down_changes_total", of_links(lambda i: i.carrier_downs_total), "network_carrier_losses_total", group="network", labels=("device",)),
     node_row("network_receive_nohandler_total", of_links(lambda i: i.unwanted_packets_total), "network_rx_unwanted_packets_total", group="network", labels=("device",)),
     node_row("network_transmit_queue_length", of_links(lambda i: i.queue_length_max), "network_queue_length_max", group="network", labels=("device",)),
-    node_row("arp_entries", of_network(lambda n: (((name,), count) for name, count in n.neighbours)), "arp_entries", group="network", labels=("device",)),
-    node_row("bonding_slaves", of_network(lambda n: (((b.bond,), b.links) for b in n.bonds)), "bond_links", group="network", labels=("master",)),
-    node_row("bonding_active", of_network(lambda n: (((b.bond,), b.links_up) for b in n.bonds)), "bond_links_up", group="network", labels=("master",)),
-    node_row("udp_queues", of_network(lambda n: (((queue, version), count) for version, queue, count in n.udp_queues_bytes)), "udp_queues_bytes", group="network", labels=("queue", "ip")),
+    node_row("arp_entries", of_network(_arp_entries), "arp_entries", group="network", labels=("device",)),
+    node_row("bonding_slaves", of_network(_bond_links), "bond_links", group="network", labels=("master",)),
+    node_row("bonding_active", of_network(_bond_links_up), "bond_links_up", group="network", labels=("master",)),
+    node_row("udp_queues", of_network(_udp_queues), "udp_queues_bytes", group="network", labels=("queue", "ip")),
     *(node_row(f"sockstat_{name}", named(lambda n: n.sockets, name), group="network") for name in SOCKET_COUNTS),
     *(node_row(f"netstat_{name}", named_6(name), group="network", kind="untyped") for name in PROTOCOL_COUNTERS_6),
     node_row("nf_conntrack_entries", named(lambda n: n.tracking, "entries"), "tracked_connections", group="network"),
-    node_row("nf_conntrack_entries_limit", each(lambda s: (((), s.network.tracked_connections_max),) if s.network else ()), "tracked_connections_max", group="network"),
+    node_row("nf_conntrack_entries_limit", each(_tracked_connections_max), "tracked_connections_max", group="network"),
     *(node_row(f"nf_conntrack_stat_{name}", named(lambda n: n.tracking, name), group="network") for name in TRACKING_COUNTERS),
     node_row("nfs_connections_total", of_nfs(lambda n: n.connections_total), group="network"),
     node_row("nfs_packets_total", of_network(_nfs_packets), group="network", labels=("protocol",)),
     node_row("nfs_rpcs_total", of_nfs(lambda n: n.calls_total), "nfs_calls_total", group="network"),
     node_row("nfs_rpc_retransmissions_total", of_nfs(lambda n: n.retransmissions_total), "nfs_retransmissions_total", group="network"),
     node_row("nfs_rpc_authentication_refreshes_total", of_nfs(lambda n: n.authentication_refreshes_total), group="network"),
-    node_row("nfs_requests_total", of_network(lambda n: (((version, name), count) for version, name, count in (n.nfs.requests if n.nfs else ()))), "nfs_requests_total", group="network", labels=("proto", "method")),
+    node_row("nfs_requests_total", of_network(_nfs_requests), "nfs_requests_total", group="network", labels=("proto", "method")),
 )  # fmt: skip
 
 NODE_SYSTEM: tuple[Metric, ...] = (
@@ -220,6 +268,6 @@ NODE_SYSTEM: tuple[Metric, ...] = (
     *_NETWORK,
     node_row("textfile_mtime_seconds", of_files(lambda f: f.modified_time_seconds), "textfile_modified_time_seconds", group="textfile", labels=("file",)),
     node_row("textfile_scrape_error", one(has_error), "textfile_served", group="textfile"),
-    node_row("systemd_units", of_units(lambda u: (((state,), count) for state, count in u.states)), "systemd_units", group="units", labels=("state",)),
-    node_row("systemd_unit_state", of_units(lambda u: (((name, "failed", ""), 1) for name in u.failed)), "systemd_failed_unit", group="units", labels=("name", "state", "type")),
+    node_row("systemd_units", of_units(_unit_states), "systemd_units", group="units", labels=("state",)),
+    node_row("systemd_unit_state", of_units(_failed_units), "systemd_failed_unit", group="units", labels=("name", "state", "type")),
 )  # fmt: skip

@@ -9,6 +9,8 @@ _BASIC = frozenset({"cluster_members", "cluster_isolated"})
 
 
 def _one(get: Callable[[ClusterStats], Value]) -> Callable[[MetricsView], Iterable[Sample]]:
+    """Read one unlabelled series from the cluster's statistics."""
+
     def read(view: MetricsView) -> Iterator[Sample]:
         if view.cluster is not None:
             yield (), get(view.cluster)
@@ -19,6 +21,8 @@ def _one(get: Callable[[ClusterStats], Value]) -> Callable[[MetricsView], Iterab
 def _each(
     expand: Callable[[ClusterStats], Iterable[tuple[Labels, Value]]],
 ) -> Callable[[MetricsView], Iterable[Sample]]:
+    """Read the series that `expand` extracts from the cluster's statistics."""
+
     def read(view: MetricsView) -> Iterator[Sample]:
         if view.cluster is not None:
             yield from expand(view.cluster)

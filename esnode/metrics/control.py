@@ -9,6 +9,8 @@ from esnode.metrics.model import ControlStats, MetricsView, Sample, families
 def _each(
     get: Callable[[ControlStats], Iterable[Sample]],
 ) -> Callable[[MetricsView], Iterable[Sample]]:
+    """Read the series that `get` extracts from the controllers' statistics."""
+
     def read(view: MetricsView) -> Iterator[Sample]:
         if view.control is not None:
             yield from get(view.control)

@@ -18,6 +18,8 @@ Pick = Callable[[tuple[EventCount, ...]], Iterable[EventCount]]
 def _counted(
     pick: Pick, get: Callable[[EventCount], Value], *labels: str
 ) -> Callable[[MetricsView], Iterable[Sample]]:
+    """Read one series for each counter that `pick` selects, labelled by the named attributes."""
+
     def read(view: MetricsView) -> Iterator[Sample]:
         for count in () if view.events is None else pick(view.events.counts):
             yield tuple(str(getattr(count, label)) for label in labels), get(count)

@@ -27,22 +27,25 @@ _BASIC = frozenset({
 
 def _info(snapshot: Snapshot) -> Iterator[Sample]:
     inventory = snapshot.gpu_inventory
-    for gpu_ in inventory.gpus if inventory else ():
+    for identity in inventory.gpus if inventory else ():
         labels = (
-            gpu_.uuid, gpu_.index, gpu_.name, gpu_.vendor, gpu_.pci_bus_id, gpu_.serial,
-            gpu_.architecture, gpu_.vbios_version, gpu_.numa_node,
+            identity.uuid, identity.index, identity.name, identity.vendor, identity.pci_bus_id, identity.serial,
+            identity.architecture, identity.vbios_version, identity.numa_node,
         )  # fmt: skip
         yield tuple(as_text(label) for label in labels), 1
 
 
 def _driver(snapshot: Snapshot) -> Iterator[Sample]:
     inventory = snapshot.gpu_inventory
-    for part in (inventory.parts or (inventory,)) if inventory else ():
+    if not inventory:
+        return
+    for part in inventory.parts or (inventory,):
         versions = (part.driver_version, part.library_version, part.cuda_version)
         yield (part.driver, *map(as_text, versions)), 1
 
 
 def _reasons(reading: GpuReading) -> Iterator[tuple[Labels, Value]]:
+    """Yield every known throttle reason, and any other that is active."""
     if reading.throttle_reasons is not None:
         for reason in THROTTLE_REASONS:
             yield (reason,), reason in reading.throttle_reasons
@@ -102,7 +105,9 @@ def _process_memory(view: MetricsView) -> Iterator[Sample]:
     if not view.is_per_process:
         return
     for state in view.snapshot.gpus:
-        for process in state.reading.processes or () if state.reading else ():
+        if not state.reading:
+            continue
+        for process in state.reading.processes or ():
             labels = (state.uuid, str(process.pid), as_text(process.name), process.kind)
             yield labels, process.memory_used_bytes
 

@@ -56,8 +56,8 @@ def _links(
 def _link_info(view: MetricsView) -> Iterator[Sample]:
     for uuid, reading in view.details if view.is_per_link else ():
         for link in reading.links:
-            words = (link.link, link.state, link.version, link.peer_kind, link.peer)
-            yield (uuid, *map(as_text, words)), 1
+            labels = (link.link, link.state, link.version, link.peer_kind, link.peer)
+            yield (uuid, *map(as_text, labels)), 1
 
 
 def _neighbours(view: MetricsView) -> Iterator[Sample]:
@@ -74,12 +74,12 @@ def _neighbours(view: MetricsView) -> Iterator[Sample]:
 
 def pcie_utilization_ratio(reading: GpuReading, detail: GpuDetail) -> float | None:
     """Return traffic in the busier direction as a fraction of the link's current capacity."""
-    lane = _LANE_BYTES.get(reading.pcie_link_generation or 0)
+    lane_bytes_per_second = _LANE_BYTES.get(reading.pcie_link_generation or 0)
     sent = detail.pcie_transmit_bytes_per_second
     received = detail.pcie_receive_bytes_per_second
-    if not lane or not reading.pcie_link_width or sent is None or received is None:
+    if not lane_bytes_per_second or not reading.pcie_link_width or sent is None or received is None:
         return None
-    return min(1.0, max(sent, received) / (lane * reading.pcie_link_width))
+    return min(1.0, max(sent, received) / (lane_bytes_per_second * reading.pcie_link_width))
 
 
 def _fabric(reading: GpuDetail) -> Samples:
@@ -119,9 +119,9 @@ def compute_instances(
     """Read one series per MIG compute instance, labelled by both instance IDs."""
 
     def each(instance: GpuInstance) -> Samples:
-        for inner in instance.compute_instances:
-            labels, value = expand(instance, inner)
-            yield (str(inner.compute_instance), *labels), value
+        for compute in instance.compute_instances:
+            labels, value = expand(instance, compute)
+            yield (str(compute.compute_instance), *labels), value
 
     return instances(each)
 
@@ -166,6 +166,6 @@ GPU_DETAIL = (
     ),
     *_family(("uuid", "gpu_instance", "unit"), ("gpu_mig_activity_ratio", "gauge", "Fraction of the MIG instance's time or capacity in use, by unit (GPM).", instances(lambda instance: [((unit,), ratio) for unit, ratio in instance.activity]))),
     *_family(("uuid", "gpu_instance", "error", "location"), ("gpu_mig_ecc_errors_total", "counter", "Memory errors of the instance since the driver was loaded.", instances(lambda instance: [((count.error, count.location), count.errors_total) for count in instance.ecc]))),
-    *_family(("uuid", "gpu_instance", "compute_instance"), ("gpu_mig_multiprocessors", "gauge", "Streaming multiprocessors of the instance.", compute_instances(lambda instance, inner: ((), inner.multiprocessor_count)))),
-    *_family(("uuid", "gpu_instance", "compute_instance", "mig_uuid", "profile", "placement"), ("gpu_mig_info", "info", "Identity of each MIG instance; join on uuid and gpu_instance.", compute_instances(lambda instance, inner: ((inner.uuid, inner.profile, as_text(instance.placement)), 1)))),
+    *_family(("uuid", "gpu_instance", "compute_instance"), ("gpu_mig_multiprocessors", "gauge", "Streaming multiprocessors of the instance.", compute_instances(lambda instance, compute: ((), compute.multiprocessor_count)))),
+    *_family(("uuid", "gpu_instance", "compute_instance", "mig_uuid", "profile", "placement"), ("gpu_mig_info", "info", "Identity of each MIG instance; join on uuid and gpu_instance.", compute_instances(lambda instance, compute: ((compute.uuid, compute.profile, as_text(instance.placement)), 1)))),
 )  # fmt: skip

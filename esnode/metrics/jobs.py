@@ -7,6 +7,8 @@ from esnode.metrics.model import JobStats, MetricsView, Sample, Value, families
 
 
 def _one(get: Callable[[JobStats], Value]) -> Callable[[MetricsView], Iterable[Sample]]:
+    """Read one unlabelled series from the jobs' statistics."""
+
     def read(view: MetricsView) -> Iterator[Sample]:
         if view.jobs is not None:
             yield (), get(view.jobs)
@@ -17,6 +19,8 @@ def _one(get: Callable[[JobStats], Value]) -> Callable[[MetricsView], Iterable[S
 def _each(
     expand: Callable[[JobStats], Iterable[Sample]],
 ) -> Callable[[MetricsView], Iterable[Sample]]:
+    """Read the series that `expand` extracts from the jobs' statistics."""
+
     def read(view: MetricsView) -> Iterator[Sample]:
         if view.jobs is not None:
             yield from expand(view.jobs)
@@ -25,6 +29,7 @@ def _each(
 
 
 def _training(name: str) -> Callable[[MetricsView], Iterable[Sample]]:
+    """Read one training figure of each workload that counts steps."""
     return _each(lambda jobs: ((labels, figures[name]) for labels, figures in jobs.training))
 
 

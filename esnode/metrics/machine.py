@@ -14,6 +14,7 @@ from esnode.readings.hardware import (
 from esnode.readings.snapshot import Snapshot
 
 _BASIC = frozenset({"edac_errors_total", "rdma_up", "clock_synchronized"})
+_PORT_STATE_ACTIVE = 4
 
 PORT_ERRORS = (
     "symbol_error", "link_error_recovery", "link_downed", "port_rcv_errors",
@@ -52,7 +53,7 @@ def _rdma(expand: Callable[[RdmaReading], Iterable[Sample]]) -> Read:
 
 
 def _port(get: Callable[[RdmaPortReading], Value]) -> Read:
-    return _rdma(lambda f: (((port.device, port.port), get(port)) for port in f.ports))
+    return _rdma(lambda rdma: (((port.device, port.port), get(port)) for port in rdma.ports))
 
 
 def _port_counts(names: tuple[str, ...], attribute: str) -> Read:
@@ -98,17 +99,58 @@ def _taints(hardware: HardwareReading) -> Iterator[Sample]:
 
 def _health(attribute: str) -> Read:
     """Read a SMART attribute of each drive that reports health data."""
-    return _hardware(
-        lambda h: (((d.device,), getattr(d.health, attribute)) for d in h.drives if d.health)
-    )
+
+    def expand(hardware: HardwareReading) -> Iterator[Sample]:
+        for drive in hardware.drives:
+            if drive.health:
+                yield (drive.device,), getattr(drive.health, attribute)
+
+    return _hardware(expand)
 
 
 def _softnet(attribute: str) -> Read:
+    """Read a softnet counter, summed over the CPUs."""
+
     def expand(snapshot: Snapshot) -> Value:
         cpus = snapshot.network.softnet if snapshot.network else ()
         return sum(getattr(cpu, attribute) for cpu in cpus) if cpus else None
 
     return one(expand)
+
+
+def _drive_identities(hardware: HardwareReading) -> Iterator[Sample]:
+    for drive in hardware.drives:
+        yield (drive.device, drive.model, drive.serial, drive.firmware), 1
+
+
+def _drive_states(hardware: HardwareReading) -> Iterator[Sample]:
+    for drive in hardware.drives:
+        yield (drive.device, drive.state), 1
+
+
+def _drive_warnings(hardware: HardwareReading) -> Iterator[Sample]:
+    for drive in hardware.drives:
+        for warning in drive.health.warnings if drive.health else ():
+            yield (drive.device, warning), 1
+
+
+def _temperatures(hardware: HardwareReading) -> Iterator[Sample]:
+    for sensor in hardware.temperatures:
+        yield (sensor.chip, sensor.sensor, sensor.label), sensor.temperature_celsius
+
+
+def _fans(hardware: HardwareReading) -> Iterator[Sample]:
+    for fan in hardware.fans:
+        yield (fan.chip, fan.sensor, fan.label), fan.fan_speed_rpm
+
+
+def _kernel(hardware: HardwareReading) -> Iterator[Sample]:
+    if kernel := hardware.kernel:
+        yield (kernel.release, kernel.version, kernel.machine), 1
+
+
+def _is_port_active(port: RdmaPortReading) -> Value:
+    return None if port.state_number is None else port.state_number == _PORT_STATE_ACTIVE
 
 
 EDAC = (
@@ -119,8 +161,8 @@ EDAC = (
 
 HARDWARE: tuple[Metric, ...] = (
     *EDAC,
-    *_family("hardware", ("device", "model", "serial", "firmware"), ("nvme_info", "info", "Identity of an NVMe drive.", _hardware(lambda h: (((d.device, d.model, d.serial, d.firmware), 1) for d in h.drives)))),
-    *_family("hardware", ("device", "state"), ("nvme_state", "gauge", "1 for the NVMe controller's current state: live, resetting, connecting, deleting, dead.", _hardware(lambda h: (((d.device, d.state), 1) for d in h.drives)))),
+    *_family("hardware", ("device", "model", "serial", "firmware"), ("nvme_info", "info", "Identity of an NVMe drive.", _hardware(_drive_identities))),
+    *_family("hardware", ("device", "state"), ("nvme_state", "gauge", "1 for the NVMe controller's current state: live, resetting, connecting, deleting, dead.", _hardware(_drive_states))),
     *_family(
         "hardware", ("device",),
         ("nvme_wear_ratio", "gauge", "Fraction of the NVMe drive's rated endurance used; can exceed 1.", _health("wear_ratio")),
@@ -129,12 +171,12 @@ HARDWARE: tuple[Metric, ...] = (
         ("nvme_media_errors_total", "counter", "Unrecovered data integrity errors over the drive's lifetime.", _health("media_errors_total")),
         ("nvme_unsafe_shutdowns_total", "counter", "Power losses without a shutdown notification.", _health("unsafe_shutdowns_total")),
     ),
-    *_family("hardware", ("device", "warning"), ("nvme_warning", "gauge", "1 for each active NVMe critical warning: spare_low, temperature, reliability_degraded, read_only, backup_failed, persistent_memory.", _hardware(lambda h: (((d.device, warning), 1) for d in h.drives if d.health for warning in d.health.warnings)))),
+    *_family("hardware", ("device", "warning"), ("nvme_warning", "gauge", "1 for each active NVMe critical warning: spare_low, temperature, reliability_degraded, read_only, backup_failed, persistent_memory.", _hardware(_drive_warnings))),
     *_family("hardware", ("device", "kind", "error"), ("pcie_errors_total", "counter", "PCIe errors since boot (error: corrected, nonfatal, fatal) of network cards, drives, and any bridges with errors.", _hardware(_pcie))),
     *_family("hardware", ("chip", "driver"), ("hwmon_chip_info", "info", "Stable name and driver of each hwmon chip.", _hardware(lambda h: ((chip, 1) for chip in h.chips)))),
-    *_family("hardware", ("chip", "sensor", "label"), ("hwmon_temperature_celsius", "gauge", "Temperature by hwmon sensor.", _hardware(lambda h: (((t.chip, t.sensor, t.label), t.temperature_celsius) for t in h.temperatures)))),
-    *_family("hardware", ("chip", "sensor", "label"), ("hwmon_fan_speed_rpm", "gauge", "Fan speed by hwmon sensor.", _hardware(lambda h: (((f.chip, f.sensor, f.label), f.fan_speed_rpm) for f in h.fans)))),
-    *_family("hardware", ("release", "version", "machine"), ("kernel_info", "info", "Version of the running kernel.", _hardware(lambda h: (((h.kernel.release, h.kernel.version, h.kernel.machine), 1),) if h.kernel else ()))),
+    *_family("hardware", ("chip", "sensor", "label"), ("hwmon_temperature_celsius", "gauge", "Temperature by hwmon sensor.", _hardware(_temperatures))),
+    *_family("hardware", ("chip", "sensor", "label"), ("hwmon_fan_speed_rpm", "gauge", "Fan speed by hwmon sensor.", _hardware(_fans))),
+    *_family("hardware", ("release", "version", "machine"), ("kernel_info", "info", "Version of the running kernel.", _hardware(_kernel))),
     *_family("hardware", ("reason",), ("kernel_tainted", "gauge", "1 for each kernel taint flag that is set; NVIDIA's driver taints the kernel.", _hardware(_taints))),
 )  # fmt: skip
 
@@ -142,7 +184,7 @@ RDMA = (
     *_family("rdma", ("device", "type", "firmware", "board"), ("rdma_info", "info", "Identity of an InfiniBand or RoCE adapter.", _rdma(lambda f: ((adapter, 1) for adapter in f.adapters)))),
     *_family(
         "rdma", ("device", "port"),
-        ("rdma_up", "gauge", "1 when the port's link is active.", _port(lambda p: None if p.state_number is None else p.state_number == 4)),
+        ("rdma_up", "gauge", "1 when the port's link is active.", _port(_is_port_active)),
         ("rdma_rate_bytes_per_second", "gauge", "Link speed; a lower speed than on similar ports suggests a bad cable.", _port(lambda p: p.rate_bytes_per_second)),
         ("rdma_rx_bytes_total", "counter", "Bytes received on the port, including non-RDMA traffic.", _port(lambda p: p.receive_bytes_total)),
         ("rdma_tx_bytes_total", "counter", "Bytes sent.", _port(lambda p: p.transmit_bytes_total)),

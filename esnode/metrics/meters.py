@@ -8,6 +8,7 @@ from esnode.readings.meters import MeterStatus, Pue
 
 
 def _meter(get: Callable[[MeterStatus], Value]) -> Read:
+    """Read one series per meter, labelled by its ID and role."""
     return lambda view: [
         ((status.id, status.role), get(status))
         for status in (view.meters.meters if view.meters else ())
@@ -15,9 +16,10 @@ def _meter(get: Callable[[MeterStatus], Value]) -> Read:
 
 
 def _rack(get: Callable[[MeterStats], Value]) -> Read:
+    """Read one series for the rack, and one for each row or feed that has meters."""
     return lambda view: [
-        ((one.domain_id,), get(one))
-        for one in ((view.meters, *view.meters.domains) if view.meters else ())
+        ((stats.domain_id,), get(stats))
+        for stats in ((view.meters, *view.meters.domains) if view.meters else ())
     ]
 
 

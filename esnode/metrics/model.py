@@ -1,7 +1,10 @@
 """Metric family types and helpers for declaring them.
 
-A family reads its samples from a `MetricsView`; ``None`` values are omitted. There are no global gauges,
-so a removed device's series disappear.
+A family reads its samples from a `MetricsView`; ``None`` values are omitted. There are no global
+gauges, so a removed device's series disappear.
+
+The other modules declare families as tables, with one `Row` on each line. A row's reader is usually
+built by a helper from this module, such as `one`, `each` or `gpu`.
 """
 
 import re
@@ -286,12 +289,12 @@ class MetricsView:
         """The status of each source, without timings."""
         return tuple(
             SourceOutcome(
-                labels=(one.collector, one.target),
-                state=one.state,
-                errors_total=one.errors_total,
-                stalls_total=one.stalls_total,
+                labels=(status.collector, status.target),
+                state=status.state,
+                errors_total=status.errors_total,
+                stalls_total=status.stalls_total,
             )
-            for one in self.snapshot.sources
+            for status in self.snapshot.sources
         )
 
     @property
@@ -321,7 +324,9 @@ class Metric:
         """The OpenMetrics family name, which leaves out the sample suffix."""
         if self.kind == "counter":
             return self.name.removesuffix("_total")
-        return self.name.removesuffix("_info") if self.kind == "info" else self.name
+        if self.kind == "info":
+            return self.name.removesuffix("_info")
+        return self.name
 
     @property
     def successor(self) -> str | None:
@@ -432,8 +437,8 @@ def outcome(get: Callable[[SourceOutcome], Value]) -> Callable[[MetricsView], It
     """Read one series per collector and target from its `SourceOutcome`."""
 
     def read(view: MetricsView) -> Iterator[Sample]:
-        for one in view.outcomes:
-            yield one.labels, get(one)
+        for result in view.outcomes:
+            yield result.labels, get(result)
 
     return read
 

@@ -6,7 +6,9 @@ from esnode.metrics.model import MetricsView, PolicyStats, families
 
 
 def _stats(view: MetricsView) -> PolicyStats:
-    return (None if view.control is None else view.control.policy) or PolicyStats()
+    if view.control is None or view.control.policy is None:
+        return PolicyStats()
+    return view.control.policy
 
 
 _family = partial(families, "control")

@@ -13,6 +13,8 @@ _STATES = (
 
 
 def _one(get: Callable[[RackPowerStats], Value]) -> Callable[[MetricsView], Iterable[Sample]]:
+    """Read one unlabelled series from the power statistics."""
+
     def read(view: MetricsView) -> Iterator[Sample]:
         if view.rack_power is not None:
             yield (), get(view.rack_power)
@@ -23,6 +25,8 @@ def _one(get: Callable[[RackPowerStats], Value]) -> Callable[[MetricsView], Iter
 def _each(
     expand: Callable[[RackPowerStats], Iterable[tuple[Labels, Value]]],
 ) -> Callable[[MetricsView], Iterable[Sample]]:
+    """Read the series that `expand` extracts from the power statistics."""
+
     def read(view: MetricsView) -> Iterator[Sample]:
         if view.rack_power is not None:
             yield from expand(view.rack_power)

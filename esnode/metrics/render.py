@@ -103,14 +103,19 @@ class _Line:
         self.value: Value = None
         self.text = ""
         self.round = 0
+        """The number of the last rendering that had this series."""
 
 
 class _Family:
-    """A family's cached headers and lines."""
+    """Renders one family, and caches the result at two levels.
+
+    The whole text is reused while none of the view's attributes that the reader has accessed
+    changes. Otherwise the samples are read again, and only those with a new value are formatted.
+    """
 
     __slots__ = (
+        "_dependencies",
         "_lines",
-        "_looks_at",
         "_round",
         "_series_max",
         "_text",
@@ -130,14 +135,14 @@ class _Family:
         self._series_max = series_max
         self._lines: dict[Labels, _Line] = {}
         self._round = 0
-        self._looks_at: set[str] = set()
+        self._dependencies: set[str] = set()
         self._text: str | None = None
 
     def render(self, view: MetricsView, changed: frozenset[str]) -> str:
         """Return the sample lines, reading them again only if a dependency is in `changed`."""
-        if self._text is None or not self._looks_at.isdisjoint(changed):
+        if self._text is None or not self._dependencies.isdisjoint(changed):
             # Dependencies accumulate, because a reader may take different branches over time.
-            self._text = self._read(cast("MetricsView", AccessTracker(view, self._looks_at)))
+            self._text = self._read(cast("MetricsView", AccessTracker(view, self._dependencies)))
         return self._text
 
     def _read(self, view: MetricsView) -> str:
@@ -147,49 +152,52 @@ class _Family:
         exported, because scrapers reject duplicates. At the series limit, existing series take
         precedence over new ones so that they have no gaps.
         """
-        known = self._lines
-        number = self._round = self._round + 1
-        out: list[str] = []
-        late: dict[Labels, Value] = {}
+        known_lines = self._lines
+        self._round += 1
+        this_round = self._round
+        texts: list[str] = []
+        over_limit: dict[Labels, Value] = {}
         for labels, value in self.metric.read(view):
             if value is None:
                 continue
-            line = known.get(labels)
+            line = known_lines.get(labels)
             if line is None:
-                if len(known) >= self._series_max:
-                    late.setdefault(labels, value)
+                if len(known_lines) >= self._series_max:
+                    over_limit.setdefault(labels, value)
                     continue
-                line = known[labels] = _Line(self._prefix(labels))
-            elif line.round == number:
+                line = _Line(self._prefix(labels))
+                known_lines[labels] = line
+            elif line.round == this_round:
                 continue
             elif line.value == value:
-                line.round = number
-                out.append(line.text)
+                line.round = this_round
+                texts.append(line.text)
                 continue
-            self._write(line, value, out)
-        if late or len(known) > 2 * len(out) + 16:  # prune series of removed devices
+            self._write(line, value, texts)
+        if over_limit or len(known_lines) > 2 * len(texts) + 16:  # prune series of removed devices
             self._lines = {
-                labels: line for labels, line in known.items() if line.round == self._round
+                labels: line for labels, line in known_lines.items() if line.round == self._round
             }
-        self.dropped = len(late) and self._admit(late, out)
-        return "".join(out)
+        self.dropped = self._admit(over_limit, texts) if over_limit else 0
+        return "".join(texts)
 
-    def _write(self, line: _Line, value: float | int | bool, out: list[str]) -> None:
+    def _write(self, line: _Line, value: float | int | bool, texts: list[str]) -> None:
         if isinstance(value, float) and not math.isfinite(value):
             return  # omit NaN and infinity: they indicate a bug or a faulty sensor
         line.value = value
         line.text = f"{line.prefix}{format_value(value)}\n"
         line.round = self._round
-        out.append(line.text)
+        texts.append(line.text)
 
-    def _admit(self, late: dict[Labels, Value], out: list[str]) -> int:
+    def _admit(self, over_limit: dict[Labels, Value], texts: list[str]) -> int:
         """Add new series up to the limit; return the number dropped."""
         free_series = self._series_max - len(self._lines)
-        for labels, value in list(late.items())[:free_series]:
+        for labels, value in list(over_limit.items())[:free_series]:
             if value is not None:
-                line = self._lines[labels] = _Line(self._prefix(labels))
-                self._write(line, value, out)
-        return max(0, len(late) - free_series)
+                line = _Line(self._prefix(labels))
+                self._lines[labels] = line
+                self._write(line, value, texts)
+        return max(0, len(over_limit) - free_series)
 
     def _prefix(self, labels: Labels) -> str:
         if not labels:
@@ -249,12 +257,13 @@ class Exposition:
             return cached
         if is_gzip:
             plain = self.body(is_openmetrics=is_openmetrics, selection=selection)
-            compressed = gzip.compress(plain, GZIP_LEVEL, mtime=0)
+            body = gzip.compress(plain, GZIP_LEVEL, mtime=0)
         else:
-            compressed = self._plain(is_openmetrics, selection)
+            body = self._plain(is_openmetrics, selection)
+        # Each selection has up to four bodies: two formats, each plain and compressed.
         if len(self._bodies) < 4 * CACHED_SELECTIONS:
-            self._bodies[key] = compressed
-        return compressed
+            self._bodies[key] = body
+        return body
 
     def _plain(self, is_openmetrics: bool, selection: Selection) -> bytes:
         parts: list[str] = []
@@ -268,4 +277,4 @@ class Exposition:
         try:
             return body.encode()
         except UnicodeEncodeError:  # a non-UTF-8 file name must not fail the whole scrape
-            return _SURROGATES.sub(lambda odd: f"\\\\u{ord(odd[0]):x}", body).encode()
+            return _SURROGATES.sub(lambda surrogate: f"\\\\u{ord(surrogate[0]):x}", body).encode()

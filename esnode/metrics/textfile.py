@@ -19,22 +19,26 @@ def textfile_blocks(reading: TextfileReading | None, taken: Collection[str]) -> 
     for family in families:
         if family.name in taken:
             continue
-        bare = family.name.removesuffix("_total") if family.kind == "counter" else family.name
+        openmetrics_name = (
+            family.name.removesuffix("_total") if family.kind == "counter" else family.name
+        )
         # OpenMetrics treats `backups` and `backups_created` as parts of counter `backups_total`.
-        if bare != family.name and not names.isdisjoint((bare, f"{bare}_created")):
-            bare = family.name
+        if openmetrics_name != family.name and not names.isdisjoint(
+            (openmetrics_name, f"{openmetrics_name}_created")
+        ):
+            openmetrics_name = family.name
             family = replace(family, kind="untyped")
-        yield _block(family, bare)
+        yield _block(family, openmetrics_name)
 
 
-def _block(family: TextfileFamily, bare: str) -> Block:
+def _block(family: TextfileFamily, openmetrics_name: str) -> Block:
     name = family.name
     text = family.help or "Written by a script."
     kind = "unknown" if family.kind == "untyped" else family.kind
     metric = Metric(name=name, kind=family.kind, help=text, group=GROUP, read=lambda view: ())
     headers = (
         f"# HELP {name} {text}\n# TYPE {name} {family.kind}\n",
-        f"# HELP {bare} {_quoted(text)}\n# TYPE {bare} {kind}\n",
+        f"# HELP {openmetrics_name} {_quoted(text)}\n# TYPE {openmetrics_name} {kind}\n",
     )
     lines = (
         f"{name}{{{labels}}} {value}\n" if labels else f"{name} {value}\n"
@@ -50,7 +54,12 @@ def _quoted(text: str) -> str:
 
 def of_files(get: Callable[[TextfileStatus], Value]) -> Callable[[MetricsView], Iterable[Sample]]:
     """Read one series per textfile."""
-    return each(lambda s: (((f.file,), get(f)) for f in (s.textfile.files if s.textfile else ())))
+
+    def expand(snapshot: Snapshot) -> Iterator[Sample]:
+        for status in snapshot.textfile.files if snapshot.textfile else ():
+            yield (status.file,), get(status)
+
+    return each(expand)
 
 
 def has_error(snapshot: Snapshot) -> Value:

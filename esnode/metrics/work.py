@@ -12,19 +12,27 @@ Read = Callable[[MetricsView], Iterable[Sample]]
 
 
 def _group(get: Callable[[GroupUse], Value]) -> Read:
-    return each(lambda s: (((u.group.kind, u.group.name), get(u)) for u in s.work.groups))
+    def expand(snapshot: Snapshot) -> Iterator[Sample]:
+        for use in snapshot.work.groups:
+            yield (use.group.kind, use.group.name), get(use)
+
+    return each(expand)
 
 
 def _process(get: Callable[[ProcessUse], Value]) -> Read:
-    return each(
-        lambda s: (((str(u.process.pid), u.process.name), get(u)) for u in s.work.processes)
-    )
+    def expand(snapshot: Snapshot) -> Iterator[Sample]:
+        for use in snapshot.work.processes:
+            yield (str(use.process.pid), use.process.name), get(use)
+
+    return each(expand)
 
 
 def _slice(attribute: str) -> Read:
-    return each(
-        lambda s: (((reading.name,), getattr(reading, attribute)) for reading in s.work.slices)
-    )
+    def expand(snapshot: Snapshot) -> Iterator[Sample]:
+        for reading in snapshot.work.slices:
+            yield (reading.name,), getattr(reading, attribute)
+
+    return each(expand)
 
 
 def _cpu_energy(snapshot: Snapshot) -> Iterator[Sample]:

@@ -81,7 +81,8 @@ class Feature(Enum):
         self.release = release
         self.older_agent = older_agent
         self.handling = handling
-        self.version = f"{release[0]}.{release[1]}.0"
+        major, minor = release
+        self.version = f"{major}.{minor}.0"
 
 
 def lacks(feature: Feature, version: str | Release | None) -> bool:

@@ -56,7 +56,9 @@ def limit_control(
         return LimitControl.NONE
     if is_read_only:
         return LimitControl.FIRMWARE
-    if any(one.is_passing and one.what == "power_limit_enforced_watts" for one in absent):
+    if any(
+        absence.is_passing and absence.what == "power_limit_enforced_watts" for absence in absent
+    ):
         return LimitControl.UNKNOWN
     return LimitControl.FIXED if low_watts == high_watts else LimitControl.SETTABLE
 

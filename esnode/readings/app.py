@@ -63,7 +63,8 @@ def display_url(url: str) -> str:
         host = parts.hostname or ""
         port = "" if parts.port is None else f":{parts.port}"
     except ValueError:
-        host = port = ""
+        host = ""
+        port = ""
     if not host:
         # Any part of an unparsable URL may be a password.
         return "malformed-url"

@@ -164,47 +164,46 @@ def warning_meanings() -> dict[str, str]:
     return dict(sorted((meanings | {code.value: code.meaning for code in WarningCode}).items()))
 
 
-_E = EventCode
 _BY_KIND = {
-    "member": _E.MEMBER_CHANGED,
-    "equivocation": _E.MEMBER_EQUIVOCATED,
-    "pause": _E.AGENT_PAUSED,
-    "alarm": _E.CLUSTER_ALARM,
-    "operator": _E.OPERATOR_COMMAND,
-    "power": _E.POWER_NOTICE,
-    "heat": _E.THERMAL_ACTION,
-    "gpu": _E.GPU_NOTICE,
-    "rca": _E.GPU_SLOWED,
-    "risk": _E.RISK_CHANGED,
-    "control": _E.CONTROL_NOTICE,
-    "policy": _E.POLICY_NOTICE,
-    "job": _E.JOB_CHANGED,
+    "member": EventCode.MEMBER_CHANGED,
+    "equivocation": EventCode.MEMBER_EQUIVOCATED,
+    "pause": EventCode.AGENT_PAUSED,
+    "alarm": EventCode.CLUSTER_ALARM,
+    "operator": EventCode.OPERATOR_COMMAND,
+    "power": EventCode.POWER_NOTICE,
+    "heat": EventCode.THERMAL_ACTION,
+    "gpu": EventCode.GPU_NOTICE,
+    "rca": EventCode.GPU_SLOWED,
+    "risk": EventCode.RISK_CHANGED,
+    "control": EventCode.CONTROL_NOTICE,
+    "policy": EventCode.POLICY_NOTICE,
+    "job": EventCode.JOB_CHANGED,
 }
 _BY_STATE: dict[tuple[str, str | None], EventCode] = {
-    ("self", "alive"): _E.AGENT_STARTED,
-    ("self", "left"): _E.NODE_LEFT,
-    ("self", "removed"): _E.NODE_REMOVED,
-    ("member", "stopped"): _E.AGENT_STOPPED,
-    ("job", "submitted"): _E.JOB_SUBMITTED,
-    ("job", "started"): _E.JOB_STARTED,
-    ("job", "stopping"): _E.JOB_STOPPING,
-    ("job", "queued again"): _E.JOB_REQUEUED,
-    ("job", "ended"): _E.JOB_ENDED,
-    ("job", "reclaimed"): _E.JOB_RECLAIMED,
-    ("job", "overtaken"): _E.JOB_OVERTAKEN,
-    ("job", "moving"): _E.MIGRATION_ADVANCED,
-    ("job", "moved"): _E.MIGRATION_COMPLETED,
-    ("job", "placed"): _E.MIGRATION_COMPLETED,
-    ("job", "not moved"): _E.MIGRATION_ABORTED,
-    ("job", "came back"): _E.MIGRATION_RETURNED,
-    ("job", "came"): _E.MIGRATION_RECEIVED,
-    ("job", "declined"): _E.MIGRATION_DECLINED,
+    ("self", "alive"): EventCode.AGENT_STARTED,
+    ("self", "left"): EventCode.NODE_LEFT,
+    ("self", "removed"): EventCode.NODE_REMOVED,
+    ("member", "stopped"): EventCode.AGENT_STOPPED,
+    ("job", "submitted"): EventCode.JOB_SUBMITTED,
+    ("job", "started"): EventCode.JOB_STARTED,
+    ("job", "stopping"): EventCode.JOB_STOPPING,
+    ("job", "queued again"): EventCode.JOB_REQUEUED,
+    ("job", "ended"): EventCode.JOB_ENDED,
+    ("job", "reclaimed"): EventCode.JOB_RECLAIMED,
+    ("job", "overtaken"): EventCode.JOB_OVERTAKEN,
+    ("job", "moving"): EventCode.MIGRATION_ADVANCED,
+    ("job", "moved"): EventCode.MIGRATION_COMPLETED,
+    ("job", "placed"): EventCode.MIGRATION_COMPLETED,
+    ("job", "not moved"): EventCode.MIGRATION_ABORTED,
+    ("job", "came back"): EventCode.MIGRATION_RETURNED,
+    ("job", "came"): EventCode.MIGRATION_RECEIVED,
+    ("job", "declined"): EventCode.MIGRATION_DECLINED,
 }
 
 
 def default_event_code(kind: str, state: str | None) -> EventCode:
     """Return the code that follows from an event's `kind`, and its `step` or `after`."""
-    return _BY_STATE.get((kind, state)) or _BY_KIND.get(kind, _E.OTHER)
+    return _BY_STATE.get((kind, state)) or _BY_KIND.get(kind, EventCode.OTHER)
 
 
 class EventMessage(str):

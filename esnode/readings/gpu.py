@@ -22,6 +22,8 @@ _IDLE_PERFORMANCE_STATE = 8
 _DESKTOP_OVERHEAD_BYTES = 1024**3
 """Beside a desktop, this much memory without an owner is frame buffers and unlisted programs."""
 _COLD_CELSIUS = 55
+_UNKNOWN_LIMIT_WATTS_MAX = 5000.0
+"""The highest plausible draw of a GPU that reports no limit."""
 _JOB_KINDS = ("esnode", "slurm", "kubernetes")
 
 
@@ -103,9 +105,10 @@ class ProcessOwner:
     @property
     def line(self) -> str:
         """A display name such as ``Slurm job 42``."""
-        words = {"slurm": "Slurm job ", "kubernetes": "pod ", "esnode": "job "}
-        is_plain = self.kind in ("systemd", "process")
-        return words.get(self.kind, "" if is_plain else f"{self.kind} ") + self.name
+        if self.kind in ("systemd", "process"):
+            return self.name
+        prefixes = {"slurm": "Slurm job ", "kubernetes": "pod ", "esnode": "job "}
+        return prefixes.get(self.kind, f"{self.kind} ") + self.name
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -311,8 +314,9 @@ class GpuReading:
         unlisted_bytes = self.memory_used_bytes - (self.memory_reserved_bytes or 0) - listed_bytes
         has_display = any(process.kind == "graphics" for process in desktop)
         is_overhead = has_display and unlisted_bytes <= _DESKTOP_OVERHEAD_BYTES
-        is_desktops = is_overhead or not self.capabilities.has_memory_owners
-        return listed_bytes + (max(0, unlisted_bytes) if is_desktops else 0)
+        if is_overhead or not self.capabilities.has_memory_owners:
+            return listed_bytes + max(0, unlisted_bytes)
+        return listed_bytes
 
     @property
     def why_no_limit(self) -> Absence | None:
@@ -324,13 +328,17 @@ class GpuReading:
         missing = [field for field in fields if getattr(self, field) is None]
         if not missing:
             return None
-        return next((one for one in self.absent if one.what in (*missing, EVERYTHING)), None)
+        return next(
+            (absence for absence in self.absent if absence.what in (*missing, EVERYTHING)), None
+        )
 
     @property
     def plausible_watts_max(self) -> float:
         """The highest draw that is not a sensor fault. Brief peaks do exceed the highest limit."""
         limit = max(self.power_limit_max_watts or 0.0, self.power_limit_default_watts or 0.0)
-        return 2 * max(limit, self.power_limit_enforced_watts or 0.0) if limit else 5000.0
+        if not limit:
+            return _UNKNOWN_LIMIT_WATTS_MAX
+        return 2 * max(limit, self.power_limit_enforced_watts or 0.0)
 
     @property
     def power_watts(self) -> float | None:

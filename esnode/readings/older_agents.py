@@ -10,34 +10,32 @@ from typing import Any
 
 from esnode.readings.codes import INTENDED_LIMITS, EventCode, ReasonCode, default_event_code
 
-_E = EventCode
-_R = ReasonCode
 _LIMIT = r"temporary limit (\S+) of rack (\S+)"
 _EVENTS = {
     "power": (
-        (_E.THROTTLE_CHANGED, r"(\S+): emergency power throttle is now ([\d.]+)%"),
-        (_E.OVERLOAD_BEGAN, r"(\S+): overload began"),
-        (_E.OVERLOAD_ENDED, r"(\S+): overload ended"),
-        (_E.LIMIT_BEGAN, _LIMIT + " began"),
-        (_E.LIMIT_ENDED, _LIMIT + " ended"),
-        (_E.GATE_CLOSED, "The power gate is closed"),
-        (_E.GATE_OPENED, "The power gate is open again"),
-        (_E.CAP_OBEYED, "The node no longer exceeds its cap"),
-        (_E.BUDGET_MET, "The node no longer exceeds its continuous budget"),
+        (EventCode.THROTTLE_CHANGED, r"(\S+): emergency power throttle is now ([\d.]+)%"),
+        (EventCode.OVERLOAD_BEGAN, r"(\S+): overload began"),
+        (EventCode.OVERLOAD_ENDED, r"(\S+): overload ended"),
+        (EventCode.LIMIT_BEGAN, _LIMIT + " began"),
+        (EventCode.LIMIT_ENDED, _LIMIT + " ended"),
+        (EventCode.GATE_CLOSED, "The power gate is closed"),
+        (EventCode.GATE_OPENED, "The power gate is open again"),
+        (EventCode.CAP_OBEYED, "The node no longer exceeds its cap"),
+        (EventCode.BUDGET_MET, "The node no longer exceeds its continuous budget"),
     ),
     "heat": (
-        (_E.THERMAL_RECOVERED, r"GPU \S+ is ok, was "),
-        (_E.THERMAL_CHANGED, r"GPU \S+ is [\w ]+, was "),
+        (EventCode.THERMAL_RECOVERED, r"GPU \S+ is ok, was "),
+        (EventCode.THERMAL_CHANGED, r"GPU \S+ is [\w ]+, was "),
     ),
 }
 """By kind. The groups make up the event's `rack_change`."""
 _CAUSES = {
-    "by the rack's power budget": _R.LIMITED_BY_BUDGET,
-    "by the rack's emergency throttle": _R.LIMITED_BY_THROTTLE,
-    "by an efficiency policy": _R.LIMITED_BY_POLICY,
-    "by the job's own request": _R.LIMITED_BY_JOB,
-    "by `esnode power calibrate`": _R.LIMITED_BY_CALIBRATION,
-    "by a program other than esnode": _R.LIMITED_EXTERNALLY,
+    "by the rack's power budget": ReasonCode.LIMITED_BY_BUDGET,
+    "by the rack's emergency throttle": ReasonCode.LIMITED_BY_THROTTLE,
+    "by an efficiency policy": ReasonCode.LIMITED_BY_POLICY,
+    "by the job's own request": ReasonCode.LIMITED_BY_JOB,
+    "by `esnode power calibrate`": ReasonCode.LIMITED_BY_CALIBRATION,
+    "by a program other than esnode": ReasonCode.LIMITED_EXTERNALLY,
 }
 
 
@@ -48,7 +46,10 @@ def _is_spec_rejection(reason: str) -> bool:
 
 def event_code(event: Mapping[str, Any]) -> str:
     """Return the code of a timeline event."""
-    return str(event.get("code") or decode_event(event)[0])
+    if code := event.get("code"):
+        return str(code)
+    decoded, _ = decode_event(event)
+    return str(decoded)
 
 
 def decode_event(event: Mapping[str, Any]) -> tuple[EventCode, str | None]:
@@ -59,16 +60,19 @@ def decode_event(event: Mapping[str, Any]) -> tuple[EventCode, str | None]:
         if match := re.match(pattern, reason):
             return code, " ".join(match.groups()) or None
     if kind == "rca" and is_intended_capping(reason):
-        return _E.GPU_CAPPED, None
+        return EventCode.GPU_CAPPED, None
     if kind == "job" and job_step(event).startswith("second copy"):
-        return _E.REPLACEMENT_ADVANCED, None
+        return EventCode.REPLACEMENT_ADVANCED, None
     state = job_step(event) if kind == "job" else str(event.get("after"))
     return default_event_code(kind, state), None
 
 
 def job_step(event: Mapping[str, Any]) -> str:
     """Return the `step` of a job event."""
-    return str(event.get("step") or str(event.get("reason") or "").partition(": ")[0])
+    if step := event.get("step"):
+        return str(step)
+    step, _, _ = str(event.get("reason") or "").partition(": ")
+    return step
 
 
 def cause_code(cause: Mapping[str, Any]) -> str | None:
@@ -103,7 +107,7 @@ def migration_cause(migration: Mapping[str, Any]) -> str:
 
 def absence_code(code: str, reason: str) -> str:
     """Return the code of a device's absence, which a power helper reports."""
-    return code or (_R.NVML_MISSING if "libnvidia-ml.so.1 not found" in reason else "")
+    return code or (ReasonCode.NVML_MISSING if "libnvidia-ml.so.1 not found" in reason else "")
 
 
 def is_write_result_unknown(reason: str) -> bool:
@@ -114,7 +118,9 @@ def is_write_result_unknown(reason: str) -> bool:
 def start_error(text: str) -> str:
     """Return the error in a job's stored reason, or a supervisor's `end`, if the start failed."""
     phrase, _, error = text.partition(": ")
-    return error or phrase if phrase == "cannot start" else ""
+    if phrase != "cannot start":
+        return ""
+    return error or phrase
 
 
 def parse_release(version: str) -> tuple[int, int] | None:

@@ -37,7 +37,7 @@ class ThermalLevel(IntEnum):
     @property
     def word(self) -> str:
         """The name used in output; `SEVERE` is reported as ``hot``."""
-        return {ThermalLevel.SEVERE: "hot"}.get(self, self.name.lower())
+        return "hot" if self is ThermalLevel.SEVERE else self.name.lower()
 
 
 RISING = (ThermalLevel.WARM, ThermalLevel.HOT, ThermalLevel.SEVERE, ThermalLevel.CRITICAL)
@@ -72,8 +72,8 @@ class ThermalThresholds:
             return ThermalLevel.OK  # fast path
         reached = ThermalLevel.OK
         for level in RISING:
-            begins = self.set_celsius(level)
-            if begins is not None and celsius >= begins:
+            threshold = self.set_celsius(level)
+            if threshold is not None and celsius >= threshold:
                 reached = level
         return reached
 
@@ -117,10 +117,10 @@ class SensorTemperature:
 
     def is_clear_of(self, level: ThermalLevel, *, reset_celsius: float) -> bool:
         """Whether the temperature is more than `reset_celsius` below the level (hysteresis)."""
-        begins = self.scale.set_celsius(level)
+        threshold = self.scale.set_celsius(level)
         if self.sensor == "inlet":  # else a steady 36 C would keep a cooled GPU excluded forever
             reset_celsius = 0.0
-        return begins is None or self.celsius < begins - reset_celsius
+        return threshold is None or self.celsius < threshold - reset_celsius
 
     @property
     def line(self) -> str:
@@ -177,6 +177,8 @@ class ThermalSample:
 
     def _core(self) -> SensorTemperature | None:
         if self.margin_celsius is not None:
+            # The margin counts down to the limit, so its negation is a temperature whose limit is
+            # 0.
             return SensorTemperature(
                 sensor="margin", celsius=-self.margin_celsius, scale=thresholds_below(0.0)
             )
@@ -194,7 +196,7 @@ class ThermalSample:
 
 def worst_of(warmths: Iterable[SensorTemperature]) -> SensorTemperature | None:
     """Return the first sensor with the highest severity."""
-    return max(warmths, key=lambda warmth: warmth.level, default=None)
+    return max(warmths, key=lambda temperature: temperature.level, default=None)
 
 
 def thermal_sample(

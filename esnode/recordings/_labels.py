@@ -25,7 +25,9 @@ def normalized(labels: Labels) -> Labels:
 
 def value_of(labels: Labels, name: str) -> str:
     """Return a label's value, whatever the case of its name; empty if it is absent."""
-    return labels.get(name) or next((v for k, v in labels.items() if k.lower() == name.lower()), "")
+    if value := labels.get(name):
+        return value
+    return next((value for key, value in labels.items() if key.lower() == name.lower()), "")
 
 
 def origin_of(labels: Labels, node_labels: Sequence[str]) -> Origin:
@@ -41,5 +43,7 @@ def describe_labels(label_sets: Iterable[Labels]) -> str:
         for name in labels.keys() - {"__name__", *GPU_LABELS, *INDEX_LABELS}:
             values[name].add(shortened(labels[name], 30))
     names = sorted(values, key=lambda name: (name not in ("rack", *metrics.NODE_LABELS), name))
-    described = [f"{n} ({shortened_list(sorted(values[n]), 3, is_literal=True)})" for n in names]
+    described = [
+        f"{name} ({shortened_list(sorted(values[name]), 3, is_literal=True)})" for name in names
+    ]
     return shortened_list(described, 15, is_literal=True)

@@ -58,27 +58,32 @@ _LEGEND = re.compile(
 
 def column_names(header: Sequence[str], renames: Sequence[tuple[str, str]] = ()) -> list[str]:
     """Return each column's role, or else its name. `renames` pairs roles with columns."""
+    # A cell may start with pdsh's `NODE: ` prefix, or with the `#` of dmon's header.
     cells = [cell.rpartition(": ")[2].lstrip("# ").lower() for cell in header]
     names = [
         "gpu_power" if _GPU_WATTS.fullmatch(cell) else re.sub(r"[ .-]+", "_", _UNIT.sub("", cell))
         for cell in cells
     ]
+    # The user's choices come first. Each remaining role takes its best free column.
     roles = {
-        at: role
+        position: role
         for role, column in renames
-        for at, cell in enumerate(cells)
+        for position, cell in enumerate(cells)
         if column.lower() in (cell, _UNIT.sub("", cell))
     }
     for role, forms in _ROLES.items():
         matches = (
-            at
+            position
             for form in forms
-            for at, name in enumerate(names)
-            if at not in roles and re.fullmatch(f"(gpu_)?({form})", name)
+            for position, name in enumerate(names)
+            if position not in roles and re.fullmatch(f"(gpu_)?({form})", name)
         )
-        if role not in roles.values() and (found := next(matches, None)) is not None:
-            roles[found] = role
-    return [roles.get(at, "" if name in _ROLES else name) for at, name in enumerate(names)]
+        if role not in roles.values() and (matched := next(matches, None)) is not None:
+            roles[matched] = role
+    # A column that is named like a role but did not get it must not be mistaken for it.
+    return [
+        roles.get(position, "" if name in _ROLES else name) for position, name in enumerate(names)
+    ]
 
 
 def scale_of(header_cell: str) -> float:
@@ -90,13 +95,18 @@ def scale_of(header_cell: str) -> float:
 def guess_header(cells: Sequence[str]) -> list[str]:
     """Name the cells of a row without a header; empty unless one is a time and one is in watts."""
     forms = {"power": r"[0-9.]+ ?W", "uuid": r"GPU-[0-9a-f-]+", "model": r"(NVIDIA|Tesla) .*"}
-    names = [next((n for n, f in forms.items() if re.fullmatch(f, cell)), "") for cell in cells]
-    for at, cell in enumerate(cells):
+    names = [
+        next((role for role, pattern in forms.items() if re.fullmatch(pattern, cell)), "")
+        for cell in cells
+    ]
+    for position, cell in enumerate(cells):
         with suppress(BadValue):
             parse_cell_time(cell)
-            names[at] = "time"
+            names[position] = "time"
     # Other text may be a node's name.
-    is_clear = all(n or re.match(r"P?[0-9]|\[", c) for n, c in zip(names, cells, strict=True))
+    is_clear = all(
+        name or re.match(r"P?[0-9]|\[", cell) for name, cell in zip(names, cells, strict=True)
+    )
     return names if is_clear and names.count("time") == names.count("power") == 1 else []
 
 
@@ -105,7 +115,10 @@ def parse_columns(text: str) -> tuple[list[str], list[tuple[str, str]]]:
     items = [item.strip() for item in text.split(",")] if text else []
     if "=" not in text:
         return items, []
-    pairs = [(role.strip(), name.strip()) for role, _, name in (i.partition("=") for i in items)]
+    pairs = []
+    for item in items:
+        role, _, name = item.partition("=")
+        pairs.append((role.strip(), name.strip()))
     for role, name in pairs:
         if role not in _ROLES or not name:
             raise BadValue(f"{shortened(role)!r} is not ROLE=COLUMN; roles: {', '.join(_ROLES)}")
@@ -122,12 +135,17 @@ def series_of(legend: str) -> tuple[Quantity, Labels] | None:
     """Read a series' name in Grafana; None if it is another metric."""
     name, brace, rest = legend.partition("{")
     if brace and (matchers := parse_matchers(brace + rest)) is not None:
-        labels = {"__name__": name.strip(), **{one.label: one.value for one in matchers}}
+        labels = {
+            "__name__": name.strip(),
+            **{matcher.label: matcher.value for matcher in matchers},
+        }
         quantity = METRICS.get((labels["__name__"] or metrics.DRAW_METRICS[0]).lower())
         return None if quantity is None else (quantity, labels)
     if found := _LEGEND.fullmatch(legend):
-        node = found["node"] if (found["node"] or "gpu").lower() != "gpu" else ""
-        return Quantity.DRAW, {"gpu": str(int(found["gpu"])), **({"host": node} if node else {})}
+        labels = {"gpu": str(int(found["gpu"]))}
+        if found["node"] and found["node"].lower() != "gpu":
+            labels["host"] = found["node"]
+        return Quantity.DRAW, labels
     raise BadDocument(
         f"cannot tell the GPU of {shortened(legend)!r}; export one series per GPU with the legend "
         f"{LEGEND}. If the log is of one GPU, pass --columns power=NAME"

@@ -72,8 +72,12 @@ class LogFile(NamedTuple):
                 start = stream.peek(8)
                 if start.startswith(_ZSTD):
                     raise RecordingError(f"{self.path}: is compressed; unpack it with `zstd -d`")
-                found = (name for mark, name in _ENCODINGS.items() if start.startswith(mark))
-                text = io.TextIOWrapper(stream, next(found, "utf-8-sig"), errors="replace")
+                encodings = (
+                    name
+                    for byte_order_mark, name in _ENCODINGS.items()
+                    if start.startswith(byte_order_mark)
+                )
+                text = io.TextIOWrapper(stream, next(encodings, "utf-8-sig"), errors="replace")
                 stack.enter_context(text)
                 while line := text.readline(_LINE_CHARACTERS_MAX):
                     if len(line) == _LINE_CHARACTERS_MAX:
@@ -88,10 +92,14 @@ def find_logs(paths: Sequence[str], stack: ExitStack) -> list[LogFile]:
     logs: dict[Path, list[LogFile]] = {}
     for name in paths:
         try:
-            files = [path := Path(name).expanduser()]
+            path = Path(name).expanduser()
+            files = [path]
             if path.is_dir():
-                inside = sorted(one for one in path.rglob("*") if one.is_file())
-                files = [f for f in inside if not _NOT_LOGS.search(f.relative_to(path).as_posix())]
+                files = [
+                    file
+                    for file in sorted(path.rglob("*"))
+                    if file.is_file() and not _NOT_LOGS.search(file.relative_to(path).as_posix())
+                ]
             found = {file.resolve(): _logs_in(file, stack) for file in files}
         except (*_ERRORS, BadDocument) as error:
             raise _unreadable(name, error) from error
@@ -102,24 +110,46 @@ def find_logs(paths: Sequence[str], stack: ExitStack) -> list[LogFile]:
 
 
 def _logs_in(path: Path, stack: ExitStack) -> list[LogFile]:
+    """Return the logs of a pipe, an archive or a plain file."""
     members: dict[str, Callable[[], Any]]
     if not path.is_file():
         data = read_file(path, PIPE_BYTES_MAX).encode()
         return [LogFile(str(path), lambda: io.BufferedReader(io.BytesIO(data)))]
     if path.suffix.lower() == ".zip":
         archive = stack.enter_context(zipfile.ZipFile(path))
-        members = {n: partial(archive.open, n) for n in archive.namelist() if not n.endswith("/")}
+        members = {
+            name: partial(archive.open, name)
+            for name in archive.namelist()
+            if not name.endswith("/")
+        }
     elif {".tar", ".tgz"} & {*path.suffixes}:
         tar = stack.enter_context(tarfile.open(path))  # noqa: SIM115
-        members = {one.name: partial(tar.extractfile, one) for one in tar if one.isfile()}
+        members = {info.name: partial(tar.extractfile, info) for info in tar if info.isfile()}
     else:
         return [LogFile(str(path), partial(path.open, "rb"))]
-    return [LogFile(f"{path}/{n}", one) for n, one in members.items() if not _NOT_LOGS.search(n)]
+    return [
+        LogFile(f"{path}/{name}", open_member)
+        for name, open_member in members.items()
+        if not _NOT_LOGS.search(name)
+    ]
 
 
 def _unreadable(path: str, error: Exception) -> RecordingError:
     reason = getattr(error, "strerror", None) or str(error).partition("\n")[0]
     return RecordingError(f"{path}: {reason}")
+
+
+class _Span(NamedTuple):
+    """The time for which one file records one GPU."""
+
+    node_and_gpu: tuple[str, str]
+    first_ms: int
+    last_ms: int
+
+    def overlaps(self, later: "_Span") -> bool:
+        return self.node_and_gpu == later.node_and_gpu and (
+            later.first_ms < self.last_ms or later.first_ms == self.first_ms
+        )
 
 
 def node_names(records: Mapping[str, Mapping[str, tuple[int, int]]]) -> dict[str, str]:
@@ -137,12 +167,16 @@ def node_names(records: Mapping[str, Mapping[str, tuple[int, int]]]) -> dict[str
     def folder(path: str) -> str:
         return Path(path).absolute().parent.name
 
-    for name in (undated, folder, lambda path: f"{folder(path)}/{undated(path)}", stem):
+    def folder_and_undated(path: str) -> str:
+        return f"{folder(path)}/{undated(path)}"
+
+    # Take the first way of naming under which no GPU has two readings at once.
+    for name in (undated, folder, folder_and_undated, stem):
         spans = sorted(
-            ((name(path), gpu), *period)
+            _Span((name(path), gpu), *period)
             for path in records
             for gpu, period in records[path].items()
         )
-        if not any(a[0] == b[0] and (b[1] < a[2] or b[1] == a[1]) for a, b in pairwise(spans)):
+        if not any(earlier.overlaps(later) for earlier, later in pairwise(spans)):
             return {path: name(path) or path for path in records}
     return {path: path for path in records}

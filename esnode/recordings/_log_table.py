@@ -43,10 +43,12 @@ _POWER_WORD = re.compile(r"power|pwr|watt|draw|[\W_][mk]?w\W?$", re.IGNORECASE)
 _PREFIX = re.compile(r"\S+: ")
 """pdsh and clush put the node's name before each line."""
 _LABELS = {"model", "series", "__name__", *(name.lower() for name in metrics.KNOWN_LABELS)}
+_GPU_ROLES = {"gpu", "uuid", "series"}
+"""A column with one of these roles says which GPU a row is about."""
 
 
 class LogOptions(NamedTuple):
-    """What a log may not say about itself."""
+    """The user's options, for facts that a log may not contain."""
 
     columns: str = ""
     time_format: str = ""
@@ -58,7 +60,15 @@ class LogOptions(NamedTuple):
 
 
 class LogTable:
-    """One log's layout."""
+    """Detects one log's layout, and then streams its readings.
+
+    The constructor finds the delimiter, the header and each column's role. A row's GPU is given by
+    a column (long), by each column's name (wide), or only by the order of the rows. In the last
+    case the rows come in *rounds* of one row per GPU, with a pause between rounds.
+
+    `readings` may be called repeatedly, and reads the file each time. It skips a few *torn* lines,
+    which were cut off or garbled, and refuses a log that has many.
+    """
 
     def __init__(self, file: LogFile, options: LogOptions) -> None:
         self.path = file.path
@@ -68,6 +78,7 @@ class LogTable:
         self.round_sizes: dict[str, int] = {}
         """The GPUs of each node, if only the order of the rows tells them apart."""
         self._line = 1
+        """The line that an error refers to."""
         self._round_gap_ms = math.inf
         self._last_line = 0
         """The furthest line that any pass has reached."""
@@ -80,12 +91,15 @@ class LogTable:
             self._times = [names.index(role) for role in ("date", "time") if role in names]
             self._scales = list(map(columns.scale_of, self._header))
             wanted = {*_LABELS, options.group_label.lower()}
-            self._labels = [at for at, name in enumerate(names) if name in wanted]
-            self._node = next((names.index(n) for n in ("node", "instance") if n in names), None)
+            self._labels = [column for column, name in enumerate(names) if name in wanted]
+            node_columns = (names.index(role) for role in ("node", "instance") if role in names)
+            self._node = next(node_columns, None)
             self._wide = self._wide_columns()
             if self._wide:  # such as a row number, which names no GPU
-                self._labels = [at for at in self._labels if names[at] not in ("gpu", "uuid")]
-            self._is_ordered = not (self._wide or {"gpu", "uuid", "series"} & {*names})
+                self._labels = [
+                    column for column in self._labels if names[column] not in ("gpu", "uuid")
+                ]
+            self._is_ordered = not (self._wide or _GPU_ROLES & {*names})
             if not (self._times or options.interval_ms or self._header[0].startswith("#")):
                 error = columns.missing_column("with a time", "time", self._header)
                 raise BadDocument(f"{error}. If there is none, pass --interval")
@@ -95,9 +109,12 @@ class LogTable:
     def _find_header(self) -> tuple[str, int, list[str], list[str]]:
         """Return the delimiter, the number of lines before the data, the header and its roles."""
         given, renames = columns.parse_columns(self._options.columns)
-        found = []
+        candidates = []
+        # Try each early line with each delimiter. Prefer a real delimiter to spaces, then more
+        # recognised roles, then the earlier line, then more cells.
         for number, line in enumerate(islice(self._file.lines(), _PREAMBLE_LINES)):
-            for delimiter in _JSON if line.startswith(_JSON) else f",;\t|{_SPACES}":
+            delimiters = _JSON if line.startswith(_JSON) else f",;\t|{_SPACES}"
+            for delimiter in delimiters:
                 try:
                     cells = next(_split([line], delimiter, None), [])
                 except csv.Error:  # a wide header is one huge cell under the wrong delimiter
@@ -108,19 +125,21 @@ class LogTable:
                 roles = {"time", "date", "power", "gpu"} & {*names}
                 is_prose = delimiter == _SPACES and (len(roles) < 2 or "," in line)
                 if len(cells) == len(header) and roles and not is_prose and (is_data or not given):
-                    skipped = number + (header is cells and delimiter != _JSON)
-                    rank = delimiter != _SPACES and len(cells) > 1, len(roles), -number, len(cells)
-                    found.append((rank, (delimiter, skipped, header, names)))
-        if not found and given:
+                    is_header_line = header is cells and delimiter != _JSON
+                    skipped = number + 1 if is_header_line else number
+                    is_delimited = delimiter != _SPACES and len(cells) > 1
+                    rank = (is_delimited, len(roles), -number, len(cells))
+                    candidates.append((rank, (delimiter, skipped, header, names)))
+        if not candidates and given:
             raise BadDocument(f"has no row of {len(given)} cells with a power; check --columns")
-        if not found:
+        if not candidates:
             raise BadDocument(
                 "has no header with a time column or a draw; name all columns in order, as in "
                 "--columns time,gpu,power"
             )
-        best = max(found)[1]
-        self._line = max(1, best[1])
-        return best
+        _, (delimiter, skipped, header, names) = max(candidates)
+        self._line = max(1, skipped)
+        return delimiter, skipped, header, names
 
     def _cells(self) -> Iterator[list[str]]:
         lines = islice(self._file.lines(), self._skipped, None)
@@ -129,22 +148,21 @@ class LogTable:
     def _wide_columns(self) -> list[tuple[int, SeriesKey]]:
         """Return the columns of a wide log; none for a long one."""
         rows = list(islice(self._cells(), _PREAMBLE_LINES))
-        full = next((row for row in rows if len(row) == len(self._header)), [])
+        first_full_row = next((row for row in rows if len(row) == len(self._header)), [])
         _, renames = columns.parse_columns(self._options.columns)
-        found = named_columns(self._header, full, renames)
+        found = named_columns(self._header, first_full_row, renames)
         found = self._without_other_loads(found)
         draws = {column.at for column in found if column.quantity is Quantity.DRAW}
         if "power" in self._names and self._names.index("power") not in draws:
             is_chosen = any(role == "power" for role, _ in renames)
-            if is_chosen or not draws or {"gpu", "uuid", "series"} & {*self._names}:
+            if is_chosen or not draws or _GPU_ROLES & {*self._names}:
                 self._check_draw_column(is_chosen=is_chosen)
                 return []
         if not draws:
             found += self._legend_columns(rows, {column.at for column in found})
         counts = Counter(self._header)
-        if len({self._header[column.at] for column in found}) < len(found) or any(
-            counts[self._header[at]] > 1 for at in draws
-        ):
+        has_repeated_name = len({self._header[column.at] for column in found}) < len(found)
+        if has_repeated_name or any(counts[self._header[at]] > 1 for at in draws):
             raise BadDocument(f"has columns of the same name; set the legend to {columns.LEGEND}")
         for column in found:
             self._scales[column.at] = column.scale
@@ -166,7 +184,7 @@ class LogTable:
 
     def _check_draw_column(self, *, is_chosen: bool) -> None:
         """Check the only draw of a long log, unless each row says which GPU it is about."""
-        if {"gpu", "uuid", "series"} & {*self._names}:
+        if _GPU_ROLES & {*self._names}:
             return
         name = self._header[self._names.index("power")]
         if names_other_load(name):
@@ -184,6 +202,7 @@ class LogTable:
             ] = None
 
     def _legend_columns(self, rows: Sequence[list[str]], taken: set[int]) -> list[WideColumn]:
+        """Read the columns that are not `taken` as Grafana's series names, or raise why not."""
         if {"gpu", "uuid"} & {*self._names}:
             raise columns.missing_column("power.draw", "power", self._header)
         taken = {*taken, *self._times, *self._labels}
@@ -214,7 +233,7 @@ class LogTable:
         """Whether the columns say that the draws are those of GPUs."""
         draws = [at for at, (quantity, _) in self._wide if quantity is Quantity.DRAW]
         if not self._wide:
-            if {"gpu", "uuid", "series"} & {*self._names}:
+            if _GPU_ROLES & {*self._names}:
                 return True
             draws = [at for at, name in enumerate(self._names) if name == "power"]
         return any(names_gpu(self._header[at]) for at in draws)
@@ -236,6 +255,7 @@ class LogTable:
             self._refuse()
 
     def _refuse(self) -> NoReturn:
+        """Raise the error of the first torn line."""
         self._line = min(self._torn)
         raise self._torn[self._line]
 
@@ -244,13 +264,21 @@ class LogTable:
         times: defaultdict[str, list[int]] = defaultdict(list)
         for at_ms, node, _ in islice(self._rows(), _PROBED_ROWS if self._times else 0):
             times[node].append(at_ms)
-        gaps = sorted(abs(b - a) for one in times.values() for a, b in pairwise(one)) or [0]
+        gaps = sorted(
+            abs(later - earlier)
+            for node_times in times.values()
+            for earlier, later in pairwise(node_times)
+        ) or [0]
+        # The longest gaps are the pauses; the 95th percentile leaves out rare outages.
         self._round_gap_ms = gaps[math.ceil(0.95 * (len(gaps) - 1))] / 2
-        for node, one in times.items():
-            ends = [n for n in range(1, len(one)) if abs(one[n] - one[n - 1]) > self._round_gap_ms]
-            self.round_sizes[node] = max(
-                multimode(b - a for a, b in pairwise([0, *ends, len(one)]))
-            )
+        for node, node_times in times.items():
+            round_starts = [
+                row
+                for row in range(1, len(node_times))
+                if abs(node_times[row] - node_times[row - 1]) > self._round_gap_ms
+            ]
+            sizes = (end - start for start, end in pairwise([0, *round_starts, len(node_times)]))
+            self.round_sizes[node] = max(multimode(sizes))
         if not self._times or max(self.round_sizes.values(), default=0) > _GPUS_MAX:
             raise BadDocument(
                 "has no column index or uuid, and its times do not tell the GPUs apart; pass "
@@ -261,14 +289,15 @@ class LogTable:
         """Yield each row's time, node and cells. The node is empty if the row names none."""
         width = len(self._header)
         is_after_header = False
-        count = 0
+        row_count = 0
         first_name = self._header[0].rpartition(": ")[2]
         is_one_node = self._node is None and not {"series", "uuid"} & {*self._names}
         latest_ms: dict[str, int] = {}
-        counts: Counter[tuple[str, ...]] = Counter()
+        rows_by_series: Counter[tuple[str, ...]] = Counter()
         for line, cells in enumerate(self._cells(), self._skipped + 1):
             if not any(cells):
                 continue
+            # Remove the `NODE: ` prefix of pdsh or clush.
             node, _, cells[0] = cells[0].rpartition(": ")
             is_legend = cells[0].startswith("#") or cells[0] == "ID"  # of dmon, or of dcgmi
             if is_legend or (cells[0] == first_name and cells[1:] == self._header[1:]):
@@ -282,10 +311,11 @@ class LogTable:
                 else:
                     self._messages.add(line)
                 continue
-            count += 1
-            node = node if self._node is None else cells[self._node]
+            row_count += 1
+            if self._node is not None:
+                node = cells[self._node]
             if self._times:
-                text = " ".join([cells[at] for at in self._times])
+                text = " ".join([cells[column] for column in self._times])
                 try:
                     at_ms = self._time(text, latest_ms.get(node))
                 except BadDocument as error:
@@ -294,9 +324,9 @@ class LogTable:
                     self._skip(error)
                     continue
             else:
-                key = node, *(cells[at] for at in self._labels)
-                at_ms = self._counted_time(counts[key])
-                counts[key] = counts[key] + 1
+                key = node, *(cells[column] for column in self._labels)
+                at_ms = self._counted_time(rows_by_series[key])
+                rows_by_series[key] = rows_by_series[key] + 1
             if is_after_header and is_one_node and at_ms < latest_ms.get(node, 0):
                 raise BadDocument(
                     "starts again at an earlier time, as if several nodes' files were joined; "
@@ -305,10 +335,11 @@ class LogTable:
             is_after_header = False
             latest_ms[node] = at_ms
             yield at_ms, node, cells
-        if self._torn and 2 * len(self._torn) > count:
+        if self._torn and 2 * len(self._torn) > row_count:
             self._refuse()
 
     def _time(self, text: str, latest_ms: int | None) -> int:
+        """Parse a row's time. `latest_ms` is that of the node's previous row."""
         try:
             if self._options.time_format:
                 return _formatted_time(text, self._options.time_format)
@@ -319,6 +350,7 @@ class LogTable:
                         return parse_cell_time(f"{found[1]}00") + within_ms
                     clock_ms = parse_cell_time(f"1970-01-01 {found[1]}00") + within_ms
                     self.warnings["The logs have no dates, so they count from one day."] = None
+                    # A clock that goes back by over two hours has passed midnight.
                     since = (
                         latest_ms - _DAY_MS // 12 if latest_ms else self._options.undated_start_ms
                     )
@@ -329,6 +361,7 @@ class LogTable:
             raise BadDocument(f"{shortened(text)!r} {error}, {advice}") from error
 
     def _counted_time(self, count: int) -> int:
+        """Make up a time for a row of a log without times, from its number in its series."""
         interval_ms = self._options.interval_ms or 1000
         if not count:
             self.warnings[
@@ -347,15 +380,21 @@ class LogTable:
         @lru_cache(maxsize=1 << 14)
         def series(*identity: str) -> list[tuple[int, SeriesKey]]:
             found = self._series(*identity)
-            return [(at, key) for at, key in found if key[0] is Quantity.DRAW or not only_draws]
+            return [
+                (at, key)
+                for at, key in found
+                if not only_draws or quantity_of(key) is Quantity.DRAW
+            ]
 
         latest: dict[str, tuple[int, int]] = {}
+        """By node: the time of its previous row, and the rows so far in the present round."""
         position = ""
         with self._located():
             for at_ms, node, cells in self._rows():
                 if self._is_ordered:
                     before_ms, count = latest.get(node, (at_ms, 0))
-                    count *= abs(at_ms - before_ms) <= self._round_gap_ms
+                    if abs(at_ms - before_ms) > self._round_gap_ms:
+                        count = 0  # a new round
                     size = self._options.gpu_count or self.round_sizes.get(node, _GPUS_MAX)
                     position = str(count % size)
                     latest[node] = (at_ms, count + 1)
@@ -368,20 +407,27 @@ class LogTable:
                             self._skip(error)
 
     def _series(self, node: str, position: str, *cells: str) -> list[tuple[int, SeriesKey]]:
+        """Return the column and the series of each reading in a row with these labels."""
         named = {self._names[at]: cell for at, cell in zip(self._labels, cells, strict=True)}
         labels = {"host": node, "gpu": position, "modelName": named.pop("model", ""), **named}
         if self._wide:
-            return [(at, _key(one, labels | dict(own))) for at, (one, own) in self._wide]
+            return [
+                (at, _key(column_quantity, labels | dict(column_labels)))
+                for at, (column_quantity, column_labels) in self._wide
+            ]
         quantity = columns.METRICS.get(named.get("__name__", metrics.DRAW_METRICS[0]).lower())
         if legend := labels.pop("series", ""):
             if legend.lower() in columns.METRICS or (labels["gpu"] and legend.isidentifier()):
+                # Braces make `series_of` read the legend as a metric's name.
                 legend += "{}"
             quantity, own_labels = columns.series_of(legend) or (None, {})
             labels |= own_labels
         if quantity is None:
             return []
         roles = columns.QUANTITIES | {"power": quantity}
-        return [(at, _key(roles[n], labels)) for at, n in enumerate(self._names) if n in roles]
+        return [
+            (at, _key(roles[role], labels)) for at, role in enumerate(self._names) if role in roles
+        ]
 
     @contextmanager
     def _located(self) -> Iterator[None]:
@@ -407,6 +453,7 @@ def _split(lines: Iterable[str], delimiter: str, keys: Sequence[str] | None) -> 
             cells = re.findall(
                 r"(?:#\s*|GPU (?=\d))?\S+(?: W\b| \[\S+\](?<!A\]))?", line[len(prefix) :]
             )
+            # A date and a time of day under one header are one cell.
             if keys and len(cells) == len(keys) + 1 and ":" in cells[1]:
                 cells[:2] = [" ".join(cells[:2])]
             yield [prefix + cell for cell in cells[:1]] + cells[1:]
@@ -417,8 +464,16 @@ def _split(lines: Iterable[str], delimiter: str, keys: Sequence[str] | None) -> 
             yield [cell.replace("\xa0", " ").strip() for cell in cells]
 
 
+def quantity_of(key: SeriesKey) -> Quantity:
+    """Return what a series holds."""
+    quantity, _ = key
+    return quantity
+
+
 def _key(quantity: Quantity, labels: Labels) -> SeriesKey:
-    return quantity, frozenset(normalized({k: v for k, v in labels.items() if v}).items())
+    return quantity, frozenset(
+        normalized({name: value for name, value in labels.items() if value}).items()
+    )
 
 
 def _watts(cell: str, scale: float) -> float:

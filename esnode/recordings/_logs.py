@@ -12,7 +12,7 @@ from esnode.power.capacity.sampling import STEP_MS_MIN, window_ms_for
 from esnode.recordings import RecordingError, metrics
 from esnode.recordings._labels import origin_of, value_of
 from esnode.recordings._log_files import LogFile, node_names
-from esnode.recordings._log_table import LogOptions, LogTable, SeriesKey
+from esnode.recordings._log_table import LogOptions, LogTable, SeriesKey, quantity_of
 from esnode.recordings._plausibility import DrawCheck
 from esnode.recordings.metrics import Labels, Quantity
 from esnode.recordings.series import GPU_WATTS_MAX, GPU_WATTS_MIN, SeriesSet
@@ -27,19 +27,25 @@ class _Scanned:
 
     def __init__(self, key: SeriesKey, *, is_named_gpu: bool) -> None:
         self.track = Track()
-        self.check = DrawCheck(metrics.model_of(dict(key[1])), is_named_gpu=is_named_gpu)
+        _, labels = key
+        self.check = DrawCheck(metrics.model_of(dict(labels)), is_named_gpu=is_named_gpu)
         self.first_times: list[int] = []
 
     @property
     def has_repeated_times(self) -> bool:
         """Whether most times repeat, other than in a fast log that has only whole seconds."""
         seconds = sorted({at // 1000 for at in self.first_times})
-        is_fast = all(b - a == 1 for a, b in pairwise(seconds))
+        is_fast = all(later - earlier == 1 for earlier, later in pairwise(seconds))
         return len(self.first_times) >= 1.5 * len(seconds) and not is_fast
 
 
 class LogSource:
-    """Log files. Each also has the label `folder`."""
+    """Reads GPU power from log files.
+
+    The constructor scans every file once, keeping only a coarse `Track` of each GPU. `read` chooses
+    windows from those tracks, and reads the files again for the samples in them. Each series also
+    gets the label `folder`, which names its file's folder.
+    """
 
     def __init__(
         self,
@@ -54,7 +60,7 @@ class LogSource:
         self._scans = {table: self._scan(table) for table in tables}
         self._origin = files[0].path if len(files) == 1 else f"{len(files)} files"
         if not any(self._scans.values()):
-            when = " after --since and before --until" * self._has_rows(tables)
+            when = " after --since and before --until" if self._has_rows(tables) else ""
             raise RecordingError(f"{self._origin}: has no readings{when}")
         self._nodes = node_names({table.path: self._periods(table) for table in tables})
 
@@ -63,41 +69,44 @@ class LogSource:
         return any(next(table.readings(lambda _: True), None) for table in tables)
 
     def _scan(self, table: LogTable) -> dict[SeriesKey, _Scanned]:
-        found: dict[SeriesKey, _Scanned] = {}
+        """Make the first pass over a log, and note what may make its series misleading."""
+        scans: dict[SeriesKey, _Scanned] = {}
         readings = table.readings(self._period.__contains__, only_draws=True)
         for count, (key, at_ms, watts) in enumerate(readings):
             if count % _PROGRESS_READINGS == 0:
                 self._on_progress(f"reading {table.path}: {count:,} readings")
-            if (one := found.get(key)) is None:
-                one = found[key] = _Scanned(key, is_named_gpu=table.names_gpus)
-            one.check.add(watts)
-            if len(one.first_times) < _FIRST_TIMES:
-                one.first_times.append(at_ms)
-                if len(found) > _SERIES_MAX:
+            scanned = scans.get(key)
+            if scanned is None:
+                scanned = _Scanned(key, is_named_gpu=table.names_gpus)
+                scans[key] = scanned
+            scanned.check.add(watts)
+            if len(scanned.first_times) < _FIRST_TIMES:
+                scanned.first_times.append(at_ms)
+                if len(scans) > _SERIES_MAX:
                     raise RecordingError(
                         f"{table.path}: has over {_SERIES_MAX:,} series; pass --columns gpu=NAME"
                     )
             if GPU_WATTS_MIN <= watts <= GPU_WATTS_MAX:
-                one.track.add(at_ms, watts)
-        if any(one.has_repeated_times for one in found.values()):
+                scanned.track.add(at_ms, watts)
+        if any(scanned.has_repeated_times for scanned in scans.values()):
             table.warnings[
                 f"{table.path} has several readings of one GPU at the same time. If it holds "
                 "several nodes, they were merged; pass --columns node=NAME."
             ] = None
         is_one_per_node = {*table.round_sizes.values()} == {1}
-        if is_one_per_node and not all(one.check.is_gpu for one in found.values()):
+        if is_one_per_node and not all(scanned.check.is_gpu for scanned in scans.values()):
             table.warnings[
                 "The log has one draw per node, and nothing says that it is a GPU's. If these are "
                 "whole nodes, this estimate is wrong: record each GPU's draw."
             ] = None
-        return found
+        return scans
 
     def _periods(self, table: LogTable) -> dict[str, tuple[int, int]]:
         """Return the period of each GPU whose node only the file's name can tell."""
         return {
-            metrics.index_of(dict(labels)): one.track.period_ms
-            for (_, labels), one in self._scans[table].items()
-            if one.track and not origin_of(dict(labels), metrics.NODE_LABELS)
+            metrics.index_of(dict(labels)): scanned.track.period_ms
+            for (_, labels), scanned in self._scans[table].items()
+            if scanned.track and not origin_of(dict(labels), metrics.NODE_LABELS)
         }
 
     def _labels(self, table: LogTable, key: SeriesKey) -> Labels:
@@ -116,7 +125,10 @@ class LogSource:
         """Add all GPUs, or those that have a label with a value."""
 
         def is_selected(labels: Labels) -> bool:
-            return group is None or value_of(labels, group[0]).lower() == group[1].lower()
+            if group is None:
+                return True
+            label, value = group
+            return value_of(labels, label).lower() == value.lower()
 
         series.origin = self._origin
         tables = {}
@@ -128,15 +140,21 @@ class LogSource:
                 labels := self._labels(table, (Quantity.DRAW, frozenset()))
             ):
                 series.add(Quantity.DRAW, {**labels, "gpu": "0"}, ())  # reported as left out
-            for key, one in scan.items():
+            for key, scanned in scan.items():
                 if is_selected(labels := self._labels(table, key)):
-                    one.check.require_plausible(table.path)  # the windows may miss such readings
-                    series.highest_watts = max(series.highest_watts, one.check.highest_watts)
+                    scanned.check.require_plausible(
+                        table.path
+                    )  # the windows may miss such readings
+                    series.highest_watts = max(series.highest_watts, scanned.check.highest_watts)
                     series.add(Quantity.DRAW, labels, ())
-                    series.add_track(labels, one.track)
+                    series.add_track(labels, scanned.track)
                     tables[table] = True
-                    tracks += [one.track] if one.track else []
-                    gaps += [b - a for a, b in pairwise(sorted({*one.first_times}))]
+                    if scanned.track:
+                        tracks.append(scanned.track)
+                    gaps += [
+                        later - earlier
+                        for earlier, later in pairwise(sorted({*scanned.first_times}))
+                    ]
                     gpu = metrics.uuid_of(labels) or metrics.index_of(labels)
                     gpus.add((metrics.node_of(labels, series.node_labels), gpu))
         if not tracks:
@@ -145,22 +163,25 @@ class LogSource:
         starts = windows_of(tracks, len(gpus), window_ms)
 
         def is_wanted(at_ms: int) -> bool:
-            before = bisect_right(starts, at_ms)
-            return before > 0 and at_ms < starts[before - 1] + window_ms and at_ms in self._period
+            started_count = bisect_right(starts, at_ms)
+            if not started_count:
+                return False
+            return at_ms < starts[started_count - 1] + window_ms and at_ms in self._period
 
         for table in tables:
             self._on_progress(f"sampling {table.path}")
-            found: defaultdict[SeriesKey, list[tuple[int, float]]] = defaultdict(list)
+            points_by_key: defaultdict[SeriesKey, list[tuple[int, float]]] = defaultdict(list)
             selected: dict[SeriesKey, bool] = {}
             for key, at_ms, watts in table.readings(is_wanted):
                 if key not in selected:
                     selected[key] = is_selected(self._labels(table, key))
-                if selected[key] and (
-                    not found[key] or abs(at_ms - found[key][-1][0]) >= STEP_MS_MIN
-                ):
-                    found[key].append((at_ms, watts))
-            for key, points in found.items():
-                series.add(key[0], self._labels(table, key), sorted(points))
+                if not selected[key]:
+                    continue
+                points = points_by_key[key]
+                if not points or abs(at_ms - points[-1][0]) >= STEP_MS_MIN:
+                    points.append((at_ms, watts))
+            for key, points in points_by_key.items():
+                series.add(quantity_of(key), self._labels(table, key), sorted(points))
             series.warnings |= table.warnings
             if table.skipped_warning:
                 series.warnings[table.skipped_warning] = None

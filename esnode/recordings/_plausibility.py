@@ -49,26 +49,28 @@ _GPU_MODEL = re.compile(
 
 
 class DrawCheck:
-    """Counts the readings of one GPU that it cannot have."""
+    """Counts the readings of one series that are too high for a single GPU."""
 
     def __init__(self, model: str = "", *, is_named_gpu: bool = True) -> None:
         self.is_gpu = is_named_gpu or bool(_GPU.search(model) or _GPU_MODEL.search(model))
         """Whether anything in the recording says that the series is a GPU's."""
-        part = find_model(model)
-        self._model = model if part else ""
+        known_model = find_model(model)
+        self._model = model if known_model else ""
         self._bound_watts = _UNKNOWN_MODEL_WATTS_MAX
-        if part:
-            self._bound_watts = min(_GPU_WATTS_MAX, round(_PEAK_RATIO * part.default_watts))
+        if known_model:
+            self._bound_watts = min(_GPU_WATTS_MAX, round(_PEAK_RATIO * known_model.default_watts))
         elif not self.is_gpu:
             self._bound_watts = _COMMON_GPU_WATTS_MAX
-        self._count = self._high_count = 0
+        self._count = 0
+        self._high_count = 0
         self.highest_watts = 0.0
 
     def add(self, watts: float) -> None:
         """Count a reading, unless it stands for a missing one."""
         if _is_reading(watts):
             self._count += 1
-            self._high_count += watts > self._bound_watts
+            if watts > self._bound_watts:
+                self._high_count += 1
             if watts > self.highest_watts:
                 self.highest_watts = watts
 

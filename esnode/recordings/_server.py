@@ -37,7 +37,12 @@ _FIRST_PARTITION = Matcher("gpu_partition_id", "!~", "[1-9].*")
 
 
 class ServerSource:
-    """The GPUs that match on one server, and their nodes' meters."""
+    """Reads the selected GPUs, and their nodes' meters, from one server.
+
+    `read` finds the period in which each exporter has data, and probes its newest samples for the
+    nodes and the scrape interval. It then asks the server for each node's averaged draw over the
+    whole period, chooses windows from that, and fetches raw samples only for those windows.
+    """
 
     def __init__(
         self,
@@ -92,7 +97,10 @@ class ServerSource:
     def read(self, series: SeriesSet, group: tuple[str, str] | None = None) -> None:
         """Add all selected GPUs, or those that also have a label with a value."""
         self._on_progress(f"searching {self._api.url}")
-        matchers = [*self._matchers, *([_any_case(group[0], group[1:])] if group else [])]
+        matchers = list(self._matchers)
+        if group:
+            label, value = group
+            matchers.append(_any_case(label, [value]))
         periods: dict[_Selection, _Period] = {}
         for name, variant in _selections(matchers):
             is_found = name.islower() and (name.upper(), variant) in periods  # Azure ignores case
@@ -101,15 +109,21 @@ class ServerSource:
         if not periods:
             raise self._no_data(matchers)
         series.origin = f"{', '.join(dict(periods.keys()))} at {self._api.url}"
-        probes = {one: self._probe(one[0] + selector(one[1]), at) for one, at in periods.items()}
+        probes = {
+            selection: self._probe(_query_of(selection), extent)
+            for selection, extent in periods.items()
+        }
         sample = SeriesSet()
         sample.node_labels = series.node_labels
-        for labels, points in (one for probe in probes.values() for one in probe):
-            sample.add(Quantity.DRAW, labels, points)
+        for probe in probes.values():
+            for labels, points in probe:
+                sample.add(Quantity.DRAW, labels, points)
         nodes = sample.rack_nodes()
-        period = min(at for at, _ in periods.values()), max(at for _, at in periods.values())
+        start_ms = min(first for first, _ in periods.values())
+        end_ms = max(last for _, last in periods.values())
+        period = (start_ms, end_ms)
         steps = min(STEPS_MAX, _POINTS_MAX // (len(nodes) or 1))
-        step_ms = step_ms_for(max(sample.interval_ms, (period[1] - period[0]) / steps))
+        step_ms = step_ms_for(max(sample.interval_ms, (end_ms - start_ms) / steps))
         tracks = []
         all_zero = set(probes)
         for selection, probe in probes.items():
@@ -120,12 +134,18 @@ class ServerSource:
                 all_zero.discard(selection)
         if tracks:
             window_ms = window_ms_for(round(sample.interval_ms, -3))
-            starts = windows_of(tracks, sum(len(one.gpus) for one in nodes.values()), window_ms)
-            if 0 < period[1] - starts[-1] - window_ms <= window_ms:  # it may hold only bad readings
+            gpu_count = sum(len(node.gpus) for node in nodes.values())
+            starts = windows_of(tracks, gpu_count, window_ms)
+            # A short remainder of the period may have no track, because its readings are all bad.
+            if 0 < end_ms - starts[-1] - window_ms <= window_ms:
                 starts.append(starts[-1] + window_ms)
             windows = [self._clipped(start - 1, start - 1 + window_ms) for start in starts]
             for selection, (first, last) in periods.items():
-                within = [(a, b) for a, b in windows if a < b and a < last and b >= first]
+                within = [
+                    (start, end)
+                    for start, end in windows
+                    if start < end and start < last and end >= first
+                ]
                 dropped_count = series.dropped_count
                 self._read_gpus(series, selection, within)
                 if selection in all_zero:  # AMD's exporter serves an unsupported metric as 0
@@ -135,7 +155,8 @@ class ServerSource:
         series.warnings |= {f"The server warned: {line}": None for line in self._api.warnings}
 
     def _clipped(self, start_ms: int, end_ms: int) -> _Period:
-        return max(start_ms, self._period_ms[0]), min(end_ms, self._period_ms[1])
+        since_ms, until_ms = self._period_ms
+        return max(start_ms, since_ms), min(end_ms, until_ms)
 
     def _steps(
         self, expression: Callable[[str], str], period: _Period, step_ms: int, series_count: int = 1
@@ -144,13 +165,14 @@ class ServerSource:
 
         Thanos rounds range queries down to multiples of the step, so they ask for those times.
         """
-        start, end = self._clipped(
-            period[0] // step_ms * step_ms, -(-period[1] // step_ms) * step_ms
-        )
-        most = min(_QUERY_STEPS_MAX, _QUERY_POINTS_MAX // max(1, series_count))
+        first_ms, last_ms = period
+        rounded_down_ms = first_ms // step_ms * step_ms
+        rounded_up_ms = -(-last_ms // step_ms) * step_ms
+        start, end = self._clipped(rounded_down_ms, rounded_up_ms)
+        steps_max = min(_QUERY_STEPS_MAX, _QUERY_POINTS_MAX // max(1, series_count))
         while start < end:
             length = min(end - start, step_ms - start % step_ms)  # the ends can be partial steps
-            count = min(most, (end - start) // step_ms) if length == step_ms else 1
+            count = min(steps_max, (end - start) // step_ms) if length == step_ms else 1
             first = start + length
             start = start + count * length
             query = expression(f"[{length}ms] offset 1ms")
@@ -176,8 +198,9 @@ class ServerSource:
 
     def _probe(self, draws: str, period: _Period) -> list[Series]:
         """Return the newest samples: enough to show the nodes and the scrape interval."""
+        _, end_ms = period
         for reach_ms in (WINDOW_MS, 30 * WINDOW_MS):
-            found = list(self._api.samples(draws, period[1] - reach_ms, period[1]))
+            found = list(self._api.samples(draws, end_ms - reach_ms, end_ms))
             if any(len(points) > 1 for _, points in found):
                 break
         return found
@@ -185,6 +208,7 @@ class ServerSource:
     def _tracks(
         self, expression: Callable[[str], str], period: _Period, step_ms: int, series_count: int
     ) -> list[tuple[Labels, Track]]:
+        """Evaluate an expression over the period, and return a track for each of its series."""
         tracks: defaultdict[frozenset[tuple[str, str]], Track] = defaultdict(lambda: Track(step_ms))
         for labels, points in self._steps(expression, period, step_ms, series_count):
             track = tracks[frozenset(labels.items())]
@@ -202,7 +226,11 @@ class ServerSource:
                 yield from self._api.samples(query, start_ms, end_ms)
 
     def _read_gpus(self, series: SeriesSet, selection: _Selection, windows: list[_Period]) -> None:
-        """Read the draw, and those of its exporter's other metrics that a few windows have."""
+        """Read the draw, and the other metrics of its exporter.
+
+        A constant metric is read in a few windows only. A varying one is read in all windows,
+        unless those few show that the exporter does not serve it.
+        """
         draw, matchers = selection
         related = {
             name.lower() if draw.islower() else name: quantity
@@ -211,10 +239,10 @@ class ServerSource:
         }
         for name, quantity in {draw: Quantity.DRAW, **related}.items():
             query = name + selector(matchers)
-            few = spread(windows, _PROBES)
+            probe_windows = spread(windows, _PROBES)
             varies = quantity is Quantity.LIMIT or name.endswith("job_info")
-            if name == draw or not varies or any(self._samples(name, query, few)):
-                wanted = windows if varies or name == draw else few
+            if name == draw or not varies or any(self._samples(name, query, probe_windows)):
+                wanted = windows if varies or name == draw else probe_windows
                 for labels, points in self._samples(name, query, wanted):
                     series.add(quantity, {**labels, "__name__": name}, points)
 
@@ -230,7 +258,7 @@ class ServerSource:
         gaps = []
         for labels, points in self._samples("node power", meters, windows):
             series.add_meter(labels, points)
-            gaps += [b - a for (a, _), (b, _) in pairwise(points[:2])]
+            gaps += [later - earlier for (earlier, _), (later, _) in pairwise(points[:2])]
         step_ms = step_ms_for(max(step_ms, median_low(gaps or [WINDOW_MS])))
         means = self._tracks(
             lambda span: f"avg_over_time({meters}{span})", period, step_ms, node_count
@@ -244,10 +272,13 @@ class ServerSource:
         names = series.short_names
         seen = []
         for matchers in [self._node_power] if self._node_power else metrics.NODE_POWER_METRICS:
-            seen += (found := self._series(_named(matchers)))
-            own = {one.get("instance", "") for one in found if series.meter_names(one) & names}
-            if own:
-                selectors.append(_named([*matchers, _any_case("instance", own)]))
+            found = self._series(_named(matchers))
+            seen += found
+            instances = {
+                labels.get("instance", "") for labels in found if series.meter_names(labels) & names
+            }
+            if instances:
+                selectors.append(_named([*matchers, _any_case("instance", instances)]))
         if self._node_power and not selectors:
             raise RecordingError(
                 f"no series of --node-power {selector(self._node_power)} has a label that names "
@@ -256,6 +287,7 @@ class ServerSource:
         return selectors
 
     def _no_data(self, matchers: Sequence[Matcher]) -> RecordingError:
+        """Return the error for an empty search, with the labels that exist if others match."""
         url = self._api.url
         (since, until) = (utc_text(at / 1000) for at in self._period_ms)
         if matchers and not self._label_sets(matchers) and (others := self._label_sets(())):
@@ -269,14 +301,19 @@ class ServerSource:
         )
 
 
+def _query_of(selection: _Selection) -> str:
+    metric, matchers = selection
+    return metric + selector(matchers)
+
+
 def _selections(matchers: Sequence[Matcher]) -> list[_Selection]:
     """Return what to search for. dcgm-exporter has renamed `Hostname` to `hostname`."""
     variants = [tuple(matchers)]
-    if any(one.label.lower() == "hostname" for one in matchers):
+    if any(matcher.label.lower() == "hostname" for matcher in matchers):
         old, new = (
             [
-                one._replace(label=label) if one.label.lower() == "hostname" else one
-                for one in matchers
+                matcher._replace(label=label) if matcher.label.lower() == "hostname" else matcher
+                for matcher in matchers
             ]
             for label in ("Hostname", "hostname")
         )
@@ -291,7 +328,8 @@ def _node_totals(
     node = ",".join(dict.fromkeys((*node_labels, *metrics.NODE_LABELS)))
     has_index = all(metrics.index_of(labels) for labels, _ in probe)
     gpu = ",".join(INDEX_LABELS if has_index else (*INDEX_LABELS, *GPU_LABELS))
-    draws = selection[0] + selector([*selection[1], _FIRST_PARTITION])
+    metric, matchers = selection
+    draws = metric + selector([*matchers, _FIRST_PARTITION])
     return lambda span: (
         f"sum by ({node}) (max by ({node},{gpu}) "
         f"(avg_over_time({draws}{span}) >= {GPU_WATTS_MIN} <= {GPU_WATTS_MAX}))"
@@ -303,6 +341,11 @@ def _any_case(label: str, values: Iterable[str]) -> Matcher:
 
 
 def _named(matchers: Sequence[Matcher]) -> str:
+    """Return a selector with the metric's name before the braces, where that is possible."""
     first, *others = matchers
-    is_name = first[:2] == ("__name__", "=") and first.value.replace(":", "_").isidentifier()
+    is_name = (
+        first.label == "__name__"
+        and first.operator == "="
+        and first.value.replace(":", "_").isidentifier()
+    )
     return first.value + selector(others) if is_name else selector(matchers)

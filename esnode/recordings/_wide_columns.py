@@ -18,6 +18,7 @@ class WideColumn(NamedTuple):
     """One series of one GPU."""
 
     at: int
+    """The column's position."""
     quantity: Quantity
     labels: Labels
     scale: float
@@ -40,18 +41,22 @@ def named_columns(
     """
     renames = [(role, name.rest if (name := _split(text)) else text) for role, text in renames]
     gpus: defaultdict[tuple[str, str], dict[int, str]] = defaultdict(dict)
-    for at, cell in enumerate(header):
+    for position, cell in enumerate(header):
         if "{" not in cell and (name := _split(cell, renames)):
-            gpus[name.node, name.gpu][at] = name.rest
+            gpus[name.node, name.gpu][position] = name.rest
     found = []
     for (node, gpu), names in gpus.items():
         roles = dict(zip(columns.column_names([*names.values()], renames), names, strict=True))
-        labels = {"gpu": gpu, **({"host": node} if node else {})}
-        if roles.get("model", len(first_row)) < len(first_row):
+        labels = {"gpu": gpu}
+        if node:
+            labels["host"] = node
+        if "model" in roles and roles["model"] < len(first_row):
             labels["modelName"] = first_row[roles["model"]]
         found += [
-            WideColumn(at, columns.QUANTITIES[role], labels, columns.scale_of(names[at]))
-            for role, at in roles.items()
+            WideColumn(
+                position, columns.QUANTITIES[role], labels, columns.scale_of(names[position])
+            )
+            for role, position in roles.items()
             if role in columns.QUANTITIES
         ]
     return found
@@ -61,16 +66,20 @@ def legend_columns(legends: Mapping[int, str]) -> tuple[list[WideColumn], dict[i
     """Return the columns that are series as Grafana names them, and an error for each other one."""
     found = []
     errors = {}
-    for at, legend in legends.items():
+    for position, legend in legends.items():
         try:
             if series := columns.series_of(legend):
-                found.append(WideColumn(at, *series, columns.scale_of(legend)))
+                found.append(WideColumn(position, *series, columns.scale_of(legend)))
         except BadDocument as error:
-            errors[at] = error
+            errors[position] = error
     marked = {column.at for column in found if "gpu" in legends[column.at].lower()}
     if marked:  # beside `GPU 0`, `CPU 0` is not a GPU of a node named CPU
         others = (column.at for column in found if column.at not in marked)
-        errors |= {at: BadDocument("names no GPU") for at in others if "{" not in legends[at]}
+        errors |= {
+            position: BadDocument("names no GPU")
+            for position in others
+            if "{" not in legends[position]
+        }
     return [column for column in found if column.at not in errors], errors
 
 
@@ -84,9 +93,11 @@ def _split(cell: str, renames: Sequence[tuple[str, str]] = ()) -> _Name | None:
     gpu = str(int(found[2]))
     if after.lower() in ("w", "mw", "kw") and not before:
         before = "power"
-    whole = "_".join(filter(None, (before, after)))
-    whole_role, after_role = (columns.column_names([text], renames)[0] for text in (whole, after))
+    unindexed = "_".join(filter(None, (before, after)))
+    unindexed_role, after_role = (
+        columns.column_names([text], renames)[0] for text in (unindexed, after)
+    )
     known = (*columns.QUANTITIES, "model")
-    if marked and before and whole_role not in known and after_role in known:
+    if marked and before and unindexed_role not in known and after_role in known:
         return _Name(before, gpu, after)
-    return _Name("", gpu, whole)
+    return _Name("", gpu, unindexed)

@@ -43,11 +43,13 @@ def parse_cell_time(text: str) -> int:
     """Return Unix milliseconds. A time without a zone counts as UTC."""
     if re.fullmatch(r"([0-9]{10,13}|[0-9]{16}|[0-9]{19})(\.[0-9]+)?", text):
         seconds = float(text)
+        # The number may be in milliseconds, microseconds or nanoseconds.
         while seconds >= _SECONDS_MAX:
             seconds /= 1000
         if seconds >= _SECONDS_MIN:
             return round(1000 * seconds)
     if found := re.match(r"(\d\d?)[/-](\d\d?)[/-](\d{4})", text):
+        # The order is clear if one number is no month, or if both are equal.
         month, day = sorted((int(found[1]), int(found[2])))
         if day > 12 or day == month:
             text = f"{found[3]}-{month}-{day}{text[found.end() :]}"
@@ -67,5 +69,6 @@ def parse_cell_time(text: str) -> int:
 def _on_24_hour_clock(clock: re.Match[str]) -> str:
     hour = int(clock[1])
     if clock[3]:
-        hour = hour % 12 + 12 * (clock[3].upper() == "PM")
+        is_afternoon = clock[3].upper() == "PM"
+        hour = hour % 12 + (12 if is_afternoon else 0)
     return f"{hour:02}{clock[2]}"

@@ -33,9 +33,12 @@ def parse_matchers(text: str) -> list[Matcher] | None:
     while position < len(text):
         if (found := _MATCHER.match(text, position)) is None:
             return None
-        quoted = found[3] or found[4]
-        value = re.sub(r"""\\(["'\\])""", r"\1", quoted) if quoted else found[5] or found[6] or ""
-        matchers.append(Matcher(found[1], found[2], value))
+        label, operator, double_quoted, single_quoted, raw, bare = found.groups()
+        if quoted := double_quoted or single_quoted:
+            value = re.sub(r"""\\(["'\\])""", r"\1", quoted)
+        else:
+            value = raw or bare or ""
+        matchers.append(Matcher(label, operator, value))
         position = found.end()
     return matchers
 

@@ -32,7 +32,11 @@ class _QueryTooLarge(RecordingError):
 
 
 class PrometheusApi:
-    """One server. Use it as a context manager."""
+    """The query API of one server. Use it as a context manager.
+
+    A request is retried while the server is busy, and a query that is too large for the server is
+    split in halves. Every failure becomes a `RecordingError`, without credentials in its text.
+    """
 
     def __init__(
         self,
@@ -67,11 +71,14 @@ class PrometheusApi:
         self.url = base + _PASTED_SUFFIX.sub("", parsed.path)
         """Without credentials."""
         self.warnings: dict[str, None] = {}
-        sent = {**(headers or {}), **({"Authorization": f"Bearer {token}"} if token else {})}
-        self._secrets = {password, parsed.password, *(v.rpartition(" ")[2] for v in sent.values())}
+        request_headers = dict(headers or {})
+        if token:
+            request_headers["Authorization"] = f"Bearer {token}"
+        header_secrets = (value.rpartition(" ")[2] for value in request_headers.values())
+        self._secrets = {password, parsed.password, *header_secrets}
         self._client = httpx.Client(
             auth=(parsed.username, password or parsed.password) if parsed.username else None,
-            headers=sent,
+            headers=request_headers,
             verify=context,
             timeout=_TIMEOUT,
             trust_env=False,
@@ -95,7 +102,7 @@ class PrometheusApi:
 
     def _list(self, path: str, query: Mapping[str, Any], kind: type) -> list[Any]:
         data = self._request("GET", path, query) or []
-        if not isinstance(data, list) or not all(isinstance(one, kind) for one in data):
+        if not isinstance(data, list) or not all(isinstance(item, kind) for item in data):
             raise RecordingError(f"{self.url} returned a malformed list of series")
         return data
 
@@ -154,6 +161,7 @@ class PrometheusApi:
             raise RecordingError(f"{self.url} returned a malformed query result") from error
 
     def _request(self, method: str, path: str, query: Mapping[str, Any]) -> Any:
+        """Return the `data` of a successful response, or raise the error that fits."""
         status, location, document = self._send(method, path, query)
         for seconds in _RETRY_SECONDS:
             if status not in _BUSY_STATUSES or document.get("errorType") == "timeout":
@@ -170,9 +178,8 @@ class PrometheusApi:
             advice = "--token-file, --header, or a user in the URL with --password-file"
             if "org id" in reply.lower():
                 advice = "--header 'X-Scope-OrgID: TENANT'"
-            raise SourceForbids(
-                f"{self.url} denied access (HTTP {status}{reply and ': '}{reply}); pass {advice}"
-            )
+            detail = f": {reply}" if reply else ""
+            raise SourceForbids(f"{self.url} denied access (HTTP {status}{detail}); pass {advice}")
         is_malformed = document.get("errorType") == "bad_data" and "exceed" not in reason
         if _LIMIT_ERROR.search(reason) and not is_malformed:
             raise _QueryTooLarge(f"{self.url} refused even a small query: {reason}; use --select")
@@ -184,7 +191,7 @@ class PrometheusApi:
         raise RecordingError(f"{self.url} is not a Prometheus API (HTTP {status}); {hint}")
 
     def _quoted(self, reply: object) -> str:
-        """Return the server's words as one short line, without credentials that it has echoed."""
+        """Return the server's message as one short line, without credentials that it echoed."""
         text = re.sub(r"\b(Basic|Bearer) \S{12,}", r"\1 ***", str(reply))
         for secret in filter(None, self._secrets):
             text = re.sub(rf"(?<!\w){re.escape(secret)}(?!\w)", "***", text)
@@ -211,6 +218,7 @@ class PrometheusApi:
         try:
             document = json.loads(body)
         except (RecursionError, ValueError):
+            # Keep a plain-text error, but not an HTML page.
             document = {} if b"<" in body else {"message": body[:65536].decode(errors="replace")}
         location = shortened(response.headers.get("location", "").partition("?")[0], 200)
         return response.status_code, location, document if isinstance(document, dict) else {}

@@ -68,7 +68,12 @@ class _Range(NamedTuple):
 
 
 class RecordedRack:
-    """The recorded nodes, as one rack."""
+    """The recorded nodes, as one rack.
+
+    The constructor determines each GPU model's limit range, fits each node's meter to its GPUs'
+    draw, and resamples all GPUs at common instants. The result is `nodes`, the input of the
+    capacity model. `assumptions` and `warnings` tell the user what that input rests on.
+    """
 
     def __init__(self, series: SeriesSet, options: RackOptions) -> None:
         self._series = series
@@ -80,7 +85,7 @@ class RecordedRack:
         self._interval_ms = series.interval_ms
         draws = ({"": gpu.draws} for gpu in self._gpus)
         self._instants = choose_instants(draws, self._interval_ms)
-        self._ranges = {model: self._range_of(model) for model in {g.model for g in self._gpus}}
+        self._ranges = {model: self._range_of(model) for model in {gpu.model for gpu in self._gpus}}
         self._efficiency_ratio = options.efficiency_ratio or EFFICIENCY.points[0][1]
         self._meters = {name: self._fit_meter(node) for name, node in self._nodes.items()}
         self.nodes = {name: self._history(name, node) for name, node in self._nodes.items()}
@@ -90,6 +95,7 @@ class RecordedRack:
         """The limit of each node whose draw looks capped although no limit was recorded."""
 
     def _flat_top(self, node: RecordedNode) -> int | None:
+        """Return the limit at which a node's draw looks capped; None if it does not."""
         gpus = node.gpus.values()
         if self._options.recorded_limit_watts or any(gpu.limits for gpu in gpus):
             return None
@@ -105,7 +111,9 @@ class RecordedRack:
         if len(flat) < max(_FLAT_SAMPLES_MIN, _FLAT_SHARE_MIN * len(busy), 2 * below):
             return None  # a cap piles readings up at the top; noise does not
         limits = (step * round(top / step) for step in (50, 25, 10))  # sites choose round limits
-        limit = next((one for one in limits if abs(one / top - 1) <= _FLAT_RATIO), highest)
+        limit = next(
+            (candidate for candidate in limits if abs(candidate / top - 1) <= _FLAT_RATIO), highest
+        )
         return limit if limit < BUSY_RATIO * highest else None
 
     def limited(self, name: str) -> NodeDemand | None:
@@ -115,8 +123,8 @@ class RecordedRack:
         if flat := self.flat_tops.get(name):
             demand = self._history(name, node, flat).demand
         limits = (
-            self._options.recorded_limit_watts or flat or one.limits.get(max(one.limits, default=0))
-            for one in node.gpus.values()
+            self._options.recorded_limit_watts or flat or _newest_limit(gpu)
+            for gpu in node.gpus.values()
         )
         gpus = tuple(
             replace(gpu, ceiling_watts=limit) if limit and limit < gpu.highest_watts else gpu
@@ -144,21 +152,32 @@ class RecordedRack:
         """Return the fitted line, or else a typical one that stays within the node's reserve."""
         highest = self._highest_watts(self._nodes[name])
         base, slope = typical_meter(len(highest))
-        most = (self._rest_watts(name) + sum(highest)) / self._efficiency_ratio
-        base = min(base, max(0.0, most - slope * sum(highest)))
-        return self._meters[name] or MeterLine(base, min(slope, most / sum(highest)))
+        inlet_watts_max = (self._rest_watts(name) + sum(highest)) / self._efficiency_ratio
+        base = min(base, max(0.0, inlet_watts_max - slope * sum(highest)))
+        return self._meters[name] or MeterLine(base, min(slope, inlet_watts_max / sum(highest)))
 
     def _range_of(self, model: str) -> _Range:
+        """Return a model's limits: from the options, the recording, the catalogue or a guess."""
         gpus = [gpu for gpu in self._gpus if gpu.model == model]
         options = self._options
-        part = find_model(model)
+        known_model = find_model(model)
         highest = max(gpu.highest_watts or 0 for gpu in gpus)
         lowest = max(gpu.lowest_watts or 0 for gpu in gpus)
-        basis = "recorded" if highest and lowest else "the model's" if part else "guessed"
-        if part:
-            highest = highest or part.default_watts
-            lowest = lowest or part.lowest_watts
-        seen = (watts for gpu in gpus for one in (gpu.limits, gpu.draws) for watts in one.values())
+        if highest and lowest:
+            basis = "recorded"
+        elif known_model:
+            basis = "the model's"
+        else:
+            basis = "guessed"
+        if known_model:
+            highest = highest or known_model.default_watts
+            lowest = lowest or known_model.lowest_watts
+        seen = (
+            watts
+            for gpu in gpus
+            for samples in (gpu.limits, gpu.draws)
+            for watts in samples.values()
+        )
         highest = options.gpu_highest_watts or highest or max(seen)
         lowest = options.gpu_lowest_watts or lowest or LOWEST_LIMIT_RATIO * highest
         if options.gpu_lowest_watts and options.gpu_highest_watts:
@@ -174,12 +193,20 @@ class RecordedRack:
         return _Range(round(lowest), round(highest), basis)
 
     def _fit_meter(self, node: RecordedNode) -> MeterLine | None:
+        """Fit the node's metered draw to the sum of its GPUs' draws; None without a
+        usable meter.
+        """
         reach_ms = max(self._interval_ms, 5000)
         totals = dict.fromkeys(node.metered, 0.0)
         for gpu in node.gpus.values():
             times = sorted(gpu.draws)
+            # Keep only the meter readings near which every GPU has a reading.
             matches = ((at, nearest(times, at)) for at in totals)
-            totals = {at: totals[at] + gpu.draws[t] for at, t in matches if abs(t - at) <= reach_ms}
+            totals = {
+                at: totals[at] + gpu.draws[gpu_at]
+                for at, gpu_at in matches
+                if abs(gpu_at - at) <= reach_ms
+            }
         pairs = [(total, node.metered[at]) for at, total in totals.items()]
         meter = fit_meter(*zip(*pairs, strict=True)) if pairs else None
         # A meter below its GPUs' draw measures something else, such as one of two supplies.
@@ -244,10 +271,8 @@ class RecordedRack:
             capped += sum(sample.is_capped(highest) for sample in samples)
             steps = demand_steps(samples, self._instants, highest, interval_ms=self._interval_ms)
             gpus.append(GpuDemand(lowest_watts=lowest, highest_watts=highest, steps=steps))
-        lowest_watts, highest_watts = (
-            self._inlet_watts(name, sum(limits))
-            for limits in zip(*((g.lowest_watts, g.highest_watts) for g in gpus), strict=True)
-        )
+        lowest_watts = self._inlet_watts(name, sum(gpu.lowest_watts for gpu in gpus))
+        highest_watts = self._inlet_watts(name, sum(gpu.highest_watts for gpu in gpus))
         times = [at for gpu in node.gpus.values() for at in gpu.draws]
         demand = NodeDemand(
             floor_watts=self._floor_watts(name),
@@ -297,15 +322,16 @@ class RecordedRack:
             limits = f"{options.recorded_limit_watts:,} W, to be lifted"
         elif recorded := [round(watts) for gpu in self._gpus for watts in gpu.limits.values()]:
             is_capped = any(node.capped_ratio for node in self.nodes.values())
-            limits = f"{_span(recorded)} W (recorded){', to be lifted' * is_capped}"
+            limits = f"{_span(recorded)} W (recorded)"
+            if is_capped:
+                limits += ", to be lifted"
         elif self.flat_tops:
             limits = f"{_span(list(self.flat_tops.values()))} W (from the flat draw), to be lifted"
         sizes = list(self._series.round_sizes)
         ordered = [f"{_span(sizes)} GPU(s) per node, from the order of the rows"] if sizes else []
+        has_job_labels = any(gpu.jobs for gpu in self._gpus)
         jobs = {
-            None: "from labels"
-            if any(gpu.jobs for gpu in self._gpus)
-            else "no labels, so one per GPU",
+            None: "from labels" if has_job_labels else "no labels, so one per GPU",
             "gpu": "one per GPU",
             "node": "one per node",
             "all": "one on all nodes",
@@ -329,14 +355,19 @@ class RecordedRack:
     def warnings(self) -> Iterator[str]:
         """Yield the defects of the recording that may bias the result."""
         yield from self._series.warnings
-        if guessed := [m or "unknown" for m, one in self._ranges.items() if one.basis == "guessed"]:
+        guessed = [
+            model or "unknown"
+            for model, limits in self._ranges.items()
+            if limits.basis == "guessed"
+        ]
+        if guessed:
             yield (
                 f"The limits of GPU model {shortened_list(sorted(guessed))} are guessed from the "
                 "highest reading. Pass --gpu-min and --gpu-max, from `nvidia-smi -q -d POWER` or "
                 "`amd-smi static --limit`."
             )
         if self.flat_tops:
-            highest = max(one.highest_watts for one in self._ranges.values())
+            highest = max(limits.highest_watts for limits in self._ranges.values())
             yield (
                 f"The draw of {shortened_list(list(self.flat_tops))} is flat at "
                 f"{_span(list(self.flat_tops.values()))} W, so a cap is assumed there. If the GPUs "
@@ -361,17 +392,22 @@ class RecordedRack:
                 f"Rare readings of up to {highest_reading:,.0f} W for one GPU were taken for "
                 "sensor faults. If they are true, the highest draw is above this estimate."
             )
-        if sparse := [
+        readings_min = _COVERAGE_RATIO_MIN * len(self._instants) - 1
+        sparse = [
             name
             for name, node in self._nodes.items()
-            if min(len(gpu.draws) for gpu in node.gpus.values())
-            < _COVERAGE_RATIO_MIN * len(self._instants) - 1
-        ]:
+            if min(len(gpu.draws) for gpu in node.gpus.values()) < readings_min
+        ]
+        if sparse:
             names = shortened_list(sparse)
             yield f"Gaps in the data of {names} were filled with readings from other times."
         sizes: Mapping[int, int] = Counter(len(node.gpus) for node in self._nodes.values())
         if len(sizes) > 1:
             yield f"The nodes have {_span(list(sizes))} GPUs. Check that no GPU is missing."
+
+
+def _newest_limit(gpu: RecordedGpu) -> float | None:
+    return gpu.limits[max(gpu.limits)] if gpu.limits else None
 
 
 def _module_watts(gpu: RecordedGpu) -> int:

@@ -77,7 +77,12 @@ class _Source:
 
 
 class SeriesSet:
-    """Everything that was read from a server or from files."""
+    """Everything that was read from a server or from files.
+
+    Readers call the `add` methods. A series is stored under its *origin*, the values of its node
+    labels, and its GPU's *key*, which is the UUID or else `#` and the index. `nodes` then decides
+    which origins are one node, and merges the series of each GPU.
+    """
 
     def __init__(self, node_label: str | None = None) -> None:
         self.node_labels: Sequence[str] = (node_label,) if node_label else metrics.NODE_LABELS
@@ -107,10 +112,10 @@ class SeriesSet:
         return {name for source in self._sources.values() for name in source.names}
 
     def _identity(self, labels: Labels) -> tuple[Origin, str]:
+        """Return a series' origin and its GPU's key. Each is empty if no label gives it."""
         index = metrics.index_of(labels)
-        return origin_of(labels, self.node_labels), metrics.uuid_of(labels) or (
-            index and f"#{index}"
-        )
+        key = metrics.uuid_of(labels) or (f"#{index}" if index else "")
+        return origin_of(labels, self.node_labels), key
 
     def _short_names(self, labels: Labels) -> set[str]:
         return metrics.short_names(labels, (*self.node_labels, *metrics.NODE_LABELS))
@@ -134,7 +139,8 @@ class SeriesSet:
         """Add part of one GPU's series."""
         if metrics.is_secondary_partition(labels):
             return
-        (node, key), index = self._identity(labels), metrics.index_of(labels)
+        node, key = self._identity(labels)
+        index = metrics.index_of(labels)
         if not (node and key):
             if quantity is Quantity.DRAW:
                 raise RecordingError(_describe_unlabelled(labels, is_node_known=bool(node)))
@@ -147,7 +153,7 @@ class SeriesSet:
         if job := metrics.job_of(labels):
             gpu.jobs |= {at: job for at, _ in points}
         gpu.model = gpu.model or metrics.model_of(labels)
-        valid = [point for point in points if GPU_WATTS_MIN <= point[1] <= GPU_WATTS_MAX]
+        valid = [(at, watts) for at, watts in points if GPU_WATTS_MIN <= watts <= GPU_WATTS_MAX]
         if (
             quantity is not Quantity.DRAW
             and not valid
@@ -165,39 +171,51 @@ class SeriesSet:
                     self._gaps_ms.append(median_low(gaps))
                 gpu.draws.update(valid)
             case Quantity.LIMIT:  # the enforced limit is the lower of the two that are exported
-                gpu.limits |= {at: min(w, gpu.limits.get(at, w)) for at, w in _thinned(valid)}
+                gpu.limits |= {
+                    at: min(watts, gpu.limits.get(at, watts)) for at, watts in _thinned(valid)
+                }
             case Quantity.LOWEST_LIMIT if valid:
-                gpu.lowest_watts = valid[-1][1]
+                _, gpu.lowest_watts = valid[-1]
             case Quantity.HIGHEST_LIMIT if valid:
-                gpu.highest_watts = valid[-1][1]
+                _, gpu.highest_watts = valid[-1]
 
     def add_meter(self, labels: Labels, points: Points) -> None:
         """Add part of the series of a whole node's draw."""
-        valid = _thinned([point for point in points if 0 < point[1] <= _NODE_WATTS_MAX])
+        valid = _thinned([(at, watts) for at, watts in points if 0 < watts <= _NODE_WATTS_MAX])
         for name in self.meter_names(labels):
             self._meters[name].update(valid)
 
     def unread_nodes(self) -> list[str]:
         """Return the nodes that were recorded, but have no usable reading of a GPU's draw."""
         names = self._names()
-        read = {names[origin] for (origin, _), one in self._sources.items() if one.gpu.draws}
+        read = {names[origin] for (origin, _), source in self._sources.items() if source.gpu.draws}
         return sorted({*names.values()} - read)
 
     def nodes(self) -> dict[str, RecordedNode]:
         """Return the nodes that have a recorded GPU draw, by name."""
         names = self._names()
-        indexes = {key: one.index for (_, key), one in self._sources.items() if one.index}
-        owners = {(short, names[o]) for (o, _), one in self._sources.items() for short in one.names}
-        owner_counts = Counter(short for short, _ in owners)
+        indexes = {key: source.index for (_, key), source in self._sources.items() if source.index}
+        owners = {
+            (short_name, names[origin])
+            for (origin, _), source in self._sources.items()
+            for short_name in source.names
+        }
+        owner_counts = Counter(short_name for short_name, _ in owners)
         nodes: defaultdict[str, RecordedNode] = defaultdict(RecordedNode)
+        # Newest first, so that a replaced GPU's position gets the model and range of its successor.
         for origin, key in sorted(self._sources, key=lambda key: -_last_ms(self._sources[key])):
             source = self._sources[origin, key]
             node = nodes[names[origin]]
             node.gpus.setdefault(indexes.get(key, key), RecordedGpu()).merge(source.gpu)
-            for short in sorted(source.names):
-                if owner_counts[short] == 1 and short in self._meters and not node.metered:
-                    node.metered = self._meters[short]
-                    node.meter_tracks = self._meter_tracks[short]
+            for short_name in sorted(source.names):
+                # A meter belongs to a node only if no other node has the same short name.
+                if (
+                    owner_counts[short_name] == 1
+                    and short_name in self._meters
+                    and not node.metered
+                ):
+                    node.metered = self._meters[short_name]
+                    node.meter_tracks = self._meter_tracks[short_name]
         for (origin, key), tracks in self._tracks.items():
             if origin:
                 nodes[names[origin]].tracks.setdefault(indexes.get(key, key), []).extend(tracks)
@@ -210,7 +228,7 @@ class SeriesSet:
         checks = [source.check for source in self._sources.values() if source.check]
         for check in checks:
             check.require_plausible(self.origin)
-        self.highest_watts = max([self.highest_watts, *(one.highest_watts for one in checks)])
+        self.highest_watts = max([self.highest_watts, *(check.highest_watts for check in checks)])
         if not any(source.gpu.model for source in self._sources.values()):
             require_watts(self.origin, self.highest_watts)
         if len(nodes := self.nodes()) > SLOTS_MAX:
@@ -223,7 +241,9 @@ class SeriesSet:
     def _names(self) -> dict[Origin, str]:
         """Name each node by its best label that puts no two GPUs in one position."""
         groups: defaultdict[str, dict[Origin, list[tuple[str, _Source]]]] = defaultdict(dict)
-        for origin, key in filter(lambda one: one[0], self._sources.keys() | self._tracks.keys()):
+        for origin, key in self._sources.keys() | self._tracks.keys():
+            if not origin:
+                continue
             members = groups[metrics.host_of(origin[0]).lower()].setdefault(origin, [])
             if (source := self._sources.get((origin, key))) and source.gpu.draws:
                 members.append((key, source))
@@ -233,7 +253,9 @@ class SeriesSet:
             names |= _separate(group, interval_ms)
         oldest_first = sorted(self._sources.items(), key=lambda item: _last_ms(item[1]))
         sources = {
-            (names[origin], key): one for (origin, key), one in oldest_first if one.gpu.draws
+            (names[origin], key): source
+            for (origin, key), source in oldest_first
+            if source.gpu.draws
         }
         current = _current_names(sources)
         return {origin: current.get(name, name) for origin, name in names.items()}
@@ -244,10 +266,12 @@ def _separate(
 ) -> dict[Origin, str]:
     """Name series that share their best node label, by a later label if they are several nodes."""
     shared = metrics.host_of(max(group)[0])
+    # The ways to name the origins, in order: all alike, then by each label without its port, then
+    # by each label with its port.
     choices = [dict.fromkeys(group, shared)] + [
-        {origin: form(origin[min(at, len(origin) - 1)]) for origin in group}
+        {origin: form(origin[min(position, len(origin) - 1)]) for origin in group}
         for form in (metrics.host_of, str)
-        for at in range(max(map(len, group)))
+        for position in range(max(map(len, group)))
     ]
     for names in choices:
         positions = defaultdict(list)
@@ -255,7 +279,7 @@ def _separate(
             for key, source in members:
                 positions[names[origin], source.index or key].append((key, source.gpu.draws))
         pairs = (pair for rivals in positions.values() for pair in combinations(rivals, 2))
-        if not any(_are_two_gpus(*a, *b, interval_ms) for a, b in pairs):
+        if not any(_are_two_gpus(*first, *second, interval_ms) for first, second in pairs):
             return names
     raise RecordingError(
         f"several nodes are named {shortened(shared)!r}, because their GPUs share an index; pass "
@@ -272,7 +296,11 @@ def _are_two_gpus(
         return False
     times = sorted(others)
     matches = ((at, nearest(times, at)) for at in draws)
-    pairs = [(draws[a], others[b]) for a, b in matches if abs(a - b) <= 0.6 * interval_ms]
+    pairs = [
+        (draws[at], others[other_at])
+        for at, other_at in matches
+        if abs(at - other_at) <= 0.6 * interval_ms
+    ]
     if len(pairs) < min(3, max(len(draws), len(others))):
         return False
     low, high = sorted(map(fmean, zip(*pairs, strict=True)))
@@ -288,7 +316,10 @@ def _current_names(sources: dict[tuple[str, str], _Source]) -> dict[str, str]:
         votes[name][name if key.startswith("#") else newest[key]] += 1
     chosen = {name: counts.most_common(1)[0][0] for name, counts in votes.items()}
     # Two concurrent scrapes of one node may vote for each other.
-    return {name: min(name, new) if chosen[new] == name else new for name, new in chosen.items()}
+    return {
+        name: min(name, newer_name) if chosen[newer_name] == name else newer_name
+        for name, newer_name in chosen.items()
+    }
 
 
 def _last_ms(source: _Source) -> int:
@@ -296,11 +327,12 @@ def _last_ms(source: _Source) -> int:
 
 
 def _thinned(points: list[tuple[int, float]]) -> list[tuple[int, float]]:
-    kept: list[tuple[int, float]] = []
+    """Drop the points that follow the previous one within `STEP_MS_MIN`."""
+    thinned: list[tuple[int, float]] = []
     for point in points:
-        if not kept or point[0] >= kept[-1][0] + STEP_MS_MIN:
-            kept.append(point)
-    return kept
+        if not thinned or point[0] >= thinned[-1][0] + STEP_MS_MIN:
+            thinned.append(point)
+    return thinned
 
 
 def _describe_unlabelled(labels: Labels, *, is_node_known: bool) -> str:

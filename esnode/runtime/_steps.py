@@ -37,15 +37,19 @@ def json_pieces(value: object) -> Steps[list[bytes]]:
     """Encode a long list, or a document that holds some."""
     pieces = []
     if isinstance(value, dict) and value:
-        for at, (key, item) in enumerate(value.items()):
-            pieces.append(f"{',' if at else '{'}{_encode(key)}:".encode())
-            is_list = isinstance(item, list)
-            pieces += (yield from json_pieces(item)) if is_list else [_encode(item).encode()]
+        for position, (key, item) in enumerate(value.items()):
+            opening = "," if position else "{"
+            pieces.append(f"{opening}{_encode(key)}:".encode())
+            if isinstance(item, list):
+                pieces += yield from json_pieces(item)
+            else:
+                pieces.append(_encode(item).encode())
         return [*pieces, b"}"]
     if isinstance(value, list) and value:
-        for at in range(0, len(value), _ITEMS_PER_STEP):
-            text = _encode(value[at : at + _ITEMS_PER_STEP])[1:-1]
-            pieces.append(f"{',' if at else '['}{text}".encode())
+        for start in range(0, len(value), _ITEMS_PER_STEP):
+            opening = "," if start else "["
+            without_brackets = _encode(value[start : start + _ITEMS_PER_STEP])[1:-1]
+            pieces.append(f"{opening}{without_brackets}".encode())
             yield
         return [*pieces, b"]"]
     return [_encode(value).encode()]

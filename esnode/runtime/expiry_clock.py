@@ -33,7 +33,7 @@ class ExpiryClock:
         self._monotonic_seconds = monotonic_seconds
         state.running_seconds += elapsed
         offset = unix_seconds - state.running_seconds
-        if not state.periods or abs(offset - state.periods[-1][1]) > _STEP_SECONDS:
+        if not state.periods or abs(offset - _latest_offset(state)) > _STEP_SECONDS:
             state.periods.append((state.running_seconds, offset))
             _merge_closest(state.periods)
         return elapsed
@@ -45,16 +45,26 @@ class ExpiryClock:
         from that time is kept, whatever timestamp it got.
         """
         since = self._state.running_seconds - retention_seconds
-        cutoff = self._state.running_seconds + self._state.periods[-1][1] - retention_seconds
+        cutoff = self._state.running_seconds + _latest_offset(self._state) - retention_seconds
         for index, (start, offset) in reversed(list(enumerate(self._state.periods))):
-            cutoff = min(cutoff, (max(start, since) if index else since) + offset)
+            # The first period also stands for the time before the clock began to record.
+            earliest = max(start, since) if index else since
+            cutoff = min(cutoff, earliest + offset)
             if start <= since:
                 break
         return cutoff
 
 
+def _latest_offset(state: ExpiryState) -> float:
+    _, offset = state.periods[-1]
+    return offset
+
+
 def _merge_closest(periods: list[tuple[float, float]]) -> None:
     """Bound the list by merging two past periods. The lower offset can only delay expiry."""
-    if len(periods) > _PERIODS_MAX:
-        at = min(range(len(periods) - 2), key=lambda i: abs(periods[i][1] - periods[i + 1][1]))
-        periods[at : at + 2] = [(periods[at][0], min(periods[at][1], periods[at + 1][1]))]
+    if len(periods) <= _PERIODS_MAX:
+        return
+    offsets = [offset for _, offset in periods]
+    first = min(range(len(periods) - 2), key=lambda index: abs(offsets[index] - offsets[index + 1]))
+    start, _ = periods[first]
+    periods[first : first + 2] = [(start, min(offsets[first], offsets[first + 1]))]

@@ -28,10 +28,10 @@ class StoredExpiryClock(ExpiryClock):
     def advance(self, monotonic_seconds: float, unix_seconds: float) -> float:
         """Advance, and save if due. A failed write only delays expiry."""
         state = self._state
-        period = self._state.periods[-1:]
+        latest_period = self._state.periods[-1:]
         elapsed = super().advance(monotonic_seconds, unix_seconds)
         is_due = state.running_seconds - self._saved_seconds >= _SAVE_SECONDS
-        if is_due or state.periods[-1:] != period:
+        if is_due or state.periods[-1:] != latest_period:
             self._saved_seconds = state.running_seconds
             with contextlib.suppress(CredentialsError, OSError):
                 replace_file(self._path, msgspec.json.encode(state))

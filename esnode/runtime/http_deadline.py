@@ -37,7 +37,7 @@ class DeadlineTransport(httpx.BaseTransport):
     def handle_request(self, request: httpx.Request) -> httpx.Response:
         """Send a request and return a streaming response."""
         with _mapped_errors():
-            answer = self._pool.handle_request(
+            response = self._pool.handle_request(
                 httpcore.Request(
                     method=request.method,
                     url=httpcore.URL(
@@ -51,10 +51,10 @@ class DeadlineTransport(httpx.BaseTransport):
                 )
             )
         return httpx.Response(
-            status_code=answer.status,
-            headers=answer.headers,
-            stream=_Body(answer),
-            extensions=answer.extensions,
+            status_code=response.status,
+            headers=response.headers,
+            stream=_Body(response),
+            extensions=response.extensions,
         )
 
     def close(self) -> None:
@@ -63,18 +63,22 @@ class DeadlineTransport(httpx.BaseTransport):
 
 
 class _Body(httpx.SyncByteStream):
-    def __init__(self, answer: httpcore.Response) -> None:
-        self._answer = answer
+    """A response body whose errors are those of httpx."""
+
+    def __init__(self, response: httpcore.Response) -> None:
+        self._response = response
 
     def __iter__(self) -> Iterator[bytes]:
         with _mapped_errors():
-            yield from self._answer.iter_stream()
+            yield from self._response.iter_stream()
 
     def close(self) -> None:
-        self._answer.close()
+        self._response.close()
 
 
 class _DeadlineNetwork(httpcore.NetworkBackend):
+    """Opens connections that use the shared deadline in place of their own timeouts."""
+
     def __init__(self, remaining_seconds: Remaining) -> None:
         self._remaining_seconds = remaining_seconds
         self._network = httpcore.SyncBackend()
@@ -90,7 +94,7 @@ class _DeadlineNetwork(httpcore.NetworkBackend):
         stream = self._network.connect_tcp(
             host,
             port,
-            timeout=_wait(self._remaining_seconds),
+            timeout=_timeout_seconds(self._remaining_seconds),
             local_address=local_address,
             socket_options=socket_options,
         )
@@ -103,21 +107,23 @@ class _DeadlineNetwork(httpcore.NetworkBackend):
         socket_options: Iterable[Any] | None = None,
     ) -> httpcore.NetworkStream:
         stream = self._network.connect_unix_socket(
-            path, timeout=_wait(self._remaining_seconds), socket_options=socket_options
+            path, timeout=_timeout_seconds(self._remaining_seconds), socket_options=socket_options
         )
         return _DeadlineStream(stream, self._remaining_seconds)
 
 
 class _DeadlineStream(httpcore.NetworkStream):
+    """A connection whose every operation times out at the shared deadline."""
+
     def __init__(self, stream: httpcore.NetworkStream, remaining_seconds: Remaining) -> None:
         self._stream = stream
         self._remaining_seconds = remaining_seconds
 
     def read(self, max_bytes: int, timeout: float | None = None) -> bytes:
-        return self._stream.read(max_bytes, timeout=_wait(self._remaining_seconds))
+        return self._stream.read(max_bytes, timeout=_timeout_seconds(self._remaining_seconds))
 
     def write(self, buffer: bytes, timeout: float | None = None) -> None:
-        self._stream.write(buffer, timeout=_wait(self._remaining_seconds))
+        self._stream.write(buffer, timeout=_timeout_seconds(self._remaining_seconds))
 
     def close(self) -> None:
         self._stream.close()
@@ -129,7 +135,7 @@ class _DeadlineStream(httpcore.NetworkStream):
         timeout: float | None = None,
     ) -> httpcore.NetworkStream:
         stream = self._stream.start_tls(
-            ssl_context, server_hostname, timeout=_wait(self._remaining_seconds)
+            ssl_context, server_hostname, timeout=_timeout_seconds(self._remaining_seconds)
         )
         return _DeadlineStream(stream, self._remaining_seconds)
 
@@ -137,7 +143,7 @@ class _DeadlineStream(httpcore.NetworkStream):
         return self._stream.get_extra_info(info)
 
 
-def _wait(remaining_seconds: Remaining) -> float:
+def _timeout_seconds(remaining_seconds: Remaining) -> float:
     """Return the remaining seconds.
 
     Raises:

@@ -62,7 +62,9 @@ class LossyStream:
             if self._file is not None:
                 self._file.write(text)
             return self._file is not None
-        rest = b"\n" * self._is_torn + text.encode("utf-8", "backslashreplace")
+        rest = text.encode("utf-8", "backslashreplace")
+        if self._is_torn:  # end the line that the last write left incomplete
+            rest = b"\n" + rest
         while rest:
             if not system.is_ready(self._handle, to_write=True):
                 return False
@@ -124,15 +126,18 @@ def configure(level: str, *, is_json: bool) -> None:
             # The default formatter prints local variables if rich is installed.
             exception_formatter=structlog.dev.plain_traceback,
         )
+    processors: list[structlog.typing.Processor] = [
+        report_dropped_lines,
+        structlog.processors.add_log_level,
+        structlog.processors.TimeStamper(fmt="iso", utc=True),
+    ]
+    if is_json:
+        processors.append(structlog.processors.format_exc_info)
+    processors.append(renderer)
+    if _is_journal(sys.stderr):
+        processors.append(_with_priority)
     structlog.configure(
-        processors=[
-            report_dropped_lines,
-            structlog.processors.add_log_level,
-            structlog.processors.TimeStamper(fmt="iso", utc=True),
-            *([structlog.processors.format_exc_info] if is_json else []),
-            renderer,
-            *([_with_priority] if _is_journal(sys.stderr) else []),
-        ],
+        processors=processors,
         wrapper_class=structlog.make_filtering_bound_logger(_LEVELS[level]),
         logger_factory=structlog.WriteLoggerFactory(stream),  # type: ignore[arg-type]  # enough of one
         cache_logger_on_first_use=False,

@@ -30,6 +30,7 @@ def _synchronous_httpcore() -> Iterator[None]:
 
     The caller gets a private copy, so that a later asynchronous client imports a complete one.
     """
+    # Only the command line calls `block_optional_imports`.
     is_command = _loaded.get("httpx._main", "") is None
     if not is_command or "trio" in _loaded or "httpcore" in _loaded:
         yield

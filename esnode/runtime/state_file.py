@@ -49,7 +49,8 @@ def read_document(
     if (actual_schema := document.get("schema")) == schema:
         return document
     is_newer = isinstance(actual_schema, str) and actual_schema.startswith(schema.partition("/")[0])
-    raise (newer if is_newer else error)(f"schema: expected {schema}")
+    error_type = newer if is_newer else error
+    raise error_type(f"schema: expected {schema}")
 
 
 def write_document(path: Path, document: Mapping[str, object]) -> None:

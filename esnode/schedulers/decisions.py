@@ -45,18 +45,22 @@ def power_class(
     highest = ranked[0][0] if ranked else default
     gang = next((gang for priority, gang in ranked if gang and priority == highest), "")
     # The gang is gossiped every second, in a field that would truncate a long name.
-    return highest, gang and f"{zlib.crc32(gang.encode()):08x}"
+    gang_hash = f"{zlib.crc32(gang.encode()):08x}" if gang else ""
+    return highest, gang_hash
 
 
 def headroom_of(spare_watts: float, budget_watts: float) -> Headroom:
     """Classify a rack's spare power."""
     if spare_watts > HEADROOM_HIGH_RATIO * budget_watts:
         return Headroom.HIGH
-    return Headroom.LOW if spare_watts > HEADROOM_LOW_RATIO * budget_watts else Headroom.NONE
+    if spare_watts > HEADROOM_LOW_RATIO * budget_watts:
+        return Headroom.LOW
+    return Headroom.NONE
 
 
 def drain_reason(conditions: Conditions, current: str) -> Reason | None:
     """Return why the node should be drained. `current` is the cause of its present drain."""
+    # A drain for heat lasts until every GPU has recovered, not only while one is hot.
     is_cooling = current == Cause.HEAT and not conditions.is_cool
     details = {  # the most urgent first
         Cause.DRAIN: conditions.operator_drain,
@@ -72,7 +76,10 @@ def drain_reason(conditions: Conditions, current: str) -> Reason | None:
 
 def drain_limit(rack_size: int, ratio: float) -> int:
     """Return how many nodes of a rack may be drained automatically."""
-    return max(1, int(round(rack_size * ratio, 6))) if ratio else 0
+    if not ratio:
+        return 0
+    # Rounding first keeps a floating-point error from costing a whole node.
+    return max(1, int(round(rack_size * ratio, 6)))
 
 
 def migration_reason(
@@ -81,12 +88,10 @@ def migration_reason(
     """Return why a job should leave. `gpus` is empty if it has none or they are unknown."""
     if not gpus and job.gpu_count:
         # Assume an affected GPU only if the job is too large to avoid all of them.
-        gpus = ["unknown"] + [
-            gpu
-            for affected in (conditions.failing, conditions.hot)
-            if job.gpu_count > conditions.gpu_count - len(affected)
-            for gpu in affected
-        ]
+        gpus = ["unknown"]
+        for affected in (conditions.failing, conditions.hot):
+            if job.gpu_count > conditions.gpu_count - len(affected):
+                gpus.extend(affected)
     node = NodeConditions(
         drain_reason=conditions.operator_drain,
         failing=conditions.failing,
@@ -100,7 +105,9 @@ def migration_reason(
 
 def is_opted_in(job: SchedulerJob, classes: Collection[str]) -> bool:
     """Whether the job may migrate. Its own choice overrides the site's."""
-    return any(name in classes for name in job.classes) if job.opt_in is None else job.opt_in
+    if job.opt_in is not None:
+        return job.opt_in
+    return any(name in classes for name in job.classes)
 
 
 def cooldown_left_seconds(job: SchedulerJob, cause: Cause, cooldown: float, now: float) -> float:

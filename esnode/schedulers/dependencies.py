@@ -23,7 +23,7 @@ from esnode.schedulers.model import Backend, SchedulerError
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SchedulerDependencies:
-    """Everything that the neutral core reads or acts through."""
+    """The components that the scheduler-neutral code reads from or acts through."""
 
     config: Config
     folder: Path

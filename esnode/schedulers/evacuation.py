@@ -27,7 +27,12 @@ RETRY_POLLS = 2
 
 
 class Evacuator:
-    """Moves jobs off a drained, failing, hot or power-starved node."""
+    """Moves jobs off a drained, failing, hot or power-starved node.
+
+    Each poll calls `evacuate`, which requests the jobs' eviction from `Evictions`. That class
+    applies the node's migration limits and calls back `load`, `candidate` and `start`. `Migrator`
+    then carries out each migration.
+    """
 
     def __init__(
         self, deps: SchedulerDependencies, migrator: Migrator, rack: RackCoordinator
@@ -57,7 +62,7 @@ class Evacuator:
     async def evacuate(
         self, jobs: Iterable[TrackedJob], conditions: Conditions, node: SchedulerNode
     ) -> None:
-        """Try the jobs in order."""
+        """Request the migration of each job that should leave, in order, and update `blocked`."""
         entries = list(jobs)
         self._jobs = {entry.job.id: entry.job for entry in entries}
         self._is_drained = node.is_drained
@@ -95,6 +100,7 @@ class Evacuator:
         return MigrationCandidate(job=proposal.job)
 
     def _check(self, proposal: EvictionRequest) -> None:
+        """Raise `SchedulerError` if the job may not migrate now."""
         if proposal.job not in self._jobs:
             raise SchedulerError(self._deps.blocked() or "the scheduler has not listed the job")
         self._migrator.check(self._jobs[proposal.job], proposal.cause)

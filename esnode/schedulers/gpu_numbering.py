@@ -11,10 +11,11 @@ from esnode.readings.snapshot import GpuState
 
 def numberings(gpus: Sequence[GpuState]) -> dict[str, dict[int, str]]:
     """Return the GPU UUID of each number, for each possible order. Order names are stored."""
-    identities = (gpu.reading.identity if gpu.reading else gpu.last_identity for gpu in gpus)
-    minors = {
-        one.uuid: one.minor_number for one in identities if one and one.minor_number is not None
-    }
+    minors = {}
+    for gpu in gpus:
+        identity = gpu.reading.identity if gpu.reading else gpu.last_identity
+        if identity and identity.minor_number is not None:
+            minors[identity.uuid] = identity.minor_number
     orders = {
         "driver": {gpu.uuid: gpu.index for gpu in gpus if gpu.index is not None},
         "minor": minors,
@@ -29,11 +30,13 @@ def numberings(gpus: Sequence[GpuState]) -> dict[str, dict[int, str]]:
 
 
 def _device_count(gpu: GpuState) -> int:
+    """Return how many numbers a GPU takes: one per MIG compute instance, and at least one."""
     instances = (gpu.detail and gpu.detail.instances) or ()
     return max(1, sum(len(instance.compute_instances) for instance in instances))
 
 
 def _number(order: dict[str, int], counts: dict[str, int]) -> dict[int, str]:
+    """Map numbers to UUIDs. A GPU that takes several numbers shifts all later GPUs."""
     numbers: dict[int, str] = {}
     shift = 0
     for uuid in sorted(order, key=order.__getitem__):

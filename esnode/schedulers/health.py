@@ -39,22 +39,23 @@ class NodeHealth:
         hot = {gpu: text for gpu, text in conditions.hot.items() if gpu in present}
         short_seconds = now - (conditions.short_since_seconds or now)
         drains = self._gpu_drains(snapshot, drain)
+        operator_drain = drain_reason_of(monitor.peers)
+        closed_gate = self._failed_prolog_check() if drain == Cause.GATE else conditions.closed_gate
+        has_shortage_lasted = short_seconds > config.scheduler_shortage_duration
         self.conditions = Conditions(
             drains=drains,
             driver_mismatch=drains.get(Cause.DRIVER, ""),
             power_brake=drains.get(Cause.BRAKE, ""),
-            operator_drain=drain_reason_of(monitor.peers),
-            closed_gate=self._failed_prolog_check()
-            if drain == Cause.GATE
-            else conditions.closed_gate,
-            shortage=conditions.shortage_evidence
-            if short_seconds > config.scheduler_shortage_duration
-            else "",
+            operator_drain=operator_drain,
+            closed_gate=closed_gate,
+            shortage=conditions.shortage_evidence if has_shortage_lasted else "",
             failing=conditions.failing,
             hot=hot,
             is_cool=bool(decisions) and all(decision.accepts_jobs for decision in decisions),
             gpu_count=len(snapshot.gpus),
         )
+        # A new headroom replaces the old one only after the old one has been wrong for several
+        # polls, so that a brief change causes no write to the scheduler.
         headroom = self._rack_headroom()
         has_lasted = now - self._headroom_true_at >= HEADROOM_POLLS * config.scheduler_interval
         if has_lasted or self.headroom in (None, headroom):
@@ -71,9 +72,9 @@ class NodeHealth:
             cause = problem.traits.drain_cause
             if cause and (problem.is_confirmed or cause == drain):
                 drains.setdefault(cause, problem.condition.text)
-        read = [gpu for gpu in snapshot.gpus if gpu.reading]
-        lacks_detail = drain == Cause.FABRIC and any(gpu.detail is None for gpu in read)
-        if drain in _GPU_CAUSES and (not read or lacks_detail):
+        read_gpus = [gpu for gpu in snapshot.gpus if gpu.reading]
+        lacks_detail = drain == Cause.FABRIC and any(gpu.detail is None for gpu in read_gpus)
+        if drain in _GPU_CAUSES and (not read_gpus or lacks_detail):
             drains.setdefault(Cause(drain), "the GPUs have not been read yet")
         return drains
 
@@ -83,6 +84,7 @@ class NodeHealth:
         return "" if is_open else reason
 
     def _rack_headroom(self) -> Headroom | None:
+        """Classify the spare power of the tightest domain; None if the rack's is unknown."""
         power = self._deps.monitor.power
         if power.host is None:
             return None
@@ -93,7 +95,10 @@ class NodeHealth:
         spare: Counter[PowerDomainId] = Counter()
         for (domain, _), report in rack_state.rows(power.now()).items():
             if domain in rack_state.domain_configs and report.age_seconds <= REPORT_AGE_SECONDS_MAX:
-                held = watts_of(report.row.shares, rack_state.domain_configs[domain].version.watts)
-                spare[domain] += held - report.row.demand.demand_watts
+                domain_watts = rack_state.domain_configs[domain].version.watts
+                allocated_watts = watts_of(report.row.shares, domain_watts)
+                spare[domain] += allocated_watts - report.row.demand.demand_watts
+        if rack not in spare:
+            return None
         # New load must fit the rack and every domain above it.
-        return headroom_of(min(spare.values()), config.budget_watts) if rack in spare else None
+        return headroom_of(min(spare.values()), config.budget_watts)

@@ -26,14 +26,15 @@ class JobTable(Struct):
 
     def update(self, jobs: Iterable[SchedulerJob], now: float) -> None:
         """Replace the running jobs."""
-        before = {(entry.job.id, entry.job.attempt): entry for entry in self.running.values()}
+        unmatched = {(entry.job.id, entry.job.attempt): entry for entry in self.running.values()}
         self.running = {}
         for job in jobs:
-            entry = self.running[job.id] = before.pop((job.id, job.attempt), TrackedJob(job=job))
+            entry = unmatched.pop((job.id, job.attempt), TrackedJob(job=job))
+            self.running[job.id] = entry
             entry.job = job
-        for entry in before.values():
+        for entry in unmatched.values():
             entry.ended_unix_seconds = now
-        self.ended = [*self.ended, *before.values()][-ENDED_MAX:]
+        self.ended = [*self.ended, *unmatched.values()][-ENDED_MAX:]
 
     def locate(self, snapshot: Snapshot) -> None:
         """Find the GPUs that each job holds: those that it uses, and the rest of its allocation."""
@@ -50,6 +51,7 @@ class JobTable(Struct):
         def misfits(order: str) -> int:
             return sum(len(used[job.id] - allocated(job, order)) for job in jobs)
 
+        # Choose the numbering that explains the most processes. On a tie, keep the present one.
         best = min(orders, key=lambda order: (misfits(order), order != self.numbering))
         if self.numbering in orders:
             self.numbering = best
@@ -58,10 +60,13 @@ class JobTable(Struct):
             own = allocated(entry.job, best)
             # Another job's process on a GPU that it was not given shows that the number is wrong.
             taken = {gpu for other in jobs for gpu in used[other.id] - allocated(other, best)}
-            unused = sorted(own - used[job.id] - taken)[: max(0, len(own) - len(used[job.id]))]
-            entry.gpus = tuple(sorted((*used[job.id], *unused))) or tuple(
-                gpu for gpu in entry.gpus if gpu not in taken
-            )
+            idle_count = max(0, len(own) - len(used[job.id]))
+            idle = sorted(own - used[job.id] - taken)[:idle_count]
+            held = (*used[job.id], *idle)
+            if held:
+                entry.gpus = tuple(sorted(held))
+            else:
+                entry.gpus = tuple(gpu for gpu in entry.gpus if gpu not in taken)
 
     def meter(
         self,
@@ -78,10 +83,14 @@ class JobTable(Struct):
             for gpu in gpus:
                 before = counters.get(gpu.uuid)
                 after = gpu.energy_joules_total
+                # The energy of a shared GPU cannot be attributed to one job.
                 if users[gpu.uuid] == 1 and before is not None and after is not None:
                     entry.energy_joules = (entry.energy_joules or 0.0) + max(0.0, after - before)
-            if capped := {_is_capped(gpu) and not is_own_limit(gpu.uuid) for gpu in gpus} - {None}:
-                entry.capped_seconds = (entry.capped_seconds or 0.0) + seconds * any(capped)
+            capped = {_is_capped(gpu) and not is_own_limit(gpu.uuid) for gpu in gpus}
+            capped.discard(None)  # if no GPU reports its state, the time stays unknown
+            if capped:
+                added_seconds = seconds if any(capped) else 0.0
+                entry.capped_seconds = (entry.capped_seconds or 0.0) + added_seconds
 
 
 def gpus_by_job(snapshot: Snapshot) -> dict[str, set[str]]:
@@ -94,5 +103,6 @@ def gpus_by_job(snapshot: Snapshot) -> dict[str, set[str]]:
 
 
 def _is_capped(gpu: GpuState) -> bool | None:
-    reasons = None if gpu.reading is None else gpu.reading.throttle_reasons
-    return None if reasons is None else SW_POWER_CAP in reasons
+    if gpu.reading is None or gpu.reading.throttle_reasons is None:
+        return None
+    return SW_POWER_CAP in gpu.reading.throttle_reasons

@@ -22,7 +22,11 @@ CONTROLLERS = {
 
 
 class Migrator:
-    """The migrations from this node."""
+    """Owns the migrations away from this node.
+
+    `start` persists a migration before anything happens to the job. Each call of `advance` lets the
+    back end run one step, and saves the result. `outcome` waits for the last step.
+    """
 
     def __init__(self, deps: SchedulerDependencies) -> None:
         self._deps = deps
@@ -47,14 +51,15 @@ class Migrator:
         if not is_opted_in(job, config.scheduler_migrate):
             raise SchedulerError(f"the job has not opted in; {self._deps.backend.opt_in_advice}")
         cooldown = config.scheduler_migration_cooldown
+        # A job does not wait out its cooldown at a critical temperature.
         if cause is Cause.HEAT and any(
             decision.level is ThermalLevel.CRITICAL
             for decision in self._deps.monitor.heat.decisions
         ):
             cooldown = 0.0
-        if left := cooldown_left_seconds(job, cause, cooldown, unix_seconds()):
+        if left_seconds := cooldown_left_seconds(job, cause, cooldown, unix_seconds()):
             raise SchedulerError(
-                f"the job started recently and stays for another {left:.0f} s "
+                f"the job started recently and stays for another {left_seconds:.0f} s "
                 "(scheduler_migration_cooldown)"
             )
         if blocked := self._deps.blocked():
@@ -99,6 +104,7 @@ class Migrator:
             return self.migrations[job_id]
 
     def _retained(self, without: str) -> dict[str, Migration]:
+        """Return the active and the latest finished migrations, except that of one job."""
         finished = [job for job, migration in self.migrations.items() if not migration.is_active]
         dropped = {without, *finished[:-FINISHED_MAX]}
         return {job: migration for job, migration in self.migrations.items() if job not in dropped}
@@ -115,6 +121,7 @@ class Migrator:
                 await self._report(after)
 
     async def _next(self, migration: Migration) -> Migration:
+        """Run one step. An error fails a migration that is preparing; later steps are retried."""
         deps = self._deps
         now = unix_seconds()
         controller = CONTROLLERS.get(migration.reason.cause, SCHEDULER.name)
@@ -129,6 +136,7 @@ class Migrator:
             return migration.at(migration.step, f"retrying after: {error}")
 
     async def _report(self, migration: Migration) -> None:
+        """Audit a step. Also publish the start and the end, and close the ticket at the end."""
         executor = self._deps.executor
         target = f"job {migration.job}"
         line = f"{target}: {migration.summary}"

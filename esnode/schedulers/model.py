@@ -41,18 +41,22 @@ class Reason(Struct, frozen=True):
 
 def parse_power_limit(text: str | None, where: str) -> tuple[int | None, str]:
     """Return the watts that a job asks for, or why the value is invalid."""
+    if text is None:
+        return None, ""
     try:
-        return None if text is None else spec_values.watts(text), ""
+        return spec_values.watts(text), ""
     except BadValue as error:
-        return None, f"{(text or '')[:40]!r} in {where} {error}"
+        return None, f"{text[:40]!r} in {where} {error}"
 
 
 def parse_power_reserve(text: str | None, where: str) -> tuple[Reserve, str]:
     """Return the serving reserve that a job asks for, or the default and why that is invalid."""
+    if text is None:
+        return AUTO, ""
     try:
-        return AUTO if text is None else parse_reserve(text), ""
+        return parse_reserve(text), ""
     except BadValue as error:
-        return AUTO, f"{(text or '')[:40]!r} in {where} {error}"
+        return AUTO, f"{text[:40]!r} in {where} {error}"
 
 
 class SchedulerNode(Struct, frozen=True, kw_only=True):
@@ -106,7 +110,8 @@ class Migration(Struct, frozen=True, kw_only=True):
     @property
     def summary(self) -> str:
         """The progress and the reason, for display."""
-        return f"migration {self.step}{f': {self.detail}' if self.detail else ''} ({self.reason})"
+        detail = f": {self.detail}" if self.detail else ""
+        return f"migration {self.step}{detail} ({self.reason})"
 
     def at(self, step: Step, detail: str = "", **times: float) -> "Migration":
         """Return this migration at another step."""

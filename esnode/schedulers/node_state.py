@@ -13,7 +13,12 @@ from esnode.schedulers.rack import RackCoordinator
 
 
 class NodeStatePublisher:
-    """Reconciles the scheduler's node with the agent's conditions."""
+    """Reconciles the scheduler's node with the agent's conditions.
+
+    Setting a drain or the headroom needs the guardrails' authorization (`_change`), and a new
+    automatic drain also needs a claim on the rack's drain limit. Removing either needs neither
+    (`_undo`), so that a node is not left drained when the controller stops enforcing.
+    """
 
     def __init__(self, deps: SchedulerDependencies, rack: RackCoordinator) -> None:
         self._deps = deps
@@ -22,7 +27,8 @@ class NodeStatePublisher:
         """The name is empty until the scheduler has answered."""
         self.counts_as_drained = deps.config.control_scheduler == Mode.ENFORCE
         """Whether an automatic drain is, or may be, in place."""
-        self.drain_problem = self.headroom_problem = ""
+        self.drain_problem = ""
+        self.headroom_problem = ""
         self._last_errors: dict[str, str] = {}
         """By rule. Still shown while the guardrails delay the next attempt."""
 
@@ -40,11 +46,18 @@ class NodeStatePublisher:
         """Make the changes that are due, and record why any was not made."""
         reason = self.wanted_drain(conditions)
         try:
-            await (self._drain(reason) if reason else self._undrain())
+            if reason:
+                await self._drain(reason)
+            else:
+                await self._undrain()
             self.drain_problem = ""
         except SchedulerError as error:
-            failure = "Drain reason not updated" if self.node.drain else "Node not drained"
-            failure = f"{failure} ({reason})" if reason else "Node not returned to service"
+            if not reason:
+                failure = "Node not returned to service"
+            elif self.node.drain:
+                failure = f"Drain reason not updated ({reason})"
+            else:
+                failure = f"Node not drained ({reason})"
             self.drain_problem = f"{failure}: {error}"
         try:
             await self._publish_headroom(headroom)
@@ -60,6 +73,8 @@ class NodeStatePublisher:
             self.counts_as_drained = True  # a request that times out may still take effect
             await self._deps.backend.set_drain(reason)
 
+        # The rack's limit does not apply to an operator's drain, to a node that is already drained,
+        # or to a drain that the guardrails will refuse anyway.
         is_exempt = reason.cause is Cause.DRAIN or self.node.drain or self._deps.blocked()
         async with nullcontext() if is_exempt else self._rack.claim():
             await self._change(reason.cause, "drain the node", reason.detail, write)
@@ -82,6 +97,7 @@ class NodeStatePublisher:
     async def _change(
         self, rule: str, action: str, evidence: str, write: Callable[[], Awaitable[None]]
     ) -> None:
+        """Authorize a write, make it and record its result, or raise `SchedulerError`."""
         deps = self._deps
         target = f"node {self.node.name}"
         try:

@@ -56,7 +56,9 @@ class RackCoordinator:
         drained = []
         for peer in rack:
             if isinstance(result := results[peer.node_id], PeerRequestFailed):
-                drained += [] if result.is_refused else [f"{peer.name} (no reply)"]
+                # A peer that does not reply may be drained, so it counts against the limit.
+                if not result.is_refused:
+                    drained.append(f"{peer.name} (no reply)")
             elif result.counts_as_drained:
                 drained.append(peer.name)
         limit = drain_limit(len(rack) + 1, self._ratio)
@@ -70,11 +72,12 @@ class RackCoordinator:
         """Return scheduler node names from a sample of other racks, or raise `SchedulerError`."""
         local_node = self._peers.own()
         peers = [
-            p
-            for p in self._peers.others()
-            if p.is_live and local_node and p.rack != local_node.rack
+            peer
+            for peer in self._peers.others()
+            if peer.is_live and local_node and peer.rack != local_node.rack
         ]
         random.Random().shuffle(peers)
+        # Prefer racks that have free GPUs.
         peers.sort(key=lambda peer: peer.free_gpus_of_rack == 0)
         replies, _ = await ask_all(self._peers, peers[:SAMPLE_SIZE], RPC, b"", NodeReport)
         if names := {report.name for _, report in replies if report.has_spare_power}:

@@ -40,7 +40,13 @@ STEP_SECONDS = 3.0
 
 
 class SchedulerService:
-    """Polls the scheduler and acts on the node's conditions."""
+    """Polls the scheduler and acts on the node's conditions.
+
+    On each tick, `observe` updates `health` (the node's conditions) and `jobs` (their GPUs and
+    usage) without I/O. The loop in `run` does all I/O: `publisher` drains the node and publishes
+    its headroom, `evacuator` chooses the jobs that must leave, and `migrator` moves them. An error
+    is stored in `error`, and never reaches power capping.
+    """
 
     def __init__(
         self,
@@ -96,18 +102,25 @@ class SchedulerService:
         gpu_jobs = [entry.job for entry in entries if entry.gpus or entry.job.gpu_count]
         jobs = gpu_jobs or [entry.job for entry in entries]
         priority, gang = decisions.power_class(jobs, self._priorities, default)
-        return min(priority, default) if self.deps.monitor.work.is_any_held else priority, gang
+        if self.deps.monitor.work.is_any_held:
+            # esnode's own jobs are on the node too, and have at least the default priority.
+            priority = min(priority, default)
+        return priority, gang
 
     def gpu_gangs(self) -> dict[str, str] | None:
-        """Return the gang of each GPU in one; None while no job's GPUs are known."""
-        entries = [] if self._is_off else [one for one in self.jobs.running.values() if one.gpus]
-        gangs = {gpu: one.job.gang for one in entries if one.job.gang for gpu in one.gpus}
-        return gangs if entries else None
+        """Return the gang of each GPU that is in a gang; None while no job's GPUs are known."""
+        if self._is_off:
+            return None
+        entries = [entry for entry in self.jobs.running.values() if entry.gpus]
+        if not entries:
+            return None
+        return {gpu: entry.job.gang for entry in entries if entry.job.gang for gpu in entry.gpus}
 
     def is_in_use(self) -> bool:
         """Whether the scheduler has jobs here, or may start some."""
-        is_empty = not (self.jobs.running or self.error) and self.publisher.node.is_drained
-        return not (is_empty or self._is_off)
+        if self._is_off:
+            return False
+        return bool(self.jobs.running or self.error) or not self.publisher.node.is_drained
 
     async def answer(self, peer: NodeIdentity, body: bytes) -> Iterable[bytes]:
         """Serve `rack.RPC`."""
@@ -131,13 +144,16 @@ class SchedulerService:
         if publisher.node.drain:
             cause = publisher.node.drain
             reason = publisher.wanted_drain(self.health.conditions)
-            text = f"Drained in {name}: {reason if reason and reason.cause == cause else cause}"
+            explanation = reason if reason and reason.cause == cause else cause
+            text = f"Drained in {name}: {explanation}"
             yield Condition.of(ConditionKind.SCHEDULER_DRAINED, printable(text))
         problems = {
             "drain": publisher.drain_problem,
             "headroom": publisher.headroom_problem,
             "state file": self.migrator.file.error,
-        } | {f"job {job}": f"Job {job} {reason}" for job, reason in self.evacuator.blocked.items()}
+        }
+        for job, obstacle in self.evacuator.blocked.items():
+            problems[f"job {job}"] = f"Job {job} {obstacle}"
         if self.health.conditions.operator_drain and self.deps.blocked() and self.is_in_use():
             command = self.deps.backend.drain_command.format(publisher.node.name)
             problems["manual drain"] = f"To finish the drain yourself, run `{command}`"
@@ -170,16 +186,18 @@ class SchedulerService:
         self.migrator.migrations = await self.migrator.file.load()
         interval = self.deps.config.scheduler_interval
         jitter = random.Random()
-        due = 0.0
-        handled = None
+        next_poll_at = 0.0
+        handled_triggers = None
         while True:
             await trio.sleep(min(STEP_SECONDS, interval) * jitter.uniform(0.5, 1.5))
             triggers = self._triggers()
-            if trio.current_time() >= due or (triggers != handled and not self.error):
-                await self._attempt(partial(self._poll, is_urgent=triggers != handled))
+            if trio.current_time() >= next_poll_at or (
+                triggers != handled_triggers and not self.error
+            ):
+                await self._attempt(partial(self._poll, is_urgent=triggers != handled_triggers))
                 delay = interval * 2**self._timeouts * jitter.uniform(0.7, 1.2)
-                due = trio.current_time() + delay
-                handled = triggers
+                next_poll_at = trio.current_time() + delay
+                handled_triggers = triggers
             elif self.migrator.active and not self.error:
                 await self._attempt(self.migrator.advance)
 
@@ -189,6 +207,7 @@ class SchedulerService:
         return reason and reason.cause, set(gpus_by_job(self._snapshot)), len(self.migrator.active)
 
     async def _attempt(self, step: Callable[[], Awaitable[None]]) -> None:
+        """Run a step, and record its failure in `error` instead of raising it."""
         try:
             await step()
             self.error = ""
@@ -221,7 +240,10 @@ class SchedulerService:
         await self.refresh_jobs(is_urgent=is_urgent)
         await self._file.save(self.jobs)
         if not self._is_off:
-            ordered = sorted(self.jobs.running.values(), key=lambda e: -self.priority_of(e.job))
+            # Least important first: a higher number is a lower priority.
+            ordered = sorted(
+                self.jobs.running.values(), key=lambda entry: -self.priority_of(entry.job)
+            )
             await self.evacuator.evacuate(ordered, self.health.conditions, self.publisher.node)
         if not self.migrator.active:
             await self.deps.backend.clean_up(unix_seconds())

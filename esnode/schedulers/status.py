@@ -97,6 +97,7 @@ def listed_jobs(service: SchedulerService, is_all: bool) -> list[ListedJob]:
 
 
 def _listed(service: SchedulerService, entry: TrackedJob) -> ListedJob:
+    """Return a job's row. A migration of this run overrides the state that the scheduler gives."""
     job = entry.job
     phase = "running"
     state = job.state

@@ -50,27 +50,28 @@ def faulty_gpus(snapshot: Snapshot) -> set[str]:
 
 def _gpu_faults(snapshot: Snapshot) -> Iterator[GpuProblem]:
     """Yield the GPUs that need a reset, reboot or repair."""
-    lines = {
+    messages = {
         fault.gpu: fault.line for fault in with_pending_recovery(snapshot.faults, snapshot.gpus)
     }
-    states = {
+    # A fault that the GPU's present state shows cannot be resolved by an operator.
+    state_reasons = {
         fault.gpu: f"the driver asks for a {'reboot' if fault.is_lost else 'reset'}"
         for fault in with_pending_recovery((), snapshot.gpus)
     }
     for gpu in snapshot.gpus:
         if reason := _memory_fault(gpu):
-            states[gpu.uuid] = reason
-            lines[gpu.uuid] = f"GPU {gpu.uuid}: {reason}"
+            state_reasons[gpu.uuid] = reason
+            messages[gpu.uuid] = f"GPU {gpu.uuid}: {reason}"
     indices = {gpu.uuid: str(gpu.index) for gpu in snapshot.gpus if gpu.index is not None}
-    for uuid, line in lines.items():
+    for uuid, line in messages.items():
         # Use indices, because schedulers show only the start of a reason.
         name = indices.get(uuid, uuid)
         message = line.replace(uuid, name)
         yield GpuProblem(
             condition=Condition.of(ConditionKind.GPU_FAULT, message, uuid),
             gpus=(uuid,),
-            reason=states.get(uuid, message.removeprefix(f"GPU {name}: ")),
-            is_from_event=uuid not in states,
+            reason=state_reasons.get(uuid, message.removeprefix(f"GPU {name}: ")),
+            is_from_event=uuid not in state_reasons,
         )
 
 

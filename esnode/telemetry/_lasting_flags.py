@@ -1,4 +1,4 @@
-"""Holds back the host's degradation flags until their cause has lasted.
+"""Delays the host's degradation flags until their cause has lasted.
 
 A healthy host exceeds each threshold at times: it writes a checkpoint, wakes a disk, or swaps out
 idle pages.

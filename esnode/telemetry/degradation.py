@@ -135,22 +135,28 @@ def _gpu_flags(gpus: tuple[GpuState, ...]) -> list[DegradationFlag]:
     for gpu in gpus:
         if gpu.reading is None:
             continue
-        harmful = [r for r in gpu.reading.slowdown_reasons or () if r in HARMFUL_THROTTLE_REASONS]
+        harmful = [
+            reason
+            for reason in gpu.reading.slowdown_reasons or ()
+            if reason in HARMFUL_THROTTLE_REASONS
+        ]
         if harmful and harmful != ["sw_power_cap"]:  # running at the power cap is intended
             detail = "clocks throttled by " + ", ".join(harmful)
             flags.append(DegradationFlag(kind="gpu_throttle", subject=gpu.uuid, detail=detail))
-        ecc = []
+        memory_faults = []
         is_urgent = not is_repair_precautionary(gpu)
         if gpu.has_new_ecc_errors:
-            ecc.append("new uncorrected memory errors")
+            memory_faults.append("new uncorrected memory errors")
         if gpu.reading.is_remap_pending and is_urgent:
-            ecc.append("row remapping waits for a reset")
+            memory_faults.append("row remapping waits for a reset")
         if gpu.reading.is_remap_failed:
-            ecc.append("row remapping failed")
+            memory_faults.append("row remapping failed")
         if gpu.detail and gpu.detail.is_retirement_pending and is_urgent:
-            ecc.append("page retirement waits for a reset")
+            memory_faults.append("page retirement waits for a reset")
         if gpu.detail and gpu.detail.is_sram_threshold_exceeded:
-            ecc.append("SRAM errors exceed the threshold for replacement")
-        if ecc:
-            flags.append(DegradationFlag(kind="gpu_ecc", subject=gpu.uuid, detail=", ".join(ecc)))
+            memory_faults.append("SRAM errors exceed the threshold for replacement")
+        if memory_faults:
+            flags.append(
+                DegradationFlag(kind="gpu_ecc", subject=gpu.uuid, detail=", ".join(memory_faults))
+            )
     return flags

@@ -61,7 +61,12 @@ class PipelineResult:
 
 
 class TelemetryPipeline:
-    """Derives snapshots from readings. One instance per node; not thread-safe."""
+    """Derives snapshots from readings. One instance per node; not thread-safe.
+
+    Each deriver keeps the previous samples and running totals of one area. `tick` calls them in
+    order, because node power needs the CPU and GPU figures, and token efficiency and cgroup energy
+    need node power. It also reports what has changed since the previous tick.
+    """
 
     def __init__(self, settings: PipelineSettings) -> None:
         self.settings = settings
@@ -83,9 +88,9 @@ class TelemetryPipeline:
         return PipelineResult(
             snapshot=snapshot,
             changes=(
-                *self._new_states(reading),
-                *self._new_flags(snapshot),
-                *self._new_persistence(snapshot),
+                *self._source_changes(reading),
+                *self._flag_changes(snapshot),
+                *self._persistence_changes(snapshot),
             ),
         )
 
@@ -150,16 +155,16 @@ class TelemetryPipeline:
             tags=settings.tags,
         )
 
-    def _new_states(self, reading: Reading) -> list[TelemetryChange]:
+    def _source_changes(self, reading: Reading) -> list[TelemetryChange]:
         changes = []
         for status in reading.sources:
             before = self._source_states.get(status.name)
-            was = before.state if before else "pending"
-            if status.state != was:
+            previous_state = before.state if before else "pending"
+            if status.state != previous_state:
                 changes.append(
                     TelemetryChange(
                         subject=f"source {status.name}",
-                        before=was,
+                        before=previous_state,
                         after=status.state,
                         detail=status.reason,
                     )
@@ -173,7 +178,7 @@ class TelemetryPipeline:
         self._source_states = present
         return changes
 
-    def _new_flags(self, snapshot: Snapshot) -> list[TelemetryChange]:
+    def _flag_changes(self, snapshot: Snapshot) -> list[TelemetryChange]:
         now_raised = {(flag.kind, flag.subject): flag for flag in snapshot.health.flags}
         if snapshot.power.is_envelope_exceeded and snapshot.power.node:
             flag = DegradationFlag(
@@ -198,7 +203,7 @@ class TelemetryPipeline:
         self._flags = now_raised
         return changes
 
-    def _new_persistence(self, snapshot: Snapshot) -> list[TelemetryChange]:
+    def _persistence_changes(self, snapshot: Snapshot) -> list[TelemetryChange]:
         """Return changes of GPU persistence mode, which is initially assumed to be on."""
         changes = []
         for gpu in snapshot.gpus:
@@ -207,12 +212,11 @@ class TelemetryPipeline:
             if is_on is None or is_on == was_on:
                 continue
             self._persistence[gpu.uuid] = is_on
-            words = ("on", "off") if was_on else ("off", "on")
             changes.append(
                 TelemetryChange(
                     subject=f"persistence mode of {gpu.uuid}",
-                    before=words[0],
-                    after=words[1],
+                    before="on" if was_on else "off",
+                    after="on" if is_on else "off",
                     detail="" if is_on else PERSISTENCE_OFF,
                 )
             )

@@ -158,8 +158,8 @@ def make_plan(
     With `is_quick`, power and GPUs are read every second. With `is_capping`, the BMC's total is
     also polled between its sensor listings.
     """
-    every = min(config.scrape_interval, QUICK_INTERVAL_SECONDS if is_quick else 3600)
-    hardware.plan_reads(every, config.scrape_interval)
+    power_interval = min(config.scrape_interval, QUICK_INTERVAL_SECONDS if is_quick else 3600)
+    hardware.plan_reads(power_interval, config.scrape_interval)
     root = HostRoot(procfs=config.procfs_path, sysfs=config.sysfs_path, rootfs=config.rootfs_path)
     planned: list[ScheduledCollector] = []
     disabled: list[str] = []
@@ -196,25 +196,28 @@ def make_plan(
         "power",
         config.enable_power,
         lambda: PowerCollector(root, skipped_chips=_skipped_chips(config)),
-        interval_seconds=min(every, POWER_INTERVAL_SECONDS_MAX),
+        interval_seconds=min(power_interval, POWER_INTERVAL_SECONDS_MAX),
     )
+    ipmi_interval = config.ipmi_interval
+    ipmi_command_count = 3  # DCMI, supplies and sensors
+    if is_capping:
+        ipmi_interval = min(ipmi_interval, ipmi_total.INTERVAL_SECONDS)
+        ipmi_command_count += 1  # the poll of the total
+    ipmi_deadline = (DUMP_DEADLINES + ipmi_command_count) * config.ipmi_deadline
     plan(
         "ipmi",
         config.enable_power and config.enable_ipmi,
         lambda: _ipmi_collector(config, hardware, polls_total=is_capping),
-        interval_seconds=min(config.ipmi_interval, ipmi_total.INTERVAL_SECONDS)
-        if is_capping
-        else config.ipmi_interval,
-        deadline_seconds=(DUMP_DEADLINES + (4 if is_capping else 3)) * config.ipmi_deadline
-        + KILL_GRACE_SECONDS,
+        interval_seconds=ipmi_interval,
+        deadline_seconds=ipmi_deadline + KILL_GRACE_SECONDS,
         is_slow=True,
     )
     _plan_work(plan, config, root)
-    gpu = partial(plan, interval_seconds=every)
-    gpu("gpu", config.enable_gpu, lambda: _gpu_collector(config, hardware))
+    plan_gpu = partial(plan, interval_seconds=power_interval)
+    plan_gpu("gpu", config.enable_gpu, lambda: _gpu_collector(config, hardware))
     if hardware.is_simulated:
         is_metered = config.enable_gpu and config.enable_power and hardware.simulated().has_meter
-        gpu("chassis", is_metered, lambda: _chassis(hardware))
+        plan_gpu("chassis", is_metered, lambda: _chassis(hardware))
     plan(
         "app",
         config.enable_app,
@@ -262,18 +265,18 @@ def _plan_host(plan: Callable[..., None], config: Config, root: HostRoot) -> Non
     plan("numa", config.enable_numa, lambda: NumaCollector(root))
     plan("rdma", config.enable_rdma, lambda: RdmaCollector(root))
     plan("clock", config.enable_clock, ClockCollector)
-    seldom = max(config.scrape_interval, HARDWARE_INTERVAL_SECONDS_MIN)
-    slowly = partial(plan, interval_seconds=seldom)
-    slowly(
+    slow_interval = max(config.scrape_interval, HARDWARE_INTERVAL_SECONDS_MIN)
+    plan_slow = partial(plan, interval_seconds=slow_interval)
+    plan_slow(
         "hardware",
         config.enable_hardware,
         lambda: HardwareCollector(root, skipped_chips=_skipped_chips(config)),
     )
-    slowly("system", config.enable_system, lambda: SystemCollector(root))
+    plan_slow("system", config.enable_system, lambda: SystemCollector(root))
     folder = config.textfile_dir
     if folder is not None:
         plan("textfile", True, lambda: TextfileCollector(folder))
-    slowly(
+    plan_slow(
         "network_detail",
         config.enable_network,
         lambda: NetworkDetailCollector(root, exclude=config.network_exclude),
@@ -307,13 +310,15 @@ def _plan_units(plan: Callable[..., None], config: Config, hardware: Hardware) -
 
 def _plan_work(plan: Callable[..., None], config: Config, root: HostRoot) -> None:
     """Add the cgroup and GPU allocation collectors."""
-    seldom = partial(plan, interval_seconds=max(config.scrape_interval, WORK_INTERVAL_SECONDS_MIN))
-    seldom(
+    plan_slow = partial(
+        plan, interval_seconds=max(config.scrape_interval, WORK_INTERVAL_SECONDS_MIN)
+    )
+    plan_slow(
         "work",
         config.enable_work,
         lambda: CgroupCollector(root, has_processes=config.work_per_process),
     )
-    seldom(
+    plan_slow(
         "kubelet",
         config.enable_gpu and config.kubelet_socket != "none",
         lambda: _kubelet_collector(config),
@@ -321,7 +326,7 @@ def _plan_work(plan: Callable[..., None], config: Config, root: HostRoot) -> Non
     )
     folder = config.gpu_job_mapping_dir
     if folder is not None and config.enable_gpu:
-        seldom("job_files", True, lambda: _job_files_collector(folder), is_slow=True)
+        plan_slow("job_files", True, lambda: _job_files_collector(folder), is_slow=True)
 
 
 def _kubelet_collector(config: Config) -> object:

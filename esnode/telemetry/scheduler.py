@@ -84,12 +84,12 @@ class _Source:
     ) -> None:
         self.worker = worker
         self.planned = planned
-        self._terms = planned.terms
+        self._timing = planned.terms
         self.read = read
         self.due_at_seconds = due_at_seconds
         self.ahead_seconds = 0.0
         """One-time offset that aligns the second read with the shared rounds."""
-        self.is_silent = False
+        self.is_failing = False
         self.is_carried_over = False
         """A target of the previous plan, which uses its old reader until rediscovered."""
 
@@ -99,7 +99,7 @@ class _Source:
         missed = int((now - self.due_at_seconds) / interval_seconds)
         self.due_at_seconds += (max(missed, 0) + 1) * interval_seconds - self.ahead_seconds
         self.ahead_seconds = 0.0
-        return self.worker.begin(self.read, self._terms)
+        return self.worker.begin(self.read, self._timing)
 
 
 class _TargetDiscovery:
@@ -117,7 +117,13 @@ class _TargetDiscovery:
 
 
 class CollectorScheduler:
-    """Schedules collectors. Workers outlive plan changes, so a hung call is never duplicated."""
+    """Polls the collectors of a plan, and serves their latest samples as a `Reading`.
+
+    A *source* is a collector's own read, or one target of a fan-out collector; its key is the
+    collector's name and the target, which is empty for the former. A *round* reads all sources that
+    are due together. Each source has a `Worker`, which outlives plan changes, so that a hung call
+    is never duplicated.
+    """
 
     def __init__(
         self,
@@ -129,21 +135,21 @@ class CollectorScheduler:
         """Run rounds `before_beat_seconds` before each aligned tick, or from the plan's start."""
         self._clock = clock
         self._lead_seconds = before_beat_seconds
-        self._crew = crew or WorkerPool()
+        self._pool = crew or WorkerPool()
         self._workers: dict[tuple[str, str], Worker] = {}
         self._sources: dict[tuple[str, str], _Source] = {}
-        self._finders: dict[str, _TargetDiscovery] = {}
+        self._discoveries: dict[str, _TargetDiscovery] = {}
         self._plan = CollectionPlan()
         self._started_at_seconds = 0.0
         """Time origin of this plan's rounds."""
 
     async def run(self, plan: CollectionPlan) -> None:
         """Poll the plan's sources until cancelled."""
-        self._take_up(plan)
+        self._adopt_plan(plan)
         try:
             while True:
                 await self._sleep_until_due()
-                await self._ask_what_is_due()
+                await self._read_due_sources()
         finally:
             for planned in plan.collectors:
                 close = getattr(planned.collector, "close", None)
@@ -157,7 +163,7 @@ class CollectorScheduler:
             source.worker.harvest(now)
         # A finished discovery without its targets would look like a node that has none.
         for planned in self._plan.collectors:
-            self._follow(planned)
+            self._apply_discovery(planned)
         parts: dict[str, Any] = {field: {} for field in _TARGET_FIELDS.values()}
         statuses = []
         for (collector, target), source in self._sources.items():
@@ -175,24 +181,26 @@ class CollectorScheduler:
         """Whether no source or newly discovered target is still pending its first read."""
         if any(status.state == "pending" for status in self.reading().sources):
             return False
-        return all(finder.found is None for finder in self._finders.values())
+        return all(discoverer.found is None for discoverer in self._discoveries.values())
 
-    def _take_up(self, plan: CollectionPlan) -> None:
+    def _adopt_plan(self, plan: CollectionPlan) -> None:
         """Rebuild the schedule, retaining known targets until the next discovery."""
         self._plan = plan
-        now = self._started_at_seconds = self._clock()
+        now = self._clock()
+        self._started_at_seconds = now
         if self._lead_seconds is not None:
             self._started_at_seconds -= trio.current_time() + self._lead_seconds
         before = self._sources
         self._sources = {}
-        self._finders = {}
+        self._discoveries = {}
         for planned in plan.collectors:
             collector: Any = planned.collector
             if hasattr(collector, "discover"):
-                finder = self._finders[collector.name] = _TargetDiscovery(collector)
-                seldom = max(planned.interval_seconds, LISTING_SECONDS)
-                listing = replace(planned, interval_seconds=seldom)
-                self._add(listing, "", finder.discover, now)
+                discoverer = _TargetDiscovery(collector)
+                self._discoveries[collector.name] = discoverer
+                discovery_interval = max(planned.interval_seconds, LISTING_SECONDS)
+                listing = replace(planned, interval_seconds=discovery_interval)
+                self._add(listing, "", discoverer.discover, now)
                 for (name, target), source in before.items():
                     if name == collector.name and target:
                         later = now + planned.interval_seconds
@@ -213,8 +221,10 @@ class CollectorScheduler:
         key = (planned.collector.name, target)
         worker = self._workers.get(key)
         if worker is None:
-            worker = self._workers[key] = Worker(*key, clock=self._clock)
-        source = self._sources[key] = _Source(worker, planned, read, due_at_seconds)
+            worker = Worker(*key, clock=self._clock)
+            self._workers[key] = worker
+        source = _Source(worker, planned, read, due_at_seconds)
+        self._sources[key] = source
         source.ahead_seconds = self._ahead_seconds(planned, due_at_seconds)
 
     def _ahead_seconds(self, planned: ScheduledCollector, first: float) -> float:
@@ -228,8 +238,8 @@ class CollectorScheduler:
         now = self._clock()
         due = min((source.due_at_seconds for source in self._sources.values()), default=None)
         if any(
-            finder.found is not None or self._sources[name, ""].worker.is_waiting
-            for name, finder in self._finders.items()
+            discoverer.found is not None or self._sources[name, ""].worker.is_waiting
+            for name, discoverer in self._discoveries.items()
         ):
             due = min(due or now, now + DISCOVERY_POLL_SECONDS)
         if due is None:
@@ -237,9 +247,10 @@ class CollectorScheduler:
         else:
             await trio.sleep(max(0.0, due - now))
 
-    async def _ask_what_is_due(self) -> None:
+    async def _read_due_sources(self) -> None:
+        """Run one round. Slow sources that were quick last time share its thread, at its end."""
         calls: list[Call] = []
-        last: list[Call] = []
+        trailing_calls: list[Call] = []
         now = self._clock()
         for source in self._sources.values():
             if source.due_at_seconds <= now + COALESCE_SECONDS:
@@ -248,13 +259,13 @@ class CollectorScheduler:
                     continue
                 if not source.planned.is_slow:
                     calls.append(call)
-                elif source.worker.was_quick and len(last) < SHARING_MAX:
-                    last.append(call)
+                elif source.worker.was_quick and len(trailing_calls) < SHARING_MAX:
+                    trailing_calls.append(call)
                 else:
-                    self._crew.start(call)
-        await self._crew.run([*calls, *last])
+                    self._pool.start(call)
+        await self._pool.run([*calls, *trailing_calls])
         for planned in self._plan.collectors:
-            self._follow(planned)
+            self._apply_discovery(planned)
         self._schedule_discovery()
 
     def _schedule_discovery(self) -> None:
@@ -264,28 +275,30 @@ class CollectorScheduler:
             if not target:
                 continue
             source.worker.harvest(now)
-            was_silent = source.is_silent
-            source.is_silent = source.worker.status.state not in ("ok", "pending")
-            if source.is_silent or was_silent:
+            was_failing = source.is_failing
+            source.is_failing = source.worker.status.state not in ("ok", "pending")
+            if source.is_failing or was_failing:
                 listing = self._sources[name, ""]
-                soon = now if source.is_silent is not was_silent else source.due_at_seconds
+                soon = now if source.is_failing is not was_failing else source.due_at_seconds
                 listing.due_at_seconds = min(listing.due_at_seconds, soon)
 
-    def _follow(self, planned: ScheduledCollector) -> None:
+    def _apply_discovery(self, planned: ScheduledCollector) -> None:
         """Apply a discovery result: add new targets and remove missing ones."""
         name = planned.collector.name
-        finder = self._finders.get(name)
-        if finder is None or finder.found is None:
+        discoverer = self._discoveries.get(name)
+        if discoverer is None or discoverer.found is None:
             return
-        found = finder.found
-        finder.found = None
-        for key in [key for key in self._sources if key[0] == name and key[1]]:
-            if key[1] not in found.targets:
+        found = discoverer.found
+        discoverer.found = None
+        for key in list(self._sources):
+            collector_name, target = key
+            if collector_name == name and target and target not in found.targets:
                 del self._sources[key]
+                # A hung call keeps its worker, so that it is not repeated if the target returns.
                 if not self._workers[key].is_waiting:
                     del self._workers[key]
         now = self._clock()
-        collector = finder.collector
+        collector = discoverer.collector
         for target, selection in found.targets.items():
 
             def read(wanted: Any = selection) -> object:

@@ -98,30 +98,30 @@ class Worker:
     def harvest(self, now: float) -> None:
         """Collect a finished call's result, or mark the source stalled after its deadline."""
         call = self._call
-        terms = self._timing
-        if call is None or terms is None:
+        timing = self._timing
+        if call is None or timing is None:
             return
         if call.is_done:
             self._call = None
-            self._finish(call, terms)
+            self._finish(call, timing)
         elif call.is_dropped:
             self._call = None
         elif (
             call.started_at_seconds is not None
             and self.status.stalled_since_seconds is None
-            and now - call.started_at_seconds >= terms.deadline_seconds
+            and now - call.started_at_seconds >= timing.deadline_seconds
         ):
             self.status = replace(
                 self.status,
                 state="stalled",
-                reason=f"no response within {terms.deadline_seconds:g} s; the read is still "
+                reason=f"no response within {timing.deadline_seconds:g} s; the read is still "
                 "pending",
                 stalled_since_seconds=call.started_at_seconds,
                 last_error_at_seconds=call.started_at_seconds,
                 stalls_total=self.status.stalls_total + 1,
             )
 
-    def _finish(self, call: Call, terms: PollTiming) -> None:
+    def _finish(self, call: Call, timing: PollTiming) -> None:
         started_at = call.started_at_seconds or 0.0
         ended = call.ended_at_seconds or 0.0
         changes: dict[str, Any] = {
@@ -134,7 +134,7 @@ class Worker:
             self.sample = Sample(
                 value=call.value,
                 taken_at_seconds=started_at,
-                stale_after_seconds=terms.stale_after_seconds,
+                stale_after_seconds=timing.stale_after_seconds,
             )
             changes |= {"last_success_at_seconds": started_at, "state": "ok", "reason": ""}
         self.status = replace(self.status, **changes)
@@ -161,7 +161,7 @@ class WorkerPool:
     """Runs calls on a shared thread, adding a thread for each call that hangs."""
 
     def __init__(self, *, patience_seconds: float = HANDOFF_SECONDS) -> None:
-        self._patience_seconds = patience_seconds
+        self._handoff_seconds = patience_seconds
 
     def start(self, call: Call) -> None:
         """Start a slow call in its own thread."""
@@ -172,9 +172,9 @@ class WorkerPool:
         waiting = deque(calls)
         try:
             while waiting:
-                shift = _QueueRunner(waiting)
-                trio.lowlevel.start_thread_soon(shift.work, _ignore)
-                await shift.wait(self._patience_seconds)
+                runner = _QueueRunner(waiting)
+                trio.lowlevel.start_thread_soon(runner.work, _ignore)
+                await runner.wait(self._handoff_seconds)
         finally:
             while waiting:  # only when cancelled
                 _drop_next(waiting)
@@ -200,26 +200,26 @@ class _QueueRunner:
     def __init__(self, waiting: deque[Call]) -> None:
         self._waiting = waiting
         self._current: Call | None = None
-        self._is_over = False
-        self._is_relieved = False
+        self._is_finished = False
+        self._is_replaced = False
 
     def work(self) -> None:
         """Run queued calls until none remain or another thread takes over."""
-        while not self._is_relieved:
+        while not self._is_replaced:
             try:
                 self._current = self._waiting.popleft()
             except IndexError:
                 break
             self._current.run()
-        self._is_over = True
+        self._is_finished = True
 
     async def wait(self, patience_seconds: float) -> None:
         """Wait until the queue is drained or one call exceeds `patience_seconds`."""
-        while not self._is_over:
+        while not self._is_finished:
             before = self._current
             await trio.sleep(patience_seconds)
             if before is not None and self._current is before and not before.is_done:
-                self._is_relieved = True
+                self._is_replaced = True
                 return
 
 

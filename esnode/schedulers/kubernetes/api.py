@@ -45,7 +45,11 @@ class NodeApi:
     async def set_taint(
         self, key: str, value: str | None, effect: str = "NoSchedule", labels: Object | None = None
     ) -> None:
-        """Set or remove one taint. A patch replaces the whole list, so it names the version."""
+        """Set one taint, or remove it if `value` is None.
+
+        A patch replaces the whole list of taints. It therefore names the node's version, and is
+        retried if another writer has changed the node.
+        """
         ours = [] if value is None else [{"key": key, "value": value, "effect": effect}]
         for retries_left in reversed(range(CONFLICT_RETRIES)):
             others = [taint for taint in self.node["spec"].get("taints", ()) if taint["key"] != key]
@@ -75,7 +79,8 @@ class NodeApi:
         self, kind: str, about: Object, reason: str, message: str, *, is_warning: bool = True
     ) -> None:
         """Create an Event. Like every Event, it is best effort."""
-        metadata, now = about["metadata"], utc_text(unix_seconds())
+        metadata = about["metadata"]
+        now = utc_text(unix_seconds())
         reference = {key: metadata[key] for key in ("namespace", "name", "uid") if key in metadata}
         event = {
             "metadata": {"generateName": "esnode-"},

@@ -34,14 +34,20 @@ _EXITED_WITH_ZERO = (
 
 
 class KubernetesBackend:
-    """One Kubernetes node."""
+    """Drains one Kubernetes node and migrates its pods.
+
+    A drain is a taint with a node condition that explains it. A migration is an eviction: the pod's
+    controller creates the replacement, and the Kubernetes scheduler places it. Pods are read from
+    the watch, and the node through `NodeApi`.
+    """
 
     opt_in_advice = f'annotate the pod with {OPT_IN}: "true", or see scheduler_migrate'
     drain_command = "kubectl drain {} --ignore-daemonsets"
     can_choose_destination = False
 
     def __init__(self, api: NodeApi, pods: PodWatch) -> None:
-        self._api, self._pods = api, pods
+        self._api = api
+        self._pods = pods
         self._cursors: dict[str, str] = {}
         """Where the next search for a destination continues, by node selector."""
         self._completing: set[str] = set()
@@ -80,21 +86,20 @@ class KubernetesBackend:
 
     async def set_drain(self, reason: Reason | None) -> None:
         """Write the taint last: until it has changed, the whole call is repeated."""
-        api, is_drained = self._api, reason is not None
-        word = reason.cause.title().replace("-", "") if reason else "InService"
+        api = self._api
+        is_drained = reason is not None
+        reason_code = reason.cause.title().replace("-", "") if reason else "InService"
         message = reason.detail if reason else "The node accepts new pods again."
-        await api.set_condition(CONDITION, word, message, is_true=is_drained)
+        await api.set_condition(CONDITION, reason_code, message, is_true=is_drained)
         await api.set_taint(DRAIN_TAINT, reason.cause if reason else None)
-        await api.record_event("Node", api.node, word, message, is_warning=is_drained)
+        await api.record_event("Node", api.node, reason_code, message, is_warning=is_drained)
 
     def shows_headroom(self, headroom: Headroom | None) -> bool:
         """Whether the node's label and taint match the headroom."""
         node = self._api.node
-        shown = (
-            node["metadata"].get("labels", {}).get(HEADROOM),
-            HEADROOM in objects.taints_of(node),
-        )
-        return shown == (headroom, headroom is Headroom.NONE)
+        label = node["metadata"].get("labels", {}).get(HEADROOM)
+        is_tainted = HEADROOM in objects.taints_of(node)
+        return label == headroom and is_tainted == (headroom is Headroom.NONE)
 
     async def set_headroom(self, headroom: Headroom | None) -> None:
         """Set the label. The taint also steers pods that have no affinity for the label."""
@@ -120,6 +125,7 @@ class KubernetesBackend:
         raise SchedulerError("no other node with room for the pod was found")
 
     async def _check_job_retries(self, pod: Object) -> None:
+        """Raise `SchedulerError` if the eviction would fail the Job that owns the pod."""
         owner = objects.controller_of(pod)
         if (owner.get("apiVersion"), owner.get("kind")) != ("batch/v1", "Job"):
             return
@@ -140,7 +146,8 @@ class KubernetesBackend:
         A search reads a few pages of nodes, and the next search continues after them.
         """
         selector = ",".join(map("=".join, pod["spec"].get("nodeSelector", {}).items()))
-        cursor, found = self._cursors.pop(selector, ""), {}
+        cursor = self._cursors.pop(selector, "")
+        found = {}
         for _ in range(_PAGES_MAX):
             params = {"labelSelector": selector, "limit": PAGE_SIZE, "continue": cursor}
             page = await self._api.request("GET", "/api/v1/nodes", params=params)
@@ -152,7 +159,8 @@ class KubernetesBackend:
             cursor = page["metadata"].get("continue", "")
             if not cursor or len(found) >= PROBES_MAX:
                 break
-        self._cursors |= {selector: cursor} if cursor else {}
+        if cursor:
+            self._cursors[selector] = cursor
         return found
 
     async def advance(self, migration: Migration, now: float, blocked: str) -> Migration:
@@ -166,6 +174,8 @@ class KubernetesBackend:
             if was_completing and migration.attempt in self._pods.succeeded:
                 return migration.at(Step.FAILED, _EXITED_WITH_ZERO)
             if migration.step is not Step.STARTING:
+                # Without a drain, only the migration taint keeps the replacement off this node, and
+                # that taint is removed when the migration ends.
                 is_drained = DRAIN_TAINT in objects.taints_of(self._api.node)
                 until = now + (0 if is_drained else REPLACEMENT_SECONDS)
                 return migration.at(Step.STARTING, "stopped", wait_until_unix_seconds=until)
@@ -184,7 +194,8 @@ class KubernetesBackend:
 
     async def clean_up(self, now: float) -> None:
         """Remove the taint of a migration, and a condition whose drain taint is gone."""
-        api, taints = self._api, objects.taints_of(self._api.node)
+        api = self._api
+        taints = objects.taints_of(api.node)
         if MIGRATION_TAINT in taints:
             await api.set_taint(MIGRATION_TAINT, None)
         if DRAIN_TAINT not in taints and objects.has_condition(api.node, CONDITION):

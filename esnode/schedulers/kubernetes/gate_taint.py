@@ -29,11 +29,16 @@ class GateTaint:
     def __init__(
         self, api: NodeApi, key: str, power: PowerController, cluster: ClusterService
     ) -> None:
-        self._api, self._key, self._power, self._cluster = api, key, power, cluster
+        self._api = api
+        self._key = key
+        self._power = power
+        self._cluster = cluster
 
     async def run(self) -> None:
         """Run until cancelled."""
-        open_at, read_at, last_error = trio.current_time(), float("-inf"), ""
+        open_at = trio.current_time()
+        read_at = float("-inf")
+        last_error = ""
         while True:
             await trio.sleep(_POLL_SECONDS)
             now = trio.current_time()
@@ -41,23 +46,27 @@ class GateTaint:
                 if now - read_at >= _REFRESH_SECONDS:
                     await self._api.refresh()
                     read_at = now
-                is_open = power_gate_of(self._power)[0]
-                open_at = now if is_open else open_at
+                is_open, _ = power_gate_of(self._power)
+                if is_open:
+                    open_at = now
                 await self._publish(is_open, is_restarting=now - open_at < _RESTART_SECONDS)
                 last_error = ""
             except ApiError as error:
                 if str(error) != last_error:
                     log.warning("gate_taint_not_updated", detail=str(error))
-                last_error, read_at = str(error), float("-inf")
+                last_error = str(error)
+                read_at = float("-inf")  # read the node again before the next attempt
                 await trio.sleep(_RETRY_SECONDS)
 
     async def _publish(self, is_open: bool, *, is_restarting: bool) -> None:
-        node, host = self._api.node, self._cluster.host
+        node = self._api.node
+        host = self._cluster.host
         is_member = (
             host is not None and host.withdrawn is None and host.peer.roster.is_local_node_admitted
         )
         is_labelled = MEMBER_LABEL in node["metadata"].get("labels", {})
-        if (self._key not in taints_of(node), is_labelled) == (is_open, is_member):
+        is_tainted = self._key in taints_of(node)
+        if is_tainted != is_open and is_labelled == is_member:
             return
         if is_labelled and is_restarting and not is_open:
             return

@@ -37,11 +37,15 @@ class Joiner:
     def __init__(
         self, config: Config, client: KubernetesClient, cluster: ClusterService, state_folder: Path
     ) -> None:
-        self._config, self._client, self._cluster = config, client, cluster
+        self._config = config
+        self._client = client
+        self._cluster = cluster
         self._invites = Path(config.kubernetes_invites_path or "")
         self._identity = node_folder(state_folder)
         self._retry_at: float | None = None
-        self._issuer = self._error = ""
+        self._issuer = ""
+        """The content of the issuer file that was last installed."""
+        self._error = ""
         self._expiry: Condition | None = None
 
     def conditions(self) -> list[Condition]:
@@ -63,14 +67,14 @@ class Joiner:
             await trio.sleep(_RETRY_SECONDS)
 
     async def _step(self) -> None:
+        """Check the invite's expiry, then join, enrol again or install a changed issuer."""
         host = self._cluster.host
         files = await trio.to_thread.run_sync(secret_files, self._invites)
         invite = files.get(f"rack.{host.keys.identity.rack}") if host else None
-        self._expiry = (
-            await trio.to_thread.run_sync(expiring_invite, invite, unix_seconds())
-            if invite
-            else None
-        )
+        if invite:
+            self._expiry = await trio.to_thread.run_sync(expiring_invite, invite, unix_seconds())
+        else:
+            self._expiry = None
         if not files:
             return
         if host is None:
@@ -86,7 +90,9 @@ class Joiner:
                 self._issuer = text
 
     async def _invite(self) -> InviteToken:
-        client, config = self._client, self._config
+        """Select this node's invite, and add the cluster's current members to its seeds."""
+        client = self._client
+        config = self._config
         node = await client.request("GET", f"/api/v1/nodes/{client.settings.node_name}")
         select = partial(
             select_invite,

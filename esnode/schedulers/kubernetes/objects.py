@@ -13,7 +13,9 @@ POWER_LIMIT = "esnode.io/gpu-power-limit"
 _POWER_RESERVE = "esnode.io/gpu-power-reserve"
 EXIT_CODE = "esnode.io/eviction-exit-code"
 """Declares the code with which a run-to-completion pod exits after SIGTERM."""
-_TERMINATED, _KILLED = 143, 137
+# The exit codes after SIGTERM and SIGKILL.
+_TERMINATED = 143
+_KILLED = 137
 DRAIN_TAINT = "esnode.io/drain"
 MIGRATION_TAINT = "esnode.io/migrating"
 HEADROOM = "esnode.io/power-headroom"
@@ -35,13 +37,16 @@ _GANG_KEYS = (
 
 def job_of(pod: Object) -> SchedulerJob:
     """Describe a pod."""
-    metadata, status = pod["metadata"], pod.get("status", {})
-    namespace, name, labels = metadata["namespace"], metadata["name"], metadata.get("labels", {})
-    marks = labels | metadata.get("annotations", {})
+    metadata = pod["metadata"]
+    status = pod.get("status", {})
+    namespace = metadata["namespace"]
+    name = metadata["name"]
+    labels = metadata.get("labels", {})
+    tags = labels | metadata.get("annotations", {})
     classes = {"priorityclass": pod["spec"].get("priorityClassName"), "namespace": namespace}
     started = status.get("startTime") or metadata["creationTimestamp"]
-    watts, limit_error = parse_power_limit(marks.get(POWER_LIMIT), POWER_LIMIT)
-    reserve, reserve_error = parse_power_reserve(marks.get(_POWER_RESERVE), _POWER_RESERVE)
+    watts, limit_error = parse_power_limit(tags.get(POWER_LIMIT), POWER_LIMIT)
+    reserve, reserve_error = parse_power_reserve(tags.get(_POWER_RESERVE), _POWER_RESERVE)
     return SchedulerJob(
         id=f"{namespace}/{name}",
         attempt=metadata["uid"],
@@ -52,9 +57,9 @@ def job_of(pod: Object) -> SchedulerJob:
         started_unix_seconds=datetime.fromisoformat(started).timestamp(),
         classes=tuple(f"{kind}:{value}" for kind, value in classes.items() if value),
         labels=labels | {"namespace": namespace, "pod": name},
-        gang=_gang_of(pod, marks),
+        gang=_gang_of(pod, tags),
         gpu_count=gpu_requests([pod]).total() or None,
-        opt_in=marks[OPT_IN].lower() == "true" if OPT_IN in marks else None,
+        opt_in=tags[OPT_IN].lower() == "true" if OPT_IN in tags else None,
         obstacle=_obstacle_of(pod),
         power_limit_watts=watts,
         power_limit_error=limit_error,
@@ -63,24 +68,25 @@ def job_of(pod: Object) -> SchedulerJob:
     )
 
 
-def _gang_of(pod: Object, marks: Object) -> str:
+def _gang_of(pod: Object, tags: Object) -> str:
     """Name the pods that wait for each other. Different roles of one workload do not.
 
     Volcano also groups a Deployment's independent replicas, under the name of their owner.
     """
-    owner, namespace = controller_of(pod), pod["metadata"]["namespace"]
-    if declared := marks.get(_GANG):
+    owner = controller_of(pod)
+    namespace = pod["metadata"]["namespace"]
+    if declared := tags.get(_GANG):
         return f"{namespace}/{declared}"
-    if _RAY_CLUSTER in marks:
+    if _RAY_CLUSTER in tags:
         return ""
     is_replica = owner.get("kind") == "ReplicaSet" and (
-        marks.get("scheduling.volcano.sh/group-min-member", "1") == "1"
+        tags.get("scheduling.volcano.sh/group-min-member", "1") == "1"
     )
     ignored = ("", f"podgroup-{owner['uid']}") if is_replica else ("",)
-    names = (marks[key] for key in _GANG_KEYS if marks.get(key, "") not in ignored)
-    is_indexed = owner.get("kind") == "Job" and _COMPLETION_INDEX in marks
+    names = (tags[key] for key in _GANG_KEYS if tags.get(key, "") not in ignored)
+    is_indexed = owner.get("kind") == "Job" and _COMPLETION_INDEX in tags
     name = next(names, owner["name"] if is_indexed else "")
-    roles = (marks[key] for key in _ROLE_KEYS if marks.get(key))
+    roles = (tags[key] for key in _ROLE_KEYS if tags.get(key))
     return "/".join((namespace, name, *roles)) if name else ""
 
 
@@ -104,6 +110,7 @@ def controller_of(pod: Object) -> Object:
 
 
 def _obstacle_of(pod: Object) -> str:
+    """Return why the pod cannot migrate; empty if it can."""
     kind = controller_of(pod).get("kind")
     is_mirror = "kubernetes.io/config.mirror" in pod["metadata"].get("annotations", {})
     taints = [{"key": key, "effect": "NoSchedule"} for key in (DRAIN_TAINT, MIGRATION_TAINT)]
@@ -131,11 +138,13 @@ def survives_eviction(job: Object, exit_codes: Iterable[int] = (_TERMINATED, _KI
     spec = job["spec"]
     rules = spec.get("podFailurePolicy", {}).get("rules", ())
     limit = spec.get("backoffLimitPerIndex", spec["backoffLimit"])
-    allowed = {"Ignore", "Count"} if job.get("status", {}).get("failed", 0) < limit else {"Ignore"}
-    return all(
-        next((rule["action"] for rule in rules if _matches(rule, code)), "Count") in allowed
-        for code in exit_codes
-    )
+    has_retries_left = job.get("status", {}).get("failed", 0) < limit
+    harmless_actions = {"Ignore", "Count"} if has_retries_left else {"Ignore"}
+    for code in exit_codes:
+        action = next((rule["action"] for rule in rules if _matches(rule, code)), "Count")
+        if action not in harmless_actions:
+            return False
+    return True
 
 
 def _matches(rule: Object, exit_code: int) -> bool:
@@ -164,7 +173,9 @@ def gpu_requests(pods: Iterable[Object]) -> Counter[str]:
     """Sum the GPUs that pods hold, by resource name."""
     total: Counter[str] = Counter()
     for pod in pods:
-        for container in () if has_ended(pod) else pod["spec"]["containers"]:
+        if has_ended(pod):
+            continue
+        for container in pod["spec"]["containers"]:
             total += _gpu_counts(container.get("resources", {}).get("limits", {}))
     return total
 

@@ -46,7 +46,12 @@ _ACTIVE_STATES = ("RUNNING", "SUSPENDED", "COMPLETING")
 
 
 class SlurmBackend:
-    """One Slurm node."""
+    """Drains one Slurm node and migrates its jobs.
+
+    A drain is Slurm's DRAIN state with esnode's prefix in the reason. `NodeWeight` publishes the
+    headroom, and `Requeuer` runs the migrations. Every agent queries the same slurmctld, so the
+    list of jobs is cached while the node's allocation is unchanged.
+    """
 
     opt_in_advice = "submit it with --comment=esnode:migrate, or see scheduler_migrate"
     drain_command = "scontrol update NodeName={} State=DRAIN Reason=maintenance"
@@ -62,11 +67,14 @@ class SlurmBackend:
         agent_count: Callable[[], int],
         audit: Callable[..., Awaitable[None]],
     ) -> None:
-        self._client, self._config = client, config
-        self._agent_count, self._audit = agent_count, audit
+        self._client = client
+        self._config = config
+        self._agent_count = agent_count
+        self._audit = audit
         self._name = config.slurm_node_name or ""
         self._weight = NodeWeight(client, folder / "slurm-weight.json")
         self._sets_weights = {"on": True, "off": False}.get(config.slurm_headroom_weights)
+        """None until `set_headroom` has checked whether Slurm places jobs by topology."""
         self._jobs: list[SchedulerJob] = []
         self._allocation: object = None
         self._relist_at = 0.0
@@ -74,11 +82,14 @@ class SlurmBackend:
 
     async def read_node(self) -> SchedulerNode:
         """Fetch this node."""
-        name = self._name = self._name or await self._find_name()
+        if not self._name:
+            self._name = await self._find_name()
+        name = self._name
         rows = await self._client.rows(NodeRecord, "sinfo", "--all", "--Node", f"--nodes={name}")
         if not rows:
             raise SchedulerError(f"no Slurm partition has a node {name}; set slurm_node_name")
-        node = self._node = rows[0]
+        node = rows[0]
+        self._node = node
         await self._weight.observe(node)
         return SchedulerNode(name=name, drain=node.own_drain, foreign_drain=node.foreign_drain)
 
@@ -92,7 +103,8 @@ class SlurmBackend:
         self, seen: frozenset[str], *, is_urgent: bool = False
     ) -> list[SchedulerJob]:
         """Return this node's jobs, listing them again only if they may have changed."""
-        node, now = self._node, trio.current_time()
+        node = self._node
+        now = trio.current_time()
         # In a query for one node, the state and the GPUs are current, but the CPUs can lag.
         allocation = node.is_idle, node.has_flag("completing"), node.cpus, node.gres_used, seen
         if node.is_idle and not seen:
@@ -156,6 +168,7 @@ class SlurmBackend:
         return job
 
     async def _with_gpus(self, row: JobRecord) -> SchedulerJob:
+        """Describe a job. Query its GPUs only once for each run."""
         known = next((job for job in self._jobs if job.id == row.id), None)
         if known and row.state == "COMPLETING":  # a requeue has already counted the next run
             return replace(known, state="stopping", obstacle=obstacle_of(row))
@@ -209,6 +222,7 @@ class SlurmBackend:
         if reason := obstacle_of(row) or rival_of(row, self._name, unix_seconds()):
             raise SchedulerError(reason)
         marker = read_marker(row.admin_comment)
+        # The next migration removes an exclusion that esnode added, so that node is usable.
         unusable = set(await self._client.excluded_nodes(job.id)) - {marker and marker.excluded}
         unusable.update(expand(row.nodes))
         nodes = await self._client.rows(NodeRecord, "sinfo", "--Node", "--partition", row.partition)
@@ -237,8 +251,12 @@ def _job_of(row: JobRecord, gpus: tuple[int, ...] | None) -> SchedulerJob:
     obstacle = obstacle_of(row)
     watts, limit_error = parse_power_option(row.comment)
     reserve, reserve_error = parse_reserve_option(row.comment)
-    names = {"qos": row.qos.lower(), "partition": row.partition}
-    labels = {key: text for key, text in names.items() if text}
+    class_names = {"qos": row.qos.lower(), "partition": row.partition}
+    labels = {key: text for key, text in class_names.items() if text}
+    classes = tuple(f"{key}:{text}" for key, text in labels.items())
+    labels["user"] = str(row.uid)
+    if row.account:
+        labels["account"] = row.account
     return SchedulerJob(
         id=row.id,
         attempt=str(row.restarts),
@@ -249,8 +267,8 @@ def _job_of(row: JobRecord, gpus: tuple[int, ...] | None) -> SchedulerJob:
         state=row.state.lower(),
         started_unix_seconds=int(row.start_time) if row.start_time.isdigit() else None,
         is_first_run=not row.restarts,
-        classes=tuple(f"{key}:{text}" for key, text in labels.items()),
-        labels=labels | {"user": str(row.uid)} | ({"account": row.account} if row.account else {}),
+        classes=classes,
+        labels=labels,
         gang=row.id if len(expand(row.nodes)) > 1 else "",
         gpu_count=None if gpus is None else len(gpus),
         gpu_indices=gpus or (),

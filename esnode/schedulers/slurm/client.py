@@ -29,7 +29,7 @@ _CHECK_SECONDS = 120.0
 
 
 class SlurmClient:
-    """Its methods raise `SchedulerError`."""
+    """Runs Slurm's commands and parses their output. Methods raise `SchedulerError`."""
 
     def __init__(self, bin_path: str | None, environment: Mapping[str, str]) -> None:
         self._bin_path = bin_path or ""
@@ -42,7 +42,7 @@ class SlurmClient:
         """Return a command's output."""
         try:
             with trio.fail_after(COMMAND_SECONDS):
-                done = await trio.run_process(
+                process = await trio.run_process(
                     [os.path.join(self._bin_path, program), *arguments],
                     env=self._environment,
                     capture_stdout=True,
@@ -58,13 +58,13 @@ class SlurmClient:
             raise SchedulerError(
                 f"cannot run {program}: {error.strerror}; check slurm_bin_path"
             ) from None
-        if done.returncode:
-            message = (done.stderr or done.stdout).decode(errors="replace").strip()
-            message = message.rpartition("\n")[2][:200] or f"exit code {done.returncode}"
+        if process.returncode:
+            message = (process.stderr or process.stdout).decode(errors="replace").strip()
+            message = message.rpartition("\n")[2][:200] or f"exit code {process.returncode}"
             if any(text in message for text in _DENIED):
                 message += "; run the agent as root or give its user AdminLevel=Admin"
             raise SchedulerError(f"{program} failed: {message}")
-        return done.stdout.decode(errors="replace")
+        return process.stdout.decode(errors="replace")
 
     async def rows(self, kind: type[Row], program: str, *arguments: str) -> list[Row]:
         """Run squeue or sinfo. The separator is random, so no job name can contain it."""
@@ -81,8 +81,8 @@ class SlurmClient:
     async def jobs(self, *arguments: str) -> list[JobRecord]:
         """Run squeue, with the fields that this release has."""
         if self._job_type is None:
-            found = re.search(r"(\d+)\.(\d+)", await self.run("squeue", "--version"))
-            has_sluid = found is not None and (int(found[1]), int(found[2])) >= _SLUID_RELEASE
+            version = re.search(r"(\d+)\.(\d+)", await self.run("squeue", "--version"))
+            has_sluid = version is not None and (int(version[1]), int(version[2])) >= _SLUID_RELEASE
             self._job_type = SluidJobRecord if has_sluid else JobRecord
         return await self.rows(self._job_type, "squeue", *arguments)
 
@@ -123,12 +123,12 @@ class SlurmClient:
         """Run a site's health check; return why it failed, or an empty string."""
         with trio.move_on_after(_CHECK_SECONDS):
             try:
-                done = await trio.run_process(
+                process = await trio.run_process(
                     [program], env=self._environment, check=False, deliver_cancel=_kill
                 )
             except OSError as error:
                 return f"cannot be run: {error.strerror}"
-            return f"exited with {done.returncode}" if done.returncode else ""
+            return f"exited with {process.returncode}" if process.returncode else ""
         return f"timed out after {_CHECK_SECONDS:g} s"
 
     async def excluded_nodes(self, job_id: str) -> list[str]:

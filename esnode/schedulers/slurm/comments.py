@@ -59,17 +59,17 @@ _PARSERS: dict[str, Callable[[str], object]] = {
 def parse_options(comment: str) -> JobOptions:
     """Parse a job's comment, or raise `SchedulerError`."""
     given: dict[str, Any] = {}
-    for word in _OPTION.finditer(comment):
-        if (name := word[1].lower()) in ("power", "reserve"):
+    for option in _OPTION.finditer(comment):
+        if (name := option[1].lower()) in ("power", "reserve"):
             continue  # bad watts must not block a migration; see `parse_power_option`
         try:
             if name in given:
                 raise values.BadValue("is given twice")
             if name not in _PARSERS:
                 raise values.BadValue(f"is unknown; use {', '.join(_PARSERS)}, power, reserve")
-            given[name] = _PARSERS[name]("true" if word[2] is None else word[2])
+            given[name] = _PARSERS[name]("true" if option[2] is None else option[2])
         except values.BadValue as error:
-            raise SchedulerError(f"{word[0][:40]!r} in the job's comment {error}") from None
+            raise SchedulerError(f"{option[0][:40]!r} in the job's comment {error}") from None
     handles_signal = bool(given.get("signal", given.get("migrate")))
     return JobOptions(
         migrate=given.get("migrate"),
@@ -82,18 +82,21 @@ def parse_options(comment: str) -> JobOptions:
 
 def parse_power_option(comment: str) -> tuple[int | None, str]:
     """Return the watts of ``esnode:power=450W``, or why the option is invalid."""
-    first, *others = _POWER.findall(comment) or [None]
-    if others:
+    matches = _POWER.findall(comment)
+    if len(matches) > 1:
         return None, "esnode:power is given twice in the job's comment; keep one"
-    return parse_power_limit(first, "the comment's esnode:power")
+    return parse_power_limit(matches[0] if matches else None, "the comment's esnode:power")
 
 
 def parse_reserve_option(comment: str) -> tuple[Reserve, str]:
     """Return the choice of ``esnode:reserve[=400W]``, or the default and why that is invalid."""
-    first, *others = _RESERVE.findall(comment) or [None]
-    if others:
+    matches = _RESERVE.findall(comment)
+    if len(matches) > 1:
         return AUTO, "esnode:reserve is given twice in the job's comment; keep one"
-    return parse_power_reserve("on" if first == "" else first, "the comment's esnode:reserve")
+    text = None
+    if matches:
+        text = matches[0] or "on"  # the option without a value
+    return parse_power_reserve(text, "the comment's esnode:reserve")
 
 
 class Phase(StrEnum):
@@ -126,7 +129,8 @@ def read_marker(admin_comment: str) -> Marker | None:
     """Return the marker in a job's AdminComment."""
     if (match := _MARKER.search(admin_comment)) is None:
         return None
-    return Marker(Phase(match[1]), match[2], int(match[3]), int(match[4]), match[5], match[6])
+    phase, node, restarts, expires, excluded, required = match.groups()
+    return Marker(Phase(phase), node, int(restarts), int(expires), excluded, required)
 
 
 def with_marker(admin_comment: str, marker: Marker | None) -> str:
@@ -134,5 +138,5 @@ def with_marker(admin_comment: str, marker: Marker | None) -> str:
     text = _MARKER.sub("", admin_comment)
     if marker is None:
         return text
-    word = ":".join(map(str, ("esnode-migration/1", *structs.astuple(marker))))
-    return f"{text} {word}" if text else word
+    encoded = ":".join(map(str, ("esnode-migration/1", *structs.astuple(marker))))
+    return f"{text} {encoded}" if text else encoded

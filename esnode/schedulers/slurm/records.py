@@ -140,8 +140,9 @@ def expand(hostlist: str) -> list[str]:
     hosts: list[str] = []
     for pattern in re.findall(r"(?:\[[\d,-]+\]|[^,])+", hostlist):
         names = [""]
-        for at, part in enumerate(re.split(r"\[([\d,-]+)\]", pattern)):
-            endings = _limited(_numbers(part)) if at % 2 else [part]
+        # The split alternates between literal text and the ranges between brackets.
+        for position, part in enumerate(re.split(r"\[([\d,-]+)\]", pattern)):
+            endings = _limited(_numbers(part)) if position % 2 else [part]
             names = _limited(
                 map("".join, itertools.product(names, endings)), HOSTS_MAX - len(hosts)
             )
@@ -150,9 +151,11 @@ def expand(hostlist: str) -> list[str]:
 
 
 def _numbers(ranges: str) -> Iterator[str]:
+    """Yield the numbers of ranges such as ``01-04,07``, with their leading zeros."""
     for text in ranges.split(","):
         first, _, last = text.partition("-")
-        yield from (str(n).zfill(len(first)) for n in range(int(first), int(last or first) + 1))
+        for number in range(int(first), int(last or first) + 1):
+            yield str(number).zfill(len(first))
 
 
 def _limited(items: Iterator[str], limit: int = HOSTS_MAX) -> list[str]:

@@ -42,15 +42,22 @@ def rival_of(job: JobRecord, node: str, now: float) -> str:
 
 
 def _has_our_hold(job: JobRecord, marker: Marker) -> bool:
+    """Whether the job is held by esnode's requeue, and not by an administrator."""
     is_ours = marker.phase is Phase.HELD and job.restarts == marker.restarts + 1
     return is_ours and job.priority == 0 and job.reason != "JobHeldAdmin"
 
 
 class Requeuer:
-    """Runs the steps of migrations from one node."""
+    """Runs the steps of migrations from one node.
+
+    The job's restart count tells the two halves apart. While it is unchanged, `_stop` signals and
+    requeues the job. Once it has increased, `_restart` steers the job away, releases it and waits
+    for its start. `_undo` removes esnode's changes when a migration ends or expires.
+    """
 
     def __init__(self, client: SlurmClient, node: NodeRecord) -> None:
-        self._client, self._node = client, node
+        self._client = client
+        self._node = node
 
     async def advance(self, migration: Migration, now: float, blocked: str) -> Migration:
         """Run the current step."""
@@ -74,6 +81,7 @@ class Requeuer:
         return Marker(phase, self._node.name, int(migration.attempt), expires)
 
     async def _claim(self, migration: Migration, job: JobRecord, blocked: str) -> Migration:
+        """Write the marker that names this node as the one that migrates the job."""
         if str(job.restarts) != migration.attempt:
             blocked = "the job has already restarted"
         if reason := blocked or obstacle_of(job):
@@ -82,6 +90,7 @@ class Requeuer:
         migration = migration.at(Step.SIGNALLING, expires_unix_seconds=expires)
         marker = self._new_marker(migration, Phase.CLAIMED)
         if earlier := read_marker(job.admin_comment):
+            # An earlier migration's steering may still be in place, and must remain removable.
             marker = replace(marker, excluded=earlier.excluded, required=earlier.required)
         await self._mark(job, marker)
         return migration
@@ -89,6 +98,7 @@ class Requeuer:
     async def _stop(
         self, migration: Migration, job: JobRecord, marker: Marker, now: float, blocked: str
     ) -> Migration:
+        """Signal the job, wait for its grace period, then requeue and hold it."""
         if job.state == "COMPLETING":
             return migration
         if job.state in ("COMPLETED", "FAILED"):
@@ -129,7 +139,9 @@ class Requeuer:
     async def _signal(
         self, migration: Migration, job: JobRecord, marker: Marker, now: float
     ) -> Migration:
-        options, detail = parse_options(job.comment), "the job has no checkpoint signal"
+        """Send the checkpoint signal if the job handles one, and start its grace period."""
+        options = parse_options(job.comment)
+        detail = "the job has no checkpoint signal"
         if options.handles_signal:
             script = await self._client.run("scontrol", "write", "batch_script", job.number, "-")
             has_steps = await self._client.has_steps(job)
@@ -144,6 +156,7 @@ class Requeuer:
     async def _restart(
         self, migration: Migration, job: JobRecord, marker: Marker, now: float
     ) -> Migration:
+        """Release the requeued job, and follow it until it runs again or the time is up."""
         if not job.is_pending and job.state != "COMPLETING":
             await self._undo(job, marker)
             if not job.nodes or job.state == "CANCELLED":
@@ -167,6 +180,7 @@ class Requeuer:
         return migration.at(Step.STARTING, f"pending in Slurm ({job.reason})")
 
     async def _steer_and_release(self, job: JobRecord, marker: Marker, to: str) -> None:
+        """Keep the job off this node, bind it to `to` if that is given, and remove the hold."""
         await self._unsteer(job, marker)
         # A drained node needs no exclusion, so the job may come back once the node has recovered.
         is_drained = self._node.own_drain or self._node.foreign_drain
@@ -208,6 +222,7 @@ class Requeuer:
         await self._mark(job, replace(marker, phase=Phase.RELEASED) if is_steered else None)
 
     async def _unsteer(self, job: JobRecord, marker: Marker) -> None:
+        """Remove the excluded and the required node that the marker records."""
         if marker.excluded:
             others = [
                 node

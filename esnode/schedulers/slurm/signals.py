@@ -11,8 +11,8 @@ from cluster.base import system
 
 NAMES = ("USR1", "USR2", "HUP", "INT", "TERM", "URG")
 _BY_NUMBER = {
-    str(one.value): one.name.removeprefix("SIG")
-    for one in system.signals(*(f"SIG{name}" for name in NAMES))
+    str(signal.value): signal.name.removeprefix("SIG")
+    for signal in system.signals(*(f"SIG{name}" for name in NAMES))
 }
 _SIGNAL = re.compile(r"(?:([BR]{1,2}):)?(?:SIG)?(\w+)(?:@\d+)?")
 _OPTION = re.compile(r"""\s--signal(?:=|\s+)["']?([\w:@]+)""")
@@ -42,6 +42,7 @@ def choose_signal(
 ) -> CheckpointSignal:
     """Follow the comment, or else the script. A signal kills a receiver without a handler."""
     chosen = requested or _declared(script) or CheckpointSignal("USR1", _traps_usr1(script))
+    # Without job steps, only the batch shell can receive the signal.
     return CheckpointSignal(chosen.name, chosen.is_for_shell or not has_steps)
 
 

@@ -41,8 +41,10 @@ class NodeWeight:
 
     async def set(self, node: NodeRecord, headroom: Headroom | None) -> None:
         """Persist the change, then make it."""
-        base, weight = self.wanted(None), self.wanted(headroom)
+        base = self.wanted(None)
+        weight = self.wanted(headroom)
         self._record = _Record(base, (node.weight, weight))
+        # An unrecorded increment would become the base after a restart. The base needs no record.
         if not await self._file.save(self._record) and weight != base:
             raise SchedulerError(self._file.error)
         await self._client.update(NodeName=node.name, Weight=weight)

@@ -12,14 +12,18 @@ from esnode.drivers.ipmi import ProcessOutcome
 
 DUMP_DEADLINES = 4
 """A dump may take this many times `ipmi_deadline`."""
-_KEPT_SECONDS = 600.0
+_CACHE_SECONDS = 600.0
 """A firmware update can change the records."""
 
 _Result = tuple[ProcessOutcome, str]
+"""A command's outcome, and an error message that is empty on success."""
 
 
 class SensorRecords:
-    """The records are kept in memory, so a killed agent rarely leaves a file behind."""
+    """Dumps the records every ten minutes, and passes them to each command in a temporary file.
+
+    Between commands they are kept in memory, so a killed agent rarely leaves a file behind.
+    """
 
     def __init__(
         self,
@@ -39,11 +43,11 @@ class SensorRecords:
         if self._clock() < self._due_seconds:
             return
         with suppress(OSError), NamedTemporaryFile(prefix="esnode-sdr-") as file:
-            outcome, failed = self._run_command(
+            outcome, error = self._run_command(
                 ("sdr", "dump", file.name), DUMP_DEADLINES * self._deadline_seconds
             )
-            self._due_seconds = self._clock() + _KEPT_SECONDS
-            if not failed:
+            self._due_seconds = self._clock() + _CACHE_SECONDS
+            if not error:
                 self._records = file.read()
             elif not outcome.is_overdue:
                 self.expire()
@@ -52,7 +56,7 @@ class SensorRecords:
         """Bring the next refresh forward, but only once in the time for which records are kept."""
         if (now := self._clock()) >= self._expiry_due_seconds:
             self._due_seconds = now
-            self._expiry_due_seconds = now + _KEPT_SECONDS
+            self._expiry_due_seconds = now + _CACHE_SECONDS
 
     def run(self, command: Sequence[str]) -> _Result:
         """Run a command that needs the records; without any, ipmitool fetches them itself."""

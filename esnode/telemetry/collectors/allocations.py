@@ -90,8 +90,12 @@ class JobFilesCollector:
 
 
 def _read_line(device: str, line: str) -> Allocation:
+    """Parse `JOB` or `JOB UID`."""
     words = line.split()
-    is_owned = len(words) == 2 and words[1].isdigit()
-    job = words[0] if is_owned else " ".join(words)
-    shown = "".join(char if char.isprintable() else "?" for char in job)[:_JOB_WORD_MAX]
-    return Allocation(device=device, kind="hpc", job=shown, user=words[1] if is_owned else "")
+    if len(words) == 2 and words[1].isdigit():
+        job, user = words
+    else:
+        job = " ".join(words)
+        user = ""
+    printable_job = "".join(char if char.isprintable() else "?" for char in job)[:_JOB_WORD_MAX]
+    return Allocation(device=device, kind="hpc", job=printable_job, user=user)

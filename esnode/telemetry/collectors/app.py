@@ -112,7 +112,8 @@ def _name_targets(urls: Sequence[str]) -> dict[str, AppTarget]:
     """Key targets by display URL, numbering duplicates."""
     targets: dict[str, AppTarget] = {}
     for url in dict.fromkeys(urls):
-        endpoint = name = display_url(url)
+        endpoint = display_url(url)
+        name = endpoint
         number = 2
         while name in targets:
             name = f"{endpoint}#{number}"

@@ -210,7 +210,10 @@ DIALECTS = (
 KNOWN_NAMES = frozenset(name for dialect in DIALECTS for name in dialect.names())
 
 _LATENCY_NAMES = frozenset(
-    name for one in DIALECTS for names in (*one.first_token, *one.next_token) for name in names
+    name
+    for dialect in DIALECTS
+    for names in (*dialect.first_token, *dialect.next_token)
+    for name in names
 )
 
 _CANONICAL_NAMES = {
@@ -289,14 +292,15 @@ def _sum_latency(names: Iterable[_Latency], samples: list[ScrapedSample]) -> Lat
     """Sum the first of the latencies that the endpoint has; None if a term is invalid."""
     for pair in names:
         seconds, counts = (
-            disjoint_series((one for one in samples if one.name == name), is_gauge=False)
+            disjoint_series((sample for sample in samples if sample.name == name), is_gauge=False)
             for name in pair
         )
         if seconds and counts:
-            if not all(one.is_count for one in (*seconds, *counts)):
+            if not all(sample.is_count for sample in (*seconds, *counts)):
                 return None
             return LatencyTotal(
-                seconds=sum(one.value for one in seconds), count=sum(one.value for one in counts)
+                seconds=sum(sample.value for sample in seconds),
+                count=sum(sample.value for sample in counts),
             )
     return None
 
@@ -331,12 +335,16 @@ def _words(name: str) -> frozenset[str]:
 def _count_tokens(
     dialect: Dialect, samples: list[ScrapedSample], absent: list[Absence]
 ) -> tuple[TokenCount, ...]:
-    """Sum the counters by model and kind, in that order."""
+    """Sum the counters by model and kind, in that order.
+
+    With disaggregated serving, a prefill worker and a decode worker report the same tokens. Each
+    counts only those that it has computed.
+    """
     sums: dict[tuple[str, str], float] = {}
     unusable: dict[tuple[str, str], str] = {}
-    left_out: dict[tuple[str, str], None] = {}
+    omitted: dict[tuple[str, str], None] = {}
     counters = _one_name(
-        [s for s in samples if s.name in dialect.tokens], dialect.tokens.__getitem__
+        [sample for sample in samples if sample.name in dialect.tokens], dialect.tokens.__getitem__
     )
     transferred = _transferred_tokens(samples)
     # Some SGLang releases give the role on their gauges only.
@@ -351,20 +359,20 @@ def _count_tokens(
             kind = _guess_kind(label)
         key = (_model(sample), kind)
         if key not in sums and len(sums) >= SERIES_MAX:
-            left_out[key] = None
+            omitted[key] = None
             continue
-        if sample.is_count:
-            elsewhere = (
-                transferred.get(frozenset(sample.labels.items())) if kind == PROMPT else None
-            )
-            if elsewhere is None:
-                is_partners = _NOT_COMPUTED.get(_role(sample) or only_role) == kind
-                elsewhere = sample.value if is_partners and not dialect.is_frontend else 0.0
-            sums[key] = sums.get(key, 0.0) + max(0.0, sample.value - elsewhere)
-        else:
+        if not sample.is_count:
             unusable[key] = f"{sample.name} is {sample.value}"
-    if left_out:
-        reason = f"limit of {SERIES_MAX} token series reached; {len(left_out)} more are omitted"
+            continue
+        computed_elsewhere = None
+        if kind == PROMPT:
+            computed_elsewhere = transferred.get(frozenset(sample.labels.items()))
+        if computed_elsewhere is None:
+            is_partners = _NOT_COMPUTED.get(_role(sample) or only_role) == kind
+            computed_elsewhere = sample.value if is_partners and not dialect.is_frontend else 0.0
+        sums[key] = sums.get(key, 0.0) + max(0.0, sample.value - computed_elsewhere)
+    if omitted:
+        reason = f"limit of {SERIES_MAX} token series reached; {len(omitted)} more are omitted"
         absent.append(Absence(what="tokens", reason=reason))
     for (model, kind), reason in sorted(unusable.items()):
         absent.append(Absence(what=f"tokens:{model}:{kind}", reason=reason))
@@ -382,7 +390,12 @@ def _role(sample: ScrapedSample) -> str:
 
 
 def _has_unified_gauge(dialect: Dialect, samples: list[ScrapedSample]) -> bool:
-    return any(gauge.selects(s) and not _role(s) for gauge in dialect.running for s in samples)
+    """Whether a worker without a role, which does both prefill and decode, reports requests."""
+    return any(
+        gauge.selects(sample) and not _role(sample)
+        for gauge in dialect.running
+        for sample in samples
+    )
 
 
 def _transferred_tokens(samples: list[ScrapedSample]) -> dict[frozenset[tuple[str, str]], float]:

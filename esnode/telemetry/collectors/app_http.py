@@ -30,7 +30,11 @@ class NoResponse(CollectFailed):
 
 
 class Scraper:
-    """Fetches one URL over a persistent connection. Not thread-safe."""
+    """Fetches one URL over a persistent connection. Not thread-safe.
+
+    The server is untrusted. One deadline covers the whole fetch, the body's size is limited, and
+    redirects must stay on the server. Errors name the endpoint without its credentials.
+    """
 
     def __init__(
         self,
@@ -112,6 +116,7 @@ class Scraper:
         )
 
     def _follow(self, client: "httpx.Client", url: str) -> bytes:
+        """Fetch a URL, following redirects on the same server only."""
         for _ in range(REDIRECTS_MAX + 1):
             with client.stream("GET", url) as response:
                 if not response.is_redirect:
@@ -119,8 +124,12 @@ class Scraper:
                 if response.next_request is None:
                     raise self._failed(f"status {response.status_code} without a Location header")
                 target = response.next_request.url
-                here = response.request.url
-            if (target.scheme, target.host, target.port) != (here.scheme, here.host, here.port):
+                origin = response.request.url
+            if (target.scheme, target.host, target.port) != (
+                origin.scheme,
+                origin.host,
+                origin.port,
+            ):
                 raise self._failed("redirects to another server, which is not followed")
             url = str(target)
         raise self._failed(f"redirects more than {REDIRECTS_MAX} times")

@@ -66,4 +66,7 @@ def _prefer_totals(
 
 
 def _key(sample: ScrapedSample, ignored: Collection[str]) -> _Key:
-    return sample.name, frozenset(item for item in sample.labels.items() if item[0] not in ignored)
+    labels = frozenset(
+        (name, value) for name, value in sample.labels.items() if name not in ignored
+    )
+    return sample.name, labels

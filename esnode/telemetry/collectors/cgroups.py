@@ -26,10 +26,16 @@ _HOLDS_JOBS = re.compile(rf"esnode-jobs|job_\d+|{SLUID}|kubepods.*")
 """Workload cgroups nested in a service such as slurmstepd, esnode or k3s."""
 _STAT_FIELDS = 22
 """Number of `/proc/PID/stat` fields read, starting at the state."""
+_STAT_POSITIONS = (11, 12, 19, 21)
+"""Of utime, stime, starttime and rss among those fields."""
 
 
 class CgroupCollector:
-    """Reads cgroup usage and, optionally, process usage."""
+    """Reads cgroup usage and, optionally, process usage.
+
+    `_walk` descends the hierarchy until `parse_process_owner` recognises a workload. Cgroups of the
+    same workload are added up. Top-level cgroups are reported apart, as slices.
+    """
 
     name = "work"
 
@@ -89,27 +95,31 @@ class CgroupCollector:
 
     def _walk(self, base: str, absent: list[Absence]) -> Iterator[tuple[ProcessOwner, str, bool]]:
         """Yield (owner, directory, is top-level) for workload and top-level cgroups."""
-        waiting = [("", 0)]
-        looked_at = 0
-        while waiting:
-            path, depth = waiting.pop()
+        pending = [("", 0)]
+        visited_count = 0
+        while pending:
+            path, depth = pending.pop()
             for child in _list_groups(base + path):
-                looked_at += 1
-                if looked_at > GROUPS_MAX:
+                visited_count += 1
+                if visited_count > GROUPS_MAX:
                     reason = f"more than {GROUPS_MAX} control groups: the others are not counted"
                     absent.append(Absence(what="groups", reason=reason))
                     return
-                within = f"{path}/{child}"
-                if not self._has_processes_in(base + within):
+                child_path = f"{path}/{child}"
+                if not self._has_processes_in(base + child_path):
                     continue
                 if not depth:
-                    yield ProcessOwner(kind="slice", name=_printable(child)), base + within, True
-                owner = parse_process_owner(f"0::{within}\n")
-                if owner is None or self._holds_jobs(owner, base + within):
+                    yield (
+                        ProcessOwner(kind="slice", name=_printable(child)),
+                        base + child_path,
+                        True,
+                    )
+                owner = parse_process_owner(f"0::{child_path}\n")
+                if owner is None or self._holds_jobs(owner, base + child_path):
                     if depth < DEPTH_MAX:
-                        waiting.append((within, depth + 1))
+                        pending.append((child_path, depth + 1))
                 else:
-                    yield owner, base + within, False
+                    yield owner, base + child_path, False
 
     def _has_processes_in(self, folder: str) -> bool:
         """Whether the cgroup is populated. Finished jobs may leave empty cgroups behind."""
@@ -117,6 +127,7 @@ class CgroupCollector:
         return isinstance(text, Unreadable) or "populated 0" not in text
 
     def _holds_jobs(self, owner: ProcessOwner, folder: str) -> bool:
+        """Whether a systemd unit contains other workloads, so that the walk must enter it."""
         if owner.kind != "systemd":
             return False
         is_manager = owner.name.startswith("user@")  # a per-user systemd instance
@@ -147,8 +158,13 @@ class CgroupCollector:
         BuildPodLogsDirectory.
         """
         listed = list_folder(self._root.within("/var/log/pods"))
-        parts = [name.split("_") for name in (() if isinstance(listed, Unreadable) else listed)]
-        return tuple((part[2], part[0], part[1]) for part in parts if len(part) == 3)
+        pods = []
+        for folder in () if isinstance(listed, Unreadable) else listed:
+            parts = folder.split("_")
+            if len(parts) == 3:
+                namespace, name, uid = parts
+                pods.append((uid, namespace, name))
+        return tuple(pods)
 
     def _read_processes(self) -> Iterator[ProcessReading]:
         procfs = os.fspath(self._root.procfs)
@@ -163,9 +179,12 @@ class CgroupCollector:
         """Parse `/proc/PID/stat`. The name may contain parentheses, so split at the last one."""
         head, _, rest = text.rpartition(") ")
         number, _, name = head.partition(" (")
-        pid, fields = parse_count(number), rest.split()[:_STAT_FIELDS]
-        counts = [parse_count(fields[at]) for at in (11, 12, 19, 21)] if len(fields) > 21 else []
-        if pid is None or None in counts or not counts:
+        pid = parse_count(number)
+        fields = rest.split()[:_STAT_FIELDS]
+        if pid is None or len(fields) < _STAT_FIELDS:
+            return None
+        counts = [parse_count(fields[position]) for position in _STAT_POSITIONS]
+        if None in counts:
             return None
         user, system, started, pages = (count or 0 for count in counts)
         return ProcessReading(
@@ -187,7 +206,7 @@ def _list_groups(folder: str) -> list[str]:
 
 def _add(reading: GroupReading, other: GroupReading) -> GroupReading:
     """Sum two cgroups of one workload, such as a pod's separate containers."""
-    known = [of.memory_bytes for of in (reading, other) if of.memory_bytes is not None]
+    known = [group.memory_bytes for group in (reading, other) if group.memory_bytes is not None]
     return GroupReading(
         kind=reading.kind,
         name=reading.name,

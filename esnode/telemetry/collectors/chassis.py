@@ -24,7 +24,8 @@ class ChassisCollector:
     def __init__(
         self, meter: ChassisMeter, failed_supplies: Callable[[], tuple[SupplyReading, ...]] = tuple
     ) -> None:
-        self._meter, self._failed_supplies = meter, failed_supplies
+        self._meter = meter
+        self._failed_supplies = failed_supplies
 
     def read(self) -> ChassisPowerReading:
         """Read the meter; raise `CollectFailed` if it is unavailable."""

@@ -81,10 +81,10 @@ def is_adjtimex_fatal() -> bool:
         return False
     command = (sys.executable, "-I", "-S", "-c", _PROBE)
     try:
-        tried = subprocess.run(command, capture_output=True, timeout=_PROBE_SECONDS, check=False)
+        probe = subprocess.run(command, capture_output=True, timeout=_PROBE_SECONDS, check=False)
     except (OSError, subprocess.TimeoutExpired):  # unknown, so assume the worst
         return True
-    return tried.returncode == -signal.SIGSYS
+    return probe.returncode == -signal.SIGSYS
 
 
 def read_adjtimex() -> ClockDiscipline:
@@ -121,9 +121,9 @@ class ClockCollector:
         wall_clock: Callable[[], float] = unix_seconds,
         boot_clock: Callable[[], float] = boottime_seconds,
     ) -> None:
-        self._ask = ask
-        self._is_deadly = is_deadly
-        self._may_ask: bool | None = None
+        self._read_discipline = ask
+        self._is_call_fatal = is_deadly
+        self._may_call: bool | None = None
         self._wall_clock = wall_clock
         self._boot_clock = boot_clock
 
@@ -135,7 +135,7 @@ class ClockCollector:
         """
         lead = self._read_lead()
         try:
-            discipline = self._ask_safely()
+            discipline = self._read_discipline_safely()
         except (OSError, AttributeError) as error:  # AttributeError: a C library without it
             reason = f"adjtimex: {getattr(error, 'strerror', None) or error}"
             if lead is None:
@@ -159,12 +159,13 @@ class ClockCollector:
             wall_lead_seconds=lead,
         )
 
-    def _ask_safely(self) -> ClockDiscipline:
-        if self._may_ask is None:
-            self._may_ask = not self._is_deadly()
-        if not self._may_ask:
+    def _read_discipline_safely(self) -> ClockDiscipline:
+        """Call adjtimex, unless a probe has shown that seccomp would kill the agent for it."""
+        if self._may_call is None:
+            self._may_call = not self._is_call_fatal()
+        if not self._may_call:
             raise PermissionError(errno.EPERM, FORBIDDEN)
-        return self._ask()
+        return self._read_discipline()
 
     def _read_lead(self) -> float | None:
         """Return wall time minus time since boot; ``None`` if every attempt was preempted."""

@@ -28,9 +28,9 @@ _CPU_ZONES = re.compile(r".*(cpu|pkg|package|soc|core).*|acpitz", re.IGNORECASE)
 ``acpitz``.
 """
 
-_FEWEST_MODES = 4
+_MODES_MIN = 4
 _LAST_MODE = 1 + len(CPU_MODES)
-_MOST_SECONDS = 2.0**64
+_SECONDS_MAX = 2.0**64
 """Counters have 64 bits, so larger values are corrupt."""
 _STAT_WORDS = {
     "mode_seconds": "cpu",
@@ -107,7 +107,7 @@ def _parse_modes(ticks: list[str], ticks_per_second: float) -> CpuTimes | None:
         times = tuple([tick / ticks_per_second for tick in map(float, ticks)])
     except ValueError:
         return None
-    return times if len(times) >= _FEWEST_MODES and sum(times) < _MOST_SECONDS else None
+    return times if len(times) >= _MODES_MIN and sum(times) < _SECONDS_MAX else None
 
 
 def parse_loadavg(text: str) -> tuple[float, float, float] | None:
@@ -175,10 +175,11 @@ class CpuCollector:
                 Absence(what=name, reason=f"{stat_path} has a malformed line for {name}")
                 for name in stat.damaged_cpus
             )
+        load1, load5, load15 = loads or (None, None, None)
         return CpuReading(
-            load1=loads[0] if loads else None,
-            load5=loads[1] if loads else None,
-            load15=loads[2] if loads else None,
+            load1=load1,
+            load5=load5,
+            load15=load15,
             boot_time_seconds=stat.boot_time_seconds if stat else None,
             mode_seconds=stat.mode_seconds if stat else None,
             cpu_mode_seconds=stat.cpu_mode_seconds if stat else (),

@@ -29,20 +29,20 @@ def read_processors(root: HostRoot) -> tuple[ProcessorReading, ...]:
 
 def _read_processor(folder: str, number: int) -> ProcessorReading:
     # One failed listing is cheaper than a failed open per file; VMs have neither directory.
-    has_clock = not isinstance(list_folder(f"{folder}/cpufreq"), Unreadable)
-    has_monitor = not isinstance(list_folder(f"{folder}/thermal_throttle"), Unreadable)
+    has_cpufreq = not isinstance(list_folder(f"{folder}/cpufreq"), Unreadable)
+    has_thermal_throttle = not isinstance(list_folder(f"{folder}/thermal_throttle"), Unreadable)
 
     def kilohertz(name: str) -> int | None:
-        value = _count(f"{folder}/cpufreq/{name}") if has_clock else None
+        value = _count(f"{folder}/cpufreq/{name}") if has_cpufreq else None
         return None if value is None else value * 1000
 
     def throttles(name: str) -> int | None:
-        return _count(f"{folder}/thermal_throttle/{name}") if has_monitor else None
+        return _count(f"{folder}/thermal_throttle/{name}") if has_thermal_throttle else None
 
     return ProcessorReading(
         cpu=number,
-        package=_text(f"{folder}/topology/physical_package_id") if has_monitor else "",
-        core=_text(f"{folder}/topology/core_id") if has_monitor else "",
+        package=_text(f"{folder}/topology/physical_package_id") if has_thermal_throttle else "",
+        core=_text(f"{folder}/topology/core_id") if has_thermal_throttle else "",
         frequency_hertz=kilohertz("scaling_cur_freq"),
         frequency_min_hertz=kilohertz("scaling_min_freq"),
         frequency_max_hertz=kilohertz("scaling_max_freq"),

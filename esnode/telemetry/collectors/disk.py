@@ -18,7 +18,7 @@ _PARTITION = re.compile(
 )
 """Partition names, used if sysfs is unavailable. Source: kernel, block/genhd.c (disk_name)."""
 
-_FEWEST_COLUMNS = 14
+_COLUMNS_MIN = 14
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -55,10 +55,11 @@ def parse_diskstats(text: str, is_wanted: Callable[[str], bool]) -> Diskstats | 
         if len(words) < 3 or parse_count(words[0]) is None:
             continue
         is_known_form = True
-        if is_wanted(words[2]):
+        name = words[2]
+        if is_wanted(name):
             device = _parse_device(words)
             if device is None:
-                damaged.append(words[2])
+                damaged.append(name)
             else:
                 devices.append(device)
     if not is_known_form:
@@ -67,12 +68,15 @@ def parse_diskstats(text: str, is_wanted: Callable[[str], bool]) -> Diskstats | 
 
 
 def _parse_device(words: list[str]) -> BlockDeviceReading | None:
+    """Convert one line's columns to base units; None if it is truncated or not numeric."""
     counts = [count for word in words[3:] if (count := parse_count(word)) is not None]
-    if len(words) < _FEWEST_COLUMNS or len(counts) != len(words) - 3:
+    if len(words) < _COLUMNS_MIN or len(counts) != len(words) - 3:
         return None
     # Kernels before 4.18 have no discards, those before 5.5 no flushes.
-    discards = counts[11:15] if len(counts) >= 15 else [None] * 4
-    flushes = counts[15:17] if len(counts) >= 17 else [None] * 2
+    discards, discards_merged, discarded_sectors, discard_ms = (
+        counts[11:15] if len(counts) >= 15 else [None] * 4
+    )
+    flushes, flush_ms = counts[15:17] if len(counts) >= 17 else [None] * 2
     return BlockDeviceReading(
         device=words[2],
         reads_completed_total=counts[0],
@@ -86,12 +90,14 @@ def _parse_device(words: list[str]) -> BlockDeviceReading | None:
         io_in_progress=counts[8],
         io_time_seconds_total=counts[9] / 1000,
         io_weighted_seconds_total=counts[10] / 1000,
-        discards_completed_total=discards[0],
-        discards_merged_total=discards[1],
-        discarded_bytes_total=None if discards[2] is None else discards[2] * SECTOR_BYTES,
-        discard_time_seconds_total=None if discards[3] is None else discards[3] / 1000,
-        flush_requests_total=flushes[0],
-        flush_time_seconds_total=None if flushes[1] is None else flushes[1] / 1000,
+        discards_completed_total=discards,
+        discards_merged_total=discards_merged,
+        discarded_bytes_total=(
+            None if discarded_sectors is None else discarded_sectors * SECTOR_BYTES
+        ),
+        discard_time_seconds_total=None if discard_ms is None else discard_ms / 1000,
+        flush_requests_total=flushes,
+        flush_time_seconds_total=None if flush_ms is None else flush_ms / 1000,
     )
 
 

@@ -77,19 +77,24 @@ def parse_mountinfo(text: str) -> tuple[Mount, ...]:
     for line in text.split("\n"):
         # ID parent major:minor root mountpoint options [optional fields] - type source super
         before, separator, after = line.partition(" - ")
-        left, right = before.split(" "), after.split(" ")
-        if not separator or len(left) < 6 or len(right) < 2:
+        mount_fields = before.split(" ")
+        filesystem_fields = after.split(" ")
+        if not separator or len(mount_fields) < 6 or len(filesystem_fields) < 2:
             continue
-        mountpoint, kind = _unescape(left[4]), right[0]
+        escaped_mountpoint, mount_options = mount_fields[4:6]
+        kind, source, *super_options = filesystem_fields
+        mountpoint = _unescape(escaped_mountpoint)
         if not mountpoint.startswith("/") or "\0" in mountpoint:
             continue
         mounts.pop(mountpoint, None)
         if kind not in PSEUDO_TYPES and not IGNORED_MOUNTPOINTS.fullmatch(mountpoint):
             # Read-only can be set on the mount, or on the filesystem (after a disk error).
-            options = left[5].split(",") + (right[2].split(",") if len(right) > 2 else [])
+            options = mount_options.split(",")
+            if super_options:
+                options += super_options[0].split(",")
             mounts[mountpoint] = Mount(
                 mountpoint=mountpoint,
-                device=_unescape(right[1]),
+                device=_unescape(source),
                 filesystem_type=kind,
                 read_only="ro" in options,
             )

@@ -72,7 +72,12 @@ def keep_largest(processes: Sequence[GpuProcess], count_max: int) -> tuple[GpuPr
 
 
 class GpuCollector:
-    """Reads GPUs through any `GpuDriver`, with one worker per device."""
+    """Reads GPUs through any `GpuDriver`, with one worker per device.
+
+    `discover` lists the GPUs and applies `visible_devices`. A GPU that the driver once listed and
+    can no longer open stays a target, so that it is reported as down instead of vanishing. `read`
+    discards impossible draws, and adds the owner of each process.
+    """
 
     name = "gpu"
 
@@ -95,37 +100,37 @@ class GpuCollector:
         self._visible_devices = visible_devices
         self._process_count_max = process_count_max
         self._procfs = Path(procfs)
-        self._own_keeper = read_process_owner(self._procfs, os.getpid())
+        self._agent_owner = read_process_owner(self._procfs, os.getpid())
         self._seen = {} if seen is None else seen
-        self._watched: tuple[GpuIdentity, ...] = ()
-        self._has_looked = threading.Event()
+        self._monitored: tuple[GpuIdentity, ...] = ()
+        self._has_discovered = threading.Event()
 
     def wait_for_listing(self, seconds: float) -> tuple[GpuIdentity, ...]:
         """Return the last discovered GPUs, waiting up to `seconds` for the first attempt."""
-        self._has_looked.wait(seconds)
-        return self._watched
+        self._has_discovered.wait(seconds)
+        return self._monitored
 
     def discover(self) -> Discovery[GpuInventory, GpuIdentity]:
         """List the monitored GPUs; raise `CollectFailed` if the driver is unavailable."""
         try:
             discovery = self._discover()
-            self._watched = tuple(discovery.targets.values())
+            self._monitored = tuple(discovery.targets.values())
         finally:
-            self._has_looked.set()
+            self._has_discovered.set()
         return discovery
 
     def _discover(self) -> Discovery[GpuInventory, GpuIdentity]:
         try:
             inventory = self._driver.discover()
         except DriverUnavailable as error:
-            kind = CollectUnavailable if error.is_absent else CollectFailed
+            error_type = CollectUnavailable if error.is_absent else CollectFailed
             reasons = (*(absence.reason for absence in self._unlisted(())), str(error))
-            raise kind("; ".join(reasons)) from error
-        known = (*inventory.gpus, *self._still_missed(inventory))
+            raise error_type("; ".join(reasons)) from error
+        known = (*inventory.gpus, *self._lost_identities(inventory))
         selection = select_visible(known, self._visible_devices)
         present = {gpu.uuid for gpu in inventory.gpus}
-        lost = tuple(loss for loss in inventory.lost if self._is_watched(loss))
-        left_out = tuple(
+        lost = tuple(loss for loss in inventory.lost if self._is_monitored(loss))
+        unmonitored = tuple(
             Absence(what=loss.what, reason=f"{loss.reason}; it is not monitored")
             for loss in inventory.lost
             if loss not in lost
@@ -135,7 +140,7 @@ class GpuCollector:
                 inventory,
                 gpus=tuple(gpu for gpu in selection.gpus if gpu.uuid in present),
                 lost=lost,
-                absent=(*inventory.absent, *selection.absent, *left_out, *self._unlisted(known)),
+                absent=(*inventory.absent, *selection.absent, *unmonitored, *self._unlisted(known)),
             ),
             targets={gpu.uuid: gpu for gpu in selection.gpus},
         )
@@ -144,7 +149,7 @@ class GpuCollector:
         """Explain the accelerators that the driver has never listed."""
         return self._scanner.unlisted((*gpus, *self._seen.values())) if self._scanner else ()
 
-    def _is_watched(self, loss: Absence) -> bool:
+    def _is_monitored(self, loss: Absence) -> bool:
         """Whether a lost GPU is selected for monitoring.
 
         A GPU that was never seen has only an index, so any UUID entry counts as a match.
@@ -159,7 +164,7 @@ class GpuCollector:
         index = loss.what.removeprefix("gpu:")
         return any(entry == index or not entry.isdigit() for entry in entries)
 
-    def _still_missed(self, inventory: GpuInventory) -> list[GpuIdentity]:
+    def _lost_identities(self, inventory: GpuInventory) -> list[GpuIdentity]:
         """Return previously seen GPUs that are now lost, so they are reported as down."""
         missed = [
             identity
@@ -179,27 +184,27 @@ class GpuCollector:
         if not reading.processes:
             return reading
         largest = keep_largest(reading.processes, self._process_count_max)
-        with_owners = tuple(map(self._with_keeper, largest))
-        left_out = len(reading.processes) - len(with_owners)
-        if not left_out:
+        with_owners = tuple(map(self._with_owner, largest))
+        omitted_count = len(reading.processes) - len(with_owners)
+        if not omitted_count:
             return replace(reading, processes=with_owners)
         absence = Absence(
             what="processes",
             reason=f"only the top {len(with_owners)} by memory are listed; "
-            f"{left_out} more are omitted",
+            f"{omitted_count} more are omitted",
         )
         return replace(
             reading,
             processes=with_owners,
-            unlisted_process_count=left_out,
+            unlisted_process_count=omitted_count,
             absent=(*reading.absent, absence),
         )
 
-    def _with_keeper(self, process: GpuProcess) -> GpuProcess:
+    def _with_owner(self, process: GpuProcess) -> GpuProcess:
         owner = read_process_owner(self._procfs, process.pid)
         return replace(
             process,
-            owner=None if owner == self._own_keeper else owner,
+            owner=None if owner == self._agent_owner else owner,
             user=read_user(self._procfs, process.pid),
         )
 

@@ -30,22 +30,22 @@ class GpuDetailCollector:
         self._gpus = gpus
         self._has_instances = has_instances
         self._mig_devices = mig_devices
-        self._split: frozenset[str] = frozenset()
+        self._mig_uuids: frozenset[str] = frozenset()
 
     def discover(self) -> Discovery[None, GpuIdentity]:
         """List the monitored GPUs; empty while no driver is available."""
         gpus = self._gpus.wait_for_listing(LISTING_WAIT_SECONDS)
-        self._split = self._choose(gpus)
+        self._mig_uuids = self._select_for_mig(gpus)
         return Discovery(part=None, targets={gpu.uuid: gpu for gpu in gpus})
 
     def read(self, target: GpuIdentity) -> GpuDetail:
         """Read one GPU; raise `CollectFailed` if it does not respond."""
         try:
-            return self._driver.read_detail(target, has_instances=target.uuid in self._split)
+            return self._driver.read_detail(target, has_instances=target.uuid in self._mig_uuids)
         except (DeviceFault, DriverUnavailable) as error:
             raise CollectFailed(str(error)) from error
 
-    def _choose(self, gpus: Sequence[GpuIdentity]) -> frozenset[str]:
+    def _select_for_mig(self, gpus: Sequence[GpuIdentity]) -> frozenset[str]:
         if not self._has_instances:
             return frozenset()
         chosen = select_visible(gpus, self._mig_devices).gpus

@@ -83,21 +83,24 @@ class HardwareCollector:
 
     def _read_kernel(self) -> KernelReading:
         """Read the uname(2) fields from the host's /proc."""
-        names = ("hostname", "domainname", "osrelease", "version")
-        values = [self._text(self._root.proc(f"sys/kernel/{name}")) for name in names]
+        hostname, domain, release, version = (
+            self._text(self._root.proc(f"sys/kernel/{name}"))
+            for name in ("hostname", "domainname", "osrelease", "version")
+        )
         return KernelReading(
-            hostname=values[0],
-            domain=values[1],
-            release=values[2],
-            version=values[3],
+            hostname=hostname,
+            domain=domain,
+            release=release,
+            version=version,
             machine=os.uname().machine,
         )
 
     def _read_memory_errors(self, absent: list[Absence]) -> tuple[MemoryErrorsReading, ...]:
+        """Read the EDAC counters of each controller, and of its rows and DIMMs."""
         base = self._root.sys("devices/system/edac/mc")
         names = list_folder(base)
-        numbers = () if isinstance(names, Unreadable) else names
-        controllers = [match for name in numbers if (match := _CONTROLLER.fullmatch(name))]
+        entries = () if isinstance(names, Unreadable) else names
+        controllers = [match for name in entries if (match := _CONTROLLER.fullmatch(name))]
         if not controllers:
             reason = (
                 "no EDAC memory controller found: load the EDAC driver for this CPU (i10nm_edac, "
@@ -106,7 +109,8 @@ class HardwareCollector:
             absent.append(Absence(what="memory_errors", reason=reason))
         readings: list[MemoryErrorsReading] = []
         for match in controllers:
-            folder, number = f"{base}/{match[0]}", match[1]
+            folder = f"{base}/{match[0]}"
+            number = match[1]
             readings.append(self._count_errors(folder, number, "", ("ce_count", "ue_count")))
             unplaced = ("ce_noinfo_count", "ue_noinfo_count")
             readings.append(self._count_errors(folder, number, "unknown", unplaced))
@@ -114,8 +118,9 @@ class HardwareCollector:
             for place in () if isinstance(places, Unreadable) else places:
                 if _PLACE.fullmatch(place):
                     is_row = place.startswith("csrow")
-                    names = ("ce_count", "ue_count")
-                    files = names if is_row else ("dimm_ce_count", "dimm_ue_count")
+                    files = (
+                        ("ce_count", "ue_count") if is_row else ("dimm_ce_count", "dimm_ue_count")
+                    )
                     readings.append(self._count_errors(f"{folder}/{place}", number, place, files))
         return tuple(
             reading
@@ -127,17 +132,20 @@ class HardwareCollector:
         self, folder: str, controller: str, place: str, files: tuple[str, str]
     ) -> MemoryErrorsReading:
         counts = [read_number(f"{folder}/{name}", parse_count, self._read_file) for name in files]
-        known = [None if isinstance(count, Unreadable) else count for count in counts]
+        corrected, uncorrected = (
+            None if isinstance(count, Unreadable) else count for count in counts
+        )
         has_label = place.startswith(("dimm", "rank"))
         return MemoryErrorsReading(
             controller=controller,
             place=place,
             label=self._text(f"{folder}/dimm_label") if has_label else "",
-            corrected_errors_total=known[0],
-            uncorrected_errors_total=known[1],
+            corrected_errors_total=corrected,
+            uncorrected_errors_total=uncorrected,
         )
 
     def _read_drives(self, absent: list[Absence]) -> tuple[NvmeReading, ...]:
+        """Read each NVMe drive's identity, and its SMART data where that is permitted."""
         base = self._root.sys("class/nvme")
         listed = list_folder(base)
         names = () if isinstance(listed, Unreadable) else tuple(filter(_NVME.fullmatch, listed))
@@ -147,12 +155,16 @@ class HardwareCollector:
         health_by_drive = self._nvme.read(
             {name: self._root.within(f"/dev/{name}") for name in names}
         )
-        whys = {name: why for name, why in health_by_drive.items() if isinstance(why, str)}
-        if len(whys) == len(names) and len(set(whys.values())) == 1:
-            absent.append(Absence(what="drive_wear", reason=whys[names[0]]))
+        errors = {
+            name: result for name, result in health_by_drive.items() if isinstance(result, str)
+        }
+        # An error that all drives share is reported once.
+        if len(errors) == len(names) and len(set(errors.values())) == 1:
+            absent.append(Absence(what="drive_wear", reason=errors[names[0]]))
         else:
             absent.extend(
-                Absence(what=f"drive_wear:{drive}", reason=reason) for drive, reason in whys.items()
+                Absence(what=f"drive_wear:{drive}", reason=reason)
+                for drive, reason in errors.items()
             )
         return tuple(
             NvmeReading(
@@ -167,6 +179,7 @@ class HardwareCollector:
         )
 
     def _read_pcie(self, absent: list[Absence]) -> tuple[PcieErrorsReading, ...]:
+        """Read the AER counters of storage devices, network cards and bridges."""
         base = self._root.sys("bus/pci/devices")
         names = list_folder(base)
         readings = []
@@ -180,13 +193,14 @@ class HardwareCollector:
             ]
             # A server has about a hundred bridge ports; report only those with errors.
             if any(counts) or (kind != "bridge" and counts != [None, None, None]):
+                corrected, nonfatal, fatal = counts
                 readings.append(
                     PcieErrorsReading(
                         device=device,
                         kind=kind,
-                        corrected_errors_total=counts[0],
-                        nonfatal_errors_total=counts[1],
-                        fatal_errors_total=counts[2],
+                        corrected_errors_total=corrected,
+                        nonfatal_errors_total=nonfatal,
+                        fatal_errors_total=fatal,
                     )
                 )
         if not readings:
@@ -197,6 +211,7 @@ class HardwareCollector:
     def _read_sensors(
         self, absent: list[Absence]
     ) -> tuple[tuple[tuple[str, str], ...], tuple[TemperatureReading, ...], tuple[FanReading, ...]]:
+        """Return the hwmon chips' names and drivers, their temperatures, and their fans."""
         listed = list_chips(os.fspath(self._root.sysfs), self._read_file)
         chips = () if isinstance(listed, Unreadable) else listed
         chips = tuple(chip for chip in chips if chip.driver not in self._skipped_chips)
@@ -207,11 +222,11 @@ class HardwareCollector:
         temperatures: list[TemperatureReading] = []
         fans: list[FanReading] = []
         for chip in chips:
-            warm, cold = read_temperatures(chip, self._read_file)
-            turning, still = read_fans(chip, self._read_file)
-            temperatures.extend(warm)
-            fans.extend(turning)
-            absent.extend((*cold, *still))
+            chip_temperatures, absent_temperatures = read_temperatures(chip, self._read_file)
+            chip_fans, absent_fans = read_fans(chip, self._read_file)
+            temperatures.extend(chip_temperatures)
+            fans.extend(chip_fans)
+            absent.extend((*absent_temperatures, *absent_fans))
         names = tuple((chip.chip, chip.driver) for chip in chips)
         return names, tuple(temperatures), tuple(fans)
 

@@ -56,29 +56,29 @@ class IpmiCollector:
                 sensor queries fail while no supply has failed.
         """
         absent: list[Absence] = []
-        draw, draw_failed = self.run_command(DCMI_COMMAND)
+        dcmi_outcome, dcmi_error = self.run_command(DCMI_COMMAND)
         dcmi: DcmiPowerReading | None = None
-        if draw_failed:
-            absent.append(Absence(what="dcmi", reason=draw_failed))
+        if dcmi_error:
+            absent.append(Absence(what="dcmi", reason=dcmi_error))
         else:
-            answer = parse_dcmi(draw.output)
-            if isinstance(answer, Absence):
-                absent.append(answer)
+            parsed = parse_dcmi(dcmi_outcome.output)
+            if isinstance(parsed, Absence):
+                absent.append(parsed)
             else:
-                dcmi = answer
-        if draw.is_overdue:
+                dcmi = parsed
+        if dcmi_outcome.is_overdue:
             # Skip the sensor query, which is much slower.
-            raise CollectFailed(draw_failed)
+            raise CollectFailed(dcmi_error)
         self.records.refresh()
         supply_absences: list[Absence] = []
-        supplies, missing = self._ask_supplies(supply_absences)
-        listed, list_failed = self.records.run(SENSORS_COMMAND)
+        supplies, missing = self._read_supplies(supply_absences)
+        sensors_outcome, sensors_error = self.records.run(SENSORS_COMMAND)
         # Output truncated by an error or timeout is still usable.
-        table = parse_sensors(listed.output)
-        if list_failed or table is None:
-            reason = list_failed or "the output contains no sensors"
+        table = parse_sensors(sensors_outcome.output)
+        if sensors_error or table is None:
+            reason = sensors_error or "the output contains no sensors"
             absent.append(Absence(what="sensors", reason=reason))
-        if table is None and not listed.is_overdue:
+        if table is None and not sensors_outcome.is_overdue:
             self.records.expire()
         has_fault = missing or not all(supply.is_ok for supply in supplies)
         if dcmi is None and table is None and not has_fault:
@@ -95,22 +95,25 @@ class IpmiCollector:
             absent=(*absent, *supply_absences, *(table.absent if table else ())),
         )
 
-    def _ask_supplies(
+    def _read_supplies(
         self, absent: list[Absence]
     ) -> tuple[tuple[SupplyReading, ...], tuple[str, ...]]:
-        outcome, failed = self.records.run(SUPPLIES_COMMAND)
+        """Return the installed supplies, and the empty bays that should hold one."""
+        outcome, error = self.records.run(SUPPLIES_COMMAND)
         states = list(parse_supply_states(outcome.output))
         absent.extend(state for state in states if isinstance(state, Absence))
         supplies = tuple(state for state in states if isinstance(state, SupplyReading))
         if not supplies:
-            reason = failed or "the BMC reports no power supply status"
+            reason = error or "the BMC reports no power supply status"
             absent.append(Absence(what="supplies", reason=reason))
-        return supplies, () if failed else _missing_supplies(outcome.output, self._filled_bays)
+        missing = () if error else _missing_supplies(outcome.output, self._filled_bays)
+        return supplies, missing
 
     def run_command(
         self, question: Sequence[str], deadline_seconds: float | None = None
     ) -> tuple[ProcessOutcome, str]:
         """Run ipmitool; return its outcome and an error message, empty on success."""
+        # Leave the temporary file of `-S FILE` out of messages.
         shown = question[2:] if question[0] == "-S" else question
         command_line = f"{self._binary} {' '.join(shown)}"
         deadline_seconds = deadline_seconds or self._deadline_seconds

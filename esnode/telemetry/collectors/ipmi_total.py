@@ -22,15 +22,21 @@ class IpmiTotalCollector:
     def __init__(
         self, listing: IpmiCollector, *, listing_seconds: float, clock: Callable[[], float]
     ) -> None:
-        self._listing, self._listing_seconds, self._clock = listing, listing_seconds, clock
+        self._listing = listing
+        self._listing_seconds = listing_seconds
+        self._clock = clock
         self._last: IpmiReading | CollectFailed = CollectFailed("the BMC has not been read yet")
-        self._listing_due = self._poll_due = self._total_seconds = -inf
+        self._listing_due = -inf
+        self._poll_due = -inf
+        self._total_seconds = -inf
+        """When the total in `_last` was read."""
 
     def read(self) -> IpmiReading:
         """Return the last listing with the latest total. Raises as `IpmiCollector.read` does."""
         started = self._clock()
         if started >= self._listing_due:
-            self._listing_due, self._total_seconds = started + self._listing_seconds, started
+            self._listing_due = started + self._listing_seconds
+            self._total_seconds = started
             try:
                 self._last = self._listing.read()
             except CollectFailed as error:
@@ -38,22 +44,27 @@ class IpmiTotalCollector:
             self._poll_due = -inf
         if isinstance(self._last, CollectFailed):
             raise self._last.with_traceback(None)
-        before, call_seconds = self._clock(), None
+        before = self._clock()
+        call_seconds = None
         if before >= self._poll_due and before - self._total_seconds >= INTERVAL_SECONDS / 2:
-            polled, after = self._poll(self._last), self._clock()
-            self._poll_due = after + (after - before)
+            polled = self._poll(self._last)
+            after = self._clock()
+            duration = after - before
+            self._poll_due = after + duration
             if polled is not None:
-                self._last, self._total_seconds = polled, (before + after) / 2
-            if polled is not None or after - before > INTERVAL_SECONDS:
-                call_seconds = after - before
+                self._last = polled
+                self._total_seconds = (before + after) / 2
+            # A failed poll's duration is reported only if it was slow.
+            if polled is not None or duration > INTERVAL_SECONDS:
+                call_seconds = duration
         age_seconds = started - self._total_seconds
         return replace(self._last, total_age_seconds=age_seconds, total_call_seconds=call_seconds)
 
     def _poll(self, last: IpmiReading) -> IpmiReading | None:
         """Return the reading with a new total; None if the BMC gave none."""
         if _uses_dcmi(last):
-            outcome, failed = self._listing.run_command(DCMI_COMMAND)
-            dcmi = None if failed else parse_dcmi(outcome.output)
+            outcome, error = self._listing.run_command(DCMI_COMMAND)
+            dcmi = None if error else parse_dcmi(outcome.output)
             return replace(last, dcmi=dcmi) if _is_usable(dcmi) else None
         names = _total_sensors(last)
         if not names:
@@ -85,16 +96,17 @@ def _is_usable(dcmi: object) -> TypeGuard[DcmiPowerReading]:
 def _total_sensors(reading: IpmiReading) -> list[str]:
     """Return the sensors that the node's draw is taken from, if ipmitool can ask for them."""
     configured = {name.casefold() for name in reading.total_sensors}
-    sensors = [
-        sensor
-        for sensor in reading.power_sensors
-        if (
-            sensor.sensor.casefold() in configured
-            if configured
-            else is_node_total(sensor.sensor, sensor.entity)
+    if configured:
+        sensors = [
+            sensor for sensor in reading.power_sensors if sensor.sensor.casefold() in configured
+        ]
+    else:
+        sensors = [
+            sensor
+            for sensor in reading.power_sensors
+            if is_node_total(sensor.sensor, sensor.entity)
             or classify_supply(sensor.sensor, sensor.entity) is not None
-        )
-    ]
+        ]
     # A repeated name cannot be addressed, and a leading dash would be read as an option.
     if any(sensor.sensor != sensor.label or sensor.label.startswith("-") for sensor in sensors):
         return []

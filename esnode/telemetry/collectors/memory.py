@@ -78,7 +78,8 @@ class MemoryCollector:
     def read(self) -> MemoryReading:
         """Read meminfo and vmstat; raise `CollectFailed` if both are unusable."""
         absent: list[Absence] = []
-        meminfo, vmstat = self._root.proc("meminfo"), self._root.proc("vmstat")
+        meminfo = self._root.proc("meminfo")
+        vmstat = self._root.proc("vmstat")
         pages: list[tuple[str, int]] = []
 
         def parse(text: str) -> dict[str, int] | None:
@@ -89,27 +90,28 @@ class MemoryCollector:
         counters = read_section(vmstat, parse_vmstat, what="vmstat", absent=absent)
         if sizes is None and counters is None:
             raise CollectFailed(absent[0].reason)
-        sized, counted = sizes or {}, counters or {}
+        known_sizes = sizes or {}
+        known_counters = counters or {}
         reading = MemoryReading(
-            total_bytes=sized.get("MemTotal"),
-            free_bytes=sized.get("MemFree"),
-            available_bytes=sized.get("MemAvailable"),
-            buffers_bytes=sized.get("Buffers"),
-            cached_bytes=sized.get("Cached"),
-            shared_bytes=sized.get("Shmem"),
-            slab_reclaimable_bytes=sized.get("SReclaimable"),
-            dirty_bytes=sized.get("Dirty"),
-            swap_total_bytes=sized.get("SwapTotal"),
-            swap_free_bytes=sized.get("SwapFree"),
-            swap_cached_bytes=sized.get("SwapCached"),
-            page_in_bytes_total=counted.get("pgpgin"),
-            page_out_bytes_total=counted.get("pgpgout"),
-            swap_in_pages_total=counted.get("pswpin"),
-            swap_out_pages_total=counted.get("pswpout"),
-            page_faults_total=counted.get("pgfault"),
-            major_page_faults_total=counted.get("pgmajfault"),
-            oom_kills_total=counted.get("oom_kill"),
-            sizes=tuple(sized.items()),
+            total_bytes=known_sizes.get("MemTotal"),
+            free_bytes=known_sizes.get("MemFree"),
+            available_bytes=known_sizes.get("MemAvailable"),
+            buffers_bytes=known_sizes.get("Buffers"),
+            cached_bytes=known_sizes.get("Cached"),
+            shared_bytes=known_sizes.get("Shmem"),
+            slab_reclaimable_bytes=known_sizes.get("SReclaimable"),
+            dirty_bytes=known_sizes.get("Dirty"),
+            swap_total_bytes=known_sizes.get("SwapTotal"),
+            swap_free_bytes=known_sizes.get("SwapFree"),
+            swap_cached_bytes=known_sizes.get("SwapCached"),
+            page_in_bytes_total=known_counters.get("pgpgin"),
+            page_out_bytes_total=known_counters.get("pgpgout"),
+            swap_in_pages_total=known_counters.get("pswpin"),
+            swap_out_pages_total=known_counters.get("pswpout"),
+            page_faults_total=known_counters.get("pgfault"),
+            major_page_faults_total=known_counters.get("pgmajfault"),
+            oom_kills_total=known_counters.get("oom_kill"),
+            sizes=tuple(known_sizes.items()),
             huge_pages=tuple(pages),
             zfs_reclaimable_bytes=self._read_zfs_reclaimable(),
         )

@@ -85,16 +85,17 @@ def parse_protocols(text: str, kept: _RowCache | None = None) -> dict[str, int] 
     """
     kept = {} if kept is None else kept
     counters: dict[str, int] = {}
+    # Each protocol has two lines: the counters' names, then their values.
     header = ""
     for line in text.splitlines():
         protocol, _, values = line.partition(" ")
         if protocol and protocol == header.partition(" ")[0]:
-            row = kept.get(protocol)
-            if row is None or row[:2] != (header, values):
+            cached_header, cached_values, parsed = kept.get(protocol, (None, None, {}))
+            if cached_header != header or cached_values != values:
                 counts = zip(_columns(header), parse_counts(values.split()), strict=False)
-                known = {name: count for name, count in counts if count is not None}
-                row = kept[protocol] = (header, values, known)
-            counters |= row[2]
+                parsed = {name: count for name, count in counts if count is not None}
+                kept[protocol] = (header, values, parsed)
+            counters |= parsed
             header = ""
         else:
             header = line
@@ -151,8 +152,8 @@ class NetworkCollector:
         absent: list[Absence] = []
         net = self._net or self._find_net()
         interfaces = read_section(f"{net}/dev", parse_net_dev, what="interfaces", absent=absent)
-        is_hosts = interfaces is not None and net != self._root.proc("net")
-        self._net = net if is_hosts else ""
+        is_host_namespace = interfaces is not None and net != self._root.proc("net")
+        self._net = net if is_host_namespace else ""
         tcp = read_section(f"{net}/snmp", self._parse_protocols, what="tcp", absent=absent)
         extended = read_section(
             f"{net}/netstat", self._parse_protocols, what="tcp_listen_drops_total", absent=absent
@@ -161,7 +162,8 @@ class NetworkCollector:
         softnet = read_section(f"{net}/softnet_stat", parse_softnet, what="softnet", absent=absent)
         if interfaces is None and tcp is None and extended is None:
             raise CollectFailed(absent[0].reason)
-        segments, drops = tcp or {}, extended or {}
+        segments = tcp or {}
+        drops = extended or {}
         tracking, tracked_max = read_conntrack(self._root, net)
         reading = NetworkReading(
             tcp_retransmitted_segments_total=segments.get("Tcp_RetransSegs"),
@@ -179,8 +181,10 @@ class NetworkCollector:
             note_missing(_TCP_WORDS, reading, path=f"{net}/snmp", absent=absent)
         if extended is not None:
             note_missing(_EXTENDED_WORDS, reading, path=f"{net}/netstat", absent=absent)
-        read = self._read_interfaces(interfaces, f"{net}/dev", absent) if interfaces else ()
-        return replace(reading, interfaces=read, absent=tuple(absent))
+        interface_readings = (
+            self._read_interfaces(interfaces, f"{net}/dev", absent) if interfaces else ()
+        )
+        return replace(reading, interfaces=interface_readings, absent=tuple(absent))
 
     def _find_net(self) -> str:
         """Return PID 1's net directory (the host's namespace) if readable, else the agent's.
@@ -188,9 +192,9 @@ class NetworkCollector:
         `<procfs>/net` follows the reader, so in a container it shows the container even when
         the host's `/proc` is mounted there.
         """
-        first = self._root.proc("1/net")
-        is_there = not isinstance(read_text(f"{first}/dev"), Unreadable)
-        return first if is_there else self._root.proc("net")
+        init_net = self._root.proc("1/net")
+        is_readable = not isinstance(read_text(f"{init_net}/dev"), Unreadable)
+        return init_net if is_readable else self._root.proc("net")
 
     def _read_interfaces(
         self, interfaces: Interfaces, path: str, absent: list[Absence]
@@ -236,7 +240,7 @@ class NetworkCollector:
         `/proc/net/dev` adds the missed packets to the frames that no protocol wanted. Some drivers
         count an overrun as both missed and a FIFO error.
         """
-        dropped, fifo_errors = counts[3], counts[4]
+        dropped, fifo_errors = counts[3:5]
         if not dropped:
             return fifo_errors
         path = self._root.sys(f"class/net/{interface}/statistics/rx_missed_errors")
@@ -253,13 +257,11 @@ class NetworkCollector:
         state = "" if isinstance(state, Unreadable) else state.strip()
         speed = read_number(f"{folder}/speed", parse_whole, self._read_link_file)
         mtu = read_number(f"{folder}/mtu", parse_count, self._read_link_file)
-        has_speed = not isinstance(speed, Unreadable) and speed > 0
+        speed_bytes_per_second = None
+        if not isinstance(speed, Unreadable) and speed > 0 and speed not in _UNKNOWN_SPEEDS:
+            speed_bytes_per_second = speed * BYTES_PER_MEGABIT
         return Link(
             is_up=None if state in ("", "unknown") else state == "up",
-            speed_bytes_per_second=(
-                speed * BYTES_PER_MEGABIT
-                if not isinstance(speed, Unreadable) and has_speed and speed not in _UNKNOWN_SPEEDS
-                else None
-            ),
+            speed_bytes_per_second=speed_bytes_per_second,
             mtu_bytes=None if isinstance(mtu, Unreadable) else mtu,
         )

@@ -47,10 +47,13 @@ def parse_neighbours(text: str) -> tuple[tuple[str, int], ...]:
 
 def parse_udp_queues(text: str) -> tuple[int, int]:
     """Return the (receive, transmit) bytes queued in `/proc/net/udp`."""
-    received = sent = 0
+    received = 0
+    sent = 0
     for line in text.splitlines()[1:]:
         words = line.split()
-        transmit, _, receive = words[4].partition(":") if len(words) > 4 else ("", "", "")
+        if len(words) <= 4:
+            continue
+        transmit, _, receive = words[4].partition(":")
         sent += parse_hexadecimal(transmit) or 0
         received += parse_hexadecimal(receive) or 0
     return received, sent
@@ -64,7 +67,8 @@ def parse_nfs(text: str) -> NfsReading | None:
         counts = [count for word in words if (count := parse_count(word)) is not None]
         if len(counts) == len(words):
             lines[name] = counts
-    net, rpc = lines.get("net", []), lines.get("rpc", [])
+    net = lines.get("net", [])
+    rpc = lines.get("rpc", [])
     if len(net) != 4 or len(rpc) != 3:
         return None
     requests = tuple(
@@ -73,13 +77,15 @@ def parse_nfs(text: str) -> NfsReading | None:
         # The first number is the field count; newer kernels report more operations.
         for operation, count in zip(operations, lines.get(f"proc{version}", [])[1:], strict=False)
     )
+    _, datagrams, messages, connections = net
+    calls, retransmissions, authentication_refreshes = rpc
     return NfsReading(
-        connections_total=net[3],
-        datagrams_total=net[1],
-        messages_total=net[2],
-        calls_total=rpc[0],
-        retransmissions_total=rpc[1],
-        authentication_refreshes_total=rpc[2],
+        connections_total=connections,
+        datagrams_total=datagrams,
+        messages_total=messages,
+        calls_total=calls,
+        retransmissions_total=retransmissions,
+        authentication_refreshes_total=authentication_refreshes,
         requests=requests,
     )
 
@@ -124,7 +130,9 @@ class NetworkDetailCollector:
             ),
             bonds=tuple(map(self._read_bond, bonds)),
             neighbours=tuple(
-                row for row in parse_neighbours(arp_table or "") if self._is_wanted(row[0])
+                (interface, count)
+                for interface, count in parse_neighbours(arp_table or "")
+                if self._is_wanted(interface)
             ),
             udp_queues_bytes=tuple(self._read_queues()),
             queue_drops=tuple(self._read_queue_drops(names, absent)),
@@ -161,15 +169,16 @@ class NetworkDetailCollector:
             folder = self._root.sys(f"class/net/{name}")
             if not os.path.exists(f"{folder}/device"):
                 continue
-            drops, reason = None, "the interface is in another network namespace"
+            drops = None
+            reason = "the interface is in another network namespace"
             if self._count(f"{folder}/ifindex") == _index_of(name):
                 drops = self._read_drops(name)
                 reason = "the driver has no per-queue drop counters; see `ethtool -S`"
             if drops is None:
                 absent.append(Absence(what=f"queue_drops:{name}", reason=reason))
-            for queue, word, packets in drops or ():
+            for queue, counter, packets in drops or ():
                 if packets:  # omit zeros: NICs have hundreds of queues
-                    yield name, queue, word, packets
+                    yield name, queue, counter, packets
 
     def _read_link(self, folder: str, name: str) -> LinkReading | None:
         texts = tuple((file, self._text(f"{folder}/{file}")) for file in LINK_TEXTS)

@@ -20,7 +20,8 @@ def parse_cpu_list(text: str) -> tuple[int, ...] | None:
     cpus: set[int] = set()
     for part in text.strip().split(",") if text.strip() else []:
         first, dash, last = part.partition("-")
-        low, high = parse_count(first), parse_count(last if dash else first)
+        low = parse_count(first)
+        high = parse_count(last if dash else first)
         if low is None or high is None or not low <= high <= MAX_CPU:
             return None
         cpus.update(range(low, high + 1))
@@ -75,6 +76,7 @@ class NumaCollector:
     def _read_node(
         self, folder: str, node: int, nodes: list[int], absent: list[Absence]
     ) -> NumaNodeReading | None:
+        """Read one node; None if none of its files is usable."""
         missing: list[Absence] = []
         sizes = read_section(
             f"{folder}/meminfo", parse_node_meminfo, what=f"node{node}:meminfo", absent=missing
@@ -95,7 +97,8 @@ class NumaCollector:
         absent.extend(missing)
         if sizes is None and counters is None and cpus is None and row is None:
             return None
-        sizes, counters = sizes or {}, counters or {}
+        sizes = sizes or {}
+        counters = counters or {}
         return NumaNodeReading(
             node=node,
             cpus=cpus or (),

@@ -29,6 +29,7 @@ _UNMONITORED_DRIVES = frozenset({"cdrom", "removable"})
 
 @contextmanager
 def _reading(subject: str) -> Iterator[None]:
+    """Turn psutil's errors into `CollectFailed`."""
     try:
         yield
     except (psutil.Error, OSError, RuntimeError) as error:
@@ -37,6 +38,7 @@ def _reading(subject: str) -> Iterator[None]:
 
 @contextmanager
 def _optional(subject: str, absent: list[Absence]) -> Iterator[None]:
+    """Record psutil's errors in `absent` instead of raising them."""
     try:
         with _reading(subject):
             yield
@@ -45,7 +47,7 @@ def _optional(subject: str, absent: list[Absence]) -> Iterator[None]:
 
 
 def _not_reported(*subjects: str) -> list[Absence]:
-    return [Absence(what=one, reason=f"not collected on {system.NAME}") for one in subjects]
+    return [Absence(what=subject, reason=f"not collected on {system.NAME}") for subject in subjects]
 
 
 def _mode_seconds(times: Any) -> CpuTimes:
@@ -72,7 +74,8 @@ class PortableCpuCollector:
         with _reading("CPU times"):
             cores = [_mode_seconds(times) for times in psutil.cpu_times(percpu=True)]
             boot_time = psutil.boot_time()
-        loads = counters = None
+        loads: tuple[float | None, ...] = (None, None, None)
+        counters = None
         if system.IS_WINDOWS:  # psutil would emulate the load
             absent += _not_reported("loadavg")
             with _optional("interrupts", absent):
@@ -81,10 +84,11 @@ class PortableCpuCollector:
             absent += _not_reported("interrupts")
             with _optional("loadavg", absent):
                 loads = psutil.getloadavg()
+        load1, load5, load15 = loads
         return CpuReading(
-            load1=loads[0] if loads else None,
-            load5=loads[1] if loads else None,
-            load15=loads[2] if loads else None,
+            load1=load1,
+            load5=load5,
+            load15=load15,
             boot_time_seconds=boot_time,
             mode_seconds=tuple(map(sum, zip(*cores, strict=True))),
             cpu_mode_seconds=tuple(enumerate(cores)),
@@ -147,7 +151,9 @@ class PortableDiskCollector:
             )
             for name, disk in sorted(disks.items())
         )
-        absent = _not_reported("busy time", *(() if has_times else ("latency",)))
+        absent = _not_reported("busy time")
+        if not has_times:
+            absent += _not_reported("latency")
         return DiskReading(devices=tuple(devices), absent=tuple(absent))
 
 
@@ -201,7 +207,8 @@ class PortableNetworkCollector:
 
     def read(self) -> NetworkReading:
         """Raise `CollectFailed` if the counters cannot be read."""
-        absent, links = _not_reported("tcp"), {}
+        absent = _not_reported("tcp")
+        links = {}
         with _reading("interface counters"):
             counters = psutil.net_io_counters(pernic=True)
         with _optional("links", absent):

@@ -46,23 +46,28 @@ def parse_arrays(text: str) -> tuple[ArrayReading, ...]:
 
 
 def _parse_array(head: re.Match[str], rest: str) -> ArrayReading:
-    name, state, members, blocks, about = head.groups("")
+    """Parse one array, from the match of its first two lines and the text that follows."""
+    name, state, members, blocks, details = head.groups("")
     flags = [match[1] for match in _MEMBER.finditer(members)]
     size_bytes = int(blocks or 0) * _BLOCK_BYTES  # an array without members has no size
-    present = _PRESENT.search(about) if state != "inactive" else None
-    required = active = 0
+    present = _PRESENT.search(details) if state != "inactive" else None
+    required = 0
+    active = 0
     if present is not None:
-        required, active = int(present[1]), int(present[2])
+        required = int(present[1])
+        active = int(present[2])
     elif _STRIPED.search(members):
-        required, active = len(flags), len(flags) - flags.count("(F)")
+        required = len(flags)
+        active = required - flags.count("(F)")
     synced_bytes = size_bytes
     sync_total_bytes = 0
     if (action := _ACTION.search(rest)) is not None:
+        operation, synced_blocks, total_blocks = action.groups()
         if state == "active":  # a pending resync must not hide a broken array
-            state = _STATES.get(action[1], action[1])
+            state = _STATES.get(operation, operation)
         # DELAYED and PENDING operations have no progress yet.
-        synced_bytes = int(action[2] or 0) * _BLOCK_BYTES
-        sync_total_bytes = int(action[3] or 0) * _BLOCK_BYTES
+        synced_bytes = int(synced_blocks or 0) * _BLOCK_BYTES
+        sync_total_bytes = int(total_blocks or 0) * _BLOCK_BYTES
     return ArrayReading(
         array=name,
         state=state,
@@ -87,7 +92,10 @@ def read_disks(root: HostRoot) -> tuple[DiskIdentity, ...]:
         major, _, minor = numbers.strip().partition(":")
         text = read_text(root.within(f"/run/udev/data/b{major}:{minor}"))
         lines = [] if isinstance(text, Unreadable) else text.splitlines()
-        properties = dict(line.removeprefix("E:").partition("=")[::2] for line in lines)
-        known = {field: properties[word] for word, field in _UDEV.items() if word in properties}
+        properties = {}
+        for line in lines:
+            key, _, value = line.removeprefix("E:").partition("=")
+            properties[key] = value
+        known = {field: properties[key] for key, field in _UDEV.items() if key in properties}
         disks.append(DiskIdentity(device=name, major=major, minor=minor, **known))
     return tuple(disks)

@@ -44,8 +44,10 @@ class RdmaCollector:
         ports: list[RdmaPortReading] = []
         adapters = []
         for device in devices:
-            about = [self._text(f"{base}/{device}/{n}") for n in ("hca_type", "fw_ver", "board_id")]
-            adapters.append((device, about[0], about[1], about[2]))
+            kind, firmware, board = (
+                self._text(f"{base}/{device}/{file}") for file in ("hca_type", "fw_ver", "board_id")
+            )
+            adapters.append((device, kind, firmware, board))
             numbers = list_folder(f"{base}/{device}/ports")
             if isinstance(numbers, Unreadable):
                 absent.append(Absence(what=f"rdma:{device}", reason=numbers.reason))
@@ -63,7 +65,8 @@ class RdmaCollector:
         wide = self._counters(f"{folder}/counters_ext", "", absent)
         hardware = self._counters(f"{folder}/hw_counters", "", absent)
         rate = _GIGABITS.match(self._text(f"{folder}/rate"))
-        by_name, by_wide_name = dict(counters), dict(wide)
+        by_name = dict(counters)
+        by_wide_name = dict(wide)
 
         def count(name: str) -> int | None:
             # The 32-bit counter may saturate, and the 64-bit one may be stuck at 0.

@@ -50,9 +50,11 @@ def read_section(
 
 def note_missing(names: dict[str, str], found: object, *, path: str, absent: list[Absence]) -> None:
     """Add each ``None`` field of `found` to `absent`; `names` maps fields to kernel names."""
-    for field, word in names.items():
+    for field, kernel_name in names.items():
         if getattr(found, field) is None:
-            absent.append(Absence(what=field, reason=f"{path} has no usable value for {word}"))
+            absent.append(
+                Absence(what=field, reason=f"{path} has no usable value for {kernel_name}")
+            )
 
 
 def require_sysfs(root: HostRoot) -> None:

@@ -45,10 +45,13 @@ def parse_protocols_6(text: str) -> Counters:
     """Parse `/proc/net/snmp6`, renaming ``Udp6InErrors`` to the IPv4-style ``Udp6_InErrors``."""
     counters = {}
     for line in text.splitlines():
-        name, _, rest = line.partition("6")
-        count = parse_count(rest.split()[-1]) if len(rest.split()) == 2 else None
-        if count is not None:
-            counters[f"{name}6_{rest.split()[0]}"] = count
+        protocol, _, rest = line.partition("6")
+        words = rest.split()
+        if len(words) != 2:
+            continue
+        name, value = words
+        if (count := parse_count(value)) is not None:
+            counters[f"{protocol}6_{name}"] = count
     return counters
 
 
@@ -74,8 +77,12 @@ def _read_row(line: str) -> list[int | None]:
 
 def read_sockets(net: str) -> Counters:
     """Read the available IPv4 and IPv6 socket statistics."""
-    texts = [read_text(f"{net}/{name}") for name in ("sockstat", "sockstat6")]
-    return {k: v for text in texts if isinstance(text, str) for k, v in parse_sockets(text).items()}
+    counters: Counters = {}
+    for name in ("sockstat", "sockstat6"):
+        text = read_text(f"{net}/{name}")
+        if isinstance(text, str):
+            counters |= parse_sockets(text)
+    return counters
 
 
 def read_conntrack(root: HostRoot, net: str) -> tuple[Counters, int | None]:

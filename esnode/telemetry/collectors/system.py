@@ -35,8 +35,8 @@ def parse_os_release(text: str) -> Texts | None:
     """Parse os-release assignments such as ``ID=debian``; ``None`` if there are none."""
     values = {}
     for line in text.splitlines():
-        name, is_one, value = line.strip().partition("=")
-        if is_one and name.isidentifier():
+        name, separator, value = line.strip().partition("=")
+        if separator and name.isidentifier():
             values[name.lower()] = value.strip("\"'")
     return tuple(sorted(values.items())) or None
 
@@ -44,7 +44,10 @@ def parse_os_release(text: str) -> Texts | None:
 def parse_file_handles(text: str) -> tuple[int, int] | None:
     """Parse `/proc/sys/fs/file-nr` into (in use, maximum)."""
     counts = [count for word in text.split() if (count := parse_count(word)) is not None]
-    return (counts[0] - counts[1], counts[2]) if len(counts) == 3 else None
+    if len(counts) != 3:
+        return None
+    allocated, unused, maximum = counts
+    return allocated - unused, maximum
 
 
 class SystemCollector:
@@ -74,13 +77,14 @@ class SystemCollector:
             self._root.proc("schedstat"), parse_run_queues, what="run_queues", absent=absent
         )
         arrays = read_text(self._root.proc("mdstat"))  # missing where no RAID was ever made
+        handles_in_use, handles_max = handles or (None, None)
         return SystemReading(
             distribution=self._read_distribution(absent),
             board=self._read_texts("class/dmi/id", BOARD_FILES),
             clock_source=self._text(f"{sources}/current_clocksource"),
             clock_sources=tuple(self._text(f"{sources}/available_clocksource").split()),
-            file_handles=handles[0] if handles else None,
-            file_handles_max=handles[1] if handles else None,
+            file_handles=handles_in_use,
+            file_handles_max=handles_max,
             entropy_available_bits=self._count("sys/kernel/random/entropy_avail"),
             entropy_pool_bits=self._count("sys/kernel/random/poolsize"),
             processors=read_processors(self._root),
@@ -93,14 +97,14 @@ class SystemCollector:
         )
 
     def _read_distribution(self, absent: list[Absence]) -> Texts:
-        missed: list[Absence] = []
+        failures: list[Absence] = []
         for name in _DISTRIBUTION_FILES:
             found = read_section(
-                self._root.within(name), parse_os_release, what="distribution", absent=missed
+                self._root.within(name), parse_os_release, what="distribution", absent=failures
             )
             if found is not None:
                 return found
-        absent.append(missed[0])
+        absent.append(failures[0])
         return ()
 
     def _read_watchdog(self, name: str) -> WatchdogReading:
@@ -138,7 +142,11 @@ class SystemCollector:
 
     def _list(self, folder: str, prefix: str) -> list[str]:
         names = list_folder(self._root.sys(folder))
-        return [] if isinstance(names, Unreadable) else [n for n in names if n.startswith(prefix)]
+        return (
+            []
+            if isinstance(names, Unreadable)
+            else [name for name in names if name.startswith(prefix)]
+        )
 
     def _read_texts(self, folder: str, files: Iterable[str]) -> Texts:
         texts = ((name, self._text(self._root.sys(f"{folder}/{name}"))) for name in files)

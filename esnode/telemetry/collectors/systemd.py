@@ -25,10 +25,13 @@ def parse_units(text: str) -> UnitsReading | None:
     failed = []
     for line in text.splitlines():
         words = line.split(maxsplit=4)
-        if len(words) >= 4 and (words[2] in _STATES or ("." in words[0] and words[1] == "loaded")):
-            states[words[2]] += 1
-            if words[2] == "failed":
-                failed.append(words[0])
+        if len(words) < 4:
+            continue
+        unit, load_state, state = words[:3]
+        if state in _STATES or ("." in unit and load_state == "loaded"):
+            states[state] += 1
+            if state == "failed":
+                failed.append(unit)
     if not states.total():
         return None
     return UnitsReading(states=tuple(states.items()), failed=tuple(sorted(failed)))
@@ -52,13 +55,17 @@ class UnitsCollector:
         try:
             outcome = self._run(COMMAND, DEADLINE_SECONDS)
         except ProcessUnavailable as unavailable:
-            kind = CollectUnavailable if unavailable.is_absent else CollectFailed
-            raise kind(str(unavailable)) from None
+            error_type = CollectUnavailable if unavailable.is_absent else CollectFailed
+            raise error_type(str(unavailable)) from None
         if outcome.is_overdue:
             raise CollectFailed(f"systemctl timed out after {DEADLINE_SECONDS:g} s")
         reading = parse_units(outcome.output)
         if reading is None or outcome.exit_status != 0:
             detail = " ".join(outcome.errors.split())[:200] or "it listed no unit"
-            kind = CollectUnavailable if any(w in detail for w in _NO_SYSTEMD) else CollectFailed
-            raise kind(f"systemctl: {detail}")
+            error_type = (
+                CollectUnavailable
+                if any(phrase in detail for phrase in _NO_SYSTEMD)
+                else CollectFailed
+            )
+            raise error_type(f"systemctl: {detail}")
         return reading

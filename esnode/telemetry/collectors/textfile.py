@@ -31,7 +31,7 @@ _SAMPLE = re.compile(
     r"(?P<value>[+-]?(?:[0-9.]+(?:[eE][+-]?[0-9]+)?|[iI]nf|[nN]a[nN]))"
 )
 _LABEL = re.compile(_PAIR)
-_ABOUT = re.compile(r"#\s*(TYPE|HELP)\s+([a-zA-Z_:][a-zA-Z0-9_:]*)\s+(.*)")
+_METADATA = re.compile(r"#\s*(TYPE|HELP)\s+([a-zA-Z_:][a-zA-Z0-9_:]*)\s+(.*)")
 _ESCAPE = re.compile(r"\\(.?)")
 _SHOWN_CHARACTERS = 60
 
@@ -58,8 +58,9 @@ def parse_text(text: str) -> tuple[TextfileFamily, ...]:
     for number, raw in enumerate(text.split("\n"), start=1):
         line = raw.strip()
         if line.startswith("#") or not line:
-            if about := _ABOUT.fullmatch(line):
-                metadata[about[1], about[2]] = about[3]
+            if comment := _METADATA.fullmatch(line):
+                keyword, metric, content = comment.groups()
+                metadata[keyword, metric] = content
             continue
         sample = _SAMPLE.fullmatch(line)
         if sample is None:
@@ -92,6 +93,7 @@ def _escape(match: re.Match[str]) -> str:
 
 
 def _finish(name: str, family: _Family, metadata: dict[tuple[str, str], str]) -> TextfileFamily:
+    """Build a family, with its TYPE and HELP lines."""
     kind: Literal["gauge", "counter", "untyped"] = "untyped"
     match metadata.get(("TYPE", name), "").strip():
         case "gauge":
@@ -127,8 +129,10 @@ class TextfileCollector:
         if isinstance(listed, Unreadable):
             raise CollectFailed(listed.reason)
         names = [name for name in listed if name.endswith(".prom")]
-        joined = _FamilyMerger()
-        files, absent, cache = [], [], {}
+        merger = _FamilyMerger()
+        files = []
+        absent = []
+        cache = {}
         room_bytes = FOLDER_BYTES_MAX
         for name in names[:FILES_MAX]:
             path = f"{self._folder}/{name}"
@@ -142,11 +146,10 @@ class TextfileCollector:
             problem = _refuse(status, room_bytes)
             if not problem:
                 room_bytes -= status.st_size
-                mark = (status.st_dev, status.st_ino, status.st_mtime_ns, status.st_size)
-                previous = self._cache.get(name)
-                content = previous[1] if previous and previous[0] == mark else _read_file(path)
-                cache[name] = (mark, content)
-                problem = content if isinstance(content, str) else joined.add(content)
+                fingerprint = (status.st_dev, status.st_ino, status.st_mtime_ns, status.st_size)
+                content = self._content(name, path, fingerprint)
+                cache[name] = (fingerprint, content)
+                problem = content if isinstance(content, str) else merger.add(content)
             if problem:
                 absent.append(Absence(what=f"file:{name}", reason=f"{path}: {problem}"))
             files.append(
@@ -161,8 +164,18 @@ class TextfileCollector:
             absent.append(Absence(what="files", reason=reason))
         self._cache = cache
         return TextfileReading(
-            families=tuple(joined.families()), files=tuple(files), absent=tuple(absent)
+            families=tuple(merger.families()), files=tuple(files), absent=tuple(absent)
         )
+
+    def _content(
+        self, name: str, path: str, fingerprint: FileFingerprint
+    ) -> tuple[TextfileFamily, ...] | str:
+        """Return a file's families or an error message, from the cache if it is unchanged."""
+        if name in self._cache:
+            cached_fingerprint, content = self._cache[name]
+            if cached_fingerprint == fingerprint:
+                return content
+        return _read_file(path)
 
 
 def _refuse(status: os.stat_result, room_bytes: int) -> str:
@@ -183,8 +196,8 @@ def _read_file(path: str) -> tuple[TextfileFamily, ...] | str:
         return text.reason.removeprefix(path).strip()
     try:
         return parse_text(text)
-    except BadLine as bad:
-        return str(bad)
+    except BadLine as error:
+        return str(error)
 
 
 class _FamilyMerger:
@@ -195,22 +208,23 @@ class _FamilyMerger:
         self._taken: dict[str, set[str]] = {}
         """Label sets of families that occur in several files."""
 
-    def add(self, more: tuple[TextfileFamily, ...]) -> str:
+    def add(self, file_families: tuple[TextfileFamily, ...]) -> str:
         """Add a file's families; on a conflict, add nothing and return an error message."""
-        found: dict[str, set[str]] = {}
-        for family in more:
-            before = self._parts.get(family.name)
-            if before is None:
+        new_series: dict[str, set[str]] = {}
+        for family in file_families:
+            earlier_parts = self._parts.get(family.name)
+            if earlier_parts is None:
                 continue
             taken = self._taken.get(family.name)
             if taken is None:
-                taken = self._taken[family.name] = _series(before[0])
-            found[family.name] = _series(family)
-            if not taken.isdisjoint(found[family.name]):
+                taken = _series(earlier_parts[0])
+                self._taken[family.name] = taken
+            new_series[family.name] = _series(family)
+            if not taken.isdisjoint(new_series[family.name]):
                 return f"{family.name} duplicates a series in another file"
-        for family in more:
+        for family in file_families:
             self._parts.setdefault(family.name, []).append(family)
-        for name, labels in found.items():
+        for name, labels in new_series.items():
             self._taken[name] |= labels
         return ""
 

@@ -45,9 +45,8 @@ def find_gpu(
         return device, ""
     if by_address := _BY_ADDRESS.fullmatch(device.lower()):
         address = "{}:{}:{}.{}".format(*by_address.groups())
-        return next(
-            (gpu.uuid for gpu in gpus if (gpu.pci_bus_id or "").endswith(address)), None
-        ), ""
+        matches = (gpu.uuid for gpu in gpus if (gpu.pci_bus_id or "").endswith(address))
+        return next(matches, None), ""
     if by_minor := _BY_MINOR.fullmatch(device):
         number = int(by_minor[1])
         return next((gpu.uuid for gpu in gpus if gpu.minor_number == number), None), ""
@@ -58,6 +57,7 @@ def find_gpu(
 
 
 def _parents(gpus: tuple[GpuState, ...]) -> dict[str, str]:
+    """Map AMD partition devices and MIG instance UUIDs to their GPU's UUID."""
     partitions = {
         device: gpu.uuid for gpu in gpus if gpu.reading for device in gpu.reading.partition_devices
     }
@@ -74,12 +74,14 @@ def _compute_instances(device: str, gpu: GpuState | None) -> list[str]:
     match = _INSTANCE.fullmatch(device.partition("::")[0])
     if match is None or gpu is None or gpu.detail is None:
         return []
+    dcgm_id, gke_id, legacy_id, compute_id = match.groups()
+    gpu_instance = int(dcgm_id or gke_id or legacy_id)
     return [
         compute.uuid
         for instance in gpu.detail.instances or ()
         for compute in instance.compute_instances
-        if instance.gpu_instance == int(match[1] or match[2] or match[3])
-        and (match[4] is None or compute.compute_instance == int(match[4]))
+        if instance.gpu_instance == gpu_instance
+        and (compute_id is None or compute.compute_instance == int(compute_id))
     ]
 
 
@@ -87,24 +89,30 @@ def derive_gpu_jobs(reading: Reading, gpus: tuple[GpuState, ...], *, now: float)
     """Return the workloads on each GPU, ordered by GPU UUID."""
     known = reading.gpu.value.gpus if reading.gpu else ()
     parents = _parents(gpus)
-    given: dict[GpuJob, GpuJob] = {}
+    allocated: dict[GpuJob, GpuJob] = {}
     unplaced: dict[str, None] = {}
     for sample in (reading.kubelet, reading.job_files):
         for job in _allocated(sample, known, gpus, parents, unplaced, now=now):
-            given.setdefault(replace(job, file_age_seconds=0.0), job)  # two files may name one GPU
-    ran = reading.work.value.pods if reading.work else ()
-    pods = {uid: (namespace, name) for uid, namespace, name in ran}
-    seen = list(_jobs_from_processes(gpus, pods))
-    pod_uids = {job.name: job.job_id for job in seen if job.pod}
+            allocated.setdefault(
+                replace(job, file_age_seconds=0.0), job
+            )  # two files may name one GPU
+    known_pods = reading.work.value.pods if reading.work else ()
+    pods = {uid: (namespace, name) for uid, namespace, name in known_pods}
+    from_processes = list(_jobs_from_processes(gpus, pods))
+    pod_uids = {job.name: job.job_id for job in from_processes if job.pod}
     jobs = [
         replace(job, pod_uid=pod_uids.get(job.name, ""))
-        for job in given.values()
-        if not _duplicates_process_job(job, seen)
+        for job in allocated.values()
+        if not _duplicates_process_job(job, from_processes)
     ]
     has_pods = {job.uuid for job in jobs if job.kind == "kubernetes"}
-    for job in seen:
+    for job in from_processes:
+        # The kubelet's list takes precedence over pods that were found by their processes.
         if not (job.kind == "kubernetes" and job.uuid in has_pods):
-            mapped = (one.mig_uuid for one in given if _duplicates_process_job(one, [job]))
+            # A Slurm job that replaces entries of the mapping files takes over their MIG instances.
+            mapped = (
+                entry.mig_uuid for entry in allocated if _duplicates_process_job(entry, [job])
+            )
             instances = dict.fromkeys(filter(None, mapped))
             jobs += [replace(job, mig_uuid=instance) for instance in instances] or [job]
     return GpuJobs(
@@ -122,6 +130,7 @@ def _allocated(
     *,
     now: float,
 ) -> Iterator[GpuJob]:
+    """Yield the jobs of one source. Devices that match no GPU are added to `unplaced`."""
     if sample is None or now - sample.taken_at_seconds > RETENTION_SECONDS:
         return
     file_ages = dict(sample.value.file_ages_seconds)
@@ -172,10 +181,10 @@ def _jobs_from_processes(
             )
 
 
-def _duplicates_process_job(job: GpuJob, seen: list[GpuJob]) -> bool:
+def _duplicates_process_job(job: GpuJob, from_processes: list[GpuJob]) -> bool:
     """Whether a mapping file entry duplicates a process-derived one, which also has the user."""
     return job.kind == "hpc" and any(
         (gpu_job.uuid, gpu_job.job_id) == (job.uuid, job.job_id)
-        for gpu_job in seen
+        for gpu_job in from_processes
         if gpu_job.kind == "slurm"
     )

@@ -1,6 +1,7 @@
 """Token throughput and energy efficiency over a sliding window."""
 
 from collections import deque
+from typing import NamedTuple
 
 from cluster.base.structs import replace
 from esnode.readings.app import AppReading
@@ -15,14 +16,22 @@ WINDOW_SECONDS = 60.0
 MINIMUM_WINDOW_SECONDS = 2.0
 
 
+class _Totals(NamedTuple):
+    """The running totals at one time."""
+
+    at_seconds: float
+    tokens: float
+    node_joules: float | None
+
+
 class AppDeriver:
     """Derives combined inference throughput from successive scrapes."""
 
     def __init__(self) -> None:
         self._last: dict[str, Sample[AppReading]] = {}
         self._tokens = 0.0
-        self._window: deque[tuple[float, float, float | None]] = deque()
-        """(time, tokens counted so far, node's joules so far), oldest first."""
+        self._window: deque[_Totals] = deque()
+        """Oldest first."""
 
     def derive(
         self,
@@ -51,8 +60,8 @@ class AppDeriver:
         for gone in [url for url in self._last if url not in reading.apps]:
             del self._last[gone]
         if is_new:
-            self._window.append((now, self._tokens, node_energy_joules_total))
-        while len(self._window) > 1 and now - self._window[0][0] > WINDOW_SECONDS:
+            self._window.append(_Totals(now, self._tokens, node_energy_joules_total))
+        while len(self._window) > 1 and now - self._window[0].at_seconds > WINDOW_SECONDS:
             self._window.popleft()
         if not fresh:
             self._window.clear()
@@ -63,19 +72,22 @@ class AppDeriver:
         return self._ratios(endpoints, price)
 
     def _ratios(self, endpoints: tuple[AppReading, ...], price: EnergyPrice) -> AppState:
+        """Compute the rates between the two ends of the window."""
         counts_only_steps = all(
             endpoint.progress_total is not None and not endpoint.tokens for endpoint in endpoints
         )
         if len(self._window) < 2 or counts_only_steps:
             return AppState(endpoints=endpoints)
-        start, end = self._window[0], self._window[-1]
-        seconds = end[0] - start[0]
+        start = self._window[0]
+        end = self._window[-1]
+        seconds = end.at_seconds - start.at_seconds
         if seconds < MINIMUM_WINDOW_SECONDS:
             return AppState(endpoints=endpoints)
-        tokens = end[1] - start[1]
-        joules = increase(start[2], end[2])
+        tokens = end.tokens - start.tokens
+        joules = increase(start.node_joules, end.node_joules)
         kilowatt_hours_per_token = joules / 3.6e6 / tokens if joules and tokens else None
-        tariff, carbon = price.price_per_kilowatt_hour, price.carbon_grams_per_kilowatt_hour
+        tariff = price.price_per_kilowatt_hour
+        carbon = price.carbon_grams_per_kilowatt_hour
         return AppState(
             endpoints=endpoints,
             tokens_per_second=tokens / seconds,

@@ -20,7 +20,8 @@ class ClockDeriver:
         reading = sample.fresh(now) if sample else None
         if reading is None or reading.wall_lead_seconds is None:
             return self._state
-        before, self._lead_seconds = self._lead_seconds, reading.wall_lead_seconds
+        before = self._lead_seconds
+        self._lead_seconds = reading.wall_lead_seconds
         if before is None:
             self._state = ClockState(steps_total=0)
         elif abs(reading.wall_lead_seconds - before) >= STEP_SECONDS:

@@ -1,6 +1,6 @@
 """Arithmetic for counters that reset, wrap around or decrease slightly."""
 
-from typing import Generic, TypeVar
+from typing import Generic, NamedTuple, TypeVar
 
 from cluster.base.structs import dataclass
 from esnode.readings.sample import Sample
@@ -86,31 +86,39 @@ class WrappingEnergy:
 
     def add(self, microjoules: int, range_microjoules: int | None, taken_at: float) -> None:
         """Add a raw reading; ignore it unless it is newer than the last."""
-        last, self._last = self._last, (microjoules, taken_at)
+        last = self._last
+        self._last = (microjoules, taken_at)
         if last is None:
             return
-        seconds = taken_at - last[1]
+        last_microjoules, last_taken_at = last
+        seconds = taken_at - last_taken_at
         if seconds <= 0:
             self._last = last
             return
-        delta = microjoules - last[0]
-        is_round_unknown = False
+        delta = microjoules - last_microjoules
+        may_have_wrapped_twice = False
         if range_microjoules:
-            delta = delta + range_microjoules if delta < 0 else delta
-            is_round_unknown = range_microjoules / 1e6 < self.SUSTAINED_WATTS * seconds
+            if delta < 0:
+                delta += range_microjoules
+            may_have_wrapped_twice = range_microjoules / 1e6 < self.SUSTAINED_WATTS * seconds
         joules = delta / 1e6
-        if delta < 0 or is_round_unknown or joules > self._ceiling_watts * seconds:
+        if delta < 0 or may_have_wrapped_twice or joules > self._ceiling_watts * seconds:
             self.power_watts = None
             return
         self.total_joules += joules
         self.power_watts = joules / seconds
 
 
+class _Point(NamedTuple):
+    value: float
+    taken_at: float
+
+
 class Integral:
     """Integrates a sampled value by the trapezoid rule, skipping gaps over `gap_seconds`."""
 
     def __init__(self) -> None:
-        self._last: tuple[float, float] | None = None
+        self._last: _Point | None = None
         self.total: float | None = None
 
     def add(self, value: float | None, taken_at: float, *, gap_seconds: float) -> float:
@@ -119,13 +127,13 @@ class Integral:
             self._last = None
             return 0.0
         last = self._last
-        if last is not None and taken_at <= last[1]:
+        if last is not None and taken_at <= last.taken_at:
             return 0.0
-        self._last = (value, taken_at)
+        self._last = _Point(value, taken_at)
         if self.total is None:
             self.total = 0.0
-        if last is None or taken_at - last[1] > gap_seconds:
+        if last is None or taken_at - last.taken_at > gap_seconds:
             return 0.0
-        area = (value + last[0]) / 2 * (taken_at - last[1])
+        area = (value + last.value) / 2 * (taken_at - last.taken_at)
         self.total += area
         return area

@@ -45,23 +45,27 @@ class GpuDeriver:
 
     def derive(self, reading: Reading, *, now: float) -> tuple[GpuState, ...]:
         """Return the state of each GPU that is a collection target."""
-        statuses = {s.target: s for s in reading.sources if s.collector == "gpu" and s.target}
-        listed = reading.gpu.fresh(now) if reading.gpu else None
-        found = {gpu.uuid: gpu for gpu in listed.gpus} if listed else {}
+        statuses = {
+            source.target: source
+            for source in reading.sources
+            if source.collector == "gpu" and source.target
+        }
+        inventory = reading.gpu.fresh(now) if reading.gpu else None
+        identities = {gpu.uuid: gpu for gpu in inventory.gpus} if inventory else {}
         states = []
         for uuid, status in statuses.items():
             device = self._devices.setdefault(uuid, _Device())
-            device.identity = found.get(uuid, device.identity)
+            device.identity = identities.get(uuid, device.identity)
             detail = device.detail.derive(reading.gpu_details.get(uuid), now=now)
             states.append(
                 self._state(uuid, device, reading.gpus.get(uuid), detail, status, now=now)
             )
         if _have_stalled_together(statuses.values()):
             states = [
-                one
-                if one.is_up
-                else replace(one, is_driver_busy=True, reason=f"{one.reason}; {_BUSY}")
-                for one in states
+                state
+                if state.is_up
+                else replace(state, is_driver_busy=True, reason=f"{state.reason}; {_BUSY}")
+                for state in states
             ]
         # GPUs with an unknown index sort last.
         states.sort(key=lambda state: (state.index is None, state.index or 0, state.uuid))
@@ -77,6 +81,7 @@ class GpuDeriver:
         *,
         now: float,
     ) -> GpuState:
+        """Account a new sample, and return the GPU's state. A GPU that is not up has no reading."""
         if sample is not None and sample is not device.last:
             _accumulate(device, sample)
         value = sample.fresh(now) if sample is not None else None
@@ -89,7 +94,8 @@ class GpuDeriver:
                 index=None if identity is None else identity.index,
                 last_identity=identity,
             )
-        joules, source = device.energy.total, device.energy_source
+        joules = device.energy.total
+        source = device.energy_source
         if source == "counter" and (counter := device.counter):
             joules = counter.total_joules if counter.is_known else None
             source = "counter" if counter.is_trusted else "integrated"
@@ -121,7 +127,9 @@ def _stale_reason(sample: Sample[GpuReading] | None, now: float) -> str:
 
 
 def _accumulate(device: _Device, sample: Sample[GpuReading]) -> None:
-    last, device.last = device.last, sample
+    """Add a new sample to a GPU's throttled time, energy and ECC state."""
+    last = device.last
+    device.last = sample
     reading = sample.value
     for reason in reading.throttle_reasons or ():
         device.throttle_seconds.setdefault(reason, 0.0)
@@ -177,7 +185,10 @@ def total_draw_watts(reading: Reading, states: tuple[GpuState, ...], *, now: flo
     Returns ``None`` instead of a partial sum if the inventory is unknown or any GPU is down,
     unmonitored or reports no draw.
     """
-    listing = next((s for s in reading.sources if s.collector == "gpu" and not s.target), None)
+    listing = next(
+        (source for source in reading.sources if source.collector == "gpu" and not source.target),
+        None,
+    )
     if listing is None or listing.state == "unavailable":
         return 0.0
     inventory = reading.gpu.fresh(now) if reading.gpu else None
@@ -213,8 +224,8 @@ def _likely_draw_watts(gpu: GpuReading, *, may_assume: bool) -> float | None:
 
 def _have_stalled_together(statuses: Collection[SourceStatus]) -> bool:
     """Whether several reads have stalled, and no GPU has answered or failed since."""
-    stalls = [at for one in statuses if (at := one.stalled_since_seconds) is not None]
+    stalls = [at for status in statuses if (at := status.stalled_since_seconds) is not None]
     return len(stalls) > 1 and all(
-        one.state != "failed" and (one.last_success_at_seconds or 0.0) <= min(stalls)
-        for one in statuses
+        status.state != "failed" and (status.last_success_at_seconds or 0.0) <= min(stalls)
+        for status in statuses
     )

@@ -28,10 +28,10 @@ class GpuDetailDeriver:
         if sample is None:
             return None
         if sample is not self.last:
-            self._take(sample)
+            self._add_sample(sample)
         return self.served if sample.fresh(now) is not None else None
 
-    def _take_fabric(self, fabric: GpuFabric | None, at_seconds: float) -> None:
+    def _update_fabric(self, fabric: GpuFabric | None, at_seconds: float) -> None:
         if self.unready_fabric is None:
             self.unready_since_seconds = at_seconds
         self.unready_fabric = None if fabric is None or fabric.is_ready else fabric
@@ -40,11 +40,14 @@ class GpuDetailDeriver:
         """Return how long the fabric has not been ready."""
         return now - self.unready_since_seconds if self.unready_fabric else 0.0
 
-    def _take(self, sample: Sample[GpuDetail]) -> None:
-        last, self.last = self.last, sample
+    def _add_sample(self, sample: Sample[GpuDetail]) -> None:
+        """Add a new sample to the totals, and derive NVLink rates if the driver gives none."""
+        last = self.last
+        self.last = sample
         detail = sample.value
-        at, gap_seconds = sample.taken_at_seconds, sample.stale_after_seconds
-        self._take_fabric(detail.fabric, at)
+        at = sample.taken_at_seconds
+        gap_seconds = sample.stale_after_seconds
+        self._update_fabric(detail.fabric, at)
         self.transmit.add(detail.pcie_transmit_bytes_per_second, at, gap_seconds=gap_seconds)
         self.receive.add(detail.pcie_receive_bytes_per_second, at, gap_seconds=gap_seconds)
         self.links.update(
@@ -58,7 +61,8 @@ class GpuDetailDeriver:
         seconds = at - last.taken_at_seconds
         if not 0 < seconds <= gap_seconds:
             return
-        before, after = last.value.links, sample.value.links
+        before = last.value.links
+        after = sample.value.links
         self.served = replace(
             detail,
             nvlink_transmit_bytes_per_second=_rate(
@@ -72,9 +76,10 @@ class GpuDetailDeriver:
 
 def _fill_missing_counters(before: GpuLink | None, now: GpuLink) -> GpuLink:
     """Fill missing link counters with their last values, so that sums never decrease."""
-    sent, received = now.transmit_bytes_total, now.receive_bytes_total
-    is_whole = sent is not None and received is not None
-    if before is None or (is_whole and before.errors == now.errors):
+    sent = now.transmit_bytes_total
+    received = now.receive_bytes_total
+    is_complete = sent is not None and received is not None
+    if before is None or (is_complete and before.errors == now.errors):
         return now
     return replace(
         now,
@@ -91,13 +96,13 @@ def _rate(
     count: Callable[[GpuLink], int | None],
 ) -> float | None:
     """Return the total rate of links with a value in both samples; ``None`` if there are none."""
-    then = {link.link: count(link) for link in before}
-    pairs = [(then.get(link.link), count(link)) for link in after]
-    both = [(start, ended) for start, ended in pairs if start is not None and ended is not None]
-    if not both:
+    earlier = {link.link: count(link) for link in before}
+    pairs = [(earlier.get(link.link), count(link)) for link in after]
+    known_pairs = [(start, end) for start, end in pairs if start is not None and end is not None]
+    if not known_pairs:
         return None
     return rate_per_second(
-        sum(value for value, _ in both), sum(value for _, value in both), seconds
+        sum(value for value, _ in known_pairs), sum(value for _, value in known_pairs), seconds
     )
 
 

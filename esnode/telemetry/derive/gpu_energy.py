@@ -28,6 +28,8 @@ _RECURRENCE_READINGS = 3
 
 
 class _Sums(NamedTuple):
+    """The running sums at one step, from which any window's means follow by subtraction."""
+
     at_seconds: float
     counted_joules: float
     drawn_joules: float
@@ -37,16 +39,28 @@ class _Sums(NamedTuple):
 
 
 class CheckedEnergy:
-    """The energy of one GPU that has a counter."""
+    """The energy of one GPU that has a counter.
+
+    The total is the counter plus an offset. While the counter is trusted, the offset changes only
+    at an impossible jump. Otherwise `add` moves the offset so that the total follows the draw.
+    `_compare` decides between the two, from windows of several lengths.
+    """
 
     def __init__(self, counter_joules: float, draw_watts: float | None, at_seconds: float) -> None:
         self.is_trusted = True
         self.is_known = True
         self._offset_joules = 0.0
-        self._counter_joules, self._draw_watts = counter_joules, draw_watts
-        self._at_seconds = self._moved_at_seconds = at_seconds
-        self._owed_joules = self._stalled_joules = 0.0
-        self._counted_joules = self._drawn_joules = 0.0
+        self._counter_joules = counter_joules
+        self._draw_watts = draw_watts
+        self._at_seconds = at_seconds
+        self._moved_at_seconds = at_seconds
+        """When the counter last changed."""
+        self._owed_joules = 0.0
+        """Energy that the counter has missed, and that is still to be added to the total."""
+        self._stalled_joules = 0.0
+        """Energy drawn since the counter last changed."""
+        self._counted_joules = 0.0
+        self._drawn_joules = 0.0
         self._readings_since_jump = _RECURRENCE_READINGS
         self._history: deque[_Sums] = deque(maxlen=max(_WINDOWS) + 1)
 
@@ -72,20 +86,23 @@ class CheckedEnergy:
         if draw_watts and self._draw_watts and seconds <= gap_seconds:
             drawn = (draw_watts + self._draw_watts) / 2 * seconds
         counter = self._counter_joules if counter_joules is None else counter_joules
-        counted, still_seconds = counter - self._counter_joules, at_seconds - self._moved_at_seconds
-        self._counter_joules, self._draw_watts, self._at_seconds = counter, draw_watts, at_seconds
-        most = (1 + _ERROR_RATIO) * highest_watts * (still_seconds + _LAG_SECONDS)
-        is_possible, is_stalled = (
-            0 <= counted <= most,
-            not counted and still_seconds >= _STALL_SECONDS,
-        )
+        counted = counter - self._counter_joules
+        still_seconds = at_seconds - self._moved_at_seconds
+        self._counter_joules = counter
+        self._draw_watts = draw_watts
+        self._at_seconds = at_seconds
+        joules_max = (1 + _ERROR_RATIO) * highest_watts * (still_seconds + _LAG_SECONDS)
+        is_possible = 0 <= counted <= joules_max
+        is_stalled = not counted and still_seconds >= _STALL_SECONDS
         if counted:
-            self._moved_at_seconds, self._stalled_joules = at_seconds, 0.0
+            self._moved_at_seconds = at_seconds
+            self._stalled_joules = 0.0
         self._readings_since_jump += 1
         if is_possible:
             gained = counted
         else:
-            is_reset = drawn is None and counted < 0 and counter <= most
+            # Without a draw, a counter that has started again from zero is the only evidence.
+            is_reset = drawn is None and counted < 0 and counter <= joules_max
             gained = counter if is_reset else drawn or 0.0
             if drawn is not None and self._readings_since_jump <= _RECURRENCE_READINGS:
                 self._distrust(0.0)
@@ -97,42 +114,52 @@ class CheckedEnergy:
             self._distrust(self._stalled_joules)
             was_trusted = False
         else:
-            self._stalled_joules += 0.0 if counted else drawn
+            if not counted:
+                self._stalled_joules += drawn
             self._compare(gained, drawn, highest_watts)
         if not was_trusted:
+            # Repay no faster than the GPU can draw, so that the total's rate has no jump.
             repaid = min(self._owed_joules, highest_watts * min(seconds, gap_seconds))
-            gained, self._owed_joules = (drawn or 0.0) + repaid, self._owed_joules - repaid
+            gained = (drawn or 0.0) + repaid
+            self._owed_joules -= repaid
         self._offset_joules += gained - counted
         has_counted = counter_joules is not None and not is_stalled
         self.is_known = has_counted if self.is_trusted else bool(draw_watts)
 
     def _compare(self, counted: float, drawn: float, highest_watts: float) -> None:
+        """Add an interval, then distrust or trust the counter if a window calls for that."""
         self._counted_joules += counted
         self._drawn_joules += drawn
-        history, draw = self._history, self._draw_watts or 0.0
+        history = self._history
+        draw = self._draw_watts or 0.0
         if history and self._at_seconds - history[-1].at_seconds < _STEP_SECONDS:
             return
-        variance = (
-            history[-1].variance_sum + (draw - history[-1].draw_watts) ** 2 / 2 if history else 0.0
-        )
+        variance = 0.0
+        if history:
+            variance = history[-1].variance_sum + (draw - history[-1].draw_watts) ** 2 / 2
         now = _Sums(self._at_seconds, self._counted_joules, self._drawn_joules, variance, draw)
         history.append(now)
-        for steps in (steps for steps in _WINDOWS if steps < len(history)):
+        for steps in _WINDOWS:
+            if steps >= len(history):
+                break
             then = history[-1 - steps]
             seconds = now.at_seconds - then.at_seconds
-            mean = (now.drawn_joules - then.drawn_joules) / seconds
-            excess = (now.counted_joules - then.counted_joules) / seconds - mean
-            unseen = min(1.0, _UNSEEN_STEPS / steps) * (
-                max(0.0, highest_watts - mean) if excess > 0 else mean
-            )
+            mean_watts = (now.drawn_joules - then.drawn_joules) / seconds
+            excess_watts = (now.counted_joules - then.counted_joules) / seconds - mean_watts
+            # Unseen bursts make the counter run ahead of the draw, and unseen pauses behind it.
+            unseen_max = max(0.0, highest_watts - mean_watts) if excess_watts > 0 else mean_watts
+            unseen = min(1.0, _UNSEEN_STEPS / steps) * unseen_max
             noise = _NOISE_DEVIATIONS * math.sqrt(now.variance_sum - then.variance_sum) / steps
-            if abs(excess) > (_ERROR_RATIO + _LAG_SECONDS / seconds) * mean + unseen + noise:
-                self._distrust(max(0.0, -excess * seconds))
+            if (
+                abs(excess_watts)
+                > (_ERROR_RATIO + _LAG_SECONDS / seconds) * mean_watts + unseen + noise
+            ):
+                self._distrust(max(0.0, -excess_watts * seconds))
                 return
             if (
                 not self.is_trusted
                 and steps == _AGREEMENT_STEPS
-                and abs(excess) <= _ERROR_RATIO * mean
+                and abs(excess_watts) <= _ERROR_RATIO * mean_watts
             ):
                 self.is_trusted = True
                 history.clear()
@@ -140,5 +167,6 @@ class CheckedEnergy:
 
     def _distrust(self, missed_joules: float) -> None:
         if self.is_trusted:
-            self.is_trusted, self._owed_joules = False, missed_joules
+            self.is_trusted = False
+            self._owed_joules = missed_joules
         self._history.clear()

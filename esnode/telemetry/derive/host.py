@@ -40,9 +40,9 @@ class HostDeriver:
         self._network = SpanTracker[NetworkReading]()
         self._memory = SpanTracker[MemoryReading]()
         self._cpu_before: Sample[CpuReading] | None = None
-        self._held_cpu: CpuReading | None = None
-        self._held_modes: CpuTimes | None = None
-        self._held_cpus: dict[int, CpuTimes] = {}
+        self._served_cpu: CpuReading | None = None
+        self._served_modes: CpuTimes | None = None
+        self._served_cpus: dict[int, CpuTimes] = {}
 
     def derive_cpu(self, reading: Reading, *, now: float) -> tuple[CpuReading | None, CpuUsage]:
         """Return the CPU reading, with small counter decreases suppressed, and utilization."""
@@ -51,29 +51,31 @@ class HostDeriver:
         if span is not None:
             numa = reading.numa.fresh(now) if reading.numa else None
             usage = cpu_usage(span, numa)
-        return self._hold(reading.cpu, now=now), usage
+        return self._without_small_decreases(reading.cpu, now=now), usage
 
-    def _hold(self, sample: Sample[CpuReading] | None, *, now: float) -> CpuReading | None:
+    def _without_small_decreases(
+        self, sample: Sample[CpuReading] | None, *, now: float
+    ) -> CpuReading | None:
         """Return the reading with small decreases of CPU time suppressed."""
         current = sample.fresh(now) if sample else None
         if sample is None or current is None or sample is self._cpu_before:
-            return self._held_cpu if current is not None else None
+            return self._served_cpu if current is not None else None
         self._cpu_before = sample
         if current.mode_seconds is not None:
-            if self._held_modes is not None:
-                modes = _monotonic_times(self._held_modes, current.mode_seconds)
+            if self._served_modes is not None:
+                modes = _monotonic_times(self._served_modes, current.mode_seconds)
                 current = replace(current, mode_seconds=modes)
-            self._held_modes = current.mode_seconds
+            self._served_modes = current.mode_seconds
         if current.cpu_mode_seconds:
             current = replace(
                 current,
                 cpu_mode_seconds=tuple(
-                    (cpu, _monotonic_times(self._held_cpus.get(cpu, ()), times))
+                    (cpu, _monotonic_times(self._served_cpus.get(cpu, ()), times))
                     for cpu, times in current.cpu_mode_seconds
                 ),
             )
-            self._held_cpus = dict(current.cpu_mode_seconds)
-        self._held_cpu = current
+            self._served_cpus = dict(current.cpu_mode_seconds)
+        self._served_cpu = current
         return current
 
     def derive_rates(self, reading: Reading, *, now: float) -> RatesState:
@@ -111,13 +113,14 @@ def _monotonic_times(before: CpuTimes, now: CpuTimes) -> CpuTimes:
 
 def busy_ratio(before: CpuTimes, after: CpuTimes) -> float | None:
     """Return the non-idle fraction of time between two readings; ``None`` after a reset."""
-    total = idle = 0.0
+    total = 0.0
+    idle = 0.0
     for mode, (old, new) in enumerate(zip(before, after, strict=False)):
         if mode >= _COUNTED_MODES:
             break
-        delta = max(0.0, new - old) if old - new <= STEP_BACK_TOLERANCE_SECONDS else None
-        if delta is None:
+        if old - new > STEP_BACK_TOLERANCE_SECONDS:
             return None
+        delta = max(0.0, new - old)
         total += delta
         if mode in _IDLE_MODES:
             idle += delta
@@ -126,10 +129,11 @@ def busy_ratio(before: CpuTimes, after: CpuTimes) -> float | None:
 
 def cpu_usage(span: Span[CpuReading], numa: NumaReading | None) -> CpuUsage:
     """Utilisation of the machine, each core and each NUMA node."""
-    before, after = span.before, span.after
-    whole = None
+    before = span.before
+    after = span.after
+    machine_ratio = None
     if before.mode_seconds and after.mode_seconds:
-        whole = busy_ratio(before.mode_seconds, after.mode_seconds)
+        machine_ratio = busy_ratio(before.mode_seconds, after.mode_seconds)
     old = dict(before.cpu_mode_seconds)
     cores: list[tuple[int, float]] = []
     for cpu, times in after.cpu_mode_seconds:
@@ -143,14 +147,15 @@ def cpu_usage(span: Span[CpuReading], numa: NumaReading | None) -> CpuUsage:
         if ratios:
             nodes.append((node.node, sum(ratios) / len(ratios)))
     return CpuUsage(
-        utilization_ratio=whole,
+        utilization_ratio=machine_ratio,
         core_utilization_ratios=tuple(cores),
         node_utilization_ratios=tuple(nodes),
     )
 
 
 def _request_seconds(device: BlockDeviceReading) -> float | None:
-    reads, writes = device.read_time_seconds_total, device.write_time_seconds_total
+    reads = device.read_time_seconds_total
+    writes = device.write_time_seconds_total
     return None if reads is None or writes is None else reads + writes
 
 
@@ -217,18 +222,19 @@ def interface_usages(span: Span[NetworkReading]) -> tuple[InterfaceUsage, ...]:
 
 def retransmission_ratio(span: Span[NetworkReading]) -> float | None:
     """Return the fraction of TCP segments retransmitted; ``None`` if too few were sent."""
-    again = increase(
+    retransmitted = increase(
         span.before.tcp_retransmitted_segments_total, span.after.tcp_retransmitted_segments_total
     )
     sent = increase(span.before.tcp_sent_segments_total, span.after.tcp_sent_segments_total)
-    if again is None or sent is None or sent < MINIMUM_SENT_SEGMENTS:
+    if retransmitted is None or sent is None or sent < MINIMUM_SENT_SEGMENTS:
         return None
-    return min(1.0, again / sent)
+    return min(1.0, retransmitted / sent)
 
 
 def swap_pages_per_second(span: Span[MemoryReading]) -> float | None:
     """Return pages swapped in plus out per second."""
-    before, after = span.before, span.after
+    before = span.before
+    after = span.after
     read = rate_per_second(before.swap_in_pages_total, after.swap_in_pages_total, span.seconds)
     written = rate_per_second(before.swap_out_pages_total, after.swap_out_pages_total, span.seconds)
     return None if read is None or written is None else read + written

@@ -70,15 +70,19 @@ def lagging_meter(reading: Reading, selected: NodePower | None, *, now: float) -
 def _candidates(reading: Reading, now: float) -> list[Candidate]:
     """Return the meters in order of preference. A BMC that stopped answering polls comes last."""
     is_polled = reading.ipmi is not None and reading.ipmi.value.total_age_seconds is not None
-    return sorted(
-        _fresh_meters(reading, now),
-        key=lambda one: (
-            is_polled and isinstance(one, NodePower) and one.age_seconds > METER_AGE_SECONDS_MAX
-        ),
-    )
+
+    def is_outdated(candidate: Candidate) -> bool:
+        return (
+            is_polled
+            and isinstance(candidate, NodePower)
+            and candidate.age_seconds > METER_AGE_SECONDS_MAX
+        )
+
+    return sorted(_fresh_meters(reading, now), key=is_outdated)
 
 
 def _fresh_meters(reading: Reading, now: float) -> Iterator[Candidate]:
+    """Yield each meter with a fresh reading, or why it cannot be used, best first."""
     if reading.node_meter and (meter := reading.node_meter.fresh(now)):
         yield _draw("meter", meter.power_watts, now - reading.node_meter.taken_at_seconds)
     ipmi = reading.ipmi.fresh(now) if reading.ipmi else None
@@ -103,6 +107,7 @@ def _draw(source: str, watts: float, age: float, *, is_estimated: bool = False) 
 
 
 def _configured_total(ipmi: IpmiReading, age: float) -> Candidate:
+    """Sum the sensors that `ipmi_power_sensor` names."""
     sensors = (*ipmi.power_sensors, *ipmi.zero_sensors)
     watts = {sensor.sensor.casefold(): sensor.power_watts for sensor in sensors}
     missing = [name for name in ipmi.total_sensors if name.casefold() not in watts]
@@ -138,6 +143,7 @@ def supply_watts(sensors: Iterable[PowerSensorReading], side: SupplySide) -> lis
 
 
 def _supplies(ipmi: IpmiReading, side: SupplySide, age: float) -> Iterator[Candidate]:
+    """Yield the sum of the power supplies' sensors on one side, if they have readings."""
     watts = supply_watts((*ipmi.power_sensors, *ipmi.zero_sensors), side)
     if not any(watts):
         return
@@ -171,6 +177,7 @@ def _has_unread_supply(ipmi: IpmiReading, side: SupplySide, read_count: int) -> 
 
 
 def _acpi_meter(power: PowerReading, age: float) -> Iterator[Candidate]:
+    """Yield the hwmon meter that covers the whole node, if exactly one does."""
     for sensor in power.sensors:  # POWER servers have no ACPI
         if sensor.chip_driver == "ibmpowernv" and is_node_total(sensor.label):
             yield _draw("hwmon", sensor.power_watts, age)
@@ -182,9 +189,9 @@ def _acpi_meter(power: PowerReading, age: float) -> Iterator[Candidate]:
         totals = [label for label in labels if is_node_total(label)]
     if len(totals) == 1:
         yield from (
-            replace(_draw("hwmon", one.power_watts, age), interval_seconds=one.interval_seconds)
-            for one in meters
-            if one.label in totals
+            replace(_draw("hwmon", meter.power_watts, age), interval_seconds=meter.interval_seconds)
+            for meter in meters
+            if meter.label in totals
         )
     elif meters:
         reason = "no ACPI power meter covers the node: each names a component or is one of several"

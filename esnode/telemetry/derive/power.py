@@ -73,7 +73,8 @@ class PowerDeriver:
         zones = self._derive_zones(reading.power, now=now)
         node, rejected = select_meter(reading, now=now, gpu_watts=gpu_watts)
         lagging = lagging_meter(reading, node, now=now) if rejected else None
-        node, lagging = _at_inlet(node, meter_efficiency), _at_inlet(lagging, meter_efficiency)
+        node = _at_inlet(node, meter_efficiency)
+        lagging = _at_inlet(lagging, meter_efficiency)
         if node is None:
             node = model_node_power(
                 reading,
@@ -84,7 +85,9 @@ class PowerDeriver:
             )
         if node is not None:
             joules = self._energy.add(
-                node.power_watts, now - node.age_seconds, gap_seconds=max(10.0, _gap(reading))
+                node.power_watts,
+                now - node.age_seconds,
+                gap_seconds=max(10.0, _gap_seconds(reading)),
             )
             self._charge(joules, price)
         exceeded = None
@@ -141,7 +144,8 @@ def _at_inlet(meter: NodePower | None, efficiency: float) -> NodePower | None:
     return replace(meter, power_watts=meter.power_watts / efficiency)
 
 
-def _gap(reading: Reading) -> float:
+def _gap_seconds(reading: Reading) -> float:
+    """Return the longest time for which any source of the node's draw stays fresh."""
     samples = (reading.ipmi, reading.power, reading.chassis, reading.node_meter, reading.cpu)
     return max((sample.stale_after_seconds for sample in samples if sample), default=10.0)
 

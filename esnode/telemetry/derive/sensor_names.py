@@ -85,5 +85,11 @@ def classify_supply(name: str, entity: str = "") -> SupplySensor | None:
     supply = tuple(word for word in ordered if word not in generic)
     if not words & _SUPPLY and not (entity == _SUPPLY_ENTITY and all(map(str.isdigit, supply))):
         return None
-    side: SupplySide = "output" if words & _OUTPUT else "input" if words & _INPUT else "unspecified"
+    side: SupplySide
+    if words & _OUTPUT:
+        side = "output"
+    elif words & _INPUT:
+        side = "input"
+    else:
+        side = "unspecified"
     return SupplySensor(supply=supply, side=side)

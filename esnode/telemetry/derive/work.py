@@ -48,7 +48,7 @@ class CgroupDeriver:
         self._active_joules: float | None = None
         self._idle_joules: float | None = None
         self._joules: dict[Hashable, float] = {}
-        self._shown: frozenset[Hashable] = frozenset()
+        self._exported: frozenset[Hashable] = frozenset()
         self._state = WorkState()
 
     def derive(
@@ -64,21 +64,23 @@ class CgroupDeriver:
             return self._state
         cpus = len(reading.cpu.value.cpu_mode_seconds) if reading.cpu else 0
         deltas = _cpu_deltas(span, cpus)
-        spent = self._spend(span, power, cpus)
-        if spent is not None:
-            self._share_out(spent, deltas)
+        consumption = self._consumption(span, power, cpus)
+        if consumption is not None:
+            self._apportion(consumption, deltas)
         present = {_key(unit) for unit in _units(work)}
         self._joules = {key: joules for key, joules in self._joules.items() if key in present}
         groups = self._largest(work.groups, deltas, count_max)
         processes = self._largest(work.processes, deltas, count_max)
-        self._shown = frozenset({*map(_key, groups), *map(_key, processes)})
+        self._exported = frozenset({*map(_key, groups), *map(_key, processes)})
         self._state = WorkState(
             groups=tuple(
-                GroupUse(group=group_reading, energy_joules_total=self._of(group_reading))
+                GroupUse(group=group_reading, energy_joules_total=self._energy_of(group_reading))
                 for group_reading in groups
             ),
             processes=tuple(
-                ProcessUse(process=process_reading, energy_joules_total=self._of(process_reading))
+                ProcessUse(
+                    process=process_reading, energy_joules_total=self._energy_of(process_reading)
+                )
                 for process_reading in processes
             ),
             slices=work.slices,
@@ -89,13 +91,14 @@ class CgroupDeriver:
         )
         return self._state
 
-    def _spend(
+    def _consumption(
         self, span: Span[WorkReading] | None, power: PowerState, cpus: int
     ) -> _CpuConsumption | None:
         """Return CPU consumption since the last reading; ``None`` if it is not measured."""
         zones = [zone for zone in power.zones if zone.zone in _ENERGY_ZONES]
         total = sum(zone.energy_joules_total for zone in zones) if zones else None
-        before, self._joules_before = self._joules_before, total
+        before = self._joules_before
+        self._joules_before = total
         joules = increase(before, total)
         if span is None or joules is None or not cpus:
             return None
@@ -104,20 +107,24 @@ class CgroupDeriver:
             return None
         return _CpuConsumption(joules=joules, cpu_seconds=used, cpus=cpus, seconds=span.seconds)
 
-    def _share_out(self, spent: _CpuConsumption, deltas: Mapping[Hashable, float]) -> None:
-        active = spent.active_joules
+    def _apportion(self, consumption: _CpuConsumption, deltas: Mapping[Hashable, float]) -> None:
+        """Add an interval's active energy to each workload, in proportion to its CPU time."""
+        active = consumption.active_joules
         self._active_joules = (self._active_joules or 0.0) + active
-        self._idle_joules = (self._idle_joules or 0.0) + spent.joules - active
+        self._idle_joules = (self._idle_joules or 0.0) + consumption.joules - active
         for key, seconds in deltas.items():
-            share = min(1.0, seconds / spent.cpu_seconds) if spent.cpu_seconds > 0 else 0.0
+            share = (
+                min(1.0, seconds / consumption.cpu_seconds) if consumption.cpu_seconds > 0 else 0.0
+            )
             self._joules[key] = self._joules.get(key, 0.0) + active * share
 
-    def _of(self, unit: GroupReading | ProcessReading) -> float | None:
+    def _energy_of(self, unit: GroupReading | ProcessReading) -> float | None:
         return self._joules.get(_key(unit))
 
     def _largest(
         self, units: Iterable[Unit], deltas: Mapping[Hashable, float], count_max: int
     ) -> list[Unit]:
+        """Return the workloads with the largest shares of CPU time and memory."""
         units = list(units)
         seconds = sum(deltas.get(_key(unit), 0.0) for unit in units) or 1.0
         memory = sum(unit.memory_bytes or 0 for unit in units) or 1
@@ -125,7 +132,7 @@ class CgroupDeriver:
         def weight(unit: Unit) -> tuple[float, str]:
             share = deltas.get(_key(unit), 0.0) / seconds
             share += MEMORY_WEIGHT * (unit.memory_bytes or 0) / memory
-            return share * (HYSTERESIS_FACTOR if _key(unit) in self._shown else 1.0), unit.name
+            return share * (HYSTERESIS_FACTOR if _key(unit) in self._exported else 1.0), unit.name
 
         return heapq.nlargest(count_max, units, key=weight)
 
@@ -143,9 +150,11 @@ def _cpu_deltas(span: Span[WorkReading] | None, cpus: int) -> dict[Hashable, flo
     }
     deltas = {}
     for unit in _units(span.after):
-        key, total = _key(unit), unit.cpu_seconds_total
+        key = _key(unit)
+        total = unit.cpu_seconds_total
         is_newer = total <= span.seconds * cpus
-        deltas[key] = increase(before.get(key, 0.0 if is_newer else total), total) or 0.0
+        baseline = before.get(key, 0.0 if is_newer else total)
+        deltas[key] = increase(baseline, total) or 0.0
     return deltas
 
 

@@ -75,5 +75,6 @@ def _prune(folder: Path) -> None:
     files = _files(folder)
     sizes = [path.stat().st_size for _, path in files]
     while len(files) > 1 and (len(files) > FILES_MAX or sum(sizes) > BYTES_MAX):
-        files.pop(0)[1].unlink()
+        _, oldest = files.pop(0)
+        oldest.unlink()
         sizes.pop(0)

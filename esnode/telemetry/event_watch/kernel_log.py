@@ -132,8 +132,13 @@ class DeviceLog:
         self.handle = handle
         self._boot_id = boot_id
         self._clocks = clocks
-        self._last = position.number if position is not None and is_same_boot else None
-        self._offset = position.offset_seconds if position is not None and is_same_boot else None
+        self._last: int | None = None
+        """The sequence number of the last message."""
+        self._offset: float | None = None
+        """See `KernelLogPosition.offset_seconds`."""
+        if position is not None and is_same_boot:
+            self._last = position.number
+            self._offset = position.offset_seconds
         self._is_live = False
         """Whether the backlog is drained, so that further messages are current."""
 
@@ -151,7 +156,9 @@ class DeviceLog:
             KernelLogUnavailable: the device is gone.
         """
         findings: list[Finding] = []
-        lost = gaps = count = 0
+        lost = 0
+        gaps = 0
+        count = 0
         while count < MESSAGES_AT_ONCE:
             try:
                 data = self._read_record(self.handle, RECORD_BYTES_MAX)
@@ -176,7 +183,8 @@ class DeviceLog:
                     continue
                 missing = line.sequence - self._last - 1
                 lost += missing
-                gaps += missing > 0
+                if missing:
+                    gaps += 1
             self._last = line.sequence
             finding = read_message(line.text, self._time_of(line))
             if finding is not None:
@@ -194,6 +202,7 @@ class DeviceLog:
         os.close(self.handle)
 
     def _time_of(self, line: KernelLine) -> float:
+        """Return a message's Unix time. A live message also recalibrates the log clock's offset."""
         uptime = line.uptime_seconds or 0.0
         now = self._clocks.unix_seconds()
         if self._is_live:
@@ -223,13 +232,15 @@ class FileLog:
         """Empty until the first line is complete."""
         is_same = position is not None and position.log in (self._name, self._full_name)
         begin = max(0, status.st_size - FIRST_BYTES_MAX)
-        self._read = position.number if position is not None and is_same else begin
-        self._lost_file = position is not None and not is_same and position.log.startswith("file:")
+        self._read_offset = position.number if position is not None and is_same else begin
+        self._has_lost_file = (
+            position is not None and not is_same and position.log.startswith("file:")
+        )
 
     @property
     def position(self) -> KernelLogPosition | None:
         """The resume position."""
-        return KernelLogPosition(log=self._full_name, number=self._read)
+        return KernelLogPosition(log=self._full_name, number=self._read_offset)
 
     @property
     def _full_name(self) -> str:
@@ -241,21 +252,25 @@ class FileLog:
         Raises:
             KernelLogUnavailable: the file cannot be read any more.
         """
-        gaps = int(self._lost_file)  # it was rotated away while no agent ran
-        self._lost_file = False
+        gaps = int(self._has_lost_file)  # it was rotated away while no agent ran
+        self._has_lost_file = False
         try:
-            if os.fstat(self._file).st_size < self._read:
-                self._read, self._head = 0, ""  # the file was truncated
+            if os.fstat(self._file).st_size < self._read_offset:
+                # The file was truncated.
+                self._read_offset = 0
+                self._head = ""
             self._head = self._head or _head_of(self._file)
-            data = os.pread(self._file, FILE_BYTES_AT_ONCE, self._read)
-            whole = data.rfind(b"\n") + 1
-            if not whole and len(data) > LINE_BYTES_MAX:
-                whole = len(data)  # too long for a kernel message: skip it
-            self._read += whole
-            is_more = len(data) == FILE_BYTES_AT_ONCE or (not whole and self._follow_rotation())
+            data = os.pread(self._file, FILE_BYTES_AT_ONCE, self._read_offset)
+            complete_bytes = data.rfind(b"\n") + 1
+            if not complete_bytes and len(data) > LINE_BYTES_MAX:
+                complete_bytes = len(data)  # too long for a kernel message: skip it
+            self._read_offset += complete_bytes
+            is_more = len(data) == FILE_BYTES_AT_ONCE or (
+                not complete_bytes and self._follow_rotation()
+            )
         except OSError as error:
             raise KernelLogUnavailable(_explain(str(self._path), error)) from None
-        lines = _CONTINUED.sub(b" ", data[:whole]).split(b"\n")[:-1]
+        lines = _CONTINUED.sub(b" ", data[:complete_bytes]).split(b"\n")[:-1]
         findings = tuple(self._findings(lines))
         return KernelLogBatch(
             findings=findings, messages_total=len(lines), gaps_count=gaps, is_more=is_more
@@ -284,11 +299,15 @@ class FileLog:
             os.close(handle)
             return False
         os.close(self._file)
-        self._file, self._name, self._head, self._read = handle, name, "", 0
+        self._file = handle
+        self._name = name
+        self._head = ""
+        self._read_offset = 0
         return True
 
     def _time_of(self, line: KernelLine) -> float:
-        now, booted_at = self._clocks.unix_seconds(), self._clocks.booted_at()
+        now = self._clocks.unix_seconds()
+        booted_at = self._clocks.booted_at()
         dated = read_date(line.date, now) if line.date else None
         if dated is not None and (dated < booted_at or line.uptime_seconds is None):
             return min(now, dated)  # uptime stamps of earlier boots are meaningless

@@ -77,7 +77,8 @@ class SourceHealth:
 
     def status(self) -> SourceStatus:
         """Return the current status; ``stalled`` if a call has exceeded its deadline."""
-        now, started_at = self._clock(), self._started_at
+        now = self._clock()
+        started_at = self._started_at
         if started_at is not None and now - started_at > DEADLINE_SECONDS:
             return replace(
                 self._status,
@@ -114,7 +115,7 @@ class KernelLogSource:
         self._path = path
         self._read_boot_id = read_boot_id
         self._clocks = clocks
-        self._take = take
+        self._on_findings = take
         self._limiter = trio.CapacityLimiter(1)
 
     async def run(self) -> None:
@@ -134,32 +135,32 @@ class KernelLogSource:
         return open_log(self._path, self._read_boot_id(), self.position, self._clocks)
 
     async def _follow(self, opened: DeviceLog | FileLog) -> None:
-        is_left = False
+        is_abandoned = False
         try:
             while True:
                 try:
                     batch = await self.progress.call(opened.read, self._limiter)
                 except trio.Cancelled:
-                    is_left = True  # the thread may still be reading: do not close the file
+                    is_abandoned = True  # the thread may still be reading: do not close the file
                     raise
                 self.progress.good()
-                self._note(batch, opened.position)
+                self._deliver(batch, opened.position)
                 if batch.is_more:
                     await trio.sleep(FLOOD_PAUSE_SECONDS)
                 else:
                     await _wait_for_more(opened)
         finally:
-            if not is_left:
+            if not is_abandoned:
                 opened.close()
 
-    def _note(self, batch: KernelLogBatch, position: KernelLogPosition | None) -> None:
+    def _deliver(self, batch: KernelLogBatch, position: KernelLogPosition | None) -> None:
         self.position = position
         if batch.gaps_count:
             self.gaps_total += batch.gaps_count
             self.lost_messages_total += batch.lost_count
             log.warning("kernel_log_gap", lost_messages=batch.lost_count or None)
         if batch.findings:
-            self._take(list(batch.findings))
+            self._on_findings(list(batch.findings))
 
 
 async def _wait_for_more(opened: DeviceLog | FileLog) -> None:
@@ -182,9 +183,9 @@ class DriverSource:
         self.progress = SourceHealth("gpu_events", clocks.monotonic_seconds)
         self._driver = driver
         self._clocks = clocks
-        self._take = take
+        self._on_findings = take
         self._limiter = trio.CapacityLimiter(1)
-        self._is_over = False
+        self._is_stopped = False
 
     async def run(self) -> None:
         """Listen until cancelled, reconnecting after a driver reload."""
@@ -202,21 +203,23 @@ class DriverSource:
                     pause = FIRST_PAUSE_SECONDS
                     self.progress.good()
                     if events:
-                        self._take(list(map(partial(_report, self._clocks.unix_seconds()), events)))
+                        self._on_findings(
+                            list(map(partial(_report, self._clocks.unix_seconds()), events))
+                        )
                     continue
                 await trio.sleep(pause)
         finally:
-            self._is_over = True
+            self._is_stopped = True
 
     def _listen(self) -> tuple[GpuEvent, ...]:
         """Wait for events in a thread, in short calls so that closing the session is quick."""
         driver = self._driver()
         is_known_to_work = self.progress.status().state == "ok"
         clock = self._clocks.monotonic_seconds
-        ends = clock() + (LISTEN_SECONDS if is_known_to_work else 0.0)
+        deadline = clock() + (LISTEN_SECONDS if is_known_to_work else 0.0)
         while True:
             events = driver.wait_events(WAIT_SECONDS)
-            if events or self._is_over or clock() >= ends:
+            if events or self._is_stopped or clock() >= deadline:
                 return events
 
 

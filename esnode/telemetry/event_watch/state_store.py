@@ -74,7 +74,7 @@ def save_event_state(folder: Path, memory: StoredEventState) -> None:
     write_document(folder / FILE, _document(memory))
 
 
-def _document(memory: StoredEventState) -> dict[str, object]:
-    fields = asdict(memory)
+def _document(stored: StoredEventState) -> dict[str, object]:
+    fields = asdict(stored)
     tracker_state = fields.pop("book")
     return {"schema": SCHEMA, **fields, **tracker_state}

@@ -71,7 +71,13 @@ class EventWatchDependencies:
 
 
 class EventWatch:
-    """Collects, persists and serves this node's hardware events."""
+    """Collects, persists and serves this node's hardware events.
+
+    The kernel log and the GPU driver are sources, each with its own task. Their findings go to the
+    `EventTracker`, which deduplicates them and keeps the history, the counters and the open faults.
+    A serious event also starts a flight recording. `_persist_loop` writes all of this to the state
+    directory, at once if `_urgent` is set.
+    """
 
     def __init__(self, means: EventWatchDependencies) -> None:
         self._deps = means
@@ -94,17 +100,17 @@ class EventWatch:
         """The current persistence error, or empty."""
         clocks = means.clocks
         self._log = KernelLogSource(
-            means.kernel_log_path, means.read_host_boot_id, clocks, self._take
+            means.kernel_log_path, means.read_host_boot_id, clocks, self._on_findings
         )
         self._sources: list[EventSource] = [self._log] if means.kernel_log_path else []
         if means.driver is not None:
-            self._sources.append(DriverSource(means.driver, clocks, self._take))
+            self._sources.append(DriverSource(means.driver, clocks, self._on_findings))
 
     async def run(self, has_state: bool) -> None:
         """Restore the persisted state and collect events until cancelled."""
         if not has_state:
             self._folder = None
-        await trio.to_thread.run_sync(self._remember)
+        await trio.to_thread.run_sync(self._restore)
         self.restored.set()
         try:
             async with trio.open_nursery() as nursery:
@@ -148,7 +154,8 @@ class EventWatch:
 
     def stats(self) -> EventStats:
         """Return the event counters for `/metrics`."""
-        served, has_log = self._served, bool(self._deps.kernel_log_path)
+        served = self._served
+        has_log = bool(self._deps.kernel_log_path)
         return EventStats(
             counts=served.state.counts,
             is_listening=any(source.progress.status().state == "ok" for source in self._sources),
@@ -180,12 +187,13 @@ class EventWatch:
         known = dict.fromkeys(
             [*(identity.uuid for identity in present), *(fault.gpu for fault in faults)]
         )
-        meant = [uuid for uuid in known if uuid.lower().startswith(gpu.lower())]
-        exact = [uuid for uuid in meant if uuid.lower() == gpu.lower()]
-        if len(meant) > 1 and not exact:
-            raise AmbiguousGpu(f"{gpu[:60]!r} matches {len(meant)} GPUs: "
-f"{', '.join(meant[:4])}{' ...' if len(meant) > 4 else ''}")  # fmt: skip
-        resolved = [fault for fault in faults if fault.gpu in (exact or meant)]
+        matches = [uuid for uuid in known if uuid.lower().startswith(gpu.lower())]
+        exact = [uuid for uuid in matches if uuid.lower() == gpu.lower()]
+        if len(matches) > 1 and not exact:
+            listed = ", ".join(matches[:4])
+            more = " ..." if len(matches) > 4 else ""
+            raise AmbiguousGpu(f"{gpu[:60]!r} matches {len(matches)} GPUs: {listed}{more}")
+        resolved = [fault for fault in faults if fault.gpu in (exact or matches)]
         for fault in resolved:
             self._tracker.settle(fault.gpu)
             log.info("gpu_resolved", gpu=fault.gpu, detail=fault.line)
@@ -200,7 +208,8 @@ f"{', '.join(meant[:4])}{' ...' if len(meant) > 4 else ''}")  # fmt: skip
             return None
         return await trio.to_thread.run_sync(flight_files.load_recording, self._folder, event_id)
 
-    def _take(self, findings: list[Finding]) -> None:
+    def _on_findings(self, findings: list[Finding]) -> None:
+        """Record a source's findings, and wake the writer and the subscribers."""
         now = self._deps.clocks.unix_seconds()
         booted_at = self._deps.clocks.booted_at()
         for event in self._tracker.take(findings, now, booted_at=booted_at):
@@ -211,11 +220,14 @@ f"{', '.join(meant[:4])}{' ...' if len(meant) > 4 else ''}")  # fmt: skip
             for finding in findings
         ):
             self._urgent.set()
-        changed, self._changed = self._changed, trio.Event()
+        changed = self._changed
+        self._changed = trio.Event()
         changed.set()
 
     def _announce(self, event: HardwareEvent, now: float) -> None:
-        title, meaning = title_of(event), event.meaning
+        """Log a new event. A serious one is also reported, and starts a flight recording."""
+        title = title_of(event)
+        meaning = event.meaning
         emit = log.warning if event.is_serious else log.info
         details = {"device": event.device, "process": event.process, "text": event.text[:200]}
         known = {name: value for name, value in details.items() if value}
@@ -229,17 +241,19 @@ f"{', '.join(meant[:4])}{' ...' if len(meant) > 4 else ''}")  # fmt: skip
             if flight is not None:
                 self._flights.append(flight)
 
-    def _remember(self) -> None:
+    def _restore(self) -> None:
         """Load the persisted state. Runs in a thread before the sources start."""
         self._boot_id = self._deps.read_boot_id()
         if self._folder is None:
             return
-        memory = StoredEventState()
+        stored = StoredEventState()
         try:
-            memory = load_event_state(self._folder)
+            stored = load_event_state(self._folder)
         except NewerEventState as error:
-            self._warn(f"{self._folder}: event state is from a newer esnode version ({error}); new "
-"events will not be persisted")  # fmt: skip
+            self._warn(
+                f"{self._folder}: event state is from a newer esnode version ({error}); new "
+                "events will not be persisted"
+            )
             self._folder = None
             return
         except InvalidEventState as error:
@@ -247,16 +261,18 @@ f"{', '.join(meant[:4])}{' ...' if len(meant) > 4 else ''}")  # fmt: skip
             set_aside(self._folder)
         except OSError as error:
             self._warn(f"{self._folder}: {error.strerror}")
-        if memory == StoredEventState():
+        if stored == StoredEventState():
+            # Without a stored state, new IDs must still not overwrite earlier recordings.
             newest = flight_files.newest_id(self._folder) if self._folder.is_dir() else 0
-            memory = StoredEventState(state=EventTrackerState(next_id=newest + 1))
-        self._persisted = self._served = memory
-        self._tracker = EventTracker(memory.state)
-        if memory.boot_id != self._boot_id:
+            stored = StoredEventState(state=EventTrackerState(next_id=newest + 1))
+        self._persisted = stored
+        self._served = stored
+        self._tracker = EventTracker(stored.state)
+        if stored.boot_id != self._boot_id:
             self._tracker.settle_all()
-        self._log.position = memory.position
-        self._log.gaps_total = memory.gaps_total
-        self._log.lost_messages_total = memory.lost_messages_total
+        self._log.position = stored.position
+        self._log.gaps_total = stored.gaps_total
+        self._log.lost_messages_total = stored.lost_messages_total
 
     async def _persist_loop(self) -> None:
         while True:
@@ -268,33 +284,34 @@ f"{', '.join(meant[:4])}{' ...' if len(meant) > 4 else ''}")  # fmt: skip
 
     async def _persist(self) -> None:
         """Persist any changes, then export them."""
-        flights, self._flights = self._flights[-FLIGHTS_AT_ONCE:], []
-        memory = StoredEventState(
+        flights = self._flights[-FLIGHTS_AT_ONCE:]
+        self._flights = []
+        stored = StoredEventState(
             boot_id=self._boot_id,
             position=self._log.position,
             gaps_total=self._log.gaps_total,
             lost_messages_total=self._log.lost_messages_total,
             state=self._tracker.keep(),
         )
-        if self._folder is not None and (flights or memory != self._persisted):
+        if self._folder is not None and (flights or stored != self._persisted):
             await trio.to_thread.run_sync(
                 self._write,
                 self._folder,
-                memory,
+                stored,
                 flights,
                 abandon_on_cancel=True,
                 limiter=self._writer,
             )
-        self._served = memory
+        self._served = stored
 
     def _write(
-        self, folder: Path, memory: StoredEventState, flights: list[FlightRecording]
+        self, folder: Path, stored: StoredEventState, flights: list[FlightRecording]
     ) -> None:
         """Write the state and recordings. Runs in a thread."""
         self._boot_id = self._deps.read_boot_id()  # a simulated machine can reboot
         try:
-            save_event_state(folder, replace(memory, boot_id=self._boot_id))
-            self._persisted = memory
+            save_event_state(folder, replace(stored, boot_id=self._boot_id))
+            self._persisted = stored
             while flights:
                 flight_files.save_recording(folder, flights[0])
                 flights.pop(0)

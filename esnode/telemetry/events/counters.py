@@ -56,22 +56,25 @@ class EventCounters:
 
     def rename(self, old: str, new: str) -> None:
         """Merge the counts of a PCI address into those of the GPU's UUID."""
-        for subject in [subject for subject in self._counts if subject[0] == old]:
-            moved = self._counts.pop(subject)
-            target = (new, *subject[1:])
-            there = self._counts.get(target)
-            self._counts[target] = replace(
-                moved,
-                device=new,
-                events_total=moved.events_total + (there.events_total if there else 0),
-                last_at_unix_seconds=max(
-                    moved.last_at_unix_seconds, there.last_at_unix_seconds if there else 0.0
-                ),
-            )
+        for count in [count for count in self._counts.values() if count.device == old]:
+            del self._counts[count.subject]
+            moved = replace(count, device=new)
+            self._counts[moved.subject] = _merged(moved, self._counts.get(moved.subject))
 
     def counts(self) -> tuple[EventCount, ...]:
         """Return all counts in order of first occurrence."""
         return tuple(self._counts.values())
+
+
+def _merged(count: EventCount, other: EventCount | None) -> EventCount:
+    """Add another counter's occurrences to a counter."""
+    other_total = other.events_total if other else 0
+    other_last_at = other.last_at_unix_seconds if other else 0.0
+    return replace(
+        count,
+        events_total=count.events_total + other_total,
+        last_at_unix_seconds=max(count.last_at_unix_seconds, other_last_at),
+    )
 
 
 def xid_counts(counts: Iterable[EventCount]) -> list[EventCount]:
@@ -88,19 +91,12 @@ def event_counts(counts: Iterable[EventCount], *, of_gpus: bool) -> list[EventCo
     """Sum counts over codes: GPU events by device and kind, or node events by kind."""
     merged: dict[tuple[str, str], EventCount] = {}
     for count in counts:
-        if (count.kind in NODE_EVENT_KINDS) == of_gpus:
+        is_of_gpu = count.kind not in NODE_EVENT_KINDS
+        if is_of_gpu != of_gpus:
             continue
-        key = (count.device if of_gpus else "", count.kind)
-        there = merged.get(key)
-        merged[key] = replace(
-            count,
-            device=key[0],
-            code=None,
-            events_total=count.events_total + (there.events_total if there else 0),
-            last_at_unix_seconds=max(
-                count.last_at_unix_seconds, there.last_at_unix_seconds if there else 0.0
-            ),
-        )
+        device = count.device if of_gpus else ""
+        key = (device, count.kind)
+        merged[key] = _merged(replace(count, device=device, code=None), merged.get(key))
     return list(merged.values())
 
 

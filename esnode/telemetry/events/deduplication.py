@@ -73,9 +73,11 @@ class EventDeduplicator:
 
     def rename(self, old: str, new: str) -> None:
         """Move occurrences from a PCI address to the GPU's UUID."""
-        for subject in [subject for subject in self._recent if subject[0] == old]:
-            for occurrence in self._recent.pop(subject):
-                occurrence.subject = (new, *subject[1:])
+        for device, kind, code in list(self._recent):
+            if device != old:
+                continue
+            for occurrence in self._recent.pop((device, kind, code)):
+                occurrence.subject = (new, kind, code)
                 self.add(occurrence)
 
     def kept(self) -> Iterator[Occurrence]:

@@ -79,15 +79,15 @@ class FlightRecorder:
             samples.append(_sample(state, snapshot.power.node, now))
         for uuid, samples in self._samples.items():
             flight = self._open.get(uuid)
-            begins = now if flight is None else flight.began_at_unix_seconds
-            while samples and samples[0].at_unix_seconds < begins - BEFORE_SECONDS:
+            start = now if flight is None else flight.began_at_unix_seconds
+            while samples and samples[0].at_unix_seconds < start - BEFORE_SECONDS:
                 samples.popleft()
-        over = [
+        completed = [
             recording
             for recording in self._open.values()
             if now - recording.began_at_unix_seconds >= AFTER_SECONDS
         ]
-        return tuple(self._end(recording) for recording in over)
+        return tuple(self._end(recording) for recording in completed)
 
     def begin(self, event_id: int, gpu: str, now: float) -> FlightRecording | None:
         """Start a recording; ``None`` if the GPU is unknown or is already being recorded."""

@@ -47,19 +47,19 @@ def read_message(text: str, at_unix_seconds: float) -> Finding | None:
 
 
 def _xid(match: Found, at: float) -> EventReport:
-    rest = match[3] or ""
+    address, code, rest = match.groups("")
     process = ""
-    who = _PROCESS.match(rest)
-    if who is not None:
-        rest = rest[who.end() :]
-        if who[1].isdigit():
-            process = f"{who[2]} (pid {who[1]})" if who[2] else f"pid {who[1]}"
+    if named := _PROCESS.match(rest):
+        rest = rest[named.end() :]
+        pid, name = named.groups()
+        if pid.isdigit():
+            process = f"{name} (pid {pid})" if name else f"pid {pid}"
     return EventReport(
         source=KERNEL_LOG,
         kind=XID,
         at_unix_seconds=at,
-        device=short_address(match[1]),
-        code=int(match[2]),
+        device=short_address(address),
+        code=int(code),
         text=rest.strip()[:TEXT_CHARACTERS_MAX],
         process=process,
     )
@@ -96,15 +96,15 @@ def _sxid(match: Found, at: float) -> EventReport:
     )
 
 
-def _naming(match: Found, at: float) -> GpuAddressMapping:
+def _address_mapping(match: Found, at: float) -> GpuAddressMapping:
     return GpuAddressMapping(address=short_address(match[1]), uuid=match[2])
 
 
-def _loaded(found: Found, at: float) -> DriverLoaded:
+def _driver_loaded(match: Found, at: float) -> DriverLoaded:
     return DriverLoaded(at_unix_seconds=at)
 
 
-def _plain(kind: str) -> Callable[[Found, float], EventReport]:
+def _of_node(kind: str) -> Callable[[Found, float], EventReport]:
     """Return a factory for node-wide reports of this kind."""
 
     def make(match: Found, at: float) -> EventReport:
@@ -131,42 +131,47 @@ def _of_device(kind: str) -> Callable[[Found, float], EventReport]:
     return make
 
 
-def _killed(match: Found, at: float) -> EventReport:
+def _oom_kill(match: Found, at: float) -> EventReport:
+    pid, name = match.groups()
     return EventReport(
         source=KERNEL_LOG,
         kind="oom_kill",
         at_unix_seconds=at,
         text=match.string[:300],
-        process=f"{match[2]} (pid {match[1]})",
+        process=f"{name} (pid {pid})",
     )
 
 
-def _hung(match: Found, at: float) -> EventReport:
+def _hung_task(match: Found, at: float) -> EventReport:
+    name, pid = match.groups()
     return EventReport(
         source=KERNEL_LOG,
         kind="hung_task",
         at_unix_seconds=at,
         text=match.string[:300],
-        process=f"{match[1]} (pid {match[2]})",
+        process=f"{name} (pid {pid})",
     )
 
 
 def _bus_error(match: Found, at: float) -> EventReport:
     is_corrected = match[1].startswith("Correct")  # newer kernels say "Correctable"
-    return _of_device("pcie_corrected" if is_corrected else "pcie_uncorrected")(match, at)
+    kind = "pcie_corrected" if is_corrected else "pcie_uncorrected"
+    return _of_device(kind)(match, at)
 
 
 def _memory_error(match: Found, at: float) -> EventReport:
-    return _plain("memory_corrected" if match[1] == "CE" else "memory_uncorrected")(match, at)
+    kind = "memory_corrected" if match[1] == "CE" else "memory_uncorrected"
+    return _of_node(kind)(match, at)
 
 
 def _firmware_report(match: Found, at: float) -> EventReport | None:
-    return None if match[1] in ("corrected", "info") else _plain("hardware_error")(match, at)
+    return None if match[1] in ("corrected", "info") else _of_node("hardware_error")(match, at)
 
 
 def _bank_status(match: Found, at: float) -> EventReport:
     is_corrected = not int(match[1], 16) & _UNCORRECTED_OR_DEFERRED
-    return _plain("machine_check_corrected" if is_corrected else "machine_check")(match, at)
+    kind = "machine_check_corrected" if is_corrected else "machine_check"
+    return _of_node(kind)(match, at)
 
 
 def _echo(make: Callable[[Found, float], EventReport]) -> Make:
@@ -186,7 +191,7 @@ _INIT_FAILED = _echo(_of_device("gpu_init_failed"))
 _RESET_FAILED = _echo(_of_device("gpu_reset_failed"))
 _UNRESPONSIVE = _echo(_of_device("gpu_unresponsive"))
 _GPU_ERROR = _echo(_of_device("gpu_hardware_error"))
-_MACHINE_CHECK = _plain("machine_check")
+_MACHINE_CHECK = _of_node("machine_check")
 
 _DRIVER_FORMS: tuple[tuple[str, Make], ...] = (
     # Messages that quote a process name come first, so that the name cannot match a fatal form.
@@ -218,14 +223,14 @@ _DRIVER_FORMS: tuple[tuple[str, Make], ...] = (
 
 _FORMS: tuple[tuple[str | tuple[str, ...], str, Make], ...] = (
     ("NVRM: Xid", rf"NVRM: Xid \((?:PCI:)?{_ADDRESS}{_INSTANCE}\): (\d{{1,6}})(?:, (.*))?", _xid),
-    ("NVRM: GPU at", rf"NVRM: GPU at (?:PCI:)?{_ADDRESS}: (GPU-[0-9a-fA-F-]{{36}})", _naming),
-    ("NVRM: loading", r"NVRM: loading NVIDIA ", _loaded),
+    ("NVRM: GPU at", rf"NVRM: GPU at (?:PCI:)?{_ADDRESS}: (GPU-[0-9a-fA-F-]{{36}})", _address_mapping),
+    ("NVRM: loading", r"NVRM: loading NVIDIA ", _driver_loaded),
     ("NVRM:", r"NVRM: .{0,200}has fallen off the bus", _fell_off),
     ("NVRM: The NVIDIA GPU", rf"NVRM: The NVIDIA GPU {_ADDRESS}.{{0,200}}fallen off the bus", _fell_off),
     ("nvidia-", rf"nvidia-nvswitch\d+: SXid \(PCI:{_ADDRESS}\): (\d{{1,6}}), (.*)", _sxid),
-    ("Out of memory: Kill", r"Out of memory: Kill(?:ed)? process (\d{1,10}) \((.{0,40}?)\)", _killed),
-    ("Memory cgroup", r"Memory cgroup out of memory: Kill(?:ed)? process (\d{1,10}) \((.{0,40}?)\)", _killed),
-    ("INFO: task", r"INFO: task (.{1,40}):(\d{1,10}) blocked for more than \d+ seconds", _hung),
+    ("Out of memory: Kill", r"Out of memory: Kill(?:ed)? process (\d{1,10}) \((.{0,40}?)\)", _oom_kill),
+    ("Memory cgroup", r"Memory cgroup out of memory: Kill(?:ed)? process (\d{1,10}) \((.{0,40}?)\)", _oom_kill),
+    ("INFO: task", r"INFO: task (.{1,40}):(\d{1,10}) blocked for more than \d+ seconds", _hung_task),
     (("mce: ", "[Hardware"), r"(?:mce: )?\[Hardware Error\]: CPU \d+: Machine Check: \w+ Bank \d+: ([0-9a-f]{16})\b", _bank_status),
     (("mce: ", "[Hardware"), r"(?:mce: )?\[Hardware Error\]: CPU \d+: Machine Check", _MACHINE_CHECK),
     ("mce: ", r"mce: \[Hardware Error\]: Machine check: ", _MACHINE_CHECK),
@@ -235,15 +240,15 @@ _FORMS: tuple[tuple[str | tuple[str, ...], str, Make], ...] = (
     ("SError", r"SError Interrupt on CPU", _MACHINE_CHECK),
     ("Internal error", r"Internal error: synchronous (?:external abort|parity or ECC error)", _MACHINE_CHECK),
     ("Kernel panic", r"Kernel panic - not syncing: .{0,60}(?:[Mm]achine check|SError|broadcast exception)", _MACHINE_CHECK),
-    ("Kernel panic", r"Kernel panic - not syncing: .{0,20}Fatal hardware error", _plain("hardware_error")),
+    ("Kernel panic", r"Kernel panic - not syncing: .{0,20}Fatal hardware error", _of_node("hardware_error")),
     # All ones is a failed read of the register, for which some kernels print every reason.
-    ("x86/amd: ", r"x86/amd: Previous system reset reason \[(?!0xf{8})\w+\]: .{0,40}(?:thermal|uncorrected error|parity error)", _echo(_plain("hardware_reset"))),
-    ("nvme ", r"nvme nvme\d+: (?:controller is down|Device not ready; aborting|Disabling device after|Removing after probe failure)", _echo(_plain("device_failed"))),
-    ("mlx5_core ", r"mlx5_core \S+ .{0,60}(?:health compromised|Fatal error \d+ detected|health recovery failed)", _echo(_plain("device_failed"))),
-    ("NMI: ", r"NMI: (?:PCI system error|IOCK error)", _plain("hardware_error")),
-    (("watchdog: ", "NMI watchdog: ", "Watchdog "), r".{0,50}(?:detected hard LOCKUP|BUG: soft lockup)", _plain("cpu_lockup")),
-    ("mce: ", r"mce: Uncorrected hardware memory error", _echo(_plain("memory_uncorrected"))),
-    ("Memory failure", r"Memory failure: 0x\w+: (?:recovery action|Sending SIGBUS|Killing)", _echo(_plain("memory_uncorrected"))),
+    ("x86/amd: ", r"x86/amd: Previous system reset reason \[(?!0xf{8})\w+\]: .{0,40}(?:thermal|uncorrected error|parity error)", _echo(_of_node("hardware_reset"))),
+    ("nvme ", r"nvme nvme\d+: (?:controller is down|Device not ready; aborting|Disabling device after|Removing after probe failure)", _echo(_of_node("device_failed"))),
+    ("mlx5_core ", r"mlx5_core \S+ .{0,60}(?:health compromised|Fatal error \d+ detected|health recovery failed)", _echo(_of_node("device_failed"))),
+    ("NMI: ", r"NMI: (?:PCI system error|IOCK error)", _of_node("hardware_error")),
+    (("watchdog: ", "NMI watchdog: ", "Watchdog "), r".{0,50}(?:detected hard LOCKUP|BUG: soft lockup)", _of_node("cpu_lockup")),
+    ("mce: ", r"mce: Uncorrected hardware memory error", _echo(_of_node("memory_uncorrected"))),
+    ("Memory failure", r"Memory failure: 0x\w+: (?:recovery action|Sending SIGBUS|Killing)", _echo(_of_node("memory_uncorrected"))),
     ("EDAC ", r"EDAC \S{1,20}: \d+ (CE|UE) ", _memory_error),
     (("{", "[Hardware"), r"(?:\{\d+\})?\[Hardware Error\]: event severity: (\w+)", _firmware_report),
     ("", r"\S{1,40} [0-9a-f:.]{7,16}: (?:AER: )?PCIe Bus Error: severity=(\w+)", _bus_error),

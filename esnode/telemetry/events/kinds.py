@@ -15,8 +15,10 @@ from esnode.telemetry.events.xids import (
     read_action,
 )
 
-_FATAL, _DEGRADED = Severity.FATAL, Severity.DEGRADED
-_APPLICATION, _INFO = Severity.APPLICATION, Severity.INFO
+_FATAL = Severity.FATAL
+_DEGRADED = Severity.DEGRADED
+_APPLICATION = Severity.APPLICATION
+_INFO = Severity.INFO
 
 _PLAIN: dict[str, tuple[str, Severity, Remedy]] = {
     "ecc_single_bit": ("single-bit ECC error, corrected", _INFO, Remedy.NOTHING),
@@ -79,13 +81,12 @@ def explain(signature: EventSignature) -> EventExplanation:
         return explain_xid(RECOVERY_ACTION_CHANGED) if code is None else explain_action(code)
     if signature.kind == SXID and code is not None:
         meaning = explain_sxid(code)
+        # The message's own word for the severity corrects the catalogue's.
         is_harmless = signature.text.lower().startswith(("non-fatal", "nonfatal"))
         if is_harmless and meaning.severity is Severity.APPLICATION:
             return replace(meaning, severity=Severity.INFO, remedy=Remedy.NOTHING)
-        if signature.text.lower().startswith("fatal") and meaning.severity in (
-            _INFO,
-            Severity.UNKNOWN,
-        ):
+        is_fatal = signature.text.lower().startswith("fatal")
+        if is_fatal and meaning.severity in (Severity.INFO, Severity.UNKNOWN):
             return replace(meaning, severity=_DEGRADED, remedy=Remedy.CONTACT_MAKER)
         return meaning
     name, severity, remedy = _PLAIN.get(

@@ -77,10 +77,10 @@ def read_link_report(text: str) -> LinkReport | None:
     match = _LINE.search(text)
     if match is None:
         return None
-    unit, word, link, interrupt, status = match.groups()
+    unit, fatality, link, interrupt, status = match.groups()
     return LinkReport(
         unit=unit,
-        is_fatal=word == "Fatal",
+        is_fatal=fatality == "Fatal",
         link=None if link is None or int(link) < 0 else int(link),
         sub_code=None if interrupt is None else int(interrupt, 16) >> 20 & 0x3F,
         status=None if status is None else int(status, 16),
@@ -111,7 +111,8 @@ def explain_link(code: int, text: str) -> EventExplanation:
 
 
 def _remedy(report: LinkReport) -> Remedy:
-    unit, status = report.unit, report.status or 0
+    unit = report.unit
+    status = report.status or 0
     if _is_link_down(unit):
         is_orderly = report.sub_code in _ORDERLY_CAUSES
         return Remedy.NOTHING if is_orderly else Remedy.RESET_GPU
@@ -121,12 +122,12 @@ def _remedy(report: LinkReport) -> Remedy:
         return Remedy.RESET_GPU if status in _MANAGEMENT_RESETS else Remedy.NOTHING
     if unit == "NETIR_BER_EVENT":
         return Remedy.CHECK_CABLES
-    bare = re.sub(r"_PIPE\d$", "", unit)
-    if status & _RESET_BITS.get(bare, 0):
+    base_unit = re.sub(r"_PIPE\d$", "", unit)
+    if status & _RESET_BITS.get(base_unit, 0):
         return Remedy.RESET_GPU
-    if status & _FOLLOW_BITS.get(bare, 0):
+    if status & _FOLLOW_BITS.get(base_unit, 0):
         return Remedy.FOLLOW_RECOVERY_ACTION
-    is_known = bare in _RESET_BITS or not report.is_fatal
+    is_known = base_unit in _RESET_BITS or not report.is_fatal
     return Remedy.NOTHING if is_known else Remedy.FOLLOW_RECOVERY_ACTION
 
 

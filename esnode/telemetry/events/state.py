@@ -93,7 +93,13 @@ class EventTrackerState:
 
 
 class EventTracker:
-    """Tracks a node's event history, counters and unresolved GPU faults."""
+    """Tracks a node's event history, counters and unresolved GPU faults.
+
+    A report passes three stages. `EventDeduplicator` drops it if another source has reported the
+    same occurrence. `EventCounters` counts it. It then joins the latest event of its subject, or
+    starts a new one, which may open a fault. A GPU is known by its PCI address until its UUID is
+    learned.
+    """
 
     def __init__(self, kept: EventTrackerState | None = None) -> None:
         """Restore the persisted state, if given."""
@@ -118,13 +124,13 @@ class EventTracker:
         for finding in findings:
             match finding:
                 case EventReport():
-                    event = self._report(finding)
+                    event = self._apply_report(finding)
                     if event is not None:
                         new_events.append(event)
                 case GpuAddressMapping(address=address, uuid=uuid):
                     self.name(address, uuid)
                 case DriverLoaded(at_unix_seconds=at):
-                    self._settle_before(at)
+                    self._clear_faults_before(at)
         self._deduplicator.forget(now)
         return tuple(self._events.get(event.id, event) for event in new_events)
 
@@ -151,10 +157,10 @@ class EventTracker:
         fault = self._faults.get(device)
         if fault is None:
             return
-        least = fault.energy_joules
-        if least is None:  # no reading at the time of the fault
-            least = IDLE_WATTS * (now - max(fault.at_unix_seconds, self._booted_at))
-        if energy_joules < least:
+        joules_min = fault.energy_joules
+        if joules_min is None:  # no reading at the time of the fault
+            joules_min = IDLE_WATTS * (now - max(fault.at_unix_seconds, self._booted_at))
+        if energy_joules < joules_min:
             self.settle(device)
         elif fault.energy_joules is None:
             self._faults[device] = replace(fault, energy_joules=energy_joules)
@@ -189,18 +195,19 @@ class EventTracker:
             occurrences=tuple(self._deduplicator.kept()),
         )
 
-    def _report(self, report: EventReport) -> HardwareEvent | None:
+    def _apply_report(self, report: EventReport) -> HardwareEvent | None:
+        """Count and list a report. Return its event only if that is new."""
         device = self._names.get(report.device, report.device)
         subject = (device, report.kind, report.code)
         known = self._deduplicator.find(report, subject)
-        event_id = self._echoed(device, subject) if known is None and report.is_echo else 0
+        event_id = self._echoed_event_id(device, subject) if known is None and report.is_echo else 0
         if known is not None or event_id:
-            self._confirm(known.event_id if known else event_id, report)
+            self._merge_duplicate(known.event_id if known else event_id, report)
             return None
         self._counters.add(subject, report.at_unix_seconds)
         if report.kind in QUIET_KINDS:
             return None
-        event, is_new = self._list(device, report)
+        event, is_new = self._add_to_history(device, report)
         self._deduplicator.add(
             Occurrence(
                 subject=subject,
@@ -212,12 +219,14 @@ class EventTracker:
         self._update_faults(event)
         return event if is_new else None
 
-    def _echoed(self, device: str, subject: Subject) -> int:
+    def _echoed_event_id(self, device: str, subject: Subject) -> int:
         """Return the ID of the event that an echo repeats during an open fault, or 0."""
-        fault, last = self._faults.get(device), self._latest.get(subject, 0)
+        fault = self._faults.get(device)
+        last = self._latest.get(subject, 0)
         return last if fault is not None and last >= fault.event_id else 0
 
-    def _list(self, device: str, report: EventReport) -> tuple[HardwareEvent, bool]:
+    def _add_to_history(self, device: str, report: EventReport) -> tuple[HardwareEvent, bool]:
+        """Add a report to the event that it repeats, or to a new one. Return which it was."""
         subject = (device, report.kind, report.code)
         at = report.at_unix_seconds
         last = self._events.get(self._latest.get(subject, 0))
@@ -226,7 +235,7 @@ class EventTracker:
                 last,
                 last_at_unix_seconds=at,
                 events_total=last.events_total + 1,
-                sources=_with(last.sources, report.source),
+                sources=_with_source(last.sources, report.source),
                 text=report.text or last.text,
                 process=report.process or last.process,
             )
@@ -248,28 +257,32 @@ class EventTracker:
         self._events[event.id] = event
         self._latest[subject] = event.id
         while len(self._events) > RETAINED_EVENTS:
-            gone = self._events.pop(next(iter(self._events)))
-            gone_subject = (gone.device, gone.kind, gone.code)
-            if self._latest.get(gone_subject) == gone.id:
-                del self._latest[gone_subject]
+            oldest = self._events.pop(next(iter(self._events)))
+            oldest_subject = (oldest.device, oldest.kind, oldest.code)
+            if self._latest.get(oldest_subject) == oldest.id:
+                del self._latest[oldest_subject]
         return event, True
 
-    def _confirm(self, event_id: int, report: EventReport) -> None:
+    def _merge_duplicate(self, event_id: int, report: EventReport) -> None:
         """Merge additional details from a duplicate report into its event."""
         event = self._events.get(event_id)
         if event is None:
             return
         self._events[event.id] = replace(
             event,
-            sources=_with(event.sources, report.source),
+            sources=_with_source(event.sources, report.source),
             text=event.text or report.text,
             process=event.process or report.process,
             address=event.address or (report.device if ":" in report.device else ""),
         )
+        # The text can carry the sub-code that decides the remedy.
         if not event.text and report.text:
             self._update_faults(self._events[event.id])
 
     def _update_faults(self, event: HardwareEvent) -> None:
+        """Open, replace or clear the GPU's fault. No later fault replaces one that needs
+        a reboot.
+        """
         if not event.device or event.last_at_unix_seconds < self._booted_at:
             return
         if recovery_action(EventSignature(kind=event.kind, code=event.code, text=event.text)) == 0:
@@ -290,7 +303,8 @@ class EventTracker:
             energy_joules=self._energies.get(event.device),
         )
 
-    def _settle_before(self, at_unix_seconds: float) -> None:
+    def _clear_faults_before(self, at_unix_seconds: float) -> None:
+        """Clear the faults that a driver load at this time has repaired."""
         for fault in list(self._faults.values()):
             probed_seconds = PROBE_SECONDS if fault.remedy in _REBOOT_REMEDIES else 0.0
             if fault.at_unix_seconds <= at_unix_seconds - probed_seconds:
@@ -301,7 +315,8 @@ def title_of(event: HardwareEvent) -> str:
     """Return the event's name, with its Xid or SXid number if it has one."""
     name = event.meaning.name
     if event.kind in ("xid", "sxid"):
-        return f"{'Xid' if event.kind == 'xid' else 'SXid'} {event.code} ({name})"
+        prefix = "Xid" if event.kind == "xid" else "SXid"
+        return f"{prefix} {event.code} ({name})"
     return name
 
 
@@ -313,5 +328,5 @@ def _is_same(last: HardwareEvent, report: EventReport) -> bool:
     return explain(signature) == last.meaning
 
 
-def _with(sources: tuple[str, ...], source: str) -> tuple[str, ...]:
+def _with_source(sources: tuple[str, ...], source: str) -> tuple[str, ...]:
     return sources if source in sources else (*sources, source)

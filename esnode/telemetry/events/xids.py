@@ -13,14 +13,24 @@ from esnode.telemetry.events.remedies import EventExplanation, Remedy, Severity
 FELL_OFF_BUS = 79
 RECOVERY_ACTION_CHANGED = 154
 
-_FATAL, _DEGRADED = Severity.FATAL, Severity.DEGRADED
-_APPLICATION, _INFO = Severity.APPLICATION, Severity.INFO
-_NOTHING, _RESTART, _CHECK = Remedy.NOTHING, Remedy.RESTART_PROGRAM, Remedy.CHECK_PROGRAM
-_RESET, _REBOOT, _MAKER = Remedy.RESET_GPU, Remedy.REBOOT_NODE, Remedy.CONTACT_MAKER
-_DRAIN, _FOLLOW = Remedy.DRAIN_AND_RESET, Remedy.FOLLOW_RECOVERY_ACTION
-_DIAGNOSE, _UPDATE = Remedy.FIELD_DIAGNOSTICS, Remedy.UPDATE_SOFTWARE
+# Short names for the table below.
+_FATAL = Severity.FATAL
+_DEGRADED = Severity.DEGRADED
+_APPLICATION = Severity.APPLICATION
+_INFO = Severity.INFO
+_NOTHING = Remedy.NOTHING
+_RESTART = Remedy.RESTART_PROGRAM
+_CHECK = Remedy.CHECK_PROGRAM
+_RESET = Remedy.RESET_GPU
+_REBOOT = Remedy.REBOOT_NODE
+_VENDOR = Remedy.CONTACT_MAKER
+_DRAIN = Remedy.DRAIN_AND_RESET
+_FOLLOW = Remedy.FOLLOW_RECOVERY_ACTION
+_DIAGNOSE = Remedy.FIELD_DIAGNOSTICS
+_UPDATE = Remedy.UPDATE_SOFTWARE
 
 Row = tuple[int, str, Severity, Remedy, Remedy | None, str]
+"""(code, name, severity, remedy, remedy if it recurs, description)."""
 
 _ENGINES: tuple[tuple[str, tuple[int, ...]], ...] = (
     ("copy engine", (39, 40, 41, 70, 71, 72, 75, 76, 77, 85, *range(126, 136))),
@@ -31,84 +41,84 @@ _ENGINES: tuple[tuple[str, tuple[int, ...]], ...] = (
 """Engine types that have one Xid per instance."""
 
 _ROWS: tuple[Row, ...] = (
-    (8, "GPU stopped processing", _APPLICATION, _RESTART, _MAKER, "A channel made no progress and was terminated."),
+    (8, "GPU stopped processing", _APPLICATION, _RESTART, _VENDOR, "A channel made no progress and was terminated."),
     (11, "invalid command stream", _APPLICATION, _RESTART, _CHECK, "The GPU received unrecognized commands."),
     (13, "graphics engine exception", _APPLICATION, _RESTART, _CHECK, "A kernel performed an illegal operation, usually an out-of-bounds access. Suspect the hardware if it recurs on one GPU with applications that work elsewhere."),
-    (16, "display engine hung", _DEGRADED, _MAKER, None, "Older GPUs: the display engine is not responding."),
-    (18, "bus mastering disabled", _DEGRADED, _REBOOT, _MAKER, "Older GPUs: the device cannot access host memory."),
-    (24, "semaphore timeout", _APPLICATION, _RESTART, _MAKER, "Older GPUs: waiting for a GPU semaphore timed out."),
+    (16, "display engine hung", _DEGRADED, _VENDOR, None, "Older GPUs: the display engine is not responding."),
+    (18, "bus mastering disabled", _DEGRADED, _REBOOT, _VENDOR, "Older GPUs: the device cannot access host memory."),
+    (24, "semaphore timeout", _APPLICATION, _RESTART, _VENDOR, "Older GPUs: waiting for a GPU semaphore timed out."),
     (25, "illegal command stream", _APPLICATION, _RESTART, _CHECK, "The GPU received illegal commands."),
     (31, "memory page fault", _APPLICATION, _RESTART, _CHECK, "An application accessed an unmapped address. Usually an application bug, rarely a driver or hardware fault."),
     (32, "corrupted command stream", _APPLICATION, _RESTART, _CHECK, "Commands were corrupted by the application or on the PCIe bus."),
     (37, "firmware error", _INFO, _NOTHING, _CHECK, "The context switch firmware received an unknown call."),
-    (38, "firmware watchdog", _INFO, _NOTHING, _MAKER, "The context switch firmware timed out."),
-    (43, "GPU stopped processing", _APPLICATION, _NOTHING, _MAKER, "An application faulted and was terminated; the GPU remains usable."),
-    (44, "fault while switching contexts", _APPLICATION, _NOTHING, _MAKER, "The graphics engine faulted during a context switch."),
-    (45, "cleanup after another error", _APPLICATION, _NOTHING, _MAKER, "GPU work was aborted because the application exited or an earlier Xid terminated it."),
-    (46, "GPU stopped processing", _FATAL, _RESET, _MAKER, "The GPU timed out processing submitted work."),
+    (38, "firmware watchdog", _INFO, _NOTHING, _VENDOR, "The context switch firmware timed out."),
+    (43, "GPU stopped processing", _APPLICATION, _NOTHING, _VENDOR, "An application faulted and was terminated; the GPU remains usable."),
+    (44, "fault while switching contexts", _APPLICATION, _NOTHING, _VENDOR, "The graphics engine faulted during a context switch."),
+    (45, "cleanup after another error", _APPLICATION, _NOTHING, _VENDOR, "GPU work was aborted because the application exited or an earlier Xid terminated it."),
+    (46, "GPU stopped processing", _FATAL, _RESET, _VENDOR, "The GPU timed out processing submitted work."),
     (48, "double-bit ECC error", _FATAL, _DRAIN, _DIAGNOSE, "Uncorrectable memory error. If accompanied by Xid 63, the row is remapped at the next reset."),
-    (54, "power cable missing", _DEGRADED, Remedy.CHECK_CABLES, _MAKER, "The board has no auxiliary power."),
+    (54, "power cable missing", _DEGRADED, Remedy.CHECK_CABLES, _VENDOR, "The board has no auxiliary power."),
     (60, "video processor exception", _APPLICATION, _RESTART, _UPDATE, "The security and video processor refused a command."),
-    (61, "microcontroller breakpoint", _FATAL, _RESET, _MAKER, "Older GPUs: the power management controller stopped."),
-    (62, "microcontroller halt", _FATAL, _RESET, _MAKER, "The power management controller has halted."),
+    (61, "microcontroller breakpoint", _FATAL, _RESET, _VENDOR, "Older GPUs: the power management controller stopped."),
+    (62, "microcontroller halt", _FATAL, _RESET, _VENDOR, "The power management controller has halted."),
     (63, "row remapping pending", _DEGRADED, _NOTHING, None, "A faulty row or page was recorded and will be remapped at the next reset. The GPU remains usable."),
-    (64, "row remapping failed", _FATAL, _RESET, _MAKER, "A faulty row or page could not be recorded; the board may have no spare rows left."),
+    (64, "row remapping failed", _FATAL, _RESET, _VENDOR, "A faulty row or page could not be recorded; the board may have no spare rows left."),
     (66, "illegal access by the driver", _INFO, _NOTHING, _UPDATE, "The driver made an illegal register access."),
-    (67, "illegal access by the driver", _INFO, _NOTHING, _MAKER, "The driver made an illegal register access."),
+    (67, "illegal access by the driver", _INFO, _NOTHING, _VENDOR, "The driver made an illegal register access."),
     (69, "graphics class error", _APPLICATION, _RESTART, _CHECK, "An application put the graphics engine in an invalid state."),
-    (74, "NVLink error", _DEGRADED, _RESET, _MAKER, "A link to another GPU or switch failed. If the peer also reports errors, investigate it first."),
+    (74, "NVLink error", _DEGRADED, _RESET, _VENDOR, "A link to another GPU or switch failed. If the peer also reports errors, investigate it first."),
     (78, "vGPU failed to start", _DEGRADED, _UPDATE, _UPDATE, "The host and guest drivers are incompatible."),
-    (FELL_OFF_BUS, "GPU has fallen off the bus", _FATAL, _REBOOT, _MAKER, "The GPU no longer responds over PCIe. Possible causes: power, seating, overheating or board failure."),
+    (FELL_OFF_BUS, "GPU has fallen off the bus", _FATAL, _REBOOT, _VENDOR, "The GPU no longer responds over PCIe. Possible causes: power, seating, overheating or board failure."),
     (80, "corrupted data sent to the GPU", _APPLICATION, _RESTART, _CHECK, "Commands did not match their checksum."),
-    (92, "many single-bit ECC errors", _DEGRADED, _NOTHING, _MAKER, "The rate of corrected memory errors is unusually high."),
-    (93, "InfoROM wear limit exceeded", _INFO, _NOTHING, _MAKER, "The InfoROM was written more often than planned."),
+    (92, "many single-bit ECC errors", _DEGRADED, _NOTHING, _VENDOR, "The rate of corrected memory errors is unusually high."),
+    (93, "InfoROM wear limit exceeded", _INFO, _NOTHING, _VENDOR, "The InfoROM was written more often than planned."),
     (94, "contained memory error", _APPLICATION, _RESTART, None, "An uncorrectable memory error affected only one application. A reset remaps the row."),
-    (95, "uncontained memory error", _FATAL, _RESET, _MAKER, "An uncorrectable memory error may have affected all applications on the GPU."),
+    (95, "uncontained memory error", _FATAL, _RESET, _VENDOR, "An uncorrectable memory error may have affected all applications on the GPU."),
     (106, "test message", _INFO, _NOTHING, None, "Test message on the board's management bus."),
     (107, "test message", _INFO, _NOTHING, None, "Test message on the board's management bus."),
-    (109, "context switch timeout", _FATAL, _RESET, _MAKER, "The GPU could not switch out an application's context."),
+    (109, "context switch timeout", _FATAL, _RESET, _VENDOR, "The GPU could not switch out an application's context."),
     (110, "security fault", _FATAL, _RESET, _UPDATE, "The GPU's security processor detected a violation."),
     (119, "GSP RPC timeout", _FATAL, _RESET, _UPDATE, "The GPU System Processor did not respond to the driver in time. If a reset does not help, reboot the node."),
     (120, "GSP error", _FATAL, _RESET, _UPDATE, "The GPU's system processor has failed."),
-    (121, "chip-to-chip link error", _DEGRADED, _NOTHING, _MAKER, "Corrected errors occurred on the CPU-GPU link; a reset retrains it."),
+    (121, "chip-to-chip link error", _DEGRADED, _NOTHING, _VENDOR, "Corrected errors occurred on the CPU-GPU link; a reset retrains it."),
     (136, "link training failed", _FATAL, _RESET, Remedy.CHECK_CABLES, "An NVLink did not come up."),
     (137, "NVLink access refused", _APPLICATION, _NOTHING, _CHECK, "A peer GPU made an illegal access to this GPU's memory, usually because of an application bug on the peer."),
-    (140, "uncorrected ECC error", _FATAL, _RESET, _MAKER, "Memory errors prevented the driver from retiring the affected pages."),
-    (141, "fast path error", _INFO, _NOTHING, _MAKER, "A CUDA fast path failed; the slower path is used instead."),
-    (142, "video encoder error", _DEGRADED, _MAKER, None, "A video encoder failed."),
-    (143, "GPU initialization failed", _FATAL, _RESET, _MAKER, "The driver could not initialise the GPU."),
-    (144, "NVLink: SAW error", _DEGRADED, _FOLLOW, _MAKER, "NVLink 5 error on the memory side. Severity depends on the sub-code."),
-    (145, "NVLink: RLW error", _DEGRADED, _FOLLOW, _MAKER, "NVLink 5 error in handling remote requests. Severity depends on the sub-code."),
-    (146, "NVLink: TLW error", _DEGRADED, _FOLLOW, _MAKER, "NVLink 5 transport error. Severity depends on the sub-code."),
-    (147, "NVLink: TREX error", _INFO, _NOTHING, _MAKER, "NVLink 5 test unit error."),
-    (148, "NVLink: control error", _INFO, _NOTHING, _MAKER, "NVLink 5 link control error."),
+    (140, "uncorrected ECC error", _FATAL, _RESET, _VENDOR, "Memory errors prevented the driver from retiring the affected pages."),
+    (141, "fast path error", _INFO, _NOTHING, _VENDOR, "A CUDA fast path failed; the slower path is used instead."),
+    (142, "video encoder error", _DEGRADED, _VENDOR, None, "A video encoder failed."),
+    (143, "GPU initialization failed", _FATAL, _RESET, _VENDOR, "The driver could not initialise the GPU."),
+    (144, "NVLink: SAW error", _DEGRADED, _FOLLOW, _VENDOR, "NVLink 5 error on the memory side. Severity depends on the sub-code."),
+    (145, "NVLink: RLW error", _DEGRADED, _FOLLOW, _VENDOR, "NVLink 5 error in handling remote requests. Severity depends on the sub-code."),
+    (146, "NVLink: TLW error", _DEGRADED, _FOLLOW, _VENDOR, "NVLink 5 transport error. Severity depends on the sub-code."),
+    (147, "NVLink: TREX error", _INFO, _NOTHING, _VENDOR, "NVLink 5 test unit error."),
+    (148, "NVLink: control error", _INFO, _NOTHING, _VENDOR, "NVLink 5 link control error."),
     (149, "NVLink: network port error", _DEGRADED, _FOLLOW, Remedy.CHECK_CABLES, "An NVLink 5 link changed state. The sub-code gives the cause."),
-    (150, "NVLink: management engine halt", _FATAL, _RESET, _MAKER, "The NVLink 5 management engine is not responding."),
-    (151, "key rotation error", _FATAL, Remedy.RESTART_MACHINE, _MAKER, "Confidential computing: the encryption keys could not be changed."),
-    (152, "accelerator memory error", _INFO, _NOTHING, _MAKER, "The deep learning accelerator used an address that is not mapped."),
-    (153, "accelerator timeout", _INFO, _NOTHING, _MAKER, "The deep learning accelerator took too long."),
+    (150, "NVLink: management engine halt", _FATAL, _RESET, _VENDOR, "The NVLink 5 management engine is not responding."),
+    (151, "key rotation error", _FATAL, Remedy.RESTART_MACHINE, _VENDOR, "Confidential computing: the encryption keys could not be changed."),
+    (152, "accelerator memory error", _INFO, _NOTHING, _VENDOR, "The deep learning accelerator used an address that is not mapped."),
+    (153, "accelerator timeout", _INFO, _NOTHING, _VENDOR, "The deep learning accelerator took too long."),
     (RECOVERY_ACTION_CHANGED, "recovery action changed", _INFO, _NOTHING, None, "The message text names the recovery action required for the preceding Xids."),
     (155, "NVLink: software-defined error", _FATAL, _RESET, _CHECK, "Software has declared a link to be in error."),
     (156, "resource retirement", _FATAL, _RESET, None, "A failed GPU resource will be replaced at the next reset."),
-    (157, "resource retirement failed", _DEGRADED, _NOTHING, _MAKER, "A failed GPU resource could not be marked for retirement."),
-    (158, "fatal timeout", _FATAL, _RESET, _MAKER, "A GPU operation timed out."),
-    (159, "coherent bus error", _APPLICATION, _CHECK, _MAKER, "An access over the coherent link between CPU and GPU failed."),
+    (157, "resource retirement failed", _DEGRADED, _NOTHING, _VENDOR, "A failed GPU resource could not be marked for retirement."),
+    (158, "fatal timeout", _FATAL, _RESET, _VENDOR, "A GPU operation timed out."),
+    (159, "coherent bus error", _APPLICATION, _CHECK, _VENDOR, "An access over the coherent link between CPU and GPU failed."),
     (160, "memory channel retired", _DEGRADED, _NOTHING, _UPDATE, "A failed memory channel was retired, reducing memory capacity."),
     (161, "memory channel retirement failed", _DEGRADED, _NOTHING, _UPDATE, "A failed memory channel could not be retired."),
     (162, "power smoothing restored", _INFO, _NOTHING, None, "The power smoothing circuit is active again."),
-    (163, "power smoothing off", _DEGRADED, _NOTHING, _MAKER, "The power smoothing circuit is disabled, so power draw changes faster."),
-    (164, "power smoothing near end of life", _INFO, _NOTHING, _MAKER, "The power smoothing circuit is close to the end of its lifetime."),
-    (165, "power smoothing worn out", _DEGRADED, _NOTHING, _MAKER, "The power smoothing circuit has reached the end of its lifetime."),
-    (166, "secure NVLink error", _DEGRADED, _FOLLOW, _MAKER, "Confidential computing: an encrypted NVLink reported an error."),
-    (167, "fatal PCIe timeout", _FATAL, _RESET, _MAKER, "A PCIe request from the GPU timed out."),
-    (168, "reduced memory capacity", _DEGRADED, _NOTHING, _MAKER, "Errors in the protected region reduced the usable memory."),
-    (169, "security processor halt", _FATAL, _RESET, _MAKER, "The GPU's security processor has halted."),
-    (170, "secure NVLink error", _DEGRADED, _FOLLOW, _MAKER, "Confidential computing: an encrypted NVLink reported an error."),
+    (163, "power smoothing off", _DEGRADED, _NOTHING, _VENDOR, "The power smoothing circuit is disabled, so power draw changes faster."),
+    (164, "power smoothing near end of life", _INFO, _NOTHING, _VENDOR, "The power smoothing circuit is close to the end of its lifetime."),
+    (165, "power smoothing worn out", _DEGRADED, _NOTHING, _VENDOR, "The power smoothing circuit has reached the end of its lifetime."),
+    (166, "secure NVLink error", _DEGRADED, _FOLLOW, _VENDOR, "Confidential computing: an encrypted NVLink reported an error."),
+    (167, "fatal PCIe timeout", _FATAL, _RESET, _VENDOR, "A PCIe request from the GPU timed out."),
+    (168, "reduced memory capacity", _DEGRADED, _NOTHING, _VENDOR, "Errors in the protected region reduced the usable memory."),
+    (169, "security processor halt", _FATAL, _RESET, _VENDOR, "The GPU's security processor has halted."),
+    (170, "secure NVLink error", _DEGRADED, _FOLLOW, _VENDOR, "Confidential computing: an encrypted NVLink reported an error."),
     (171, "uncorrectable DRAM error", _INFO, _NOTHING, None, "The accompanying Xid 48 occurred in DRAM."),
     (172, "uncorrectable SRAM error", _INFO, _NOTHING, None, "The accompanying Xid 48 occurred in on-chip SRAM."),
-    (173, "chip-to-chip link failed", _FATAL, _REBOOT, _MAKER, "The link between the CPU and the GPU has failed."),
-    (174, "memory subsystem error", _DEGRADED, _FOLLOW, _MAKER, "The GPU's memory subsystem reported an error."),
-    (175, "memory subsystem timeout", _FATAL, _RESET, _MAKER, "The GPU System Processor timed out in the memory subsystem. Older drivers report Xid 119."),
+    (173, "chip-to-chip link failed", _FATAL, _REBOOT, _VENDOR, "The link between the CPU and the GPU has failed."),
+    (174, "memory subsystem error", _DEGRADED, _FOLLOW, _VENDOR, "The GPU's memory subsystem reported an error."),
+    (175, "memory subsystem timeout", _FATAL, _RESET, _VENDOR, "The GPU System Processor timed out in the memory subsystem. Older drivers report Xid 119."),
     (176, "correctable PCIe errors", _INFO, _NOTHING, Remedy.CHECK_CABLES, "Errors on the PCIe link were corrected."),
 )  # fmt: skip
 
@@ -127,7 +137,7 @@ def _all_meanings() -> dict[int, EventExplanation]:
                 name=f"{engine} exception",
                 severity=_APPLICATION,
                 remedy=_RESTART,
-                if_again=_MAKER,
+                if_again=_VENDOR,
                 meaning=f"The {engine} failed to execute an application's request.",
             )
     return dict(sorted(meanings.items()))
@@ -157,7 +167,7 @@ def explain_xid(code: int) -> EventExplanation:
         code=code,
         name="not in the public catalogue",
         severity=Severity.UNKNOWN,
-        remedy=_MAKER,
+        remedy=_VENDOR,
         meaning="This Xid is undocumented, or newer than the catalogue in this esnode version.",
     )
 
@@ -165,7 +175,7 @@ def explain_xid(code: int) -> EventExplanation:
 def explain_action(action: int) -> EventExplanation:
     """Look up a driver recovery action; 0 means that none is required."""
     name, severity, remedy = _ACTIONS.get(
-        action, (f"recovery action {action}", Severity.UNKNOWN, _MAKER)
+        action, (f"recovery action {action}", Severity.UNKNOWN, _VENDOR)
     )
     return EventExplanation(
         code=RECOVERY_ACTION_CHANGED,

@@ -141,7 +141,7 @@ async def test_a_new_plan_shows_its_own_collectors_and_keeps_the_targets_of_thos
     await collect_for(collection, plan_of(fan, Single("cpu")), 1.0)
 
     del fan.targets["GPU-a"]
-    collection._take_up(plan_of(Single("memory"), fan))
+    collection._adopt_plan(plan_of(Single("memory"), fan))
     at_once = set(statuses(collection))
     await collect_for(collection, plan_of(Single("memory"), fan), 6.0)
 
@@ -157,7 +157,7 @@ async def test_readings_survive_a_plan_change(
     collection = virtual()
     await collect_for(collection, plan_of(Single("cpu")), 1.0)
 
-    collection._take_up(plan_of(Single("cpu")))
+    collection._adopt_plan(plan_of(Single("cpu")))
 
     assert collection.reading().cpu is not None
 
