@@ -61,7 +61,9 @@ def main(
         from simulations.life import __main__ as life
 
         return life.main(words[1:])
-    for word in words[1:] if words[:1] == ["run"] else ():
+    # `run power/NAME` and `run migration/NAME` go to simulators with their own options.
+    run_arguments = words[1:] if words[:1] == ["run"] else []
+    for word in run_arguments:
         prefix, _, name = word.partition("/")
         if prefix in _SIMULATORS and word not in scenarios:
             simulate, _, default = _SIMULATORS[prefix]

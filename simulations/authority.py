@@ -48,7 +48,12 @@ CLUSTER = _AUTHORITY.authority.cluster_id
 
 
 class SimulatedAuthority:
-    """Issues invites, certificates and operator records for one cluster."""
+    """Issues invites, certificates and operator records for one cluster.
+
+    `invite`, `enrol` and `say` stand for the operator's commands. `validate_chain` replaces the
+    nodes' certificate checks by a look-up. The public attributes record what the operator has
+    allowed, so that the checker can compare the nodes' admissions with it.
+    """
 
     def __init__(self, random_bytes: RandomBytes) -> None:
         self.authority = _AUTHORITY.authority

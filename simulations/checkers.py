@@ -43,15 +43,19 @@ class Violation:
 
 
 class MembershipChecker:
-    """Checks the membership invariants of one fleet."""
+    """Checks the membership invariants of one fleet, through the fleet's hooks.
+
+    A scenario says what it expects: `excuse` for the nodes that it breaks, and `bar` for those that
+    must stay out. Violations are collected and do not end the run.
+    """
 
     def __init__(self, fleet: Fleet) -> None:
         self._fleet = fleet
         self._witness = fleet.witness
-        self._unwell: dict[NodeId, None] = {}
+        self._excused: dict[NodeId, None] = {}
         self._barred: dict[NodeId, None] = {}
         self._digests: dict[int, int] = {}
-        self._turn = 0
+        self._last_checked = 0
         self._addresses: dict[tuple[NodeId, Version], tuple[Address | None, ...]] = {}
         self.violations: list[Violation] = []
         self.violations_total = 0
@@ -62,17 +66,17 @@ class MembershipChecker:
         hooks.removed.append(self._expect_removal)
         hooks.learned.append(self._check_admitted)
         hooks.stepped.append(self._check_step)
-        fleet.world.after(1.0, self._check_some)
+        fleet.world.after(1.0, self._check_periodically)
 
     def excuse(self, *nodes: Node) -> None:
         """Mark nodes as faulty, exempting failure reports by and about them."""
         for node in nodes:
-            self._unwell[node.node_id] = None
+            self._excused[node.node_id] = None
 
     def vouch(self, *nodes: Node) -> None:
         """Mark nodes as healthy again."""
         for node in nodes:
-            self._unwell.pop(node.node_id, None)
+            self._excused.pop(node.node_id, None)
 
     def bar(self, *nodes: Node) -> None:
         """Treat any admission of these nodes as a violation."""
@@ -86,7 +90,7 @@ class MembershipChecker:
 
     def is_well(self, node: Node) -> bool:
         """Return whether the scenario considers the node healthy."""
-        return node.node_id not in self._unwell
+        return node.node_id not in self._excused
 
     def accuse(self, node: str, what: str) -> None:
         """Record a violation."""
@@ -98,7 +102,7 @@ class MembershipChecker:
     def check_all(self) -> None:
         """Check every node's view, or as many as the budget allows."""
         running = self._fleet.running
-        self._check_turns(min(len(running), 1 + _MEMBERS_AT_THE_END // max(1, len(running))))
+        self._check_next_views(min(len(running), 1 + _MEMBERS_AT_THE_END // max(1, len(running))))
 
     def check_beliefs(self, node: Node) -> None:
         """Check that everything in a node's view was signed by its subject."""
@@ -138,18 +142,18 @@ class MembershipChecker:
         authority = self._fleet.office
         if authority is None or node.core is None:
             return
-        brought: Counter[int] = Counter()
+        admissions: Counter[int] = Counter()
         for node_id, identity in node.peer.roster.identities().items():
             serial = identity.rights.serial
             if (node_id, serial) in authority.approved:
                 continue
-            brought[serial] += 1
+            admissions[serial] += 1
             if serial in authority.unapproved:
                 what = f"admitted {identity.name} without operator approval"
                 self.accuse(node.name, what)
         for serial, uses in authority.uses.items():
-            if brought[serial] > uses:
-                what = f"admitted {brought[serial]} nodes on an invite for {uses}"
+            if admissions[serial] > uses:
+                what = f"admitted {admissions[serial]} nodes on an invite for {uses}"
                 self.accuse(node.name, what)
 
     def _check_step(self, node: Node) -> None:
@@ -161,17 +165,17 @@ class MembershipChecker:
             self._digests[node.number] = digest
             self.check_beliefs(node)
 
-    def _check_some(self) -> None:
+    def _check_periodically(self) -> None:
         count = len(self._fleet.nodes)
-        self._check_turns(min(count, max(1, _MEMBERS_PER_SECOND // count)))
-        self._fleet.world.after(1.0, self._check_some)
+        self._check_next_views(min(count, max(1, _MEMBERS_PER_SECOND // count)))
+        self._fleet.world.after(1.0, self._check_periodically)
 
-    def _check_turns(self, count: int) -> None:
+    def _check_next_views(self, count: int) -> None:
         running = self._fleet.running
         for _ in range(count):
-            self._turn = (self._turn + 1) % max(1, len(running))
+            self._last_checked = (self._last_checked + 1) % max(1, len(running))
             if running:
-                self.check_beliefs(running[self._turn])
+                self.check_beliefs(running[self._last_checked])
 
     def _announced_addresses(self, node_id: NodeId, version: Version) -> tuple[Address | None, ...]:
         bodies = self._witness.bodies(node_id, version, is_state=False)
@@ -198,7 +202,7 @@ class MembershipChecker:
             self.accuse(node.name, what)
         if member.state is not None:
             states = self._witness.bodies(member.node_id, member.state_version, is_state=True)
-            if not any(_says_state(body, member.state) for body in states):
+            if not any(_contains_state(body, member.state) for body in states):
                 self.accuse(node.name, f"has a state of {subject.name} that its key never signed")
 
 
@@ -211,7 +215,7 @@ def _address(body: bytes) -> Address | None:
     return addresses[0] if addresses else None
 
 
-def _says_state(body: bytes, state: bytes) -> bool:
+def _contains_state(body: bytes, state: bytes) -> bool:
     try:
         return read_state(body) == state
     except DecodeError:

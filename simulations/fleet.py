@@ -1,6 +1,6 @@
 """Drives simulated nodes: delivers inputs, executes effects in order and fires deadlines.
 
-Datagrams pass through the real codec and authentication. With `has_papers`, nodes are full peers
+Datagrams pass through the real codec and authentication. With `has_records`, nodes are full peers
 with certificates, admissions and operator records; otherwise they run only gossip, which is
 cheaper.
 """
@@ -98,7 +98,13 @@ class Hooks:
 
 
 class Fleet:
-    """All nodes of a run."""
+    """All nodes of a run, with their network and their virtual time.
+
+    It does for each `Node` what the agent's I/O layer does for the real core. Inputs enter through
+    `hand_in`, timers through `wake`, and a scenario's calls through `ask`. Each ends in `do`, which
+    executes the core's effects and schedules its next deadline. `Streams` carries what would go
+    over TCP, and checkers observe the run through `hooks`.
+    """
 
     verifier: Verifier
 
@@ -123,7 +129,7 @@ class Fleet:
         self.changes_total = 0
         self.settings = settings or GossipSettings()
         self.has_states = has_states
-        self._moments = self.world.chance("moments")
+        self._timing_rng = self.world.chance("moments")
         self.streams = Streams(
             self, world=self.world, network=self.network, chance=self.world.chance("streams")
         )
@@ -172,14 +178,14 @@ class Fleet:
     def start(self, node: Node, seeds: Iterable[Node] = ()) -> None:
         """Start a node from its persisted state."""
         known = SharedBaseline(identities=self.streams.introduced)
-        self._live(node, EMPTY_BASELINE if self.office else known, seeds)
+        self._boot(node, EMPTY_BASELINE if self.office else known, seeds)
 
     def begin_old(self, nodes: Sequence[Node] = (), *, seeds_count: int = 3) -> None:
         """Start the nodes (default: all) as an already converged cluster."""
         members = nodes or self.nodes
         introduced = {node.node_id: node.introduction for node in members}
         first = Version(epoch=1, sequence=1)
-        ground = build_baseline(introduced, [member_record(node, first) for node in members])
+        baseline = build_baseline(introduced, [member_record(node, first) for node in members])
         if self.office is None:
             self.streams.introduced = introduced
         else:
@@ -189,16 +195,16 @@ class Fleet:
             for node in members:
                 node.records = list(records)
         for node in members:
-            self._live(node, ground, members[:seeds_count])
+            self._boot(node, baseline, members[:seeds_count])
 
-    def _live(self, node: Node, ground: SharedBaseline, seeds: Iterable[Node]) -> None:
+    def _boot(self, node: Node, baseline: SharedBaseline, seeds: Iterable[Node]) -> None:
         node.epoch += 1
         node.seeds = tuple(seed.address for seed in seeds) or node.seeds
         node.is_paused = False
         node.is_host_up = True
         node.inbox.clear()
         node.statuses = {}
-        node.assumed = ground.indexes
+        node.assumed = baseline.indexes
         node.is_serving = False
         node.wake_seconds = math.inf
         core, node.gossip = make_core(
@@ -207,7 +213,7 @@ class Fleet:
             verifier=self.verifier,
             rng=random.Random(f"node {self.world.seed} {node.number} {node.epoch}"),
             settings=self.settings,
-            ground=ground,
+            ground=baseline,
         )
         node.core = core
         now = self.local(node)
@@ -220,14 +226,14 @@ class Fleet:
             if node.known:
                 self.do(node, core.trust(node.known.values(), None, now))
         if self.has_states:
-            self.world.after(self._moments.random(), self._publish, node, core)
+            self.world.after(self._timing_rng.random(), self._publish, node, core)
 
     def start_all(self, *, within_seconds: float = 0.1) -> None:
         """Start all nodes with the first as their only seed."""
         first, *others = self.nodes
         self.start(first)
         for node in others:
-            self.world.after(self._moments.random() * within_seconds, self.start, node, [first])
+            self.world.after(self._timing_rng.random() * within_seconds, self.start, node, [first])
 
     def introduce_all(self) -> None:
         """Gossip-only fleets: give every node all public keys."""
@@ -338,7 +344,7 @@ class Fleet:
     def do(self, node: Node, effects: Sequence[Effect]) -> None:
         """Execute a core's effects and schedule its next deadline."""
         for effect in effects:
-            self._carry_out(node, effect)
+            self._execute(node, effect)
         self._set_timer(node)
         for hook in self.hooks.stepped:
             hook(node)
@@ -352,20 +358,20 @@ class Fleet:
             when = max(when, node.busy_until_seconds)
         if when < node.wake_seconds:
             node.wake_seconds = when
-            self.world.at(when, self._ring, node, when)
+            self.world.at(when, self._fire_timer, node, when)
 
-    def _ring(self, node: Node, when: float) -> None:
+    def _fire_timer(self, node: Node, when: float) -> None:
         # Ignore superseded timers, which cannot be cancelled.
         if when == node.wake_seconds:
             self.wake(node)
 
-    def _carry_out(self, node: Node, effect: Effect) -> None:
+    def _execute(self, node: Node, effect: Effect) -> None:
         effect_log = node.effect_log
         match effect:
             case Send(to=to, datagram=datagram):
                 self._send(node, to, datagram)
             case MemberChanged():
-                self._change(node, effect)
+                self._record_change(node, effect)
             case PersistHighWaterMarks(marks=heads):
                 node.heads = {head.node_id: head for head in heads}
             case PersistEpoch(epoch=epoch):
@@ -402,7 +408,7 @@ class Fleet:
             case LeaveEnded():
                 effect_log.goodbyes.append(effect)
 
-    def _change(self, node: Node, change: MemberChanged) -> None:
+    def _record_change(self, node: Node, change: MemberChanged) -> None:
         self.world.note(node.number, change.node_id.hex(), change.after, change.reason)
         self.changes_total += 1
         node.statuses[change.node_id] = change.after

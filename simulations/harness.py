@@ -93,8 +93,8 @@ class ScenarioContext:
 
     def pick(self, count: int, among: Iterable[Node] | None = None) -> list[Node]:
         """Pick random nodes, by default excluding the first, which is the seed node."""
-        offered = self.fleet.nodes[1:] if among is None else list(among)
-        return self.chance.sample(offered, min(count, len(offered)))
+        candidates = self.fleet.nodes[1:] if among is None else list(among)
+        return self.chance.sample(candidates, min(count, len(candidates)))
 
     def share(self, ratio: float) -> list[Node]:
         """Pick a random fraction of the nodes, at least one."""
@@ -147,11 +147,11 @@ class ScenarioContext:
         before = self._sent()
         self.fleet.run_for(seconds)
         datagrams, sent = (now - then for now, then in zip(self._sent(), before, strict=True))
-        per = len(self.fleet.running) * seconds
+        node_seconds = len(self.fleet.running) * seconds
         self.measure(
             **{
-                f"{prefix}datagrams_per_node_per_second": datagrams / per,
-                f"{prefix}bytes_per_node_per_second": sent / per,
+                f"{prefix}datagrams_per_node_per_second": datagrams / node_seconds,
+                f"{prefix}bytes_per_node_per_second": sent / node_seconds,
             }
         )
 

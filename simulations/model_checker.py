@@ -94,11 +94,11 @@ class _Trace:
     def events(self) -> tuple[Event, ...]:
         """Return the events, oldest first."""
         events = list[Event]()
-        way = self
-        while way.before is not None:
-            events.append(way.event)
-            way = way.before
-        return (way.event, *reversed(events))
+        link = self
+        while link.before is not None:
+            events.append(link.event)
+            link = link.before
+        return (link.event, *reversed(events))
 
 
 @dataclass(frozen=True, slots=True)
@@ -120,39 +120,39 @@ class ModelChecker(Generic[State]):
 
     def explore(self, states_max: int) -> ModelCheckResult:
         """Explore the reachable states, up to `states_max`."""
-        world = self._world
+        model = self._world
         seen = _Seen()
-        begin = world.first()
-        first = _Step(begin, world.fingerprint(begin), world.freedom(begin), None)
+        initial = model.first()
+        first = _Step(initial, model.fingerprint(initial), model.freedom(initial), None)
         seen.add(first.fingerprint, first.freedom)
         waiting = [(0, 0, first)]
         violations: list[tuple[str, tuple[Event, ...]]] = []
-        found = events_total = 0
+        violations_total = events_total = 0
         while waiting and seen.total < states_max:
-            _, _, here = heappop(waiting)
-            if not seen.stands(here.fingerprint, here.freedom):
+            _, _, current = heappop(waiting)
+            if not seen.stands(current.fingerprint, current.freedom):
                 continue
-            for event in world.events(here.state):
+            for event in model.events(current.state):
                 events_total += 1
-                state = world.happen(here.state, event)
-                fingerprint = world.fingerprint(state)
-                freedom = world.freedom(state)
+                state = model.happen(current.state, event)
+                fingerprint = model.fingerprint(state)
+                freedom = model.freedom(state)
                 if not seen.add(fingerprint, freedom):
                     continue
-                way = _Trace(event, here.way)
-                broken = world.broken(state)
+                trace = _Trace(event, current.way)
+                broken = model.broken(state)
                 if not broken:
-                    step = _Step(state, fingerprint, freedom, way)
+                    step = _Step(state, fingerprint, freedom, trace)
                     heappush(waiting, (-freedom.bit_count(), events_total, step))
                     continue
-                found += 1  # do not expand violating states
+                violations_total += 1  # do not expand violating states
                 if len(violations) < VIOLATIONS_MAX:
-                    violations.append((broken, way.events()))
+                    violations.append((broken, trace.events()))
         return ModelCheckResult(
             plan=self._name,
             states_total=seen.total,
             events_total=events_total,
             is_complete=not waiting,
             violations=tuple(violations),
-            violations_total=found,
+            violations_total=violations_total,
         )

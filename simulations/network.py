@@ -67,15 +67,15 @@ class Network:
         delay_seconds: tuple[float, float] | None = None,
     ) -> None:
         """Update the default link."""
-        way = self._default
-        shortest, longest = delay_seconds or (way.delay_min_seconds, way.delay_max_seconds)
+        link = self._default
+        shortest, longest = delay_seconds or (link.delay_min_seconds, link.delay_max_seconds)
         self._default = replace(
-            way,
+            link,
             delay_min_seconds=shortest,
             delay_max_seconds=longest,
-            loss_ratio=way.loss_ratio if loss_ratio is None else loss_ratio,
-            duplicate_ratio=way.duplicate_ratio if duplicate_ratio is None else duplicate_ratio,
-            overtaken_ratio=way.overtaken_ratio if overtaken_ratio is None else overtaken_ratio,
+            loss_ratio=link.loss_ratio if loss_ratio is None else loss_ratio,
+            duplicate_ratio=link.duplicate_ratio if duplicate_ratio is None else duplicate_ratio,
+            overtaken_ratio=link.overtaken_ratio if overtaken_ratio is None else overtaken_ratio,
         )
 
     def put(self, address: Address, side: int) -> None:

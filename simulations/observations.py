@@ -1,6 +1,7 @@
 """Read-only queries on a fleet's membership views."""
 
 from collections.abc import Iterable, Iterator
+from operator import itemgetter
 
 from cluster.base.ids import NodeId
 from cluster.gossip.effects import MemberStatus
@@ -36,7 +37,7 @@ def changes_to(fleet: Fleet, status: MemberStatus) -> list[tuple[float, Node, No
         for when, change in node.effect_log.changes
         if change.after is status
     ]
-    return sorted(changes, key=lambda one: one[0])
+    return sorted(changes, key=itemgetter(0))
 
 
 class AllSee:
@@ -59,25 +60,25 @@ class AllSee:
         self._changes_total = self._fleet.changes_total
         if self._missing is not None and not _is_seen(*self._missing):
             return False
-        self._missing = next(self._blind(), None)
+        self._missing = next(self._unseen_pairs(), None)
         return self._missing is None
 
     @property
     def missing(self) -> str:
         """A description of the first pair that has not converged."""
-        pair = next(self._blind(), None)
+        pair = next(self._unseen_pairs(), None)
         if pair is None:
             return "none"
         observer, subject = pair
         return f"{subject.name} is {observer.knows_of(subject.node_id)} at {observer.name}"
 
-    def _blind(self) -> Iterator[tuple[Node, Node]]:
+    def _unseen_pairs(self) -> Iterator[tuple[Node, Node]]:
         for observer in self._observers:
-            for subject in self._doubtful(observer):
+            for subject in self._possibly_unseen(observer):
                 if not _is_seen(observer, subject):
                     yield observer, subject
 
-    def _doubtful(self, observer: Node) -> list[Node]:
+    def _possibly_unseen(self, observer: Node) -> list[Node]:
         """Return the subjects that the observer might not consider alive."""
         if observer.core is None or not observer.assumed:
             return self._subjects

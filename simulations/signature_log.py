@@ -34,9 +34,8 @@ class SignatureLog:
             return
         version = Version(epoch=epoch, sequence=sequence)
         statements = self._statements.setdefault(node_id, {})
-        statements.setdefault((kind == StatementKind.STATE, version), {})[
-            message[_START + _HEAD.size :]
-        ] = None
+        bodies = statements.setdefault((kind == StatementKind.STATE, version), {})
+        bodies[message[_START + _HEAD.size :]] = None
         if kind != StatementKind.STATE:
             self._newest[node_id] = max(version, self._newest.get(node_id, version))
 

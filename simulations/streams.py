@@ -89,18 +89,20 @@ class _SyncState:
     allowance_seconds: float
     is_due: bool = False
     patient_until_seconds: float
-    kept: dict[Address, float] = field(default_factory=dict)
+    idle_since: dict[Address, float] = field(default_factory=dict)
     """When each open connection became idle, most recent last."""
     avoided: Address | None = None
     """A connected peer that could not fully answer the last request."""
-    crowd: JoinBatchTimer = field(default_factory=JoinBatchTimer)
-    guests: list["_Call"] = field(default_factory=list)
+    join_timer: JoinBatchTimer = field(default_factory=JoinBatchTimer)
+    joins: list["_Call"] = field(default_factory=list)
     """Join requests waiting to be admitted as a batch."""
 
     def nearest(self, request: StartSync, now: float) -> Address:
         """Choose the peer to ask, preferring an open connection for bulk requests."""
-        self.kept = {at: since for at, since in self.kept.items() if now - since < _KEPT_SECONDS}
-        near = next(reversed(self.kept), None)
+        self.idle_since = {
+            at: since for at, since in self.idle_since.items() if now - since < _KEPT_SECONDS
+        }
+        near = next(reversed(self.idle_since), None)
         if near is None or near in self.running or near == self.avoided:
             return request.address
         return near if can_redirect(request) else request.address
@@ -122,19 +124,24 @@ class _Call:
     node: Node
     sync_state: _SyncState
     other: Node
-    called: Peer
-    asked: StartSync
-    meant: StartSync
+    server: Peer
+    sent: StartSync
+    intended: StartSync
     request: SyncRequest
 
     @property
     def is_cut(self) -> bool:
         """Whether either process has exited."""
-        return self.node.core is not self.sync_state.core or self.other.core is not self.called
+        return self.node.core is not self.sync_state.core or self.other.core is not self.server
 
 
 class Streams:
-    """All streams of one fleet."""
+    """All streams of one fleet.
+
+    `want` queues a node's request. An exchange then passes through `_begin` (rate limit and choice
+    of peer), `_exchange` (the request arrives), `_hold` (joins wait for their batch), `_respond`,
+    `_receive_response` and `_end`. Either process may exit between any two of these steps.
+    """
 
     introduced: Mapping[NodeId, MemberIdentity]
     """Gossip-only fleets: introductions known to every node from the start."""
@@ -170,7 +177,7 @@ class Streams:
         sync_state.pending[request.address] = (
             request if held is None else merge_syncs(held, request)
         )
-        self._go_on(node, sync_state)
+        self._schedule_next(node, sync_state)
 
     def want_introductions(
         self, node: Node, address: Address, node_ids: tuple[NodeId, ...]
@@ -178,7 +185,7 @@ class Streams:
         """Request introductions for a gossip-only node."""
         self._world.after(self._delay(), self._introduce, node, address, node_ids)
 
-    def _go_on(
+    def _schedule_next(
         self, node: Node, sync_state: _SyncState, wait_seconds: float = GATHER_SECONDS
     ) -> None:
         if not sync_state.is_due:
@@ -191,11 +198,11 @@ class Streams:
         if node.core is not sync_state.core:
             return
         if node.is_paused:
-            self._go_on(node, sync_state, PACE_SECONDS)
+            self._schedule_next(node, sync_state, PACE_SECONDS)
             return
         wait = sync_state.wait_seconds(self._world.now)
         if wait > 0.0:
-            self._go_on(node, sync_state, wait)
+            self._schedule_next(node, sync_state, wait)
             return
         if len(sync_state.running) >= RUNNING_MAX:
             return
@@ -207,29 +214,33 @@ class Streams:
         if request is None:
             return
         sync_state.allowance_count -= 1.0
-        asked = replace(request, address=sync_state.nearest(request, self._world.now))
-        sync_state.running[asked.address] = asked
-        sync_state.kept.pop(asked.address, None)
-        other = self._driver.by_address.get(asked.address)
+        sent = replace(request, address=sync_state.nearest(request, self._world.now))
+        sync_state.running[sent.address] = sent
+        sync_state.idle_since.pop(sent.address, None)
+        other = self._driver.by_address.get(sent.address)
         if other is not None and self._is_silent(node, other):
-            self._world.after(_SILENCE_SECONDS, self._end, node, sync_state, asked)
+            self._world.after(_SILENCE_SECONDS, self._end, node, sync_state, sent)
         else:
-            met = other.work(self._world.now, _HANDSHAKE_WORK) if other is not None else 0.0
-            self._world.after(self._delay() + met, self._exchange, node, sync_state, asked, request)
+            handshake_seconds = (
+                other.work(self._world.now, _HANDSHAKE_WORK) if other is not None else 0.0
+            )
+            self._world.after(
+                self._delay() + handshake_seconds, self._exchange, node, sync_state, sent, request
+            )
         if sync_state.pending:
-            self._go_on(node, sync_state)
+            self._schedule_next(node, sync_state)
 
     def _remind(self, node: Node, sync_state: _SyncState) -> None:
         if node.core is sync_state.core and sync_state.pending:
-            self._go_on(node, sync_state)
+            self._schedule_next(node, sync_state)
 
     def _end(self, node: Node, sync_state: _SyncState, request: StartSync) -> None:
         sync_state.running.pop(request.address, None)
         if node.core is sync_state.core and sync_state.pending:
-            self._go_on(node, sync_state)
+            self._schedule_next(node, sync_state)
 
     def _exchange(
-        self, node: Node, sync_state: _SyncState, request: StartSync, meant: StartSync
+        self, node: Node, sync_state: _SyncState, request: StartSync, intended: StartSync
     ) -> None:
         """Send a request. A join may be held for batching."""
         other = self._driver.by_address.get(request.address)
@@ -240,96 +251,96 @@ class Streams:
             node=node,
             sync_state=sync_state,
             other=other,
-            called=other.peer,
-            asked=request,
-            meant=meant,
+            server=other.peer,
+            sent=request,
+            intended=intended,
             request=_as_sent(sync_state.core.request_for(request)),
         )
         unix_seconds = self._driver.now_unix_seconds
-        if call.request.node_ids or not call.called.roster.is_admissible(
+        if call.request.node_ids or not call.server.roster.is_admissible(
             node.chain, now_unix_seconds=unix_seconds
         ):
-            self._conclude(call, self._meet([call])[0])
+            self._respond(call, self._admit([call])[0])
             return
         host = self._sync_states[other.number]
-        host.guests.append(call)
-        self._hold(call, host, host.crowd.arrive(self._world.now))
+        host.joins.append(call)
+        self._hold(call, host, host.join_timer.arrive(self._world.now))
 
     def _hold(self, call: _Call, host: _SyncState, until: float) -> None:
         """Admit and answer the batch of joins once arrivals stop."""
-        if call not in host.guests:
+        if call not in host.joins:
             return  # already admitted in a batch
         if call.is_cut:
-            host.guests.remove(call)
-            self._conclude(call, None)
+            host.joins.remove(call)
+            self._respond(call, None)
             return
-        wait = host.crowd.wait_seconds(until, self._world.now)
+        wait = host.join_timer.wait_seconds(until, self._world.now)
         if wait > 0.0:
             self._world.after(wait, self._hold, call, host, until)
             return
-        guests = [one for one in host.guests if not one.is_cut]
-        host.guests = [one for one in host.guests if one.is_cut]
-        for one, refused in zip(guests, self._meet(guests), strict=True):
-            self._conclude(one, refused)
+        joins = [join for join in host.joins if not join.is_cut]
+        host.joins = [join for join in host.joins if join.is_cut]
+        for join, refused in zip(joins, self._admit(joins), strict=True):
+            self._respond(join, refused)
 
-    def _conclude(self, call: _Call, refused: ValidationRule | None) -> None:
+    def _respond(self, call: _Call, refused: ValidationRule | None) -> None:
         """Deliver the response unless either process has exited."""
         parts: tuple[bytes, ...] | None = None
         if not call.is_cut and refused is None:
-            parts = call.called.sync_response(call.request)
+            parts = call.server.sync_response(call.request)
         elif not call.is_cut and refused in _WITHDRAWN:
-            parts = call.called.operator_records_response(call.request)
+            parts = call.server.operator_records_response(call.request)
         read_seconds = call.node.work(self._world.now, _RECORD_WORK * len(parts or ()))
         if read_seconds > 0.0:
-            self._world.after(read_seconds, self._take, call, parts)
+            self._world.after(read_seconds, self._receive_response, call, parts)
         else:
-            self._take(call, parts)
+            self._receive_response(call, parts)
 
-    def _take(self, call: _Call, parts: tuple[bytes, ...] | None) -> None:
+    def _receive_response(self, call: _Call, parts: tuple[bytes, ...] | None) -> None:
         """Finish an exchange after the client has read the response."""
         node = call.node
         sync_state = call.sync_state
         if parts is not None and node.core is sync_state.core:
             self._handle_response(call, (encode_membership_record(call.other.chain), *parts))
             if node.core is sync_state.core:
-                sync_state.kept[call.asked.address] = self._world.now
-                if is_full_sync(call.asked):
+                sync_state.idle_since[call.sent.address] = self._world.now
+                if is_full_sync(call.sent):
                     sync_state.patient_until_seconds = self._world.now
-                self._settle(node, sync_state, call.asked, call.meant)
-        self._end(node, sync_state, call.asked)
+                self._ask_for_the_rest(node, sync_state, call.sent, call.intended)
+        self._end(node, sync_state, call.sent)
 
-    def _settle(
-        self, node: Node, sync_state: _SyncState, request: StartSync, meant: StartSync
+    def _ask_for_the_rest(
+        self, node: Node, sync_state: _SyncState, request: StartSync, intended: StartSync
     ) -> None:
         """Ask the original target for records that the substitute peer lacked."""
-        if request.address == meant.address:
+        if request.address == intended.address:
             sync_state.avoided = None
             return
-        left = _narrowed(node, sync_state.core, meant)
-        if left is not None:
+        rest = _narrowed(node, sync_state.core, intended)
+        if rest is not None:
             sync_state.avoided = request.address
             sync_state.allowance_count += 1.0
-            self.want(node, left)
+            self.want(node, rest)
 
     def _handle_response(self, call: _Call, parts: tuple[bytes, ...]) -> None:
         """Apply a response and send the records that the server requested."""
         peer = call.sync_state.core
         local = self._driver.local(call.node)
-        should_broadcast = bool(call.asked.node_ids)
-        effects = peer.merge_records(parts, call.asked.address, local, are_news=should_broadcast)
+        should_broadcast = bool(call.sent.node_ids)
+        effects = peer.merge_records(parts, call.sent.address, local, are_news=should_broadcast)
         self._driver.do(call.node, effects)
         for offer in peer.offers_for(parts):
             if not call.is_cut:
-                self._meet([replace(call, request=_as_sent(offer))])
+                self._admit([replace(call, request=_as_sent(offer))])
 
-    def _meet(self, calls: Sequence[_Call]) -> list[ValidationRule | None]:
+    def _admit(self, calls: Sequence[_Call]) -> list[ValidationRule | None]:
         """Run the server's admission check; return each caller's rejection rule or None."""
         first = calls[0]
         callers = [
             Caller(chain=call.node.chain, address=call.node.address, offered=call.request.offered)
             for call in calls
         ]
-        effects, refused = first.called.admit(
+        effects, refused = first.server.admit(
             callers,
             self._driver.local(first.other),
             now_unix_seconds=self._driver.now_unix_seconds,
@@ -347,19 +358,21 @@ class Streams:
         other = self._driver.by_address.get(address)
         if other is None or other is node or not self._is_open(node, other):
             return
-        given = {other.node_id: other.introduction}
+        introductions = {other.node_id: other.introduction}
         for node_id in node_ids or tuple(other.known):
             known = other.known.get(node_id) or self.introduced.get(node_id)
             if known is not None:
-                given[node_id] = known
-        node.known.update(given)
+                introductions[node_id] = known
+        node.known.update(introductions)
         other.known[node.node_id] = node.introduction
-        for one, learned, source in (
+        for learner, learned, source in (
             (other, (node.introduction,), node.address),
-            (node, tuple(given.values()), address),
+            (node, tuple(introductions.values()), address),
         ):
-            assert one.gossip is not None
-            self._driver.do(one, one.gossip.trust(learned, source, self._driver.local(one)))
+            assert learner.gossip is not None
+            self._driver.do(
+                learner, learner.gossip.trust(learned, source, self._driver.local(learner))
+            )
 
     def _delay(self) -> float:
         return _SHORTEST_SECONDS + _SPAN_SECONDS * self._chance.random()

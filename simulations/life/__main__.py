@@ -73,11 +73,12 @@ def _play(plan: Plan, *, shrinks: bool) -> Result:
 
 def _repeat(plan: Plan, result: Result) -> str:
     words = ["--seed", str(plan.seed), *(("--mutant", plan.mutant) if plan.mutant else ())]
-    words += ("--feature", plan.feature) if plan.feature and not result.servers else ()
-    has_steps = bool(result.servers)  # a run that hung has reported nothing
-    words += (
-        ("--steps", format_steps(result.steps)) if has_steps else ("--seconds", str(plan.seconds))
-    )
+    has_reported = bool(result.servers)  # a run that hung has reported nothing
+    if has_reported:
+        words += ("--steps", format_steps(result.steps))
+    else:
+        words += ("--feature", plan.feature) if plan.feature else ()
+        words += ("--seconds", str(plan.seconds))
     return f"python -m simulations life {shlex.join(words)}"
 
 
@@ -111,17 +112,17 @@ def _document(plan: Plan, result: Result) -> dict[str, object]:
 
 def _describe_operations() -> Iterator[str]:
     """Yield the lines of `--help` for each operation, by feature."""
-    for name, one in sorted(OPERATIONS.items(), key=lambda item: item[1].feature):
+    for name, operation in sorted(OPERATIONS.items(), key=lambda item: item[1].feature):
         arguments = (
             key.upper() if values is NODES else f"{key}={'|'.join(map(str, dict.fromkeys(values)))}"
-            for key, values in one.choices.items()
+            for key, values in operation.choices.items()
         )
         yield " ".join((name, *arguments))
-        yield f"    ({one.feature}) {one.run.__doc__}"
+        yield f"    ({operation.feature}) {operation.run.__doc__}"
 
 
 def _parser() -> argparse.ArgumentParser:
-    mutants = (f"{name}: {one.summary}" for name, one in MUTANTS.items())
+    mutants = (f"{name}: {mutant.summary}" for name, mutant in MUTANTS.items())
     parser = Parser(
         prog="python -m simulations life",
         description=_DESCRIPTION,
@@ -146,7 +147,7 @@ def _parser() -> argparse.ArgumentParser:
     add("--steps", type=_steps, help="run these steps, separated by semicolons, instead")
     add(
         "--feature",
-        choices=sorted({one.feature for one in OPERATIONS.values()}),
+        choices=sorted({operation.feature for operation in OPERATIONS.values()}),
         metavar="NAME",
         help="draw this feature's operations in every seed, such as rows",
     )

@@ -28,7 +28,7 @@ class Coverage:
             f"operations: {counts}", 100, break_on_hyphens=False, subsequent_indent="  "
         )
         lines.append("lives with both features (columns in the order of the rows):")
-        features = sorted({one.feature for one in OPERATIONS.values()} - {"base"})
+        features = sorted({operation.feature for operation in OPERATIONS.values()} - {"base"})
         for count, row in enumerate(features, 1):
             cells = (f"{self._pairs[row, column]:3}" for column in features[:count])
             lines.append(f"  {row:12}{' '.join(cells)}")

@@ -43,7 +43,7 @@ def remove_fallback(life: Cluster, node: str) -> None:
 def feed(life: Cluster, node: str, state: str) -> None:
     """Cut or restore the first feed of a node's rack."""
     server = life.server(node)
-    if not any(one.meter_tables for one in life.rack(server.rack)):
+    if not any(peer.meter_tables for peer in life.rack(server.rack)):
         raise Skip
     states = wire(life, server.rack).states
     lost = life.expected.feed_lost_seconds
@@ -55,7 +55,7 @@ def feed(life: Cluster, node: str, state: str) -> None:
 
 def restore_feeds(life: Cluster) -> None:
     """Repair every feed, and give every server its rack's meters. The fallbacks must then lift."""
-    metered = (one for one in (life.servers | life.destroyed).values() if one.meter_tables)
+    metered = (server for server in (life.servers | life.destroyed).values() if server.meter_tables)
     for rack in sorted({server.rack for server in metered}):
         wire(life, rack).states[NAMES[0]] = "ok"
     life.expected.feed_lost_seconds.clear()

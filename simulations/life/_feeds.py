@@ -41,16 +41,18 @@ class Feeds:
     def read(self, name: str, now: float) -> float | None:
         """Return what a PDU shows, which it refreshes periodically; None for a timeout."""
         state = self.states[name]
-        second = int(now / self.refresh_seconds + self._phases[name])
+        period = int(now / self.refresh_seconds + self._phases[name])
         if state in ("silent", "unreachable") or self._rng.random() < LOSS_RATIO:
             return None
-        if state != "stuck" and second != self._shown[name][0]:
+        shown_period, _ = self._shown[name]
+        if state != "stuck" and period != shown_period:
             working = sum(_PARTS[feed] for feed in NAMES if self.states[feed] in _WORKING)
             total_watts = self._draw_watts() + self.undeclared_watts
             watts = total_watts * _PARTS[name] / working if state == "ok" else 0.0
             steps = round(watts * self._rng.gauss(1, _NOISE_RATIO) / _STEP_WATTS)
-            self._shown[name] = second, steps * _STEP_WATTS
-        return self._shown[name][1]
+            self._shown[name] = period, steps * _STEP_WATTS
+        _, shown_watts = self._shown[name]
+        return shown_watts
 
 
 def wire(life: Cluster, domain: str) -> Feeds:
@@ -60,8 +62,8 @@ def wire(life: Cluster, domain: str) -> Feeds:
     host = f"{domain.replace(':', '-')}.invalid"
 
     def draw_watts() -> float:
-        powered = (one for one in life.rack(domain) if one.is_powered)
-        return sum(chassis_power_watts(one.hardware.machine) for one in powered)
+        powered = (server for server in life.rack(domain) if server.is_powered)
+        return sum(chassis_power_watts(server.hardware.machine) for server in powered)
 
     tables = [
         {
@@ -74,7 +76,8 @@ def wire(life: Cluster, domain: str) -> Feeds:
         }
         for name in NAMES
     ]
-    for server in (one for one in servers if not one.meter_tables):
+    unmetered = (server for server in servers if not server.meter_tables)
+    for server in unmetered:
         server.meter_tables = tables
         if server.agent:
             server.agent.power.deps.meters.configure(tables)

@@ -102,7 +102,8 @@ def miss_cut(life: Cluster, node: str) -> None:
     wait(life, 7)
     watts = wall_watts(limit_watts(gpu) for server in servers for gpu in server.hardware.gpus)
     allowed = life.expected.budget(rack).caps_watts
-    for server in peers if watts > allowed else ():
+    compensating = peers if watts > allowed else []
+    for server in compensating:
         lowest = max(MODEL.limit_min_watts, static_limit_watts(life, server, 0))
         if life.is_current(server) and min(map(limit_watts, server.hardware.gpus)) > lowest:
             life.fail(
@@ -132,10 +133,10 @@ def _check_fed(life: Cluster, server: Server, seconds: float, adjective: str) ->
     servers = life.rack(server.rack)
 
     def is_fed() -> bool:
-        if not all(one.agent for one in servers) or not _is_plain(life, server.rack):
+        if not all(peer.agent for peer in servers) or not _is_plain(life, server.rack):
             return True
         mean_watts = fmean(
-            limit_watts(gpu) + learned_watts(one) for one in servers for gpu in one.hardware.gpus
+            limit_watts(gpu) + learned_watts(peer) for peer in servers for gpu in peer.hardware.gpus
         )
         return all(
             limit_watts(gpu) + learned_watts(server)

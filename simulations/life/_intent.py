@@ -14,7 +14,10 @@ _APPLY = "power site apply "
 
 
 class IntentCheck:
-    """Knows the commands' text, and none of the product's rules for cuts."""
+    """Compares each change of a budget with the text of the command that signed it.
+
+    It uses none of the product's rules for cuts, so a mistake in those cannot hide here.
+    """
 
     def __init__(self, life: Cluster, capped_watts: Callable[[str], float]) -> None:
         self._life = life
@@ -80,7 +83,7 @@ class IntentCheck:
         declared = load_site(str(life.site_file)).get(config.domain_id)
         if self._cuts.get(name, inf) < (declared.budget_watts if declared else inf):
             self._fail(f"site apply takes a rack out of the cut of {name}")
-        known = {one.id for one in member.peer.roster.limit_log.limits} if member else set()
+        known = {limit.id for limit in member.peer.roster.limit_log.limits} if member else set()
         for limit in life.expected.limits:
             if limit.rack == name and limit.id in known and life.now < limit.end_seconds - 1:
                 self._fail(f"site apply takes a rack out of limit {limit.id} on {name}")

@@ -72,11 +72,15 @@ class JobChecks:
         if process.attempt == job.attempt and process.started_seconds < server.booted_seconds:
             cluster.fail("lost-job", f"{job.name} is held back since {server.name} has booted")
         limit = self._jobs[job.name].time_limit_seconds
-        seen = sum(one.recorded_seconds(cluster.now) for one in self._attempts[job.name])
+        run_seconds = sum(
+            attempt.recorded_seconds(cluster.now) for attempt in self._attempts[job.name]
+        )
         is_settled = not process.end and cluster.now - process.started_seconds > _LATE_STOP_SECONDS
         # A backup does not know how long its job has run.
-        if is_settled and seen > limit + _LATE_STOP_SECONDS and not cluster.destroyed:
-            cluster.fail("time-limit", f"{job.name} has run for {seen:.0f} s of {limit:.0f} s")
+        if is_settled and run_seconds > limit + _LATE_STOP_SECONDS and not cluster.destroyed:
+            cluster.fail(
+                "time-limit", f"{job.name} has run for {run_seconds:.0f} s of {limit:.0f} s"
+            )
 
     def _check_result(self, job: Job) -> None:
         cluster = self._cluster
@@ -91,7 +95,8 @@ class JobChecks:
             cluster.fail("true-result", f"{job.name} has finished, but is {job.result}")
         elif job.reason.startswith("time limit"):
             seconds = sum(
-                min(one.ended_seconds, cluster.now) - one.started_seconds for one in attempts
+                min(attempt.ended_seconds, cluster.now) - attempt.started_seconds
+                for attempt in attempts
             )
             if seconds < expected.time_limit_seconds:
                 cluster.fail("time-limit", f"{job.name} ran for {seconds:.0f} s: {job.reason}")

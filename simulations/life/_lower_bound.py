@@ -85,7 +85,8 @@ def _is_regulated_alone(life: Cluster, rack: str, config: DomainConfig, live: li
         limit.rack == rack and limit.is_mean and life.now < limit.end_seconds
         for limit in life.expected.limits
     )
-    agent = live[0].agent if has_mean_limit and len(live) == 1 < len(config.holders) else None
+    is_alone = len(live) == 1 and len(config.holders) > 1
+    agent = live[0].agent if has_mean_limit and is_alone else None
     if agent is None or (governor := agent.power.governor) is None:
         return False
     return "verify the ledger" in governor.power.view(agent.power.deps.clock()).reason
@@ -159,7 +160,9 @@ def _shortfall(life: Cluster, rack: str) -> str:
     if any(_exemptions(life, rack)):
         return ""
     live = _live(life, rack)
-    part_watts = min(_equal_part_watts(life, one) for one in (rack, *_domains_above(life, rack)))
+    part_watts = min(
+        _equal_part_watts(life, domain) for domain in (rack, *_domains_above(life, rack))
+    )
     due_watts = 0.0
     watts = 0
     for server in live:

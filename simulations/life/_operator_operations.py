@@ -72,20 +72,20 @@ def limit_row(
     server = _budgeted(life, node)
     now = life.now
     if domain == "--all":
-        racks = {one.rack for one in life.servers.values()}
+        racks = {server.rack for server in life.servers.values()}
         watts = sum(rack_watts(life, rack, ratio) for rack in racks)
     else:
         watts = site_operations._domain_watts(life, domain, ratio)
     options = f"--to {watts}W --for {seconds}s --reason test --yes --json --wait {wait_seconds}s"
     outcome = life.sign(server, f"power limit add {domain} {options}")
-    known = {one.id for one in life.expected.limits}
-    for one in life.run(server, "power limit list --json").document.get("limits", ()):
-        if one["id"] != outcome.document.get("limit_id") or one["id"] in known:
+    known = {limit.id for limit in life.expected.limits}
+    for limit in life.run(server, "power limit list --json").document.get("limits", ()):
+        if limit["id"] != outcome.document.get("limit_id") or limit["id"] in known:
             continue
-        parts = one["rack_watts"]
+        parts = limit["rack_watts"]
         life.expected.limits += (
             Limit(
-                id=one["id"],
+                id=limit["id"],
                 rack=name,
                 key=ADMIN,
                 watts=part,
@@ -231,11 +231,14 @@ def _verdicts(life: Cluster, server: Server, domain: str) -> dict[str, bool]:
     status = life.run(server, f"power status {domain} --json")
     rows = life.run(server, f"power site status {domain} --json").document.get("domains")
     is_bad = bool(status.exit_code)
-    for one in status.document.get("currencies", ()):  # this exit code is also about the node
-        if one["currency"] == domain_id_of(domain):
-            is_bad = one["grade"] == "C" or bool(one["alarms"])
+    # The exit code is also about the node, so prefer the domain's own entry.
+    for domain_status in status.document.get("currencies", ()):
+        if domain_status["currency"] == domain_id_of(domain):
+            is_bad = domain_status["grade"] == "C" or bool(domain_status["alarms"])
     verdicts = {f"power status on {server.name}": is_bad}
-    return verdicts | ({f"site status on {server.name}": needs_attention(rows[0])} if rows else {})
+    if rows:
+        verdicts[f"site status on {server.name}"] = needs_attention(rows[0])
+    return verdicts
 
 
 @operation("operators", 3, node=NODES, domain=("r01", "r02", *_DOMAINS))

@@ -26,12 +26,14 @@ def with_preconditions(life: Cluster, step: Step, *, repairs: bool = False) -> I
     names = list(life.servers)
     for parameter, value in arguments.items():
         if value in NODES and value not in names:
+            # The step names a server that this cluster lacks: use one that it has.
             fitting = [other for other in names if other in choices.get(parameter, NODES)]
             if not fitting:
                 return
             arguments[parameter] = fitting[NODES.index(value) % len(fitting)]
     needs = _NEEDS.get(name, ())
-    for need in (_key, _connected, *needs, _connected) if repairs else (_key, *needs):
+    ordered_needs = (_key, _connected, *needs, _connected) if repairs else (_key, *needs)
+    for need in ordered_needs:
         for text in need(life, arguments):
             yield tuple(text.split())
     yield (name, *(arguments[parameter] for parameter in choices))
@@ -46,6 +48,7 @@ def _other(life: Cluster, name: str) -> str:
 
 
 def _key(life: Cluster, arguments: _Arguments) -> _Steps:
+    """The operator key exists; otherwise the step uses the admin's."""
     if not life.key_folder(arguments.get("key", ADMIN)).exists():
         arguments["key"] = ADMIN
     yield from ()
@@ -69,6 +72,7 @@ def _connected(life: Cluster, arguments: _Arguments) -> _Steps:
 
 
 def _peers(life: Cluster, arguments: _Arguments) -> _Steps:
+    """The node has a peer in its rack, and all agents are in touch."""
     if len(life.rack(_rack(life, arguments))) == 1:
         arguments["node"] = next(iter(life.servers))
     yield from _connected(life, arguments)
@@ -153,7 +157,7 @@ def _job(life: Cluster, arguments: _Arguments) -> _Steps:
 def _named_job(life: Cluster, arguments: _Arguments) -> _Steps:
     """The job runs if it is new, and otherwise any job."""
     if arguments["job"] not in life.expected.jobs:
-        busy = [name for name, one in life.servers.items() if one.hardware.background_ratio]
+        busy = [name for name, server in life.servers.items() if server.hardware.background_ratio]
         yield from (f"load {name} 0.0" for name in busy)
         yield f"submit {arguments['node']} {arguments['job']} 0"
         for _ in range(3):
@@ -193,6 +197,7 @@ def _two_nodes(life: Cluster, arguments: _Arguments) -> _Steps:
 
 
 def _newcomer(life: Cluster, arguments: _Arguments) -> _Steps:
+    """The spare server has joined, and becomes the step's node."""
     if "n4" not in life.servers:
         yield "add-server"
         yield "wait 3"
@@ -202,6 +207,7 @@ def _newcomer(life: Cluster, arguments: _Arguments) -> _Steps:
 
 
 def _loss(life: Cluster, arguments: _Arguments) -> _Steps:
+    """A server has been destroyed."""
     if not life.destroyed:
         yield from _connected(life, arguments)
         yield f"destroy {_other(life, arguments['via'])} server"

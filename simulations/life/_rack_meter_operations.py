@@ -69,7 +69,9 @@ def _unused(life: Cluster, rack: str) -> Iterator[str]:
         and not any(server.rack == rack for server in life.destroyed.values())
         and not is_exempt(life, rack)
     )
-    for server in servers if is_healthy else ():
+    if not is_healthy:
+        return
+    for server in servers:
         assert server.agent is not None
         tracker = server.agent.power.deps.demand_estimator.tracker
         if tracker.rack_meter_problem:

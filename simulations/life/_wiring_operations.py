@@ -48,7 +48,10 @@ def _apply(life: Cluster, node: str, keys: str, wait_seconds: int) -> Outcome:
 )
 def wire(life: Cluster, node: str, wiring: str, peak_ratio: float, wait_seconds: int) -> None:
     """State on which phase each node of r01 is. A short wait interrupts the change."""
-    servers = [*life.rack(_RACK), *(one for one in life.destroyed.values() if one.rack == _RACK)]
+    servers = [
+        *life.rack(_RACK),
+        *(server for server in life.destroyed.values() if server.rack == _RACK),
+    ]
     if not life.rack(_RACK):
         raise Skip
     node_watts = rack_watts(life, _RACK, 0.3) / len(servers)

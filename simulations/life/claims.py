@@ -102,14 +102,19 @@ def check_report(life: Cluster, outcome: Outcome) -> None:
         if life.expected.informed(name) < server.joined_seconds:
             continue  # the others may not know it
         joules = rows.get(name, 0) * _JOULES_PER_KILOWATT_HOUR
-        true = server.hardware.joules if server.is_powered else server.recorded_joules
-        lag = _UNREAD_SECONDS * MODEL.limit_max_watts * len(server.hardware.gpus)
+        true_joules = server.hardware.joules if server.is_powered else server.recorded_joules
+        lag_joules = _UNREAD_SECONDS * MODEL.limit_max_watts * len(server.hardware.gpus)
         is_omitted = name in life.destroyed and name not in rows
-        if is_omitted or not true - server.unrecorded_joules - lag <= joules <= true * 1.02:
+        if (
+            is_omitted
+            or not true_joules - server.unrecorded_joules - lag_joules
+            <= joules
+            <= true_joules * 1.02
+        ):
             life.fail(
                 "true-report",
                 f"a complete report has {joules / 1000:.1f} kJ for {name}, which used "
-                f"{true / 1000:.1f} kJ",
+                f"{true_joules / 1000:.1f} kJ",
             )
 
 

@@ -69,7 +69,14 @@ class Outcome:
 
 
 class Cluster:
-    """A cluster whose size and hardware follow from the seed."""
+    """A cluster of whole agents, whose size and hardware follow from the seed.
+
+    Every operation receives it as `life`. `server`, `running` and `process` find an operation's
+    target, or raise `Skip`. `run` and `sign` execute real `esnode` commands, during which virtual
+    time passes. `read_log` copies what those have signed into `expected`, the model with which
+    the checks compare the hardware. Checks attach through the `on_*` callbacks and report
+    through `fail`.
+    """
 
     def __init__(self, seed: int, folder: Path, trace: Callable[[str], None]) -> None:
         self.seed = seed
@@ -157,7 +164,7 @@ class Cluster:
             is_observing=self._rng.random() < self._observing_ratio,
         )
         if self.servers:
-            seeds = " ".join(f"--seed {one.host}:{PORT}" for one in self.servers.values())
+            seeds = " ".join(f"--seed {peer.host}:{PORT}" for peer in self.servers.values())
             token = self.run(server, f"cluster invite --rack {rack} {seeds}").stdout
             self.run(server, f"cluster join --name {name}", stdin=token)
         else:
@@ -199,8 +206,8 @@ class Cluster:
     def describe_limits(self) -> str:
         """Describe the GPUs' limits in one line."""
         return "  ".join(
-            f"{name} {'/'.join(str(gpu.limit_requested_watts) for gpu in one.hardware.gpus)} W"
-            for name, one in self.servers.items()
+            f"{name} {'/'.join(str(gpu.limit_requested_watts) for gpu in server.hardware.gpus)} W"
+            for name, server in self.servers.items()
         )
 
     def rack(self, rack: str) -> list[Server]:
@@ -308,13 +315,11 @@ class Cluster:
                 budget = Budget(watts=watts, peak_watts=config.peak_watts, signed_seconds=self.now)
                 self.expected.budgets.setdefault(rack, []).append(budget)
         for rack in {*self._racks, *(server.rack for server in self.servers.values())}:
-            now = (
-                self._static_cap(rack, configs.get(domain_id_of(rack))),
-                rack in self.expected.frozen,
-            )
+            cap_watts = self._static_cap(rack, configs.get(domain_id_of(rack)))
+            is_frozen = rack in self.expected.frozen
             before = self.expected.static_caps_since(rack, inf)[-1]
-            if now != (before.watts, before.is_frozen):
-                cap = StaticCap(watts=now[0], is_frozen=now[1], signed_seconds=self.now)
+            if (cap_watts, is_frozen) != (before.watts, before.is_frozen):
+                cap = StaticCap(watts=cap_watts, is_frozen=is_frozen, signed_seconds=self.now)
                 self.expected.static_caps.setdefault(rack, []).append(cap)
 
     def _static_cap(self, rack: str, config: DomainConfig | None) -> float:

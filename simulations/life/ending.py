@@ -91,7 +91,8 @@ def _current(life: Cluster, rack: str = "") -> Server:
 
     def why_not() -> str:
         return next(
-            (f"{one.name} lacks records" for one in servers if not life.is_current(one)), ""
+            (f"{server.name} lacks records" for server in servers if not life.is_current(server)),
+            "",
         )
 
     _expect(life, "operator-log", why_not, _CONVERGE_SECONDS)
@@ -178,7 +179,7 @@ def _end_wiring(life: Cluster) -> None:
 
     _expect(life, "operator-log", why_not_applied, 3 * _CONVERGE_SECONDS)
     if life.circuits and not (life.destroyed or life.domains):
-        admitted = [one for one in life.rack("r01") if not is_parked_by_wiring(one)]
+        admitted = [server for server in life.rack("r01") if not is_parked_by_wiring(server)]
         for server in sorted(filter(life.has_slot, admitted), key=_limits_watts)[:1]:
             operations.load(life, server.name, 1.0)
             _expect(life, "trading", partial(_why_not_traded, life, [server]), _RELEASE_SECONDS)
@@ -197,7 +198,7 @@ def _repair_site(life: Cluster) -> None:
         operations.wait(life, 10)
         alerts = life.run(_current(life), "cluster alerts").output
         named = expected.needs_reset.union(_RESET_ADVICE.findall(alerts))
-        if not (due := sorted(one for one in named if expected.budget(one).watts < inf)):
+        if not (due := sorted(domain for domain in named if expected.budget(domain).watts < inf)):
             return
         _reset(life, due)
 
@@ -206,7 +207,11 @@ def _domains_of(life: Cluster, server: Server) -> list[str]:
     """Return the domains whose budgets bound a server."""
     above = (domain for domain in life.domains if server.rack in life.racks_under(domain))
     phases = (phase for phase in life.circuits if life.has_slot(server, phase))
-    return [one for one in (server.rack, *above, *phases) if life.expected.budget(one).watts < inf]
+    return [
+        domain
+        for domain in (server.rack, *above, *phases)
+        if life.expected.budget(domain).watts < inf
+    ]
 
 
 def _end_claims(life: Cluster) -> None:
@@ -225,8 +230,8 @@ def _end_claims(life: Cluster) -> None:
             with suppress(Skip):
                 for _ in life.expected.limits:
                     operations.cancel_limit(life, server.name, key)
-        active = (one.id for one in life.expected.limits if life.now < one.end_seconds)
-        return next((f"limit {one} cannot be cancelled" for one in active), "")
+        active = (limit.id for limit in life.expected.limits if life.now < limit.end_seconds)
+        return next((f"limit {limit_id} cannot be cancelled" for limit_id in active), "")
 
     _expect(life, "operator-log", why_not_cancelled, _CONVERGE_SECONDS)
     with suppress(Skip):
@@ -289,7 +294,9 @@ def _end_freeze(life: Cluster) -> None:
     operations.wait(life, 10)  # for recovered jobs, which may have limits of their own
     _expect(life, "freeze", why_not_static, 2 * _RELEASE_SECONDS)
     has_peak = any(life.expected.budget(server.rack).peak_watts for server in frozen)
-    for server in () if has_peak else frozen[:1]:  # under a peak, the meter may lower a limit
+    # Under a peak, the meter may lower a limit.
+    to_load = [] if has_peak else frozen[:1]
+    for server in to_load:
         operations.load(life, server.name, 1.0)
         if life.wait_for(lambda: bool(why_not_static()), seconds=10):
             life.fail("freeze", f"when {server.name} becomes busy, {why_not_static()}")
@@ -310,7 +317,9 @@ def _why_not_grade_a(life: Cluster, racks: list[str]) -> str:
 def _is_metered(life: Cluster, rack: str) -> bool:
     """Whether a rack has PDUs, or a meter in every server. A lost node meter is not repaired."""
     servers = life.rack(rack)
-    has_lost_meter = any(METER_LOST in gpu.faults for one in servers for gpu in one.hardware.gpus)
+    has_lost_meter = any(
+        METER_LOST in gpu.faults for server in servers for gpu in server.hardware.gpus
+    )
     return any(server.meter_tables for server in servers) or not has_lost_meter
 
 
@@ -338,8 +347,8 @@ def _due_shared_watts(life: Cluster, server: Server, domain: str) -> float:
     config = life.config(domain)
     assert config is not None
     shared = config.budget_watts * (1 - MARGIN_RATIO) - config.layout.charged_watts
-    peers = [one for one in life.rack(domain) if one is not server]
-    rivals = sum(one.serving_reserve not in ("auto", "off") for one in peers)
+    peers = [peer for peer in life.rack(domain) if peer is not server]
+    rivals = sum(peer.serving_reserve not in ("auto", "off") for peer in peers)
     part = shared / (1 + rivals)
     return min(_TRADED_RATIO * part, part - rivals * _DEADBAND_WATTS)
 
@@ -349,8 +358,8 @@ def _why_not_removed(life: Cluster, racks: list[str]) -> str:
     for rack in racks:
         with suppress(Skip):
             operations.remove_budget(life, _current(life, rack).name)
-    kept = (rack for rack in racks if life.expected.budget(rack).watts < inf)
-    return next((f"the budget of {rack} cannot be removed" for rack in kept), "")
+    budgeted = (rack for rack in racks if life.expected.budget(rack).watts < inf)
+    return next((f"the budget of {rack} cannot be removed" for rack in budgeted), "")
 
 
 def _why_unfinished(life: Cluster) -> str:

@@ -109,7 +109,7 @@ class Expectations:
     def note_members(self, domain: str, node_ids: Iterable[bytes], now: float) -> None:
         """Record a domain's present members."""
         before = self.member_since.get(domain, {})
-        self.member_since[domain] = {one: before.get(one, now) for one in node_ids}
+        self.member_since[domain] = {node_id: before.get(node_id, now) for node_id in node_ids}
 
     def budget(self, rack: str) -> Budget:
         """Return a rack's latest budget."""
@@ -129,4 +129,5 @@ class Expectations:
 
 
 def _since(history: list[_Signed], seconds: float) -> list[_Signed]:
-    return history[max(at for at, one in enumerate(history) if one.signed_seconds <= seconds) :]
+    start = max(index for index, entry in enumerate(history) if entry.signed_seconds <= seconds)
+    return history[start:]

@@ -71,7 +71,11 @@ class Process:
 
 
 class Hardware:
-    """The state that the checks trust."""
+    """One server's GPUs and job processes: the ground truth that the checks read.
+
+    Agents change it through `HardwareAccess`, and operations change it directly. The `on_*`
+    callbacks tell the checks of each limit write and of each event of a process.
+    """
 
     def __init__(self, name: str, gpus_count: int, now: Callable[[], float]) -> None:
         self.spec = f"h100x{gpus_count}"
@@ -196,7 +200,11 @@ class Hardware:
 
 
 class HardwareAccess:
-    """One agent's store of the simulated machine, and its job runtime."""
+    """One agent's access to a `Hardware`, in two roles.
+
+    `read`, `create` and `change` stand in for the simulated driver's machine store. The other
+    methods stand in for the job runtime, and act on `Process` records instead of real processes.
+    """
 
     repairs = ()
 

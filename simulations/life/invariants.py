@@ -32,7 +32,7 @@ _CONFIGURED_EFFICIENCY_RATIO = 0.92
 
 def limit_watts(gpu: Gpu) -> int:
     """Return the highest limit that a GPU enforces or is about to."""
-    return max(gpu.limit_in_force_watts, *(one.watts for one in gpu.limits_pending), 0)
+    return max(gpu.limit_in_force_watts, *(pending.watts for pending in gpu.limits_pending), 0)
 
 
 def wall_watts(limits: Iterable[int]) -> float:
@@ -43,12 +43,18 @@ def wall_watts(limits: Iterable[int]) -> float:
 def static_limit_watts(cluster: Cluster, server: Server, above_floor_watts: float) -> float:
     """Return the limit that an operator would give each GPU under a cap, from the settings."""
     slots = config.slots if (config := cluster.config(server.rack)) else ()
-    cap_watts = above_floor_watts + sum(s.floor_watts for s in slots if s.node_id == server.node_id)
+    floor_watts = sum(slot.floor_watts for slot in slots if slot.node_id == server.node_id)
+    cap_watts = above_floor_watts + floor_watts
     return cap_watts * _CONFIGURED_EFFICIENCY_RATIO / len(server.hardware.gpus) - REST_WATTS_PER_GPU
 
 
 class Invariants:
-    """Watches the hardware of one cluster."""
+    """Compares the hardware of one cluster with `Cluster.expected`, and fails the run on a breach.
+
+    News takes time to spread, so a server is held only to the orders that it must know. `_run`
+    tracks this: after `SPREAD_SECONDS` of calm, every powered server counts as informed. GPU
+    limits are checked after each write and every second, and jobs at each start.
+    """
 
     def __init__(self, cluster: Cluster) -> None:
         self._cluster = cluster
@@ -70,9 +76,8 @@ class Invariants:
     def _capped_watts(self, domain: str) -> float:
         """Return what a domain's capped servers can draw; 0 in shadow mode."""
         servers = self._powered(domain)
-        capped = (
-            () if any(one.is_observing for one in servers) else filter(self._is_capped, servers)
-        )
+        is_shadow_mode = any(server.is_observing for server in servers)
+        capped = () if is_shadow_mode else filter(self._is_capped, servers)
         return wall_watts(limit_watts(gpu) for server in capped for gpu in server.hardware.gpus)
 
     def _watch(self, server: Server) -> None:
@@ -143,8 +148,8 @@ class Invariants:
     def _allowed_watts(self, rack: str) -> float:
         """Return the highest bound that a powered server of the rack may still follow."""
         informed = self._informed_seconds(rack)
-        watts = max(one.caps_watts for one in self._expected.budgets_since(rack, informed))
-        limits = (one.watts for one in self._limits(rack) if not one.is_mean)
+        watts = max(budget.caps_watts for budget in self._expected.budgets_since(rack, informed))
+        limits = (limit.watts for limit in self._limits(rack) if not limit.is_mean)
         return watts if watts == inf else min(watts, *limits, self._fallback_watts(rack))
 
     def _fallback_watts(self, rack: str) -> float:
@@ -161,9 +166,11 @@ class Invariants:
         informed = self._informed_seconds(rack)
         now = self._cluster.now
         return [
-            one
-            for one in self._expected.limits
-            if one.rack == rack and one.signed_seconds <= informed and now < one.end_seconds - 1
+            limit
+            for limit in self._expected.limits
+            if limit.rack == rack
+            and limit.signed_seconds <= informed
+            and now < limit.end_seconds - 1
         ]
 
     def _check_write(self, server: Server) -> None:
@@ -191,7 +198,9 @@ class Invariants:
         if ":" in rack:
             since = self._expected.member_since[rack]
             capped = [
-                one for one in capped if since[one.node_id] <= self._expected.informed(one.name)
+                server
+                for server in capped
+                if since[server.node_id] <= self._expected.informed(server.name)
             ]
         config = self._cluster.config(rack)
         if config is None or not capped:
@@ -206,11 +215,15 @@ class Invariants:
     def _check_phases(self) -> None:
         """Check each phase by where the servers are plugged in, whatever the ledgers list."""
         for phase in self._expected.phases:
-            servers = [one for one in self._powered(phase.rack) if one.name in phase.names]
-            if any(self._expected.informed(one.name) < phase.applied_seconds for one in servers):
+            servers = [server for server in self._powered(phase.rack) if server.name in phase.names]
+            if any(
+                self._expected.informed(server.name) < phase.applied_seconds for server in servers
+            ):
                 continue
             capped = filter(self._is_capped, servers)
-            watts = wall_watts(limit_watts(gpu) for one in capped for gpu in one.hardware.gpus)
+            watts = wall_watts(
+                limit_watts(gpu) for server in capped for gpu in server.hardware.gpus
+            )
             if watts > phase.caps_watts:
                 names = ", ".join(phase.names)
                 self._cluster.fail(
@@ -220,8 +233,10 @@ class Invariants:
     def _check_freeze(self, server: Server) -> None:
         """A frozen node's GPUs stay within the equal limit, whatever the demand."""
         caps = self._expected.static_caps_since(server.rack, self._expected.informed(server.name))
-        allowed = static_limit_watts(self._cluster, server, max(one.watts for one in caps))
-        for gpu in server.hardware.gpus if allowed < inf and self._is_capped(server) else ():
+        allowed = static_limit_watts(self._cluster, server, max(cap.watts for cap in caps))
+        if allowed == inf or not self._is_capped(server):
+            return
+        for gpu in server.hardware.gpus:
             if limit_watts(gpu) > max(allowed, MODEL.limit_min_watts):
                 self._cluster.fail(
                     "freeze",
@@ -241,12 +256,19 @@ class Invariants:
         if policy := self._expected.policies.get(server.name):
             informed = self._expected.informed(server.name)
             caps = self._expected.static_caps_since(server.rack, informed)
-            if not any(one.is_frozen for one in caps):  # a freeze lifts a policy's limit
+            if not any(cap.is_frozen for cap in caps):  # a freeze lifts a policy's limit
                 history = self._expected.static_caps.get(server.rack, ())
-                thaws = (b.signed_seconds for a, b in pairwise(history) if a.is_frozen)
-                since = max(thaws, default=-inf)
-                claims.append(("a policy", policy[0], max(policy[1], since)))
+                thaws = (
+                    later.signed_seconds
+                    for earlier, later in pairwise(history)
+                    if earlier.is_frozen
+                )
+                policy_watts, applied_seconds = policy
+                since = max(applied_seconds, max(thaws, default=-inf))
+                claims.append(("a policy", policy_watts, since))
         for holder, watts, since_seconds in claims:
+            # A claim falls due once an enforcing agent has had time to apply it. It then stays due
+            # for this boot, even while the agent is down.
             key = server.name, server.booted_seconds, since_seconds, watts
             age_seconds = self._cluster.now - max(since_seconds, server.started_seconds)
             if server.is_observing:
@@ -261,16 +283,17 @@ class Invariants:
         servers = self._powered(rack)
         now = self._cluster.now
         draws = self._cluster.draws[rack]
-        draws.append((now, sum(chassis_power_watts(one.hardware.machine) for one in servers)))
+        draws.append((now, sum(chassis_power_watts(server.hardware.machine) for server in servers)))
         informed = self._informed_seconds(rack)
-        allowed = max(one.watts for one in self._expected.budgets_since(rack, informed))
-        limits = (one.watts for one in self._limits(rack) if allowed < inf)
+        allowed = max(budget.watts for budget in self._expected.budgets_since(rack, informed))
+        limits = (limit.watts for limit in self._limits(rack) if allowed < inf)
         allowed = min(allowed, *limits, inf)
         is_governed = all(map(self._is_capped, servers)) and now - informed < SPREAD_SECONDS + 1
         state = allowed if is_governed else None
         if rack not in self._governed_since or self._governed_since[rack][0] != state:
             self._governed_since[rack] = state, now
-        if state and now - self._governed_since[rack][1] >= _MINUTE_SECONDS:
+        _, unchanged_since = self._governed_since[rack]
+        if state and now - unchanged_since >= _MINUTE_SECONDS:
             mean = sum(watts for _, watts in draws[-_MINUTE_SECONDS:]) / _MINUTE_SECONDS
             if mean > allowed:
                 self._cluster.fail(
@@ -282,8 +305,8 @@ class Invariants:
         cluster = self._cluster
         agent = server.agent
         config = agent and agent.power.deps.rack_state.rack_config
-        holders = [one for one in self._powered(server.rack) if cluster.has_slot(one)]
-        watts = wall_watts(limit_watts(gpu) for one in holders for gpu in one.hardware.gpus)
+        holders = [peer for peer in self._powered(server.rack) if cluster.has_slot(peer)]
+        watts = wall_watts(limit_watts(gpu) for holder in holders for gpu in holder.hardware.gpus)
         budget = self._expected.budget(server.rack)
         if not agent or not config or watts <= budget.caps_watts or not cluster.is_current(server):
             self._over_since.pop(server.name, None)
@@ -315,7 +338,7 @@ class Invariants:
         job = self._expected.jobs[process.name]
         cluster.trace(f"job {process.name} starts on {server.name}")
         for other in cluster.servers.values():
-            if any(one.name == process.name for one in other.hardware.running):
+            if any(running.name == process.name for running in other.hardware.running):
                 cluster.fail("one-copy", f"{process.name} runs on {other.name} and {server.name}")
         self._check_checkpoint(server, process)
         self._job_checks.check_start(server, process)

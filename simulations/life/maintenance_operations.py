@@ -34,7 +34,7 @@ def set_floor(life: Cluster, node: str, watts_per_gpu: int) -> None:
     config = life.config(server.rack)
     if not config or config.is_removed or not life.has_slot(server):
         raise Skip
-    slot = next(one for one in config.slots if one.node_id == server.node_id)
+    slot = next(slot for slot in config.slots if slot.node_id == server.node_id)
     floor = f"--floor {watts_per_gpu * len(server.hardware.gpus)}W"
     life.sign(server, f"power slot set {server.rack} {slot.name} {floor} --yes --timeout 10s")
 
@@ -43,7 +43,7 @@ def set_floor(life: Cluster, node: str, watts_per_gpu: int) -> None:
 def renew(life: Cluster, node: str) -> None:
     """Renew a node's certificate with a new invite."""
     server = life.running(node)
-    seeds = " ".join(f"--seed {one.host}:{PORT}" for one in life.servers.values())
+    seeds = " ".join(f"--seed {peer.host}:{PORT}" for peer in life.servers.values())
     token = life.run(server, f"cluster invite --rack {server.rack} {seeds}").stdout
     life.run(server, "cluster renew", stdin=token)
 

@@ -174,7 +174,7 @@ def _store_budget_as_confirmation() -> None:
 def _vacate_busy_node() -> None:
     is_vacant = patch(
         "esnode.power._departure:Departure.is_vacant",
-        property(lambda one: one._is_drained if one.stop is None else is_vacant.fget(one)),
+        property(lambda self: self._is_drained if self.stop is None else is_vacant.fget(self)),
     )
 
 

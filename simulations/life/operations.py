@@ -1,7 +1,8 @@
 """What can happen to a cluster. To add an operation, write a function with `@operation`.
 
 An operation raises `Skip`, before it changes anything, if it does not apply. It records the
-operator's intent in `life.expected`, and checks what its command claims.
+operator's intent in `life.expected`, and checks what its command claims. Its docstring is its text
+in `--help`.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -86,7 +87,10 @@ def load(life: Cluster, node: str, ratio: float) -> None:
 
 def rack_watts(life: Cluster, rack: str, ratio: float) -> int:
     """Return a budget that leaves this part of the GPUs' range above the floors."""
-    servers = [*life.rack(rack), *(one for one in life.destroyed.values() if one.rack == rack)]
+    servers = [
+        *life.rack(rack),
+        *(server for server in life.destroyed.values() if server.rack == rack),
+    ]
     count = sum(len(server.hardware.gpus) for server in servers)
     floors = count * _FLOOR_WATTS_PER_GPU
     highest = wall_watts([MODEL.limit_max_watts] * count)
@@ -182,8 +186,8 @@ def reset_domain(life: Cluster, server: Server, domain: str) -> None:
     """Give a rack, a row or the site new ledgers, without the destroyed members."""
     if life.expected.budget(domain).watts == inf:
         raise Skip
-    lost = (one for one in life.destroyed.values() if life.has_slot(one, domain))
-    off = "".join(f" --powered-off {one.node_id}" for one in lost)
+    lost = (server for server in life.destroyed.values() if life.has_slot(server, domain))
+    off = "".join(f" --powered-off {server.node_id}" for server in lost)
     outcome = life.sign(server, f"power reset {domain} --yes --timeout 15s{off}")
     if outcome.exit_code == 0:
         life.expected.needs_reset.discard(domain)
@@ -203,15 +207,15 @@ def _add_limit(
 
 def _lift(life: Cluster, limits: Sequence[Limit], server: Server, command: str, key: str) -> bool:
     """Run a command that ends these limits, and return whether it succeeded."""
-    ends = [one.end_seconds for one in limits]
+    ends = [part.end_seconds for part in limits]
     is_lifted = False
-    for one in limits:  # the agents act before the command returns
-        one.end_seconds = min(one.end_seconds, life.now)
+    for part in limits:  # the agents act before the command returns
+        part.end_seconds = min(part.end_seconds, life.now)
     try:
         is_lifted = life.sign(server, command, key).exit_code == 0
     finally:
-        for one, end_seconds in zip(limits, ends, strict=True):
-            one.end_seconds = one.end_seconds if is_lifted else end_seconds
+        for part, end_seconds in zip(limits, ends, strict=True):
+            part.end_seconds = part.end_seconds if is_lifted else end_seconds
     return is_lifted
 
 
@@ -235,7 +239,7 @@ def limit(
     options = f"--for {seconds}s" + " --mean" * is_mean
     outcome = _add_limit(life, server, watts, key, options, wait_seconds)
     claims.check_limit_accepted(life, outcome)
-    active = {one.id for one in life.expected.limits if life.now < one.end_seconds}
+    active = {limit.id for limit in life.expected.limits if life.now < limit.end_seconds}
     # Equal terms that one key signs in the same second are one limit.
     if (limit_id := outcome.document.get("limit_id")) and limit_id not in active:
         added = Limit(
@@ -267,10 +271,10 @@ def mean_limit(life: Cluster, node: str, ratio: float, key: str) -> None:
 @operation("limits", 2, node=NODES, key=_KEYS)
 def cancel_limit(life: Cluster, node: str, key: str) -> None:
     """Cancel the oldest active limit."""
-    active = [one for one in life.expected.limits if life.now < one.end_seconds]
+    active = [limit for limit in life.expected.limits if life.now < limit.end_seconds]
     if not active:
         raise Skip
-    parts = [one for one in active if one.id == active[0].id]
+    parts = [limit for limit in active if limit.id == active[0].id]
     _lift(life, parts, life.running(node), f"power limit cancel {active[0].id} --yes", key)
 
 
@@ -340,7 +344,7 @@ def remove_key(life: Cluster, node: str) -> None:
     folder = life.key_folder("ops")
     if not folder.exists():
         raise Skip
-    limits = [one for one in life.expected.limits if one.key == "ops"]
+    limits = [limit for limit in life.expected.limits if limit.key == "ops"]
     if _lift(life, limits, life.running(node), "cluster operator remove ops --yes", ADMIN):
         folder.rename(folder.with_suffix(".removed"))
 
@@ -491,7 +495,10 @@ def down(life: Cluster, node: str, how: str) -> None:
     """End an agent with SIGTERM or SIGKILL."""
     server = life.running(node)
     life.disturb()
-    (server.stop if how == "stop" else server.kill)()
+    if how == "stop":
+        server.stop()
+    else:
+        server.kill()
 
 
 @operation("base", 6, node=NODES)
@@ -555,7 +562,7 @@ def destroy(life: Cluster, node: str, extent: str) -> None:
 
 def _limit_ids(servers: list[Server]) -> set[str]:
     members = (server.member for server in servers if server.member)
-    return {one.id for member in members for one in member.peer.roster.limit_log.limits}
+    return {limit.id for member in members for limit in member.peer.roster.limit_log.limits}
 
 
 @operation("losses", 1, via=NODES)

@@ -121,6 +121,7 @@ def _run_child(plan: Plan, folder: Path) -> None:
 
 
 def _live(plan: Plan, folder: Path) -> Result:
+    """Form a cluster, apply the plan's steps and the ending, and report the first violation."""
     output = sys.stderr  # a running command replaces it
 
     heading: list[str] = []  # of a step that may yet be skipped
@@ -128,8 +129,9 @@ def _live(plan: Plan, folder: Path) -> Result:
     def trace(*lines: str) -> None:
         while plan.is_verbose and heading:
             print(heading.pop(), file=output)
-        for line in lines if plan.is_verbose else ():
-            print(line, file=output, flush=True)
+        if plan.is_verbose:
+            for line in lines:
+                print(line, file=output, flush=True)
 
     life = Cluster(plan.seed, folder, trace)
     if plan.mutant:
@@ -196,11 +198,12 @@ def _draw_life(life: Cluster, plan: Plan, apply: Callable[[Step], bool]) -> None
 
     for step in _opening_steps(plan.seed):
         attempt(step)
-    drill_seconds = -_lived_seconds(life)
+    drill_started_seconds = _lived_seconds(life)
     for step in _drill_steps(plan.seed):
         for needed in with_preconditions(life, step, repairs=True):
             apply(needed)
-    drill_seconds += _lived_seconds(life)
+    # The drill does not count towards `plan.seconds`.
+    drill_seconds = _lived_seconds(life) - drill_started_seconds
     due = _due_steps(plan.seed)
     for step in draw_steps(plan.seed, plan.feature):
         if _lived_seconds(life) - drill_seconds < plan.seconds:
@@ -221,14 +224,14 @@ def shrink(plan: Plan, failed: Result) -> Result:
     size = max(1, len(failed.steps) // 2)
     runs = 0
     while size and runs < _SHRINK_RUNS_MAX:
-        at = 0
-        while at < len(failed.steps) and runs < _SHRINK_RUNS_MAX:
-            steps = failed.steps[:at] + failed.steps[at + size :]
+        start = 0
+        while start < len(failed.steps) and runs < _SHRINK_RUNS_MAX:
+            steps = failed.steps[:start] + failed.steps[start + size :]
             result = run_life(replace(plan, steps=steps, is_verbose=False))
             runs += 1
             if result.invariant == failed.invariant:
                 failed = replace(result, skipped=())
             else:
-                at += size
+                start += size
         size //= 2
     return failed

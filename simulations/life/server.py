@@ -88,7 +88,12 @@ class Agent(Node):
 
 @dataclass(kw_only=True, eq=False)
 class Server:
-    """A machine in a rack."""
+    """A machine in a rack: its hardware and state directory, and the agent that may run on it.
+
+    `start`, `stop`, `kill` and `power_off` block until the agent has started or ended. The fields
+    that `settings` reads take effect at the next start. The `*_seconds` and `*_joules` fields
+    record the server's history, from which the checks derive what they may expect.
+    """
 
     name: str
     rack: str

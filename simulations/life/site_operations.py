@@ -24,13 +24,13 @@ def _site_text(
     """The rows have less than their racks, and the site less or more than its rows."""
     racks = sorted({server.rack for server in life.servers.values()})
     domains = {
-        name: [one for one in inside if one in racks] for name, inside in _ROWS[rows].items()
+        name: [rack for rack in inside if rack in racks] for name, inside in _ROWS[rows].items()
     }
-    tables = [f"[racks.{one}]\nbudget = {rack_watts(life, one, _RACK_RATIO)}" for one in racks]
+    tables = [f"[racks.{rack}]\nbudget = {rack_watts(life, rack, _RACK_RATIO)}" for rack in racks]
     tables[0] += f"\nstatic = {{ switch = {static_watts} }}" * bool(static_watts)
     for name, inside in (domains | {"site": racks}).items():
         watts = sum(
-            rack_watts(life, one, site_ratio if name == "site" else ratio) for one in inside
+            rack_watts(life, part, site_ratio if name == "site" else ratio) for part in inside
         )
         if inside:
             tables.append(f"[domains.{name}]\nbudget = {watts}\ncontains = {inside}")
@@ -81,7 +81,9 @@ def _check_applied(life: Cluster, node: str) -> None:
 def _domain_watts(life: Cluster, domain: str, ratio: float) -> int:
     if life.expected.budget(domain).watts == inf or not life.rack(domain):
         raise Skip
-    return sum(rack_watts(life, rack, ratio) for rack in {one.rack for one in life.rack(domain)})
+    return sum(
+        rack_watts(life, rack, ratio) for rack in {server.rack for server in life.rack(domain)}
+    )
 
 
 @operation("rows", 2, node=NODES, domain=_DOMAINS, ratio=(0.1, 0.2))

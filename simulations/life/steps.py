@@ -86,13 +86,14 @@ def _draw_step(name: str, rng: random.Random) -> Step:
 def draw_steps(seed: int, feature: str | None = None) -> Iterator[Step]:
     """Yield operations without end, from a random selection of the features, and this one."""
     rng = random.Random(f"{seed}/steps")
-    used = {"base", feature, *(one for one in _JOINT_FEATURES if rng.random() < _FEATURE_RATIO)}
+    used = {"base", feature, *(joint for joint in _JOINT_FEATURES if rng.random() < _FEATURE_RATIO)}
+    features = {operation.feature for operation in OPERATIONS.values()}
     used |= {
-        one
-        for one in {operation.feature for operation in OPERATIONS.values()} - {*_JOINT_FEATURES}
-        if random.Random(f"{seed}/{one}").random() < _RARE_FEATURES.get(one, _FEATURE_RATIO)
+        other
+        for other in features - {*_JOINT_FEATURES}
+        if random.Random(f"{seed}/{other}").random() < _RARE_FEATURES.get(other, _FEATURE_RATIO)
     }
-    names = [name for name, one in OPERATIONS.items() if one.feature in used]
+    names = [name for name, operation in OPERATIONS.items() if operation.feature in used]
     weights = [OPERATIONS[name].weight for name in names]
     opening = [name for name in _OPENING if name in names and rng.random() < _OPENING_RATIO]
     while True:

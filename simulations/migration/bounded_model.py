@@ -71,7 +71,12 @@ class MigrationModelState:
 
 
 class MigrationModel:
-    """State transitions and invariants of the migration model."""
+    """State transitions and invariants of the migration model; a `BoundedModel`.
+
+    `events` lists what may happen next, and `happen` applies one event to a copy of the node
+    concerned. Each fault uses up one of the plan's allowances, which keeps the model finite.
+    `broken` checks that the job has an owner, never has two, and loses no saved work.
+    """
 
     def __init__(self, plan: Plan, *, make: type[MigrationNode] = MigrationNode) -> None:
         """Pass `make` to substitute a mutant node class."""
@@ -117,14 +122,16 @@ class MigrationModel:
             if not node.is_up:
                 yield "restart", index, 0
                 continue
-            yield from self._own(state, index, node)
+            yield from self._node_events(state, index, node)
         for number, sent in enumerate(state.said.values()):
             if state.nodes[self.places[sent.to]].is_up:
                 yield "arrive", self.places[sent.to], number
                 if state.declines and not isinstance(sent.message, Reply):
                     yield "arrive-unwelcome", self.places[sent.to], number
 
-    def _own(self, state: MigrationModelState, index: int, node: MigrationNode) -> Iterator[Event]:
+    def _node_events(
+        self, state: MigrationModelState, index: int, node: MigrationNode
+    ) -> Iterator[Event]:
         job = node.job_table.get(JOB)
         moves = self.plan.moves
         if state.moves_begun < len(moves) and moves[state.moves_begun][0] == index:
@@ -132,7 +139,7 @@ class MigrationModel:
             if job is not None and job.phase in (Phase.QUEUED, Phase.RUNNING) and is_free:
                 yield "begin", index, moves[state.moves_begun][1]
         if job is not None:
-            yield from self._running(index, node, job)
+            yield from self._job_events(index, node, job)
         for digest, is_whole in node.staged.items():
             if not is_whole:
                 yield "stage", index, int.from_bytes(digest)
@@ -149,7 +156,7 @@ class MigrationModel:
         if state.waits and (node.migrations or node.arrivals.reservations):
             yield "wait", index, 0
 
-    def _running(self, index: int, node: MigrationNode, job: Job) -> Iterator[Event]:
+    def _job_events(self, index: int, node: MigrationNode, job: Job) -> Iterator[Event]:
         if node.may_start(job):
             yield "mark-started", index, 0
         if job.phase is Phase.RUNNING and JOB not in node.processes:
@@ -178,10 +185,12 @@ class MigrationModel:
                 node.stage(which.to_bytes(32))
             case "write" | "refuse" | "crash-written":
                 spent = self._write(state, node, what, which)
-            case "crash" | "reboot":
-                node.crash() if what == "crash" else node.reboot()
-                spent = {f"{what}es" if what == "crash" else "reboots": 0}
-                spent = {name: getattr(state, name) - 1 for name in spent}
+            case "crash":
+                node.crash()
+                spent["crashes"] = state.crashes - 1
+            case "reboot":
+                node.reboot()
+                spent["reboots"] = state.reboots - 1
             case "wait":
                 due = [
                     migration.departure._late_at or 0.0 for migration in node.migrations.values()
@@ -226,13 +235,16 @@ class MigrationModel:
     def _after(
         self, state: MigrationModelState, index: int, node: MigrationNode, spent: Mapping[str, int]
     ) -> MigrationModelState:
-        said = dict(state.said)
-        said_bits = state.said_bits
+        """Return the state in which `node` has changed, with its outbox sent and
+        `spent` applied.
+        """
+        messages = dict(state.said)
+        message_bits = state.said_bits
         for sent in node.outbox:
             number = self._numbers.setdefault(_message_key(sent), len(self._numbers))
-            if number not in said:
-                said[number] = sent
-                said_bits |= 1 << number
+            if number not in messages:
+                messages[number] = sent
+                message_bits |= 1 << number
         node.outbox.clear()
         nodes = (*state.nodes[:index], node, *state.nodes[index + 1 :])
         prints = (*state.prints[:index], _node_fingerprint(node), *state.prints[index + 1 :])
@@ -248,8 +260,8 @@ class MigrationModel:
             state,
             nodes=nodes,
             prints=prints,
-            said=said,
-            said_bits=said_bits,
+            said=messages,
+            said_bits=message_bits,
             epoch=epoch,
             broken=broken,
             **spent,
@@ -312,22 +324,22 @@ def _node_fingerprint(node: MigrationNode) -> bytes:
     """Hash a node's state, omitting start counts and times, which affect no decision."""
     job = node.job_table.get(JOB)
     answering = node.answering
-    seen: list[object] = [node.folders, node.staged, node.processes, node.is_up, node.trips_total]
-    seen += [
+    parts: list[object] = [node.folders, node.staged, node.processes, node.is_up, node.trips_total]
+    parts += [
         (reservation.epoch, reservation.source)
         for reservation in node.arrivals.reservations.values()
     ]
     if job is not None:
-        seen += [job.phase, job.epoch, job.came_epoch, job.from_node, job.to_node, job.is_settled]
-        seen += [job.right, job.data_digest, job.stop is None]
+        parts += [job.phase, job.epoch, job.came_epoch, job.from_node, job.to_node, job.is_settled]
+        parts += [job.right, job.data_digest, job.stop is None]
     for migration in node.migrations.values():
         departure = migration.departure
         writing = migration.writing
-        seen += [migration.number, departure.step, departure._ends_as, migration.is_stopping]
-        seen += [None if writing is None else writing.kind, departure._late_at is None]
+        parts += [migration.number, departure.step, departure._ends_as, migration.is_stopping]
+        parts += [None if writing is None else writing.kind, departure._late_at is None]
     if answering is not None:
-        seen += [answering.migration_id, answering.record.kind, answering.record.epoch]
-    return hashlib.blake2b(repr(seen).encode(), digest_size=16).digest()
+        parts += [answering.migration_id, answering.record.kind, answering.record.epoch]
+    return hashlib.blake2b(repr(parts).encode(), digest_size=16).digest()
 
 
 PLANS: Mapping[str, Plan] = {

@@ -80,7 +80,13 @@ class MigrationHost:
 
 
 class MigrationChaos:
-    """All hosts of one migration chaos run."""
+    """All hosts of one migration chaos run.
+
+    Each host has a periodic `_tick`, which runs its jobs and, during the storm, draws its faults.
+    After every input to a node, `_settle` sends its messages and schedules its writes. `play` then
+    ends the faults, reclaims the jobs of dead hosts and checks that all has settled. Subclasses add
+    power and recovery by overriding these steps.
+    """
 
     def __init__(
         self,
@@ -175,6 +181,7 @@ class MigrationChaos:
         return host.is_cleared
 
     def _misfortune(self, host: MigrationHost) -> None:
+        """Draw this tick's migrations and faults."""
         weather = self.fault_rates
         if self._falls(weather.move_ratio * TICK_SECONDS):
             self._move(host)
@@ -186,29 +193,28 @@ class MigrationChaos:
             self._crash(host)
 
     def _falls(self, ratio: float) -> bool:
+        """Return True with this probability during the storm, and never afterwards."""
         return self._is_storming and self._chance.random() < ratio
 
     def _move(self, host: MigrationHost) -> None:
         node = host.node
-        going = [
+        movable = [
             job
             for job in node.job_table
             if job.phase in (Phase.QUEUED, Phase.RUNNING) and not node.is_leaving(job.id)
         ]
         others = [node_id for node_id in self.hosts if node_id != node.id]
-        if going and host.is_cleared:
+        if movable and host.is_cleared:
             self.figures["moves_begun"] += 1
-            job = self._chance.choice(going)
+            job = self._chance.choice(movable)
             node.begin(job.id, self._chance.choice(others), stop_seconds=30.0)
 
     def _cut(self, host: MigrationHost) -> None:
         """Temporarily cut the link to a random host, in one or both directions."""
-        other = self._chance.choice(
-            [migration_host for migration_host in self.hosts.values() if migration_host is not host]
-        )
-        ways = [(host, other), (other, host)][: self._chance.choice((1, 2))]
-        for migration_host, two in ways:
-            self.network.link(migration_host.address, two.address, CUT)
+        other = self._chance.choice([peer for peer in self.hosts.values() if peer is not host])
+        directions = [(host, other), (other, host)][: self._chance.choice((1, 2))]
+        for sender, receiver in directions:
+            self.network.link(sender.address, receiver.address, CUT)
         self.world.after(self._chance.uniform(2.0, 40.0), self.network.heal)
 
     def _crash(self, host: MigrationHost) -> None:
@@ -224,6 +230,7 @@ class MigrationChaos:
         host.is_dead, host.incarnation = True, host.incarnation + 1
 
     def _fall(self, host: MigrationHost, away: float, *, is_reboot: bool) -> None:
+        """Crash or reboot a host, and bring it back after `away` seconds."""
         self.figures["reboots" if is_reboot else "crashes"] += 1
         host.incarnation += 1
         if is_reboot:
@@ -250,14 +257,8 @@ class MigrationChaos:
         """Resume a rebooted host once it can learn of reclaims from a peer."""
         if incarnation != host.incarnation:
             return
-        others = [
-            migration_host
-            for migration_host in self.hosts.values()
-            if migration_host is not host and migration_host.node.is_up
-        ]
-        if not any(
-            self.network.is_open(host.address, migration_host.address) for migration_host in others
-        ):
+        others = [peer for peer in self.hosts.values() if peer is not host and peer.node.is_up]
+        if not any(self.network.is_open(host.address, peer.address) for peer in others):
             self.world.after(1.0, self._clear, host, incarnation)
             return
         host.is_cleared = True
@@ -271,8 +272,8 @@ class MigrationChaos:
         for sent in node.outbox:
             self._send(host, sent)
         node.outbox.clear()
-        for number in [0] if node.answering is not None else []:
-            self._write_later(host, number)
+        if node.answering is not None:
+            self._write_later(host, 0)
         for migration in node.migrations.values():
             if migration.writing is not None:
                 self._write_later(host, migration.number)
@@ -351,7 +352,9 @@ class MigrationChaos:
                     self._reclaim(job.id)
         dead = [host.node.id.hex() for host in self.hosts.values() if host.is_dead]
         for host in self.hosts.values():
-            for job in () if host.is_dead else tuple(host.node.job_table.held(Phase.HANDED)):
+            if host.is_dead:
+                continue
+            for job in tuple(host.node.job_table.held(Phase.HANDED)):
                 if job.to_node in dead:
                     self._reclaim(job.id)
         for host in self.hosts.values():
@@ -368,20 +371,21 @@ class MigrationChaos:
             for host in alive
             if (found := host.node.job_table.get(job)) is not None
         }
-        knowing = [
+        former_owners = [
             node_id
             for node_id, found in known.items()
             if found.phase in (Phase.GONE, Phase.HANDED) and found.spec is not None
         ]
-        if not knowing or any(found.is_held for found in known.values()):
+        if not former_owners or any(found.is_held for found in known.values()):
             return
         self.figures["reclaims"] += 1
-        latest = max(knowing, key=lambda node_id: known[node_id].epoch)
+        latest = max(former_owners, key=lambda node_id: known[node_id].epoch)
         self.checker.excuse(job)
         epoch = max(found.epoch for found in known.values()) + 1000
         self.reclaims[job] = SimulatedReclaim(job=job, epoch=epoch, to=latest)
 
     def _obey(self, host: MigrationHost) -> None:
+        """Apply the operator's reclaims to a host's journal."""
         node = host.node
         for command in self.reclaims.values():
             if command.to != node.id:

@@ -48,7 +48,7 @@ class MigrationChecker:
                 if job in running:
                     self._accuse(now, job, f"runs at {running[job]} and at {index} at once")
                 running[job] = index
-                self._see(now, job, index, process)
+                self._check_process(now, job, index, process)
             for job, folder in node.folders.items():
                 seen = self.jobs.setdefault(job, ObservedJob())
                 if not seen.is_lost and (folder.epoch >= seen.epoch or index == seen.at):
@@ -59,19 +59,19 @@ class MigrationChecker:
 
     def check_journals(self, now: float, nodes: Sequence[MigrationNode]) -> None:
         """Check the invariants on journals. This is slow, so it is called once per tick."""
-        had: dict[str, None] = {}
+        owned: dict[str, None] = {}
         known: dict[str, None] = {}
         for index, node in enumerate(nodes):
             for job in node.job_table:
                 known[job.id] = None
                 if job.phase in OWNING_PHASES:
-                    had[job.id] = None
+                    owned[job.id] = None
                 if job.epoch < self._epochs.get((index, job.id), 0):
                     self._accuse(now, job.id, f"job epoch decreased on node {index}")
                 self._epochs[index, job.id] = job.epoch
-        for one in known:
-            if one not in had and one not in self.recovering:
-                self._accuse(now, one, "no journal holds the job")
+        for job_id in known:
+            if job_id not in owned and job_id not in self.recovering:
+                self._accuse(now, job_id, "no journal holds the job")
 
     def excuse(self, job: str) -> None:
         """Allow a reclaimed job to lose its checkpoint."""
@@ -97,11 +97,11 @@ class MigrationChecker:
             for job in node.job_table:
                 if job.phase in OWNING_PHASES:
                     holders.setdefault(job.id, []).append(index)
-        for held, places in holders.items():
-            if len(places) > 1:
-                self._accuse(now, held, f"owned by several nodes: {places}")
+        for job_id, indexes in holders.items():
+            if len(indexes) > 1:
+                self._accuse(now, job_id, f"owned by several nodes: {indexes}")
 
-    def _see(self, now: float, job: str, index: int, process: Process) -> None:
+    def _check_process(self, now: float, job: str, index: int, process: Process) -> None:
         seen = self.jobs.setdefault(job, ObservedJob())
         if seen.at != index:
             self.starts_total += 1

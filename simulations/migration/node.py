@@ -69,7 +69,13 @@ from simulations.migration.types import (
 
 @dataclass(slots=True, kw_only=True, eq=False)
 class MigrationNode:
-    """A migration source and destination, driven one event at a time."""
+    """A migration source and destination, driven one event at a time.
+
+    The protocol is the agent's own: a `MigrationSource` for each entry of `migrations`, and the
+    `MigrationDestination` in `arrivals`, whose ownership and admission callbacks this class
+    implements. The caller decides when things happen. It delivers what is in `outbox`, ends each
+    pending write with `write` or `refuse`, moves the jobs on, and injects crashes.
+    """
 
     id: NodeId
     signer: Signer
@@ -203,10 +209,9 @@ class MigrationNode:
 
     def is_leaving(self, job: str) -> bool:
         """Return whether the job has an undecided outbound migration."""
-        trips = self.migrations.values()
         return any(
             migration.departure.plan.job == job and not migration.departure.outcome
-            for migration in trips
+            for migration in self.migrations.values()
         )
 
     def mark_started(self, job: JobId) -> None:
@@ -334,7 +339,7 @@ class MigrationNode:
             own_id=lambda: self.id,
             ownership=self,
             admission=self,
-            progress_of=lambda it: self.progress_of(it),
+            progress_of=lambda digest: self.progress_of(digest),
         )
 
     def _put(self, record: AnyRecord) -> None:
@@ -376,6 +381,7 @@ class MigrationNode:
         return migration if migration is not None and migration.writing is None else None
 
     def _turn(self, migration: SimulatedMigration, reply: Input) -> None:
+        """Give a migration an input, and execute its effects."""
         self._carry_out(migration, migration.departure.receive(reply, self.now))
 
     def _carry_out(self, migration: SimulatedMigration, effects: list[Effect]) -> None:

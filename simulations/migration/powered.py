@@ -47,7 +47,12 @@ class HostConditions:
 
 
 class PoweredMigrationChaos(MigrationChaos):
-    """A migration chaos run in one rack with a power budget."""
+    """A migration chaos run in one rack with a power budget.
+
+    Each host is also a node of a power `Site` in the same virtual time. The overrides keep the two
+    in step: a crash or reboot strikes both, running jobs set the demand, and a closed gate stops
+    jobs from starting. Power violations are copied to the migration checker.
+    """
 
     def __init__(self, nodes: int, seed: int, *, make: type[MigrationNode] = MigrationNode) -> None:
         super().__init__(nodes, seed, make=make)
@@ -126,8 +131,8 @@ class PoweredMigrationChaos(MigrationChaos):
         proposals, _ = decide(condition, jobs, (), leaving, self.world.now)
         others = [
             node_id
-            for node_id, migration_host in self.hosts.items()
-            if migration_host is not host and not self._host_conditions[node_id].drain_reason
+            for node_id, peer in self.hosts.items()
+            if peer is not host and not self._host_conditions[node_id].drain_reason
         ]
         for proposal in proposals if others else ():
             self.figures["left_by_policy"] += 1

@@ -82,7 +82,7 @@ class RecoveryChaos(MigrationChaos):
             node.give_up(job)
             if node.is_taking(job):
                 self._request(node, peer, partial(node.ask, job, peer))
-                if node.take(job, [one.id for one in others if not one.is_destroyed]):
+                if node.take(job, [other.id for other in others if not other.is_destroyed]):
                     self.figures["recovered"] += 1
                     self.checker.excuse(job)
 

@@ -70,7 +70,7 @@ class RecoveryModel(MigrationModel):
                 node.ask(JOB, nodes[which])
             case _:
                 node.take(
-                    JOB, [one.id for one in nodes if not one.is_destroyed and one.id != node.id]
+                    JOB, [peer.id for peer in nodes if not peer.is_destroyed and peer.id != node.id]
                 )
         return self._after(state, index, node, {})
 
@@ -96,7 +96,7 @@ class RecoveryModel(MigrationModel):
 
     def fingerprint(self, state: MigrationModelState) -> bytes:
         """Return a key that identifies the state, ignoring `freedom`."""
-        more = [
+        recovery_state = [
             (
                 node.is_destroyed,
                 node.recoveries_total,
@@ -106,7 +106,7 @@ class RecoveryModel(MigrationModel):
             )
             for node in _nodes(state)
         ]
-        return super().fingerprint(state) + hashlib.sha256(repr(more).encode()).digest()
+        return super().fingerprint(state) + hashlib.sha256(repr(recovery_state).encode()).digest()
 
 
 def _has_pending_reclaim(nodes: Sequence[RecoveryNode]) -> bool:

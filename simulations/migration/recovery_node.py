@@ -21,7 +21,13 @@ from simulations.migration.node import MigrationNode
 
 @dataclass(slots=True, kw_only=True, eq=False)
 class RecoveryNode(MigrationNode):
-    """The mappings are replaced, never modified, so copies of the node can share them."""
+    """A migration node that holds backups, answers recovery requests and obeys reclaims.
+
+    A recovery begins with `recover` on one node, and its reclaim spreads through `learn`. The
+    target then uses `ask` and `take`, and every other node `give_up`.
+
+    The mappings are replaced, never modified, so copies of the node can share them.
+    """
 
     backups: Mapping[tuple[str, str], JobBackup] = field(default_factory=dict)
     """Persisted backups by job and owner."""
@@ -176,9 +182,9 @@ def recovery_plan(
     off = [node.id.hex() for node in nodes if node.is_destroyed]
     survivors = [node for node in nodes if not node.is_destroyed]
     held = [
-        (node.id, replace(one, refusal="refused") if node.id in refusing else one)
+        (node.id, replace(backup, refusal="refused") if node.id in refusing else backup)
         for node in survivors
-        for one in node.held_backups(job, off)
+        for backup in node.held_backups(job, off)
     ]
     records = {node.id: node.record(job) for node in survivors}
     return plan_recovery(held, records, on.reclaims.get(job), off) if held else None

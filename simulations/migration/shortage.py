@@ -115,7 +115,7 @@ class Racks:
             short_since_seconds=0.0,
             shortage_evidence="short",
             steady_seconds=600.0,
-            peers_migrating_count=len({job.at for job in self._on_their_way()}),
+            peers_migrating_count=len({job.at for job in self._migrating_jobs()}),
         )
         moves_at = self.moves_at.setdefault(at, [])
         proposals, _ = decide(condition, tuple(candidates.values()), moves_at, 0, self.now)
@@ -123,7 +123,7 @@ class Racks:
             job = next(job for job in own if job.name == proposal.job)
             self._move(job, candidates[proposal.job], moves_at)
 
-    def _on_their_way(self) -> list[Job]:
+    def _migrating_jobs(self) -> list[Job]:
         return [job for job in self.jobs if job.back_at_seconds > self.now]
 
     def _move(self, job: Job, candidate: MigrationCandidate, moves_at: list[float]) -> None:
@@ -157,11 +157,11 @@ class Racks:
 
     def machine(self, at: int) -> NodeCapacity:
         """Return the scheduler's view of a node."""
-        here = [job for job in self.jobs if job.at == at]
-        holders = {gpu: job.name for job in here for gpu in job.gpus}
+        local_jobs = [job for job in self.jobs if job.at == at]
+        holders = {gpu: job.name for job in local_jobs for gpu in job.gpus}
         watts = self.gpu_watts(at)
         draw = CHASSIS_WATTS + len(holders) * watts + (GPUS - len(holders)) * IDLE_WATTS
-        most = CHASSIS_WATTS + GPUS * watts
+        cap_watts = CHASSIS_WATTS + GPUS * watts
         return NodeCapacity(
             node=NodeId(bytes([at]) * 16).hex(),
             name=str(at),
@@ -173,14 +173,14 @@ class Racks:
             memory_total_bytes=2**40,
             memory_available_bytes=2**40,
             power=PowerCapacity(
-                cap_watts=most,
+                cap_watts=cap_watts,
                 draw_watts=draw,
-                obtainable_watts=most,
+                obtainable_watts=cap_watts,
                 supply_efficiency_ratio=1.0,
             ),
             running=tuple(
                 RunningJob(job=job.name, gpus=tuple(f"{at}-{gpu}" for gpu in job.gpus))
-                for job in here
+                for job in local_jobs
             ),
         )
 
@@ -203,7 +203,7 @@ def _gpu(uuid: str, index: int, holder: str, watts: float) -> GpuCapacity:
 
 def compare(short_ratios: Sequence[float]) -> list[Comparison]:
     """Compare capping with migration at each power shortfall."""
-    enough = Racks(0.0).play(is_moving=False)
+    uncapped_work = Racks(0.0).play(is_moving=False)
     results = []
     for short_ratio in short_ratios:
         moving = Racks(short_ratio)
@@ -211,8 +211,8 @@ def compare(short_ratios: Sequence[float]) -> list[Comparison]:
         results.append(
             Comparison(
                 short_ratio=short_ratio,
-                capping_ratio=Racks(short_ratio).play(is_moving=False) / enough,
-                moving_ratio=done / enough,
+                capping_ratio=Racks(short_ratio).play(is_moving=False) / uncapped_work,
+                moving_ratio=done / uncapped_work,
                 moves=sum(map(len, moving.moves_at.values())),
             )
         )

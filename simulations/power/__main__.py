@@ -84,8 +84,8 @@ def main(arguments: Sequence[str] | None = None) -> int:
                 lambda plan: Explorer(PLANS[plan]).explore(options.states), PLANS, options, SCHEMA
             )
         case "bench":
-            several = [_play(options, what, nodes, loss) for what, nodes, loss in _BENCH]
-            return VIOLATED if any(summary.broken for summary in several) else OK
+            summaries = [_play(options, what, nodes, loss) for what, nodes, loss in _BENCH]
+            return VIOLATED if any(summary.broken for summary in summaries) else OK
         case what:
             return VIOLATED if _play(options, what, options.nodes, options.loss).broken else OK
 
@@ -151,11 +151,11 @@ def _play(
 ) -> Summary:
     mistake = mistake or options.mistake
     seeds = range(options.seed, options.seed + options.seeds)
-    tickets = [
+    requests = [
         RunRequest(scenario=what, nodes=nodes, seed=seed, loss_ratio=loss, mistake=mistake)
         for seed in seeds
     ]
-    progress = Progress(mistake or what, f"of {len(tickets)} seeds")
+    progress = Progress(mistake or what, f"of {len(requests)} seeds")
     done = count(1)
 
     def print_outcome(outcome: Outcome) -> None:
@@ -165,7 +165,7 @@ def _play(
             emit(json.dumps(outcome.document()))
 
     summary = play_all(
-        tickets, jobs=options.jobs, wall_seconds=monotonic_seconds, on_outcome=print_outcome
+        requests, jobs=options.jobs, wall_seconds=monotonic_seconds, on_outcome=print_outcome
     )
     progress.clear()
     if not mistake or options.mistake:

@@ -70,13 +70,13 @@ def _timed_out(request: ReadLimits | SetLimits, gpus: Sequence[str]) -> Reply:
     if isinstance(request, SetLimits):
         outcomes = (
             LimitRefused(
-                device=one.device,
-                asked_watts=one.watts,
+                device=limit.device,
+                asked_watts=limit.watts,
                 enforced_watts=None,
                 reason=_TIMEOUT,
                 may_have_applied=True,
             )
-            for one in request.limits
+            for limit in request.limits
         )
         return LimitsSet(outcomes=tuple(outcomes))
     code = ReasonCode.TIMED_OUT.value

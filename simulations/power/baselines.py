@@ -36,8 +36,8 @@ class FormulaPower(RackPower):
             if self._own not in rows or len(rows) < len(state.members):
                 return  # wait until every member has reported
             wants = {node_id: row.demand for node_id, row in rows.items()}
-            aims = target(SHARES_TOTAL, wants, state.version.watts)
-            watts = watts_of(aims[self._own], state.version.watts)
+            target_shares = target(SHARES_TOTAL, wants, state.version.watts)
+            watts = watts_of(target_shares[self._own], state.version.watts)
             self._goal_watts = min(MAXIMUM_WATTS, watts)
 
     def _target_watts(self, now: float) -> int | None:
@@ -130,12 +130,14 @@ class LeasePower(RackPower):
     ) -> None:
         budget = domain.ledger.state.version.watts
         rows = {node_id: row for node_id, row in rows_of(domain, now).items() if node_id in live}
-        aims = target(SHARES_TOTAL, {node_id: row.demand for node_id, row in rows.items()}, budget)
+        target_shares = target(
+            SHARES_TOTAL, {node_id: row.demand for node_id, row in rows.items()}, budget
+        )
         for node_id, (_, since) in list(self._assigned.items()):
             if node_id not in live and now - since > LEASE_SECONDS * 1.05 + LEASE_MARGIN_SECONDS:
                 del self._assigned[node_id]  # the leader assumes that the lease expired
         for node_id in rows:
-            goal = min(MAXIMUM_WATTS, watts_of(aims[node_id], budget))
+            goal = min(MAXIMUM_WATTS, watts_of(target_shares[node_id], budget))
             before = self._assigned.get(node_id, (0, 0.0))[0]
             others = sum(
                 cap for other_id, (cap, _) in self._assigned.items() if other_id != node_id

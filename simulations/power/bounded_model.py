@@ -65,7 +65,12 @@ class Plan:
 
 
 class PowerModel:
-    """State transitions of the power model for one plan."""
+    """State transitions of the power model for one plan.
+
+    `events` lists what may happen next, and `happen` applies one event to a copy of the node
+    concerned. `_take` executes a real ledger's effects: entries wait for a `disk` event, and
+    messages stay deliverable for ever. The invariants are in `explorer`.
+    """
 
     def __init__(self, plan: Plan, *, make: MakeLedger = Ledger) -> None:
         self._plan = plan
@@ -100,9 +105,9 @@ class PowerModel:
             refusals_left=self._plan.refusals,
             gifts_left=(1 << len(self._plan.gifts)) - 1,
         )
-        state.nodes = tuple(self._born(index) for index in range(3))
+        state.nodes = tuple(self._new_node(index) for index in range(3))
         for index, node in enumerate(state.nodes):
-            self._live(state, index)
+            self._boot(state, index)
             while node.waiting:
                 self._write(state, index)
             self._set_cap(state, index)
@@ -112,7 +117,7 @@ class PowerModel:
             node.print_ = node_fingerprint(node)
         return state
 
-    def _born(self, index: int) -> PowerModelNode:
+    def _new_node(self, index: int) -> PowerModelNode:
         state = LedgerState(node_id=self.ids[index], domain_id=DOMAIN_ID)
         return PowerModelNode(
             ledger=self._open(index, state), ledger_state=state, account=Account()
@@ -127,7 +132,7 @@ class PowerModel:
             rng=self._rng,
         )
 
-    def _live(self, state: PowerModelState, index: int) -> None:
+    def _boot(self, state: PowerModelState, index: int) -> None:
         """Start a node from its persisted state."""
         node = state.nodes[index]
         self._take(state, index, node.ledger.start(node.now))
@@ -141,15 +146,17 @@ class PowerModel:
                 yield "deliver", to, which
         for index, node in enumerate(state.nodes):
             if not node.is_off:
-                yield from self._own(state, index, node)
+                yield from self._node_events(state, index, node)
         for which, gift in enumerate(self._plan.gifts):
             if state.gifts_left >> which & 1 and not state.nodes[gift.donor].is_off:
                 yield "give", gift.donor, which
         for index, node in enumerate(state.nodes):
             if not node.is_off:
-                yield from self._ends(state, index, node)
+                yield from self._fault_events(state, index, node)
 
-    def _own(self, state: PowerModelState, index: int, node: PowerModelNode) -> Iterator[Event]:
+    def _node_events(
+        self, state: PowerModelState, index: int, node: PowerModelNode
+    ) -> Iterator[Event]:
         if node.ledger.deadline() is not None:
             yield "time", index, 0
         if node.waiting:
@@ -164,7 +171,9 @@ class PowerModel:
         ):
             yield "decree", index, 0
 
-    def _ends(self, state: PowerModelState, index: int, node: PowerModelNode) -> Iterator[Event]:
+    def _fault_events(
+        self, state: PowerModelState, index: int, node: PowerModelNode
+    ) -> Iterator[Event]:
         """Yield fault events. They come last, since states with unused faults subsume others."""
         if state.refusals_left and node.ledger.view().reserved_shares:
             yield "refuse", index, 0
@@ -246,21 +255,21 @@ class PowerModel:
 
     def _write(self, state: PowerModelState, index: int) -> None:
         node = state.nodes[index]
-        keep, *rest = node.waiting
+        append, *rest = node.waiting
         node.waiting = tuple(rest)
-        self._put(node, keep)
-        _, effects = node.ledger.confirm_persisted(keep.number, node.now)
+        self._put(node, append)
+        _, effects = node.ledger.confirm_persisted(append.number, node.now)
         self._take(state, index, effects)
 
-    def _put(self, node: PowerModelNode, keep: AppendEntry) -> None:
-        node.ledger_state = apply_entry(node.ledger_state, keep.entry)
-        node.account.read(keep.entry)
+    def _put(self, node: PowerModelNode, append: AppendEntry) -> None:
+        node.ledger_state = apply_entry(node.ledger_state, append.entry)
+        node.account.read(append.entry)
 
     def _crash(self, state: PowerModelState, index: int, written: int, *, is_reboot: bool) -> None:
         node = state.nodes[index]
         state.crashes_left -= 1
-        for keep in node.waiting[:written]:
-            self._put(node, keep)
+        for append in node.waiting[:written]:
+            self._put(node, append)
         if is_reboot:
             state.reboots_left -= 1
             node.limit_watts = MAXIMUM_WATTS
@@ -274,7 +283,7 @@ class PowerModel:
         node.is_reported = False
         node.assumed_watts = MAXIMUM_WATTS
         node.ledger = self._open(index, node.ledger_state)
-        self._live(state, index)
+        self._boot(state, index)
 
     def _set_cap(self, state: PowerModelState, index: int) -> None:
         node = state.nodes[index]

@@ -119,26 +119,26 @@ def node_fingerprint(node: PowerModelNode) -> bytes:
         return hashlib.blake2b(repr(node.account).encode(), digest_size=16).digest()
     ledger = node.ledger
     account = ledger._account
-    closings = ledger._epoch_closer
-    recollections = ledger._rollback_detector
-    seen = (
+    epoch_closer = ledger._epoch_closer
+    rollback_detector = ledger._rollback_detector
+    parts = (
         _ledger_fingerprint(node.ledger_state),
         _ledger_fingerprint(account.pending_state),
-        [type(keep.entry).__name__ for keep in node.waiting],
+        [type(append.entry).__name__ for append in node.waiting],
         sorted(account.reserved.items()),
         (ledger._bound_watts, ledger._has_settled_since_start, ledger._transfers.is_refusing),
         sorted(ledger._transfers._resends),
-        sorted(closings._statements._statements),
-        sorted(closings._statements._switches),
-        (recollections._check_started_seconds is None, recollections._is_history_complete),
-        sorted(recollections._confirmed),
-        sorted(recollections._claims),
-        sorted(recollections._distrusted),
+        sorted(epoch_closer._statements._statements),
+        sorted(epoch_closer._statements._switches),
+        (rollback_detector._check_started_seconds is None, rollback_detector._is_history_complete),
+        sorted(rollback_detector._confirmed),
+        sorted(rollback_detector._claims),
+        sorted(rollback_detector._distrusted),
         (node.limit_watts, node.showing_watts, node.assumed_watts, node.is_reported),
         (node.is_gate_open, node.is_off, node.records_received, ledger.deadline() is None),
         node.has_acknowledged,
     )
-    return hashlib.blake2b(repr(seen).encode(), digest_size=16).digest()
+    return hashlib.blake2b(repr(parts).encode(), digest_size=16).digest()
 
 
 def _ledger_fingerprint(state: LedgerState) -> bytes:

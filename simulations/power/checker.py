@@ -107,7 +107,16 @@ class Account:
 
 
 class Checker:
-    """Checks the invariants of one power domain."""
+    """Checks the invariants of one power domain.
+
+    - `caps`: the machines' bounds total at most the highest budget that may still be in use.
+    - `node`: no machine's bound exceeds the worth of the shares on its own disk.
+    - `minted`: the shares that are owned or in flight never exceed the total.
+    - `lost`: they equal it while no node is dead or retired and no epoch is closing.
+
+    The site reports each change through `machine_changed`, `budgets_changed` and `on_disk`, so
+    `after_event` need only look at what has changed.
+    """
 
     def __init__(
         self,
@@ -175,11 +184,13 @@ class Checker:
 
     def allowed_watts(self) -> int:
         """Return the largest budget that a powered member may still be using."""
-        behind = self.oldest_sequence()
+        oldest_sequence = self.oldest_sequence()
         if self._config.changed_layout is not None:
-            return self._operator.room_watts(behind)
+            return self._operator.room_watts(oldest_sequence)
         newest = self._config.version
-        budgets = [version.watts for version in self._config.budgets if version.sequence >= behind]
+        budgets = [
+            version.watts for version in self._config.budgets if version.sequence >= oldest_sequence
+        ]
         return max([newest.watts, *budgets])
 
     def after_event(self) -> None:

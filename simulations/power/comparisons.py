@@ -68,8 +68,11 @@ class Trace:
             node_id: PowerDemand(demand_watts=demand, maximum_watts=MAXIMUM_WATTS)
             for node_id, demand in zip(ids, demands, strict=True)
         }
-        aims = target(SHARES_TOTAL, wants, self.budget_watts)
-        return [min(MAXIMUM_WATTS, watts_of(aims[node_id], self.budget_watts)) for node_id in ids]
+        target_shares = target(SHARES_TOTAL, wants, self.budget_watts)
+        return [
+            min(MAXIMUM_WATTS, watts_of(target_shares[node_id], self.budget_watts))
+            for node_id in ids
+        ]
 
 
 def draw_trace(count: int, seed: int) -> Trace:
@@ -122,8 +125,8 @@ class Meter:
         self._ideal = trace.ideal(trace.steps[0][1])
         self._served = self._possible = 0.0
         self._over_seconds = self._drew_over_seconds = 0.0
-        self._worst = 0
-        self._open: tuple[float, int] | None = None
+        self._worst_over_watts = 0
+        self._current_shift: tuple[float, int] | None = None
         """Start time and initial shortfall of the current shift."""
         self._to_90: list[float | None] = []
         world.after(STEP_SECONDS, self._sample)
@@ -132,11 +135,11 @@ class Meter:
         """Recompute the ideal allocation for new demands."""
         self._ideal = self._trace.ideal(demands)
         if is_shift:
-            if self._open is not None:
+            if self._current_shift is not None:
                 self._to_90.append(None)
-            self._open = self._world.now, self._missing()
+            self._current_shift = self._world.now, self._missing_watts()
 
-    def _missing(self) -> int:
+    def _missing_watts(self) -> int:
         return sum(
             max(0, min(machine.demand_watts, ideal) - machine.limit_watts)
             for machine, ideal in zip(self._machines, self._ideal, strict=True)
@@ -144,9 +147,11 @@ class Meter:
 
     def _sample(self) -> None:
         self._world.after(STEP_SECONDS, self._sample)
-        if self._open is not None and self._missing() <= 0.1 * self._open[1]:
-            self._to_90.append(round(self._world.now - self._open[0], 3))
-            self._open = None
+        if self._current_shift is not None:
+            started_seconds, initial_missing_watts = self._current_shift
+            if self._missing_watts() <= 0.1 * initial_missing_watts:
+                self._to_90.append(round(self._world.now - started_seconds, 3))
+                self._current_shift = None
         if self._world.now < WARM_SECONDS:
             return
         budget = self._trace.budget_watts
@@ -155,7 +160,7 @@ class Meter:
         for machine, ideal in zip(self._machines, self._ideal, strict=True):
             self._possible += min(machine.demand_watts, ideal) * STEP_SECONDS
         over = sum(machine.draw_watts for machine in self._machines) - budget
-        self._worst = max(self._worst, over)
+        self._worst_over_watts = max(self._worst_over_watts, over)
         self._drew_over_seconds += STEP_SECONDS if over > 0 else 0.0
         if sum(machine.bound_watts for machine in self._machines) > budget:
             self._over_seconds += STEP_SECONDS
@@ -167,7 +172,7 @@ class Meter:
             to_90_percent_seconds=tuple(self._to_90),
             over_seconds=round(self._over_seconds, 2),
             drew_over_seconds=round(self._drew_over_seconds, 2),
-            worst_over_watts=self._worst,
+            worst_over_watts=self._worst_over_watts,
         )
 
 
@@ -190,7 +195,7 @@ class Rack:
             machine.refresh()
         self.meter = Meter(trace, self.world, self.machines)
         self._wanted: dict[int, int] = {}
-        self._rule = rule(self)
+        self._policy = rule(self)
         for at, demands in trace.steps[1:]:
             self.world.at(at, self._change, demands, at in trace.shifts)
 
@@ -198,7 +203,7 @@ class Rack:
         for machine, demand in zip(self.machines, demands, strict=True):
             machine.demand_watts = demand
         self.meter.demands_changed(demands, is_shift=is_shift)
-        self._rule.demands_changed()
+        self._policy.demands_changed()
 
     def set_limit(self, place: int, watts: int) -> None:
         """Set a machine's limit, retrying on failure."""
@@ -319,21 +324,21 @@ class Penelope(AllocationPolicy):
             if self._pools[index]:
                 self._take(index, index)
             else:
-                asked = rack.chance.choice([at for at in range(len(self._caps)) if at != index])
+                donor = rack.chance.choice([at for at in range(len(self._caps)) if at != index])
                 there_and_back = 2 * rack.chance.uniform(*HOP_SECONDS)
-                rack.world.after(there_and_back, self._take, asked, index)
+                rack.world.after(there_and_back, self._take, donor, index)
 
     def _pool(self, index: int, watts: int) -> None:
         self._pools[index] += watts
 
     def _take(self, pool: int, index: int) -> None:
-        there = self._pools[pool]
-        piece = max(PIECE_WATTS_MIN, int(there * POOL_PART_RATIO))
+        pool_watts = self._pools[pool]
+        piece = max(PIECE_WATTS_MIN, int(pool_watts * POOL_PART_RATIO))
         if pool == index:
-            piece = there
+            piece = pool_watts
         elif self._caps[index] < self._first:
             piece = max(piece, self._first - self._caps[index])
-        piece = min(piece, there, MAXIMUM_WATTS - self._caps[index])
+        piece = min(piece, pool_watts, MAXIMUM_WATTS - self._caps[index])
         if piece > 0:
             self._pools[pool] -= piece
             self._set(index, self._caps[index] + piece)

@@ -76,19 +76,19 @@ class Disk:
     def crash(self) -> None:
         """Persist a random prefix of the current batch and drop the rest."""
         self._incarnation += 1
-        made_it = self._writing[: self._chance.randint(0, len(self._writing))]
+        persisted = self._writing[: self._chance.randint(0, len(self._writing))]
         self._writing = []
         self._queue = []
-        for write in made_it:
+        for write in persisted:
             self._put(write)
 
     def set_back(self, count: int) -> int:
         """Drop up to `count` recent entries, like a restored backup; return the number dropped."""
         forgotten = 0
         for domain_id, log in self.logs.items():
-            first = next(
-                (at for at, one in enumerate(log) if not isinstance(decode_entry(one), Started)), 0
-            )
+            # The log keeps its first entry that is not a start record.
+            is_start = (isinstance(decode_entry(entry), Started) for entry in log)
+            first = next((index for index, skip in enumerate(is_start) if not skip), 0)
             keep = max(first + 1, len(log) - count)
             forgotten += len(log) - keep
             self.logs[domain_id] = log[:keep]
@@ -104,7 +104,7 @@ class Disk:
         """Replay the logs and return each domain's state."""
         ledgers = {}
         for domain_id, log in self.logs.items():
-            state = replay(empty(domain_id), (decode_entry(one) for one in log))
+            state = replay(empty(domain_id), (decode_entry(entry) for entry in log))
             ledgers[domain_id] = state
             if len(log) > ENTRIES_MAX:
                 self.logs[domain_id] = [encode_entry(LedgerSnapshot(state=state))]

@@ -67,24 +67,25 @@ class Explorer:
         budgets = {
             version.sequence: version.watts for version in self._world.domain_configs[-1].budgets
         }
-        behind = min(
+        oldest_sequence = min(
             min(node.account.complied_sequence, node.account.version_sequence)
             for node in state.nodes
             if not node.is_off
         )
-        allowed = max(watts for sequence, watts in budgets.items() if sequence >= behind)
+        allowed = max(watts for sequence, watts in budgets.items() if sequence >= oldest_sequence)
         if is_committed:
-            allowed = operator.room_watts(behind)
+            allowed = operator.room_watts(oldest_sequence)
         bound = sum(node.bound_watts for node in state.nodes)
         if bound > allowed:
             return f"{bound} W in force, {allowed} W allowed"
         return self._count_shares(accounts)
 
     def _count_shares(self, accounts: list[Account]) -> str:
+        """Check that the shares that are owned or in flight sum to the total."""
         epochs = [account.epoch for account in accounts if account.epoch is not None]
         newest = max(epochs)
         retired = self._world.domain_configs[-1].retired
-        gone = {
+        retired_ids = {
             node_id
             for record in retired
             if (record.epoch.number + 1, record.rank) == newest
@@ -92,17 +93,17 @@ class Explorer:
         }
         total = 0
         for index, account in enumerate(accounts):
-            if self._world.ids[index] in gone:
+            if self._world.ids[index] in retired_ids:
                 continue
             total += account.own_shares
             for to, (sequence, shares) in account.outbox.items():
-                if to not in gone and not _has_arrived(
+                if to not in retired_ids and not _has_arrived(
                     accounts[self._world.places[to]], account, self._world.ids[index], sequence
                 ):
                     total += shares
         if total > SHARES_TOTAL:
             return f"{total - SHARES_TOTAL} shares too many"
-        if total < SHARES_TOTAL and len(set(epochs)) == 1 and not gone:
+        if total < SHARES_TOTAL and len(set(epochs)) == 1 and not retired_ids:
             return f"{SHARES_TOTAL - total} shares are missing"
         return ""
 

@@ -196,7 +196,7 @@ class GpuNode(CappingNode):
 
         async def persist() -> None:
             self._records = originals.records
-            if any(one.original_watts != GPU_WATTS_MAX for one in self._records.values()):
+            if any(record.original_watts != GPU_WATTS_MAX for record in self._records.values()):
                 raise RuntimeError(
                     f"the agent mistook its own limit for the site's: {self._records}"
                 )

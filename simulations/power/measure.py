@@ -34,23 +34,25 @@ def held_among(site: Site, nodes: Iterable[PowerNode]) -> int:
 
 def ideal_among(site: Site, nodes: Iterable[PowerNode]) -> dict[NodeId, int]:
     """Return the ideal allocation, in watts, of these nodes' combined shares."""
-    some = list(nodes)
+    members = list(nodes)
     budget = site.operator.rack_config.version.watts
-    aims = target(held_among(site, some), {node.node_id: wants_of(node) for node in some}, budget)
-    return {node_id: watts_of(shares, budget) for node_id, shares in aims.items()}
+    target_shares = target(
+        held_among(site, members), {node.node_id: wants_of(node) for node in members}, budget
+    )
+    return {node_id: watts_of(shares, budget) for node_id, shares in target_shares.items()}
 
 
 def ideal_of_rack(site: Site) -> dict[NodeId, int]:
     """Return the ideal allocation of all shares not held by dead nodes."""
-    gone = sum(
+    dead_shares = sum(
         account.own_shares + sum(shares for _, shares in account.outbox.values())
         for node_id, account in site.checker.accounts.items()
         if site.nodes[node_id].is_dead and not site.nodes[node_id].is_retired
     )
     budget = site.operator.rack_config.version.watts
     wants = {node.node_id: wants_of(node) for node in site.living}
-    aims = target(SHARES_TOTAL - gone, wants, budget)
-    return {node_id: watts_of(shares, budget) for node_id, shares in aims.items()}
+    target_shares = target(SHARES_TOTAL - dead_shares, wants, budget)
+    return {node_id: watts_of(shares, budget) for node_id, shares in target_shares.items()}
 
 
 def missing_watts(site: Site, ideal: dict[NodeId, int]) -> int:
@@ -67,11 +69,11 @@ def unserved_watts(site: Site) -> tuple[int, int]:
 
     The difference is power withheld to cover nodes that have not confirmed a budget.
     """
-    able = [node for node in site.living if node.is_up and not node.machine.is_stuck]
-    ideal = ideal_among(site, able)
+    healthy = [node for node in site.living if node.is_up and not node.machine.is_stuck]
+    ideal = ideal_among(site, healthy)
     budget = site.operator.rack_config.version.watts
     not_owned = not_in_force = 0
-    for node in able:
+    for node in healthy:
         could_use = min(wants_of(node).demand_watts, ideal[node.node_id])
         owned = watts_of(site.checker.accounts[node.node_id].own_shares, budget)
         not_owned += max(0, could_use - owned)

@@ -62,15 +62,15 @@ class RefundingLedger(Ledger):
         for to, debt in account.state.outbox.items():
             since = self._sent_seconds.setdefault((to, debt.sequence), now)
             if now - since > REFUND_SECONDS and account.is_idle:
-                left = {
+                outbox = {
                     other: transfer
                     for other, transfer in account.pending_state.outbox.items()
                     if other != to
                 }
-                own = account.pending_state.own_shares + debt.shares
+                own_shares = account.pending_state.own_shares + debt.shares
                 account.persist(
                     LedgerSnapshot(
-                        state=replace(account.pending_state, own_shares=own, outbox=left)
+                        state=replace(account.pending_state, own_shares=own_shares, outbox=outbox)
                     )
                 )
                 break

@@ -6,7 +6,7 @@ from typing import Any
 from cluster.base.ids import NodeId
 from cluster.base.signatures import Signer
 from cluster.rack.domain_ids import is_rack_domain
-from cluster.rack.units import PowerDomainId
+from cluster.rack.units import Epoch, PowerDomainId
 from simulations.power.chaos import CALM_SECONDS, SECONDS, PowerChaos
 from simulations.power.checker import Checker
 from simulations.power.machine import Machine
@@ -72,7 +72,9 @@ class NestedSite(Site):
 
     def _checkers_of(self, machine: Machine) -> list[Checker]:
         slot = self._slot_of.get(id(machine), self._newest_slot)
-        return [one for key, one in self.checkers.items() if self.operator.contains(key, slot)]
+        return [
+            checker for key, checker in self.checkers.items() if self.operator.contains(key, slot)
+        ]
 
     def _add(self, signer: Signer, slot: str, machine: Machine) -> PowerNode:
         node = super()._add(signer, slot, machine)
@@ -131,15 +133,22 @@ def play_nested_chaos(site: NestedSite) -> dict[str, Figure]:
     world.at(chance.uniform(10, 30), site.join)
     world.at(chance.uniform(60, end), site.lose, chance.choice(site.living))
     site.run_until(SECONDS)
-    epochs = (
-        {account.epoch for key, account in one.accounts.items() if not one.nodes[key].is_retired}
-        for one in site.checkers.values()
-    )
+    epochs_by_domain = (_live_epochs(checker) for checker in site.checkers.values())
+    excess_watts = max(checker.worst_excess_watts for checker in site.checkers.values())
     return {
         "domains_total": len(site.checkers),
         "transfers_total": sum(node.credited_total for node in site.nodes.values()),
-        "one_epoch_total": int(all(len(some) == 1 for some in epochs)),
+        "one_epoch_total": int(all(len(epochs) == 1 for epochs in epochs_by_domain)),
         "quarantined_total": sum(node.is_quarantined for node in site.nodes.values()),
         "alarms_total": sum(len(node.alarms) for node in site.nodes.values()),
-        "excess_watts": round(max(one.worst_excess_watts for one in site.checkers.values()), 1),
+        "excess_watts": round(excess_watts, 1),
+    }
+
+
+def _live_epochs(checker: Checker) -> set[Epoch | None]:
+    """Return the epochs of a domain's nodes that are not retired."""
+    return {
+        account.epoch
+        for node_id, account in checker.accounts.items()
+        if not checker.nodes[node_id].is_retired
     }

@@ -75,7 +75,13 @@ class Network(Protocol):
 
 
 class PowerNode:
-    """A simulated agent in one rack slot."""
+    """A simulated agent in one rack slot: the I/O around a real `RackPower`.
+
+    Datagrams, operator records, meter readings and timers go to `power`, and `_carry_out` executes
+    its effects on the disk, the machine and the network. A crash loses everything but the disk and
+    the machine's limit. Each start and stop changes `_incarnation`, which voids the callbacks that
+    were scheduled before.
+    """
 
     _settle_seconds = SETTLE_SECONDS
 
@@ -129,7 +135,7 @@ class PowerNode:
         self._verifier = verifier
         self._world = world
         self._network = network
-        self._desk = desk
+        self._operator = desk
         self._chance = chance
         self._public_key_of = public_key_of
         self._make = make
@@ -145,7 +151,7 @@ class PowerNode:
         self.floor_offset_watts = 0
         self._rate = 1.0
         self._wake_at: float | None = None
-        self._vain = (0.0, 0)
+        self._wakes_at_instant = (0.0, 0)
         """Time of the last wake-up, and the number of wake-ups at that time."""
         self.alarms: list[str] = []
         self.sent_total = 0
@@ -162,7 +168,7 @@ class PowerNode:
         return rack_domain_id(self.racks[self.node_id]) if self.racks else DOMAIN_ID
 
     def _floor_offset(self, records_count: int) -> int:
-        config = self._desk.domain_configs(records_count, self.unheard_record).get(
+        config = self._operator.domain_configs(records_count, self.unheard_record).get(
             self._rack_domain_id
         )
         return 0 if config is None else floor_offset_watts(config, self.node_id)
@@ -258,7 +264,7 @@ class PowerNode:
         if self.power is None or (count <= self.records_count and not is_new):
             return
         self.records_count = max(count, self.records_count)
-        self._obey(self.records_count)
+        self._apply_records(self.records_count)
         self._later(self._chance.uniform(*OPERATOR_LOG_SECONDS), self._mark_records_persisted)
         if not is_new:
             for peer in self._some_peers(4):
@@ -267,14 +273,14 @@ class PowerNode:
     def receive_withheld_record(self) -> None:
         """Receive the withheld operator record."""
         self.unheard_record = None
-        self._obey(self.records_count)
+        self._apply_records(self.records_count)
 
-    def _obey(self, count: int) -> None:
+    def _apply_records(self, count: int) -> None:
         if self.power is not None and self._floor_offset(count) != self.floor_offset_watts:
             self.stop()  # like the agent, restart power control when the floor changes
             self._start(count)
         elif self.power is not None:
-            configs = self._desk.domain_configs(count, self.unheard_record)
+            configs = self._operator.domain_configs(count, self.unheard_record)
             is_kept = count <= self.records_persisted_count
             self._carry_out(self.power.apply_configs(configs, self.now, are_kept=is_kept))
             self._apply_limits()
@@ -297,7 +303,7 @@ class PowerNode:
         """Mark the received operator records as persisted."""
         if self.records_persisted_count < self.records_count:
             self.records_persisted_count = self.records_count
-            self._obey(self.records_count)
+            self._apply_records(self.records_count)
 
     def receive(self, sender: NodeId, datagram: Datagram) -> None:
         """Handle a datagram."""
@@ -317,6 +323,7 @@ class PowerNode:
         self._carry_out(self.power.receive(sender, domain_id, message, self.now))
 
     def _is_newer(self, domain_id: PowerDomainId, row: AccountReport) -> bool:
+        """Store a peer's row if it is newer than the known one, and return whether it was."""
         known = self.rows.get((domain_id, row.node_id))
         if row.node_id == self.node_id or (known is not None and known.stamp >= row.stamp):
             return False
@@ -332,7 +339,7 @@ class PowerNode:
             )
 
     def _read_own_meter(self) -> None:
-        if self.power is not None and self._desk.has_peak:
+        if self.power is not None and self._operator.has_peak:
             watts = self._estimate_draw()
             self._carry_out(
                 self.power.handle_node_draw(watts, self.now, reserve_watts=FLOOR_WATTS - BASE_WATTS)
@@ -412,7 +419,7 @@ class PowerNode:
             case PersistEntry(domain_id=domain_id):
                 write = Write(domain_id=domain_id, number=effect.number, entry=effect.entry)
                 self.disk.append(write, self._on_persisted)
-                self._may_die(effect.entry)
+                self._maybe_crash(effect.entry)
             case SendMessage(to=receivers, domain_id=domain_id, message=message, copies=copies):
                 for to in receivers:
                     for copy in range(copies):
@@ -450,9 +457,9 @@ class PowerNode:
 
     def _count(self, entry: LedgerEntry) -> None:
         self.credited_total += isinstance(entry, Credited)
-        self._may_die(entry)
+        self._maybe_crash(entry)
 
-    def _may_die(self, entry: LedgerEntry) -> None:
+    def _maybe_crash(self, entry: LedgerEntry) -> None:
         """Randomly crash during or just after a ledger write."""
         is_step = isinstance(entry, Debited | Credited | Froze | Switched | BudgetTaken)
         if self._crash is not None and is_step and self._chance.random() < self.step_crash_ratio:
@@ -463,10 +470,10 @@ class PowerNode:
             return
         self._carry_out(self.power.confirm_persisted(domain_id, number, self.now))
 
-    def _count_vain_wakes(self) -> None:
+    def _detect_busy_loop(self) -> None:
         """Detect a deadline that never advances, which would make a real agent spin."""
-        at, count = self._vain
-        self._vain = (self._world.now, count + 1 if at == self._world.now else 1)
+        at, count = self._wakes_at_instant
+        self._wakes_at_instant = (self._world.now, count + 1 if at == self._world.now else 1)
         if count >= SPIN_WAKES_MAX:
             raise RuntimeError(f"{self.name} is in a busy loop: its deadline does not advance")
 
@@ -488,7 +495,7 @@ class PowerNode:
             if deadline is None or deadline > self.now + 1e-9:
                 self._wake_later()  # the deadline moved
                 return
-            self._count_vain_wakes()
+            self._detect_busy_loop()
             self._poll_limit()
             if self.power is not None:
                 self._carry_out(self.power.advance(self.now + 1e-9))

@@ -43,7 +43,12 @@ def _largest_since(budgets: Mapping[int, int], sequence: int) -> int:
 
 
 class SimulatedOperator:
-    """An operator log. A node that has received N records applies `domain_configs(N)`."""
+    """An operator log. A node that has received N records applies `domain_configs(N)`.
+
+    Each command appends a record in the real encoding. The class also tracks the budgets, floors
+    and loads by itself, so that `room_watts` and the `largest_*` methods give the checkers bounds
+    that do not come from the code under test.
+    """
 
     def __init__(
         self,
@@ -74,7 +79,7 @@ class SimulatedOperator:
         """What the caps may total, by sequence number."""
         self._continuous = {0: budget_watts}
         holders = [node_id for node_id in slots.values() if node_id is not None]
-        each, rest = divmod(SHARES_TOTAL, len(holders))
+        equal_shares, remainder = divmod(SHARES_TOTAL, len(holders))
         static = Slot(name="static", floor_watts=static_watts, is_static=True)
         self.floors_watts = floor_watts * len(slots) + static_watts
         budgets = {DOMAIN_ID: budget_watts}
@@ -93,7 +98,8 @@ class SimulatedOperator:
                     *((static,) if static_watts else ()),
                 ),
                 shares=tuple(
-                    (node_id, each + (1 if at < rest else 0)) for at, node_id in enumerate(holders)
+                    (node_id, equal_shares + (1 if at < remainder else 0))
+                    for at, node_id in enumerate(holders)
                 ),
             )
             self._sign(genesis)
@@ -203,7 +209,7 @@ class SimulatedOperator:
                 retired=tuple(
                     node_id for node_id in (*last.retired, gone) if node_id in last.members
                 ),
-                added=(*(one for one in last.added if one[0] != gone), *added),
+                added=(*(addition for addition in last.added if addition[0] != gone), *added),
                 evidence="powered off",
             )
         else:

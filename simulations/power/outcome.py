@@ -93,7 +93,9 @@ class Summary:
             if name.endswith("_total"):
                 yield name, sum(known)
                 continue
-            ranked: dict[str, Figure] = {f"p{one}": quantile(known, one) for one in QUANTILES}
+            ranked: dict[str, Figure] = {
+                f"p{percent}": quantile(known, percent) for percent in QUANTILES
+            }
             ranked["mean"] = round(sum(known) / len(known), 4) if known else None
             yield name, {**ranked, "never_total": len(values) - len(known)}
 
@@ -129,6 +131,8 @@ def quantile(ranked: Sequence[float | int], percent: int) -> Figure:
 def _written(value: object) -> str:
     if not isinstance(value, dict):
         return f"{value:.3f}" if isinstance(value, float) else str(value)
-    parts = [f"{name} {_written(one)}" for name, one in value.items() if name != "never_total"]
+    parts = [
+        f"{name} {_written(figure)}" for name, figure in value.items() if name != "never_total"
+    ]
     never = value["never_total"]
     return "  ".join([*parts, *([f"never in {never}"] if never else [])])

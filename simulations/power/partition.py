@@ -33,7 +33,7 @@ class TwoOperators:
         sides = nodes[: len(nodes) // 2], nodes[len(nodes) // 2 :]
         self._cut([node.node_id for node in sides[0]])
         watts = [int(ratio * site.dynamic_watts) for ratio in (FIRST_RATIO, SECOND_RATIO)]
-        operator.set_two_budgets(*(one + operator.floors_watts for one in watts))
+        operator.set_two_budgets(*(budget + operator.floors_watts for budget in watts))
         site.checker.budgets_changed()
         count = operator.count
         for node in sides[1]:

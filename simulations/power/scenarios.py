@@ -151,7 +151,7 @@ def run_two_feeds(run: Run) -> Played:
     site.run_for(WARM_SECONDS)
     low = int(PART_RATIO * site.dynamic_watts)
     site.set_budget(low, FEED)
-    to_the_part = _until(site, lambda: site.checker.bound_watts <= low)
+    lowered_seconds = _until(site, lambda: site.checker.bound_watts <= low)
     site.shift()
     site.run_for(WARM_SECONDS)
     # Either feed must be able to carry the sum of all caps.
@@ -161,7 +161,7 @@ def run_two_feeds(run: Run) -> Played:
     _want_all(site)
     restored = _until(site, lambda: site.checker.bound_watts >= 0.95 * site.dynamic_watts)
     return site, {
-        "to_the_lower_feed_seconds": to_the_part,
+        "to_the_lower_feed_seconds": lowered_seconds,
         "carried_by_one_feed_ratio": round(carried, 4),
         "restored_seconds": restored,
     }
@@ -310,8 +310,10 @@ def run_emergency(run: Run) -> Played:
 
     for node in sorted(site.nodes.values(), key=lambda node: node.node_id)[:2]:
         site.world.after(site.chance.uniform(0, METER_SECONDS), poll, node)
-    is_low = _until(site, lambda: draw_watts(site) + floors <= budget, within=30.0, step=0.02)
-    return site, {"below_the_budget_seconds": is_low}
+    elapsed_seconds = _until(
+        site, lambda: draw_watts(site) + floors <= budget, within=30.0, step=0.02
+    )
+    return site, {"below_the_budget_seconds": elapsed_seconds}
 
 
 def run_rollback(run: Run) -> Played:
@@ -343,8 +345,8 @@ def run_comparisons(run: Run) -> Played:
     def change(demands: Sequence[int], is_shift: bool) -> None:
         changed = [
             node
-            for node, now in zip(nodes, demands, strict=True)
-            if node.machine.demand_watts != now
+            for node, demand in zip(nodes, demands, strict=True)
+            if node.machine.demand_watts != demand
         ]
         for machine, demand in zip(site.machines, demands, strict=True):
             machine.demand_watts = demand
@@ -359,14 +361,14 @@ def run_comparisons(run: Run) -> Played:
     results = {"ours": meter.result()}
     results |= {name: play(trace, run.seed) for name, play in CONTRASTS.items()}
     figures: dict[str, Figure] = {}
-    for name, served in results.items():
-        times = [one for one in served.to_90_percent_seconds if one is not None]
-        figures[f"{name}_goodput_ratio"] = served.goodput_ratio
+    for name, result in results.items():
+        times = [seconds for seconds in result.to_90_percent_seconds if seconds is not None]
+        figures[f"{name}_goodput_ratio"] = result.goodput_ratio
         figures[f"{name}_to_90_percent_seconds"] = median(times) if times else None
-        figures[f"{name}_never_total"] = len(served.to_90_percent_seconds) - len(times)
-        figures[f"{name}_could_draw_too_much_seconds"] = served.over_seconds
-        figures[f"{name}_drew_too_much_seconds"] = served.drew_over_seconds
-        figures[f"{name}_worst_over_watts"] = served.worst_over_watts
+        figures[f"{name}_never_total"] = len(result.to_90_percent_seconds) - len(times)
+        figures[f"{name}_could_draw_too_much_seconds"] = result.over_seconds
+        figures[f"{name}_drew_too_much_seconds"] = result.drew_over_seconds
+        figures[f"{name}_worst_over_watts"] = result.worst_over_watts
     central = results["central"].goodput_ratio
     figures["ours_of_central_ratio"] = round(results["ours"].goodput_ratio / central, 4)
     return site, figures
@@ -380,16 +382,16 @@ def _want_all(site: Site) -> None:
 
 def _until(
     site: Site,
-    is_so: Callable[[], bool],
+    condition: Callable[[], bool],
     *,
     within: float = WATCH_SECONDS,
     step: float = STEP_SECONDS,
 ) -> float | None:
-    """Run until `is_so` holds; return the elapsed seconds, or None on timeout."""
+    """Run until `condition` holds; return the elapsed seconds, or None on timeout."""
     started_at = site.world.now
     while site.world.now < started_at + within:
         site.run_for(step)
-        if is_so():
+        if condition():
             return round(site.world.now - started_at, 3)
     return None
 

@@ -37,7 +37,12 @@ MakePower = Callable[..., RackPower]
 
 
 class Site:
-    """The machines, agents, network and operator of one rack."""
+    """The machines, agents, network and operator of one rack.
+
+    A scenario calls the fault and operator methods, such as `crash`, `partition`, `set_budget` and
+    `replace`, and advances time with `run_until`, which runs the checkers after every event. The
+    site is also its nodes' network, through `send`. `NestedSite` extends it to several racks.
+    """
 
     def __init__(
         self,
@@ -66,7 +71,7 @@ class Site:
         self.chance = self.world.chance("faults")
         self._network_chance = self.world.chance("network")
         self._replay_chance = self.world.chance("replays")
-        self._latest: dict[NodeId, deque[tuple[NodeId, Datagram]]] = {}
+        self._recent_grants: dict[NodeId, deque[tuple[NodeId, Datagram]]] = {}
         """Recent grants sent to each node, delivered or not."""
         self._last_encoded: tuple[object, bytes] = None, b""
         self._link = Link(
@@ -208,7 +213,9 @@ class Site:
         """Send a datagram, which may be lost, delayed or duplicated."""
         self.counts["datagrams"] += 1
         if isinstance(datagram, tuple) and isinstance(datagram[1], Grant):
-            self._latest.setdefault(to, deque(maxlen=REPLAYED_MAX)).append((sender, datagram))
+            self._recent_grants.setdefault(to, deque(maxlen=REPLAYED_MAX)).append(
+                (sender, datagram)
+            )
         is_cut = self._cut is not None and self._cut(sender, to)
         delays = [] if is_cut else self._link.delays(self._network_chance)
         self.counts["lost"] += not delays
@@ -219,9 +226,12 @@ class Site:
         """Ledger messages pass through the wire format; the baselines have none."""
         if not isinstance(datagram, tuple) or self._make is not RackPower:
             return datagram
-        if datagram[1] is not self._last_encoded[0]:  # one message goes to many nodes
-            self._last_encoded = datagram[1], encode_message(*datagram)
-        return self._last_encoded[1]
+        domain_id, message = datagram
+        last_message, encoded = self._last_encoded
+        if message is not last_message:  # one message goes to many nodes
+            encoded = encode_message(domain_id, message)
+            self._last_encoded = message, encoded
+        return encoded
 
     def _deliver(self, sender: NodeId, to: NodeId, sent: Datagram | bytes) -> None:
         node = self.nodes.get(to)
@@ -268,7 +278,7 @@ class Site:
         node.start()
         if self.world.now >= self.until_seconds:
             return
-        for sender, datagram in self._latest.get(node.node_id, ()):
+        for sender, datagram in self._recent_grants.get(node.node_id, ()):
             if self._replay_chance.random() < REPLAYED_RATIO:
                 self.counts["replays"] += 1
                 wait_seconds = self._replay_chance.uniform(*REPLAYED_SECONDS)

@@ -89,7 +89,8 @@ def run_immediate_limit(run: Run) -> Played:
         delays = arrivals[first : first + size]
         site = run.make(len(delays), run.seed * run.nodes + first, loss_ratio=run.loss_ratio)
         sites.append((_cut(site, delays), site))
-    seconds, site = max(sites, key=lambda one: (one[1].checker.violations_total, one[0]))
+    # Report a rack with a violation if there is one, and otherwise the slowest.
+    seconds, site = max(sites, key=lambda pair: (pair[1].checker.violations_total, pair[0]))
     return site, {
         "last_node_informed_seconds": round(max(arrivals), 2),
         "all_racks_in_force_seconds": round(seconds, 2),

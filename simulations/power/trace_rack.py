@@ -45,7 +45,12 @@ def node_watts(gpus: int, limit_watts: float) -> float:
 
 
 class TraceRack:
-    """Plays a trace whose nodes have equally many GPUs."""
+    """A rack of `TraceNode`s that plays a trace whose nodes have equally many GPUs.
+
+    Each node's GPUs take their demand from the trace, and `play` records the limits that the agents
+    set. The rack is also the nodes' network, which loses nothing. Subclasses replace the source of
+    demand in `_make_gpus`, or the budgets in `_make_operator`.
+    """
 
     def __init__(
         self,
@@ -163,9 +168,11 @@ class TraceRack:
     def send(self, sender: NodeId, to: NodeId, datagram: Datagram) -> None:
         """Deliver a datagram, through the wire format."""
         if isinstance(datagram, tuple):
-            if datagram[1] is not self._last_sent[0]:  # one message goes to many nodes
-                self._last_sent = datagram[1], decode_message(encode_message(*datagram))
-            datagram = self._last_sent[1]
+            domain_id, message = datagram
+            last_message, datagram = self._last_sent
+            if message is not last_message:  # one message goes to many nodes
+                datagram = decode_message(encode_message(domain_id, message))
+                self._last_sent = message, datagram
         delay = self._chance.uniform(*LATENCY_SECONDS)
         self.world.after(delay, self.nodes[to].receive, sender, datagram)
 
@@ -208,9 +215,10 @@ class TraceSite(TraceRack):
     ) -> SimulatedOperator:
         by_name = dict(zip(self._columns, slots.items(), strict=True))
         racks = {
-            rack: dict(by_name[one] for one in names) for rack, names in self._placement.items()
+            rack: dict(by_name[name] for name in names) for rack, names in self._placement.items()
         }
-        self._racks.update((node, rack) for rack, some in racks.items() for node in some.values())
+        for rack, rack_slots in racks.items():
+            self._racks.update(dict.fromkeys(rack_slots.values(), rack))
         return SiteOperator(
             self._domains, racks, floor_watts=floor_watts, margin_ppm=MARGIN_PPM_DEFAULT
         )

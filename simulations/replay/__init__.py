@@ -54,11 +54,13 @@ def main(arguments: Sequence[str]) -> int:
     rows: dict[str, object] = {}
     for key, value in result.items():
         if isinstance(value, dict):
-            rows |= {f"{key}.{name}": one for name, one in value.items()}
+            rows |= {f"{key}.{name}": figure for name, figure in value.items()}
         else:
             rows[key] = value
     width = max(map(len, rows))
     for key, value in rows.items():
-        shown = f"{value:.4g}" if isinstance(value, float) else "-" if value is None else value
+        shown = "-" if value is None else value
+        if isinstance(value, float):
+            shown = f"{value:.4g}"
         emit(f"{key:<{width}}  {shown}")
     return OK

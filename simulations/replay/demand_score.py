@@ -56,7 +56,7 @@ def clairvoyant_limits(trace: DemandTrace, budget_watts: int) -> Iterator[Sequen
     for row in trace.rows:
         left = pool
         level = float(H100.limit_max_watts)
-        for served, watts in enumerate(sorted(max(one, H100.limit_min_watts) for one in row)):
+        for served, watts in enumerate(sorted(max(demand, H100.limit_min_watts) for demand in row)):
             if watts * (len(row) - served) > left:
                 level = min(level, left / (len(row) - served))
                 break

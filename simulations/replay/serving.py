@@ -110,7 +110,7 @@ def evaluate(
 def scores(plants: list[Plant]) -> dict[str, float | None]:
     """Pool the requests of several runs of one scenario, and average their training speed."""
     by_run = [plant.latencies() for plant in plants]
-    services = [[one for run in runs for one in run] for runs in zip(*by_run, strict=True)]
+    services = [[service for run in runs for service in run] for runs in zip(*by_run, strict=True)]
     speeds = [speed for plant in plants if (speed := plant.training_percent) is not None]
     return {
         **summarize([latency for service in services for latency in service]),

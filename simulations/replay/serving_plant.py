@@ -86,6 +86,7 @@ class Replica:
     def __init__(self, decoders: Sequence["Replica"] = ()) -> None:
         self.waiting: deque[Request] = deque()
         self._handed: deque[Request] = deque()
+        # A heap of (last iteration, start order, request).
         self._running: list[tuple[int, int, Request]] = []
         self._prefilled: list[Request] = []
         self._decoders = decoders
@@ -133,11 +134,13 @@ class Replica:
     def _end(self, now: float) -> None:
         self._left, self._iterations = [], self._iterations + 1
         while self._running and self._running[0][0] <= self._iterations:
-            heappop(self._running)[2].done = now
+            _, _, finished = heappop(self._running)
+            finished.done = now
         while self._prefilled:
             request = self._prefilled.pop(0)
             request.first_token = now
-            min(self._decoders or (self,), key=lambda one: one.requests)._handed.append(request)
+            decoder = min(self._decoders or (self,), key=lambda replica: replica.requests)
+            decoder._handed.append(request)
 
     def step(self, now: float, limit_watts: float) -> Phases:
         """Advance one step under the node's lowest limit."""
@@ -184,6 +187,10 @@ class Training:
         return ((STEP_SECONDS, watts),)
 
 
+def _prompt_tokens_waiting(replica: Replica) -> int:
+    return sum(request.prompt_left for request in replica.waiting)
+
+
 class Plant:
     """The rack. Each service has its requests, and the replicas that share them."""
 
@@ -207,8 +214,7 @@ class Plant:
         now = len(self.gpu_watts) * STEP_SECONDS
         for pending, (_, replicas) in zip(self._pending, self._services, strict=True):
             while pending and pending[0].arrived < now + STEP_SECONDS:
-                replica = min(replicas, key=lambda one: sum(r.prompt_left for r in one.waiting))
-                replica.waiting.append(pending.popleft())
+                min(replicas, key=_prompt_tokens_waiting).waiting.append(pending.popleft())
         draws: list[float] = []
         for index, node in enumerate(self.nodes):
             own = limits[index * GPUS : (index + 1) * GPUS]
@@ -230,10 +236,12 @@ class Plant:
         for node in self.nodes:
             left |= node.tokens_left if isinstance(node, Replica) else {}
 
-        def latency(one: Request) -> tuple[float, float]:
-            tokens = one.output_tokens - 1 - (0 if one.done else left.get(one, one.output_tokens))
-            first = one.first_token or now
-            return first - one.arrived, ((one.done or now) - first) / max(1, tokens)
+        def latency(request: Request) -> tuple[float, float]:
+            missing_tokens = 0 if request.done else left.get(request, request.output_tokens)
+            decoded_tokens = request.output_tokens - 1 - missing_tokens
+            first_token = request.first_token or now
+            decode_seconds = (request.done or now) - first_token
+            return first_token - request.arrived, decode_seconds / max(1, decoded_tokens)
 
         return [
             [latency(request) for request in requests if request.arrived >= WARM_UP_SECONDS]

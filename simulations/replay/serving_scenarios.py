@@ -50,7 +50,7 @@ class Recordings(NamedTuple):
 def arrival_files(folder: Path) -> dict[str, Path]:
     """Return each service's file, which may be compressed."""
     plain = {name: folder / f"{name}.csv" for name in _KEPT_RATIOS}
-    return {name: one if one.exists() else Path(f"{one}.gz") for name, one in plain.items()}
+    return {name: path if path.exists() else Path(f"{path}.gz") for name, path in plain.items()}
 
 
 def read_recordings(scenario: str, folder: Path, training: Path | None) -> Recordings:

@@ -65,16 +65,16 @@ def evaluate(
     limits = run.play(progress)
     nodes = run.nodes.values()
     ratios = [_ratios(trace, limits, site, domain) for domain in site.domains.values()]
+    minute_ratios = [ratio for _, ratio in ratios if ratio is not None]
+    messages_per_node = sum(node.sent_total for node in nodes) / len(nodes)
     return {
         "work_percent": score.work_percent(trace, limits),
         "has_fixed_racks": has_fixed_racks,
         "highest_limits_ratio": max(caps for caps, _ in ratios),
-        "highest_minute_ratio": max((one for _, one in ratios if one is not None), default=None),
+        "highest_minute_ratio": max(minute_ratios, default=None),
         "transfers": sum(node.credited_total for node in nodes),
         "limit_writes": sum(node.gpus.writes_total for node in nodes),
-        "messages_per_node_second": sum(one.sent_total for one in nodes)
-        / len(nodes)
-        / run.world.now,
+        "messages_per_node_second": messages_per_node / run.world.now,
     }, limits
 
 
@@ -85,14 +85,17 @@ def _nodes_of(site: SiteLayout, domain: Domain) -> list[str]:
 def _fixed_racks(site: SiteLayout) -> list[Domain]:
     """Give each rack the smallest equal part, by nodes, of any budget that contains it."""
     fixed = []
-    for rack in (one for one in site.domains.values() if is_rack_domain(one.domain_id)):
+    racks = [domain for domain in site.domains.values() if is_rack_domain(domain.domain_id)]
+    for rack in racks:
         parts = [
-            (one, len(_nodes_of(site, rack)) / len(_nodes_of(site, one)))
-            for one in site.domains.values()
-            if rack.racks[0] in one.racks
+            (domain, len(_nodes_of(site, rack)) / len(_nodes_of(site, domain)))
+            for domain in site.domains.values()
+            if rack.racks[0] in domain.racks
         ]
-        budget = min(math.floor(part * one.budget_watts) for one, part in parts)
-        peak = min(math.floor(part * (one.peak_watts or one.budget_watts)) for one, part in parts)
+        budget = min(math.floor(part * domain.budget_watts) for domain, part in parts)
+        peak = min(
+            math.floor(part * (domain.peak_watts or domain.budget_watts)) for domain, part in parts
+        )
         fixed.append(rack._replace(budget_watts=budget, peak_watts=peak if peak > budget else None))
     return fixed
 

@@ -29,21 +29,24 @@ def read_site(path: Path, trace_nodes: Sequence[str]) -> SiteLayout:
         site = parse_site(read_file(path), path)
     except PowerCommandError as error:
         raise BadDocument(error.lines[0].removeprefix(f"{path}: ")) from None
-    racks = [one for one in site.values() if is_rack_domain(one.domain_id)]
+    racks = [domain for domain in site.values() if is_rack_domain(domain.domain_id)]
     if empty := [
-        one.name for one in site.values() if not one.racks or not (one.parts or one.nodes)
+        domain.name
+        for domain in site.values()
+        if not domain.racks or not (domain.parts or domain.nodes)
     ]:
         raise BadDocument(f"{shortened(empty[0])} needs a list of its nodes, or of its racks")
     names = {rack.racks[0]: rack_name(index) for index, rack in enumerate(racks)}
     nodes = {names[rack.racks[0]]: rack.nodes for rack in racks}
-    placed = [node for some in nodes.values() for node in some]
+    placed = [node for rack_nodes in nodes.values() for node in rack_nodes]
     for node in (*trace_nodes, *placed):
         if node not in trace_nodes or placed.count(node) != 1:
             raise BadDocument(
                 f"node {shortened(node)} must be in the trace, and in exactly one rack"
             )
-    domains = {one.name: rack_domain(names[one.racks[0]], *budget_of(one)) for one in racks}
-    for index, one in enumerate(one for one in site.values() if one.parts):
-        inside = tuple(sorted(names[rack] for rack in one.racks))
-        domains[one.name] = Domain(PowerDomainId(f"domain:{index}"), inside, *budget_of(one))
+    domains = {rack.name: rack_domain(names[rack.racks[0]], *budget_of(rack)) for rack in racks}
+    above_racks = [domain for domain in site.values() if domain.parts]
+    for index, domain in enumerate(above_racks):
+        inside = tuple(sorted(names[rack] for rack in domain.racks))
+        domains[domain.name] = Domain(PowerDomainId(f"domain:{index}"), inside, *budget_of(domain))
     return SiteLayout(domains, nodes)

@@ -65,18 +65,18 @@ def replayer(stage: ScenarioContext) -> None:
         if len(recorded) < _RECORDED_MAX:
             recorded.append((node.address, to, data))
 
-    def again() -> None:
+    def replay_some() -> None:
         for _ in range(20):
             source, to, data = stage.chance.choice(recorded)
             fleet.inject(fleet.by_address[to], data, source=source)
 
     fleet.hooks.sent.append(record)
     sender, receiver = stage.pick(2)
-    words = [f"cap {number}".encode() for number in range(5)]
+    messages_sent = [f"cap {number}".encode() for number in range(5)]
     opening = b"hello"
     # The first message may be dropped until the receiver has had a reply from the sender.
-    for word in (opening, *words):
-        message = Application(channel=1, priority=0, payload=word)
+    for payload in (opening, *messages_sent):
+        message = Application(channel=1, priority=0, payload=payload)
         fleet.ask(
             sender,
             lambda core, now, message=message: core.send_application(  # type: ignore[misc]  # bound early
@@ -84,16 +84,19 @@ def replayer(stage: ScenarioContext) -> None:
             ),
         )
         fleet.run_for(1.0)
-    _repeat(stage, again)
+    _repeat(stage, replay_some)
     stage.checkers.excuse(receiver)
     faults.restart(fleet, receiver)
-    _repeat(stage, again)
+    _repeat(stage, replay_some)
     stage.checkers.vouch(receiver)
     elapsed = stage.demand("views converge", AllSee(fleet, fleet.nodes), within_seconds=5.0)
 
     payloads = [step.message.payload for step in receiver.effect_log.delivered]
     payloads = payloads[1:] if payloads[:1] == [opening] else payloads
-    stage.require(payloads == words, f"of {len(words)} messages {len(payloads)} were delivered")
+    stage.require(
+        payloads == messages_sent,
+        f"of {len(messages_sent)} messages {len(payloads)} were delivered",
+    )
     failed = stage.count_changes(MemberStatus.FAILED, started_at)
     stage.require(failed == 0, f"replays caused {failed} false failures")
     stage.measure(

@@ -28,9 +28,9 @@ def crash(stage: ScenarioContext) -> None:
     stage.settle()
     silent, refused = stage.pick(2) if stage.count > 2 else stage.pick(1) * 2
 
-    _fall(stage, [silent], "silent", is_host_up=False, within_seconds=12.0)
+    _crash_and_measure(stage, [silent], "silent", is_host_up=False, within_seconds=12.0)
     if stage.count > 2:
-        _fall(stage, [refused], "refused", is_host_up=True, within_seconds=6.0)
+        _crash_and_measure(stage, [refused], "refused", is_host_up=True, within_seconds=6.0)
 
 
 def rack_power_loss(stage: ScenarioContext) -> None:
@@ -39,7 +39,7 @@ def rack_power_loss(stage: ScenarioContext) -> None:
     dark = fleet.nodes[-max(1, stage.count // 5) :]
 
     for word, is_host_up, limit in (("dark", False, 9.0), ("killed", True, 5.0)):
-        _fall(stage, dark, word, is_host_up=is_host_up, within_seconds=limit)
+        _crash_and_measure(stage, dark, word, is_host_up=is_host_up, within_seconds=limit)
         for node in dark:
             fleet.start(node)
         elapsed = stage.demand("views converge", AllSee(fleet, fleet.nodes), within_seconds=10.0)
@@ -88,10 +88,10 @@ def idle(stage: ScenarioContext) -> None:
     stage.measure(suspicions_total=suspicions)
 
 
-def _fall(
+def _crash_and_measure(
     context: ScenarioContext,
     victims: list[Node],
-    word: str,
+    label: str,
     *,
     is_host_up: bool,
     within_seconds: float,
@@ -104,8 +104,8 @@ def _fall(
     for node in victims:
         faults.crash(node, is_host_up=is_host_up)
     context.demand(
-        f"all nodes detect {len(victims)} failures ({word})",
-        _AllGaveUp(context, observers, victims),
+        f"all nodes detect {len(victims)} failures ({label})",
+        _AllMarkedFailed(context, observers, victims),
         within_seconds=within_seconds,
     )
     fleet.run_for(1.0)
@@ -119,14 +119,14 @@ def _fall(
         )
     context.measure(
         **{
-            f"{word}_first_suspect_seconds": suspect,
-            f"{word}_first_failed_seconds": first,
-            f"{word}_all_failed_seconds": last,
+            f"{label}_first_suspect_seconds": suspect,
+            f"{label}_first_failed_seconds": first,
+            f"{label}_all_failed_seconds": last,
         }
     )
 
 
-class _AllGaveUp:
+class _AllMarkedFailed:
     """Predicate: all observers have marked all victims as failed."""
 
     def __init__(

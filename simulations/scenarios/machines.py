@@ -35,7 +35,7 @@ def pauses(stage: ScenarioContext) -> None:
         stage.checkers.vouch(*paused)
         failed = stage.count_changes(MemberStatus.FAILED, started_at)
         stage.require(seconds > 5 or failed == 0, f"a 5 s pause caused {failed} false failures")
-        accused = _accused(stage, started_at, paused)
+        accused = _count_false_suspicions(stage, started_at, paused)
         stage.require(accused == 0, f"{accused} healthy nodes were suspected")
         stage.measure(
             **{
@@ -90,7 +90,7 @@ def slow_cpus(stage: ScenarioContext) -> None:
         faults.slow(fleet, node, _WORK_SECONDS)
     stage.traffic(30.0)
     failed = stage.count_changes(MemberStatus.FAILED, started_at)
-    accused = _accused(stage, started_at, lagging)
+    accused = _count_false_suspicions(stage, started_at, lagging)
     for node in lagging:
         faults.speed_up(fleet, node)
     elapsed = stage.demand("views converge", AllSee(fleet, fleet.nodes), within_seconds=5.0)
@@ -117,7 +117,7 @@ def crowded(stage: ScenarioContext) -> None:
     elapsed = stage.demand("views converge", AllSee(fleet, fleet.nodes), within_seconds=limit)
     fleet.run_for(30.0)
     suspected, failed = (
-        stage.count_changes(one, 0.0) for one in (MemberStatus.SUSPECT, MemberStatus.FAILED)
+        stage.count_changes(status, 0.0) for status in (MemberStatus.SUSPECT, MemberStatus.FAILED)
     )
     stage.require(failed == 0, f"{failed} false failures")
 
@@ -139,7 +139,8 @@ def overloaded(stage: ScenarioContext) -> None:
     started_at = fleet.now
     fleet.run_for(20.0)
     suspected, failed = (
-        stage.count_changes(one, started_at) for one in (MemberStatus.SUSPECT, MemberStatus.FAILED)
+        stage.count_changes(status, started_at)
+        for status in (MemberStatus.SUSPECT, MemberStatus.FAILED)
     )
     stage.require(suspected == 0, f"{suspected} suspicions long after the overload")
 
@@ -148,14 +149,14 @@ def overloaded(stage: ScenarioContext) -> None:
     )
 
 
-def _accused(context: ScenarioContext, started_at: float, guilty: list[Node]) -> int:
+def _count_false_suspicions(context: ScenarioContext, started_at: float, faulty: list[Node]) -> int:
     """Count suspicions among healthy nodes since `started_at`."""
     fleet = context.fleet
-    sound = {node.node_id: None for node in context.others(*guilty)}
+    healthy = {node.node_id: None for node in context.others(*faulty)}
     return sum(
-        when >= started_at and change.after is MemberStatus.SUSPECT and change.node_id in sound
+        when >= started_at and change.after is MemberStatus.SUSPECT and change.node_id in healthy
         for node in fleet.nodes
-        if node.node_id in sound
+        if node.node_id in healthy
         for when, change in node.effect_log.changes
     )
 

@@ -69,22 +69,22 @@ def states(stage: ScenarioContext) -> None:
         stage.require(worst <= 2.0, f"p99 state age is {worst:.2f} s, above 2 s")
         stage.measure(age_p50_seconds=ages[len(ages) // 2], age_p99_seconds=worst)
     now = [node.received_bytes for node in fleet.nodes]
-    taken = sum(now) - sum(received)
-    stage.measure(received_bytes_per_node_per_second=taken / seconds / stage.count)
+    received_bytes = sum(now) - sum(received)
+    stage.measure(received_bytes_per_node_per_second=received_bytes / seconds / stage.count)
 
 
 def partition_heal(stage: ScenarioContext) -> None:
     """The cluster splits in half for 15 s, then heals."""
     fleet = stage.settle()
     started_at = fleet.now
-    here = fleet.nodes[: stage.count // 2]
-    there = fleet.nodes[stage.count // 2 :]
+    first_half = fleet.nodes[: stage.count // 2]
+    second_half = fleet.nodes[stage.count // 2 :]
 
-    faults.cut_off(fleet, there, side=_APART)
+    faults.cut_off(fleet, second_half, side=_APART)
     fleet.run_for(_CUT_SECONDS)
     given_up = sum(
         node.knows_of(other.node_id) is MemberStatus.FAILED
-        for side, beyond in ((here, there), (there, here))
+        for side, beyond in ((first_half, second_half), (second_half, first_half))
         for node in side
         for other in beyond
     )
@@ -105,7 +105,7 @@ def partition_heal(stage: ScenarioContext) -> None:
     stage.measure(
         first_failed_seconds=first,
         last_failed_seconds=last,
-        given_up_ratio=given_up / max(1, 2 * len(here) * len(there)),
+        given_up_ratio=given_up / max(1, 2 * len(first_half) * len(second_half)),
         healed_seconds=elapsed,
     )
 
@@ -113,30 +113,30 @@ def partition_heal(stage: ScenarioContext) -> None:
 def one_way_loss(stage: ScenarioContext) -> None:
     """5% of nodes lose all inbound traffic, then all outbound traffic."""
     fleet = stage.settle()
-    odd = stage.share(0.05)
+    affected = stage.share(0.05)
 
-    for word, sender, receiver in (("deaf", 0, _APART), ("mute", _APART, 0)):
+    for label, sender, receiver in (("deaf", 0, _APART), ("mute", _APART, 0)):
         started_at = fleet.now
-        stage.checkers.excuse(*odd)
-        for node in odd:
+        stage.checkers.excuse(*affected)
+        for node in affected:
             fleet.network.put(node.address, _APART)
         fleet.network.lead(sender, receiver, CUT)
         fleet.run_for(20.0)
-        suspect, _, _ = stage.first_and_last(MemberStatus.SUSPECT, odd, started_at)
-        failed, _, _ = stage.first_and_last(MemberStatus.FAILED, odd, started_at)
+        suspect, _, _ = stage.first_and_last(MemberStatus.SUSPECT, affected, started_at)
+        failed, _, _ = stage.first_and_last(MemberStatus.FAILED, affected, started_at)
         fleet.network.heal()
         elapsed = stage.demand(
-            f"membership converges after one-way loss ({word})",
+            f"membership converges after one-way loss ({label})",
             AllSee(fleet, fleet.nodes),
             within_seconds=_HEALED_SECONDS,
         )
         fleet.run_for(8.0)
-        stage.checkers.vouch(*odd)
+        stage.checkers.vouch(*affected)
         stage.measure(
             **{
-                f"{word}_first_suspect_seconds": suspect,
-                f"{word}_first_failed_seconds": failed,
-                f"{word}_healed_seconds": elapsed,
+                f"{label}_first_suspect_seconds": suspect,
+                f"{label}_first_failed_seconds": failed,
+                f"{label}_healed_seconds": elapsed,
             }
         )
 
@@ -150,8 +150,8 @@ def grey_failure(stage: ScenarioContext) -> None:
     stage.checkers.excuse(*grey)
     for node in grey:
         fleet.network.put(node.address, _APART)
-    for one, other in ((0, _APART), (_APART, 0), (_APART, _APART)):
-        fleet.network.lead(one, other, _GREY)
+    for sender, receiver in ((0, _APART), (_APART, 0), (_APART, _APART)):
+        fleet.network.lead(sender, receiver, _GREY)
     shown: list[MemberStatus | None] = []
     for _ in range(6):
         fleet.run_for(5.0)

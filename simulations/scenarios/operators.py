@@ -35,7 +35,7 @@ def revocation(stage: ScenarioContext) -> None:
         "peers apply the revocation", _Shows(others, bad, MemberStatus.REMOVED), within_seconds=1.0
     )
     stage.demand("the revoked node exits", lambda: bad.withdrawn is not None, within_seconds=4.0)
-    _insist(stage, bad, others)
+    _use_revoked_key(stage, bad, others)
     knows_of_removal = lone.knows_of(bad.node_id) is MemberStatus.REMOVED
     stage.require(not knows_of_removal, "the revocation crossed a partition")
     fleet.network.heal()
@@ -54,7 +54,7 @@ def revocation(stage: ScenarioContext) -> None:
     )
 
 
-def _insist(context: ScenarioContext, bad: Node, others: Sequence[Node]) -> None:
+def _use_revoked_key(context: ScenarioContext, bad: Node, others: Sequence[Node]) -> None:
     """Keep sending member records signed with the revoked key."""
     for number in range(_INSISTED_COUNT):
         record = member_record(bad, Version(epoch=bad.epoch + 1, sequence=number))
@@ -71,12 +71,12 @@ def invites(stage: ScenarioContext) -> None:
     authority = fleet.office
     assert authority is not None
     members = fleet.nodes[:-4]
-    (one, other, late, asking) = fleet.nodes[-4:]
+    first_rival, second_rival, late, asking = fleet.nodes[-4:]
     fleet.begin_old(members)
     fleet.run_for(4.0)
     rack = asking.introduction.rack
 
-    competitors = _compete(stage, members, one, other)
+    competitors = _compete(stage, members, first_rival, second_rival)
     loser = competitors.loser
     ended = authority.invite(rack, until_unix_seconds=fleet.now_unix_seconds - 1)
     waiting = authority.invite(rack, needs_approval=True)
@@ -128,33 +128,35 @@ class _Rivals:
     took_seconds: float | None
 
 
-def _compete(context: ScenarioContext, members: Sequence[Node], one: Node, other: Node) -> _Rivals:
+def _compete(
+    context: ScenarioContext, members: Sequence[Node], first: Node, second: Node
+) -> _Rivals:
     """Join two nodes with one single-use invite, on opposite sides of a partition."""
     fleet = context.fleet
     half = len(members) // 2
     assert fleet.office is not None
-    invite = fleet.office.invite(one.introduction.rack, uses=1)
-    faults.cut_off(fleet, (*members[half:], other))
-    for node, rack_peers in ((one, members[:half]), (other, members[half:])):
+    invite = fleet.office.invite(first.introduction.rack, uses=1)
+    faults.cut_off(fleet, (*members[half:], second))
+    for node, rack_peers in ((first, members[:half]), (second, members[half:])):
         fleet.enrol(node, invite)
         fleet.start(node, rack_peers[:3])
     fleet.run_for(_CUT_SECONDS)
-    for node, rack_peers in ((one, members[:half]), (other, members[half:])):
+    for node, rack_peers in ((first, members[:half]), (second, members[half:])):
         let_in = any(peer.peer.roster.identity_of(node.node_id) for peer in rack_peers)
         context.require(let_in, f"{node.name} was not admitted on its side of the partition")
 
     fleet.network.heal()
-    insiders = (*members, one, other)
+    insiders = (*members, first, second)
     outcomes = {
         loser: _Agree(insiders, [node for node in insiders if node is not loser])
-        for loser in (other, one)
+        for loser in (second, first)
     }
     elapsed = context.demand(
         "all rosters admit the same one of the two nodes",
         lambda: any(agree() for agree in outcomes.values()),
         within_seconds=_AGREE_SECONDS,
     )
-    loser = next((loser for loser, agree in outcomes.items() if agree()), other)
+    loser = next((loser for loser, agree in outcomes.items() if agree()), second)
     context.checkers.excuse(loser)  # members now ignore it, so they look failed to it
     context.demand(
         f"all nodes report {loser.name} for exceeding the invite's use limit",

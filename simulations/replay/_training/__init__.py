@@ -73,7 +73,8 @@ def evaluate(
         "tuned_static_": Plant(case).play(score.tuned_static_limits(layout, budget_watts)),
     }.items():
         jobs = {job: 100 * done / uncapped[job] for job, done in played.progress_seconds().items()}
-        result[f"{prefix}work_percent"] = fmean(jobs.values(), [len(j.nodes) for j in case.jobs])
+        nodes_counts = [len(job.nodes) for job in case.jobs]
+        result[f"{prefix}work_percent"] = fmean(jobs.values(), nodes_counts)
         result[f"{prefix}jobs_percent"] = jobs
     minute_watts = score.highest_drawn_minute_watts(layout, plant.gpu_watts, sensors)
     return result | {

@@ -120,11 +120,13 @@ class Job:
         seconds = STEP_SECONDS
         busy_seconds = [0.0] * len(self._groups)
         while seconds > 1e-9:
-            needed = [one / pace for one, pace in zip(self._left_seconds, self._paces, strict=True)]
+            needed = [
+                left / pace for left, pace in zip(self._left_seconds, self._paces, strict=True)
+            ]
             spent = min(seconds, max(needed))
-            for at, one in enumerate(needed):
-                busy_seconds[at] += min(spent, one)
-                self._left_seconds[at] = max(0.0, one - spent) * self._paces[at]
+            for at, needed_seconds in enumerate(needed):
+                busy_seconds[at] += min(spent, needed_seconds)
+                self._left_seconds[at] = max(0.0, needed_seconds - spent) * self._paces[at]
             paused = min(seconds - spent, self._pause_seconds)
             self._pause_seconds = self._pause_seconds - paused
             seconds = seconds - spent - paused
@@ -135,7 +137,8 @@ class Job:
             for gpu in group:
                 computing = self._computing[gpu]
                 watts = _WAIT_WATTS + (computing.watts - _WAIT_WATTS) * busy / STEP_SECONDS
-                readings[gpu] = Reading(watts, *(computing if left else _WAITING)[1:])
+                at_end = computing if left else _WAITING
+                readings[gpu] = Reading(watts, at_end.is_throttled, at_end.megahertz)
 
 
 class Plant:

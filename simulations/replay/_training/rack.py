@@ -44,10 +44,11 @@ class _PlantGpus(TraceGpus):
         super().__init__(world, GPUS, list, sensors, rng)
 
     def _load(self, index: int) -> tuple[float, bool]:
-        return self._plant.readings[self._first + index][:2]
+        reading = self._plant.readings[self._first + index]
+        return reading.watts, reading.is_throttled
 
     def _draws_watts(self) -> Iterable[float]:
-        return (one.watts for one in self._plant.readings[self._first : self._first + GPUS])
+        return (reading.watts for reading in self._plant.readings[self._first : self._first + GPUS])
 
     def _megahertz(self, index: int) -> int:
         return self._plant.read_megahertz(self._first + index)
