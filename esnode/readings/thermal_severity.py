@@ -177,8 +177,7 @@ class ThermalSample:
 
     def _core(self) -> SensorTemperature | None:
         if self.margin_celsius is not None:
-            # The margin counts down to the limit, so its negation is a temperature whose limit is
-            # 0.
+            # The margin falls to 0 at the limit, so its negation rises like a temperature.
             return SensorTemperature(
                 sensor="margin", celsius=-self.margin_celsius, scale=thresholds_below(0.0)
             )

@@ -103,7 +103,7 @@ class SchedulerService:
         jobs = gpu_jobs or [entry.job for entry in entries]
         priority, gang = decisions.power_class(jobs, self._priorities, default)
         if self.deps.monitor.work.is_any_held:
-            # esnode's own jobs are on the node too, and have at least the default priority.
+            # With esnode's own jobs on it, the node does not rank below the default priority.
             priority = min(priority, default)
         return priority, gang
 
