@@ -13,6 +13,7 @@ FIELDS: dict[str, dict[str, dict[str, str]]] = {
         "StatusOptions": {"look": "style"},
     },
     "esnode.cli.demo.budget_checker": {
+        "BudgetCheckResult": {"over": "violation_count", "overs": "violations"},
         "GpuLimitHistory": {"board": "spec"},
     },
     "esnode.control.capabilities": {
@@ -43,6 +44,9 @@ FIELDS: dict[str, dict[str, dict[str, str]]] = {
     },
     "esnode.control.guardrails.rules": {
         "GuardrailState": {"conditions": "rule_states", "spent": "action_times"},
+    },
+    "esnode.display.table": {
+        "Table": {"left_out": "hidden_columns"},
     },
     "esnode.drivers.release": {
         "GpuReleaseStatus": {"trouble": "error"},

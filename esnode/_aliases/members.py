@@ -8,10 +8,10 @@ MEMBERS: dict[str, dict[str, dict[str, str]]] = {
         "BudgetChecker": {"look": "poll"},
     },
     "esnode.cli.demo.cluster": {
-        "DemoNode": {"door": "endpoint"},
+        "DemoNode": {"door": "endpoint", "last_words": "last_log_line"},
     },
     "esnode.cli.demo.power": {
-        "DemoRacks": {"look": "states"},
+        "DemoRacks": {"found": "create_budgets", "look": "states"},
     },
     "esnode.control.capabilities": {
         "CapabilityProber": {"look": "probe"},
@@ -97,11 +97,17 @@ MEMBERS: dict[str, dict[str, dict[str, str]]] = {
             "peering": "cluster_service",
         },
     },
+    "esnode.drivers.access": {
+        "GpuAccess": {"let_go": "block", "take_up": "allow"},
+    },
     "esnode.drivers.drm.fields": {
         "SysfsFieldReader": {"leave_out": "mark_absent"},
     },
     "esnode.drivers.nvml.fields": {
         "NvmlFieldReader": {"leave_out": "mark_absent"},
+    },
+    "esnode.drivers.release": {
+        "GpuReleaseManager": {"let_go": "release", "recall": "restore", "take_up": "end_release"},
     },
     "esnode.federation.events": {
         "ClusterEvents": {"hear": "record_effect"},
@@ -264,6 +270,14 @@ MEMBERS: dict[str, dict[str, dict[str, str]]] = {
     },
     "esnode.readings.gpu": {
         "GpuInventory": {"told_by": "inventory_of"},
+        "ProcessOwner": {"line": "display_name"},
+    },
+    "esnode.readings.limits": {
+        "EnforcedLimit": {"shows_watts": "reported_watts"},
+    },
+    "esnode.readings.thermal_severity": {
+        "ThermalSample": {"warmths": "temperatures"},
+        "ThermalThresholds": {"set_celsius": "threshold_celsius"},
     },
     "esnode.telemetry.derive.app": {
         "AppDeriver": {"fold": "derive"},
@@ -291,11 +305,30 @@ MEMBERS: dict[str, dict[str, dict[str, str]]] = {
     "esnode.telemetry.derive.work": {
         "CgroupDeriver": {"fold": "derive"},
     },
+    "esnode.telemetry.event_watch.sources": {
+        "SourceHealth": {"bad": "mark_failed", "good": "mark_healthy"},
+    },
     "esnode.telemetry.event_watch.watch": {
         "EventWatch": {"dress": "with_events", "trouble": "error"},
     },
+    "esnode.telemetry.events.deduplication": {
+        "EventDeduplicator": {"begin": "restore", "kept": "persistable"},
+    },
     "esnode.telemetry.events.state": {
-        "EventTracker": {"troubles": "faults"},
+        "EventTracker": {
+            "keep": "persistable_state",
+            "name": "map_address",
+            "settle": "clear_fault",
+            "settle_all": "clear_faults",
+            "take": "apply",
+            "troubles": "faults",
+        },
+    },
+    "esnode.telemetry.registry": {
+        "Hardware": {"another_driver": "new_driver_session"},
+    },
+    "esnode.telemetry.scheduler": {
+        "ScheduledCollector": {"terms": "timing"},
     },
     "esnode.telemetry.worker": {
         "Call": {"begun_at_seconds": "started_at_seconds"},
@@ -303,11 +336,14 @@ MEMBERS: dict[str, dict[str, dict[str, str]]] = {
     "esnode.workloads._model.journal": {
         "JobJournal": {"book": "table"},
     },
+    "esnode.workloads._model.state": {
+        "JobTable": {"sum_up": "snapshot_records"},
+    },
     "esnode.workloads._placement.decisions": {
         "PreemptionRequest": {"told": "pending_reason"},
     },
     "esnode.workloads._process.runner": {
-        "JobRunner": {"trouble": "error"},
+        "JobRunner": {"end_unkept": "stop_without_record", "trouble": "error"},
     },
     "esnode.workloads.manager": {
         "WorkloadManager": {
@@ -316,6 +352,7 @@ MEMBERS: dict[str, dict[str, dict[str, str]]] = {
             "means": "deps",
             "tenders": "runners",
             "trouble": "error",
+            "turns": "event_counts",
         },
     },
     "esnode.workloads.scheduler.reservations": {
@@ -323,11 +360,18 @@ MEMBERS: dict[str, dict[str, dict[str, str]]] = {
     },
     "esnode.workloads.supervisor.loop": {
         "JobSupervisor": {
+            "ask_all": "send_stop_signal",
             "asked": "stop_reason",
             "begun": "started",
+            "everyone": "find_processes",
             "hear": "handle_signal",
             "keep": "persist",
             "keep_at": "persist_at",
+            "keep_time": "run_due_timers",
+            "near": "find_by_cgroup_and_ancestry",
+            "nobody_left": "finish_if_no_process_remains",
+            "over": "record_end",
+            "strangers": "find_by_environment",
             "told": "exec_error_fd",
         },
     },

@@ -14,18 +14,48 @@ PARAMETERS: dict[str, dict[str, dict[str, str]]] = {
     "esnode.api.control": {
         "make_control_app": {"peering": "cluster_service"},
     },
+    "esnode.api.endpoints": {
+        "url_of": {"one": "listener"},
+    },
     "esnode.api.forwarding": {
-        "serve_peers": {"peering": "cluster_service"},
+        "add_forwarding_routes": {"moves": "migration_service"},
+        "serve_peers": {"moves": "migration_service", "peering": "cluster_service"},
+    },
+    "esnode.api.gpus": {
+        "add_gpu_controls": {"releasing": "release_manager"},
     },
     "esnode.api.guardrails": {
         "add_guardrail_controls": {"acting": "executor"},
         "add_guardrail_views": {"acting": "executor"},
     },
+    "esnode.api.metrics": {
+        "answer_metrics": {"board": "snapshots"},
+        "with_metrics": {"board": "snapshots"},
+    },
+    "esnode.api.migrations": {
+        "add_migration_controls": {"moves": "migration_service"},
+        "add_migration_views": {"moves": "migration_service"},
+    },
     "esnode.api.node": {
-        "make_app": {"door": "policy", "peering": "cluster_service"},
+        "add_status_routes": {"board": "snapshots"},
+        "make_app": {"board": "snapshots", "door": "policy", "peering": "cluster_service"},
+        "stale_sources": {"posted": "cached"},
+        "stream": {"board": "snapshots"},
     },
     "esnode.api.power": {
         "add_power_routes": {"powering": "controller"},
+    },
+    "esnode.api.publisher": {
+        "SnapshotPublisher.__init__": {"board": "snapshots"},
+    },
+    "esnode.api.request_body": {
+        "base64_field": {"order": "body"},
+        "optional_string": {"order": "body"},
+        "required_string": {"order": "body"},
+    },
+    "esnode.api.snapshot_cache": {
+        "SnapshotCache.event_id": {"posted": "cached"},
+        "SnapshotCache.post": {"posted": "cached"},
     },
     "esnode.api.status.gpu_detail": {
         "absences_of": {"told": "detail"},
@@ -44,14 +74,18 @@ PARAMETERS: dict[str, dict[str, dict[str, str]]] = {
     "esnode.cli.cluster.screen": {
         "render": {"wish": "options"},
         "selected_rows": {"wish": "options"},
+        "summary": {"look": "style"},
         "table_of": {"wish": "options"},
+        "views": {"look": "style"},
+        "warnings": {"look": "style"},
     },
     "esnode.cli.demo.cluster": {
         "DemoCluster.begin": {"tell": "show_progress"},
         "running_demo": {"tell": "show_progress"},
+        "wait_for": {"complaint": "failure", "look": "poll"},
     },
     "esnode.cli.demo.power": {
-        "DemoRacks.found": {"tell": "show_progress"},
+        "DemoRacks.create_budgets": {"tell": "show_progress"},
     },
     "esnode.cli.demo.screen": {
         "show_cluster": {"wish": "options"},
@@ -59,18 +93,35 @@ PARAMETERS: dict[str, dict[str, dict[str, str]]] = {
     "esnode.cli.job.client": {
         "fetch_job": {"door": "endpoint"},
         "fetch_jobs": {"door": "endpoint"},
-        "find_job": {"door": "endpoint"},
+        "find_job": {"door": "endpoint", "word": "text"},
+    },
+    "esnode.cli.job.cluster_jobs": {
+        "job_table": {"found": "listed_jobs"},
+    },
+    "esnode.cli.job.placement_table": {
+        "term_value": {"one": "term"},
     },
     "esnode.cli.power.client": {
         "PowerContext.known_of": {"currency": "domain_id"},
         "read_power": {"door": "endpoint"},
-        "sign": {"decree": "command"},
+        "sign": {"decree": "command", "look": "context", "speaks": "session"},
     },
     "esnode.cli.power.gate": {
         "query_gate": {"door": "endpoint"},
     },
+    "esnode.cli.power.meter_screen": {
+        "render_meters": {"look": "style"},
+    },
     "esnode.cli.power.previews": {
         "preview_join": {"decree": "command"},
+    },
+    "esnode.cli.power.screen": {
+        "render": {"look": "style"},
+        "render_other_rack": {"look": "style"},
+    },
+    "esnode.cli.power.wizard": {
+        "prompt_rack_spec": {"look": "context"},
+        "run_wizard": {"look": "context"},
     },
     "esnode.cli.shared.forwarding": {
         "endpoint_for_node": {"door": "endpoint"},
@@ -158,6 +209,10 @@ PARAMETERS: dict[str, dict[str, dict[str, str]]] = {
         "make_local_controllers": {"acting": "executor", "tell": "notify"},
         "make_workloads": {"acting": "executor", "tell": "notify"},
     },
+    "esnode.display.table": {
+        "lay_out": {"look": "style"},
+        "with_left_out": {"look": "style"},
+    },
     "esnode.drivers.device_files": {
         "find_holders": {"besides": "excluded_pid"},
     },
@@ -208,6 +263,9 @@ PARAMETERS: dict[str, dict[str, dict[str, str]]] = {
     },
     "esnode.migration._queries.locating": {
         "locate": {"neighbours": "peers"},
+    },
+    "esnode.migration._transfer.backoff": {
+        "backoff_remaining_seconds": {"vain_count": "failure_count"},
     },
     "esnode.migration._transfer.checkpoint_sender": {
         "CheckpointSender.__init__": {"luggage": "receiver"},
@@ -350,19 +408,59 @@ PARAMETERS: dict[str, dict[str, dict[str, str]]] = {
         "power_status_of": {"powering": "controller"},
         "rack_power_of": {"powering": "controller"},
     },
+    "esnode.readings.thermal_severity": {
+        "worst_of": {"warmths": "temperatures"},
+    },
+    "esnode.runtime.user_directory": {
+        "run_user_lookup": {"question": "lookup"},
+    },
     "esnode.sdk._jobs": {
         "explain_if_migrated": {"door": "endpoint"},
         "fetch_trace": {"door": "endpoint"},
+        "find_job": {"word": "text"},
+        "location_hint": {"found": "trace"},
+        "trace_line": {"found": "trace"},
     },
     "esnode.sdk._log": {
+        "last_record": {"said": "verified"},
+        "limit_records": {"folder": "credentials", "said": "verified"},
+        "next_records": {"folder": "credentials", "said": "verified"},
         "post_records": {"door": "endpoint"},
+    },
+    "esnode.telemetry.collectors.ipmi": {
+        "IpmiCollector.run_command": {"question": "arguments"},
+    },
+    "esnode.telemetry.collectors.network": {
+        "parse_protocols": {"kept": "cache"},
     },
     "esnode.telemetry.degradation": {
         "diagnose": {"troubles": "faults"},
     },
+    "esnode.telemetry.event_watch.sources": {
+        "DriverSource.__init__": {"take": "on_findings"},
+        "KernelLogSource.__init__": {"take": "on_findings"},
+    },
+    "esnode.telemetry.event_watch.state_store": {
+        "save_event_state": {"memory": "stored"},
+    },
+    "esnode.telemetry.event_watch.watch": {
+        "EventWatch.__init__": {"means": "deps"},
+    },
+    "esnode.telemetry.events.counters": {
+        "EventCounters.__init__": {"kept": "stored"},
+    },
+    "esnode.telemetry.events.deduplication": {
+        "EventDeduplicator.restore": {"kept": "occurrences"},
+    },
     "esnode.telemetry.events.kinds": {
         "explain": {"told": "signature"},
         "recovery_action": {"told": "signature"},
+    },
+    "esnode.telemetry.events.state": {
+        "EventTracker.__init__": {"kept": "stored"},
+    },
+    "esnode.telemetry.worker": {
+        "Worker.begin": {"terms": "timing"},
     },
     "esnode.workloads._model.retention": {
         "expiry_records": {"book": "job_table"},

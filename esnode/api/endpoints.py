@@ -250,8 +250,8 @@ def _certificate(config: Config) -> Certificate | None:
         ) from None
 
 
-def url_of(one: socket.socket, config: Config) -> str:
+def url_of(listener: socket.socket, config: Config) -> str:
     """Return the base URL of a listening socket."""
-    host, port = one.getsockname()[:2]
+    host, port = listener.getsockname()[:2]
     scheme = "https" if config.tls_certificate_path else "http"
     return f"{scheme}://[{host}]:{port}" if ":" in host else f"{scheme}://{host}:{port}"

@@ -34,10 +34,12 @@ AUDIT_ENTRIES_MAX = 200
 _SEARCH_CHARACTERS_MAX = 256
 
 
-def add_forwarding_routes(app: App, moves: MigrationService, audit_folder: Path) -> None:
+def add_forwarding_routes(
+    app: App, migration_service: MigrationService, audit_folder: Path
+) -> None:
     """Add the routes that locate a job, forward a request and read a job's audit entries."""
-    peers = moves.peers
-    workloads = moves.outbound.work
+    peers = migration_service.peers
+    workloads = migration_service.outbound.work
 
     @app.get("/v1/control/jobs/locate")
     async def locate_job(request: Request) -> Response:
@@ -77,17 +79,17 @@ def add_forwarding_routes(app: App, moves: MigrationService, audit_folder: Path)
                 "schema": "esnode.job_audit/1",
                 "entries": [dict(entry.fields) for entry in entries],
                 "power_cap": describe_power_cap(workloads, job),
-                "move_refusal": moves.evacuator.why_held(job.id),
+                "move_refusal": migration_service.evacuator.why_held(job.id),
                 "trouble": workloads.view(job.id).error if job.is_live else "",
             }
         )
 
 
 def serve_peers(
-    app: App, moves: MigrationService, cluster_service: ClusterService
+    app: App, migration_service: MigrationService, cluster_service: ClusterService
 ) -> ForwardedRequests:
     """Register the peer RPCs, before the service runs. `app` executes the authorized requests."""
-    workloads = moves.outbound.work
+    workloads = migration_service.outbound.work
 
     def operator_of(envelope: Envelope, request: JobRequest) -> str:
         host = cluster_service.running()
@@ -101,8 +103,8 @@ def serve_peers(
 
     requests = ForwardedRequests(
         work=workloads,
-        peers=moves.peers,
-        admission=moves.inbound.admission,
+        peers=migration_service.peers,
+        admission=migration_service.inbound.admission,
         verify_operator=operator_of,
         execute=partial(_execute, app),
     )

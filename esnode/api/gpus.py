@@ -11,12 +11,12 @@ from esnode.drivers.release import GpuReleaseManager, GpuReleaseStatus
 PATH = "/v1/control/gpus"
 
 
-def add_gpu_controls(app: App, releasing: GpuReleaseManager) -> None:
+def add_gpu_controls(app: App, release_manager: GpuReleaseManager) -> None:
     """Add the GPU release routes."""
 
     @app.get(PATH)
     async def release_status(request: Request) -> Response:
-        return json_response(_document(releasing.held()))
+        return json_response(_document(release_manager.held()))
 
     @app.post(f"{PATH}/release")
     async def release_gpus(request: Request) -> Response:
@@ -27,11 +27,11 @@ def add_gpu_controls(app: App, releasing: GpuReleaseManager) -> None:
             raise BadRequest(
                 "seconds: must be above 0; omit it to release the GPUs until they are resumed"
             )
-        return json_response(_document(await releasing.let_go(seconds)))
+        return json_response(_document(await release_manager.release(seconds)))
 
     @app.post(f"{PATH}/resume")
     async def resume_gpus(request: Request) -> Response:
-        return json_response(_document(await releasing.take_up()))
+        return json_response(_document(await release_manager.end_release()))
 
 
 def _document(status: GpuReleaseStatus) -> dict[str, object]:

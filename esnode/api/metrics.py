@@ -8,21 +8,21 @@ from esnode.api.web import ASGIApp, Receive, Scope, Send
 from esnode.metrics import OPENMETRICS, TEXT
 
 
-def with_metrics(board: SnapshotCache, rest: ASGIApp) -> ASGIApp:
+def with_metrics(snapshots: SnapshotCache, rest: ASGIApp) -> ASGIApp:
     """Return an application that serves `/metrics` and passes other requests to `rest`."""
 
     async def application(scope: Scope, receive: Receive, send: Send) -> None:
         if "path" in scope:
             scope = {**scope, "path": _path(scope["path"])}
         if scope["type"] == "http" and scope["path"] == "/metrics":
-            await answer_metrics(board, scope, send)
+            await answer_metrics(snapshots, scope, send)
         else:
             await rest(scope, receive, send)
 
     return application
 
 
-async def answer_metrics(board: SnapshotCache, scope: Scope, send: Send) -> None:
+async def answer_metrics(snapshots: SnapshotCache, scope: Scope, send: Send) -> None:
     """Serve one scrape."""
     if scope["method"] not in ("GET", "HEAD"):
         await _send_text(send, 405, b"only GET and HEAD\n", [(b"allow", b"GET, HEAD")])
@@ -32,12 +32,12 @@ async def answer_metrics(board: SnapshotCache, scope: Scope, send: Send) -> None
     except BadQuery as error:
         await _send_text(send, 400, f"{error}\n".encode())
         return
-    cached = await board.first()
+    cached = await snapshots.first()
     if cached is None:
         await _send_text(send, 503, b"the agent is stopping\n")
         return
     if _header(scope, b"x-prometheus-scrape-timeout-seconds"):  # not sent by curl or the console
-        board._scraped_at_seconds = trio.current_time()
+        snapshots._scraped_at_seconds = trio.current_time()
     is_openmetrics = wants_openmetrics(_header(scope, b"accept"))
     is_gzip = wants_gzip(_header(scope, b"accept-encoding"))
     body = cached.exposition.body(

@@ -34,23 +34,31 @@ BLOCKED_JOBS_SCHEMA = "esnode.jobs_that_stay/1"
 DRAIN_PLAN_SCHEMA = "esnode.drain_plan/1"
 
 
-def add_migration_views(app: App, moves: MigrationService, workloads: WorkloadManager) -> None:
+def add_migration_views(
+    app: App, migration_service: MigrationService, workloads: WorkloadManager
+) -> None:
     """Add the public routes for migrations and the cluster-wide job list."""
 
     @app.get("/v1/migrations")
     async def migrations(request: Request) -> Response:
-        now = moves.inbound.clock()
-        scheduled = moves.scheduler_migrations
+        now = migration_service.inbound.clock()
+        scheduled = migration_service.scheduler_migrations
         return json_response(
             {
                 "schema": MOVES_SCHEMA,
-                "migrations": [_describe(migration, workloads) for migration in moves.migrations()],
-                "replacements": list(map(describe_replacement, moves.replacer.known.values())),
+                "migrations": [
+                    _describe(migration, workloads) for migration in migration_service.migrations()
+                ],
+                "replacements": list(
+                    map(describe_replacement, migration_service.replacer.known.values())
+                ),
                 **({"scheduler_migrations": scheduled()} if scheduled else {}),
-                "held": [describe_blocked(migration) for migration in moves.evacuator.held],
+                "held": [
+                    describe_blocked(migration) for migration in migration_service.evacuator.held
+                ],
                 "places": [
-                    describe_reservation(reservation, moves.peers, now)
-                    for reservation in moves.places()
+                    describe_reservation(reservation, migration_service.peers, now)
+                    for reservation in migration_service.places()
                 ],
             }
         )
@@ -59,31 +67,35 @@ def add_migration_views(app: App, moves: MigrationService, workloads: WorkloadMa
     async def cluster_jobs(request: Request) -> Response:
         """Public, because peers return no more than their `/v1/jobs` shows."""
         is_all = request.query_params.get("all") == "1"
-        if request.query_params.get("standalone") == "1" and moves.peers.own() is None:
-            return json_response(describe_standalone_jobs(moves.listing, is_all=is_all))
+        if request.query_params.get("standalone") == "1" and migration_service.peers.own() is None:
+            return json_response(describe_standalone_jobs(migration_service.listing, is_all=is_all))
         try:
-            listing = await moves.listing.list_jobs(is_all=is_all, rack=_rack_of(request))
+            listing = await migration_service.listing.list_jobs(
+                is_all=is_all, rack=_rack_of(request)
+            )
         except PeerRequestFailed as failed:
             return error_response(str(failed), 409, "no-cluster")
         return json_response(describe_cluster_jobs(listing))
 
     @app.get("/v1/cluster/gpus")
     async def cluster_gpus(request: Request) -> Response:
-        assert moves.gpus is not None
-        return json_response(await moves.gpus.list_gpus(_rack_of(request)))
+        assert migration_service.gpus is not None
+        return json_response(await migration_service.gpus.list_gpus(_rack_of(request)))
 
 
-def add_migration_controls(app: App, moves: MigrationService, workloads: WorkloadManager) -> None:
+def add_migration_controls(
+    app: App, migration_service: MigrationService, workloads: WorkloadManager
+) -> None:
     """Add the control routes for migration."""
 
     @app.post("/v1/control/jobs/check")
     async def check_job(request: Request) -> Response:
         spec = submitted_spec((await json_body(request)).get("spec"))
         owner = await owner_of(request_caller(request))
-        assert moves.scheduler.checker is not None
-        result = await moves.scheduler.checker.check(spec, owner, is_fresh=True)
+        assert migration_service.scheduler.checker is not None
+        result = await migration_service.scheduler.checker.check(spec, owner, is_fresh=True)
         verdict = {"is_impossible": result.is_impossible, "reason": result.reason}
-        own_name = moves.scheduler.local_scheduler.node().name
+        own_name = migration_service.scheduler.local_scheduler.node().name
         verdict["asked"] = own_name
         verdict["is_program_missing"] = result.unable.get(own_name) == NO_PROGRAM
         return json_response({"schema": "esnode.job_check/1", **verdict, **asdict(result)})
@@ -98,16 +110,16 @@ def add_migration_controls(app: App, moves: MigrationService, workloads: Workloa
         job = workloads.find(id_of(request.path_params["job"]))
         by = await authorize(request, job.owner)
         if is_dry_run:
-            only_node = None if to is None else moves.find_node(to).node_id.hex()
+            only_node = None if to is None else migration_service.find_node(to).node_id.hex()
             options = [
                 option
-                for option in await moves.rank_nodes(job, only_node or "")
+                for option in await migration_service.rank_nodes(job, only_node or "")
                 if only_node in (None, option.node)
             ]
             return json_response(
-                describe_options(job.id, options, moves.outbound.refusal_reason(job))
+                describe_options(job.id, options, migration_service.outbound.refusal_reason(job))
             )
-        migration = await moves.send(job, to, by=by)
+        migration = await migration_service.send(job, to, by=by)
         return json_response(
             {"schema": MOVES_SCHEMA, "migrations": [_describe(migration, workloads)]}
         )
@@ -117,8 +129,8 @@ def add_migration_controls(app: App, moves: MigrationService, workloads: Workloa
     @app.get("/v1/jobs/{job}/options")
     async def options(request: Request) -> Response:
         job = workloads.find(id_of(request.path_params["job"]))
-        search = moves.scheduler.looked_for(job.id)
-        reason = moves.outbound.refusal_reason(job)
+        search = migration_service.scheduler.looked_for(job.id)
+        reason = migration_service.outbound.refusal_reason(job)
         if search is None:
             return json_response(describe_options(job.id, (), reason))
         document = describe_options(
@@ -127,7 +139,7 @@ def add_migration_controls(app: App, moves: MigrationService, workloads: Workloa
             reason,
             silent=search.silent,
             not_asked_count=search.not_asked_count,
-            age_seconds=moves.scheduler.clock() - search.at_seconds,
+            age_seconds=migration_service.scheduler.clock() - search.at_seconds,
         )
         return json_response(document)
 
@@ -135,7 +147,7 @@ def add_migration_controls(app: App, moves: MigrationService, workloads: Workloa
     async def blocked_jobs(request: Request) -> Response:
         node = _node_of(request.path_params["node"])
         try:
-            blocked = await moves.staying.at(node)
+            blocked = await migration_service.staying.at(node)
         except PeerRequestFailed as failed:
             return error_response(str(failed), 502, "no-answer")
         rows = [{"job": row.job, "name": row.name, "reason": row.reason} for row in blocked]
@@ -145,7 +157,9 @@ def add_migration_controls(app: App, moves: MigrationService, workloads: Workloa
     async def drain_plan(request: Request) -> Response:
         node = _node_of(request.path_params["node"])
         try:
-            plan = await plan_drain(moves.scheduler, node, moves.plan_scheduler_drain)
+            plan = await plan_drain(
+                migration_service.scheduler, node, migration_service.plan_scheduler_drain
+            )
             steps = [asdict(step) for step in plan]
         except PeerRequestFailed as failed:
             return error_response(str(failed), 502, "no-answer")
@@ -156,24 +170,26 @@ def add_migration_controls(app: App, moves: MigrationService, workloads: Workloa
         nodes = [
             _node_of(text) for text in request.query_params.get("nodes", "").split(",") if text
         ]
-        assert moves.recovery is not None
+        assert migration_service.recovery is not None
         try:
-            return json_response(await moves.recovery.plan(nodes))
+            return json_response(await migration_service.recovery.plan(nodes))
         except PeerRequestFailed as failed:
             return error_response(str(failed), 409, "no-cluster")
 
     @app.get("/v1/jobs/{job}/whereabouts")
     async def whereabouts(request: Request) -> Response:
         job = workloads.find(id_of(request.path_params["job"]))
-        records = await moves.ownership.whereabouts(job.id)
-        local_node = moves.peers.own()
-        return json_response(describe_whereabouts(job, local_node, records, moves.peers))
+        records = await migration_service.ownership.whereabouts(job.id)
+        local_node = migration_service.peers.own()
+        return json_response(
+            describe_whereabouts(job, local_node, records, migration_service.peers)
+        )
 
     @app.get("/v1/jobs/{job}/trace")
     async def job_trace(request: Request) -> Response:
         job = workloads.find(id_of(request.path_params["job"]))
         await authorize(request, job.owner)
-        return json_response(describe_trace(job, await trace(job, moves.ownership)))
+        return json_response(describe_trace(job, await trace(job, migration_service.ownership)))
 
 
 def _rack_of(request: Request) -> str:

@@ -66,7 +66,7 @@ def _add_jobs(app: App, workloads: WorkloadManager, auth: AuthPolicy | None) -> 
 
 
 def make_app(
-    board: SnapshotCache,
+    snapshots: SnapshotCache,
     cluster_service: ClusterService,
     view: ClusterView,
     power: PowerController | None = None,
@@ -88,18 +88,18 @@ def make_app(
             return await app.browser_route(request)
         return Response(INDEX, headers={"Vary": "Accept"}, media_type="text/plain")
 
-    add_status_routes(app, board, power)
+    add_status_routes(app, snapshots, power)
     _explain_problems(app)
     return app
 
 
-def add_status_routes(app: App, board: SnapshotCache, power: PowerController | None) -> None:
+def add_status_routes(app: App, snapshots: SnapshotCache, power: PowerController | None) -> None:
     """Add the status document, its stream and the health checks."""
 
     @app.get("/status")
     @app.get("/v1/status")
     async def status(request: Request) -> Response:
-        cached = await board.first()
+        cached = await snapshots.first()
         if cached is None:
             return error_response("the agent is stopping", 503)
         return Response(cached.status, media_type="application/json")
@@ -107,9 +107,9 @@ def add_status_routes(app: App, board: SnapshotCache, power: PowerController | N
     @app.get("/events")
     async def events(request: Request) -> Response:
         last_event_id = request.headers.get("Last-Event-ID")
-        return event_stream(stream(board, last_event_id))
+        return event_stream(stream(snapshots, last_event_id))
 
-    _add_health(app, board, power)
+    _add_health(app, snapshots, power)
 
 
 def _add_health(app: App, snapshots: SnapshotCache, power: PowerController | None) -> None:
@@ -148,9 +148,9 @@ def _explain_problems(app: App) -> None:
     app.explain(HTTPException, http_problem)
 
 
-def stale_sources(posted: CachedSnapshot) -> list[str]:
+def stale_sources(cached: CachedSnapshot) -> list[str]:
     """Return the collectors with stale or no data. A single hung mount or GPU does not count."""
-    snapshot = posted.snapshot
+    snapshot = cached.snapshot
     stale = []
     for status in snapshot.sources:
         if status.target or status.state == "unavailable":
@@ -168,31 +168,33 @@ def _tick_age(snapshots: SnapshotCache) -> float | None:
     return round(trio.current_time() - snapshots.posted_at_seconds, 3)
 
 
-async def stream(board: SnapshotCache, last_event_id: str | None) -> AsyncGenerator[bytes, None]:
+async def stream(
+    snapshots: SnapshotCache, last_event_id: str | None
+) -> AsyncGenerator[bytes, None]:
     """Yield the snapshots since `Last-Event-ID`, then new ones, as server-sent events."""
-    board.event_clients += 1
+    snapshots.event_clients += 1
     try:
         yield b"retry: 2000\n\n"
         number = -1
         if last_event_id:
-            last_number = board.number_of(last_event_id)
+            last_number = snapshots.number_of(last_event_id)
             number = -1 if last_number is None else last_number
-            for cached in board.after(number):
+            for cached in snapshots.after(number):
                 number = cached.number
-                yield _event(board, cached)
+                yield _event(snapshots, cached)
         while True:
             newer: CachedSnapshot | None = None
             with trio.move_on_after(KEEP_ALIVE_SECONDS) as timeout:
-                newer = await board.newer(number)
+                newer = await snapshots.newer(number)
             if newer is not None:
                 number = newer.number
-                yield _event(board, newer)
+                yield _event(snapshots, newer)
             elif timeout.cancelled_caught:
                 yield b": keep-alive\n\n"
             else:
                 return
     finally:
-        board.event_clients -= 1
+        snapshots.event_clients -= 1
 
 
 def _event(snapshots: SnapshotCache, cached: CachedSnapshot) -> bytes:

@@ -61,7 +61,7 @@ class SnapshotPublisher:
         self,
         config: Config,
         counts: AgentCounters,
-        board: SnapshotCache,
+        snapshots: SnapshotCache,
         count_cluster: Callable[[], ClusterStats | None] = lambda: None,
         count_power: Callable[[], RackPowerStats | None] = lambda: None,
         count_jobs: Callable[[], JobStats | None] = lambda: None,
@@ -85,7 +85,7 @@ class SnapshotPublisher:
         self._more_status = more_status
         self._config = config
         self._counts = counts
-        self._snapshots = board
+        self._snapshots = snapshots
         self._started_at = unix_seconds()
         self._hostname = socket.gethostname()
         self._dropped = DroppedSeries()

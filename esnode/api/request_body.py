@@ -31,22 +31,22 @@ async def json_body(request: Request) -> dict[str, object]:
     return document
 
 
-def required_string(order: Mapping[str, object], name: str) -> str:
+def required_string(body: Mapping[str, object], name: str) -> str:
     """Return a required, non-empty string field."""
-    value = order.get(name)
+    value = body.get(name)
     if not isinstance(value, str) or not value:
         raise BadRequest(f"{name}: must be a non-empty string")
     return value
 
 
-def optional_string(order: Mapping[str, object], name: str) -> str | None:
+def optional_string(body: Mapping[str, object], name: str) -> str | None:
     """Return an optional string field."""
-    return None if order.get(name) is None else required_string(order, name)
+    return None if body.get(name) is None else required_string(body, name)
 
 
-def base64_field(order: Mapping[str, object], name: str) -> bytes:
+def base64_field(body: Mapping[str, object], name: str) -> bytes:
     """Return a required base64 field, decoded."""
     try:
-        return base64.b64decode(required_string(order, name), validate=True)
+        return base64.b64decode(required_string(body, name), validate=True)
     except (binascii.Error, ValueError):
         raise BadRequest(f"{name}: is not base64") from None

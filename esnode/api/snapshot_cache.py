@@ -75,16 +75,16 @@ class SnapshotCache:
         """Ticks since an event stream client was last connected."""
         self._changed = trio.Event()
 
-    def post(self, posted: CachedSnapshot) -> None:
+    def post(self, cached: CachedSnapshot) -> None:
         """Publish a snapshot and wake waiting readers."""
         self._ticks_without_clients = 0 if self.event_clients else self._ticks_without_clients + 1
         if self._ticks_without_clients > KEPT_EVENTS:
             self._events.clear()  # no client can resume any more; free the memory
-        if not self._events or posted.number != self._events[-1].number:
-            self._events.append(posted)
+        if not self._events or cached.number != self._events[-1].number:
+            self._events.append(cached)
         if self.latest is not None:
             self.latest.withdraw_metrics()
-        self.latest = posted
+        self.latest = cached
         self.posted_at_seconds = trio.current_time()
         changed = self._changed
         self._changed = trio.Event()
@@ -109,9 +109,9 @@ class SnapshotCache:
             await self._changed.wait()
         return None
 
-    def event_id(self, posted: CachedSnapshot) -> str:
+    def event_id(self, cached: CachedSnapshot) -> str:
         """The id that a client sends back as `Last-Event-ID`."""
-        return f"{self.run_id}-{posted.number}"
+        return f"{self.run_id}-{cached.number}"
 
     def number_of(self, event_id: str) -> int | None:
         """Parse a client's event id; None unless this agent process issued it."""

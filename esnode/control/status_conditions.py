@@ -81,7 +81,7 @@ def gpu_conditions(
         if sample is None or decision.level < ThermalLevel.HOT or decision.gpu not in names:
             continue
         # The level outlasts the heat by two minutes, so check the latest reading too.
-        worst = worst_of(sample.warmths)
+        worst = worst_of(sample.temperatures)
         if not sample.is_slowed_by_heat and (worst is None or worst.level is ThermalLevel.OK):
             continue
         readings = [] if worst is None else [worst.line]

@@ -136,7 +136,7 @@ class Node:
             StateInUse: another agent has locked the state directory.
         """
         self._lock_state_folder()
-        self._endpoints.releasing.recall()
+        self._endpoints.releasing.restore()
         try:
             sockets = open_sockets(self.config.listen_address)
             server = self._endpoints.make_server(self.config)
@@ -252,7 +252,7 @@ class Node:
             waiting.cancel_scope.cancel()
         log.info("state_dir_usable")
         self.work.error = self._state_error = ""
-        self._endpoints.releasing.recall()
+        self._endpoints.releasing.restore()
         await self._start_controllers(nursery)
         await nursery.start(self._endpoints.serve_control, self._state, ready)
         await nursery.start(announce, self._state, self.addresses)

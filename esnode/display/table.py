@@ -30,15 +30,15 @@ class Table:
     """A rendered table and the names of its hidden columns."""
 
     text: str
-    left_out: tuple[str, ...] = ()
+    hidden_columns: tuple[str, ...] = ()
 
 
-def with_left_out(table: Table, look: TableStyle) -> str:
+def with_left_out(table: Table, style: TableStyle) -> str:
     """Return the table with a footer that lists the hidden columns."""
-    if not table.left_out or not look.has_header:
+    if not table.hidden_columns or not style.has_header:
         return table.text
-    names = ", ".join(name.lower() for name in table.left_out)
-    return f"{table.text}\n{cut(f'(no room for {names})', look.width or len(names) + 20)}"
+    names = ", ".join(name.lower() for name in table.hidden_columns)
+    return f"{table.text}\n{cut(f'(no room for {names})', style.width or len(names) + 20)}"
 
 
 def choose_columns(
@@ -51,11 +51,11 @@ def choose_columns(
 
 
 def lay_out(
-    rows: Sequence[Row], columns: Sequence[Column], look: TableStyle, *, is_fixed: bool = False
+    rows: Sequence[Row], columns: Sequence[Column], style: TableStyle, *, is_fixed: bool = False
 ) -> Table:
     """Render a table. If `is_fixed`, no column is hidden."""
-    cells = {column.name: [column.write(row, look.units) for row in rows] for column in columns}
-    widths = fit_columns(columns, cells, look.width, is_fixed=is_fixed)
+    cells = {column.name: [column.write(row, style.units) for row in rows] for column in columns}
+    widths = fit_columns(columns, cells, style.width, is_fixed=is_fixed)
     visible = [column for column in columns if column.name in widths]
     texts = [
         [cut(cells[column.name][index], widths[column.name]) for column in visible]
@@ -63,10 +63,12 @@ def lay_out(
     ]
     right = [index for index, column in enumerate(visible) if column.is_right]
     states = [index for index, column in enumerate(visible) if column.name.lower() == "state"]
-    paint = dict.fromkeys(states, lambda state: look.paint(state, state))
+    paint = dict.fromkeys(states, lambda state: style.paint(state, state))
     text = table([column.name for column in visible], texts, right, paint=paint)
     left_out = tuple(column.name for column in columns if column not in visible)
-    return Table(text=text if look.has_header else text.partition("\n")[2], left_out=left_out)
+    return Table(
+        text=text if style.has_header else text.partition("\n")[2], hidden_columns=left_out
+    )
 
 
 def fit_columns(

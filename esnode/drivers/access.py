@@ -56,11 +56,11 @@ class GpuAccess:
             return OFF
         return None if self.left_seconds is None else RELEASED
 
-    def let_go(self, seconds: float) -> None:
+    def block(self, seconds: float) -> None:
         """Block GPU access for this long. Call `close` to close open sessions."""
         self._until = self._clock() + seconds
 
-    def take_up(self) -> None:
+    def allow(self) -> None:
         """Allow GPU access. Drivers reopen on their next call."""
         self._until = None
 

@@ -56,9 +56,9 @@ class GpuReleaseManager:
         self._read_boot_id = read_boot_id
         self._notify = notify
 
-    async def let_go(self, seconds: float) -> GpuReleaseStatus:
-        """Release the GPUs for `seconds` (infinity: until `take_up`) and return the status."""
-        self._access.let_go(seconds)
+    async def release(self, seconds: float) -> GpuReleaseStatus:
+        """Release the GPUs for `seconds` (infinity: until `end_release`) and return the status."""
+        self._access.block(seconds)
         error = await self._write(partial(self._persist, seconds))
         with trio.move_on_after(CLOSE_SECONDS):
             await trio.to_thread.run_sync(self._access.close, abandon_on_cancel=True)
@@ -71,10 +71,10 @@ class GpuReleaseManager:
         )
         return status
 
-    async def take_up(self) -> GpuReleaseStatus:
+    async def end_release(self) -> GpuReleaseStatus:
         """End the release. The next discovery reopens the GPUs."""
         error = await self._write(self._forget)
-        self._access.take_up()
+        self._access.allow()
         log.info("gpus_taken_up")
         self._notify("GPU access resumed")
         return self.held(error)
@@ -85,7 +85,7 @@ class GpuReleaseManager:
             left_seconds=self._access.left_seconds, files=own_device_files(), error=error
         )
 
-    def recall(self) -> None:
+    def restore(self) -> None:
         """Restore a persisted release. Call at startup, before opening any driver."""
         try:
             stored = json.loads(self._path.read_text())
@@ -98,7 +98,7 @@ class GpuReleaseManager:
             log.warning("gpus_let_go_unreadable", file=str(self._path))
             return
         if is_of_this_boot and left > 0.0:
-            self._access.let_go(left)
+            self._access.block(left)
             log.warning("gpus_stay_let_go", resume="esnode release --resume")
 
     async def _write(self, change: Callable[[], str]) -> str:

@@ -47,7 +47,9 @@ def count_jobs(workloads: WorkloadManager, moves: MigrationService) -> JobStats:
     moved = moves.outbound.counts
     return JobStats(
         states=tuple(((str(phase),), counts[phase] if is_known else None) for phase in STATES),
-        turns_total=tuple(((turn,), count) for turn, count in sorted(workloads.turns.items())),
+        turns_total=tuple(
+            ((turn,), count) for turn, count in sorted(workloads.event_counts.items())
+        ),
         energy_joules_total=workloads.meter.joules_total,
         has_error=bool(workloads.error),
         other_gpus=tuple(((kind,), len(gpus)) for kind, gpus in sorted(other_gpus.items())),

@@ -103,7 +103,7 @@ class ProcessOwner:
     """Unit name, job ID or pod UID."""
 
     @property
-    def line(self) -> str:
+    def display_name(self) -> str:
         """A display name such as ``Slurm job 42``."""
         if self.kind in ("systemd", "process"):
             return self.name

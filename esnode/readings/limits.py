@@ -68,7 +68,7 @@ class EnforcedLimit:
     """The driver's average over the last second; set only if this or the draw exceeds the limit."""
 
     @property
-    def shows_watts(self) -> int | None:
+    def reported_watts(self) -> int | None:
         """The higher of the enforced and requested limits; ``None`` if unknown."""
         if self.enforced_watts is None:
             return None

@@ -52,7 +52,7 @@ class ThermalThresholds:
     severe_celsius: float | None
     critical_celsius: float | None
 
-    def set_celsius(self, level: ThermalLevel) -> float | None:
+    def threshold_celsius(self, level: ThermalLevel) -> float | None:
         """Return the threshold temperature of a level."""
         match level:
             case ThermalLevel.WARM:
@@ -72,7 +72,7 @@ class ThermalThresholds:
             return ThermalLevel.OK  # fast path
         reached = ThermalLevel.OK
         for level in RISING:
-            threshold = self.set_celsius(level)
+            threshold = self.threshold_celsius(level)
             if threshold is not None and celsius >= threshold:
                 reached = level
         return reached
@@ -117,7 +117,7 @@ class SensorTemperature:
 
     def is_clear_of(self, level: ThermalLevel, *, reset_celsius: float) -> bool:
         """Whether the temperature is more than `reset_celsius` below the level (hysteresis)."""
-        threshold = self.scale.set_celsius(level)
+        threshold = self.scale.threshold_celsius(level)
         if self.sensor == "inlet":  # else a steady 36 C would keep a cooled GPU excluded forever
             reset_celsius = 0.0
         return threshold is None or self.celsius < threshold - reset_celsius
@@ -154,7 +154,7 @@ class ThermalSample:
     """Whether the GPU reports thermal throttling."""
 
     @property
-    def warmths(self) -> tuple[SensorTemperature, ...]:
+    def temperatures(self) -> tuple[SensorTemperature, ...]:
         """The available sensor temperatures, core first."""
         core = self._core()
         temperatures = [] if core is None else [core]
@@ -193,9 +193,9 @@ class ThermalSample:
         return FIXED
 
 
-def worst_of(warmths: Iterable[SensorTemperature]) -> SensorTemperature | None:
+def worst_of(temperatures: Iterable[SensorTemperature]) -> SensorTemperature | None:
     """Return the first sensor with the highest severity."""
-    return max(warmths, key=lambda temperature: temperature.level, default=None)
+    return max(temperatures, key=lambda temperature: temperature.level, default=None)
 
 
 def thermal_sample(

@@ -21,11 +21,11 @@ class UserLookupTimeout(Exception):
 
 
 async def run_user_lookup(
-    question: Callable[[], Answer], *, deadline_seconds: float = DEADLINE_SECONDS
+    lookup: Callable[[], Answer], *, deadline_seconds: float = DEADLINE_SECONDS
 ) -> Answer:
     """Run a blocking user lookup in a thread; raise `UserLookupTimeout` on timeout."""
     with trio.move_on_after(deadline_seconds):
-        return await trio.to_thread.run_sync(question, abandon_on_cancel=True, limiter=_limiter)
+        return await trio.to_thread.run_sync(lookup, abandon_on_cancel=True, limiter=_limiter)
     raise UserLookupTimeout("user lookup timed out; check this machine's NSS back end")
 
 

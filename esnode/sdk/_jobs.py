@@ -84,12 +84,12 @@ def only_job(text: str, ids: Sequence[str]) -> str:
     return ids[0]
 
 
-def find_job(endpoint: "AgentEndpoint", word: str) -> str:
+def find_job(endpoint: "AgentEndpoint", text: str) -> str:
     """Return the id of a job that this node has or had; exactly one must match."""
-    matches = matching_jobs(fetch_jobs(endpoint)["jobs"], word)
+    matches = matching_jobs(fetch_jobs(endpoint)["jobs"], text)
     if not matches:
-        raise Rejected(f"no job {word!r} on this node; see `esnode jobs --all`")
-    return only_job(word, [job["id"] for job in matches])
+        raise Rejected(f"no job {text!r} on this node; see `esnode jobs --all`")
+    return only_job(text, [job["id"] for job in matches])
 
 
 def fetch_job(endpoint: "AgentEndpoint", job_id: str) -> dict[str, Any]:
@@ -107,17 +107,17 @@ def fetch_trace(endpoint: "AgentEndpoint", job_id: str) -> dict[str, Any]:
     return request_document(endpoint, path, schema=TRACE_SCHEMA, timeout_seconds=TRACE_SECONDS)
 
 
-def trace_line(found: dict[str, Any]) -> str:
+def trace_line(trace: dict[str, Any]) -> str:
     """Describe a job's location, to follow the words "the job"."""
-    node = found["node_name"]
-    if found["trouble"]:
-        return f"migrated to {node}: {found['trouble']}"
-    return f"{_PHASE_TEXTS.get(found['phase'], 'migrated away from')} {node}"
+    node = trace["node_name"]
+    if trace["trouble"]:
+        return f"migrated to {node}: {trace['trouble']}"
+    return f"{_PHASE_TEXTS.get(trace['phase'], 'migrated away from')} {node}"
 
 
-def location_hint(found: dict[str, Any], command: str) -> str:
+def location_hint(trace: dict[str, Any], command: str) -> str:
     """Describe a job's location and, if the trace succeeded, the command to run there."""
-    return trace_line(found) + ("" if found["trouble"] else f": run `{command}` there")
+    return trace_line(trace) + ("" if trace["trouble"] else f": run `{command}` there")
 
 
 @contextlib.contextmanager

@@ -117,9 +117,9 @@ def log_heads(verified: VerifiedLog) -> frozenset[str]:
     return frozenset(record.hash.hex() for record in verified.log.heads)
 
 
-def last_record(said: VerifiedLog) -> SignedRecord | None:
+def last_record(verified: VerifiedLog) -> SignedRecord | None:
     """Return the head of the longest branch, so that only one branch of a fork grows."""
-    return max(said.log.heads, key=lambda record: record.record.sequence, default=None)
+    return max(verified.log.heads, key=lambda record: record.record.sequence, default=None)
 
 
 def other_heads(verified: VerifiedLog) -> tuple[bytes, ...]:
@@ -134,8 +134,8 @@ def _unmerged_heads(verified: VerifiedLog, statement: OperatorStatement) -> tupl
 
 
 def next_records(
-    said: VerifiedLog,
-    folder: "OperatorCredentials",
+    verified: VerifiedLog,
+    credentials: "OperatorCredentials",
     statement: OperatorStatement,
     *,
     by_authority: bool,
@@ -148,10 +148,10 @@ def next_records(
         CannotSign: the key is missing, or members would reject the record.
         AgentForbids: the key's role does not allow the statement.
     """
-    authority = folder.authority
+    authority = credentials.authority
     statements: list[tuple[OperatorStatement, OperatorKeys | AuthorityKeys]] = []
-    if by_authority or folder.operator_keys is None:
-        if folder.authority_keys is None:
+    if by_authority or credentials.operator_keys is None:
+        if credentials.authority_keys is None:
             if by_authority:
                 problem = "this command requires the authority key"
             else:
@@ -159,25 +159,25 @@ def next_records(
             raise CannotSign(f"{problem}; restore authority.key to the operator directory")
         # A revocation spares only what the authority itself has merged.
         is_revocation = isinstance(statement, CertificateRevoked)
-        heads = other_heads(said) if is_revocation else _unmerged_heads(said, statement)
+        heads = other_heads(verified) if is_revocation else _unmerged_heads(verified, statement)
         earlier = encode_merges(heads if merges else ())
-        statements += ((entry, folder.authority_keys) for entry in (*earlier, statement))
+        statements += ((entry, credentials.authority_keys) for entry in (*earlier, statement))
     else:
-        operator_keys = folder.operator_keys
+        operator_keys = credentials.operator_keys
         registration = OperatorAdded(certificate_der=operator_keys.certificate.der)
         if (
-            operator_keys.operator.operator_id not in said.log.operators
+            operator_keys.operator.operator_id not in verified.log.operators
             and statement != registration
         ):
             _check_unrestricted(operator_keys)
             statements.append((registration, operator_keys))
         scope = next(map(rack_domain_id, operator_keys.operator.permissions.racks), CLUSTER)
-        heads = () if statement == registration else _unmerged_heads(said, statement)
+        heads = () if statement == registration else _unmerged_heads(verified, statement)
         statements += (
             (entry, operator_keys) for entry in (*encode_merges(heads, scope), statement)
         )
     new_records: list[SignedRecord] = []
-    previous = last_record(said)
+    previous = last_record(verified)
     for entry, keys in statements:
         record = OperatorRecord(
             cluster_id=authority.cluster_id,
@@ -189,13 +189,13 @@ def next_records(
         )
         previous = sign_record(record, keys.signer)
         new_records.append(previous)
-    _check_accepted(said, new_records, authority)
+    _check_accepted(verified, new_records, authority)
     return tuple(new_records)
 
 
 def limit_records(
-    said: VerifiedLog,
-    folder: "OperatorCredentials",
+    verified: VerifiedLog,
+    credentials: "OperatorCredentials",
     command: LimitAdded | LimitCancelled,
     *,
     now_unix_seconds: int,
@@ -205,18 +205,22 @@ def limit_records(
     Raises:
         CannotSign, AgentForbids: as `next_records`.
     """
-    authority = folder.authority
-    operator_keys = folder.operator_keys
-    keys = operator_keys or folder.authority_keys
+    authority = credentials.authority
+    operator_keys = credentials.operator_keys
+    keys = operator_keys or credentials.authority_keys
     if keys is None:
         raise CannotSign("no signing key was found; restore operator.key to the operator directory")
-    operators = dict(said.log.operators)
+    operators = dict(verified.log.operators)
     before = tuple[SignedRecord, ...]()
     if operator_keys is not None and operator_keys.operator.operator_id not in operators:
         _check_unrestricted(operator_keys)
         registration = OperatorAdded(certificate_der=operator_keys.certificate.der)
         before = next_records(
-            said, folder, registration, by_authority=False, now_unix_seconds=now_unix_seconds
+            verified,
+            credentials,
+            registration,
+            by_authority=False,
+            now_unix_seconds=now_unix_seconds,
         )
         operators[operator_keys.operator.operator_id] = operator_keys.operator
     record = OperatorRecord(
@@ -228,12 +232,12 @@ def limit_records(
         written_unix_seconds=now_unix_seconds,
     )
     signed = sign_record(record, keys.signer)
-    records = (*said.limit_log.records, signed)
+    records = (*verified.limit_log.records, signed)
     result = read_limit_log(records, authority, operators, Ed25519Verifier())
     if signed.hash in result.refused:
         _reject(result.refused[signed.hash])
     if isinstance(command, LimitAdded):
-        for limit in said.limit_log.limits:
+        for limit in verified.limit_log.limits:
             if limit.hash in result.refused and limit.is_pending(now_unix_seconds):
                 raise CannotSign(
                     f"a key keeps {LIMITS_PER_KEY_MAX} limits, and this one would displace "

@@ -99,7 +99,7 @@ class Hardware:
         is_quick = interval_seconds < scrape_seconds
         self._reuse_seconds = scrape_seconds - interval_seconds / 2 if is_quick else 0.0
 
-    def another_driver(self) -> GpuDriver:
+    def new_driver_session(self) -> GpuDriver:
         """Create a separate driver session; each allows one call per device at a time."""
         return self._make()
 

@@ -55,7 +55,7 @@ class ScheduledCollector:
     """Uses a subprocess or the network, so it gets its own thread unless its last read was fast."""
 
     @property
-    def terms(self) -> PollTiming:
+    def timing(self) -> PollTiming:
         """The timing parameters for this collector's workers."""
         return PollTiming(
             interval_seconds=self.interval_seconds,
@@ -84,7 +84,7 @@ class _Source:
     ) -> None:
         self.worker = worker
         self.planned = planned
-        self._timing = planned.terms
+        self._timing = planned.timing
         self.read = read
         self.due_at_seconds = due_at_seconds
         self.ahead_seconds = 0.0

@@ -84,14 +84,14 @@ class Worker:
         seconds = self.status.duration_seconds
         return self.status.state == "ok" and seconds is not None and seconds < QUICK_SECONDS
 
-    def begin(self, read: Callable[[], object], terms: PollTiming) -> Call | None:
+    def begin(self, read: Callable[[], object], timing: PollTiming) -> Call | None:
         """Create the next call; ``None`` while the previous one is in flight."""
-        self._timing = terms
+        self._timing = timing
         self.harvest(self._clock())
         if self._call is not None:
             return None
-        if self.status.interval_seconds != terms.interval_seconds:
-            self.status = replace(self.status, interval_seconds=terms.interval_seconds)
+        if self.status.interval_seconds != timing.interval_seconds:
+            self.status = replace(self.status, interval_seconds=timing.interval_seconds)
         self._call = Call(read, self._clock)
         return self._call
 

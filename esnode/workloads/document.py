@@ -203,7 +203,7 @@ def _describe_other(work: ExternalWorkload) -> dict[str, Any]:
     return {
         "kind": work.owner.kind,
         "name": work.owner.name,
-        "line": work.owner.line,
+        "line": work.owner.display_name,
         "pids": list(work.pids),
         "gpus": list(work.gpus),
         "memory_bytes": work.memory_bytes,

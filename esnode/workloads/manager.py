@@ -82,7 +82,7 @@ class WorkloadManager:
         self.error = "the job journal is not loaded yet"
         """Why jobs cannot be accepted or started; empty if healthy."""
         self.notes: list[str] = []
-        self.turns: Counter[str] = Counter()
+        self.event_counts: Counter[str] = Counter()
         """Job event counts since the agent started."""
         self.waits: dict[JobId, tuple[str, ...]] = {}
         self.runners: dict[JobId, JobRunner] = {}
@@ -420,7 +420,7 @@ class WorkloadManager:
             runner = self.runners.get(job_id)
             job = self.find(job_id)
             record = stop_record(job, request, now)
-            if runner is None or not runner.end_unkept(record, str(failed)):
+            if runner is None or not runner.stop_without_record(record, str(failed)):
                 raise JobRefused(f"not stopped: {failed}") from None
             return job
         except InvalidJobTransition as contradicted:
@@ -613,7 +613,7 @@ class WorkloadManager:
     def _notify(self, kind: str, job: Job, line: str) -> None:
         log.info("job_" + kind.replace(" ", "_"), job=job.id, name=job.name, detail=line)
         is_over = job.phase is Phase.ENDED and job.result is not None
-        self.turns[str(job.result) if is_over else kind] += 1
+        self.event_counts[str(job.result) if is_over else kind] += 1
         self.deps.notify(kind, job, line)
 
 

@@ -224,7 +224,7 @@ def compare_agents(file, ratio, *, has_peak, has_faults):
         if has_faults:
             rack.start_trace()
             rack.inject_faults()
-            played, is_held = rack.finish_trace(), not rack.check_budget().over
+            played, is_held = rack.finish_trace(), not rack.check_budget().violation_count
         else:
             played = rack.play()
             pool = demand_score.pool_watts(rack.trace, peak or budget)

@@ -45,10 +45,11 @@ def main() -> int:
                 sys.stdout.flush()
         verdict = rack.check_budget()
     sys.stdout.write(
-        f"from a move of work to 90 % of the watts: {percentiles(took)}; {verdict.over} of "
+        f"from a move of work to 90 % of the watts: {percentiles(took)}; "
+        f"{verdict.violation_count} of "
         f"{verdict.instants} instants over the budget\n"
     )
-    return 1 if verdict.over else 0
+    return 1 if verdict.violation_count else 0
 
 
 if __name__ == "__main__":

@@ -25,7 +25,7 @@ BUGS = {
     ),
     "a BMC limit is relied on": (
         EnforcedLimit,
-        "shows_watts",
+        "reported_watts",
         property(lambda limit: limit.enforced_watts),
         "W owned",
     ),

@@ -131,7 +131,8 @@ def _soak(
             notify(
                 f"{now - began:5.0f} s  limits in force {seen.now_watts or 0:,.0f} W of "
                 f"{rack.allowed_watts:,.0f} W, at most {seen.worst_watts or 0:,.0f} W; "
-                f"{seen.instants:,} instants, {seen.over} over; faults {dict(faults.counts)}"
+                f"{seen.instants:,} instants, {seen.violation_count} over; "
+                f"faults {dict(faults.counts)}"
             )
         time.sleep(TICK_SECONDS)
     faults.end()
@@ -165,8 +166,8 @@ def _report(
         allowed_watts=round(rack.allowed_watts, 1),
         worst_watts=None if verdict.worst_watts is None else round(verdict.worst_watts, 1),
         instants=verdict.instants,
-        over=verdict.over,
-        overs=[asdict(one) for one in verdict.overs],
+        over=verdict.violation_count,
+        overs=[asdict(one) for one in verdict.violations],
         faults=dict(faults.counts),
         left_out=left_out,
         shifts=len(shifts.done),

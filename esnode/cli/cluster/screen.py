@@ -203,36 +203,36 @@ def table_of(
     return with_left_out(laid_out, options.style) if options.is_wide else laid_out.text
 
 
-def summary(document: ClusterStatus, look: TableStyle) -> str:
+def summary(document: ClusterStatus, style: TableStyle) -> str:
     """Render the cluster summary."""
     cluster = document["cluster"]
     state = cell_text(cluster["state"])
     head = (
         f"CLUSTER {cell_text(cluster.get('name'))} ({cell_text(cluster.get('id'))[:8]})  "
-        f"{look.paint(state.upper() if state == 'isolated' else state, state)}"
+        f"{style.paint(state.upper() if state == 'isolated' else state, state)}"
     )
     asked = document.get("asked") or {}
     time = cell_text(document.get("generated_at"))[11:]
     title = f"{head}{_slowed(document)}{_view(cluster)}"
     origin = f"as seen by {cell_text(asked.get('name'))}  {time}".rstrip()
-    color_length = len(look.paint(state, state)) - len(state)
+    color_length = len(style.paint(state, state)) - len(state)
     plain_length = len(title) - color_length + len(origin) + 3
-    is_narrow = look.width is not None and plain_length > look.width
+    is_narrow = style.width is not None and plain_length > style.width
     separator = "\n " if is_narrow else "   "
     lines = [title + separator + origin, f" nodes  {_nodes(cluster)}"]
     if versions := _versions(cluster):
         beside = f"{lines[-1]:<52}versions {versions}"
-        fits = look.width is None or len(beside) <= look.width
+        fits = style.width is None or len(beside) <= style.width
         lines[-1:] = [beside] if fits else [lines[-1], f" agents {versions}"]
     if verdict := _only_verdict(document):
-        lines.append(_labelled("power", _rack_power(document, verdict, look), look))
+        lines.append(_labelled("power", _rack_power(document, verdict, style), style))
     else:
-        lines.append(f" power  {_power(document, look)}")
+        lines.append(f" power  {_power(document, style)}")
     lines.append(f" gpus   {_gpus(cluster)}")
     if work := list(filter(None, [_work(cluster), *(work_lines(verdict) if verdict else ())])):
-        lines.append(_labelled("work", work, look))
+        lines.append(_labelled("work", work, style))
     lines += [f" {freeze_line(freeze)}" for freeze in cluster.get("freezes") or ()]
-    return at_width("\n".join(lines), look.width)
+    return at_width("\n".join(lines), style.width)
 
 
 def _slowed(document: ClusterStatus) -> str:
@@ -372,7 +372,7 @@ def _work(cluster: ClusterSummary) -> str:
     return ", ".join(f"{count(jobs.get(name))} {labels.get(name, name)}" for name in names)
 
 
-def warnings(given: Sequence[ClusterWarning], look: TableStyle) -> str:
+def warnings(given: Sequence[ClusterWarning], style: TableStyle) -> str:
     """Render the warnings, most severe first."""
 
     def order(warning: ClusterWarning) -> tuple[int, str]:
@@ -389,11 +389,11 @@ def warnings(given: Sequence[ClusterWarning], look: TableStyle) -> str:
         prose = re.sub(r"`.*?`|\S*/\S*", "", text)  # a command or a path does not name the subject
         is_named = re.search(rf"(?<![\w-]){re.escape(subject)}(?![\w-])", prose)
         named = "" if subject in (UNKNOWN, "cluster") or is_named else f"{subject}: "
-        lines.append(look.paint(f"{mark} {severity}: {named}{text}{age}", severity))
-    return at_width("\n".join(lines), look.width)
+        lines.append(style.paint(f"{mark} {severity}: {named}{text}{age}", severity))
+    return at_width("\n".join(lines), style.width)
 
 
-def views(document: ClusterStatus, look: TableStyle) -> str:
+def views(document: ClusterStatus, style: TableStyle) -> str:
     """Render the differences between each member's view and the local one."""
     all_views = document["views"]
     answered = [view for view in all_views if view.get("answered")]
@@ -410,7 +410,7 @@ def views(document: ClusterStatus, look: TableStyle) -> str:
             continue
         name = cell_text(view.get("name"))
         if not view.get("answered"):
-            lines.append(look.paint(f" {name}: no answer", "warning"))
+            lines.append(style.paint(f" {name}: no answer", "warning"))
             continue
         if view in agreeing and not view.get("disagreements"):
             continue
@@ -420,7 +420,9 @@ def views(document: ClusterStatus, look: TableStyle) -> str:
             if figure(number)
         )
         lines.append(
-            look.paint(f" {name}: hash {cell_text(view.get('digest'))[:8]}, sees {sees}", "warning")
+            style.paint(
+                f" {name}: hash {cell_text(view.get('digest'))[:8]}, sees {sees}", "warning"
+            )
         )
         lines += [
             f"   {cell_text(disagreement.get('subject'))} is "
@@ -428,4 +430,4 @@ def views(document: ClusterStatus, look: TableStyle) -> str:
             f"{cell_text(disagreement.get('here'))} here"
             for disagreement in view.get("disagreements") or []
         ]
-    return at_width("\n".join(lines), look.width)
+    return at_width("\n".join(lines), style.width)

@@ -150,10 +150,10 @@ class BudgetCheckResult:
 
     instants: int
     """Number of instants checked."""
-    over: int
+    violation_count: int
     worst_watts: float | None
     now_watts: float | None
-    overs: tuple[BudgetViolation, ...] = ()
+    violations: tuple[BudgetViolation, ...] = ()
     """The first violations."""
 
 
@@ -291,13 +291,15 @@ class BudgetChecker:
     def _result(self) -> BudgetCheckResult:
         return BudgetCheckResult(
             instants=self._instants,
-            over=self._violation_count,
+            violation_count=self._violation_count,
             worst_watts=self._worst_watts,
             now_watts=self._watts() if self._in_force else None,
-            overs=tuple(self._violations),
+            violations=tuple(self._violations),
         )
 
 
 def total(verdicts: Sequence[BudgetCheckResult]) -> tuple[int, int]:
     """Return the numbers of checks and violations over all racks."""
-    return sum(value.instants for value in verdicts), sum(value.over for value in verdicts)
+    return sum(value.instants for value in verdicts), sum(
+        value.violation_count for value in verdicts
+    )

@@ -157,7 +157,7 @@ class DemoNode:
         except (AgentUnreachable, AgentRefused):
             return None
 
-    def last_words(self) -> str:
+    def last_log_line(self) -> str:
         """Return the last line of the agent's log."""
         try:
             lines = (self.folder / "agent.log").read_text(errors="replace").strip().splitlines()
@@ -210,7 +210,7 @@ class DemoCluster:
 
         def poll() -> dict[str, Any] | None:
             if not machine.is_running:
-                raise DemoFailed(f"{machine.name} did not start: {machine.last_words()}")
+                raise DemoFailed(f"{machine.name} did not start: {machine.last_log_line()}")
             return machine.ask()
 
         document = wait_for(poll, START_SECONDS, f"{machine.name} does not answer")
@@ -226,7 +226,7 @@ class DemoCluster:
         def poll() -> dict[str, Any] | None:
             for machine in self.machines:
                 if not machine.is_running:
-                    raise DemoFailed(f"{machine.name} exited: {machine.last_words()}")
+                    raise DemoFailed(f"{machine.name} exited: {machine.last_log_line()}")
             document = self.machines[0].ask()
             if document is None or not self._is_complete(document):
                 return None
@@ -326,16 +326,16 @@ def rest_watts(hardware: str) -> int:
 
 
 def wait_for(
-    look: Callable[[], dict[str, Any] | None], seconds: float, complaint: str
+    poll: Callable[[], dict[str, Any] | None], seconds: float, failure: str
 ) -> dict[str, Any]:
-    """Poll `look` until it returns a value.
+    """Poll `poll` until it returns a value.
 
     Raises:
         DemoFailed: the wait timed out.
     """
     deadline = monotonic_seconds() + seconds
-    while (result := look()) is None:
+    while (result := poll()) is None:
         if monotonic_seconds() > deadline:
-            raise DemoFailed(f"{complaint} within {seconds:g} s")
+            raise DemoFailed(f"{failure} within {seconds:g} s")
         time.sleep(0.1)
     return result

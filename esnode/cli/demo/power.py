@@ -58,7 +58,7 @@ class DemoRacks:
         self._turn = -1
         self._shift_seconds: float | None = None
 
-    def found(self, show_progress: Callable[[str], None]) -> None:
+    def create_budgets(self, show_progress: Callable[[str], None]) -> None:
         """Create each rack's budget and wait until it is enforced.
 
         Raises:
@@ -119,7 +119,7 @@ class DemoRacks:
 
         def poll() -> dict[str, Any] | None:
             if not machine.is_running:
-                raise DemoFailed(f"{machine.name} exited: {machine.last_words()}")
+                raise DemoFailed(f"{machine.name} exited: {machine.last_log_line()}")
             power = _power_of(rack, machine)
             is_protected = power is not None and any(
                 domain["grade"] in ("A", "B") for domain in power["currencies"]

@@ -86,7 +86,7 @@ def _create_budgets(demo: DemoCluster, options: ClusterDemoOptions) -> DemoRacks
         return None
     demo.settled()
     racks = DemoRacks(demo, options.budget_watts, has_row=options.has_row)
-    racks.found(_report)
+    racks.create_budgets(_report)
     demo.settled(has_budget=True)
     return racks
 
@@ -162,7 +162,9 @@ def _show_live(
             else:
                 checks = [] if racks is None else racks.states()
                 over = "".join(
-                    f"{rack.rack} exceeded its budget. " for rack in checks if rack.verdict.over
+                    f"{rack.rack} exceeded its budget. "
+                    for rack in checks
+                    if rack.verdict.violation_count
                 )
                 latest = events[-1].rstrip(".") if events else "q exits"
                 screen(f"Demo: {over}{latest}. Web view: {demo.machines[0].web_address}")
@@ -221,7 +223,9 @@ def _rack_text(rack: DemoRackState, style: TableStyle) -> str:
 def _verdict_text(rack: DemoRackState, style: TableStyle) -> str:
     verdict = rack.verdict
     now = "-" if verdict.now_watts is None else f"{verdict.now_watts:,.0f} W"
-    over = style.paint(f"{verdict.over} over", "critical" if verdict.over else "ok")
+    over = style.paint(
+        f"{verdict.violation_count} over", "critical" if verdict.violation_count else "ok"
+    )
     return (
         f"hardware power limits: {now} of {rack.budget_watts:,} W; "
         f"{verdict.instants:,} checks, {over}"
@@ -236,7 +240,7 @@ def _conclude(racks: DemoRacks) -> bool:
         worst = "-" if verdict.worst_watts is None else f"{verdict.worst_watts:,.0f} W"
         _report(
             f"{budget_name(rack)}: power limits peaked at {worst} of {allowed:,.0f} W (budget less "
-            f"margin); {verdict.over} of {verdict.instants:,} checks were over"
+            f"margin); {verdict.violation_count} of {verdict.instants:,} checks were over"
         )
-        is_over = is_over or verdict.over > 0
+        is_over = is_over or verdict.violation_count > 0
     return is_over

@@ -148,7 +148,7 @@ class _Tour:
         self._stable_at = monotonic_seconds() + STEADY_SECONDS
         self._narrate(f"Nodes {', '.join(node['name'] for node in nodes)} formed a cluster.")
 
-        self._racks.found(lambda _: None)
+        self._racks.create_budgets(lambda _: None)
         self._capped_since = boottime_seconds()
         self._demo.settled(has_budget=True)
 
@@ -188,7 +188,7 @@ class _Tour:
         step = resumed_step(self._progress("train"))
         verdict = self._racks.conclude()[rack.rack]
         peak = number(verdict.worst_watts, " W")
-        if verdict.over or not verdict.instants:
+        if verdict.violation_count or not verdict.instants:
             raise DemoFailed(f"power limits allowed {peak}, not within the budget less its margin")
         echo("Demo passed.")
         echo(f"  Migration  train left the hot GPU and resumed on {target.name} at step {step}.")
@@ -288,7 +288,9 @@ class _Tour:
         def checked() -> dict[str, Any] | None:
             for machine in self._demo.machines:
                 if not machine.is_running:
-                    raise DemoFailed(f"the agent of {machine.name} exited: {machine.last_words()}")
+                    raise DemoFailed(
+                        f"the agent of {machine.name} exited: {machine.last_log_line()}"
+                    )
             return poll()
 
         return wait_for(checked, STEP_TIMEOUT_SECONDS, failure)

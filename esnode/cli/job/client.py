@@ -25,9 +25,9 @@ def fetch_jobs(endpoint: "AgentEndpoint") -> dict[str, Any]:
 
 
 @exiting
-def find_job(endpoint: "AgentEndpoint", word: str) -> str:
+def find_job(endpoint: "AgentEndpoint", text: str) -> str:
     """Return the id of a job that this node has or had; exit unless exactly one matches."""
-    return _jobs.find_job(endpoint, word)
+    return _jobs.find_job(endpoint, text)
 
 
 def fetch_job(endpoint: "AgentEndpoint", job_id: str) -> dict[str, Any]:

@@ -50,22 +50,23 @@ def jobs(ctx: click.Context, *, is_all: bool, as_json: bool) -> None:
             note(line)
 
 
-def job_table(found: list[dict[str, Any]], *, is_wide: bool = False) -> str:
+def job_table(listed_jobs: list[dict[str, Any]], *, is_wide: bool = False) -> str:
     """Render the job table; empty if there are no jobs."""
-    if not found:
+    if not listed_jobs:
         return ""
     width = terminal_width()
-    columns = list(cluster_job_columns(found))
-    if "node_name" not in found[0]:
+    columns = list(cluster_job_columns(listed_jobs))
+    if "node_name" not in listed_jobs[0]:
         del columns[NODE_COLUMN]
-    if all(job.get("scheduler") == "kubernetes" for job in found):  # a pod's id has its name
+    if all(job.get("scheduler") == "kubernetes" for job in listed_jobs):  # a pod's id has its name
         columns = [column for column in columns if column.name != "NAME"]
     if width is not None and not is_wide:
         style = TableStyle(width=width)
-        shown = columns if any(job["why"] for job in found) else columns[:-1]
-        return with_left_out(lay_out(found, shown, style), style)
+        shown = columns if any(job["why"] for job in listed_jobs) else columns[:-1]
+        return with_left_out(lay_out(listed_jobs, shown, style), style)
     rows = [
-        [*(column.write(job, Units.AUTO) for column in columns[:-1]), job["why"]] for job in found
+        [*(column.write(job, Units.AUTO) for column in columns[:-1]), job["why"]]
+        for job in listed_jobs
     ]
     header = [column.name for column in columns]
     right = [

@@ -48,14 +48,14 @@ def term_name(term: dict[str, Any]) -> str:
     return _NAMES.get(term["term"], str(term["term"]))
 
 
-def term_value(one: dict[str, Any]) -> str:
+def term_value(term: dict[str, Any]) -> str:
     """Format the raw value of a score term."""
-    raw = one["raw"]
-    unit = one["unit"]
+    raw = term["raw"]
+    unit = term["unit"]
     if raw is None:
         return UNKNOWN
     # The "stranded" term is the change in free GPUs of partly used NVLink islands.
-    change = " fewer" if one["term"] == "stranded" and raw < 0 else ""
+    change = " fewer" if term["term"] == "stranded" and raw < 0 else ""
     raw = abs(raw) if change else raw
     unit = "GPU" if unit == "GPUs" and raw == 1 else _UNITS.get(unit, unit)
     figure = f"{raw:,.0f}" if abs(raw) >= 100 else f"{raw:.3g}"

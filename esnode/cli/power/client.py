@@ -80,13 +80,13 @@ read_rack_power = exiting(_context.read_rack_power)
 
 
 @exiting
-def sign(speaks: Session, look: _context.PowerContext, command: "PowerCommand") -> list[str]:
+def sign(session: Session, context: _context.PowerContext, command: "PowerCommand") -> list[str]:
     """Sign and submit a command; exit if the log has changed since the snapshot."""
     from esnode.sdk._errors import LOG_CHANGED, LogChanged
     from esnode.sdk._plan import Run
 
-    if speaks.read_log().log.heads != look.log.log.heads:
+    if session.read_log().log.heads != context.log.log.heads:
         raise LogChanged(LOG_CHANGED)
-    run = Run(speaks, 0)
-    run.append_power("record", command, look)
+    run = Run(session, 0)
+    run.append_power("record", command, context)
     return run.records

@@ -11,7 +11,7 @@ from esnode.display.table import TableStyle
 Document = Mapping[str, Any]
 
 
-def render_meters(document: Document, look: TableStyle) -> str:
+def render_meters(document: Document, style: TableStyle) -> str:
     """Render the rack total, PUE and each meter; empty without meters."""
     rack = document.get("rack_meter")
     pue = document.get("pue")
@@ -29,15 +29,15 @@ def render_meters(document: Document, look: TableStyle) -> str:
     if not rows:
         return ""
     header = ("METER", "ROLE", "DRAW", "STATE", "AGE", "READ BY")
-    lines = [table(header, [_row(row, look) for row in rows], right=(2, 4))]
+    lines = [table(header, [_row(row, style) for row in rows], right=(2, 4))]
     lines += [
         f" {cell_text(meter['id'])}: {cell_text(meter['reason'])}"
         for meter in local
         if meter["reason"] and meter["state"] != "standby"
     ]
-    facts = _rack_facts(rack, look) if rack else []
+    facts = _rack_facts(rack, style) if rack else []
     if pue:
-        facts.append(_pue_fact(pue, look))
+        facts.append(_pue_fact(pue, style))
     return "\n".join((*lines, "", figures(facts, right=(), indent=" "))).rstrip()
 
 

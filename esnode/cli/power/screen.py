@@ -37,22 +37,22 @@ _LEDGER_COLUMNS = ("SHARE", "DEMAND", "PRIO(0=TOP)", "AGE")
 EMPTY_WORDS = {"static": "static load", "empty": "empty"}
 
 
-def render(document: NodePowerStatus, look: TableStyle, *, has_gpus: bool = False) -> str:
+def render(document: NodePowerStatus, style: TableStyle, *, has_gpus: bool = False) -> str:
     """Render the power status screen."""
-    blocks = [_node_line(document, look), freeze_line(document.get("freeze"))]
+    blocks = [_node_line(document, style), freeze_line(document.get("freeze"))]
     for domain in document["currencies"]:
         is_rack = is_rack_domain(domain["currency"])
         meter = document.get("rack_meter") if is_rack else domain.get("meter")
-        blocks += [_summary(domain, look, meter), _slots(domain, look)]
-    blocks.append(render_meters(document, look))
+        blocks += [_summary(domain, style, meter), _slots(domain, style)]
+    blocks.append(render_meters(document, style))
     if has_gpus:
-        blocks += [_devices(document["devices"], look), _settle(document.get("cap") or {})]
+        blocks += [_devices(document["devices"], style), _settle(document.get("cap") or {})]
     if not document["currencies"] and document["state"] not in UNSURE_STATES:
         blocks.append(_no_budget(document["rack"]))
         if watts := (document.get("cap") or {}).get("node_limit_watts"):
             blocks.append(f"! power_limit_watts = {watts} has no effect without a budget.")
-    blocks.append(_alarms(document, look))
-    return at_width("\n\n".join(block for block in blocks if block), look.width)
+    blocks.append(_alarms(document, style))
+    return at_width("\n\n".join(block for block in blocks if block), style.width)
 
 
 def _no_budget(rack: str) -> str:
@@ -319,7 +319,7 @@ def _slots(domain: DomainStatus, style: TableStyle) -> str:
         columns = [column for column in columns if column.name not in _LEDGER_COLUMNS]
     table = lay_out(domain["slots"], columns, painted)
     # At 80 columns, the floors go without a note: the totals above have their sum.
-    text = table.text if table.left_out == ("FLOOR",) else with_left_out(table, style)
+    text = table.text if table.hidden_columns == ("FLOOR",) else with_left_out(table, style)
     return "\n".join((text, *notes))
 
 
@@ -385,7 +385,7 @@ def _alarms(document: Mapping[str, Any], style: TableStyle) -> str:
     )
 
 
-def render_other_rack(rack: Mapping[str, Any], asked: str, look: TableStyle) -> str:
+def render_other_rack(rack: Mapping[str, Any], asked: str, style: TableStyle) -> str:
     """Render a remote rack: its slots if available, otherwise its totals."""
     name = cell_text(rack["id"])
     power = rack.get("power") or {}
@@ -394,10 +394,10 @@ def render_other_rack(rack: Mapping[str, Any], asked: str, look: TableStyle) -> 
         blocks = [f"{subject}, as reported to rack {cell_text(asked)}"]
         blocks.append(freeze_line(power.get("freeze")))
         for domain in power["currencies"]:
-            blocks += [_summary(domain, look, power.get("rack_meter")), _slots(domain, look)]
-        blocks.append(render_meters(power, look))
-        blocks.append(_alarms({"currencies": power["currencies"]}, look))
-        return at_width("\n\n".join(block for block in blocks if block), look.width)
+            blocks += [_summary(domain, style, power.get("rack_meter")), _slots(domain, style)]
+        blocks.append(render_meters(power, style))
+        blocks.append(_alarms({"currencies": power["currencies"]}, style))
+        return at_width("\n\n".join(block for block in blocks if block), style.width)
     if power.get("is_governed") is False:
         return f"rack {name} {_NO_BUDGET}"
     reason = "query one of its nodes (--agent URL) for its slots"

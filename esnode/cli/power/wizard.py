@@ -29,18 +29,18 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 
-def run_wizard(look: "PowerContext", rack: str | None) -> RackSpec:
+def run_wizard(context: "PowerContext", rack: str | None) -> RackSpec:
     """Run the wizard; exit if there is no terminal."""
     if not (sys.stdin.isatty() and sys.stderr.isatty()):
         fail("--wizard needs a terminal; use --propose and --file instead", code=EXIT_USAGE)
-    return prompt_rack_spec(look, rack)
+    return prompt_rack_spec(context, rack)
 
 
-def prompt_rack_spec(look: "PowerContext", rack: str | None) -> RackSpec:
+def prompt_rack_spec(context: "PowerContext", rack: str | None) -> RackSpec:
     """Prompt for every field of a rack file."""
-    rack_name = rack or _ask("Rack", _text, str(look.power["rack"]))
-    check_new(rack_domain_id(rack_name), look.all_domain_configs, look.racks)
-    proposal = propose(rack_name, look.machines, read_local_bounds(look.power))
+    rack_name = rack or _ask("Rack", _text, str(context.power["rack"]))
+    check_new(rack_domain_id(rack_name), context.all_domain_configs, context.racks)
+    proposal = propose(rack_name, context.machines, read_local_bounds(context.power))
     highest = proposal.spec.budget_watts
     note(
         "\nEnter the capacity of the rack's feed, in watts. Its nodes could draw "

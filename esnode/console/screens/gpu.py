@@ -179,7 +179,7 @@ def _owner(view: View, owner: Row | None) -> dict[str, str | None]:
     jobs = view.watch(view.of_node(query)).get("jobs", ()) if query else ()
     if job := next((job for job in jobs if job["id"] == owner["name"]), None):
         return {"workload": job["name"], "user": job.get("user")}
-    return {"workload": ProcessOwner(kind=owner["kind"], name=owner["name"]).line}
+    return {"workload": ProcessOwner(kind=owner["kind"], name=owner["name"]).display_name}
 
 
 def page(view: View) -> Page:

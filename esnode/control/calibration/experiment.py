@@ -231,12 +231,12 @@ class Experiment:
         for limit in limits:
             gpu = limit.device
             draw = self._draw(limit)
-            if limit.shows_watts is None:
+            if limit.reported_watts is None:
                 continue
-            if (limit.requested_watts or limit.shows_watts) <= self._lowest[gpu]:
+            if (limit.requested_watts or limit.reported_watts) <= self._lowest[gpu]:
                 step.written_seconds.setdefault(gpu, started_at)
             if draw is not None:
-                sample = Sample(at_seconds=now, draw_watts=draw, limit_watts=limit.shows_watts)
+                sample = Sample(at_seconds=now, draw_watts=draw, limit_watts=limit.reported_watts)
                 step.samples.setdefault(gpu, []).append(sample)
                 if now >= self._changed_seconds + self._hold_seconds / 2:
                     total_watts, count = self._steady.get(gpu, (0.0, 0))
@@ -245,7 +245,7 @@ class Experiment:
 
     def _watch_limits(self, limits: list[EnforcedLimit], now: float) -> None:
         """Record when the limits move, as they do while the node regains power from its peers."""
-        total = sum(limit.shows_watts or 0 for limit in limits)
+        total = sum(limit.reported_watts or 0 for limit in limits)
         if abs(total - self._total_limit_watts) > CHANGE_RATIO * total:
             self._total_limit_watts = total
             self._changed_seconds = now

@@ -213,7 +213,7 @@ class ThermalPolicy:
             gpu.above_since.clear()
             gpu.clear_since.clear()
         gpu.core_at_seconds = at_seconds
-        worst = worst_of(sample.warmths)
+        worst = worst_of(sample.temperatures)
         gpu.newest = ThermalLevel.OK if worst is None else worst.level
         self._record_level(gpu, at_seconds)
         if sample.is_slowed_by_heat:
@@ -266,7 +266,7 @@ class ThermalPolicy:
         for level in RISING:
             is_clear = all(
                 warmth.is_clear_of(level, reset_celsius=self._settings.reset_celsius)
-                for warmth in sample.warmths
+                for warmth in sample.temperatures
             )
             if not is_clear:
                 gpu.clear_since.pop(level, None)
@@ -389,7 +389,7 @@ class ThermalPolicy:
         sample = gpu.sample
         lines: list[str] = []
         if sample is not None and is_known:
-            lines += [warmth.line for warmth in sample.warmths]
+            lines += [warmth.line for warmth in sample.temperatures]
         elif gpu.core_at_seconds > NEVER:
             age = now - gpu.core_at_seconds
             lines.append(
@@ -421,7 +421,7 @@ def _exclusion_reason(gpu: _GpuState, now: float, *, is_known: bool) -> str:
         return f"recently overheated, excluded for another {gpu.penalty_until_seconds - now:.0f} s"
     if gpu.newest < gpu.level:
         return f"cooling down, was {gpu.level.word}"
-    worst = worst_of(gpu.sample.warmths) if gpu.sample else None
+    worst = worst_of(gpu.sample.temperatures) if gpu.sample else None
     if worst is not None and worst.sensor == "inlet" and worst.level is gpu.level:
         return worst.line
     return f"thermal state is {gpu.level.word}"

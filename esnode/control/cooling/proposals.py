@@ -53,7 +53,7 @@ def evidence_of(
             interval_seconds=interval_seconds,
             source=source,
         )
-        for warmth in sample.warmths
+        for warmth in sample.temperatures
     ]
     if sample.is_slowed_by_heat:
         evidence.append(

@@ -74,7 +74,7 @@ def make_workloads(
         snapshot_age_seconds=lambda snapshot: monotonic_seconds() - snapshot.taken_at_seconds,
     )
     local = LocalProcesses(journal.folder, root=Path(config.sysfs_path) / "fs/cgroup")
-    contexts = GpuContexts(hardware.another_driver)
+    contexts = GpuContexts(hardware.new_driver_session)
     deps = WorkloadDependencies(
         journal=journal,
         adapter=_adapter(hardware, local),

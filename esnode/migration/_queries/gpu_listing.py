@@ -134,7 +134,7 @@ class GpuLister:
             elif workload.kind == UNMANAGED:
                 names += [entry.name for entry in workload.processes if entry.gpu == gpu]
             else:
-                names.append(owner_of(workload).line)
+                names.append(owner_of(workload).display_name)
         return names
 
 

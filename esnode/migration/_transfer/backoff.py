@@ -6,9 +6,9 @@ BACKOFF_SECONDS_MAX = 3600.0
 
 
 def backoff_remaining_seconds(
-    vain_count: int, last_unix_seconds: float, now_unix_seconds: float
+    failure_count: int, last_unix_seconds: float, now_unix_seconds: float
 ) -> float:
-    """Return the remaining backoff after `vain_count` failures; a clock step never extends it."""
-    pause = min(BACKOFF_SECONDS_MAX, BACKOFF_SECONDS * BACKOFF_FACTOR ** min(vain_count - 1, 10))
+    """Return the backoff left after `failure_count` failures; a clock step never extends it."""
+    pause = min(BACKOFF_SECONDS_MAX, BACKOFF_SECONDS * BACKOFF_FACTOR ** min(failure_count - 1, 10))
     remaining = last_unix_seconds + pause - now_unix_seconds
     return remaining if 0.0 < remaining <= pause else 0.0

@@ -37,10 +37,10 @@ def was_lowered_unconfirmed(before: EnforcedLimit | None, seen: EnforcedLimit) -
 
     Such a limit may have taken effect only just now.
     """
-    upper_watts = seen.shows_watts
+    upper_watts = seen.reported_watts
     if before is None or upper_watts is None:
         return False
-    is_lower = before.shows_watts is None or upper_watts < before.shows_watts
+    is_lower = before.reported_watts is None or upper_watts < before.reported_watts
     return is_lower and (before.requested_watts is None or before.requested_watts > upper_watts)
 
 

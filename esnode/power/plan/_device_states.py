@@ -347,12 +347,12 @@ class DeviceStates:
             reductions = self._reductions.pop(poll.device, None)
             if reductions and self.pending_lower_watts(poll.device):
                 # Only the reductions that this poll does not confirm remain pending.
-                upper_watts = poll.shows_watts or 0
+                upper_watts = poll.reported_watts or 0
                 self._reductions[poll.device] = [
                     reduction for reduction in reductions if reduction.watts < upper_watts
                 ]
             minimum = self._ranges[poll.device].minimum_watts
-            self.draws.compliance.record_limit(poll.device, poll.shows_watts, now, minimum)
+            self.draws.compliance.record_limit(poll.device, poll.reported_watts, now, minimum)
             self.draws.compliance.record_driver_mean(poll.device, poll.mean_draw_watts, now)
         self.draws.record_poll(polls, now)
         return self.external_writers.detect(polls, now)
@@ -543,7 +543,7 @@ class DeviceStates:
     def upper_bound_watts(self, device: str) -> int | None:
         """Return the higher of the enforced and pending limits, or None if unknown."""
         limit = self._limits.get(device)
-        return None if limit is None else limit.shows_watts
+        return None if limit is None else limit.reported_watts
 
     def pending_lower_watts(self, device: str) -> int | None:
         """Return a lower limit that the device has accepted but does not enforce yet."""

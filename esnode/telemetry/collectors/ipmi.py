@@ -110,15 +110,15 @@ class IpmiCollector:
         return supplies, missing
 
     def run_command(
-        self, question: Sequence[str], deadline_seconds: float | None = None
+        self, arguments: Sequence[str], deadline_seconds: float | None = None
     ) -> tuple[ProcessOutcome, str]:
         """Run ipmitool; return its outcome and an error message, empty on success."""
         # Leave the temporary file of `-S FILE` out of messages.
-        shown = question[2:] if question[0] == "-S" else question
+        shown = arguments[2:] if arguments[0] == "-S" else arguments
         command_line = f"{self._binary} {' '.join(shown)}"
         deadline_seconds = deadline_seconds or self._deadline_seconds
         try:
-            outcome = self._run((self._binary, *question), deadline_seconds)
+            outcome = self._run((self._binary, *arguments), deadline_seconds)
         except ProcessUnavailable as unavailable:
             if unavailable.is_absent:
                 raise CollectUnavailable(str(unavailable)) from None

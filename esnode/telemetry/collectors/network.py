@@ -78,23 +78,23 @@ _RowCache = dict[str, tuple[str, str, dict[str, int]]]
 """(header line, value line, parsed counters) by protocol."""
 
 
-def parse_protocols(text: str, kept: _RowCache | None = None) -> dict[str, int] | None:
+def parse_protocols(text: str, cache: _RowCache | None = None) -> dict[str, int] | None:
     """Parse `/proc/net/snmp` or `netstat` into counters such as ``Tcp_InSegs``.
 
-    Returns ``None`` if there are none. `kept` caches parsed rows, most of which rarely change.
+    Returns ``None`` if there are none. `cache` caches parsed rows, most of which rarely change.
     """
-    kept = {} if kept is None else kept
+    cache = {} if cache is None else cache
     counters: dict[str, int] = {}
     # Each protocol has two lines: the counters' names, then their values.
     header = ""
     for line in text.splitlines():
         protocol, _, values = line.partition(" ")
         if protocol and protocol == header.partition(" ")[0]:
-            cached_header, cached_values, parsed = kept.get(protocol, (None, None, {}))
+            cached_header, cached_values, parsed = cache.get(protocol, (None, None, {}))
             if cached_header != header or cached_values != values:
                 counts = zip(_columns(header), parse_counts(values.split()), strict=False)
                 parsed = {name: count for name, count in counts if count is not None}
-                kept[protocol] = (header, values, parsed)
+                cache[protocol] = (header, values, parsed)
             counters |= parsed
             header = ""
         else:
@@ -139,7 +139,7 @@ class NetworkCollector:
         self._root = root
         self._exclude = exclude
         self._read_link_file = DescriptorCache()
-        self._parse_protocols = partial(parse_protocols, kept={})
+        self._parse_protocols = partial(parse_protocols, cache={})
         self._net = ""
         """Cached procfs directory of the host's network namespace; empty until found."""
 

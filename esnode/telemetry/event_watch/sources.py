@@ -58,11 +58,11 @@ class SourceHealth:
         finally:
             self._started_at = None
 
-    def good(self) -> None:
+    def mark_healthy(self) -> None:
         """Mark the source healthy."""
         self._status = replace(self._status, state="ok", reason="")
 
-    def bad(self, reason: str, *, is_absent: bool) -> None:
+    def mark_failed(self, reason: str, *, is_absent: bool) -> None:
         """Mark the source failed or unavailable, logging only changes."""
         state = "unavailable" if is_absent else "failed"
         if (state, reason) != (self._status.state, self._status.reason):
@@ -105,7 +105,11 @@ class KernelLogSource:
     """Follows the kernel log from the saved position."""
 
     def __init__(
-        self, path: str, read_boot_id: Callable[[], str], clocks: LogClocks, take: FindingsHandler
+        self,
+        path: str,
+        read_boot_id: Callable[[], str],
+        clocks: LogClocks,
+        on_findings: FindingsHandler,
     ) -> None:
         self.progress = SourceHealth("kernel_log", clocks.monotonic_seconds)
         self.position: KernelLogPosition | None = None
@@ -115,7 +119,7 @@ class KernelLogSource:
         self._path = path
         self._read_boot_id = read_boot_id
         self._clocks = clocks
-        self._on_findings = take
+        self._on_findings = on_findings
         self._limiter = trio.CapacityLimiter(1)
 
     async def run(self) -> None:
@@ -127,7 +131,7 @@ class KernelLogSource:
                 pause = FIRST_PAUSE_SECONDS
                 await self._follow(opened)
             except KernelLogUnavailable as error:
-                self.progress.bad(str(error), is_absent=True)
+                self.progress.mark_failed(str(error), is_absent=True)
             await trio.sleep(pause)
             pause = min(2 * pause, LONGEST_PAUSE_SECONDS)
 
@@ -143,7 +147,7 @@ class KernelLogSource:
                 except trio.Cancelled:
                     is_abandoned = True  # the thread may still be reading: do not close the file
                     raise
-                self.progress.good()
+                self.progress.mark_healthy()
                 self._deliver(batch, opened.position)
                 if batch.is_more:
                     await trio.sleep(FLOOD_PAUSE_SECONDS)
@@ -178,12 +182,12 @@ class DriverSource:
     """Listens for GPU driver events."""
 
     def __init__(
-        self, driver: Callable[[], GpuDriver], clocks: LogClocks, take: FindingsHandler
+        self, driver: Callable[[], GpuDriver], clocks: LogClocks, on_findings: FindingsHandler
     ) -> None:
         self.progress = SourceHealth("gpu_events", clocks.monotonic_seconds)
         self._driver = driver
         self._clocks = clocks
-        self._on_findings = take
+        self._on_findings = on_findings
         self._limiter = trio.CapacityLimiter(1)
         self._is_stopped = False
 
@@ -195,13 +199,13 @@ class DriverSource:
                 try:
                     events = await self.progress.call(self._listen, self._limiter)
                 except DriverUnavailable as error:
-                    self.progress.bad(f"GPU driver unavailable: {error}", is_absent=True)
+                    self.progress.mark_failed(f"GPU driver unavailable: {error}", is_absent=True)
                     pause = min(2 * pause, LONGEST_PAUSE_SECONDS if error.is_absent else 4.0)
                 except DeviceFault as error:
-                    self.progress.bad(error.reason, is_absent=False)
+                    self.progress.mark_failed(error.reason, is_absent=False)
                 else:
                     pause = FIRST_PAUSE_SECONDS
-                    self.progress.good()
+                    self.progress.mark_healthy()
                     if events:
                         self._on_findings(
                             list(map(partial(_report, self._clocks.unix_seconds()), events))

@@ -64,14 +64,14 @@ def set_aside(folder: Path) -> None:
     set_aside_damaged(folder / FILE)
 
 
-def save_event_state(folder: Path, memory: StoredEventState) -> None:
+def save_event_state(folder: Path, stored: StoredEventState) -> None:
     """Write the event state with mode 0600.
 
     Raises:
         CredentialsError: the write failed; the old file is unchanged.
         OSError: the directory cannot be created.
     """
-    write_document(folder / FILE, _document(memory))
+    write_document(folder / FILE, _document(stored))
 
 
 def _document(stored: StoredEventState) -> dict[str, object]:

@@ -79,9 +79,9 @@ class EventWatch:
     directory, at once if `_urgent` is set.
     """
 
-    def __init__(self, means: EventWatchDependencies) -> None:
-        self._deps = means
-        self._folder: Path | None = means.folder / FOLDER
+    def __init__(self, deps: EventWatchDependencies) -> None:
+        self._deps = deps
+        self._folder: Path | None = deps.folder / FOLDER
         self._tracker = EventTracker()
         self._recorder = FlightRecorder()
         self._flights: list[FlightRecording] = []
@@ -98,13 +98,13 @@ class EventWatch:
         """Set once the persisted events and faults are loaded."""
         self.error = ""
         """The current persistence error, or empty."""
-        clocks = means.clocks
+        clocks = deps.clocks
         self._log = KernelLogSource(
-            means.kernel_log_path, means.read_host_boot_id, clocks, self._on_findings
+            deps.kernel_log_path, deps.read_host_boot_id, clocks, self._on_findings
         )
-        self._sources: list[EventSource] = [self._log] if means.kernel_log_path else []
-        if means.driver is not None:
-            self._sources.append(DriverSource(means.driver, clocks, self._on_findings))
+        self._sources: list[EventSource] = [self._log] if deps.kernel_log_path else []
+        if deps.driver is not None:
+            self._sources.append(DriverSource(deps.driver, clocks, self._on_findings))
 
     async def run(self, has_state: bool) -> None:
         """Restore the persisted state and collect events until cancelled."""
@@ -143,7 +143,7 @@ class EventWatch:
             self._inventory = inventory
             for gpu in inventory.gpus:
                 if gpu.pci_bus_id:
-                    self._tracker.name(short_address(gpu.pci_bus_id), gpu.uuid)
+                    self._tracker.map_address(short_address(gpu.pci_bus_id), gpu.uuid)
         for state in snapshot.gpus:
             joules = None if state.reading is None else state.reading.energy_joules_total
             if joules is not None:
@@ -195,7 +195,7 @@ class EventWatch:
             raise AmbiguousGpu(f"{gpu[:60]!r} matches {len(matches)} GPUs: {listed}{more}")
         resolved = [fault for fault in faults if fault.gpu in (exact or matches)]
         for fault in resolved:
-            self._tracker.settle(fault.gpu)
+            self._tracker.clear_fault(fault.gpu)
             log.info("gpu_resolved", gpu=fault.gpu, detail=fault.line)
             self._deps.notify(f"GPU {fault.gpu} fault cleared by an operator: {fault.line}")
         if resolved:
@@ -212,7 +212,7 @@ class EventWatch:
         """Record a source's findings, and wake the writer and the subscribers."""
         now = self._deps.clocks.unix_seconds()
         booted_at = self._deps.clocks.booted_at()
-        for event in self._tracker.take(findings, now, booted_at=booted_at):
+        for event in self._tracker.apply(findings, now, booted_at=booted_at):
             if event.at_unix_seconds >= booted_at:  # skip events of earlier boots
                 self._announce(event, now)
         if any(
@@ -269,7 +269,7 @@ class EventWatch:
         self._served = stored
         self._tracker = EventTracker(stored.state)
         if stored.boot_id != self._boot_id:
-            self._tracker.settle_all()
+            self._tracker.clear_faults()
         self._log.position = stored.position
         self._log.gaps_total = stored.gaps_total
         self._log.lost_messages_total = stored.lost_messages_total
@@ -291,7 +291,7 @@ class EventWatch:
             position=self._log.position,
             gaps_total=self._log.gaps_total,
             lost_messages_total=self._log.lost_messages_total,
-            state=self._tracker.keep(),
+            state=self._tracker.persistable_state(),
         )
         if self._folder is not None and (flights or stored != self._persisted):
             await trio.to_thread.run_sync(

@@ -30,8 +30,8 @@ class EventCount:
 class EventCounters:
     """The event counters of one node."""
 
-    def __init__(self, kept: Iterable[EventCount] = ()) -> None:
-        self._counts = {count.subject: count for count in kept}
+    def __init__(self, stored: Iterable[EventCount] = ()) -> None:
+        self._counts = {count.subject: count for count in stored}
 
     def add(self, subject: Subject, at_unix_seconds: float) -> None:
         """Count one occurrence. New subjects are ignored at the series limit."""

@@ -80,12 +80,12 @@ class EventDeduplicator:
                 occurrence.subject = (new, kind, code)
                 self.add(occurrence)
 
-    def kept(self) -> Iterator[Occurrence]:
+    def persistable(self) -> Iterator[Occurrence]:
         """Yield the most recent occurrences for persistence."""
         for recent in list(self._recent.values())[-WRITTEN_SUBJECTS:]:
             yield from list(recent)[-WRITTEN_OCCURRENCES:]
 
-    def begin(self, kept: Iterable[Occurrence]) -> None:
+    def restore(self, occurrences: Iterable[Occurrence]) -> None:
         """Restore persisted occurrences."""
-        for occurrence in kept:
+        for occurrence in occurrences:
             self.add(occurrence)

@@ -101,21 +101,21 @@ class EventTracker:
     learned.
     """
 
-    def __init__(self, kept: EventTrackerState | None = None) -> None:
+    def __init__(self, stored: EventTrackerState | None = None) -> None:
         """Restore the persisted state, if given."""
-        kept = kept or EventTrackerState()
-        self._next_id = kept.next_id
-        self._events = {event.id: event for event in kept.events}
-        self._counters = EventCounters(kept.counts)
-        self._faults = {fault.device: fault for fault in kept.faults}
-        self._names = dict(kept.names)
+        stored = stored or EventTrackerState()
+        self._next_id = stored.next_id
+        self._events = {event.id: event for event in stored.events}
+        self._counters = EventCounters(stored.counts)
+        self._faults = {fault.device: fault for fault in stored.faults}
+        self._names = dict(stored.names)
         self._deduplicator = EventDeduplicator()
-        self._deduplicator.begin(kept.occurrences)
+        self._deduplicator.restore(stored.occurrences)
         self._energies: dict[str, float] = {}
         self._booted_at = 0.0
-        self._latest = {(event.device, event.kind, event.code): event.id for event in kept.events}
+        self._latest = {(event.device, event.kind, event.code): event.id for event in stored.events}
 
-    def take(
+    def apply(
         self, findings: Iterable[Finding], now: float, *, booted_at: float = 0.0
     ) -> tuple[HardwareEvent, ...]:
         """Apply findings and return the new events. `now` and `booted_at` are Unix times."""
@@ -128,13 +128,13 @@ class EventTracker:
                     if event is not None:
                         new_events.append(event)
                 case GpuAddressMapping(address=address, uuid=uuid):
-                    self.name(address, uuid)
+                    self.map_address(address, uuid)
                 case DriverLoaded(at_unix_seconds=at):
                     self._clear_faults_before(at)
         self._deduplicator.forget(now)
         return tuple(self._events.get(event.id, event) for event in new_events)
 
-    def name(self, address: str, uuid: str) -> None:
+    def map_address(self, address: str, uuid: str) -> None:
         """Map a PCI address to a GPU UUID, and reattribute its earlier events."""
         if self._names.get(address) == uuid or len(self._names) >= NAMES_MAX:
             return
@@ -147,7 +147,7 @@ class EventTracker:
         if address in self._faults:
             self._faults[uuid] = replace(self._faults.pop(address), device=uuid)
 
-    def settle(self, device: str) -> None:
+    def clear_fault(self, device: str) -> None:
         """Clear a GPU's fault."""
         self._faults.pop(device, None)
 
@@ -161,11 +161,11 @@ class EventTracker:
         if joules_min is None:  # no reading at the time of the fault
             joules_min = IDLE_WATTS * (now - max(fault.at_unix_seconds, self._booted_at))
         if energy_joules < joules_min:
-            self.settle(device)
+            self.clear_fault(device)
         elif fault.energy_joules is None:
             self._faults[device] = replace(fault, energy_joules=energy_joules)
 
-    def settle_all(self) -> None:
+    def clear_faults(self) -> None:
         """Clear all faults after a reboot."""
         self._faults.clear()
 
@@ -184,7 +184,7 @@ class EventTracker:
             for fault in self._faults.values()
         )
 
-    def keep(self) -> EventTrackerState:
+    def persistable_state(self) -> EventTrackerState:
         """Return the state to persist."""
         return EventTrackerState(
             next_id=self._next_id,
@@ -192,7 +192,7 @@ class EventTracker:
             counts=self.counts(),
             faults=tuple(self._faults.values()),
             names=tuple(self._names.items()),
-            occurrences=tuple(self._deduplicator.kept()),
+            occurrences=tuple(self._deduplicator.persistable()),
         )
 
     def _apply_report(self, report: EventReport) -> HardwareEvent | None:
@@ -286,7 +286,7 @@ class EventTracker:
         if not event.device or event.last_at_unix_seconds < self._booted_at:
             return
         if recovery_action(EventSignature(kind=event.kind, code=event.code, text=event.text)) == 0:
-            self.settle(event.device)
+            self.clear_fault(event.device)
             return
         meaning = event.meaning
         before = self._faults.get(event.device)
@@ -308,7 +308,7 @@ class EventTracker:
         for fault in list(self._faults.values()):
             probed_seconds = PROBE_SECONDS if fault.remedy in _REBOOT_REMEDIES else 0.0
             if fault.at_unix_seconds <= at_unix_seconds - probed_seconds:
-                self.settle(fault.device)
+                self.clear_fault(fault.device)
 
 
 def title_of(event: HardwareEvent) -> str:

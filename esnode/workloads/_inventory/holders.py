@@ -36,7 +36,7 @@ def allocation_source(workload: Workload) -> str:
 
 
 def _describe(workload: Workload, gpu: str) -> str:
-    name = owner_of(workload).line
+    name = owner_of(workload).display_name
     if source := allocation_source(workload):
         return f"{name} ({source})"
     processes = [entry.process for entry in workload.processes if entry.gpu == gpu]
@@ -49,7 +49,7 @@ def _describe(workload: Workload, gpu: str) -> str:
     if first.owner is None and workload.kind == UNMANAGED:
         return f"{text}, which is not an esnode job"
     if first.owner is not None and workload.kind == UNMANAGED:  # left by an ended job
-        name = first.owner.line
+        name = first.owner.display_name
     return f"{text} of {name}"
 
 

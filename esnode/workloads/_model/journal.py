@@ -96,7 +96,7 @@ class JobJournal:
 
     async def _compact(self) -> None:
         """Rewrite the journal with one record per job; a failed write leaves it unchanged."""
-        snapshots = self.table.sum_up(self._unix_clock())
+        snapshots = self.table.snapshot_records(self._unix_clock())
         data = list(map(encode_record, snapshots))
         with contextlib.suppress(StorageError), trio.CancelScope(shield=True):
             await trio.to_thread.run_sync(self._file.replace, data)

@@ -90,7 +90,7 @@ class JobTable:
             self._jobs[record.job] = after
         return after
 
-    def sum_up(self, at_unix_seconds: float) -> tuple[AnyRecord, ...]:
+    def snapshot_records(self, at_unix_seconds: float) -> tuple[AnyRecord, ...]:
         """Return one snapshot record per job, for compaction."""
         return tuple(
             JobSnapshot(

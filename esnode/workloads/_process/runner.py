@@ -205,7 +205,7 @@ class JobRunner:
         """Poll the job immediately."""
         self._woken.set()
 
-    def end_unkept(self, order: AnyRecord, why: str) -> bool:
+    def stop_without_record(self, order: AnyRecord, why: str) -> bool:
         """Stop the job although the request was not persisted; the job may be filling the disk.
 
         Returns False for requeues and migrations. If the agent exits before the write succeeds, the

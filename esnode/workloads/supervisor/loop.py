@@ -65,12 +65,12 @@ class JobSupervisor:
     """Supervises one job, in a single thread.
 
     `run` waits for signals, output and timers. Each `*_at` attribute is a timer on the monotonic
-    clock, and `keep_time` runs those that are due. `state` is the content of `state.json`, which
-    the agent reads. Its phase goes from ``starting`` to ``running``, perhaps ``stopping``, and then
-    ``ended``, or ``waiting`` for a restart.
+    clock, and `run_due_timers` runs those that are due. `state` is the content of `state.json`,
+    which the agent reads. Its phase goes from ``starting`` to ``running``, perhaps ``stopping``,
+    and then ``ended``, or ``waiting`` for a restart.
 
-    A stop goes through `end`, `ask_all` (the stop signal), and `kill` after the grace period. Once
-    `nobody_left` finds no process, `over` records the exit.
+    A stop goes through `end`, `send_stop_signal` (the stop signal), and `kill` after the grace
+    period. Once `finish_if_no_process_remains` finds no process, `record_end` records the exit.
     """
 
     def __init__(self, launch: dict[str, Any]) -> None:
@@ -158,7 +158,7 @@ class JobSupervisor:
             if self.pipe in ready:
                 self.read_output()
             self.reap()
-            self.keep_time()
+            self.run_due_timers()
 
     def wait_seconds(self) -> float:
         """Return the time until the next timer."""
@@ -196,7 +196,7 @@ class JobSupervisor:
         elif number == signal.SIGUSR1:
             self.fence_at = 0.0
 
-    def keep_time(self) -> None:
+    def run_due_timers(self) -> None:
         """Run the timers that are due."""
         now = monotonic_seconds()
         if now >= self.fence_at:
@@ -220,7 +220,7 @@ class JobSupervisor:
             self.restarts += 1
             if read_fence() > self.epoch:
                 self.stop_reason = "fenced"
-                self.over(None)
+                self.record_end(None)
             elif is_system_stopping():
                 self.end("stopped")
             else:
@@ -238,7 +238,7 @@ class JobSupervisor:
         except OSError as error:
             self.stop_reason = "refused"
             self.start_error = str(error.strerror)
-            self.over(None)
+            self.record_end(None)
             return
         self.main_pid = pid
         self.began = monotonic_seconds()
@@ -285,7 +285,7 @@ class JobSupervisor:
         if self.state["phase"] == "waiting":
             self.restart_at = None
             self.stop_reason = how
-            self.over(None)
+            self.record_end(None)
             return
         is_first = not self.stop_reason
         self.stop_reason = how
@@ -294,25 +294,25 @@ class JobSupervisor:
         elif is_first:
             self.state["phase"] = "stopping"
             self.persist()
-            self.ask_all()
+            self.send_stop_signal()
 
-    def near(self) -> ProcessSet:
+    def find_by_cgroup_and_ancestry(self) -> ProcessSet:
         """Find the job's processes by cgroup and ancestry, which cannot hang."""
         return {**self.cgroup.find(), **descendants()}
 
-    def everyone(self) -> ProcessSet:
+    def find_processes(self) -> ProcessSet:
         """Find all of the job's processes."""
-        near = self.near()
-        return {**self.strangers(near), **near}
+        near = self.find_by_cgroup_and_ancestry()
+        return {**self.find_by_environment(near), **near}
 
-    def strangers(self, near: ProcessSet) -> ProcessSet:
+    def find_by_environment(self, near: ProcessSet) -> ProcessSet:
         """Find further processes by environment; a hung process delays this briefly."""
         launch = self.launch
         job = str(launch["job"])
         uid = int(launch["uid"])
         return tagged_processes(job, self.epoch, uid, self.environments, near)
 
-    def ask_all(self) -> None:
+    def send_stop_signal(self) -> None:
         """Send the stop signal, then start the grace period.
 
         The launchers and workers of a process that may save get the signal after its exit.
@@ -321,7 +321,7 @@ class JobSupervisor:
             # A container's client would repeat the signal, or exit before its container.
             self.kill_at = monotonic_seconds() + self.grace_seconds
             return
-        near = self.near()
+        near = self.find_by_cgroup_and_ancestry()
         roles = ProcessRoles(near, self.environments)
         deferred = roles.deferred(self.stop_signal)
         for pid, savers in deferred.items():
@@ -330,7 +330,7 @@ class JobSupervisor:
         if shells := {pid: near[pid] for pid in deferred if roles.is_shell(pid)}:
             signal_each(shells, signal.SIGSTOP)
         self.ask({pid: ticks for pid, ticks in near.items() if pid not in deferred})
-        self.ask(self.strangers(near))
+        self.ask(self.find_by_environment(near))
         self.kill_at = monotonic_seconds() + self.grace_seconds
 
     def _ask_deferred(self) -> None:
@@ -356,7 +356,7 @@ class JobSupervisor:
         """Kill all processes and schedule a repeat."""
         if self.stop_reason == "stopped":
             self.stop_reason = "killed"
-        kill_everyone(self.cgroup, self.everyone)
+        kill_everyone(self.cgroup, self.find_processes)
         self.kill_at = monotonic_seconds() + KILL_AGAIN_SECONDS
 
     def reap(self) -> None:
@@ -365,7 +365,7 @@ class JobSupervisor:
             try:
                 pid, status = os.waitpid(-1, os.WNOHANG)
             except ChildProcessError:
-                self.nobody_left()
+                self.finish_if_no_process_remains()
                 return
             if pid == 0:
                 return
@@ -378,11 +378,11 @@ class JobSupervisor:
         if not self.stop_reason:
             self.stop_reason = "exited"
         if self.kill_at is None:
-            self.ask_all()
+            self.send_stop_signal()
 
-    def nobody_left(self) -> None:
+    def finish_if_no_process_remains(self) -> None:
         """Finish or restart once no children and no other job processes remain."""
-        if self.status is None or self.everyone():
+        if self.status is None or self.find_processes():
             return  # remaining processes are killed after the grace period
         if self.exec_error_fd >= 0:
             self.started()
@@ -397,7 +397,7 @@ class JobSupervisor:
                 self.wait_for_restart(code)
                 return
             self.stop_reason = "stopped"
-        self.over(code)
+        self.record_end(code)
 
     def _is_unsettled(self, code: int) -> bool:
         """Return whether a shutdown may yet turn out to have caused the job's exit."""
@@ -439,7 +439,7 @@ class JobSupervisor:
         self.state.update(phase="waiting", main=None, exit=self.exit_of(code))
         self.persist()
 
-    def over(self, code: int | None) -> None:
+    def record_end(self, code: int | None) -> None:
         """Record that the job has ended and no process remains."""
         self._note_time()
         self.state.update(

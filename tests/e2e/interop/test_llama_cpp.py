@@ -74,4 +74,4 @@ def test_only_the_servers_gpu_keeps_a_reserve_and_its_latency_is_reported(tmp_pa
             rack.run("power", "explain", NAMES[0]).split()
         )
         wait_until(has_latency, seconds=90, why="the server's latency")
-        assert rack.check_budget().over == 0
+        assert rack.check_budget().violation_count == 0

@@ -112,7 +112,7 @@ def test_a_rack_member_must_be_drained_and_stays_within_the_budget(tmp_path, sta
     check_result(calibrate(rack, stack), PARTS["h100"], 2)
 
     assert is_load_gone(rack)
-    assert not rack.check_budget().over
+    assert not rack.check_budget().violation_count
     assert "is in use" in refusal(rack)  # the simulated load outlasts its command
 
 

@@ -50,7 +50,7 @@ def test_console_operates_a_running_cluster(tmp_path_factory):
             request_document(
                 first.endpoint, f"/v1/control/nodes/{other}?path=/v1/jobs/a/logs", schema=""
             )
-        DemoRacks(demo, None).found(print)
+        DemoRacks(demo, None).create_budgets(print)
         spec = {"name": "talker", "command": [sys.executable, "-c", PROGRAM]}
         (home / "job.json").write_text(
             json.dumps(spec | {"checkpoint": {"class": "app", "ready": "saved"}})

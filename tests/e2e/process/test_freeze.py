@@ -55,4 +55,4 @@ def test_frozen_rack_keeps_equal_limits_when_its_agents_end(tmp_path):
             rack.agents[name].end()
         assert all(now <= before for now, before in zip(limits(), frozen, strict=True))
         assert min(limits()) > 300
-        assert rack.check_budget().over == 0
+        assert rack.check_budget().violation_count == 0

@@ -92,4 +92,4 @@ def test_freed_watts_go_to_the_rack_peer(tmp_path):
             seconds=90,
             why="an equal split",
         )
-        assert rack.check_budget().over == 0
+        assert rack.check_budget().violation_count == 0

@@ -86,7 +86,7 @@ def test_freed_watts_go_to_the_rack_and_a_release_stays_within_the_share(tmp_pat
     wait_for_limits(first, 200, 200)
     esnode(first, "policy", "delete", "test", "-y")
     wait_until(lambda: min(limits(first)) > 350, seconds=90, why="the rack share")
-    assert not rack.check_budget().over
+    assert not rack.check_budget().violation_count
 
 
 def test_policy_migration_obeys_the_cooldown_and_the_hourly_limit(tmp_path, stack):

@@ -62,7 +62,7 @@ def wait_within_budget(rack: PowerRack) -> None:
     def is_within() -> bool:
         rack.since_seconds = boottime_seconds() - 1
         verdict = rack.budget_checker().conclude()
-        return verdict.instants > 0 and verdict.over == 0
+        return verdict.instants > 0 and verdict.violation_count == 0
 
     wait_until(is_within, seconds=30, why="the hardware's limits fit the budget")
 

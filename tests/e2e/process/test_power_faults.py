@@ -90,7 +90,7 @@ def test_torn_ledger_tail_is_truncated_and_reported_without_loss(rack: PowerRack
         why="the restarted node has as much as the other idle node",
     )
     assert rack.grade(OTHER) in ("A", "B")
-    assert rack.check_budget().over == 0
+    assert rack.check_budget().violation_count == 0
 
 
 def test_rolled_back_ledger_is_quarantined_and_its_cap_never_rises(
@@ -122,7 +122,7 @@ def test_rolled_back_ledger_is_quarantined_and_its_cap_never_rises(
     assert "quarantined" in said
     assert "old copy" in said
     assert rack.cap(OTHER) == rack.floor_watts
-    assert rack.check_budget().over == 0
+    assert rack.check_budget().violation_count == 0
 
 
 def test_paused_node_keeps_its_cap_and_rebalances_after_resume(
@@ -140,8 +140,8 @@ def test_paused_node_keeps_its_cap_and_rebalances_after_resume(
         lambda: rack.cap(WORKER) > reached + 100, seconds=60, why="what it holds is traded again"
     )
 
-    assert silent.over == 0
-    assert rack.check_budget().over == 0
+    assert silent.violation_count == 0
+    assert rack.check_budget().violation_count == 0
     assert state(rack, FIRST) == "enforcing"
 
 
@@ -179,8 +179,8 @@ def test_agent_survives_a_full_disk_and_catches_up_afterwards(
     assert agent.process.poll() is None
     assert reported
     assert len(reported) == len(set(map(str, reported)))
-    assert full.over == 0
-    assert rack.check_budget().over == 0
+    assert full.violation_count == 0
+    assert rack.check_budget().violation_count == 0
     assert "Traceback" not in agent.log_path.read_text()
 
 

@@ -92,7 +92,7 @@ def test_limits_follow_a_feed_that_fails_flaps_and_returns(tmp_path):
                 seconds=120,
                 why=word,
             )
-        assert rack.check_budget().over == 0
+        assert rack.check_budget().violation_count == 0
 
         rack.part_a = 0.5
         wait_until(

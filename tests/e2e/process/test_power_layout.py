@@ -65,7 +65,7 @@ def test_a_loaded_rack_grows_and_shrinks_within_its_budget(tmp_path):
         rack.load(NAMES[0], 1.0)
 
         order(rack, "power join gpu-04 --slot u04")
-        assert rack.check_budget().over == 0
+        assert rack.check_budget().violation_count == 0
         rack.names, rack.since_seconds = (*NAMES, "gpu-04"), boottime_seconds()
         for name in rack.names:
             rack.load(name, 1.0)
@@ -75,7 +75,7 @@ def test_a_loaded_rack_grows_and_shrinks_within_its_budget(tmp_path):
         order(rack, "power slot add r01 switch --static 400W")
         assert sum(map(rack.cap, rack.names)) + 400 <= rack.allowed_watts
         assert rack.grade(NAMES[0]) in ("A", "B")
-        assert rack.check_budget().over == 0
+        assert rack.check_budget().violation_count == 0
         for name in rack.names:
             assert "emergency" not in kinds(rack.audit(name))
 

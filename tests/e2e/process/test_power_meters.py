@@ -144,7 +144,7 @@ def test_an_undeclared_load_lowers_the_caps_until_it_goes(rack, recovered):
     wait_until(
         lambda: rack.caps() > lowered + recovered * cut - 50, seconds=60, why="the caps recover"
     )
-    assert rack.check_budget().over == 0
+    assert rack.check_budget().violation_count == 0
 
 
 def test_killing_a_pdu_or_its_only_reader_is_survived_and_shown(rack):

@@ -79,7 +79,7 @@ def test_peak_survives_a_lost_meter_and_a_kill_and_can_be_removed(tmp_path):
             seconds=60,
             why="the others make up for the silent node's cap",
         )
-        assert rack.check_budget().over == 0
+        assert rack.check_budget().violation_count == 0
 
         rack.start(NAMES[2])
         assert "removes the peak of 7,000 W" in rack.run(*words, "5.6kW", "--yes", with_stderr=True)
@@ -122,7 +122,7 @@ def test_agents_beat_static_caps_through_a_kill_and_a_lost_meter(tmp_path, trace
         rack.inject_faults()
         played = rack.finish_trace()
 
-        assert rack.check_budget().over == 0
+        assert rack.check_budget().violation_count == 0
     static = demand_score.static_limits(rack.trace, 24_960)
     assert played.highest_minute_watts <= 24_960
     work = demand_score.work_percent(rack.trace, played.limits)

@@ -69,7 +69,7 @@ def check_limits(rack, since_seconds):
         paths = map(rack.machine_path, names)
         checker = BudgetChecker(paths, allowed_watts=peak_watts, since_seconds=since_seconds)
         result = checker.conclude()
-        assert (result.over, result.instants > 0) == (0, True), (names, result)
+        assert (result.violation_count, result.instants > 0) == (0, True), (names, result)
 
 
 def true_draws(rack, name, start_seconds, end_seconds):

@@ -40,7 +40,7 @@ def test_a_rack_keeps_its_budget_while_work_moves_and_agents_die(rack: PowerRack
         seconds=20,
         why="the watts of idle nodes come to the one that works",
     )
-    assert rack.check_budget().over == 0
+    assert rack.check_budget().violation_count == 0
 
     killed = rack.agents.pop("gpu-03")
     killed.end(signal.SIGKILL)
@@ -53,7 +53,7 @@ def test_a_rack_keeps_its_budget_while_work_moves_and_agents_die(rack: PowerRack
     )
     stranded = rack.power("gpu-02")["currencies"][0]["stranded_watts"]
     assert stranded > 0
-    assert rack.check_budget().over == 0
+    assert rack.check_budget().violation_count == 0
 
     rack.load("gpu-03", 0.0)
     rack.start("gpu-03")
@@ -62,7 +62,7 @@ def test_a_rack_keeps_its_budget_while_work_moves_and_agents_die(rack: PowerRack
         seconds=30,
         why="what the killed node held is traded again",
     )
-    assert rack.check_budget().over == 0
+    assert rack.check_budget().violation_count == 0
     assert {"cap", "given", "gate"} <= kinds(rack.audit("gpu-03"))
     assert {"taken", "complied", "opened"} <= kinds(rack.audit("gpu-02"))
     page = rack.agents["gpu-02"].get("/metrics").text
@@ -100,7 +100,7 @@ def test_rack_obeys_a_budget_cut_and_a_rebooted_node_waits_for_its_cap(
         why="everybody obeys the cut",
     )
     rack.budget_watts, rack.since_seconds = lower, boottime_seconds()
-    assert rack.check_budget().over == 0
+    assert rack.check_budget().violation_count == 0
     assert all_of(lambda name: rack.cap(name) < before[name])
 
     with rack.paused("gpu-03"):  # or it might set its cap before the second command has started
@@ -144,4 +144,4 @@ def test_system_shutdown_returns_the_watts_of_a_busy_node(rack: PowerRack, tmp_p
     wait_until(
         lambda: sum(map(rack.cap, NAMES[:2])) >= 2 * (even - 5), seconds=30, why="the watts return"
     )
-    assert rack.check_budget().over == 0
+    assert rack.check_budget().violation_count == 0

@@ -60,7 +60,7 @@ def test_removed_budget_lifts_caps_and_a_new_budget_resumes_the_ledgers(tmp_path
             seconds=60,
             why="no share was lost",
         )
-        assert rack.check_budget().over == 0
+        assert rack.check_budget().violation_count == 0
         for name in NAMES:
             assert "emergency" not in kinds(rack.audit(name)[first_entry[name] :]), name
 
@@ -89,4 +89,4 @@ def test_layout_changes_work_from_a_node_of_another_rack(tmp_path):
 
         expected = rack.floor_watts + 100, 0.05, []
         wait_until(lambda: layout() == expected, seconds=30, why="both changes are committed")
-        assert rack.check_budget().over == 0
+        assert rack.check_budget().violation_count == 0

@@ -55,7 +55,7 @@ def test_curtail_key_limits_the_rack_through_a_restart_until_cancelled(rack):
     for name in rack.names:
         rack.start(name)
         wait_until(lambda: rack.power(name)["gate"]["is_open"], seconds=60, why="it is back")  # noqa: B023
-    assert checker.conclude().over == 0
+    assert checker.conclude().violation_count == 0
 
     rack.run("power", "limit", "cancel", "--mine", *keys)
     wait_until(lambda: not is_within(rack, watts), seconds=90, why="the caps recover")

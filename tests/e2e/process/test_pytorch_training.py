@@ -123,7 +123,7 @@ def test_interrupted_training_ends_with_the_weights_of_an_uninterrupted_run(rack
     )
     for verdict in (rack.check_budget(), of_four.conclude()):
         assert verdict.instants > 0
-        assert verdict.over == 0, verdict
+        assert verdict.violation_count == 0, verdict
 
 
 def test_training_on_a_destroyed_node_ends_with_the_weights_of_an_uninterrupted_run(rack):

@@ -54,4 +54,4 @@ def test_rack_is_unprotected_while_a_node_has_released_its_gpus(rack: PowerRack)
 
     wait_until(lambda: grades(rack) == {"A"}, seconds=30, why="the rack is protected again")
     wait_until(lambda: rack.power("gpu-01")["gate"]["is_open"], seconds=20, why="work may start")
-    assert rack.check_budget().over == 0
+    assert rack.check_budget().violation_count == 0

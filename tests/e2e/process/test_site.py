@@ -108,5 +108,5 @@ def test_every_budget_holds_while_load_moves_a_node_joins_one_dies_and_a_row_is_
 
         assert (rows[0]["id"], rows[0]["limit_watts"]) == ("row:a", 5800)
         results = [checker.conclude() for checker in checkers]
-        assert [one.over for one in results] == [0] * len(checkers)
+        assert [one.violation_count for one in results] == [0] * len(checkers)
         assert all(one.instants for one in results)

@@ -150,7 +150,7 @@ async def test_cancel_on_a_full_disk_stops_the_job_and_is_persisted_later(
         nursery.start_soon(run.run, GIVEN)
         with trio.fail_after(10):
             await until(lambda: bool(jobs.running()))
-            is_done = run.end_unkept(stop_asked(), "No space left on device")
+            is_done = run.stop_without_record(stop_asked(), "No space left on device")
             reported = run.error
             await until(lambda: not jobs.running() and "exit is not persisted yet" in run.error)
             is_full = False
@@ -165,7 +165,7 @@ async def test_cancel_on_a_full_disk_stops_the_job_and_is_persisted_later(
 async def test_requeue_is_not_executed_before_it_is_persisted(
     journal: JobJournal,
 ) -> None:
-    assert not tender(journal, MemoryJobs()).end_unkept(
+    assert not tender(journal, MemoryJobs()).stop_without_record(
         stop_asked(purpose=StopPurpose.REQUEUE), "full"
     )
 

@@ -16,7 +16,7 @@ def is_within(rack: PowerRack, watts: float) -> bool:
     rack.budget_watts, before = watts, rack.budget_watts
     rack.since_seconds = boottime_seconds()
     verdict = rack.budget_checker().conclude()
-    is_within = verdict.instants > 0 and verdict.over == 0
+    is_within = verdict.instants > 0 and verdict.violation_count == 0
     if not is_within:
         rack.budget_watts = before
     return is_within

@@ -105,12 +105,12 @@ class TimedSupervisor(loop.JobSupervisor):
             "logs": {"bytes_max": 1, "files": 1}, "cgroup": {"kind": "none", "paths": []},
         })  # fmt: skip
         self.begin()
-        self.keep_time()
+        self.run_due_timers()
 
     def run_until(self, condition):
         while not condition():
             self.now += self.wait_seconds()
-            self.keep_time()
+            self.run_due_timers()
             assert self.now < 3600
 
     def fork(self):
@@ -120,12 +120,12 @@ class TimedSupervisor(loop.JobSupervisor):
     def kill(self):
         self.killed_at, self.kill_at = self.now, None
 
-    def everyone(self):
+    def find_processes(self):
         return {}
 
-    near = everyone
+    find_by_cgroup_and_ancestry = find_processes
 
-    def strangers(self, near):
+    def find_by_environment(self, near):
         return {}
 
     def persist(self):

@@ -35,7 +35,7 @@ def test_release_closes_every_driver_and_refuses_calls(library: StandInNvml) -> 
     gpu, _ = (driver.discover().gpus[0] for driver in drivers)
     assert library.open_count == 2
 
-    access.let_go(math.inf)
+    access.block(math.inf)
     access.close()
 
     assert library.open_count == 0
@@ -48,7 +48,7 @@ def test_release_closes_every_driver_and_refuses_calls(library: StandInNvml) -> 
             driver.set_power_limit(gpu, 400)
     assert library.open_count == 0
 
-    access.take_up()
+    access.allow()
     assert drivers[0].discover().gpus[0] == gpu
 
 
@@ -56,7 +56,7 @@ def test_gpu_access_resumes_after_the_release_period(library: StandInNvml) -> No
     clock = Clock()
     access = GpuAccess(clock=clock)
     driver = GatedGpuDriver(NvmlDriver(), access)
-    access.let_go(60.0)
+    access.block(60.0)
 
     clock.now += 59.0
     assert access.left_seconds == 1.0
@@ -75,7 +75,7 @@ def test_session_opened_during_release_is_closed_after_the_call(
     driver = NvmlDriver()
 
     with access.admitted(driver):
-        access.let_go(60.0)
+        access.block(60.0)
         access.close()
         driver.discover()
         assert library.open_count == 1

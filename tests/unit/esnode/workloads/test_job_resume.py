@@ -36,7 +36,7 @@ def test_a_resumed_job_and_its_lost_progress_survive_replay_and_compaction():
     job_table = JobTable(
         decode_record(encode_record(record)) for record in (*STOPPED, resume(STOPPED))
     )
-    job = JobTable(job_table.sum_up(NOW)).get(JOB)
+    job = JobTable(job_table.snapshot_records(NOW)).get(JOB)
     assert (job.phase, job.result, job.gpus, job.progress_lost) == (Phase.QUEUED, None, (), "5 s")
 
 

@@ -224,7 +224,7 @@ def test_empty_columns_are_dropped_first() -> None:
 
     table = lay_out(rows, NODE_COLUMNS[:14], TableStyle(width=62))
 
-    assert table.left_out == ("VER", "DRAW", "CAP", "FLAGS")
+    assert table.hidden_columns == ("VER", "DRAW", "CAP", "FLAGS")
 
 
 def test_output_without_color_has_the_same_text() -> None:
@@ -273,7 +273,7 @@ def test_flags_column_outranks_less_useful_columns() -> None:
     table = lay_out(rows, NODE_COLUMNS[:14], TableStyle(width=80))
 
     assert "stale,suspected-by-2" in table.text
-    assert "VRAM" in table.left_out
+    assert "VRAM" in table.hidden_columns
 
 
 def test_differing_views_are_listed_with_their_differences() -> None:

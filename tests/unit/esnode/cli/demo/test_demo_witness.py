@@ -119,9 +119,9 @@ def test_worst_case_sum_includes_all_limits_still_in_effect(
     tight = witness(paths, allowed_watts=expected - 1.0).conclude()
 
     assert exact.worst_watts == pytest.approx(expected)
-    assert exact.over == 0
-    assert tight.over > 0
-    assert tight.overs[0].watts == pytest.approx(expected)
+    assert exact.violation_count == 0
+    assert tight.violation_count > 0
+    assert tight.violations[0].watts == pytest.approx(expected)
 
 
 def test_only_instants_since_the_rack_is_protected_count(tmp_path: Path) -> None:
@@ -130,7 +130,7 @@ def test_only_instants_since_the_rack_is_protected_count(tmp_path: Path) -> None
     verdict = witness([path], allowed_watts=inlet_watts(300)).conclude()
 
     assert verdict.instants == 3  # the first of them, and a change with its end
-    assert verdict.over == 0
+    assert verdict.violation_count == 0
 
 
 @pytest.mark.parametrize(
@@ -151,8 +151,8 @@ def test_partly_written_history_line_is_ignored(tmp_path: Path, torn: str, open_
     history(tmp_path, "a", *events, limit(14.0, "a", 700))
     second = looking.poll(20.0)
 
-    assert first.over == 0
-    assert second.over == 2  # when it rose, and when the limit before it had settled
+    assert first.violation_count == 0
+    assert second.violation_count == 2  # when it rose, and when the limit before it had settled
     assert second.now_watts == pytest.approx(inlet_watts(700))
 
 

@@ -75,7 +75,7 @@ class Life:
     ],
 )
 def test_worst_sensor_sets_the_thermal_level(seen: ThermalSample, level: ThermalLevel) -> None:
-    worst = worst_of(seen.warmths)
+    worst = worst_of(seen.temperatures)
 
     assert worst is not None
     assert worst.level is level

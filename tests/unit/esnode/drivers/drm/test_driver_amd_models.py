@@ -65,7 +65,7 @@ def test_deferred_errors_and_every_block_are_counted(tmp_path):
 def test_memory_is_judged_by_the_cards_own_limit(tmp_path, limit, level):
     files = {"temp3_input": "92000\n", "temp3_crit": f"{limit * 1000}\n"}
     write_tree(write_amd(tmp_path, 0) / "hwmon/hwmon0", files)
-    assert worst_of(thermal_sample(read(tmp_path), at_seconds=0).warmths).level == level
+    assert worst_of(thermal_sample(read(tmp_path), at_seconds=0).temperatures).level == level
 
 
 def test_the_second_die_of_an_mi250_counts_within_the_first(tmp_path):

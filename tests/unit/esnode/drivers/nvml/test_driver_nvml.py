@@ -385,5 +385,5 @@ def test_memory_is_judged_by_the_devices_own_limit(gpu, limit, level):
     thresholds[pynvml.NVML_TEMPERATURE_THRESHOLD_MEM_MAX,] = limit
     reading = replace(read_first(NvmlDriver()), memory_temperature_celsius=92.0)
 
-    _, memory = thermal_sample(reading, at_seconds=0).warmths
+    _, memory = thermal_sample(reading, at_seconds=0).temperatures
     assert memory.level.name == level

@@ -71,7 +71,7 @@ def read_all(root: Path, *, enable_gpu_amd: bool) -> list[str]:
             found = planned.collector.discover()
             for target in found.targets.values():
                 planned.collector.read(target)
-    return sorted({gpu.vendor for gpu in hardware.another_driver().discover().gpus})
+    return sorted({gpu.vendor for gpu in hardware.new_driver_session().discover().gpus})
 
 
 @pytest.mark.parametrize("is_on", [True, False])

@@ -63,7 +63,7 @@ def test_process_owner_is_read_from_its_cgroups(path, line):
         parse_process_owner(f"3:cpu:/\n1:name=systemd:{path}\n0::/\n"),
     }
 
-    assert [None if one is None else one.line for one in keepers] == [line]
+    assert [None if one is None else one.display_name for one in keepers] == [line]
 
 
 def test_exited_process_has_no_owner(tmp_path: Path):

@@ -66,9 +66,9 @@ async def test_hang_is_reported_from_any_previous_state(before: str) -> None:
     clock = Clock()
     progress = SourceHealth("kernel_log", clock)
     if before == "good":
-        progress.good()
+        progress.mark_healthy()
     elif before != "nothing":
-        progress.bad("no permission", is_absent=before == "unavailable")
+        progress.mark_failed("no permission", is_absent=before == "unavailable")
     never = trio.Event()
 
     async def hang(*args: object, **options: object) -> None:

@@ -47,13 +47,13 @@ def a_memory() -> StoredEventState:
         ),
         EventReport(source=KERNEL_LOG, kind="oom_kill", text="Killed", at_unix_seconds=6.0),
     ]
-    tracker.take([*reports, GpuAddressMapping(address="0000:18:00", uuid=gpu_uuid(0))], 7.0)
+    tracker.apply([*reports, GpuAddressMapping(address="0000:18:00", uuid=gpu_uuid(0))], 7.0)
     return StoredEventState(
         boot_id="boot-a",
         position=KernelLogPosition(log="boot-a", number=7, offset_seconds=1.5),
         gaps_total=1,
         lost_messages_total=9,
-        state=tracker.keep(),
+        state=tracker.persistable_state(),
     )
 
 
@@ -73,10 +73,10 @@ def test_a_flood_of_wide_texts_on_every_gpu_is_read_back(tmp_path: Path) -> None
             line = f"NVRM: Xid (PCI:0000:{gpu:02x}:00): {code}, " + "\U0001f525" * 2000
             report = read_message(line, 1000.0)
             assert isinstance(report, EventReport)
-            tracker.take(
+            tracker.apply(
                 [replace(report, at_unix_seconds=1000 + i / 100) for i in range(600)], 1010.0
             )
-    flood = StoredEventState(state=tracker.keep())
+    flood = StoredEventState(state=tracker.persistable_state())
 
     save_event_state(tmp_path, flood)
 

@@ -37,7 +37,7 @@ def counted(tracker: EventTracker) -> dict[int | None, int]:
 
 def tracker_that_knows_the_gpu() -> EventTracker:
     tracker = EventTracker()
-    tracker.name(ADDRESS, GPU)
+    tracker.map_address(ADDRESS, GPU)
     return tracker
 
 
@@ -53,7 +53,7 @@ def test_fault_reported_by_both_sources_is_counted_once(
     tracker = tracker_that_knows_the_gpu()
 
     for now, report in sorted(received, key=lambda one: one[0]):
-        tracker.take([report], now)
+        tracker.apply([report], now)
 
     codes = [code for _, code, _, _ in faults]
     assert counted(tracker) == {code: codes.count(code) for code in codes}
@@ -66,7 +66,7 @@ def test_faults_from_one_source_are_never_merged(
     tracker = tracker_that_knows_the_gpu()
 
     for at, code, _, _ in sorted(faults):
-        tracker.take([message(KERNEL_LOG, code, at)], at)
+        tracker.apply([message(KERNEL_LOG, code, at)], at)
 
     assert sum(counted(tracker).values()) == len(faults)
 
@@ -81,7 +81,7 @@ def test_report_order_of_one_bus_fault_does_not_matter() -> None:
 
     for order in permutations(reports):
         tracker = tracker_that_knows_the_gpu()
-        tracker.take(order, 101.0)
+        tracker.apply(order, 101.0)
         assert counted(tracker) == {79: 1}, order
         (event,) = tracker.events()
         assert sorted(event.sources) == [DRIVER, KERNEL_LOG]

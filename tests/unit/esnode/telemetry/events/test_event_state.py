@@ -27,15 +27,15 @@ def xid(code: int, at: float, text: str = "", device: str = GPU) -> EventReport:
 def test_lost_gpu_fault_persists_until_reboot() -> None:
     tracker = EventTracker()
 
-    news = tracker.take([xid(79, 100.0)], 100.0)
+    news = tracker.apply([xid(79, 100.0)], 100.0)
 
     (error,) = tracker.faults()
     assert [event.code for event in news] == [79]
     assert (error.gpu, error.is_lost) == (GPU, True)
     assert "reboot" in error.line
-    tracker.take([xid(31, 101.0), xid(119, 102.0)], 102.0)
+    tracker.apply([xid(31, 101.0), xid(119, 102.0)], 102.0)
     assert tracker.faults() == (error,)
-    tracker.settle_all()
+    tracker.clear_faults()
     assert tracker.faults() == ()
 
 
@@ -57,10 +57,10 @@ def test_lost_gpu_fault_persists_until_reboot() -> None:
 )
 def test_fault_clears_when_its_cause_ends(end: EventReport | DriverLoaded) -> None:
     tracker = EventTracker()
-    tracker.take([xid(119, 100.0)], 100.0)
+    tracker.apply([xid(119, 100.0)], 100.0)
     assert len(tracker.faults()) == 1
 
-    tracker.take([end], 110.0)
+    tracker.apply([end], 110.0)
 
     assert tracker.faults() == ()
 
@@ -68,11 +68,11 @@ def test_fault_clears_when_its_cause_ends(end: EventReport | DriverLoaded) -> No
 def test_energy_counter_reset_implies_a_gpu_reset() -> None:
     tracker = EventTracker()
     tracker.read_energy(GPU, 5000.0, 90.0)
-    tracker.take([xid(119, 100.0)], 100.0)
+    tracker.apply([xid(119, 100.0)], 100.0)
 
     tracker.read_energy(GPU, 5100.0, 101.0)
     assert len(tracker.faults()) == 1
-    next_agent = EventTracker(tracker.keep())
+    next_agent = EventTracker(tracker.persistable_state())
     next_agent.read_energy(GPU, 12.0, 200.0)
 
     assert next_agent.faults() == ()
@@ -81,7 +81,7 @@ def test_energy_counter_reset_implies_a_gpu_reset() -> None:
 def test_gpu_reset_before_agent_start_has_no_fault() -> None:
     tracker = EventTracker()
     month_seconds = 30 * 86400.0
-    tracker.take([xid(95, 0.0), xid(95, 0.0, device="GPU-2")], month_seconds)
+    tracker.apply([xid(95, 0.0), xid(95, 0.0, device="GPU-2")], month_seconds)
 
     tracker.read_energy(GPU, 70.0 * 3600, month_seconds)  # an hour's
     tracker.read_energy("GPU-2", 70.0 * month_seconds, month_seconds)
@@ -92,7 +92,7 @@ def test_gpu_reset_before_agent_start_has_no_fault() -> None:
 def test_events_before_boot_are_counted_but_not_faults() -> None:
     tracker = EventTracker()
 
-    tracker.take([xid(79, 100.0), xid(119, 300.0, device="GPU-2")], 400.0, booted_at=200.0)
+    tracker.apply([xid(79, 100.0), xid(119, 300.0, device="GPU-2")], 400.0, booted_at=200.0)
 
     assert [one.events_total for one in tracker.counts()] == [1, 1]
     assert [error.gpu for error in tracker.faults()] == ["GPU-2"]
@@ -105,20 +105,20 @@ def test_repeated_reports_of_a_lost_gpu_count_once() -> None:
     news = [
         event
         for at in range(0, 3000, 30)
-        for event in tracker.take([replace(echo, at_unix_seconds=float(at))], float(at))
+        for event in tracker.apply([replace(echo, at_unix_seconds=float(at))], float(at))
     ]
 
     assert len(news) == 1
     assert [one.events_total for one in tracker.counts()] == [1]
-    tracker.settle_all()
-    assert len(tracker.take([replace(echo, at_unix_seconds=4000.0)], 4000.0)) == 1
+    tracker.clear_faults()
+    assert len(tracker.apply([replace(echo, at_unix_seconds=4000.0)], 4000.0)) == 1
 
 
 def test_a_gpu_that_the_driver_finds_dead_as_it_is_loaded_stays_lost() -> None:
     tracker = EventTracker()
-    tracker.take([xid(119, 50.0, device="GPU-2")], 50.0)
+    tracker.apply([xid(119, 50.0, device="GPU-2")], 50.0)
 
-    tracker.take([xid(79, 100.0), DriverLoaded(at_unix_seconds=100.2)], 100.2)
+    tracker.apply([xid(79, 100.0), DriverLoaded(at_unix_seconds=100.2)], 100.2)
 
     assert [error.gpu for error in tracker.faults()] == [GPU]
 
@@ -126,7 +126,7 @@ def test_a_gpu_that_the_driver_finds_dead_as_it_is_loaded_stays_lost() -> None:
 def test_application_error_is_not_a_gpu_fault() -> None:
     tracker = EventTracker()
 
-    tracker.take([xid(31, 100.0), xid(13, 100.0), xid(94, 100.0)], 100.0)
+    tracker.apply([xid(31, 100.0), xid(13, 100.0), xid(94, 100.0)], 100.0)
 
     assert tracker.faults() == ()
     assert len(tracker.events()) == 3
@@ -134,11 +134,11 @@ def test_application_error_is_not_a_gpu_fault() -> None:
 
 def test_event_by_pci_address_is_attributed_once_the_gpu_is_known() -> None:
     tracker = EventTracker()
-    tracker.take([xid(119, 100.0, device=ADDRESS)], 100.0)
+    tracker.apply([xid(119, 100.0, device=ADDRESS)], 100.0)
     assert tracker.faults()[0].gpu == ADDRESS
 
-    tracker.take([GpuAddressMapping(address=ADDRESS, uuid=GPU)], 100.1)
-    tracker.take([replace(xid(119, 100.2), source=DRIVER)], 100.2)
+    tracker.apply([GpuAddressMapping(address=ADDRESS, uuid=GPU)], 100.1)
+    tracker.apply([replace(xid(119, 100.2), source=DRIVER)], 100.2)
 
     assert [(one.device, one.events_total) for one in tracker.counts()] == [(GPU, 1)]
     assert [(one.device, one.address) for one in tracker.events()] == [(GPU, ADDRESS)]
@@ -148,18 +148,18 @@ def test_event_by_pci_address_is_attributed_once_the_gpu_is_known() -> None:
 def test_repeats_within_a_minute_merge_into_one_event() -> None:
     tracker = EventTracker()
 
-    news = [event for at in range(0, 300, 10) for event in tracker.take([xid(31, at)], at)]
+    news = [event for at in range(0, 300, 10) for event in tracker.apply([xid(31, at)], at)]
 
     assert [event.events_total for event in tracker.events()] == [30]
     assert len(news) == 1
-    assert len(tracker.take([xid(31, 1000.0)], 1000.0)) == 1
+    assert len(tracker.apply([xid(31, 1000.0)], 1000.0)) == 1
 
 
 def test_a_flood_of_invented_devices_is_bounded() -> None:
     tracker = EventTracker()
     flood = [xid(79, i * 0.01, device=f"{i:04x}:00:00") for i in range(2 * SERIES_MAX)]
 
-    tracker.take(flood, 50.0)
+    tracker.apply(flood, 50.0)
 
     assert len(tracker.counts()) == SERIES_MAX
     assert len(tracker.events()) == RETAINED_EVENTS
@@ -170,7 +170,7 @@ def test_quiet_events_are_counted_and_not_listed() -> None:
     tracker = EventTracker()
     clock = EventReport(source=DRIVER, kind="clock", at_unix_seconds=1.0, device=GPU)
 
-    tracker.take([clock] * 50, 1.0)
+    tracker.apply([clock] * 50, 1.0)
 
     assert tracker.events() == ()
     assert [one.events_total for one in event_counts(tracker.counts(), of_gpus=True)] == [50]
@@ -178,13 +178,13 @@ def test_quiet_events_are_counted_and_not_listed() -> None:
 
 def test_event_state_resumes_after_restart() -> None:
     first = EventTracker()
-    first.take(
+    first.apply(
         [replace(xid(79, 100.0), source=DRIVER), GpuAddressMapping(address=ADDRESS, uuid=GPU)],
         100.0,
     )
 
-    second = EventTracker(first.keep())
-    news = second.take([xid(79, 100.1, device=ADDRESS), xid(31, 130.0)], 130.0)
+    second = EventTracker(first.persistable_state())
+    news = second.apply([xid(79, 100.1, device=ADDRESS), xid(31, 130.0)], 130.0)
 
     assert [(one.code, one.events_total) for one in second.counts()] == [(79, 1), (31, 1)]
     assert [(event.id, event.code) for event in news] == [(2, 31)]

@@ -187,7 +187,7 @@ def test_each_vendors_faults_become_events(kind, severity, text):
         assert finding is None
         return
     tracker = EventTracker()
-    (event,) = tracker.take([finding], 1.0)
+    (event,) = tracker.apply([finding], 1.0)
 
     assert (event.kind, event.meaning.severity) == (kind, severity)
     assert kind in (*NODE_EVENT_KINDS, "xid")
@@ -197,6 +197,6 @@ def test_each_vendors_faults_become_events(kind, severity, text):
 
 
 def test_the_lines_of_one_failed_initialization_count_once():
-    (event,) = EventTracker().take([report_of(text) for *_, text in VENDOR_LINES[:2]], 1.0)
+    (event,) = EventTracker().apply([report_of(text) for *_, text in VENDOR_LINES[:2]], 1.0)
 
     assert event.events_total == 1

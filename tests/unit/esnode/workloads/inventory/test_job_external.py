@@ -104,7 +104,7 @@ def test_own_jobs_are_excluded_from_external_workloads():
     assert [(one.owner, one.power_watts) for one in others.now] == [(SLURM, None)]
 
     others.take(snapshot(gpu("GPU-b", 0.0, process(8, None))), [job])
-    assert [one.owner.line for one in others.now] == ["python3 (pid 8)"]
+    assert [one.owner.display_name for one in others.now] == ["python3 (pid 8)"]
 
 
 def test_endpoint_tokens_are_attributed_to_its_declared_owner():

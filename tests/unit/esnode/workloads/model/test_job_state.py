@@ -126,7 +126,7 @@ HISTORIES = [
 def test_compacted_job_table_equals_the_original(records):
     job_table = JobTable(records)
 
-    summed = [decode_record(encode_record(record)) for record in job_table.sum_up(NOW)]
+    summed = [decode_record(encode_record(record)) for record in job_table.snapshot_records(NOW)]
 
     assert list(JobTable(summed)) == list(job_table)
 
@@ -145,7 +145,7 @@ def test_newer_record_is_decoded_ignoring_unknown_fields():
 def test_job_compacted_by_a_newer_version_is_readable():
     """Who goes back to the version before finds the jobs, and not a journal that contradicts."""
     job_table = JobTable([submitted(), starting(), stop_asked()])
-    (summed,) = job_table.sum_up(NOW)
+    (summed,) = job_table.snapshot_records(NOW)
     later = summed.state.replace('"uid"', '"colour":"red","uid"').replace('"by"', '"why":1,"by"')
     later = later.replace('"attempt"', '"shape":"round","attempt"')
 

@@ -63,7 +63,7 @@ def test_any_time_limit_is_refused_or_survives_the_journal():
         except SpecRefused:
             continue
         table = JobTable([records.submitted(spec=spec)])
-        assert JobTable(table.sum_up(NOW)).get(JOB).spec == spec, text
+        assert JobTable(table.snapshot_records(NOW)).get(JOB).spec == spec, text
 
 
 def test_time_limit_is_a_field_on_the_wire_but_not_in_the_journal():

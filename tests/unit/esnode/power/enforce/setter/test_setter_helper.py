@@ -61,7 +61,7 @@ def test_releasing_the_gpus_closes_them_in_the_helper(helper):
     client = HelperClient(helper.path, access)
     client.ask(ReadLimits())
 
-    access.let_go(600.0)
+    access.block(600.0)
     access.close()
 
     assert helper.events.get(timeout=30) == "closed"
