@@ -212,7 +212,10 @@ class WorkloadManager:
 
     def stop_starting(self, reason: str) -> None:
         """Start no job for the rest of the agent's life."""
-        self.deps.gate = PowerGate(reason=self.why_closed or reason)
+        gate = self.deps.gate = PowerGate(reason=self.why_closed or reason)
+        # A runner that is still restoring a checkpoint checks its gate just before the start.
+        for runner in self.runners.values():
+            runner.set_gate(gate)
 
     async def shut_down(self) -> None:
         """Requeue the running jobs for a shutdown, and wait a bounded time until they have saved.

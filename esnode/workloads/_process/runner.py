@@ -176,6 +176,10 @@ class JobRunner:
         """Return whether the node is known to have rebooted since the attempt began."""
         return self._deps.read_boot_id() not in ("", self.job.boot_id)
 
+    def set_gate(self, gate: WorkloadGate) -> None:
+        """Replace the gate that must be open for the attempt to start."""
+        self._deps.gate = gate
+
     def note_shutdown(self, monotonic_seconds: float) -> None:
         """Stop the job for a shutdown, even if `shutdown_records` cannot be persisted."""
         if self.job.is_live and not self.is_of_earlier_boot:

@@ -17,9 +17,11 @@ from esnode.migration._transfer.outbound_manager import OutboundManager
 from esnode.power.gate import PowerGate
 from esnode.workloads import manager
 from esnode.workloads._inventory.metering import JobMeter
+from esnode.workloads._model.job import Phase
 from esnode.workloads._model.journal import JobJournal
 from esnode.workloads._model.records import StopPurpose, StopRequested
-from esnode.workloads._placement.decisions import SchedulingResult
+from esnode.workloads._placement.decisions import ScheduledStart, SchedulingResult
+from esnode.workloads._process.adapters import JobAllocation
 from esnode.workloads.dependencies import WorkloadDependencies
 from esnode.workloads.manager import WorkloadManager
 from tests.support.builders.job_records import JOB, NOW, starting, submitted
@@ -123,3 +125,27 @@ async def test_failed_migration_task_resumes_from_the_journal(
     first, second = begun
     assert first.reserved.is_set()
     assert (second.departure.plan.to, mover.migrations) == (OTHER, {JOB: second})
+
+
+async def test_job_that_is_still_being_restored_does_not_start_once_the_agent_stops(tmp_path):
+    restoring, restored = trio.Event(), trio.Event()
+    starts = []
+
+    async def lay_out(job):
+        restoring.set()
+        await restored.wait()
+
+    def decide(*_):
+        return SchedulingResult(starts=tuple(starts))
+
+    async with working(tmp_path, SimpleNamespace(decide=decide)) as work:
+        work.deps.lay_out = lay_out
+        starts.append(ScheduledStart(job=JOB, given=JobAllocation(boot_id="b1", gpus=())))
+        await restoring.wait()
+
+        work.stop_starting("the agent is stopping")
+        restored.set()
+
+        await until(lambda: work.deps.adapter.starts or JOB not in work.runners)
+        assert work.deps.adapter.starts == []
+        assert work.find(JOB).phase is Phase.QUEUED
