@@ -1,5 +1,6 @@
 """Phases that are stated, changed and removed. `operations` describes how to write an operation."""
 
+import re
 from contextlib import suppress
 from math import inf
 
@@ -105,7 +106,12 @@ def why_wiring_is_not_applied(life: Cluster) -> str:
     """Try to finish the last wiring, unless a node needs another step of an operator first."""
     if life.destroyed or not life.circuits or not all(map(life.has_slot, life.servers.values())):
         return ""
-    why = _why_refused(life, life.wiring_keys)
+    # A listed name can have joined another rack since. The refusal asks to remove it from the file.
+    keys = life.wiring_keys
+    for server in life.servers.values():
+        if server.rack != _RACK:
+            keys = re.sub(rf"'{server.name}'(, )?", "", keys)
+    why = _why_refused(life, keys)
     return "" if "at the lowest limits" in why or "cannot hold" in why else why
 
 

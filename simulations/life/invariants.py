@@ -286,7 +286,10 @@ class Invariants:
         draws.append((now, sum(chassis_power_watts(server.hardware.machine) for server in servers)))
         informed = self._informed_seconds(rack)
         allowed = max(budget.watts for budget in self._expected.budgets_since(rack, informed))
-        limits = (limit.watts for limit in self._limits(rack) if allowed < inf)
+        # `power join` admits a node, with a warning, even if the floors then exceed a limit.
+        config = self._cluster.config(rack)
+        floors_watts = config.layout.charged_watts if config else 0
+        limits = (max(limit.watts, floors_watts) for limit in self._limits(rack) if allowed < inf)
         allowed = min(allowed, *limits, inf)
         is_governed = all(map(self._is_capped, servers)) and now - informed < SPREAD_SECONDS + 1
         state = allowed if is_governed else None
