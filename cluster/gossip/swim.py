@@ -22,7 +22,7 @@ the same member records, in any order of delivery.
    then failed (`suspicions`), unless it signs a higher version (`refutation`).
 4. Node states go directly to rack peers (`states`).
 5. A node that was paused or is overloaded has not read its acks. It therefore suspects no member
-   until it has caught up.
+   for `suppression_seconds` after each such stall.
 
 Certificates are outside this package: the caller fetches and validates them, and then calls
 `Swim.trust`.
@@ -77,7 +77,7 @@ class Swim:
     """The gossip state machine of one node.
 
     The caller feeds it network input with `receive`, and calls `advance` when `deadline` is due.
-    This class only connects its components and runs their timers:
+    This class paces gossip, reacts to pauses of the process, and connects these components:
 
     - `LocalMember` signs. `MemberList` holds the other members and their status.
     - `StateMerger` authenticates statements and applies them. `GossipHandlers` answers all
@@ -88,7 +88,7 @@ class Swim:
     - `StateExchange`, `HighWaterMarkWriter` and `GracefulLeave` each run one periodic task.
     - `GossipQueries` builds read-only views.
 
-    All of them queue their effects in one `Outbox`. Each method that returns effects ends in
+    All of them queue their effects in one `Outbox`. A method that has queued effects ends in
     `_finish`, which takes the follow-up steps and empties that queue.
     """
 
@@ -174,7 +174,7 @@ class Swim:
         return self._finish(now)
 
     def deadline(self) -> float | None:
-        """Return when `advance` is next due; None before starting and after leaving."""
+        """Return when `advance` is next due; None if nothing is, as after leaving."""
         return None if self._due_seconds == math.inf else self._due_seconds
 
     def _next_due(self) -> float:
@@ -202,7 +202,7 @@ class Swim:
         return self._merger.records.digest
 
     def set_log_digest(self, digest: int) -> None:
-        """Announce the digest of the operator records, and sync with peers that have another."""
+        """Set the operator records' digest. Later pings carry it, and a mismatch starts a sync."""
         self._merger.records.log_digest.update(digest)
 
     def view(self, now: float) -> GossipView:
@@ -231,6 +231,7 @@ class Swim:
         for identity in identities:
             if not self._merger.is_excluded(identity.node_id):
                 self._merger.trust(identity, now, are_news=are_news)
+        # Statements that were stored or synced have no datagram's address to answer to.
         self._merger.merge_statements(words, source or Address(""), now, are_news=are_news)
         if was_alone and self._members.live_count:
             # This node has just joined, perhaps with many others, so peers may be slow to answer.
@@ -367,6 +368,7 @@ class Swim:
             if envelope is DropReason.UNKNOWN:
                 self.reconnector.request_certificates(claimed_sender(data), source, now)
             elif envelope is DropReason.REPLAYED:
+                # The sender may have restarted without its last incarnation number.
                 self._handlers.answer_stale_incarnation(data, source, now)
             return
         try:
@@ -392,7 +394,7 @@ class Swim:
             self._states.advance(now)
         if now >= self._high_water_marks.due_seconds:
             self._high_water_marks.advance(now)
-            self._merger.forget(now)
+            self._merger.forget(now)  # reaps removed members
         if self._outbox.broadcasts and now >= self._next_gossip_seconds:
             self._gossip(now)
         if now >= self._graceful_leave.due_seconds:

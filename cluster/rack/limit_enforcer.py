@@ -20,7 +20,8 @@ The timeline of a limit:
 3. At the end, a node *announces* the higher level first, and *enforces* it later. If its clock is
    ahead, its peers therefore cover for it in time.
 
-A limit on the mean leaves the shares alone. It takes the place of a continuous budget.
+A limit on the mean leaves the shares alone. It takes the place of a continuous budget. But while a
+limit on the caps is in effect too, every limit bounds the caps.
 """
 
 from collections import deque
@@ -46,6 +47,7 @@ _SKEW_SECONDS = 1.5
 _COVER_STEPS = 200
 """Coverage is rounded to this many steps, so that it does not follow every transfer."""
 _MISSING_SAMPLES = 5
+"""Rounds of reports in the median that separates a brief gap from shares that stay missing."""
 
 
 class LimitCompliance(NamedTuple):
@@ -95,13 +97,16 @@ class LimitEnforcer:
         self.announced_watts: int | None = None
         """The level that this node is going to enforce; None if no limit applies."""
         self.mean_watts: int | None = None
-        """The rack's lowest limit on the mean draw, floors included; None if none applies."""
+        """The rack's lowest limit on the mean draw, floors included.
+
+        None if there is none, or if it bounds the caps instead.
+        """
         self.compliance: LimitCompliance | None = None
         """None unless a limit is in force, about to be, or has just ended."""
         self.is_fallback = False
         """Whether the lowest limit is, or last was, the fallback for a lost feed."""
         self.is_covering = False
-        """Whether the level already compensates for every node on an older budget."""
+        """Whether the grace period is over, so that the level covers as far as the shares allow."""
 
     @property
     def enforced_watts(self) -> int | None:
@@ -191,6 +196,8 @@ class LimitEnforcer:
         confirmed = {node for node in rows if node_levels[node] <= required_level}
         shares = holdings(rows, own.node_id, state.last_in)
         # The holder of shares in transit is unknown, so they count at the highest reported level.
+        # They are recognized only once all reporting nodes have confirmed. Until then, they count
+        # as unreported, at the worst level of the silent nodes.
         highest_node = max(rows, key=node_levels.__getitem__)
         shares[highest_node] += self._moving_shares(rows, confirmed, shares)
 
@@ -233,6 +240,7 @@ class LimitEnforcer:
     ) -> tuple[dict[NodeId, AccountReport], dict[NodeId, int], int]:
         """Return the usable reports, the live nodes' levels, and the worst level of all others."""
         rows = {own.node_id: own}
+        # A report's version carries the level that its node has announced.
         live_levels = {own.node_id: own.version.watts}
         worst_level = required_level
         for node_id in state.members:

@@ -3,6 +3,9 @@
 Collectors run in their own loops. Each second, a tick derives a snapshot, passes it to the
 controllers and publishes it. Controllers act in their own loops, so lowering a cap never waits for
 a tick. All of these tasks share one nursery. `_assembly` builds what this module runs.
+
+Invariant: controllers start only once this process has locked the state directory, so two agents
+never act for one node. Without that directory, telemetry still runs and power control fails closed.
 """
 
 import contextlib
@@ -49,7 +52,7 @@ TICK_SECONDS = 1.0
 FIRST_TICK_SECONDS = 0.15
 """Time for healthy collectors to return their first reading."""
 STOP_SECONDS = 1.5
-"""The deadline for a graceful shutdown."""
+"""The deadline for all tasks to end, once shares are returned and peers and jobs are informed."""
 GRACE_SECONDS = 0.2
 """Time for responses in progress to finish during shutdown."""
 
@@ -129,7 +132,7 @@ class Node:
         self.insights = components.insights
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
-        """Serve until stopped; reports started once the sockets are bound.
+        """Serve until stopped; reports started once the agent answers requests.
 
         Raises:
             ListenError: the listen address cannot be bound.
@@ -194,19 +197,26 @@ class Node:
     # Details of the start
 
     async def _start_observing(self, nursery: trio.Nursery) -> None:
-        """Start the tasks that also run without a state directory."""
+        """Start the tasks that also run without a state directory.
+
+        An *advisory* task is restarted if it fails; the failure of any other ends the agent.
+        """
         nursery.start_soon(self._collection_loop.run)
         meters = Controller(run=self._meters.run, is_advisory=True)
         await self._supervisor.start(nursery, "meters", meters)
         gate_reports = Controller(run=self._components.gate_reporter.run, is_advisory=True)
         await self._supervisor.start(nursery, "gate_reports", gate_reports)
         nursery.start_soon(self._tick_forever)
+        # If the directory becomes usable only later, events are not persisted until a restart.
         nursery.start_soon(self.events.run, self._state is not None)
 
     async def _start_serving_and_controlling(
         self, nursery: trio.Nursery, server: Server, sockets: list[socket.socket]
     ) -> None:
-        """Open the control socket, then HTTP, and then start the controllers."""
+        """Open the control socket, then HTTP, and then start the controllers.
+
+        Control requests wait for `ready`. Without a state directory, only HTTP starts now.
+        """
         # The kill switch's signal would end the process until the executor handles it.
         for number in system.signals("SIGUSR2"):
             signal.signal(number, signal.SIG_IGN)
@@ -348,7 +358,10 @@ class Node:
     async def _watch_signals(
         self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED
     ) -> None:
-        """SIGHUP reloads. SIGUSR1 announces the machine's shutdown. The others stop the agent."""
+        """SIGHUP reloads. SIGUSR1 announces the machine's shutdown, for which jobs are requeued.
+
+        The others stop only the agent, unless systemd says that the machine is stopping.
+        """
         numbers = system.signals("SIGTERM", "SIGINT", "SIGHUP", "SIGBREAK", "SIGUSR1")
         with trio.open_signal_receiver(*numbers) as received:
             task_status.started()

@@ -8,6 +8,8 @@ remembers the highest incarnation that it has seen.
 Terms:
 
 - An *incarnation* is one run of the agent. Its number is persisted in the ledger.
+- An *epoch* is a period with fixed members. To close it, each member *freezes* its account and
+  signs a *closing statement*; the *switch* then opens the next epoch.
 - A *check* queries all members, and waits for their responses. Meanwhile the node transfers no
   shares, signs no closing statement and raises no cap (`Ledger` and its caller see to that).
 - A peer *confirms* the ledger by responding with nothing that the ledger lacks.
@@ -16,22 +18,23 @@ Terms:
 - A *hold* and a *quarantine* both lower the cap to the floor. A hold is in memory and can end. A
   quarantine is persisted and permanent.
 
-Invariant: the node spends no shares while a peer that has not confirmed the ledger disputes it, and
-no single peer can destroy the ledger. This is not a proof against rollbacks, because the only peer
-with the evidence may be unreachable.
+Invariant: the node spends no shares while a peer disputes a part of the ledger that this
+incarnation cannot vouch for, and no single peer can destroy the ledger. This is not a proof against
+rollbacks, because the only peer with the evidence may be unreachable.
 
 1. A restarted node runs a check. Its timeout starts at the first contact with a peer, so an
    isolated node, which cannot learn of a rollback, keeps its enforced cap. Members that appear
    after the check are queried then.
 2. A peer reports only on its own ledger, under its own signature. One claim from a peer that has
    not confirmed puts the account on hold, because the lost transfers may all have gone to that peer
-   and be in use there. The hold ends when the peer retracts the claim or is retired, so a faulty
-   peer does no lasting harm.
+   and be in use there. The hold ends when the peer retracts the claim or is retired, or with the
+   epoch, so a faulty peer does no lasting harm.
 3. A peer that confirms and later makes a claim contradicts itself, because this process remembers
-   every transfer since. That peer is reported and excluded from transfers, and no cap falls. Only
-   if gossip finds that memory and disk were rolled back together does `restart` discard the
-   confirmations, so that rule 2 applies again.
+   every transfer since. That peer is reported and excluded from transfers, and no cap falls. The
+   same holds for any claim in an epoch whose whole history this process has seen.
 4. Claims from two peers under rule 2 quarantine the ledger.
+5. A switch discards all confirmations and exclusions. So does `restart`, when gossip finds that
+   memory and disk were rolled back together; rule 2 then applies again.
 """
 
 from collections.abc import Callable, Iterable, Mapping
@@ -250,7 +253,9 @@ class RollbackDetector:
                 peer, f"this node's consent to epoch {number} (not recorded locally)"
             )
         elif response.epoch != state.epoch or account.is_frozen_or_switching:
-            self._confirmed[peer] = None  # sequences of different epochs are not comparable
+            # The sequences may belong to different epochs, so they cannot be compared. For the same
+            # reason, this response does not retract an earlier claim.
+            self._confirmed[peer] = None
         elif response.sequence <= account.pending_state.out_sequences.get(peer, 0):
             # The peer has credited no transfer that this ledger lacks. That also retracts its
             # claim.

@@ -3,14 +3,15 @@
 `ThermalMonitor` decides what each GPU needs. This module carries those decisions out, in four
 escalating steps, each of which is a *rule* of the guardrails:
 
-1. `NO_NEW_WORK`: exclude the GPU from scheduling.
+1. `NO_NEW_WORK`: the monitor excludes the GPU from scheduling; this module only audits that.
 2. `LESS_POWER`: lower its power limit. The *ceiling* is the limit that the policy asks for.
 3. `DRAIN`: ask its jobs to checkpoint.
 4. `STOP`: stop and requeue the jobs that are preemptible and restartable.
 
 Each step is *proposed* to the executor, which checks the guardrails, writes the audit log and
-issues a *ticket*. The ticket is closed with the step's result. The first three steps are authorized
-once per overheating *episode*; further changes of the power limit need no new ticket.
+issues a *ticket*. The ticket is closed with the step's result. Each of the first three steps is
+authorized once for as long as the GPU needs it, at most for one overheating *episode*. Further
+changes of the power limit need no new ticket.
 
 Invariants:
 
@@ -155,6 +156,7 @@ class CoolingController:
                 for decision in self._monitor.decisions:
                     await self._apply_decision(decision)
                 # Persist first, or after a restart the reduction would look like an external write.
+                # A failure does not hold these limits back: their originals are on disk already.
                 await self._persist()
                 for gpu, outcome in await self.limits.write():
                     await self._executor.audit_event(
@@ -277,7 +279,10 @@ class CoolingController:
     async def _apply_power_limit(
         self, decision: ThermalDecision, episode: _Episode, evidence: tuple[Evidence, ...]
     ) -> None:
-        """Move the GPU's limit to the ceiling, or start limiting the GPU if that is authorized."""
+        """Move the GPU's limit to the ceiling, or start limiting the GPU if that is authorized.
+
+        The monitor learns which thermal limit applies in the end; None means none.
+        """
         gpu = decision.gpu
         target_watts = decision.ceiling_watts
         if self._is_frozen and self.limits.freeze(gpu):
@@ -304,6 +309,7 @@ class CoolingController:
             ),
             jobs=tuple(map(self._hot_job, self._jobs_on(gpu))),
         )
+        # While the controller is frozen, the guardrails refuse this first reduction.
         if not await self._run_if_authorized(
             episode, proposal, partial(self._start_limiting, decision, before_watts)
         ):
@@ -433,6 +439,7 @@ class CoolingController:
         async with trio.open_nursery() as nursery:
             for job in jobs:
                 nursery.start_soon(checkpoint, job)
+        # `DONE` means that every job was asked. The summary says which jobs saved.
         summary = "; ".join(f"{name} {outcome}" for name, outcome in sorted(outcomes.items()))
         await self._executor.record_result(
             ticket, ActionResult.DONE, read_back=summary, has_effect=None
@@ -510,7 +517,7 @@ class CoolingController:
 
         A changed level, limit or flap count is written at once. The timers change in every cycle,
         so they alone cause a write only every `PERSIST_SECONDS`. `is_urgent` writes an unchanged
-        state too.
+        state too, unless no GPU has ever been hot.
         """
         if self._is_file_newer:
             return False
