@@ -32,9 +32,6 @@ FIELDS: dict[str, dict[str, dict[str, str]]] = {
     "cluster.gossip.suspicion_timer": {
         "Suspicion": {"gave_up": "declared_failed"},
     },
-    "cluster.gossip.view": {
-        "MemberView": {"heard_age_seconds": "contact_age_seconds"},
-    },
     "cluster.identity.admission": {
         "SignedAdmission": {"beside": "proof"},
     },

@@ -3,6 +3,7 @@
 from collections.abc import Iterable, Mapping
 from dataclasses import field
 
+from cluster._compat import FieldAlias
 from cluster.base.fields import DecodeError
 from cluster.base.ids import NodeId, NodeName, RackId
 from cluster.base.structs import base_dataclass, dataclass
@@ -29,7 +30,7 @@ class MemberView:
     version: Version
     status: MemberStatus
     status_age_seconds: float
-    contact_age_seconds: float | None
+    heard_age_seconds: float | None
     """Time since the last ack or new state; None if there was none."""
     accusers: tuple[NodeId, ...]
     flaps_ratio: float
@@ -39,6 +40,10 @@ class MemberView:
     state: bytes | None = field(repr=False)
     state_age_seconds: float | None
     state_version: Version
+
+    # Every view builds one instance per member. A row in the alias tables would translate the
+    # keywords of each, which makes a gossip simulation measurably slower.
+    contact_age_seconds = FieldAlias[float | None]("heard_age_seconds")
 
     @property
     def is_live(self) -> bool:
@@ -118,7 +123,7 @@ def view_member(member: Member, settings: GossipSettings, now: float) -> MemberV
         version=member.version,
         status=member.reported_status(now, settings),
         status_age_seconds=now - member.changed_seconds,
-        contact_age_seconds=_age(member.last_contact_seconds, now),
+        heard_age_seconds=_age(member.last_contact_seconds, now),
         accusers=() if suspicion is None else tuple(suspicion.accusers),
         flaps_ratio=member.flaps.score(now, settings.flap_half_life_seconds),
         is_quarantined=member.is_quarantined,

@@ -484,7 +484,4 @@ PARAMETERS: dict[str, dict[str, dict[str, str]]] = {
     "esnode.workloads.document": {
         "describe_jobs": {"trouble": "error"},
     },
-    "esnode.workloads.supervisor.spawn": {
-        "exec_job": {"told": "error_fd"},
-    },
 }

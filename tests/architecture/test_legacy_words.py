@@ -31,6 +31,9 @@ EXCEPTIONS = {
     "currencies": r"schemas|tests/unit/esnode/cli",
     "last_heard_seconds": "",
     "trouble": r"sdk/documents",
+    # A row in the alias tables would cost too much time or memory; the code says why.
+    "heard_age_seconds": r"gossip/view|cluster_known",
+    "told": r"supervisor/spawn",
     # Hypothesis reads the released signatures.
     "book|currency|giver": r"test_ledger_bytes_properties",
     # Test helpers that the unedited tests in tests/compat call.

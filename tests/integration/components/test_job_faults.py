@@ -138,7 +138,7 @@ async def test_job_that_is_still_being_restored_does_not_start_once_the_agent_st
     def decide(*_):
         return SchedulingResult(starts=tuple(starts))
 
-    async with working(tmp_path, SimpleNamespace(decide=decide)) as work:
+    async with working(tmp_path, SimpleNamespace(decide=decide, freed=lambda *_: None)) as work:
         work.deps.lay_out = lay_out
         starts.append(ScheduledStart(job=JOB, given=JobAllocation(boot_id="b1", gpus=())))
         await restoring.wait()

@@ -39,7 +39,7 @@ def member(
         version=Version(epoch=2, sequence=1),
         status=status,
         status_age_seconds=4.0,
-        contact_age_seconds=0.25,
+        heard_age_seconds=0.25,
         accusers=(OWN.node_id,) if status is MemberStatus.SUSPECT else (),
         flaps_ratio=0.0,
         is_quarantined=False,

@@ -1,0 +1,1 @@
+"""The run-time implementation of `cluster.base.structs`."""
