@@ -64,6 +64,8 @@ def _exemptions(life: Cluster, rack: str) -> Iterator[str]:
     for domain in _domains_above(life, rack):
         if not all(life.has_slot(server, domain) for server in life.rack(rack)):
             yield "a node is parked until its row admits it, or the row counts its rack as fixed"
+        elif _has_load_without_slot(life, domain):
+            yield "a node of another rack draws from the row without a slot, and needs room"
         elif any(map(expected.frozen.__contains__, life.racks_under(domain))):
             yield "a freeze of one rack stops its trading with the row"
         else:
@@ -78,6 +80,15 @@ def _exemptions(life: Cluster, rack: str) -> Iterator[str]:
         yield "the throttle after a real overload is released slowly"
     if any(_has_other_claim(server) for server in live):
         yield "heat, a policy, a job or a calibration limits a GPU"
+
+
+def _has_load_without_slot(life: Cluster, domain: str) -> bool:
+    """Whether a node has no slot even in its own rack, so that no floor covers its draw."""
+    return any(
+        server.is_powered and not life.has_slot(server)
+        for rack in life.racks_under(domain)
+        for server in life.rack(rack)
+    )
 
 
 def _is_regulated_alone(life: Cluster, rack: str, config: DomainConfig, live: list[Server]) -> bool:
