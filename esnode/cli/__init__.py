@@ -68,6 +68,7 @@ COMMANDS = {
     "version": "esnode.cli:version",
     "help": "esnode.cli.shared.groups:help_command",
 }
+"""The location of each command, as ``module:attribute``."""
 
 SUMMARIES = {
     "agent": "Run the agent in the foreground.",
@@ -116,6 +117,7 @@ SUMMARIES = {
     "version": "Print the version.",
     "help": "Show the help of a command.",
 }
+"""The one-line help of each command, so that listing the commands imports none of them."""
 
 _TASKS = {
     "Try a cluster on simulated GPUs.": ("demo",),
@@ -173,11 +175,13 @@ _REPLACED = {
     "enable-metric-set": "esnode config set enable_NAME=true",
     "disable-metric-set": "esnode config set enable_NAME=false",
 }
+"""Older commands that still work, each with the command to use instead."""
 
 HINTS = {
     "reload": "send SIGHUP to the agent to reload its configuration",
     "ls": "use `esnode nodes`, `esnode gpus` or `esnode jobs`",
 }
+"""Advice for names that users may try, but that are not commands."""
 
 GUIDE = """\
 esnode {version}: telemetry, power budgets and job scheduling for GPU nodes.

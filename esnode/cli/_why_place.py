@@ -73,7 +73,10 @@ def explain_place(ctx: click.Context, endpoint: AgentEndpoint, text: str) -> Pla
 def _explain_node(
     ctx: click.Context, endpoint: AgentEndpoint, namesakes: Sequence[Mapping[str, Any]]
 ) -> list[str]:
-    """Return what `esnode power explain` says, or the state of a node that cannot be asked."""
+    """Return what `esnode power explain` says, or the state of a node that cannot be asked.
+
+    `namesakes` are all nodes with one name; a reimaged machine has several.
+    """
     name = namesakes[0]["name"]
     if not any(node["state"] in _LIVE_STATES for node in namesakes):
         return [f"The state of {name} is {namesakes[0]['state']}; see `esnode nodes {name}`."]
@@ -98,6 +101,10 @@ def _kinds(node: Mapping[str, Any]) -> set[str]:
 
 
 def _advice(endpoint: AgentEndpoint, node: Mapping[str, Any], *, with_holders: bool) -> str:
+    """Say how a capped node could get more power; empty if its power cannot be read.
+
+    `with_holders` also says where the budget's watts are now.
+    """
     path = "/v1/power" if node["is_asked"] else f"/v1/control/nodes/{node['id']}?path=/v1/power"
     try:
         power = request_document(endpoint, path, schema="esnode.power/")

@@ -1,4 +1,9 @@
-"""Approves, removes and revokes nodes and certificates."""
+"""Approves, removes and revokes nodes and certificates.
+
+Each function validates one `esnode cluster` command against the cluster status, and returns a plan
+that signs a single record for the operator log. *Removing* a node ends its membership, *revoking*
+it invalidates its key, and *forgetting* it frees its name for a reimaged machine.
+"""
 
 from dataclasses import dataclass
 from typing import Any
@@ -111,6 +116,7 @@ def _reserved_power(session: Session, node: dict[str, Any]) -> tuple[str, ...]:
 
 
 def _find_old_node(status: dict[str, Any], name: str, old_id: str | None) -> dict[str, Any]:
+    """Return the node that should lose a name: the one with `old_id`, or the only dead one."""
     candidates = named_nodes(status, name)
     if not candidates:
         raise InvalidRequest(f"no node is called {name}; `esnode nodes` lists them")

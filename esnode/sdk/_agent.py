@@ -142,7 +142,9 @@ class Agent:
 
     @property
     def _socket(self) -> AgentEndpoint | None:
-        """The endpoint, if it can relay requests to other nodes."""
+        """The endpoint if it reaches the control socket, which can relay to other nodes;
+        else None.
+        """
         return self.endpoint if self.endpoint.socket_path or self.endpoint.relay else None
 
     @translated()

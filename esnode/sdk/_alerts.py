@@ -1,4 +1,13 @@
-"""Turns the cluster status into one list of alerts, each with a next step."""
+"""Turns the cluster status into one list of alerts, each with a next step.
+
+`esnode cluster alerts`, `esnode why` and the library all use this list. It merges two sources:
+
+- *warnings*, which the queried agent derives for the cluster, a rack or a node;
+- *conditions*, which each node raises about itself and spreads by gossip.
+
+A gossip message is small, so it may omit conditions or replace a message with a generic summary.
+Such a node's entry is *abridged*, and its full list is read from the node itself.
+"""
 
 from collections.abc import Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -31,7 +40,7 @@ _RACK_KINDS = (
 )
 """Every node of a rack reports these."""
 _COVERED_KINDS = (_K.RACK_OVER_BUDGET, _K.CLUSTER_FAULT, _K.FROZEN)
-"""A cluster warning says the same."""
+"""Conditions that are skipped, because a cluster warning already reports the same problem."""
 ROUTINE_KINDS = (_K.POWER_CAPPED, _K.POWER_SHORTAGE)
 """Listed without their figures, so that many nodes share one line."""
 
@@ -128,7 +137,7 @@ _NEXT_STEPS = {
         ("disk-busy", "disk-latency", "network-drops", "tcp-retransmissions", "swap"), _STATUS
     ),
 }
-"""By code. The other alerts either need no action or have the remedy in their message."""
+"""The advice for each alert code. Other alerts need no action, or have it in their message."""
 _STANDALONE_STEPS = {
     "gpu-fault": "Stop the jobs on that GPU. `esnode status` on the node names the remedy.",
     "driver-mismatch": "Stop the node's jobs, then reboot it. Until then keep its agent running: "
@@ -188,6 +197,7 @@ def _read_conditions(socket: AgentEndpoint, node: MemberStatus) -> None:
 
 def list_alerts(status: ClusterStatus) -> list[Alert]:
     """Return the cluster's warnings and its nodes' conditions: worst first, racks before nodes."""
+    # Warnings that merely repeat a node's condition are dropped below, in favour of the condition.
     from_conditions = {warning_code_of(kind) for kind in KIND_TRAITS if kind not in _COVERED_KINDS}
     racks = {node["name"]: node["rack"] for node in status["nodes"]}
     now = datetime.fromisoformat(status["generated_at"]).timestamp()

@@ -5,6 +5,20 @@ A *bound* holds a domain's racks below its budget: a freeze, a temporary limit, 
 
 1. No plan lifts a bound as a side effect.
 2. Every bound can still hold the floors afterwards.
+
+Every plan that removes a domain, takes racks out of one or enlarges its floors describes itself as
+a `Planned`, and passes that to `compare_bounds`.
+
+Terms:
+
+- A power *domain* is anything with a power budget: a rack, row, feed, phase or bank.
+- A *floor* is the power that a budget always reserves for a node: its lowest cap.
+- A *freeze* fixes a rack's GPU limits, and stops power trading and automatic actions.
+- A *cut* is a budget that an operator has lowered by hand, and that automation must not raise
+  again.
+- A *fallback* is a lower budget that applies while a power feed is not known to work.
+- A *divided* domain is too large for its nodes to trade power directly. Its bound holds because the
+  budgets of its *parts* total no more than its own.
 """
 
 from collections.abc import Collection, Iterator, Sequence
@@ -58,7 +72,7 @@ class Bound(NamedTuple):
     kind: Kind
     name: str
     watts: int | None
-    """None if the budget's own check covers the floors."""
+    """The bound's limit. None for a freeze or a cut, which need no check against the floors."""
     refusal: str
     """Why the plan must not lift it, with the remedy."""
     advice: str = ""
@@ -73,12 +87,13 @@ class Planned:
     action: str = ""
     """Describes a step that lifts bounds, such as "removing row:a"."""
     lifts: Collection[Kind] = ()
-    """All kinds if racks leave the domain."""
+    """The kinds of bound that the plan would end: all kinds if racks leave the domain."""
     may_lift: Collection[Kind] = ()
     """The kinds that the operator has asked to lift. They get a warning."""
     layout: Layout | None = None
+    """The slots that the domain will have; None keeps the present ones."""
     fallback: Fallback | None = None
-    """None keeps the present layout or fallback."""
+    """The fallback that the domain will have; None keeps the present one."""
     is_connected: bool = False
     """The new load draws power already, so refusing to count it would help no bound."""
     cuts: Collection[Kind] = ()
@@ -154,7 +169,11 @@ def compare_bounds(session: Session, context: PowerContext, planned: Planned) ->
 
 
 def _is_in_force(session: Session, context: PowerContext, planned: Planned, bound: Bound) -> bool:
-    """Only a fallback can be dormant. If no member answers, it counts as in force."""
+    """Whether a bound restricts the domain now.
+
+    A fallback does so only while a feed is lost, so the members are asked. If no member answers,
+    the fallback counts as in force.
+    """
     if bound.kind is not Kind.FALLBACK or bound.kind in planned.cuts:
         return True
     if planned.domain_id not in context.domain_configs:
@@ -185,7 +204,11 @@ def is_majority(nodes: Sequence[NodeId], absent: Collection[NodeId]) -> bool:
 
 
 def minority_refusals(context: PowerContext) -> dict[PowerDomainId, str]:
-    """Return why parts cannot be raised: a partition's other side could assign the same watts."""
+    """Return, by part of a divided domain, why that part's budget must not be raised now.
+
+    If this node reaches only a minority of the domain's nodes, the network may be partitioned, and
+    an operator on the other side could assign the same watts to another part.
+    """
     divided = context.divided_domains
     configs = context.domain_configs
     reporting = {node.node_id for node in context.machines if node.is_reporting}

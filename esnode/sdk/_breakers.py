@@ -1,4 +1,15 @@
-"""Adds a rack's wiring to the plans that set or remove its budget."""
+"""Adds a rack's wiring to the plans that set or remove its budget.
+
+Setting a budget can also record the rack's breaker. Removing a budget must also remove the budgets
+of the rack's circuits.
+
+Terms:
+
+- A *circuit* is a phase or bank inside a rack, with a budget of its own. The rack's signed *wiring*
+  lists its breaker, its circuits and the loads on each.
+- With a *peak*, the caps may total more than the budget, which then bounds each minute's mean draw.
+- A *parked* node is held at its lowest power limits, and starts no new work.
+"""
 
 from dataclasses import dataclass
 
@@ -53,6 +64,7 @@ class BreakerPlan(Plan):
     """Records a rack's breaker, so that agents can check later budgets against it."""
 
     record: WiringStep | None = None
+    """The step that signs the new wiring; None if the wiring does not change."""
 
     def _execute(self, run: Run) -> bool:
         apply_steps(run, [self.record] if self.record else [])
@@ -62,7 +74,10 @@ class BreakerPlan(Plan):
 def plan_breaker(
     budget: FirstBudgetPlan | BudgetChangePlan, breaker: Breaker | None, *, is_spread: bool
 ) -> BreakerPlan:
-    """Plan what `power budget set` adds to a budget: the stated breaker, and the warnings."""
+    """Plan what `power budget set` adds to a budget: the stated breaker, and the warnings.
+
+    `is_spread` states that each node draws evenly from all three phases.
+    """
     domain, setting = planned_setting(budget)
     if not is_rack_domain(domain.domain_id):
         if is_spread:

@@ -1,4 +1,25 @@
-"""Creates, changes and removes power budgets."""
+"""Creates, changes and removes power budgets.
+
+Each `plan_*` function validates a request against a snapshot of the cluster (`PowerContext`), and
+returns a plan. Applying the plan signs records for the operator log, and waits until the nodes
+report that they enforce the budget. A plan's `effect` holds the record to sign and the figures for
+its preview. The first budget record of a domain is called its *genesis*.
+
+Terms:
+
+- A power *domain* is anything with a power budget: a rack, row, feed, phase or bank.
+- A *slot* is a place in a budget, for one node or for a *static load* that is not capped, such as a
+  switch.
+- A *floor* is the power that a budget always reserves for a node: its lowest cap.
+- With a *peak*, the caps may total more than the budget, which then bounds each minute's mean draw.
+- A *cut* is a budget that an operator has lowered by hand, and that automation must not raise
+  again.
+- A *divided* domain is too large for its nodes to trade power directly. Its bound holds because the
+  budgets of its *parts* total no more than its own.
+- In *shadow mode* (`power_control = "observe"`), a node computes but writes no power limits.
+- Power documents list the power domains (racks, rows, feeds ...) under the legacy key `currencies`,
+  and a domain's ID under `currency`.
+"""
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
@@ -137,7 +158,7 @@ def plan_budget(
     if watts == WATTS_MAX:
         raise InvalidRequest(f"{WATTS_MAX:,} W means no budget; use `esnode power budget remove`")
     context = fetch_context(session)
-    rack = _ledger_name(context, rack)
+    rack = _resolve_domain_name(context, rack)
     name = domain_argument(rack)
     if peak_watts is not None:
         check_peak_range(name, watts, peak_watts)
@@ -276,8 +297,11 @@ def explaining_floors(
         raise PowerCommandError(*error.lines, *_slowdown.floor_lines(readings, config)) from None
 
 
-def _ledger_name(context: PowerContext, text: str) -> str:
-    """Resolve a name from the site file. A divided domain has no budget record of its own."""
+def _resolve_domain_name(context: PowerContext, text: str) -> str:
+    """Return the domain that `text` names, which may be a name from the site file.
+
+    A divided domain is refused, because it has no budget record of its own.
+    """
     name = context.domain_name(text)
     if name in context.divided_domains:
         raise Rejected(
@@ -318,6 +342,10 @@ def _peak_notes(
 
 
 def _has_peak_reports(rack: str, context: PowerContext) -> bool:
+    """Whether every running node of the agent's own rack has reported if it supports a peak.
+
+    True for any other rack, whose reports this agent does not receive.
+    """
     return context.power["rack"] != rack or all(
         node.node_id.hex() in context.power.get("peak_support", {})
         for node in context.machines
@@ -399,7 +427,7 @@ def plan_custom_budget(
 def plan_budget_removal(session: Session, rack: str) -> BudgetRemovalPlan:
     """Plan the removal of a budget."""
     context = fetch_context(session)
-    rack = _ledger_name(context, rack)
+    rack = _resolve_domain_name(context, rack)
     config = budgets.find_domain_config(rack, context.all_domain_configs, context.racks)
     plan = partial(
         BudgetRemovalPlan, log_heads=log_heads(context.log), context=context, config=config
@@ -447,7 +475,10 @@ def plan_budget_removal(session: Session, rack: str) -> BudgetRemovalPlan:
 def _confirm(
     run: Run, domain_id: PowerDomainId, budget: Budget, *, is_cut: bool, is_raise: bool = False
 ) -> bool:
-    """Wait until a budget holds, and check that it is still this one. False in shadow mode."""
+    """Wait until a budget is enforced, and check that no other command has replaced it.
+
+    Returns False if enforcement is not confirmed: in shadow mode, or with a timeout of 0.
+    """
     if not run.timeout_seconds:
         return False
     session = run.session

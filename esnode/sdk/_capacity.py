@@ -1,4 +1,22 @@
-"""Predicts a rack's capacity from its agents' demand."""
+"""Predicts a rack's capacity from its agents' demand.
+
+`read_capacity` serves `esnode power capacity`. It reads the rack's slots and its nodes' recorded
+demand, and leaves the predictions to `describe_capacity`.
+
+A rack may lie in a row or on a feed whose budget is lower than the sum of its racks' budgets. The
+rack can then count only on its *part* of that domain, which `DomainParts` estimates. A `Setting` is
+a set of slots together with a budget and a peak.
+
+Terms:
+
+- *Demand* is the power that a GPU would draw if it were not capped.
+- A *slot* is a place in a budget, for one node or for a *static load* that is not capped, such as a
+  switch.
+- With a *peak*, the caps may total more than the budget, which then bounds each minute's mean draw.
+- A *fallback* is a lower budget that applies while a power feed is not known to work.
+- Power documents list the power domains (racks, rows, feeds ...) under the legacy key `currencies`,
+  and a domain's ID under `currency`.
+"""
 
 from collections.abc import Callable, Mapping, Sequence
 from functools import cache
@@ -254,6 +272,7 @@ class DomainParts:
         *,
         is_full: bool,
     ) -> Setting:
+        """Return the rack's setting, lowered to what one domain above it leaves for the rack."""
         whole = self._setting(domain["id"])
         others = [self._setting(name) for name in domain["racks"] if name != rack]
         # Without all the budgets, fall back to a part in proportion to them.

@@ -1,4 +1,23 @@
-"""The document of `esnode power capacity`."""
+"""The document of `esnode power capacity`.
+
+The document predicts the speed of a rack's work under a budget, for its present nodes and for added
+ones, with four *methods*:
+
+- `static`: equal, fixed GPU limits that total the budget;
+- `strict`: esnode, with caps that total at most the budget;
+- `tuned_static`: fixed limits that are raised until the metered mean draw meets the budget;
+- `peak`: esnode, with caps that may total more while the metered mean stays within the budget.
+
+Speeds are ratios to the speed without caps, and a gain is their difference in percentage *points*.
+The top level of the document describes the rack as it is. The `outlook` describes the recommended
+set-up, and lists alternatives to it.
+
+Terms:
+
+- *Demand* is the power that a GPU would draw if it were not capped.
+- A *floor* is the power that a budget always reserves for a node: its lowest cap.
+- A *fallback* is a lower budget that applies while a power feed is not known to work.
+"""
 
 import math
 import shlex
@@ -47,6 +66,7 @@ _PAIRS: tuple[tuple[Method, Method], ...] = (
     ("strict", "tuned_static"),
     ("peak", "tuned_static"),
 )
+"""The gains that the document reports, each as (method, baseline)."""
 
 
 def describe_capacity(
@@ -306,6 +326,7 @@ def _describe_outlook(
 
 
 def _is_held_by_site_limits(node: NodeDemand) -> bool:
+    """Whether a GPU would draw more than the limit that the site has set on it outside esnode."""
     return any(step.watts > gpu.ceiling_watts for gpu in node.gpus for step in gpu.steps)
 
 

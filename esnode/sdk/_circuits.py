@@ -1,4 +1,23 @@
-"""Keeps the power domains of a rack's phases and banks in line with its wiring and its slots."""
+"""Keeps the power domains of a rack's phases and banks in line with its wiring and its slots.
+
+When the wiring or the rack's slots change, each circuit needs steps (`WiringStep`) that create it,
+change its slots, admit or release nodes, or remove it. This module checks those steps and signs
+them, as part of a site plan, a slot change, a join or a recovery.
+
+Terms:
+
+- A *circuit* is a phase or bank inside a rack, with a budget of its own. The rack's signed *wiring*
+  lists its breaker, its circuits and the loads on each.
+- A *slot* is a place in a budget, for one node or for a *static load* that is not capped, such as a
+  switch.
+- A domain's `holders` are its members: the nodes that hold shares of its budget.
+- A *parked* node is held at its lowest power limits, and starts no new work.
+- A *cut* is a budget that an operator has lowered by hand, and that automation must not raise
+  again.
+- In *shadow mode* (`power_control = "observe"`), a node computes but writes no power limits.
+- Power documents list the power domains (racks, rows, feeds ...) under the legacy key `currencies`,
+  and a domain's ID under `currency`.
+"""
 
 from collections.abc import Collection, Iterable, Sequence
 from functools import partial

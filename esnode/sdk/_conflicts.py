@@ -1,4 +1,16 @@
-"""Decides whether a planned power command may still be signed after other operators' records."""
+"""Decides whether a planned power command may still be signed after other operators' records.
+
+A command is validated against a snapshot, and signed later, often after a confirmation prompt.
+`rebase` inspects the records that reached the operator log in between. It refuses the command if
+they could invalidate the plan's checks. A command that only lowers a budget (a *cut*) is never
+refused, because it may answer an emergency.
+
+Terms:
+
+- A power *domain* is anything with a power budget: a rack, row, feed, phase or bank.
+- A *divided* domain is too large for its nodes to trade power directly. Its bound holds because the
+  budgets of its *parts* total no more than its own.
+"""
 
 from collections.abc import Iterator
 
@@ -27,7 +39,13 @@ from esnode.sdk._log import VerifiedLog, log_heads
 
 
 def rebase(command: PowerCommand, context: PowerContext, log: VerifiedLog) -> PowerCommand | None:
-    """Return the command to sign now; None if another cut went further. May raise `LogChanged`."""
+    """Return the command to sign now, or None if another command has cut the budget further.
+
+    `context` is the snapshot of the plan, and `log` the present operator log.
+
+    Raises:
+        LogChanged: a newer record conflicts with the command.
+    """
     if log_heads(log) == log_heads(context.log):
         return command
     before = context.all_domain_configs.get(command.domain_id)
@@ -59,12 +77,16 @@ def _conflicts(command: PowerCommand, signed: SignedRecord, log: VerifiedLog) ->
     if statement.kind == FREEZE_KIND:
         is_release = isinstance(command, RetireCommand) and command.evidence == RELEASE_EVIDENCE
         return is_release or (isinstance(command, BudgetSet) and command.budget_watts == WATTS_MAX)
+    # Two budgets conflict if they belong to the same divided domain, whose parts must fit the
+    # whole.
     other = power_command_of(signed)
     pair = {subject, command.domain_id}
     if isinstance(command, BudgetSet):
         divided = divided_domains(log.log.records)
         if len(pair) > 1 and any(pair <= {whole, *leaves_of(whole, divided)} for whole in divided):
             return other is None or isinstance(other, BudgetSet)
+    # Commands for a rack and for a domain above it conflict. A budget is exempt, unless the domain
+    # counts the rack's whole budget as a static load.
     is_budget = isinstance(command, BudgetSet) or isinstance(other, BudgetSet)
     return other is not None and any(
         pair == {above, rack} and (is_fixed or not is_budget)

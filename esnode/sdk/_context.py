@@ -1,4 +1,18 @@
-"""Reads the power state of a cluster: snapshots for planning, and the documents of any rack."""
+"""Reads the power state of a cluster: snapshots for planning, and the documents of any rack.
+
+The *power document* is an agent's response to `/v1/power`. It describes only the domains of which
+that node is a member, so the state of any other domain is read from one of its members, through the
+agent.
+
+Terms:
+
+- A power *domain* is anything with a power budget: a rack, row, feed, phase or bank.
+- Power documents list the power domains (racks, rows, feeds ...) under the legacy key `currencies`,
+  and a domain's ID under `currency`.
+- A domain's `holders` are its members: the nodes that hold shares of its budget.
+- The *operator log* is the hash-chained log of signed cluster-wide commands. Concurrent commands
+  fork it, so it can have several *heads*.
+"""
 
 import time
 from collections.abc import Callable, Iterable, Mapping
@@ -26,7 +40,7 @@ REPORT_SECONDS = 5.0
 """How long to wait for the first report of a node that has just joined the cluster."""
 _RELAY_SECONDS = 15.0
 _SETTLES_MAX = 256
-"""More hashes would not fit a record."""
+"""The most log heads that a budget record can name; more hashes would not fit a record."""
 
 
 @base_dataclass(frozen=True, slots=True, kw_only=True)
@@ -35,10 +49,15 @@ class PowerContext:
 
     log: "VerifiedLog"
     domain_configs: "Mapping[PowerDomainId, DomainConfig]"
+    """The signed budget, slots and members of each domain that has a budget."""
     machines: "tuple[InventoryNode, ...]"
+    """The nodes of the cluster."""
     domains: "tuple[InventoryDomain, ...]"
+    """The live state of the domains of which the queried agent is a member."""
     power: dict[str, Any]
+    """The power document of the queried agent."""
     removed_configs: "Mapping[PowerDomainId, DomainConfig]" = field(default_factory=dict)
+    """The domains whose budget was removed. Their slots are kept."""
 
     @property
     def all_domain_configs(self) -> "Mapping[PowerDomainId, DomainConfig]":
@@ -47,7 +66,9 @@ class PowerContext:
 
     @property
     def divided_domains(self) -> "dict[PowerDomainId, Declaration]":
-        """The domains that are too large for a ledger."""
+        """The domains that are too large for one ledger, and are bounded by the budgets of their
+        parts.
+        """
         from cluster.rack.declarations import divided_domains
 
         return divided_domains(self.log.log.records)
@@ -78,7 +99,11 @@ class PowerContext:
         return other_heads(self.log)
 
     def unsettled_ends(self, domain_id: "PowerDomainId") -> tuple[bytes, ...]:
-        """Return the other heads that no budget of a domain names yet, as older agents need."""
+        """Return the heads of a forked log that a new budget of this domain should override.
+
+        Older agents treat a fork as resolved only if a budget record names the other heads. The
+        heads that an earlier budget of the domain has named are left out.
+        """
         from cluster.rack.ledger.commands import BudgetSet, power_command_of
 
         ends = self.other_ends

@@ -1,4 +1,12 @@
-"""Reads the GPU demand of a rack's nodes: recorded if a node has history, otherwise present."""
+"""Reads the GPU demand of a rack's nodes: recorded if a node has history, otherwise present.
+
+Demand is the power that a GPU would draw if it were not capped. It is the input of the predictions
+of `esnode power capacity` and of budget previews. An agent can have two records of it: the general
+metric history (`/v1/history`) and a dedicated demand record (`/v1/demand`).
+
+`read_demand` reads the same sample windows from every node, so that the nodes' peaks coincide as
+they did in reality. A *site limit* is a GPU power limit that the site has set outside esnode.
+"""
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -48,6 +56,7 @@ _METRICS = f'{NODE_DRAW},{_JOB_INFO},{JOB},{DRAW},{LIMIT},{THROTTLE}{{reason="sw
 _HISTORY = "/v1/history"
 _DEMAND = "/v1/demand"
 _ALWAYS_RECORDED = {_HISTORY: "esnode_agent_build_info", _DEMAND: OBSERVING}
+"""By route: a metric that has a sample whenever that record was being written."""
 _HISTORY_TIMEOUT_SECONDS = 60.0
 _THREADS = 8
 _DRAW_STEPS_MAX = 45_000
@@ -67,6 +76,7 @@ class NodeReading:
     capped_ratio: float | None = None
     """The part of the samples in which demand is estimated, because the draw was capped."""
     period_ms: tuple[int, int] | None = None
+    """The times of the first and the last recorded sample; None without history."""
     is_calibrated: bool | None = None
     instants_ms: Sequence[int] = ()
     """The time of each step of the demand; empty without history."""
@@ -103,7 +113,9 @@ class _Node:
     speed_curve: tuple[tuple[float, float], ...] = ()
     machine: InventoryNode
     get: Callable[..., dict[str, Any]]
+    """Fetches a document from the node; see `node_reader`."""
     cap: dict[str, Any] = field(default_factory=dict)
+    """The lowest and the highest cap that the node supports."""
     gpus: list[dict[str, Any]] = field(default_factory=list)
     draw_watts: float | None = None
     """The whole node's draw when `gpus` were read. The gossiped figure is older."""
@@ -111,7 +123,9 @@ class _Node:
     metered: dict[int, float] = field(default_factory=dict)
     """The node's recorded draw."""
     error: str = ""
+    """Why the node's present state is unusable; empty if it was read."""
     history_error: str = "no history in this period"
+    """The reason to report if the node turns out to have no recording."""
     route: str = _HISTORY
 
 
@@ -293,7 +307,11 @@ def _span_ms(times: Sequence[int]) -> int:
 
 
 def _recorded_times(node: _Node, from_ms: int, to_ms: int) -> list[int]:
-    """Return times at which the node was recording. Each pass narrows the period."""
+    """Return times at which the node was recording.
+
+    A query returns at most 2,000 points, which is coarse for a long period. So each of three passes
+    narrows the period to the span in which the previous pass found samples.
+    """
     times: list[int] = []
     try:
         for _ in range(3):

@@ -5,6 +5,9 @@
 3. The removal is committed, which frees their floors.
 
 Each step is found in the log, so a new plan resumes an interrupted one.
+
+The *epoch* is the generation of the domain's membership. *Shares* are the parts of the budget above
+the *floors*, which are the watts reserved for each slot. A domain's `holders` are its member nodes.
 """
 
 from collections.abc import Collection, Sequence
@@ -42,6 +45,7 @@ class DeparturePlan(Plan):
 
     context: PowerContext
     change: ChangePrepared
+    """The removal of the departing slots."""
 
     def _execute(self, run: Run) -> bool:
         session = run.session

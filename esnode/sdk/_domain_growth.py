@@ -1,4 +1,16 @@
-"""Adds racks to a row, feed or site: first their slots, then each of their nodes."""
+"""Adds racks to a row, feed or site: first their slots, then each of their nodes.
+
+A rack joins a domain in one of two ways. Normally each of its slots is copied into the domain, and
+its nodes become members. A *fixed* rack, such as one with older agents, instead counts as one
+static load of the size of its own budget.
+
+Terms:
+
+- A *slot* is a place in a budget, for one node or for a *static load* that is not capped, such as a
+  switch.
+- A *parked* node is held at its lowest power limits, and starts no new work.
+- A domain's `holders` are its members: the nodes that hold shares of its budget.
+"""
 
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -35,6 +47,7 @@ class DomainGrowthPlan(PlanWithFallback):
     context: PowerContext
     domain_id: PowerDomainId
     budget: BudgetChangePlan
+    """The change to the domain's budget, which is signed first."""
     effect: ChangePlan | None
     """None if the slots exist already."""
     joins: tuple[tuple[InventoryNode, str], ...]

@@ -25,7 +25,10 @@ COUNTED = (
     ("migrating", "migrating"),
     ("held", "transferred to an unreachable node"),
 )
+"""The job counts in a node's status that a drain must bring to 0, as (key, label)."""
 _FIGURES = re.compile(r"[0-9.]+")
+"""Matches numbers, which are ignored when deciding whether a message was reported already."""
+# Flags in a node's row of the cluster status.
 DRAINING = "draining"
 DRAINED = "drained"
 

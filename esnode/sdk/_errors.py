@@ -87,12 +87,15 @@ def translate(error: Exception) -> EsnodeError | None:
 
 
 def _refusal_class(error: "AgentRefused") -> type[EsnodeError]:
+    """Choose the library's error for an agent's refusal, by its error code or HTTP status."""
     if error.code in ("no-cluster", "withdrawn", "refused", "bad-order"):
         return InvalidRequest
     if error.code == "cluster-unavailable":  # the agent itself is reachable
         return Rejected
     if error.code == "starting":
         return Unreachable
+    # Status 0 is a response that could not be understood, and a 404 without a code is a route that
+    # an older agent lacks.
     if error.status == 0 or (error.status in (404, 502, 503, 504) and not error.code):
         return Unreachable
     return InvalidRequest if error.status == 404 else Rejected

@@ -1,4 +1,9 @@
-"""Freezes and unfreezes racks. Both are records in the operator log, which reach absent nodes."""
+"""Freezes and unfreezes racks. Both are records in the operator log, which reach absent nodes.
+
+A freeze fixes a rack's GPU limits, and stops power trading between its nodes, job migration and
+policies. It applies to one rack or to the whole cluster. A row or feed is frozen with one record
+for each of its racks.
+"""
 
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass
@@ -45,6 +50,7 @@ class FreezePlan(Plan):
     commands: tuple[FreezeCommand | UnfreezeCommand, ...]
     """Empty if there is nothing to sign. The nodes' confirmations are still awaited."""
     known_racks: Collection[str] = ()
+    """The racks that have nodes. For a cluster-wide plan, these are checked for later changes."""
 
     def _execute(self, run: Run) -> bool:
         for command in self.commands:

@@ -64,6 +64,7 @@ class StopPlan(Plan):
 
     job: LocatedJob
     purpose: str
+    """``end``, ``requeue`` or ``cancel``."""
     reason: str
 
     def _execute(self, run: Run) -> bool:
@@ -109,7 +110,12 @@ class ResumePlan(Plan):
 
 @dataclass(frozen=True, kw_only=True, eq=False, repr=False)
 class HeldJobCancellation(StopPlan):
-    """The cancellation of a removed node's job: one record, which outranks any recovery."""
+    """The cancellation of a job whose node was removed from the cluster.
+
+    No node can be asked to stop such a job, which is *held*: known only from its backup. So the
+    cancellation is a signed record that assigns the job to no node, with the highest possible
+    ownership epoch. No later recovery can outrank that.
+    """
 
     def _execute(self, run: Run) -> bool:
         from cluster.base.ids import NodeId

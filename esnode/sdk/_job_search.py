@@ -1,4 +1,14 @@
-"""Finds a job anywhere in the cluster, and routes requests to its node through the agent."""
+"""Finds a job anywhere in the cluster, and routes requests to its node through the agent.
+
+A job that has migrated has a record on every node that has had it. The record with the highest
+epoch is on the job's present owner. A job is *held* if its node is down, so that it is known only
+from a backup on another node.
+
+Terms:
+
+- A job's *epoch* is the generation of its ownership. It rises when the job changes nodes.
+- A job is in phase `handed` while it migrates away from a node, and `gone` once it has left.
+"""
 
 from collections.abc import Mapping
 from dataclasses import field
@@ -26,6 +36,7 @@ class JobNode:
     """Empty if only the local agent was queried."""
     endpoint: "AgentEndpoint"
     record: Mapping[str, Any]
+    """The job's document on this node."""
 
     @property
     def is_remote(self) -> bool:
@@ -144,7 +155,11 @@ def search_jobs(
 def _histories(
     records: list[dict[str, Any]], unreachable: Mapping[str, str]
 ) -> dict[str, list[dict[str, Any]]]:
-    """Group records by job, the owner's last. The source of a migration has the target's epoch."""
+    """Group records by job, in the order in which the nodes had the job.
+
+    The source of a migration records the same epoch as the target. It sorts first because it has a
+    `to_node`. If the last target is unreachable, a placeholder record stands in for it.
+    """
     histories: dict[str, list[dict[str, Any]]] = {}
     for record in sorted(records, key=lambda record: (record["epoch"], not record["to_node"])):
         histories.setdefault(record["id"], []).append(record)

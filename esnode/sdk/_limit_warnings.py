@@ -1,4 +1,16 @@
-"""Says what a temporary limit bounds, and why it cannot be met."""
+"""Says what a temporary limit bounds, and why it cannot be met.
+
+A temporary limit holds racks below their budgets for a period. By default it bounds the sum of the
+nodes' caps. With `--mean` it bounds each minute's metered mean draw instead: feedback from the
+meters then *regulates* the racks, which needs a meter on every node. A `RackTarget` is one rack or
+domain with its watts under the limit.
+
+Terms:
+
+- A *floor* is the power that a budget always reserves for a node: its lowest cap.
+- With a *peak*, the caps may total more than the budget, which then bounds each minute's mean draw.
+- A node's *reserve* is the power that is set aside for everything but its capped devices.
+"""
 
 from collections.abc import Collection, Iterator, Sequence
 from math import ceil

@@ -1,6 +1,8 @@
 """Adds and cancels temporary limits.
 
-Their records are not part of the log's chain, so an urgent cut never fails for another change.
+A temporary limit holds racks below their budgets for a period, for example at a utility's request.
+Its signed records are not part of the operator log's hash chain, so an urgent limit never fails
+because another operator has just signed something else.
 """
 
 import math
@@ -56,10 +58,13 @@ class LimitPlan(Plan):
     session: Session
     context: PowerContext
     targets: tuple[RackTarget, ...]
+    """Each rack or domain that is limited, with its watts."""
     unlimited: tuple[str, ...]
     """The racks of a limit on all racks that have no budget."""
     terms: LimitAdded
+    """The record to sign. Its periods are computed again when the plan is applied."""
     periods_at: Callable[[int], tuple[Period, ...]]
+    """Returns the limit's periods for a given present Unix time."""
     notes: tuple[str, ...]
     shortfalls: tuple[str, ...]
     """Why the limit cannot be met."""
@@ -117,6 +122,7 @@ class LimitCancellationPlan(Plan):
     limits: tuple[TemporaryLimit, ...]
     """The selected limits that are neither over nor cancelled."""
     named: tuple[str, ...]
+    """The IDs that the operator named, including those of limits that are over."""
 
     def _execute(self, run: Run) -> bool:
         log = run.session.read_log()

@@ -2,6 +2,14 @@
 
 The agent only relays records. Verification and signing happen here, by the rules that members
 apply.
+
+The log is a hash chain of signed cluster-wide commands. Two operators who sign at the same time
+*fork* it, so that it has several *heads*. The next record extends the longest branch, and is
+preceded by records that *merge* the other heads. Temporary limits are *detached* records: they are
+signed in the same way, but are not part of the chain.
+
+The *authority* key is the cluster's root key. It certifies operator keys, which must be registered
+in the log before they can sign.
 """
 
 import base64
@@ -64,10 +72,12 @@ class VerifiedLog:
     """The agent's operator log, verified against the authority certificate."""
 
     signed: tuple[SignedRecord, ...]
+    """The chain's records as the agent sent them, including any that verification refused."""
     log: OperatorLog
     waiting: int
     """Number of records whose predecessor is missing."""
     limit_log: LimitLog = field(default_factory=LimitLog)
+    """The temporary limits, from the detached records."""
 
 
 def refresh_log(
@@ -356,7 +366,12 @@ def _verify_more(
 
 
 def _verify(signed: Sequence[SignedRecord], authority: "TrustedAuthority") -> OperatorLog:
-    """Check each key's last signature on each branch: through the hashes, it covers the earlier."""
+    """Verify a whole log with as few signature checks as possible.
+
+    Each record contains the hash of its predecessor. So a key's last signature on a branch also
+    covers that key's earlier records there, and these need no check of their own. If the shortcut
+    could have hidden an invalid signature, the log is verified again in full.
+    """
     later_signers: dict[bytes, frozenset[OperatorId]] = {}
     covered = []
     for entry in reversed(signed):

@@ -1,4 +1,9 @@
-"""Migrates a job to another node, and follows the migration."""
+"""Migrates a job to another node, and follows the migration.
+
+The job's node carries out the migration; this module only requests it and polls. The outcome
+``released`` means success: the source has given up the job. A replicated server is not moved but
+*replaced*: a copy starts on the other node, and takes over when it is ready.
+"""
 
 import shlex
 import time

@@ -1,4 +1,19 @@
-"""Predicts the effect of a budget that nodes only observe, with the model of `power capacity`."""
+"""Predicts the effect of a budget that nodes only observe, with the model of `power capacity`.
+
+In shadow mode (`power_control = "observe"`) a rack has a budget, but its nodes write no limits.
+These functions estimate how much enforcing the budget would slow the rack's work, and how that
+compares with equal, fixed caps (*static* caps). `esnode report` replays a recorded period, and
+`esnode power status` uses the present load.
+
+A rack in a row or on a feed is predicted at its *part* of that domain. Static caps cannot follow
+the load, so they are predicted at the part that the rack gets when all racks are busy.
+
+Terms:
+
+- *Demand* is the power that a GPU would draw if it were not capped.
+- Power documents list the power domains (racks, rows, feeds ...) under the legacy key `currencies`,
+  and a domain's ID under `currency`.
+"""
 
 from collections.abc import Callable, Container, Iterable, Mapping
 from typing import Any, cast
@@ -45,7 +60,7 @@ def predict_observed_racks(
             continue
         if domain:
             part, note = parts.of_rack(rack, status_setting(domain), cluster)
-            equal, _ = parts.of_rack(rack, status_setting(domain), cluster, is_full=True)
+            full_load_part, _ = parts.of_rack(rack, status_setting(domain), cluster, is_full=True)
             domain |= {"budget_watts": part.budget_watts, "peak_watts": part.peak_watts}
             for line in filter(None, (note, circuits_note(rack, cluster.get("domains", ())))):
                 on_note(line)
@@ -56,7 +71,9 @@ def predict_observed_racks(
                 )
             machines = read_machines(cluster)
             predictions.append(
-                predict_period(endpoint, socket, machines, domain, period_ms, equal.budget_watts)
+                predict_period(
+                    endpoint, socket, machines, domain, period_ms, full_load_part.budget_watts
+                )
             )
     return predictions
 
@@ -77,12 +94,12 @@ def predict_present(
     rack = domain_argument(domain["currency"])
     parts = DomainParts(endpoint, socket)
     part, _ = parts.of_rack(rack, setting, cluster)
-    equal, _ = parts.of_rack(rack, setting, cluster, is_full=True)
+    full_load_part, _ = parts.of_rack(rack, setting, cluster, is_full=True)
     caps = predict_rack_caps(layout, part.budget_watts, demands, part.peak_watts)
     for slot in domain["slots"]:
         slot["predicted_cap_watts"] = caps.get(slot["slot"])
     domain["prediction"] = {
-        **_effect(part, equal.budget_watts, readings),
+        **_effect(part, full_load_part.budget_watts, readings),
         "assumed_nodes": _assumed_nodes(domain, layout, demands),
     }
 

@@ -10,6 +10,7 @@ from esnode.sdk._errors import InvalidRequest
 
 POLL_SECONDS = 0.5
 _LONG_SECONDS = 3.0
+"""A check that takes longer than this is repeated once if it spans the deadline."""
 QUIET_SECONDS = 1.0
 """A wait that ends sooner reports only its result."""
 

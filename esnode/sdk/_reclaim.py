@@ -2,6 +2,15 @@
 
 A job must never run twice. Reclaiming requires that no responding node owns it, and that the
 operator confirms that every unresponsive node is powered off.
+
+The node that sent the job away still has its spec. A signed `Reclaim` record gives the job back to
+that node, with an ownership *epoch* higher than any that another node can have. The job's
+*whereabouts* list its state on every node. In them, `trouble` says why a node did not answer, and
+is empty if it did.
+
+Terms:
+
+- A job is in phase `handed` while it migrates away from a node, and `gone` once it has left.
 """
 
 from dataclasses import dataclass

@@ -1,4 +1,19 @@
-"""Signs the records that keep racks as they are declared."""
+"""Signs the records that keep racks as they are declared.
+
+The reconciler runs unattended, for example in a pod of the Helm chart. It never raises a budget
+that an operator has lowered by hand.
+
+Terms:
+
+- A *slot* is a place in a budget, for one node or for a *static load* that is not capped, such as a
+  switch.
+- A *floor* is the power that a budget always reserves for a node: its lowest cap.
+- A *fallback* is a lower budget that applies while a power feed is not known to work.
+- A *circuit* is a phase or bank inside a rack, with a budget of its own. The rack's signed *wiring*
+  lists its breaker, its circuits and the loads on each.
+- Power documents list the power domains (racks, rows, feeds ...) under the legacy key `currencies`,
+  and a domain's ID under `currency`.
+"""
 
 from collections.abc import Sequence
 from pathlib import Path
@@ -56,9 +71,11 @@ class Reconciler:
             key: replace(domain, floor_watts=None) for key, domain in site.items()
         }
         self._heads: set[bytes] | None = None
+        """The heads of the operator log in the previous pass, which reveal other signers."""
         self._first_shares: dict[str, object] = {}
         """By rack: the nodes that its first budget would have had in the previous pass."""
         self._reported: dict[str, str] = {}
+        """The last line that was reported about each subject, so that it is not repeated."""
 
     def step(self) -> bool:
         """Check every rack; return whether a record was signed."""
@@ -222,6 +239,11 @@ class Reconciler:
         Run(session, 0).append("fallback", encode_fallback(key, wanted))
 
     def _first_budget(self, context: PowerContext, rack: DeclaredRack) -> GenesisCommand:
+        """Return a rack's first budget record, or raise `PowerCommandError` while it must wait.
+
+        The rack must have had the same nodes in two passes, and none of them may know of a budget
+        that this agent's log lacks.
+        """
         genesis = plan_first_budget(rack, context.machines)
         before = self._first_shares.get(rack.rack)
         self._first_shares[rack.rack] = genesis.shares

@@ -1,6 +1,14 @@
 """Recovers from the loss of a node: frees its watts and its name, and resumes its jobs.
 
 Each step reads the current state and skips what is done, so a recovery can be repeated.
+
+This is `esnode cluster recover`. The operator confirms that the node is powered off, because an
+unreachable node may still draw power and run its jobs. The recovery then:
+
+1. signs a `Reclaim` record for each job, which assigns the job to another node;
+2. retires the node from every power budget;
+3. releases the node's name, and removes the node from the cluster;
+4. waits until the jobs appear on their new nodes.
 """
 
 import dataclasses
@@ -62,6 +70,7 @@ class RecoveryPlan(Plan):
 
     context: PowerContext
     known: tuple[KnownNode, ...]
+    """Every current or former member that a name or ID could refer to."""
     power: Mapping[KnownNode, Sequence[PowerRecovery]]
     """The power steps of each node to recover."""
     off: set[str]

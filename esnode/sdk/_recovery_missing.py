@@ -1,4 +1,8 @@
-"""Compares the jobs that a recovery found with the number that each dead node last reported."""
+"""Compares the jobs that a recovery found with the number that each dead node last reported.
+
+A recovery finds a dead node's jobs through their backups on other nodes. If those nodes are off
+too, jobs can be missing without a trace. The job count that the node last gossiped reveals that.
+"""
 
 from collections.abc import Collection, Mapping, Sequence
 from typing import Any

@@ -1,4 +1,22 @@
-"""The power step of a recovery: retire a dead node, and give its slot to another."""
+"""The power step of a recovery: retire a dead node, and give its slot to another.
+
+A dead node keeps its watts in every budget, because it might still be drawing them. Once the
+operator confirms that it is off, a signed *retirement* gives its shares to the remaining members,
+which must all acknowledge that. The floor of its slot stays reserved, for a replacement.
+
+Terms:
+
+- A power *domain* is anything with a power budget: a rack, row, feed, phase or bank.
+- A *slot* is a place in a budget, for one node or for a *static load* that is not capped, such as a
+  switch.
+- A *floor* is the power that a budget always reserves for a node: its lowest cap.
+- *Shares* are the parts of a budget above the floors. Nodes trade them, and each node records its
+  transfers in its *ledger*.
+- A domain's `holders` are its members: the nodes that hold shares of its budget.
+- A *circuit* is a phase or bank inside a rack, with a budget of its own. The rack's signed *wiring*
+  lists its breaker, its circuits and the loads on each.
+- A *parked* node is held at its lowest power limits, and starts no new work.
+"""
 
 import math
 import time
@@ -38,6 +56,7 @@ class PowerRecovery:
     off: Set[NodeId]
     """All nodes that are confirmed to be powered off."""
     line: str
+    """The description of the step in the preview."""
     error: str = ""
     """Why the step cannot be applied at present."""
     misfit: str = ""
@@ -109,7 +128,10 @@ def plan_power_recovery(
 
 
 def _circuit_line(config: DomainConfig, slot: Slot, off: Set[NodeId]) -> str:
-    """A replacement does not inherit a phase or bank: it joins those that list its name."""
+    """Describe the step for a phase or bank.
+
+    A replacement does not inherit the dead node's circuits: it joins those that list its name.
+    """
     if _is_deserted(config, off):
         return f"remove the budget of {config.domain_id}, which has no other node"
     return f"retire from {config.domain_id}, which keeps the floor of {slot.name} reserved"
@@ -180,6 +202,7 @@ def _admit_to_circuits(run: Run, step: PowerRecovery) -> str:
 
 
 def _retry(action: Callable[[], None], seconds: float) -> str:
+    """Repeat an action until it succeeds; return its last error, or "" on success."""
     deadline = monotonic_seconds() + seconds
     while True:
         try:

@@ -1,4 +1,10 @@
-"""Checks, before and after signing, that removing a budget releases every node."""
+"""Checks, before and after signing, that removing a budget releases every node.
+
+A node is *released* when it has restored its original GPU limits and may start work again (its
+*gate* is open). The setting `power_budget_racks` prevents that: it tells a node that its rack must
+have a budget, so without one the node stays at its lowest limits. Agents report that setting, for
+themselves and their peers, as `requires_budget`.
+"""
 
 from collections.abc import Collection, Mapping, Sequence
 from typing import Any

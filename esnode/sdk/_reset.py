@@ -1,4 +1,14 @@
-"""Gives a power domain new ledgers: every node drops to its floor, then trading reopens."""
+"""Gives a power domain new ledgers: every node drops to its floor, then trading reopens.
+
+Each node has a *ledger* of the power that it has traded with the domain's other nodes. A node whose
+ledger cannot be trusted is *quarantined*, and stays at its *floor*, the lowest cap. `esnode power
+reset` starts all ledgers anew, with two signed records:
+
+1. The *closing* record makes each node drop to its floor, and report a `reset_token` as proof.
+2. The *reopening* record quotes those tokens, and starts the next *epoch* of the ledgers.
+
+Power documents list the domains under the legacy key `currencies`.
+"""
 
 import time
 from collections.abc import Callable, Sequence
@@ -34,12 +44,14 @@ class ResetPlan(Plan):
 
     context: PowerContext
     command: RetireCommand
+    """The closing record."""
     nodes: tuple[InventoryNode, ...]
     reports: Reports
 
     def _execute(self, run: Run) -> bool:
         closing = self.command
         run.append_power("close", closing, self.context, is_last=False)
+        # A token starts with the number of the epoch that it closes.
         prefix = f"{closing.epoch.number}-"
 
         def has_dropped(report: dict[str, Any]) -> bool:
@@ -140,6 +152,7 @@ def _read(
 
 
 def _obstacle(node: InventoryNode, report: dict[str, Any]) -> str:
+    """Return why a node cannot take part in a reset; empty if it can."""
     if not report:
         return f"{node.name} does not answer, or is older than 0.4.0; start or upgrade its agent"
     if "reset_token" not in report:

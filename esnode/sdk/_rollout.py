@@ -1,6 +1,21 @@
 """Decides, without I/O, how far a signed change has taken effect. Every wait for one uses this.
 
 Only the nodes' own reports count: that a node has a record does not prove that it enforces it.
+
+A *goal* describes the effect that a command waits for. `rollout` compares a goal with a status
+document, and returns a `Rollout`. `_watch` fetches the documents.
+
+Terms:
+
+- A *slot* is a place in a budget, for one node or for a *static load* that is not capped, such as a
+  switch.
+- The *grade* of a budget is A (enforced and metered), B (enforced, but a draw is estimated or a
+  node is silent) or C (not enforced).
+- In *shadow mode* (`power_control = "observe"`), a node computes but writes no power limits.
+- A *fallback* is a lower budget that applies while a power feed is not known to work.
+- An *epoch* is one generation of a domain's membership. Retiring a node ends the epoch.
+- Power documents list the power domains (racks, rows, feeds ...) under the legacy key `currencies`,
+  and a domain's ID under `currency`.
 """
 
 from collections.abc import Collection, Iterator, Mapping
@@ -35,13 +50,16 @@ class Rollout:
     """The progress of a change."""
 
     reason: str
+    """A progress line: what is still awaited, or what was reached."""
     nodes: Mapping[str, NodeProgress] = field(default_factory=dict)
     holds: bool = False
-    """The bound holds, if only because peers compensate."""
+    """The goal is reached. For a budget, it is enough that peers have lowered their own caps to
+    make up for a silent node.
+    """
     is_shadow: bool = False
-    """Only nodes in shadow mode keep the bound from holding."""
+    """The goal would be reached if no node were in shadow mode."""
     is_stuck: bool = False
-    """Only an upgrade or another command can make the bound hold."""
+    """The goal cannot be reached without an upgrade or another command."""
 
     @property
     def is_final(self) -> bool:
@@ -59,6 +77,7 @@ class BudgetGoal:
 
     domain_id: PowerDomainId
     sequence: int
+    """The version of the budget."""
     is_raise: bool = False
 
 
@@ -207,7 +226,9 @@ def _budget(goal: BudgetGoal, domain: DomainStatus) -> Rollout:
 
 
 def _limit(goal: LimitGoal, domain: DomainStatus) -> Rollout:
-    """A limit answers an emergency, so shadow mode does not excuse it."""
+    """Judge a temporary limit. A limit answers an emergency, so shadow mode does not
+    count as met.
+    """
     limit = domain.get("limit")
     if not limit or limit["watts"] > goal.watts:
         return Rollout(reason="no node of the rack reports the limit")
@@ -243,7 +264,11 @@ def _member(goal: MemberGoal, domain: DomainStatus) -> Rollout:
 
 
 def _layout(goal: LayoutGoal, domain: DomainStatus) -> Rollout:
-    """A node in shadow mode has no cap to lower, and reads the log before it sets its first."""
+    """Judge a prepared slot change, which the nodes acknowledge by lowering their caps.
+
+    A node in shadow mode is excused: it has no cap to lower, and reads the log before it sets its
+    first.
+    """
     observing = {name for name, slot in _node_slots(domain) if slot.get("is_observing")}
     changes = domain.get("pending_changes", ())
     change = next((change for change in changes if change["id"] == goal.change_id), None)
@@ -280,7 +305,11 @@ def members_in(status: Mapping[str, Any], racks: Collection[str] | None) -> list
 
 
 def _freeze(goal: FreezeGoal, status: Mapping[str, Any]) -> Rollout:
-    """Frozen nodes hold the allocation of an absent peer still; an absent rack keeps trading."""
+    """Judge a freeze or its end.
+
+    An unreachable node need not confirm a freeze, because its frozen peers stop trading power with
+    it. A rack without any reachable node may keep trading, so the freeze waits for it.
+    """
 
     def progress(node: Mapping[str, Any]) -> NodeProgress:
         if lacks(Feature.FREEZES, node["version"]):

@@ -2,6 +2,24 @@
 
 Each step is planned again just before it is signed, and a new plan starts from the log. So an
 interrupted run is resumed by applying the same file.
+
+The site file declares the budgets of all racks, rows and feeds. `plan_site` compares it with the
+cluster, and returns the differences as `SiteChange`s, ordered by *stage*. The stages are the values
+of `Action`. A *declaration* is a signed record of what the file says about a domain, such as its
+parts or meters.
+
+Terms:
+
+- A power *domain* is anything with a power budget: a rack, row, feed, phase or bank.
+- A *slot* is a place in a budget, for one node or for a *static load* that is not capped, such as a
+  switch.
+- A *cut* is a budget that an operator has lowered by hand, and that automation must not raise
+  again.
+- A *fallback* is a lower budget that applies while a power feed is not known to work.
+- A *divided* domain is too large for its nodes to trade power directly. Its bound holds because the
+  budgets of its *parts* total no more than its own.
+- A *circuit* is a phase or bank inside a rack, with a budget of its own. The rack's signed *wiring*
+  lists its breaker, its circuits and the loads on each.
 """
 
 from collections import defaultdict
@@ -148,6 +166,7 @@ class SitePlan(Plan):
         session = run.session
         name = domain_argument(change.domain_id)
         line = describe(change)
+        # Only a long plan numbers its steps.
         if len(self.changes) > 9:
             line += f" (step {self.changes.index(change) + 1} of {len(self.changes)})"
         session.report("status", line)

@@ -1,4 +1,16 @@
-"""The part of a site plan that comes from the racks' breakers, phases and banks."""
+"""The part of a site plan that comes from the racks' breakers, phases and banks.
+
+Each phase or bank (a *circuit*) is a power domain inside a rack. `plan_site_wiring` derives those
+domains from each rack's table in the site file, and from the wiring that is signed already. It
+returns them with the steps that create them or change their nodes.
+
+Terms:
+
+- A *slot* is a place in a budget, for one node or for a *static load* that is not capped, such as a
+  switch.
+- A *floor* is the power that a budget always reserves for a node: its lowest cap.
+- A *parked* node is held at its lowest power limits, and starts no new work.
+"""
 
 from collections.abc import Iterator
 from dataclasses import dataclass, field
@@ -44,6 +56,7 @@ class SiteWiring:
     existing: dict[PowerDomainId, SiteDomain] = field(default_factory=dict)
     """The circuits that keep their domain. Their budgets change like any other in the file."""
     created: dict[PowerDomainId, SiteDomain] = field(default_factory=dict)
+    """The circuits that get a new domain."""
     changes: list[SiteChange] = field(default_factory=list)
     warnings: list[str] = field(default_factory=list)
 

@@ -1,7 +1,12 @@
-"""Locks a slot for a manual join, with the claim of `cluster.rack.ledger.claims`.
+"""Locks a slot of a power budget while a node joins it.
 
-Unlike the reconciler, it goes on without failed nodes if the others are a majority, so that at most
-one side of a partition can join. Of two halves, the one with the first occupied slot counts.
+Two concurrent joins to one slot would let two nodes use the same reserved watts. So a join first
+signs a *claim* on the slot (see `cluster.rack.ledger.claims`), and waits until the budget's members
+(`holders`) have acknowledged it. Any competing claim is then visible.
+
+The reconciler waits for every member. A manual join goes on without failed members if the others
+are a majority, so that at most one side of a partition can join. Of two equal halves, the half with
+the first occupied slot counts as the majority.
 """
 
 from cluster.base.ids import NodeId

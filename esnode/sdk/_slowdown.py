@@ -1,4 +1,15 @@
-"""Predicts the speed under a planned budget, for previews and for the library."""
+"""Predicts the speed under a planned budget, for previews and for the library.
+
+A `Setting` is a set of slots together with a budget and a peak. Each prediction is made for the
+present load, or for *full* load, with every slot filled and every GPU busy.
+
+Terms:
+
+- *Demand* is the power that a GPU would draw if it were not capped.
+- A *slot* is a place in a budget, for one node or for a *static load* that is not capped, such as a
+  switch.
+- A *floor* is the power that a budget always reserves for a node: its lowest cap.
+"""
 
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Mapping, Sequence
@@ -116,6 +127,7 @@ def floor_lines(
             slot_watts = slots[node_id].floor_watts if node_id in slots else None
             if only_faults and not (slot_watts and _is_floor_off(parts["floor_watts"], slot_watts)):
                 continue
+            # Nodes are of one kind if their floors agree to 100 W and have the same origin.
             kind = (
                 round(parts["floor_watts"], -2),
                 parts["reserve_watts"],

@@ -1,4 +1,9 @@
-"""Reads the status documents by which goals are judged."""
+"""Reads the status documents by which goals are judged.
+
+A *goal* is the effect that a signed change should have, such as an enforced budget. `Watch` fetches
+the right document for each goal, and `rollout` judges it. Power documents list their domains under
+the legacy key `currencies`.
+"""
 
 from collections.abc import Callable, Iterable, Mapping
 from functools import cache
@@ -51,9 +56,11 @@ class Watch:
         return False, f"{count}; {name}{result.reason}"
 
     def _read_power(self, name: str) -> dict[str, Any]:
+        """Fetch the power document of a rack or domain or, for "", that of the agent's own node."""
         return read_rack_power(self._endpoint, name, "") if name else read_power(self._endpoint)
 
     def _document(self, goal: Goal, read: Callable[[str], dict[str, Any]]) -> Mapping[str, Any]:
+        """Return the document that shows a goal's progress, preferring the agent's own."""
         if isinstance(goal, ClusterGoal):
             racks = () if isinstance(goal, SiteGoal) else goal.racks
             path = "/v1/cluster" if racks is None else _problems_path(*racks)

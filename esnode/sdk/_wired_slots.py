@@ -1,6 +1,10 @@
 """Extends a change to a rack's slots, or a node's join, to the rack's phases and banks.
 
 The circuits change first, so that a load is never in the rack's budget without being in theirs.
+
+A *circuit* is a phase or bank inside a rack, with a budget of its own. The rack's signed *wiring*
+says which loads are on it. If the circuits need steps, the plan is wrapped in a subclass that
+applies them.
 """
 
 from collections.abc import Sequence
@@ -50,6 +54,7 @@ class WiredJoinPlan(JoinPlan):
 
 
 def _values_with_steps(plan: Plan, steps: Sequence[WiringStep]) -> dict[str, Any]:
+    """Return the constructor arguments for a copy of a plan that starts with these steps."""
     values = {field.name: getattr(plan, field.name) for field in fields(plan) if field.init}
     lines = (step.line for step in steps)
     return values | {"steps": (*lines, *plan.steps), "circuits": tuple(steps)}
