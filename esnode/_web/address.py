@@ -8,6 +8,7 @@ from esnode.inputs.names import fold_name
 
 MAP_MEASURES = ("draw", "heat", "use")
 CHART_SECONDS = {"15m": 900, "3h": 10_800, "24h": 86_400}
+"""The periods that a chart can show, by their name in the address."""
 USAGE_SECONDS = {"24h": 86_400, "7d": 604_800, "30d": 2_592_000}
 _TEXT_CHARACTERS_MAX = 400
 
@@ -22,6 +23,7 @@ class Address(NamedTuple):
     """Of a job or job list: the rack to ask, which a large cluster needs."""
     measure: str = MAP_MEASURES[0]
     period: str = ""
+    """What the colours of the GPU map show; one of `MAP_MEASURES`."""
 
     @classmethod
     def parse(cls, query: Mapping[str, str]) -> "Address":

@@ -17,6 +17,7 @@ _Y_LABELS_MAX = 5
 _X_LABELS_COUNT = 4.5
 _SECONDS_MIN = 2.0
 _TRAILING_ZEROS = re.compile(r"(?:(\.\d*[1-9])|\.)0+(?!\d)")
+"""Matches the zeros to drop from an axis label: 2.50 becomes 2.5, and 3.0 becomes 3."""
 
 
 class Line(NamedTuple):

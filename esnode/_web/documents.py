@@ -2,6 +2,9 @@
 
 Every request goes through the TCP application without credentials, so a page cannot show more
 than the port discloses to any client.
+
+The web view renders its pages from these documents. Each document is cached by its path, so that
+many browsers cause only one request.
 """
 
 from collections.abc import Callable
@@ -34,7 +37,16 @@ class PublicDocuments:
     async def get(
         self, path: str, lifetime_seconds: float, more_query: Callable[[], str] = str
     ) -> Answer:
-        """Return a route's answer. `more_query` adds parameters that depend on the time."""
+        """Return the answer of a route, from the cache if it is younger than `lifetime_seconds`.
+
+        Args:
+            path: the route with its query, and also the cache key. Text after a ``#`` is not
+                requested; it only gives the same route separate cache entries, such as one for
+                each chart period.
+            lifetime_seconds: how long a new answer stays in the cache.
+            more_query: returns further parameters, such as ``&from=...``. They depend on the time,
+                so they must not be part of the key. The default, `str`, returns "".
+        """
 
         async def read() -> Answer:
             return await self._request(path.partition("#")[0] + more_query())

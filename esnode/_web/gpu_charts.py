@@ -75,6 +75,7 @@ def gpu_charts(
         for position, gpu in enumerate(gpus[:_LINES_MAX]):
             stored = stored_series(history, measure.metric, uuid=gpu["uuid"])
             points = trends.points((gpu["uuid"], measure.key), gpu[measure.key], stored)
+            # Record the present value, and get the points to draw.
             points = [(time, value) for time, value in points if time >= since_unix_seconds]
             lines.append(Line(f"GPU {number(gpu['index'])}", f"gpu{position}", points))
         note = source_note(history)

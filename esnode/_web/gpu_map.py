@@ -1,4 +1,9 @@
-"""The map of all GPUs. In a large cluster, a cell stands for a node or a rack."""
+"""The map of all GPUs. In a large cluster, a cell stands for a node or a rack.
+
+Each cell is coloured by the *measure* that the reader has chosen: ``draw``, ``heat`` or ``use``.
+Its `shade` is a class of the style sheet, from ``s0`` (lowest) to ``s4``. The size of the page's
+markup decides how many cells fit.
+"""
 
 from collections.abc import Sequence
 from typing import NamedTuple

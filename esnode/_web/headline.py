@@ -1,4 +1,9 @@
-"""The answers at the top of a page, from the verdicts of one or more racks."""
+"""The answers at the top of a page, from the verdicts of one or more racks.
+
+A rack's *verdict* is part of the cluster status. Its `protection` says whether the rack's power
+budget is enforced. The verdict also counts the jobs that power limits slow down, and the GPUs that
+jobs occupy without using them.
+"""
 
 from collections.abc import Mapping
 from typing import Any, NamedTuple
@@ -15,7 +20,7 @@ _PROBLEMS = {
     "shadow": "in shadow mode",
     "no_budget": "without a power budget",
 }
-"""Worst first."""
+"""The words for each `protection` other than ``enforced``, worst first."""
 
 
 class Headline(NamedTuple):

@@ -1,4 +1,10 @@
-"""What a page says about a row of `esnode jobs`."""
+"""Explains, for the web view, why a job is slow, waits or has ended.
+
+A `job` is one row of the cluster's job listing, as `esnode jobs --json` prints it. Its
+`speed_ratio` is its speed relative to running without power limits, and `why` is the agent's reason
+for its state. `findings` turns such fields into sentences, and the other functions select or sort
+by them.
+"""
 
 from collections.abc import Iterator, Sequence
 
@@ -12,6 +18,7 @@ from esnode.readings._clock_causes import HARDWARE_CAUSES
 
 def speed_text(job: Row) -> str:
     """Return the SPEED cell of `esnode jobs`."""
+    # `_POWER` holds the WATTS and the SPEED column of that table.
     _, speed = _POWER
     return speed.write(job, Units.AUTO)
 
@@ -24,6 +31,7 @@ def slowdown_ratio(job: Row) -> float:
 def findings(job: Row) -> Iterator[tuple[str, str]]:
     """Yield the severity and the text of each reason why a job is slow, waits or has ended."""
     gpu = job.get("slowest_gpu")
+    # Report a clock that is low because of the hardware or because it is locked.
     if gpu and gpu["cause"] in (*HARDWARE_CAUSES, "lock"):
         cause = CLOCK_CAUSES.get(gpu["cause"], gpu["cause"])
         yield "warning", f"GPU {gpu['gpu_index']} runs at {gpu['clock_megahertz']:,} MHz, {cause}"
@@ -35,6 +43,7 @@ def findings(job: Row) -> Iterator[tuple[str, str]]:
         source = limit_source_text(job["limited_by"]) if job.get("limited_by") else "a power limit"
         yield "info", f"{percent(slowdown)}% slower: capped by {source}"
     if job["why"]:
+        # A job is "held" when its node is unreachable, and it is known only from a backup.
         level = "warning" if job["state"] == "held" else "info"
         yield level, job["why"][:1].upper() + job["why"][1:]
 

@@ -41,7 +41,10 @@ class Alerts(NamedTuple):
 
 
 def alerts_of(scene: Scene, is_wanted: Callable[[Alert], bool] = bool) -> Alerts:
-    """Return the alerts of `esnode cluster alerts`, or those of a standalone node."""
+    """Return the alerts of `esnode cluster alerts`, or those of a standalone node.
+
+    `is_wanted` selects the alerts; the default, `bool`, accepts all.
+    """
     if scene.cluster:
         alerts = list_alerts(scene.cluster)
     else:

@@ -1,4 +1,9 @@
-"""The documents behind one page."""
+"""The documents behind one page.
+
+A page of the web view is rendered from the agent's own public JSON routes. In a large cluster, the
+cluster status lists only the nodes of racks with problems and of racks that were asked for by name.
+It names the other racks under `summarized_racks`.
+"""
 
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, field
@@ -25,6 +30,7 @@ ASKED_NODES_MAX = 64
 _CHART_POINTS = 150
 EVENTS_MAX = 8
 _SLOW_DOCUMENT_REFRESHES = 3
+"""The timeline is read only on every third refresh."""
 _NOTHING = Answer({})
 
 
@@ -39,7 +45,9 @@ class Scene:
     address: Address
     documents: PublicDocuments
     lifetime_seconds: float
+    """How long a fetched document may be reused, at least."""
     answers: dict[str, Answer] = field(default_factory=dict)
+    """The fetched documents, by the name that `read` was given."""
 
     async def read(self, name: str, path: str, lifetime_seconds: float = 0.0, **more: Any) -> None:
         """Fetch one document into `answers`."""

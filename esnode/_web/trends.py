@@ -15,6 +15,7 @@ _POINTS_MAX = 300
 _GAP_SECONDS = 60.0
 """A longer time between two samples means that no page was open."""
 _GAP_STEPS = 2.5
+"""Stored points that are more than this many steps apart have a gap between them."""
 
 
 class Stored(NamedTuple):

@@ -30,6 +30,7 @@ class SharedDocument:
     async def respond(self, key: object, build: _Build) -> Response:
         """In a large cluster, send the headers first, with the time that the body may take."""
         peer = self._cluster.running().peer
+        # The key includes the log's heads, so that a new operator record forces a new build.
         records = (*peer.roster.log.heads, *peer.roster.limit_log.records)
         key = key, frozenset(record.hash for record in records)
         if not (seconds := read_seconds_max(peer.gossip.queries.members.racks_count)):

@@ -128,12 +128,18 @@ class AuthMiddleware:
             if refusal is not None:
                 await refusal(scope, receive, send)
                 return
+            # If the user cannot be determined, this stores the error message, which
+            # `request_caller` raises in the routes that need a caller.
             scope.setdefault("state", {})["caller"] = await self._policy.caller()
         await self._app(scope, receive, send)
 
 
 def _needs_token(method: str, path: str) -> bool:
-    """Job specs and logs may hold secrets; readiness stays public for load balancers."""
+    """Whether a request needs the token.
+
+    Job specs and logs may hold secrets, so reading them does. `/v1/jobs/JOB/ready` stays public for
+    load balancers.
+    """
     is_write = method not in ("GET", "HEAD", "OPTIONS")
     is_private_job_route = path.startswith("/v1/jobs/") and path.split("/")[4:] != ["ready"]
     return is_write or is_private_job_route or path.startswith("/orchestrator/")

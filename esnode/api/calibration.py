@@ -1,4 +1,9 @@
-"""Control routes of `esnode power calibrate`."""
+"""Control routes of `esnode power calibrate`.
+
+A calibration steps the GPUs through several power limits to measure the node's real draw, and from
+it the *reserve*: the power to set aside for everything but the capped devices. The command starts a
+run, and must then keep renewing it. The response to each renewal reports the progress.
+"""
 
 from typing import Annotated
 

@@ -92,6 +92,8 @@ def _log_steps(cluster_service: ClusterService, after: str | None) -> Steps[Docu
     """
     roster = cluster_service.running().peer.roster
     log = roster.log
+    # `links` are void records, which stay only to keep the hash chain whole. `waiting` records lack
+    # their predecessor.
     voids = {record.hash for record in log.links}
     others = (*log.links, *log.waiting)
     shown = merge_records(log.records, others) if others else log.records

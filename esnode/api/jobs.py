@@ -1,6 +1,13 @@
 """Job routes. The job list is public; specs, logs and changes require authorization.
 
 A job runs as the authenticated caller. A change is persisted before the response is sent.
+
+A job is *held* (`is_held`) while this node is responsible for it: queued, running or stopping. A
+job that has ended or migrated away keeps its record here, but is no longer held.
+
+The server identifies the caller before a route runs, and stores the result as `caller` in the
+request's ASGI state. That is a `Caller`, or an error message if a TCP client has the token but the
+configured user is unusable.
 """
 
 import hashlib
@@ -49,7 +56,10 @@ def add_job_views(app: App, workloads: WorkloadManager) -> None:
 
     @app.get("/v1/jobs/{job}/ready")
     async def ready(request: Request) -> Response:
-        """Accepts a name too, because a replicated server gets a new id when it migrates."""
+        """Answer a load balancer's readiness probe.
+
+        The job may be given by name, because a replicated server gets a new id when it migrates.
+        """
         job: str = request.path_params["job"]
         views = [
             job_view
@@ -59,6 +69,7 @@ def add_job_views(app: App, workloads: WorkloadManager) -> None:
         if not views and not is_job_id(job.lower()):  # load balancers probe every node
             raise JobRefused(f"no job {job[:40]!r} on this node", is_unknown=True)
         views = views or [workloads.view(id_of(job))]
+        # A replica that is ready has an empty reason, and one ready replica is enough.
         reasons = [await workloads.why_not_ready(view) for view in views]
         is_ready = "" in reasons
         if is_ready:
@@ -230,6 +241,7 @@ def request_caller(request: Request) -> Caller:
         NotAllowed: the caller cannot be identified.
     """
     caller: object = request.scope.get("state", {}).get("caller")
+    # `AuthMiddleware` stores an error message in place of a caller that it cannot determine.
     if isinstance(caller, str):
         raise NotAllowed(caller)
     if not isinstance(caller, Caller):

@@ -1,4 +1,10 @@
-"""Migration routes. Status is public; starting a migration requires the control socket."""
+"""Migration routes. Status is public; starting a migration requires the control socket.
+
+Some JSON keys and paths have older names. `held` lists the jobs that should leave the node but
+cannot, `places` are the reservations for incoming jobs, and `options` are the candidate nodes for a
+job. A job's `whereabouts` are its state on every node, and its `trace` follows its migrations to
+its last known node.
+"""
 
 from dataclasses import asdict
 

@@ -1,4 +1,8 @@
-"""The TCP application: node status, status stream and health checks, from the snapshot cache."""
+"""The TCP application: node status, status stream and health checks, from the snapshot cache.
+
+`/readyz?gate=1` also checks the *power gate*, which is open when the node's power cap is set or
+none is needed, so that work may start.
+"""
 
 from collections.abc import AsyncGenerator
 
@@ -156,6 +160,7 @@ def stale_sources(cached: CachedSnapshot) -> list[str]:
         if status.target or status.state == "unavailable":
             continue
         last = status.last_success_at_seconds
+        # Data is stale once three collections in a row have failed or are missing.
         limit = 3 * status.interval_seconds + TICK_LATE_SECONDS
         if last is None or snapshot.taken_at_seconds - last > limit:
             stale.append(status.name)

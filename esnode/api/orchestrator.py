@@ -1,4 +1,4 @@
-"""The predecessor's `/orchestrator` routes, kept for compatibility.
+"""The `/orchestrator` routes of esnode-core, the predecessor of esnode, kept for compatibility.
 
 A task with a command runs as a job. A task without one is only assigned a device.
 """

@@ -25,6 +25,7 @@ _READABLE = re.compile(
     rb"|/v1/power/limits/[0-9a-f]{8}(\?date=[\d-]{10})?"
     rb"|/v1/(history|demand)\?[\w=&%.+-]{1,500}"
 )
+"""The only paths that a peer may read."""
 
 
 def add_peer_reads(app: App, peers: MigrationPeers) -> None:

@@ -1,4 +1,7 @@
-"""Routes of efficiency profiles. Handlers import late, so that unused policies cost nothing."""
+"""Routes of efficiency profiles, which are sets of rules that save energy on a node.
+
+The handlers import their modules on first use, so that an agent without profiles never loads them.
+"""
 
 from esnode.api.jobs import privileged_uid
 from esnode.api.request_body import BadRequest, json_body, required_string

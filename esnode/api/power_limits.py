@@ -1,4 +1,9 @@
-"""The public routes for temporary power limits."""
+"""The public routes for temporary power limits.
+
+A temporary limit holds racks below their budgets for a period. The list also shows what weakens a
+limit: racks that have no budget to enforce it, and *departures*, which are racks that left a
+limited row or feed after the limit was signed.
+"""
 
 import re
 

@@ -1,6 +1,9 @@
 """Caches the latest snapshots for `/metrics`, `/status` and `/events`.
 
 A slow reader skips snapshots; it never blocks the agent or other readers.
+
+The agent takes a snapshot of its readings on every *tick*, once a second. A snapshot with new
+readings is also an *event* of the `/events` stream, and gets the next number.
 """
 
 import json

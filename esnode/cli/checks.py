@@ -244,6 +244,7 @@ def check_clock(sysfs: Path) -> Check:
     return Check(subject="clock", state="ok", detail=f"source {source}; synchronised")
 
 
+# From <sys/timex.h>: the status bit and the return value that mean "not synchronized".
 _STA_UNSYNC = 0x0040
 _TIME_ERROR = 5
 
@@ -302,6 +303,7 @@ def filesystem_type(path: Path, procfs: Path) -> str | None:
         return None
     resolved = str(path.resolve())
     for line in lines:
+        # A line is like "36 35 98:0 / /mnt rw,noatime master:1 - ext4 /dev/sda1 rw"; see proc(5).
         fields = line.split()
         try:
             mountpoint = fields[4]

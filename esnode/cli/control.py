@@ -1,4 +1,11 @@
-"""`esnode control`. Pausing also works when the agent is down, by writing the pause file."""
+"""`esnode control`. Pausing also works when the agent is down, by writing the pause file.
+
+The agent's controllers propose actions, and its *guardrails* decide on each proposal. In the JSON
+of a decision, `word` is the verdict (``do``, ``would`` in observe mode, or a refusal), and `line`
+is its reason. A *lease* is a temporary change that the agent reverts by itself. A controller's
+*budget* is its allowed number of actions per hour, and `trouble` is an error that disables all
+controllers.
+"""
 
 import json
 from pathlib import Path
@@ -225,6 +232,9 @@ def _edit_pause_files(state: Path, verb: str, feature: str, reason: str) -> None
 
 
 def _files(feature: str) -> tuple[str, ...]:
+    """Return the names of the pause files to remove. The name "" is the pause of all
+    controllers.
+    """
     return (feature,) if feature else ("", *FEATURES)
 
 
@@ -268,6 +278,8 @@ def status_lines(document: dict[str, Any]) -> list[str]:
 
 
 def _held_line(lease: dict[str, Any]) -> str:
+    """Describe a GPU whose power limit the thermal controller has lowered."""
+
     def watts(name: str) -> str:
         return "-" if lease[name] is None else f"{lease[name]} W"
 

@@ -40,6 +40,7 @@ PARTS_WITH_ABSENCES = (
     "clock", "work", "job_files", "system", "network_detail", "units",
     "textfile",
 )  # fmt: skip
+"""The parts of a `Reading` that list the values that their collector could not provide."""
 
 
 @click.command()

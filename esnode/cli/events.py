@@ -1,4 +1,8 @@
-"""`esnode events`: GPU and kernel error events, and the telemetry recorded around them."""
+"""`esnode events`: GPU and kernel error events, and the telemetry recorded around them.
+
+For a serious event, the agent's *flight recorder* stores the GPU's samples from a minute before to
+a minute after. They are under the key `flight` of the event's document.
+"""
 
 import json
 import math
@@ -243,7 +247,7 @@ def _matches_gpu(event: Event, gpu: str | None) -> bool:
 
 
 def _is_recent(event: Event, since: float | None) -> bool:
-    """A repeated event counts by its last occurrence."""
+    """Whether an event is in the period. A repeated event counts by its last occurrence."""
     return is_since(event.get("last_at") or event["at"], since)
 
 

@@ -84,7 +84,9 @@ class Console(App[None]):
         self._backend = backend
         self._read_caption = read_caption
         self._is_screen_chosen = screen is not None
+        """Whether the user, or the first response, has decided which screen to show."""
         self._may_fall_back = backend.control is not None and not backend.is_remote
+        """Whether to open the local node overview if the agent turns out to be down."""
         self._prompt = ""
         """The line being typed, including its leading `/` or `:`."""
         self._header = Canvas(id="header")

@@ -1,4 +1,8 @@
-"""The header, banner, sidebar and footer."""
+"""Draws the parts of the console around the page: header, alert banner, sidebar and footer.
+
+Each function returns styled lines, and does no I/O. Widths are in terminal *cells*. The `Store`
+holds the latest response to each query, and `Navigation` knows the open screen.
+"""
 
 import textwrap
 
@@ -15,9 +19,14 @@ from esnode.display.cluster_text import find, long_watts, quantity, short_durati
 from esnode.display.text import duration
 
 WIDE_CELLS = 110
+"""From this terminal width on, the sidebar is always shown, and the header has more details."""
 LATE_SECONDS = 5.0
+"""The data of a request that has been pending for longer than this is marked as old."""
 _SLOGAN_CELLS = 160
 SIDEBAR_ROWS = ("NODE", *MENU[:8], "", "CLUSTER", *MENU[8:-1], "", "LOCAL", MENU[-1])
+"""The sidebar from top to bottom: headings, screens and blank lines. The first eight screens show
+one node, and the last one reads the local machine.
+"""
 KEYS = (
     ("↑ ↓  K J", "Previous or next screen or row"),
     ("← →  Tab", "Sidebar or content; next panel"),

@@ -75,6 +75,7 @@ def gauge(
 
 def area(values: Sequence[float | None], top: float, width: int, height: int) -> list[str]:
     """Chart the latest values on a scale from 0 to `top`. Zero is a thin line."""
+    # A character cell has eight levels, one for each of `_BLOCKS`.
     eighths = [
         0 if value is None else max(1, round(8 * height * value / (top or 1)))
         for value in values[-width:]

@@ -1,4 +1,8 @@
-"""Divides the screen among a page's panels and draws their frames."""
+"""Divides the screen among a page's panels and draws their frames.
+
+A page is a list of rows, and the panels of a row stand side by side. Widths are in terminal
+*cells*, and heights in lines. A row of charts is *optional*: it is shown only if lines are left.
+"""
 
 from collections.abc import Sequence
 from typing import NamedTuple

@@ -27,8 +27,10 @@ class Navigation:
         self.trail = [Route(screen)]
         self.is_in_menu = SCREENS[screen].is_per_node
         self.toggled: set[str] = set()
+        """The tree rows that the user has expanded or collapsed, contrary to their default."""
         self.history_seconds = 3600
         self.used: set[Query] = set()
+        """The queries that the open page needs, and that are therefore polled."""
         self.is_narrow = False
         self.has_more = False
         """Whether the page continues below the screen."""
@@ -115,6 +117,7 @@ class Navigation:
             if 0 <= column < width and 0 <= line < height and panel in self._panels:
                 self.focus(panel)
                 if isinstance(panel, Table):
+                    # Subtract the frame: two cells on the left, and one line at the top.
                     panel.click(column - 2, line - 1)
 
     def build(self) -> None:

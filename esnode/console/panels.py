@@ -19,7 +19,9 @@ class PanelState:
     """The user's position in a panel, which survives refreshes."""
 
     cursor: int = 0
+    """The index of the selected row."""
     offset: int = 0
+    """The index of the first visible row."""
     selected_id: object = None
     filter: str = ""
     sort: str = ""

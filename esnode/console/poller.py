@@ -1,4 +1,8 @@
-"""Keeps the documents of the open screen current, without ever blocking the user interface."""
+"""Keeps the documents of the open screen current, without ever blocking the user interface.
+
+A `Query` names one document of the agent. The `Poller` fetches the queries that the open screen
+uses, in threads, stores the responses in the `Store`, and then calls `on_change` to redraw.
+"""
 
 import asyncio
 from collections.abc import Callable
@@ -34,7 +38,9 @@ class Poller:
         self._used: set[Query] = set()
         self._wake = asyncio.Event()
         self._is_drawn = False
-        """The poller was woken by a subscription, whose page is already on the screen."""
+        """Whether the screen is up to date, so that a wake-up without a new response needs no
+        redraw.
+        """
         self.is_loaded = False
         """Whether a document or an error has been drawn for every query."""
 

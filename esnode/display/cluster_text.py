@@ -1,4 +1,9 @@
-"""Formats cluster values: ``-`` is unknown (never 0), ``~`` an estimate, ``?`` stale."""
+"""Formats cluster values: ``-`` is unknown (never 0), ``~`` an estimate, ``?`` stale.
+
+In the cluster status, a measurement (a *quantity*) is a dictionary such as ``{"value": 950,
+"age_seconds": 2, "estimated": False, "source": "bmc"}``. A total that covers only some nodes is
+marked as estimated, and has a source such as ``nodes 2/3``.
+"""
 
 import datetime
 import re
@@ -109,6 +114,10 @@ def long_watts(value: object, units: Units = Units.AUTO) -> str:
 
 
 def _three_figures(value: float) -> str:
+    """Format three significant digits, such as 950, 1.25k or 48.0k.
+
+    The thresholds are the values that would round up to the next digit, such as 999.5 to 1000.
+    """
     for divisor, letter in ((1.0, ""), (1e3, "k"), (1e6, "M"), (1e9, "G")):
         scaled = value / divisor
         if abs(scaled) < 999.5 or letter == "G":

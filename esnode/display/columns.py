@@ -1,4 +1,11 @@
-"""Column definitions of the cluster tables, used for display, sorting and filtering."""
+"""Column definitions of the cluster tables, used for display, sorting and filtering.
+
+A row is one node or rack of the cluster status. The helpers build a `Column` from the path of keys
+that leads to its value in the row. A column's `keeps` is its priority on a narrow screen.
+
+A rack's *verdict* sums up whether its budget is enforced (its *protection*), and how much the
+budget slows its jobs. Older agents send no verdict, only the totals under `power`.
+"""
 
 from collections.abc import Callable, Mapping
 from typing import Any, TypeAlias
@@ -88,7 +95,10 @@ def _reported(name: str, write: Callable[[object], str], *path: str, **options: 
 def _quantity(
     name: str, write: Callable[[float], str], *path: str, scale: float = 1.0, **options: Any
 ) -> Column:
-    """`scale` makes the sort key what the screen shows, e.g. a percentage of a ratio."""
+    """A column of a percentage or a temperature, with marks for estimated and stale values.
+
+    `scale` converts the value to the figure on the screen, which sorting and filtering then use.
+    """
     unit = "°C" if write is celsius else "%"
 
     def read(row: Row) -> Key:
@@ -126,7 +136,7 @@ def _watts(name: str, *path: str, **options: Any) -> Column:
 
 
 def _watts_text(value: float, units: Units) -> str:
-    """A cell is one word, so that scripts can split rows. With a fixed unit, it is a number."""
+    """Format watts as one word, so that scripts can split rows. A fixed unit is left out."""
     return watts(value, units) + ("W" if units is Units.AUTO else "")
 
 

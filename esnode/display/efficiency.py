@@ -1,4 +1,8 @@
-"""Formats the figures of the efficiency report."""
+"""Formats the figures of the efficiency report.
+
+A *figure* is a dictionary with a `value` and its `basis`, which is ``measured`` or ``estimated``.
+None stands for an unknown figure. 3.6e6 joules are one kWh.
+"""
 
 from collections.abc import Callable
 from functools import partial

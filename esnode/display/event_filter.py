@@ -1,4 +1,9 @@
-"""Selects cluster events by type, and reduces each migration to one line."""
+"""Selects cluster events by type, and reduces each migration to one line.
+
+One migration causes many events: one for each of its steps, the job's stop on the source node, its
+arrival and its start on the destination, and the outcome. `esnode cluster events` shows only the
+outcome, unless the user asks for the steps.
+"""
 
 from collections.abc import Iterable, Mapping
 from typing import Any
@@ -37,17 +42,29 @@ def event_type(event: _Event) -> str:
 
 
 class MigrationFolder:
-    """Hides the steps of migrations, including the job's stop and restart. Feed events in order."""
+    """A filter that folds the events of each migration into one: the event of its outcome.
+
+    The filter hides the migration's steps, and the stop and the restart that the migration causes.
+    It recognizes those from earlier events, so it must see every event once, in time order.
+    """
 
     def __init__(self, known: Iterable[_Event] = ()) -> None:
-        """A destination's event is hidden if its source's is among the `known` events."""
+        """`known` are all events to be listed, if they are known in advance.
+
+        The destination's event of a migration is hidden if the source's outcome is among them.
+        """
         self._reported = {_job(event) for event in known if event_code(event) in _OUTCOMES}
+        """Jobs for which the source reports the outcome of a migration."""
         self._moving: set[str] = set()
+        """Jobs whose migration is in progress."""
         self._stopped: set[str] = set()
         """Jobs that a migration has stopped, so that their next start is one of its steps."""
 
     def is_shown(self, event: _Event) -> bool:
-        """Return whether the event gets a line."""
+        """Record the next event, and return whether it should be listed.
+
+        This method changes the filter's state, so call it only once for each event.
+        """
         job = _job(event)
         code = event_code(event)
         if code == EventCode.MIGRATION_ADVANCED:

@@ -1,4 +1,8 @@
-"""Builds table columns from the fields of JSON documents."""
+"""Builds table columns from the fields of JSON documents.
+
+Each function takes a column's heading and the field to show. Further options go to `Column`, such
+as `keeps`, the column's priority on a narrow screen.
+"""
 
 from collections.abc import Callable
 from datetime import datetime
@@ -97,6 +101,7 @@ def gpu_memory(**options: Any) -> Column:
     )
 
 
+# Variants of `text` and `numeric`. A `prose` column is text that may be truncated.
 prose = partial(text, is_flexible=True, characters_min=14)
 watts = partial(numeric, write=partial(number, unit=" W"), measure=measures.WATTS)
 percent = partial(numeric, write=partial(number, unit="%"), measure=measures.PERCENT)

@@ -21,7 +21,9 @@ _TOKEN = re.compile(
     r"|(?P<name>[A-Za-z%]+)\s*(?P<sign>!=|<=|>=|=|<|>|~)\s*(?P<value>\"[^\"]*\"|'[^']*'|[^\s]+))",
     re.IGNORECASE,
 )
+"""Matches a keyword, or one condition such as ``draw>3k`` or ``name="a b"``."""
 _PART = re.compile(r"\d+/\d+")
+"""Matches a part of a total, such as ``7/8``."""
 
 
 class BadExpression(Exception):

@@ -10,7 +10,7 @@ from esnode.readings.schemas.gpus import ClusterGpus
 
 
 def _state_text(gpu: Row, units: Units) -> str:
-    """In JSON, a GPU that is held but unused stays `busy`."""
+    """Format a GPU's state. A GPU that a job occupies but does not use is `busy` in JSON."""
     if gpu.get("unused_seconds") and gpu["state"] in ("busy", "capped"):
         return f"unused {short_duration(gpu['unused_seconds'])}"
     return cell_text(gpu["state"])

@@ -39,12 +39,14 @@ svg .axis .guide.line { stroke: #d8dee4 !important }
 svg .series .line { stroke-width: 2px !important; stroke-opacity: 1 !important }
 """
 _LABELS_COUNT = 7.5
+"""About how many labels a time axis gets."""
 _DAY_SECONDS = 86400
 _TICKS_SECONDS = (
     1, 2, 5, 10, 15, 30,
     60, 120, 300, 600, 900, 1800,
     3600, 7200, 10800, 21600, 43200,
 )  # fmt: skip
+"""The round intervals between those labels, below one day."""
 _CODE = re.compile("`([^`]+)`")
 _CODE_HTML = r"<code>\1</code>"
 

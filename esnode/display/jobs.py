@@ -1,4 +1,10 @@
-"""The job table."""
+"""The job table.
+
+A row is one job of a node's or the cluster's listing. Rows with a `scheduler` are Slurm jobs or
+pods. A column's `keeps` is its priority on a narrow screen. In a job or a node, `trouble` is an
+error message, and `held_count` counts the jobs of an unreachable node that are known from their
+backups.
+"""
 
 from collections.abc import Iterator, Sequence
 

@@ -1,4 +1,9 @@
-"""Renders `esnode power limit report`."""
+"""Renders `esnode power limit report`.
+
+The report shows how each rack followed a temporary power limit. A rack's `record` has `points` of
+(Unix time, target watts, drawn watts). The *baseline* is the draw before the limit, the energy
+*shed* is the baseline less the draw, and a *breach* is time above the target.
+"""
 
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
@@ -13,6 +18,7 @@ if TYPE_CHECKING:
 
 _HEADER = ("RACK", "RESULT", "LIMIT", "BASELINE", "MEAN", "COMPLIED IN", "SHED", "BREACH")
 _NUMBERS = range(2, 7)
+"""The indices of the right-aligned columns."""
 _ROWS = 10
 _COLUMNS_MAX = 100
 _LABEL_WIDTH = 10
@@ -198,6 +204,7 @@ def _columns(
 
 
 def _cell(pair: tuple[int, ...] | None, row: int, top: int) -> str:
+    """Return the character for one column's (draw, target) in one row of the chart."""
     if pair is None:
         return " " if row else "·"
     # Both as heights above the bottom of this row, in rows.

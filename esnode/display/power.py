@@ -1,4 +1,9 @@
-"""Severities of rack power states."""
+"""Labels and colours for the states of a rack's power budget.
+
+A budget has one *slot* for each node or uncapped load. The `*_WORDS` tables map a grade or a slot's
+state to the name of a colour class. Grades A and B mean that the budget is enforced, and C that it
+is not. *Headroom* is the part of a budget that is not drawn at present.
+"""
 
 from collections.abc import Mapping
 from typing import Any
@@ -22,6 +27,7 @@ _HEADROOM_PARTS = (
     ("unreachable", "stranded_watts", "may be in use: shares held by unreachable nodes"),
     ("margin", "margin_watts", "reserved: meter error"),
 )
+"""The parts of the headroom, as (label, JSON key, explanation)."""
 
 
 def slot_state(state: str) -> str:
@@ -38,6 +44,7 @@ def headroom_parts(domain: Mapping[str, Any]) -> list[tuple[str, int, str]]:
     """Return (name, watts, purpose) of the usable headroom, then of each reserve that exists."""
     parts = domain.get("headroom")  # older agents do not report it
     usable = (domain.get("verdict") or {}).get("usable_watts")
+    # The verdict also counts the budgets above the rack. Move the difference to their part.
     if parts and usable is not None and usable < parts["usable_watts"]:
         above = parts.get("above_watts", 0) + parts["usable_watts"] - usable
         parts = {**parts, "usable_watts": usable, "above_watts": above}

@@ -1,4 +1,17 @@
-"""The tree of power domains, from the cluster status."""
+"""The tree of power domains, from the cluster status.
+
+A domain is anything with a power budget. The tree runs from sites, feeds and rows down to racks,
+and from a rack to its phases and banks. The ID of a phase or bank contains a *tag* that identifies
+its rack.
+
+A budget *binds* when it holds nodes back at present.
+
+Terms:
+
+- The *grade* of a budget is A (enforced and metered), B (enforced, but a draw is estimated or a
+  node is silent) or C (not enforced).
+- In *shadow mode* (`power_control = "observe"`), a node computes but writes no power limits.
+"""
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any
@@ -112,6 +125,7 @@ def _fold_tree(rows: Sequence[SiteRow], rows_max: int) -> tuple[list[SiteRow], l
     """Return the top levels that fit and the first problems, and lines that name the rest."""
     if len(rows) <= rows_max:
         return list(rows), []
+    # The shallowest level that does not fit completely is hidden, with all levels below it.
     hidden_depth = sorted(row["depth"] for row in rows)[rows_max]
     troubled = sorted(filter(needs_attention, rows), key=lambda row: bool(row.get("is_shadow")))
     first = {row["id"] for row in troubled[:TROUBLED_MAX]}

@@ -79,20 +79,20 @@ def fit_columns(
     is_fixed: bool = False,
 ) -> dict[str, int]:
     """Return the width of each column that fits, given the cell texts by column name."""
-    natural = {name: max(map(len, (name, *texts))) for name, texts in cells.items()}
+    full_widths = {name: max(map(len, (name, *texts))) for name, texts in cells.items()}
     visible = list(columns)
     if width is not None and not is_fixed:
-        visible = _fitting(visible, cells, natural, width)
-    return _widths(visible, natural, width)
+        visible = _fitting(visible, cells, full_widths, width)
+    return _widths(visible, full_widths, width)
 
 
 def _fitting(
-    columns: list[Column], cells: dict[str, list[str]], natural: dict[str, int], width: int
+    columns: list[Column], cells: dict[str, list[str]], full_widths: dict[str, int], width: int
 ) -> list[Column]:
     """Hide columns until the others fit at their minimum widths."""
     visible = list(columns)
     empty = {name for name, texts in cells.items() if all(text == UNKNOWN for text in texts)}
-    while _total_width_min(visible, natural) > width:
+    while _total_width_min(visible, full_widths) > width:
         optional = [column for column in visible if column.keeps < ALWAYS]
         if not optional:
             break  # the name is truncated instead
@@ -100,20 +100,22 @@ def _fitting(
     return visible
 
 
-def _total_width_min(columns: Sequence[Column], natural: dict[str, int]) -> int:
-    return sum(_width_min(column, natural) for column in columns) + COLUMN_GAP * (len(columns) - 1)
+def _total_width_min(columns: Sequence[Column], full_widths: dict[str, int]) -> int:
+    return sum(_width_min(column, full_widths) for column in columns) + COLUMN_GAP * (
+        len(columns) - 1
+    )
 
 
-def _width_min(column: Column, natural: dict[str, int]) -> int:
-    width = natural[column.name]
+def _width_min(column: Column, full_widths: dict[str, int]) -> int:
+    width = full_widths[column.name]
     return min(width, column.characters_min) if column.is_flexible else width
 
 
 def _widths(
-    columns: Sequence[Column], natural: dict[str, int], width: int | None
+    columns: Sequence[Column], full_widths: dict[str, int], width: int | None
 ) -> dict[str, int]:
     """Shrink the flexible columns, and then the first, until the table fits."""
-    widths = {column.name: natural[column.name] for column in columns}
+    widths = {column.name: full_widths[column.name] for column in columns}
     if width is None:
         return widths
     for column, width_min in (

@@ -1,4 +1,9 @@
-"""The overview: whether the racks are protected and the GPUs well used."""
+"""The overview: whether the racks are protected and the GPUs well used.
+
+The web view first calls `read`, which fetches the page's JSON documents into a `Scene`, and then
+`describe`, which computes the values of the template. A rack's *verdict* says whether its power
+budget is enforced.
+"""
 
 from typing import Any
 

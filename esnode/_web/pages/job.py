@@ -1,4 +1,8 @@
-"""One job: its speed, why it is slow or waits, and its GPUs."""
+"""One job: its speed, why it is slow or waits, and its GPUs.
+
+The web view first calls `read`, which fetches the page's JSON documents into a `Scene`, and then
+`describe`, which computes the values of the template.
+"""
 
 from datetime import datetime
 from functools import partial

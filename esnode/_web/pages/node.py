@@ -1,4 +1,9 @@
-"""One node: its GPUs with their users, its jobs, and its charts."""
+"""One node: its GPUs with their users, its jobs, and its charts.
+
+The web view first calls `read`, which fetches the page's JSON documents into a `Scene`, and then
+`describe`, which computes the values of the template. `is_asked` marks the node that serves the
+page.
+"""
 
 from functools import partial
 from typing import Any
@@ -65,7 +70,10 @@ def describe(scene: Scene, trends: Trends) -> dict[str, Any]:
 
 
 def _find(scene: Scene) -> MemberStatus | None:
-    """A replaced machine's row can linger under the same name, so prefer the one that reports."""
+    """Return the page's node.
+
+    A replaced machine's row can linger under the same name, so the one that reports is preferred.
+    """
     nodes = scene.cluster["nodes"] if scene.cluster else ()
     named = (node for node in nodes if node["name"] == scene.address.subject)
     return min(named, key=_is_silent, default=None)

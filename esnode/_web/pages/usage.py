@@ -1,4 +1,8 @@
-"""The usage report by user and by job, with the hours in which held GPUs were unused."""
+"""The usage report by user and by job, with the hours in which held GPUs were unused.
+
+A GPU is *held* while it is allocated to a job. The web view first calls `read`, which fetches the
+report into a `Scene`, and then `describe`, which computes the values of the template.
+"""
 
 from collections.abc import Mapping
 from typing import Any, NamedTuple
@@ -19,6 +23,7 @@ _LIFETIME_SECONDS_MIN = 15.0
 _LIFETIME_SECONDS_PER_NODE = 1.0
 """A report reads the disk of every node."""
 _NOT_HELD = ("idle", "unobserved")
+"""The kinds of row that count GPU time without a job. They are listed last."""
 
 
 class UsageRow(NamedTuple):
@@ -49,6 +54,7 @@ async def read(scene: Scene) -> None:
         return f"&since={max(0, round(unix_seconds()) - USAGE_SECONDS[period])}"
 
     for by in ("user", "job"):
+        # The text after "#" is not requested. It gives each period its own place in the cache.
         await scene.read(by, f"/v1/report?by={by}#{period}", lifetime, more_query=start)
 
 

@@ -1,6 +1,7 @@
-"""Builds the node status document from a snapshot.
+"""Builds the node status document (`/status`) from a snapshot of the collectors' readings.
 
-It keeps the predecessor's field names. An unknown value is omitted or null, never 0.
+The document keeps the field names of esnode-core, the predecessor of esnode. An unknown value is
+omitted or null, never 0. An *absence* is a value that a collector cannot provide, with the reason.
 """
 
 from collections.abc import Mapping

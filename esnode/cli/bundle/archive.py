@@ -1,4 +1,8 @@
-"""Selects, redacts and writes the files of a bundle. Only listed sources are included."""
+"""Selects, redacts and writes the files of a bundle, for `esnode diagnostics --bundle`.
+
+A bundle is an archive of raw readings that an operator attaches to a bug report. It leaves the
+site, so it includes only what the lists below allow, and all of it passes through `Redactor`.
+"""
 
 import io
 import json
@@ -27,6 +31,7 @@ from esnode.config.values import MASK
 from esnode.readings.sample import Reading
 from esnode.runtime.clock import unix_seconds
 
+# The allowed parts of the collectors' readings, of the agent's status, and of a meter's settings.
 HARDWARE_READINGS = (
     "sources", "cpu", "memory", "numa", "power", "ipmi", "chassis", "hardware", "rdma", "gpu",
     "gpus", "gpu_details",
@@ -124,6 +129,7 @@ def _hide_meter(table: Mapping[str, object], redactor: Redactor) -> None:
         if isinstance(value, Mapping):
             _hide_meter(value, redactor)
         elif name == "target":
+            # Reduce a target such as https://user@pdu1:443/path to its host, pdu1.
             redactor.hide("host", re.sub(r".*(//|@)|(:\d+)?(/.*)?$", "", str(value)))
         elif _SECRET_PARAMETER.search(name):
             redactor.hide("secret", str(value))

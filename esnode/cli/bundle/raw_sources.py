@@ -1,4 +1,8 @@
-"""Reads kernel files and program output as they are, before esnode interprets them."""
+"""Reads kernel files and program output as they are, before esnode interprets them.
+
+These are the `raw/` files of a diagnostics bundle. With them, a developer can reproduce a wrong
+reading from hardware that they do not have.
+"""
 
 import contextlib
 import os
@@ -44,11 +48,14 @@ NVIDIA_SMI = ("nvidia-smi", "-q")
 _PRIVATE_LINE = re.compile(
     r"^ +(Name|Process ID|[^:\n]*(Serial|PDI|GUID|Licens)[^:\n]*?) *:.*\n", re.MULTILINE
 )
-"""Of each process, only the type and the GPU memory remain."""
+"""Lines that are removed from the output of `nvidia-smi -q`: serials, licences, and the names and
+IDs of processes. Of each process, only the type and the GPU memory remain.
+"""
 _HARDWARE_LINE = re.compile(
     r"NVRM|nvidia[-_](nvswitch|nvlink)|amdgpu|\b(i915|xe|pcieport|mlx5_core) [0-9a-f]{4}:"
     r"|habanalabs|\bmce:|Hardware Error|EDAC|AER:|GHES|SError|nvme nvme|md/raid|power_meter"
 )
+"""Matches the kernel log lines of GPU, PCIe, network, memory and disk drivers."""
 
 
 def read_raw_sources(config: Config) -> dict[str, object]:
@@ -111,6 +118,7 @@ def _read_bmc(run: Callable[[Sequence[str], float], ProcessOutcome]) -> str:
         return outcome, "failed" if outcome.is_overdue or outcome.exit_status else ""
 
     listings = (SUPPLIES_COMMAND, SENSORS_COMMAND)
+    # Divide the deadline among the power reading, the dump of the sensor records and the listings.
     seconds = DEADLINE_SECONDS / (1 + DUMP_DEADLINES + len(listings))
     run_ipmitool(DCMI_COMMAND, seconds)
     records = SensorRecords(run_ipmitool, seconds, monotonic_seconds)

@@ -14,6 +14,7 @@ IDENTIFYING_KEYS = {
 }  # fmt: skip
 """The kind of identifier under each key, in any document."""
 DROPPED_KEYS = frozenset({"processes", "jobs"})
+"""Keys that are left out altogether."""
 
 _PATTERNS = re.compile(
     r"""
@@ -28,6 +29,7 @@ _PATTERNS = re.compile(
     """,
     re.IGNORECASE | re.VERBOSE,
 )
+"""Identifiers that are recognized by their form. The name of a group is the placeholder's kind."""
 
 
 class Redactor:
@@ -35,10 +37,13 @@ class Redactor:
 
     def __init__(self) -> None:
         self._kinds: dict[str, str] = {}
+        """The kind of each value to hide."""
         self._numbers: defaultdict[str, dict[str, int]] = defaultdict(dict)
+        """By kind: the number in each value's placeholder."""
 
     def hide(self, kind: str, value: str) -> None:
         """Hide a value wherever it stands as a word. A ``secret`` is also hidden inside words."""
+        # Hiding an empty or all-zero value would replace ordinary numbers.
         if value.strip("0 "):
             self._kinds.setdefault(value, kind)
 

@@ -32,6 +32,7 @@ COMMANDS = {
     "log": "esnode.cli.cluster.operators:log",
     "show-certificate": "esnode.cli.cluster.certificate:show_certificate",
 }
+"""The location of each command, as ``module:attribute``."""
 
 SUMMARIES = {
     "init": "Create a cluster with this machine as its first node.",
@@ -61,6 +62,7 @@ SUMMARIES = {
     "log": "Check the signed operator log for forks and gaps.",
     "show-certificate": "Show a node, operator or authority certificate.",
 }
+"""The one-line help of each command, so that listing the commands imports none of them."""
 
 _SECTIONS = {
     "Inspect": ("status", "alerts", "events"),
@@ -77,6 +79,7 @@ _REPLACED = {
     "remove": "esnode cluster recover",
     "forget": "esnode cluster recover",
 }
+"""Older commands that still work, each with the command to use instead."""
 
 
 @click.group(

@@ -1,4 +1,7 @@
-"""`esnode cluster init` and `invite`, which use the authority key.
+"""`esnode cluster init` and `invite`, which use the authority key, the root key of a cluster.
+
+An invite is a signed token with which a machine joins a rack. It lists *seeds*: addresses of
+members to contact. The first node has no member to contact, and joins with a *founding* invite.
 
 `init` validates its input first, and deletes the new keys if the first node certainly did not join.
 """

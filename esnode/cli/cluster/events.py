@@ -91,6 +91,7 @@ def events(
             after = int(since)
         except ValueError:
             start = parse_since(since)
+    # Matches a date such as 20261130, or a Unix time of ten or more digits.
     if after is not None and re.fullmatch(r"20\d\d[01]\d[0-3]\d|\d{10,}", str(after)):
         raise click.BadParameter(
             f"{after} looks like a date or a Unix time, not an event id; write e.g. 2026-11-30, "
@@ -152,10 +153,14 @@ def _parse_types(options: Sequence[str]) -> set[str]:
 def _selector(
     types: set[str], known: Sequence[Mapping[str, Any]], *, is_folded: bool
 ) -> Callable[[Mapping[str, Any]], bool]:
-    """Return a filter for events in time order."""
-    folder = MigrationFolder(known)
+    """Return a filter that must be called once for each event, in time order.
+
+    With `is_folded`, it hides the single steps of a migration that has a summary event.
+    """
+    migration_filter = MigrationFolder(known)
     return lambda event: (
-        (not is_folded or folder.is_shown(event)) and (not types or event_type(event) in types)
+        (not is_folded or migration_filter.is_shown(event))
+        and (not types or event_type(event) in types)
     )
 
 
@@ -166,6 +171,7 @@ class EventLines:
         self._paint = paint
         self._width = width
         self._widths = [len("2026-11-30 12:04:31"), 8, 16]
+        """The widths of TIME, NODE and EVENT. REASON takes the rest of the line."""
 
     @property
     def header(self) -> str:
@@ -186,12 +192,14 @@ class EventLines:
     def _line(self, *cells: str, state: str = "") -> str:
         time, node, what, reason = cells
         if self._width is not None:
+            # Each of the three gaps between columns is two characters wide.
             reason = cut(reason, max(20, self._width - sum(self._widths) - 6))
         return table_row((time, node, self._paint(what, state), reason), (*self._widths, 0))
 
 
 def _cells(event: Mapping[str, Any]) -> tuple[str, str, str, str]:
     timestamp = cell_text(event.get("at"))
+    # 2026-11-30T12:04:31Z becomes 2026-11-30 12:04:31.
     when = f"{timestamp[:10]} {timestamp[11:19]}" if len(timestamp) >= 19 else timestamp
     what, reason = what_and_why(event)
     return when, cell_text(event.get("node", event.get("subject"))), what, reason
@@ -237,6 +245,7 @@ def _list(
     *,
     as_json: bool,
 ) -> None:
+    """Print the events after the event ID `after` and the Unix time `start`."""
     with parsing_response(endpoint.shown):
         shown = [
             event

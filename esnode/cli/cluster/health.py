@@ -1,6 +1,10 @@
 """Exit codes of `esnode cluster status`.
 
 With `--fail-on`, only the listed conditions count as degraded. A partition is always reported.
+
+`_is_met` defines each condition. ``overcap`` means that a rack's draw exceeds its caps or its
+budget, or that its caps exceed its budget. ``views`` means that members disagree about a node's
+state.
 """
 
 import difflib

@@ -1,4 +1,8 @@
-"""`esnode cluster issuer`: `make` runs where the authority key is, `install` on a member."""
+"""`esnode cluster issuer`: `make` runs where the authority key is, `install` on a member.
+
+An *issuer* is a delegated key with which a member renews the certificates of its rack's nodes, so
+that the authority key, the root key of the cluster, can stay offline.
+"""
 
 import json
 import sys

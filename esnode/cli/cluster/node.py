@@ -1,4 +1,8 @@
-"""The detail view of `esnode cluster status --node NAME`."""
+"""The detail view of `esnode cluster status --node NAME`.
+
+In the node's row, each measurement is a dictionary with a `value`, its `source` and its age.
+`is_asked` marks the node whose agent answered the request.
+"""
 
 from collections.abc import Mapping
 from typing import Any
@@ -53,6 +57,7 @@ def _condition(condition: Mapping[str, Any]) -> tuple[str, str]:
 
 
 _POWERS = (("draw", "draw_watts"), ("cap", "cap_watts"), ("limit", "limit_watts"))
+"""The power figures to show, as (label, key)."""
 
 
 def _watts(node: Mapping[str, Any], name: str, units: Units) -> str:

@@ -1,4 +1,15 @@
-"""Renders the summary, tables and warnings of `esnode cluster status`."""
+"""Renders the summary, tables and warnings of `esnode cluster status`.
+
+The input is the cluster status document, in which most figures are dictionaries with a `value` and
+details of how well that is known. Terms:
+
+- `asked` is the node whose agent produced the document.
+- A rack's *verdict* sums up whether its budget is enforced, and how much it slows the jobs.
+- A large cluster is *folded*: racks with problems are shown, and healthy ones only named.
+- `usable_watts` is what new load can use without slowing the running jobs.
+- `stranded_watts` is what unreachable nodes may still draw above their floors (their lowest caps).
+- A member's *view* is the state that it believes each node to have.
+"""
 
 import re
 from collections.abc import Sequence
@@ -59,7 +70,7 @@ class StatusOptions:
 
     @property
     def may_fold(self) -> bool:
-        """Whether no option asks for a table."""
+        """Whether healthy racks may be folded away, because no option asks for a specific table."""
         is_shaped = self.is_wide or self.columns or self.condition or self.order
         return len(self.parts) > 1 and not is_shaped
 
@@ -109,6 +120,8 @@ def _folded_screen(document: ClusterStatus, options: StatusOptions) -> str:
     subjects |= {node["rack"] for node in document["nodes"] if node["name"] in subjects}
     subjects |= {rack["id"] for rack in document["racks"] if rack["state"] != "ok"}
     troubled = [rack for rack in document["racks"] if rack["id"] in subjects]
+    # Racks of which no node answers ("dark") come first, then those whose budget is not enforced
+    # (grade C).
     troubled.sort(key=lambda rack: (rack["state"] != "dark", rack["power"].get("grade") != "C"))
     verdicts = "" if _only_verdict(document) else _verdicts(document["racks"], style)
     domains, domain_notes = _fold_tree(overview_rows(document), TROUBLED_MAX)
@@ -191,7 +204,7 @@ def selected_rows(rows: Sequence[Row], options: StatusOptions) -> list[Row]:
 def table_of(
     rows: Sequence[Row], columns: Sequence[Column], options: StatusOptions, *, is_asked: bool
 ) -> str:
-    """Render a table; apply --filter, --sort and --columns only if `is_asked`."""
+    """Render a table. `is_asked` marks the one to which --filter, --sort and --columns apply."""
     shown = selected_rows(rows, options) if is_asked else list(rows)
     chosen = choose_columns(columns, options.columns if is_asked else None, is_wide=options.is_wide)
     if not shown:
@@ -321,7 +334,7 @@ def _power(document: ClusterStatus, style: TableStyle) -> str:
     ]
     if ages and "summarized_racks" not in document:
         parts.append(f"oldest reading {short_duration(max(ages))}")
-    return _folded(parts, style.width)
+    return _wrap_parts(parts, style.width)
 
 
 def _budgeted_racks(document: ClusterStatus, style: TableStyle) -> str:
@@ -342,7 +355,7 @@ def _budgeted_racks(document: ClusterStatus, style: TableStyle) -> str:
     )
 
 
-def _folded(parts: Sequence[str], width: int | None) -> str:
+def _wrap_parts(parts: Sequence[str], width: int | None) -> str:
     """Join the parts, wrapping between them at the screen width."""
     lines = [parts[0]]
     for part in parts[1:]:

@@ -1,8 +1,13 @@
-"""Independent check of a rack budget against the history files of simulated machines.
+"""Checks a rack's power budget against the history files of simulated machines.
 
-Imports nothing from the agent and has its own hardware figures (a test compares them with the
-catalogue). It errs on the high side: a raised limit counts from the request, a lowered one only
-after the settle time, and a GPU without a limit counts at its maximum.
+The demo claims that the agents never exceed a budget. This module verifies that independently: it
+imports nothing from the agent, and has its own hardware figures (a test compares them with the
+catalogue). Each simulated machine appends every change of a GPU's power limit to a history file,
+from which the checker computes the most that the rack could have drawn at each instant.
+
+The result errs on the high side. A raised limit counts from its request, a lowered one only after
+the GPU has settled, and a GPU without a limit counts at its maximum. Names that end in `at_seconds`
+are times on CLOCK_BOOTTIME.
 """
 
 import heapq
@@ -20,6 +25,7 @@ SUPPLY_RATIO = 0.92
 LATE_SECONDS = 1.0
 """Lines are timestamped before they are written, so newer instants wait for the next poll."""
 OVER_KEPT_MAX = 20
+"""The number of violations that are stored; later ones are only counted."""
 OVER_WATTS = 1e-6
 """Floating-point tolerance."""
 
@@ -63,11 +69,12 @@ class GpuLimitHistory:
 
     def in_force_watts(self, at_seconds: float) -> int | None:
         """Return the effective limit at an instant; None before the first."""
-        obeyed: int | None = None
-        for number, (requested_at, watts) in enumerate(self.limits):
-            if requested_at + (self.spec.settle_seconds if number else 0.0) <= at_seconds:
-                obeyed = watts
-        return obeyed
+        limit_watts: int | None = None
+        for index, (requested_at, watts) in enumerate(self.limits):
+            # The first limit is the GPU's initial one, which needs no time to settle.
+            if requested_at + (self.spec.settle_seconds if index else 0.0) <= at_seconds:
+                limit_watts = watts
+        return limit_watts
 
 
 class MachineHistory:
@@ -98,6 +105,7 @@ class MachineHistory:
             file.seek(self._offset_bytes)
             text = file.read()
         lines = [json.loads(line) for line in text[: text.rfind(b"\n") + 1].splitlines()]
+        # One change can take several lines, and `remaining` counts those that still follow.
         while lines and lines[-1]["remaining"]:
             lines.pop()  # ignore a partly written change
         whole = text.split(b"\n", len(lines))[: len(lines)]
@@ -112,6 +120,7 @@ class MachineHistory:
         }
 
     def _apply_line(self, line: dict[str, object]) -> int:
+        """Record the limits that one history line sets; return their number."""
         at_seconds = line["at_seconds"]
         event = line["event"]
         assert isinstance(at_seconds, float | int)
@@ -158,11 +167,14 @@ class BudgetCheckResult:
 
 
 class _LimitChange(NamedTuple):
-    """A limit starts or ends to count. At one instant, starts sort before ends."""
+    """The start or the end of the time in which a limit counts. At one instant, starts
+    sort first.
+    """
 
     at_seconds: float
     is_end: bool
     machine: int
+    """The machine's index in `BudgetChecker.machines`."""
     uuid: str
     watts: int
 
@@ -183,10 +195,13 @@ class BudgetChecker:
         self.allowed_watts = allowed_watts
         self.since_seconds = since_seconds
         self._queued_counts: dict[tuple[int, str], int] = {}
+        """By (machine index, GPU UUID): how many of the GPU's limits are queued already."""
         self._changes: list[_LimitChange] = []
         """A heap of the changes that are not applied yet."""
         self._in_force: dict[tuple[int, str], list[int]] = {}
+        """By (machine index, GPU UUID): the limits that count at present."""
         self._sum_watts = 0
+        """The sum of each GPU's highest limit in `_in_force`."""
         self._has_started = False
         self._instants = 0
         self._violation_count = 0
@@ -200,7 +215,7 @@ class BudgetChecker:
             OSError, ValueError: a machine's files cannot be read.
         """
         self._read()
-        self._check_until(now_seconds - LATE_SECONDS)
+        self._replay_until(now_seconds - LATE_SECONDS)
         return self._result()
 
     def conclude(self) -> BudgetCheckResult:
@@ -211,7 +226,7 @@ class BudgetChecker:
         self._read()
         whole.machines = self.machines
         whole._queue_limits()
-        whole._check_until(math.inf)
+        whole._replay_until(math.inf)
         return whole._result()
 
     def _read(self) -> None:
@@ -221,39 +236,40 @@ class BudgetChecker:
 
     def _queue_limits(self) -> None:
         """Queue the start of each new limit, and the end of the limit before it."""
-        for number, machine in enumerate(self.machines):
+        for machine_index, machine in enumerate(self.machines):
             for uuid, gpu in machine.gpus.items():
-                key = (number, uuid)
+                key = (machine_index, uuid)
                 limits = gpu.limits
                 for index in range(self._queued_counts.get(key, 0), len(limits)):
                     at_seconds, watts = limits[index]
                     heapq.heappush(
-                        self._changes, _LimitChange(at_seconds, False, number, uuid, watts)
+                        self._changes, _LimitChange(at_seconds, False, machine_index, uuid, watts)
                     )
                     if index:
                         _, old_watts = limits[index - 1]
                         end = at_seconds + gpu.spec.settle_seconds
                         heapq.heappush(
-                            self._changes, _LimitChange(end, True, number, uuid, old_watts)
+                            self._changes, _LimitChange(end, True, machine_index, uuid, old_watts)
                         )
                 self._queued_counts[key] = len(limits)
 
-    def _check_until(self, until_seconds: float) -> None:
+    def _replay_until(self, until_seconds: float) -> None:
+        """Apply the queued changes up to a time, and compare each instant with the budget."""
         while self._changes and self._changes[0].at_seconds <= until_seconds:
             at_seconds = self._changes[0].at_seconds
-            self._check_start(at_seconds)
-            self._change_all(at_seconds, is_end=False)
+            self._compare_initial_limits(at_seconds)
+            self._apply_changes_at(at_seconds, is_end=False)
             self._check(at_seconds)  # limits that start and end at the same instant overlap
-            self._change_all(at_seconds, is_end=True)
-        self._check_start(until_seconds)
+            self._apply_changes_at(at_seconds, is_end=True)
+        self._compare_initial_limits(until_seconds)
 
-    def _check_start(self, before_seconds: float) -> None:
-        """Check the limits at `since_seconds`, even if none changes then."""
+    def _compare_initial_limits(self, before_seconds: float) -> None:
+        """Compare the limits at `since_seconds` once the replay passes it, even if none changes."""
         if not self._has_started and self._in_force and before_seconds > self.since_seconds:
             self._has_started = True
             self._check(self.since_seconds)
 
-    def _change_all(self, at_seconds: float, *, is_end: bool) -> None:
+    def _apply_changes_at(self, at_seconds: float, *, is_end: bool) -> None:
         """Apply all starts, or all ends, of one instant. Starts sort first."""
         while (
             self._changes
@@ -261,18 +277,20 @@ class BudgetChecker:
             and self._changes[0].is_end == is_end
         ):
             change = heapq.heappop(self._changes)
-            self._change(change.machine, change.uuid, change.watts, is_end=is_end)
+            self._apply_change(change.machine, change.uuid, change.watts, is_end=is_end)
 
-    def _change(self, number: int, uuid: str, watts: int, *, is_end: bool) -> None:
-        claims = self._in_force.setdefault((number, uuid), [])
-        before = max(claims, default=0)
+    def _apply_change(self, machine_index: int, uuid: str, watts: int, *, is_end: bool) -> None:
+        """Start or stop counting one limit of a GPU, and update the sum."""
+        limits = self._in_force.setdefault((machine_index, uuid), [])
+        before = max(limits, default=0)
         if is_end:
-            claims.remove(watts)
+            limits.remove(watts)
         else:
-            claims.append(watts)
-        self._sum_watts += max(claims, default=0) - before
+            limits.append(watts)
+        self._sum_watts += max(limits, default=0) - before
 
     def _check(self, at_seconds: float) -> None:
+        """Compare the present sum with the budget, and record the result for this instant."""
         if at_seconds < self.since_seconds:
             return
         watts = self._watts()

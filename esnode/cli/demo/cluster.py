@@ -202,6 +202,7 @@ class DemoCluster:
             show_progress(f"{machine.name} is joining rack {machine.rack} through {address}")
         for number, machine in enumerate(self.machines):
             self._address_of(machine)
+            # Give the machines different loads: scenes 1 to 3, in turn.
             _, load = SCENES[1 + number % 3]
             apply_load(machine.folder, load)
 

@@ -36,6 +36,7 @@ while True:
     print(steps, flush=True)
     time.sleep(0.1)
 """
+"""A job that counts steps, saves the count on SIGUSR1, and resumes from it."""
 
 
 class MigrationScenario:

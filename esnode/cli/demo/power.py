@@ -1,4 +1,12 @@
-"""Creates the demo's rack budgets, shifts load, and checks limits against hardware history."""
+"""Creates the demo's rack budgets, shifts load, and checks limits against hardware history.
+
+Each budget is set between the sum of the nodes' floors (their lowest caps) and their highest draw,
+so that it is tight enough for power to move between nodes. The load then shifts from one half of a
+rack to the other, and `BudgetChecker` verifies that the budget holds throughout.
+
+A budget is enforced if its grade is A or B. Power documents list the budgets under the legacy key
+`currencies`. Wherever a parameter is named `rack`, it may also be the row.
+"""
 
 from collections.abc import Callable
 from functools import partial
@@ -29,7 +37,7 @@ DYNAMIC_RATIO = 0.5
 ROUND_WATTS = 10
 ROW = "row:a"
 _ROW_RACK_RATIO = 0.95
-"""`DYNAMIC_RATIO` of a rack in a row, which can then use what another leaves."""
+"""Replaces `DYNAMIC_RATIO` for a rack in a row, so that it has room for what other racks leave."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -55,8 +63,8 @@ class DemoRacks:
         self._has_row = has_row
         self._checkers: dict[str, BudgetChecker] = {}
         self._budgets_watts: dict[str, int] = {}
-        self._turn = -1
-        self._shift_seconds: float | None = None
+        self._shift_index = -1
+        self._shifted_at: float | None = None
 
     def create_budgets(self, show_progress: Callable[[str], None]) -> None:
         """Create each rack's budget and wait until it is enforced.
@@ -134,10 +142,10 @@ class DemoRacks:
 
     def shift(self, now: float) -> str | None:
         """Move the load to the next half of each rack, or of the row, when due; describe it."""
-        if self._shift_seconds is not None and now < self._shift_seconds + SHIFT_SECONDS:
+        if self._shifted_at is not None and now < self._shifted_at + SHIFT_SECONDS:
             return None
-        self._shift_seconds = now
-        self._turn += 1
+        self._shifted_at = now
+        self._shift_index += 1
         working: list[str] = []
         groups = list(self._demo.racks().values())
         step = 1
@@ -146,7 +154,11 @@ class DemoRacks:
             groups = [list(chain(*groups))]
         for machines in groups:
             for index, machine in enumerate(machines):
-                is_busy = (index - step * self._turn) % len(machines) < (len(machines) + 1) // 2
+                # The busy half is a window that moves on by `step` machines each time, and wraps
+                # around.
+                is_busy = (index - step * self._shift_index) % len(machines) < (
+                    len(machines) + 1
+                ) // 2
                 _set_load(machine, is_busy=is_busy)
                 if is_busy:
                     working.append(machine.name)

@@ -62,6 +62,7 @@ while True:
         log("checkpoint")
         pathlib.Path("saved").touch()
 """
+"""A job that counts steps, logs each to the file in its argument, and checkpoints on SIGUSR1."""
 
 
 def run_tour(folder: Path, *, keep_running: bool) -> None:
@@ -135,7 +136,9 @@ class _Tour:
     def __init__(self, demo: DemoCluster, folder: Path, started: float) -> None:
         self._caption: Caption | None = None
         self._stable_at = 0.0
+        """The monotonic time from which membership has been stable long enough for a migration."""
         self._capped_since = 0.0
+        """When the budget took effect, on the clock of the simulated hardware."""
         self._demo = demo
         self._folder = folder
         self._started = started

@@ -117,7 +117,10 @@ def history(
 
 
 def _csv(document: Mapping[str, Any]) -> str:
-    """Labels stay behind the metric name, so a spreadsheet never reads one as a formula."""
+    """Return the samples as CSV.
+
+    Labels stay behind the metric name, so a spreadsheet never reads one as a formula.
+    """
     from esnode.history.series import series_key
 
     output = io.StringIO()

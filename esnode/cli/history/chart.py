@@ -49,6 +49,8 @@ def render_charts(
 
 
 def _bars(values: Sequence[float | None], low: float, high: float, height: int) -> Iterator[str]:
+    # A character cell has eight levels. The lowest value fills one, which distinguishes it from a
+    # step without samples.
     eighths = [
         0 if value is None else 1 + round((value - low) / (high - low or 1) * (8 * height - 1))
         for value in values

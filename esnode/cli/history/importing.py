@@ -1,4 +1,8 @@
-"""`esnode history --import`: copy esnode-core's blocks into the local history."""
+"""`esnode history --import`: copy esnode-core's blocks into the local history.
+
+esnode-core is the predecessor of esnode. It stored its history in *blocks*: one directory for each
+period, with a `samples.jsonl` file.
+"""
 
 import os
 from contextlib import closing

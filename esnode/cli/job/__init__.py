@@ -21,6 +21,7 @@ COMMANDS = {
     "where": "esnode.cli.job.reclaim:where",
     "reclaim": "esnode.cli.job.reclaim:reclaim",
 }
+"""The location of each command, as ``module:attribute``."""
 
 SUMMARIES = {
     "submit": "Submit a job. It is persisted before the command returns.",
@@ -39,6 +40,7 @@ SUMMARIES = {
     "where": "Show a job's state on every node.",
     "reclaim": "Recover a job from a node that is powered off.",
 }
+"""The one-line help of each command, so that listing the commands imports none of them."""
 
 _REPLACED = {
     "list": "esnode jobs",
@@ -46,6 +48,7 @@ _REPLACED = {
     "status": "esnode job show",
     "reclaim": "esnode cluster recover",
 }
+"""Older commands that still work, each with the command to use instead."""
 
 
 @click.group(

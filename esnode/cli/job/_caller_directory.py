@@ -1,4 +1,10 @@
-"""Finds out whether a command uses the current directory."""
+"""Finds out whether a command uses the current directory.
+
+`esnode job submit -- COMMAND` runs a job in the submitter's directory only if the command needs
+files there. Any other job gets a private directory, and can run on any node. The test is a
+heuristic: it collects every word of the command that could be a relative path, and keeps those that
+exist.
+"""
 
 import contextlib
 import glob
@@ -34,9 +40,13 @@ _PROJECT_FILES = {
 }
 """Programs that read a file of the current directory without being given its name."""
 _MODULE_LOADERS = ("uvicorn", "gunicorn", "hypercorn", "serve", "flask", "celery", "streamlit")
+"""Servers that take a Python module as ``module:object``."""
 _WRITES_TO = (">", ">>", "&>", ">&", "tee")
+"""The word after one of these is an output file, which the command does not read."""
 _BELOW_CURRENT_DIRECTORY = re.compile(r"(?:\$\{?PWD\}?|\$\(pwd\)|`pwd`)/([\w./-]+)")
+"""Matches a path such as ``$PWD/data`` or ``$(pwd)/data``."""
 _PYTHON_NAMES = re.compile(r"""(?:import|from)\s+(\w+)|["']([^"'\s]+)["']""")
+"""Matches the imported modules and the quoted strings in the code of ``python -c``."""
 
 
 def local_references(command: Sequence[str], *, own_folder: str | None = None) -> list[str]:
@@ -116,7 +126,11 @@ def _module_files(module: str) -> Iterator[str]:
 
 
 def _container_references(container: ContainerCommand) -> Iterator[str]:
-    """Only the client's options name files of this machine."""
+    """Yield the local paths that a container command mounts or reads.
+
+    Only the options of `docker run` or its like name files of this machine. Paths in the
+    container's own command are inside the image.
+    """
     mounts = [value.partition(":")[0] for value in container.values("-v", "--volume")]
     for value in container.values("--mount"):
         mounts += re.findall(r"(?:^|,)(?:src|source)=([^,]+)", value)

@@ -1,6 +1,8 @@
 """Selects the caller's environment variables that a job gets.
 
 A spec is stored on disk and sent to other nodes, so secrets are left out unless they are asked for.
+
+The job gets the variables on the list below, and those that the command's own scripts seem to read.
 """
 
 import contextlib
@@ -47,6 +49,7 @@ _SCRIPT_CHARACTERS_MAX = 1_000_000
 _VARIABLE_USE = re.compile(
     r"""\$[{(]?(\w+)|["']([A-Z][A-Z0-9_]+)["']|(?:environ\[|environ\.get\(|getenv\()["'](\w+)["']"""
 )
+"""Matches a variable that a script may read: ``$NAME``, ``"NAME"`` or ``environ["name"]``."""
 _SEARCH_PATHS = ("PATH", "PYTHONPATH", "LD_LIBRARY_PATH")
 
 
@@ -56,7 +59,9 @@ class CallerEnvironment(NamedTuple):
     passed: dict[str, str]
     secrets: list[str]
     named_by_script: list[str]
-    """Passed, and named by the script. No list of names recognizes every secret."""
+    """The variables that are passed and that a script names. The user is told about these, because
+    one of them may be a secret that was not recognized.
+    """
 
 
 def caller_environment(command: Sequence[str]) -> CallerEnvironment:
@@ -103,6 +108,6 @@ def script_texts(command: Sequence[str]) -> list[str]:
 
 
 def _absolute(search_path: str) -> str:
-    """A relative entry would mean something else in the job's directory."""
+    """Make a search path's entries absolute, because the job may run in another directory."""
     folders = filter(None, search_path.split(os.pathsep))
     return os.pathsep.join(dict.fromkeys(map(os.path.abspath, folders)))

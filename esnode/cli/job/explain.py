@@ -1,4 +1,12 @@
-"""``esnode job explain``: a job's state, placement score and guardrail decisions."""
+"""``esnode job explain``: a job's state, placement score and guardrail decisions.
+
+The command combines four documents: the job's status, this node's placement checks and score for
+the job, the candidate nodes of the last cluster-wide placement, and the decisions of the
+*guardrails*, which allow or refuse automatic actions such as preemption.
+
+A node's score is a weighted sum of *terms*. An NVLink *island* is a set of GPUs that are connected
+to each other. A job is in phase ``gone`` once it has migrated away.
+"""
 
 import json
 from typing import TYPE_CHECKING, Any
@@ -29,7 +37,9 @@ SHARED = {
     "model": "are the same model, but share no NVLink island, PCIe switch or NUMA node",
     "mixed": "are of mixed models: no better set was free",
 }
+"""Describes the closest connection that all GPUs of a job share."""
 HELD = ("queued", "running", "stopping")
+"""The phases in which a job is still on its node."""
 LIVE = ("running", "stopping")
 _SCORE_LEGEND = (
     "POINTS is RATIO x WEIGHT. RATIO compares a value with the best node's, from 0 to 1.",
@@ -70,6 +80,7 @@ def explain(ctx: click.Context, job: str, socket_path: str | None, *, as_json: b
         )
         return
     # For a finished job, show only the actions that were executed.
+    # Only an executed action has a `ticket`.
     shown_decisions = [
         decision for decision in decisions if decision["ticket"] or document["phase"] in HELD
     ]

@@ -1,4 +1,9 @@
-"""``esnode job logs``: the output of all attempts of a job, merged from the nodes that ran it."""
+"""``esnode job logs``: the output of all attempts of a job, merged from the nodes that ran it.
+
+Each node stores only the output that the job wrote there. A job's *epoch* rises whenever it changes
+nodes, so sorting the nodes' sections by epoch restores the order. The *owner* is the node that has
+the job now, and a job is in phase ``gone`` on a node that it has left.
+"""
 
 import sys
 import time
@@ -22,6 +27,7 @@ SCHEMA = "esnode.job_logs/"
 FOLLOW_SECONDS = 0.3
 TAIL_BYTES = 64 * 1024
 _EVERYTHING = 10**17
+"""A count of lines or bytes that exceeds any log."""
 
 
 def _line_count(ctx: click.Context, option: click.Parameter, text: str | None) -> int | None:
@@ -146,6 +152,7 @@ class _Reader:
 
     def last_lines(self, nodes: Sequence[JobNode], count: int) -> str:
         """Return the last lines, reading a larger window until it holds enough of them."""
+        # Start with a guess of 100 bytes for each line.
         window = min(_EVERYTHING, TAIL_BYTES + 100 * count)
         while True:
             self.cursors.clear()
@@ -158,6 +165,7 @@ class _Reader:
             window *= 8
 
     def _read_node(self, node: JobNode, tail_bytes: int) -> list[tuple[int, str]]:
+        """Return a node's unread output as (epoch, text) sections."""
         from esnode.client import request_document
 
         key = node.record["node"] if node.is_remote else "local"

@@ -1,4 +1,12 @@
-"""``esnode migrate`` and ``esnode migrations``."""
+"""``esnode migrate`` and ``esnode migrations``.
+
+A migration ends with one of three outcomes: ``released`` (the destination has the job), ``reowned``
+(the destination declined it, and the source took it back) or ``aborted``. A replicated server is
+not moved but *replaced* by a copy on the other node.
+
+In the document of `migrations`, `places` lists this node's reservations for incoming jobs, and
+`held` lists the jobs that should leave but cannot.
+"""
 
 import datetime
 import json
@@ -23,6 +31,7 @@ from esnode.sdk._progress import Progress
 
 POLL_SECONDS = 0.3
 SHORT = 8
+"""The number of trailing characters of a job ID that are shown."""
 STALL_MESSAGES = {
     "reserving": "has not reserved resources yet",
     "stopping": "is not responding",

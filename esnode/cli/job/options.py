@@ -96,7 +96,10 @@ def _apply_directories(
 
 
 def _warn_of_own_choice(command: Sequence[str]) -> None:
-    """The agent corrects the options of a command, but cannot rewrite a script."""
+    """Warn if a script selects GPUs by itself, because it could use those of another job.
+
+    The agent corrects such a choice in a command's options, but cannot rewrite a script.
+    """
     if code := next(filter(None, map(choice_in_script, script_texts(command))), ""):
         note(
             f"warning: the script seems to choose GPUs by itself (`{one_line(shortened(code))}`), "
@@ -178,7 +181,11 @@ def _refuse_certain_failures(document: dict[str, Any], *, is_local: bool) -> Non
 
 
 def _needs_setuid(command: Sequence[str]) -> bool:
-    """Whether Apptainer or Singularity would use its setuid starter, and then blame itself."""
+    """Whether Apptainer or Singularity would use its setuid starter.
+
+    A job cannot gain privileges, so the starter would fail, with an error that suggests a broken
+    installation.
+    """
     name, *words = command
     is_apptainer = os.path.basename(name) in ("apptainer", "singularity")
     if not is_apptainer or words[:1] not in (["exec"], ["run"]) or {"--userns", "-u"} & set(words):
@@ -198,7 +205,7 @@ def _needs_setuid(command: Sequence[str]) -> bool:
 
 
 def _why_not_a_program(word: str, folder: str) -> str:
-    """Recognize what only a shell can run."""
+    """Return why a command's first word cannot be executed without a shell; empty if it can."""
     path = os.path.join(folder, word)
     if "/" in word and os.path.isfile(path):
         return "" if os.access(path, os.X_OK) else f"{word!r} is not executable. Run `chmod +x`."

@@ -1,4 +1,8 @@
-"""`esnode job output`: fenced writes from inside a job. Needs no agent."""
+"""`esnode job output`: fenced writes from inside a job. Needs no agent.
+
+After a network partition, an old copy of a job may still run while a newer one, with a higher
+ownership *epoch*, has taken over. *Fencing* rejects the old copy's writes.
+"""
 
 import os
 import sys

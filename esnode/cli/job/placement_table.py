@@ -1,4 +1,8 @@
-"""Renders the candidate nodes for a job and their scores."""
+"""Renders the candidate nodes for a job and their scores.
+
+A node's score is a weighted sum of *terms*, such as efficiency. Each term has a `raw` value and a
+`unit`. A node that cannot take the job has a `reason` instead.
+"""
 
 from collections.abc import Sequence
 from typing import Any
@@ -12,6 +16,7 @@ _NAMES = {
     "data here": "data already there",
     "flaps": "recent outages",
 }
+"""The displayed names of the terms whose names in JSON are unclear."""
 _UNITS = {"H100": "x an H100", "H100/kW": "H100-equivalents/kW"}
 
 

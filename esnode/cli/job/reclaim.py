@@ -103,6 +103,7 @@ def reclaim(
 
 
 def _row(entry: dict[str, Any]) -> tuple[str, ...]:
+    """Format another node's answer. `trouble` is the reason why the node did not answer."""
     if entry["trouble"]:
         return (entry["name"], "no answer", UNKNOWN, entry["trouble"])
     if not entry["phase"]:

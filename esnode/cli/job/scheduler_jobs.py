@@ -1,4 +1,8 @@
-"""Finds, explains and migrates Slurm jobs and pods, for the commands that also take esnode jobs."""
+"""Finds, explains and migrates Slurm jobs and pods, for the commands that also take esnode jobs.
+
+Such a job is known from the cluster's job listing, which has one row for each node on which the job
+runs or ran. That row is called a *run* here.
+"""
 
 import json
 import re
@@ -22,6 +26,7 @@ TIMEOUT_SECONDS = 60.0
 POLL_SECONDS = 0.5
 _MIGRATION_HEADER = ("JOB", "MIGRATION BEGAN", "CAUSE", "STEP", "DETAIL")
 _JOB_ID = re.compile(r"\d+([_+]\d+)?|[a-z0-9-]+/[a-z0-9.-]+")
+"""Matches a Slurm job ID (123, 123_4, 123+0) or a pod (NAMESPACE/POD)."""
 
 
 def _fetch(endpoint: "AgentEndpoint", path: str, schema: str) -> Row | None:

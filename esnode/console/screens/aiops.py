@@ -22,7 +22,10 @@ def _next_step(incident: Row) -> str:
 
 
 def _confidence(incident: Row) -> str:
-    """Confidence only orders the causes; a percentage would read as a probability."""
+    """Format the confidence as a word.
+
+    The figure only orders the causes, and a percentage would read as a probability.
+    """
     value = incident["confidence"]
     if value is None:
         return UNKNOWN

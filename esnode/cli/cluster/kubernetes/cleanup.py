@@ -64,6 +64,8 @@ async def _clean(settings: KubernetesSettings, node: Object, keys: Collection[st
     api.node = node
     taints = [key for key in taints_of(node) if key in keys]
     labels = [key for key in _LABELS if key in node["metadata"].get("labels", {})]
+    # Each patch removes one taint (None deletes it) and all the labels. Without a taint, one patch
+    # is still needed for the labels.
     for key in taints or labels[:1]:  # each patch also removes the labels
         await api.set_taint(key, None, labels=dict.fromkeys(labels))
     if any(condition["type"] == CONDITION for condition in node["status"].get("conditions", ())):
