@@ -1,4 +1,8 @@
-"""Byte streams to a relay: the pipes of `ssh` or `kubectl`, or those of the parent process."""
+"""Byte streams to a relay: the pipes of `ssh` or `kubectl`, or those of the parent process.
+
+The *relay* is a small server that runs on a node and passes requests to the agent's control socket.
+With it, `--socket ssh://HOST` and `--socket kubernetes://NAMESPACE` need no open port.
+"""
 
 import os
 import subprocess

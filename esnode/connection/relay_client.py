@@ -1,4 +1,9 @@
-"""Sends requests to a relay on a node. `relay_server` describes the protocol."""
+"""Sends requests to a relay on a node. `relay_server` describes the protocol.
+
+The relay runs on the node, at the far end of `ssh` or `kubectl exec`, and passes requests to the
+agent's control socket. `Relay` is the connection that callers keep, and it reconnects if asked to.
+`_Session` is one such connection attempt. A request's `order` is its POST body.
+"""
 
 import itertools
 import json
@@ -33,6 +38,7 @@ _ERRORS = {
     kind.__name__: kind
     for kind in (AgentForbids, AgentRefused, AgentStopped, AgentUnreachable, ConnectionFailed)
 }
+"""The errors that a relay may report, by class name."""
 
 
 class ConnectPolicy(NamedTuple):
@@ -209,6 +215,7 @@ class _Session:
         raise self._lost()
 
     def _checked(self, reply: _Message | None, suffix: str = "") -> _Message:
+        """Return a reply, or raise the error that it reports. None means a lost connection."""
         if reply is None:
             raise self._lost(suffix=suffix)
         if "error" not in reply:
@@ -221,6 +228,7 @@ class _Session:
         raise kind(line, **fields)
 
     def _lost(self, cause: str = "", suffix: str = "") -> ConnectionFailed:
+        """Close the session, and return the error to raise for a lost connection."""
         self.close()
         cause = cause or self._channel.last_error().rstrip(".")
         detail = f" ({cause})" if cause else ""

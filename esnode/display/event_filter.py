@@ -86,4 +86,5 @@ class MigrationFolder:
 
 
 def _job(event: _Event) -> str:
+    """Return the job that an event is about. `jobs` holds its name and then its unique ID."""
     return str((event.get("jobs") or [event.get("subject")])[-1])

@@ -2,6 +2,9 @@
 
 Gossip needs a persisted incarnation number and a bound port. A peer RPC needs only the node's key
 and the stored addresses, so it also works from a read-only or full disk.
+
+A node's *gate* is closed while its power cap is not confirmed, and no work may start then. The
+peers use these reports to say why the node is silent.
 """
 
 import contextlib
@@ -52,6 +55,8 @@ class GateReporter:
         folder = power.state_folder
         while True:
             await sleep_aligned(_INTERVAL_SECONDS)
+            # Report only if the node is under a budget, and its gossip (the `host`) is down for a
+            # known reason.
             if power.host or not (gate.is_governed and (power.host_error or power.hold_reason)):
                 rack = None
                 continue

@@ -1,4 +1,9 @@
-"""Remembers the agent version of every member, also while it is down and across restarts."""
+"""Remembers the agent version of every member, also while it is down and across restarts.
+
+Commands use these versions to refuse a record that an older member could not follow. A member of
+this rack gossips its own version. Other racks gossip only a *summary*, which counts their nodes by
+version.
+"""
 
 from collections.abc import Callable, Mapping
 from contextlib import suppress
@@ -25,6 +30,7 @@ Release = tuple[int, int]
 
 _POLL_SECONDS = 5.0
 _REUSED_FROM_MEMBERS = 256
+"""From this many members on, `recent` reuses its last result."""
 _MEMBERS_PER_SECOND = 30
 """A poll reads every member, so a large cluster polls less often. A command always reads afresh."""
 _GONE = (MemberStatus.LEFT, MemberStatus.REMOVED)
@@ -55,8 +61,9 @@ class MemberVersions:
         self._file = StateFile(state_folder / "member-versions.json", dict[str, Release])
         self._releases: dict[str, Release] = {}
         self._recent: list[MemberVersion] = []
-        """The result that `recent` reuses, and below it when and for how many members."""
+        """The result that `recent` reuses."""
         self._recent_seconds = 0.0
+        """When that result was computed, by the host's clock."""
         self._recent_member_count = 0
 
     async def run(self, host: Callable[[], ClusterHost | None]) -> None:

@@ -1,4 +1,9 @@
-"""One-line descriptions of operator records for events, logs and the CLI."""
+"""One-line descriptions of operator records for events, logs and the CLI.
+
+An operator record is a signed cluster-wide command. Commands about power and jobs are stored as an
+`OpaqueCommand`, a kind and an encoded body, so that agents can relay kinds that they do not know. A
+*detached* record, which is outside the log's hash chain, adds or cancels a temporary power limit.
+"""
 
 from collections.abc import Callable
 

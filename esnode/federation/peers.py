@@ -1,4 +1,9 @@
-"""The agent's client for its peers. Do not cache results: membership can change."""
+"""The agent's client for its peers. Do not cache results: membership can change.
+
+This module defines only the interface, `MigrationPeers`, through which job placement and migration
+see the cluster. An *ownership token* is a signed statement with which a node hands a job to
+another.
+"""
 
 from typing import Protocol
 

@@ -47,6 +47,7 @@ class RenewableMembership(Membership, Protocol):
     """The membership operations needed to replace the node's certificate."""
 
     changing: trio.Lock
+    """Guards changes to the identity on disk."""
 
     def begin_anew(self) -> None:
         """Restart membership with the identity on disk."""

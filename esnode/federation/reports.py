@@ -1,4 +1,12 @@
-"""Rack summaries and node reports that this agent sends to other members."""
+"""Rack summaries and node reports that this agent sends to other members.
+
+Within a rack, nodes gossip their full state. One member, the rack's *speaker*, condenses those
+states into a summary for the other racks. An agent that needs the details of another rack requests
+the node *reports* by RPC. The *all-clear* in a summary lets a reader in a large cluster skip that
+request for a rack without problems.
+
+`host` is this agent's running cluster member.
+"""
 
 from collections.abc import Iterable, Iterator
 

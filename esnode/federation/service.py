@@ -1,6 +1,10 @@
 """Cluster membership lifecycle: join, leave, renewal and removal while the agent runs.
 
 Failures such as a port in use or a disk error never stop the agent; they are reported and retried.
+
+A node's *identity* is its key and certificate. Each start of the membership is a new *incarnation*.
+A node is *withdrawn* once an operator has removed or revoked it. A rack's *speaker* is the member
+that gossips the rack's summary to the other racks.
 """
 
 import random
@@ -113,6 +117,7 @@ class ClusterService:
         self.error = _NO_CLUSTER
         """Reason why no host is running; empty while one is."""
         self.trouble_code = "no-cluster"
+        """The machine-readable form of `error`, such as ``no-cluster`` or ``withdrawn``."""
         self._make_state: Callable[[], NodeState] | None = None
         self._own_state: NodeState | None = None
         """Cached result of `_make_state`."""
@@ -123,6 +128,7 @@ class ClusterService:
         self._names: dict[NodeId, str] = {}
         """Includes former members."""
         self.rejected_total: dict[str, int] = {}
+        """Counts of rejected gossip messages, by reason."""
         self.counts: dict[str, int] = {}
         """Event counts by kind: `suspect`, `failed`, `refuted` ..."""
 
@@ -337,6 +343,7 @@ class ClusterService:
             domains = [describe_domain(status, key) for key in status.domain_configs]
             domains += _other_circuits_of(self._power, status)
         rack = own_summary(host, state, self.rack_power, domains)
+        # A *fixed* rack counts as a static load in a row or feed. Its summary is never held back.
         is_fixed = rack.rack in all_fixed_racks(host.peer.roster.log)
         if self._summary_pace.take_turn(rack, racks_count, host.now) or is_fixed:
             return encode_rack_state(rack)

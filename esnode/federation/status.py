@@ -1,4 +1,18 @@
-"""Build the cluster status document. Schema `esnode.cluster_status/1` only ever gains fields."""
+"""Build the cluster status document. Schema `esnode.cluster_status/1` only ever gains fields.
+
+`ClusterView` collects a `ClusterSnapshot`, and this module turns it into the document of
+`/v1/cluster`, without I/O. The nodes of this agent's rack are known from gossip. Another rack is
+known from its nodes' replies to an RPC, or else from its gossiped summary. Functions that return
+`Steps` are generators that yield now and then, so that a large cluster does not block the agent.
+
+Terms:
+
+- A rack's *speaker* is the member that gossips the rack's summary to the other racks.
+- A rack's *verdict* sums up whether its budget is enforced, and how much it slows the jobs.
+- *Stranded* power is what unreachable nodes may still draw above their lowest caps.
+- A *divided* domain is too large for its nodes to trade power directly. Its bound holds because the
+  budgets of its *parts* total no more than its own.
+"""
 
 import itertools
 from collections import Counter
@@ -94,7 +108,9 @@ class ClusterSnapshot:
     domains: Sequence[DomainStatus] = field(repr=False, default=())
     """The rows, feeds and other power domains that are not racks."""
     rack_domains: Mapping[RackId, DomainStatus] = field(repr=False, default_factory=dict)
+    """The power status of each rack that has a budget and was read."""
     divided: dict[PowerDomainId, Declaration] = field(repr=False, default_factory=dict)
+    """The domains that are bounded only by the budgets of their parts."""
     cuts: Mapping[PowerDomainId, int] = field(repr=False, default_factory=dict)
     """The earlier budget of each domain that was lowered outside the site file."""
     unread_racks: frozenset[RackId] = field(repr=False, default=frozenset())

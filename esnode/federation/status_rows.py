@@ -1,6 +1,18 @@
 """Node and rack rows of the cluster status document.
 
 Measurements carry their age and source, and are null when unknown.
+
+`status` builds a `NodeRow` or `RackRow` for each node and rack, and the `describe_*` functions
+serialize them. *Headroom* is a budget less the draw. Of that, new load can take the *usable* part
+without slowing running jobs, and the rest is *reserved*.
+
+Terms:
+
+- A rack's *speaker* is the member that gossips the rack's summary to the other racks.
+- A rack's *verdict* sums up whether its budget is enforced, and how much it slows the jobs.
+- *Stranded* power is what unreachable nodes may still draw above their lowest caps.
+- The *grade* of a budget is A (enforced and metered), B (enforced, but a draw is estimated or a
+  node is silent) or C (not enforced).
 """
 
 import math
@@ -43,13 +55,18 @@ class NodeRow:
     address: str | None = None
     observed_address: str | None = None
     epoch: int = 0
+    """The node's incarnation, which rises when its agent restarts."""
     sequence: int = 0
+    """The version of the node's gossip record within that incarnation."""
     state: NodeState | None = field(repr=False, default=None)
     state_age_seconds: float | None = None
     accusers: tuple[str, ...] = ()
+    """The names of the members that suspect this node."""
     flaps_ratio: float = 0.0
+    """How unstable the node is: each recent outage or restart adds 1."""
     round_trip_seconds: float | None = None
     is_quarantined: bool = False
+    """The node has sent conflicting messages, so its state is ignored."""
     identity: NodeIdentity | None = field(repr=False, default=None)
 
     @property
@@ -75,7 +92,9 @@ class RackRow:
     rack: RackId
     state: RackState
     source: str
-    """``gossip``, ``detail``, ``summary`` or ``none``."""
+    """Where `state` comes from: ``gossip`` (the own rack), ``detail`` (the nodes' replies to an
+    RPC), ``summary`` (the rack's speaker) or ``none``.
+    """
     speaker: str | None = None
     age_seconds: float | None = None
     away_count: int = 0

@@ -1,4 +1,16 @@
-"""Warnings in the cluster status document. Warning codes are a stable interface."""
+"""Warnings in the cluster status document. Warning codes are a stable interface.
+
+Each `_*_warnings` function checks one subject: this node, the racks, the power domains, the
+members, their names, certificates and versions. A *condition* is a problem that a node reports
+about itself by gossip. Some conditions become warnings here.
+
+Terms:
+
+- With a *peak*, the caps may total more than the budget, which then bounds each minute's mean draw.
+- The *grade* of a budget is A (enforced and metered), B (enforced, but a draw is estimated or a
+  node is silent) or C (not enforced).
+- In *shadow mode* (`power_control = "observe"`), a node computes but writes no power limits.
+"""
 
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -45,9 +57,12 @@ class ClusterFaults:
     """Cluster faults that node statuses do not show."""
 
     shared_names: Mapping[NodeName, tuple[NodeId, ...]]
+    """The keys that have used each node name."""
     alarms: tuple[str, ...] = ()
     waiting: tuple[NodeIdentity, ...] = ()
+    """The nodes that await an operator's approval."""
     disk: str | None = None
+    """Why this node cannot persist its cluster state; None if it can."""
     losses: tuple[str, ...] = ()
     """Data found missing from this node's disk at startup."""
     has_answer_since_loss: bool = False
@@ -59,6 +74,7 @@ class ClusterFaults:
     admission_line: str | None = None
     """Why this node is not a member yet."""
     is_unanswered: bool = False
+    """No other member responds to this node."""
     is_contested: bool = False
     """Another machine is using this node's key."""
     now_unix_seconds: float = 0.0

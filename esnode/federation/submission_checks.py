@@ -1,6 +1,10 @@
 """Checks on a submitted operator record that need this node's clock or view of the cluster.
 
 They cannot be rules of the operator log, which every node must evaluate alike.
+
+`ClusterService` calls `check_submission` before it accepts a signed command from an operator. Most
+checks refuse a record that a member with an older agent would ignore or reject. A *detached* record
+adds or cancels a temporary power limit, and a `GenesisCommand` creates a budget.
 """
 
 from collections.abc import Iterable

@@ -1,6 +1,20 @@
 """Cluster-wide view: gossip for the local rack, an RPC to one live member of each other rack.
 
 An unresponsive rack is shown from its last gossiped summary. Documents are built in steps.
+
+A member's own *view* is the status that it believes every other member to have; `?view=all`
+collects and compares these. A cluster with many racks is *paced* (`is_paced`): its racks send
+summaries less often, and a rack whose summary reports no problem need not be asked.
+
+Terms:
+
+- The *host* (`ClusterHost`) is this agent's running cluster member: its gossip, its peer RPCs and
+  its list of admitted nodes (the *roster*).
+- A power *domain* is anything with a power budget: a rack, row, feed, phase or bank.
+- The *grade* of a budget is A (enforced and metered), B (enforced, but a draw is estimated or a
+  node is silent) or C (not enforced).
+- Power documents list the power domains (racks, rows, feeds ...) under the legacy key `currencies`,
+  and a domain's ID under `currency`.
 """
 
 import math
@@ -79,6 +93,7 @@ _divided_domains = cached_per_log(
     lambda log: divided_domains(log.records),
     lambda divided, log: None if declaration_of(log.records[-1]) else divided,
 )
+"""The divided domains of an operator log, cached until a new record declares a domain."""
 VIEW_SECONDS = 1.0
 """Timeout for one member's view."""
 VIEWS_SECONDS = 1.5

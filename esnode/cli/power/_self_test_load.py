@@ -1,4 +1,9 @@
-"""The command's side of a self-test: it sets the load's mode, and reads its step times."""
+"""The command's side of a self-test: it sets the load's mode, and reads its step times.
+
+`esnode power calibrate --self-test` runs a GPU load while the agent checks its assumptions about
+the hardware. The agent decides what the load should do next (its *mode*), but this process runs the
+load. The agent's changes to the GPU limits are a *lease*, which this process must keep renewing.
+"""
 
 import os
 import random
@@ -21,6 +26,7 @@ from esnode.control.calibration import _torch_load
 from esnode.control.calibration._readings import DISK, EXIT
 
 STEP = re.compile(rb"step (\d{1,6}(?:\.\d+)?(?:e-\d\d?)?)(?: ([a-z0-9-]{1,20}))?\s*")
+"""Matches a line such as ``step 0.125 full``: a step's seconds and, optionally, the mode."""
 STEPS_MAX = 200
 """For each request to the agent."""
 FILE_MIB_MAX = 2048

@@ -1,4 +1,9 @@
-"""Predicts the present load before and after a site plan, under all budgets together."""
+"""Predicts the present load before and after a site plan, under all budgets together.
+
+A node can be under several budgets at once: those of its phase, its rack and its row. Changing one
+of them moves watts between all nodes that are connected through any budget, so those nodes are
+predicted together. A `Layout` lists the slots of one budget, and a `Setting` adds its watts.
+"""
 
 from functools import cached_property
 from typing import TYPE_CHECKING

@@ -1,4 +1,13 @@
-"""`esnode power calibrate`. This process runs the load; the agent sets limits and measures."""
+"""`esnode power calibrate`. This process runs the load; the agent sets limits and measures.
+
+A calibration measures three figures while it steps the GPU limits under full load:
+
+- the *floor*: what the node draws with every device at its lowest limit;
+- the *settle time*: how long the draw takes to follow a lower limit;
+- the *reserve* (`rest_watts`): the node's draw apart from the capped devices.
+
+The agent restores the limits unless this process keeps renewing the run.
+"""
 
 import json
 import os

@@ -25,6 +25,7 @@ from esnode.cli.shared.text import echo, progress_line
 from esnode.runtime.clock import unix_seconds
 
 _LATEST_SECONDS = 1e10
+"""A Unix time after any log, in the year 2286."""
 
 
 @click.command()

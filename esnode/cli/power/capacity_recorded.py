@@ -1,4 +1,9 @@
-"""`esnode power capacity` from Prometheus or from CSV files, without an agent."""
+"""`esnode power capacity` from Prometheus or from CSV files, without an agent.
+
+The command predicts what esnode would gain in a rack from GPU power readings that the site has
+recorded already. This module defines the options that name and interpret such a *recording*, reads
+it with `esnode.recordings`, and gives it the form of readings from agents.
+"""
 
 import re
 from collections.abc import Callable
@@ -20,6 +25,7 @@ if TYPE_CHECKING:
 
 F = TypeVar("F", bound=Callable[..., Any])
 
+# Each option is (name, metavar, help).
 _PROMETHEUS_OPTIONS = (
     ("--select", "MATCHERS", "Label matchers for the rack's GPUs."),
     ("--node-label", "LABEL", "The label that names a node, if it is not found."),

@@ -1,4 +1,10 @@
-"""The text and the HTML page of `esnode power capacity`."""
+"""The text and the HTML page of `esnode power capacity`.
+
+The capacity document predicts a rack's speed with more nodes, under four *methods* of keeping the
+budget, which `_MEANINGS` explains. Its `outlook` describes the recommended set-up, with one of its
+`rows` for each number of nodes; the first row is the present rack. The module `verdict` words the
+conclusions. The nodes' *floors* are their lowest caps, which must fit the budget.
+"""
 
 from collections.abc import Iterator, Mapping
 from typing import TYPE_CHECKING, Any

@@ -67,7 +67,11 @@ def _explanation(
 def _other_circuits(
     endpoint: AgentEndpoint, cluster: dict[str, Any], local: dict[str, Any]
 ) -> list[dict[str, Any]]:
-    """Return the phases and banks of the agent's rack that the agent's node is not on."""
+    """Return the phases and banks of the agent's rack that the agent's node is not on.
+
+    Power documents list their budgets under the legacy key `currencies`. The ID of a phase or bank
+    contains a tag that identifies its rack.
+    """
     from esnode.power._wiring.domains import rack_tag, rack_tag_in
     from esnode.sdk._context import read_rack_power
 

@@ -56,6 +56,7 @@ def gate(ctx: click.Context, timeout: str, as_json: bool, socket_path: str | Non
     while True:
         asked_at = monotonic_seconds()
         previous_line = line
+        # The first request gets enough time for an answer, even if the timeout is shorter.
         request_seconds = max(0.1 if previous_line else _SHORT_REQUEST_SECONDS, deadline - asked_at)
         is_open, line = query_gate(endpoint, request_seconds)
         if is_open:

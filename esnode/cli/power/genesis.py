@@ -1,4 +1,7 @@
-"""`esnode power create`: create a rack's first budget from a file or interactively."""
+"""`esnode power create`: create a rack's first budget from a file or interactively.
+
+The first budget record of a rack is called its *genesis*.
+"""
 
 from pathlib import Path
 

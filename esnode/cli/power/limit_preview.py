@@ -1,4 +1,13 @@
-"""The preview of `esnode power limit add`."""
+"""The preview of `esnode power limit add`.
+
+A `RackTarget` is one rack or domain with its watts under the temporary limit. A limit with
+`is_mean` bounds each minute's mean draw, and any other bounds the sum of the caps.
+
+Terms:
+
+- A *parked* node is held at its lowest power limits, and starts no new work.
+- A domain's `holders` are its members: the nodes that hold shares of its budget.
+"""
 
 from collections.abc import Sequence
 
@@ -28,7 +37,10 @@ def preview_limit(
     predicts: bool,
     remarks: Sequence[str] | None = None,
 ) -> str:
-    """Show each rack's limit and the schedule. Only `predicts` reads other nodes."""
+    """Show each rack's limit and the schedule.
+
+    With `predicts`, also read the nodes' demand and predict the slowdown, which takes time.
+    """
     head = ["RACK", "BUDGET", "DRAWS NOW", "LIMIT", "CUT"]
     draws = [_draw_watts(context, target) for target in targets]
     rows = [

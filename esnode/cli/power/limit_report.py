@@ -1,4 +1,8 @@
-"""`esnode power limit report`: what the racks drew under a limit."""
+"""`esnode power limit report`: what the racks drew under a limit.
+
+Each node records its whole rack's draw during a temporary limit. A daily limit has one *occurrence*
+for each day. The command asks a few nodes of each rack, and shows the most complete record.
+"""
 
 import json
 import re
@@ -30,6 +34,7 @@ if TYPE_CHECKING:
     )
 
 _WITNESSES_MAX = 5
+"""How many nodes of a rack are asked for their record."""
 _CLOCK_ERROR_SECONDS_MAX = 3.0
 _THREADS = 8
 _FINAL_SECONDS = 5

@@ -1,4 +1,9 @@
-"""Renders the meters in `esnode power status`."""
+"""Renders the meters in `esnode power status`.
+
+A rack's meters are compared with the sum of its nodes' draws, which reveals loads that nothing
+accounts for. PUE is the facility's power divided by that of the IT equipment. Power documents list
+their budgets under the legacy key `currencies`.
+"""
 
 from collections.abc import Mapping
 from typing import Any

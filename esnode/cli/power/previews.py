@@ -1,4 +1,17 @@
-"""Previews of power commands, shown before signing. Watts are exact, never abbreviated."""
+"""Previews of power commands, shown before signing. Watts are exact, never abbreviated.
+
+Each function renders the `effect` of one kind of plan. Its `slowdown` argument is the text of the
+prediction, from the module `slowdown`. A *genesis* is a rack's first budget.
+
+Terms:
+
+- A *slot* is a place in a budget, for one node or for a *static load* that is not capped, such as a
+  switch.
+- A *floor* is the power that a budget always reserves for a node: its lowest cap.
+- The *margin* is the part of a budget that is never allocated.
+- With a *peak*, the caps may total more than the budget, which then bounds each minute's mean draw.
+- A *parked* node is held at its lowest power limits, and starts no new work.
+"""
 
 from collections.abc import Mapping
 from fractions import Fraction
@@ -99,6 +112,7 @@ def preview_restored_budget(
     plan: "BudgetPlan", names: "Mapping[NodeId, str]", slowdown: str = ""
 ) -> str:
     """Preview a budget for a rack whose budget was removed. No node reports its shares."""
+    # The nodes have no caps to compare, so the table lists only their floors.
     rows = [
         [cap.slot, names.get(cap.node_id, cap.node_id.short), whole_watts(cap.floor_watts)]
         for cap in plan.changes

@@ -21,8 +21,11 @@ from esnode.sdk._reconciler import Reconciler
 from esnode.sdk._text import budget_text
 
 _QUICK_PASSES = 10
+"""The passes after a signature that use the short interval, because most changes take several
+records.
+"""
 _QUICK_SECONDS = 1.0
-"""Passes that follow a signature at a short interval, because most changes take several records."""
+"""The short interval, and the lowest value of --interval."""
 
 
 @click.command()

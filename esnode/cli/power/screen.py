@@ -1,4 +1,21 @@
-"""Renders `esnode power status`. Unknown is ``-``, never 0."""
+"""Renders `esnode power status`. Unknown is ``-``, never 0.
+
+The screen has a line for the queried node, and then totals and a table of slots for each budget
+that the node is under. A budget divides into the floors, a margin and the *shared* watts, which the
+nodes trade. A node's cap is at most its floor plus its *share* of those. The document lists the
+budgets under the legacy key `currencies`, and an *ungoverned* node has none.
+
+Terms:
+
+- A *slot* is a place in a budget, for one node or for a *static load* that is not capped, such as a
+  switch.
+- A *floor* is the power that a budget always reserves for a node: its lowest cap.
+- A node's *gate* is open when power allows the node to start work.
+- The *grade* of a budget is A (enforced and metered), B (enforced, but a draw is estimated or a
+  node is silent) or C (not enforced).
+- In *shadow mode* (`power_control = "observe"`), a node computes but writes no power limits.
+- *Stranded* power is what unreachable nodes may still draw above their lowest caps.
+"""
 
 from collections.abc import Mapping, Sequence
 from typing import Any
@@ -34,6 +51,7 @@ UNSURE_STATES = ("starting", "unavailable")
 _NO_BUDGET = "has no power budget, so no rack cap applies."
 _MIXED = "while the rack draws more than its budget, only the capped nodes are throttled"
 _LEDGER_COLUMNS = ("SHARE", "DEMAND", "PRIO(0=TOP)", "AGE")
+"""The columns that are empty while no node trades power."""
 EMPTY_WORDS = {"static": "static load", "empty": "empty"}
 
 
@@ -286,6 +304,7 @@ def _share(row: Row) -> float | None:
 
 
 def _state(row: Row) -> str:
+    """Format a slot's state. A node is *behind* if it has not applied the latest budget yet."""
     state = cell_text(state_of_slot(row))
     return f"{state}, behind" if row.get("is_behind") is True else state
 

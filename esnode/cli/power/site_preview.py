@@ -1,4 +1,8 @@
-"""The preview of `esnode power site plan` and `apply`."""
+"""The preview of `esnode power site plan` and `apply`.
+
+Each step of a site plan is shown with the nodes that must acknowledge it, and with the predicted
+slowdown of their present load before and after the plan.
+"""
 
 from typing import TYPE_CHECKING
 
@@ -17,6 +21,7 @@ if TYPE_CHECKING:
 
 _NAMES_MAX = 6
 _BATCH = 64
+"""The number of nodes that are read between two progress reports."""
 
 
 def plan_document(

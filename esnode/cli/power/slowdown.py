@@ -1,4 +1,19 @@
-"""The part of a preview that shows GPU watts and the expected slowdown."""
+"""The part of a preview that shows GPU watts and the expected slowdown.
+
+Each public function reads the present demand of a rack's nodes, and predicts their speed before and
+after a change. A *genesis* is a rack's first budget, and *site limits* are GPU power limits that
+were set outside esnode. `rating_watts` is the full rating of the rack's breaker, if known.
+
+Terms:
+
+- *Demand* is the power that a GPU would draw if it were not capped.
+- A `Setting` is a set of slots together with a budget and a peak.
+- A *slot* is a place in a budget, for one node or for a *static load* that is not capped, such as a
+  switch.
+- A *floor* is the power that a budget always reserves for a node: its lowest cap.
+- With a *peak*, the caps may total more than the budget, which then bounds each minute's mean draw.
+- A node's *reserve* is the power that is set aside for everything but its capped devices.
+"""
 
 from collections.abc import Sequence
 
@@ -36,6 +51,7 @@ from esnode.sdk._slowdown import (
 from esnode.sdk._unmet import planned_conditions, preview_lines, slot_floors
 
 _PRESENT_LOAD = "present load"
+# Cells for (watts per GPU, slowdown).
 _IDLE = ("idle", UNKNOWN)
 _UNPREDICTED = ("unknown", UNKNOWN)
 _BLOCKED = "This budget would NOT be enforced, and would stop work, so no slowdown is predicted."
