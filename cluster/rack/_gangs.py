@@ -1,5 +1,9 @@
 """Shifts watts between the nodes of a multi-node job, towards those with the lowest clocks.
 
+When power is short, a rack divides it among its nodes in proportion to the *gain* that each
+reports. A node's *need* is how many watts its GPUs take to reach a given clock, so a node with a
+higher need is slower at the same cap.
+
 A *gang* is the nodes of one job, which runs at the pace of the slowest. Each node reports
 ``NAME/MODEL/NEED/NODE`` as its gang, and scales its own gain by its need relative to the others'.
 The scales average 1, so the job takes nothing from other nodes. No two nodes report the same text,

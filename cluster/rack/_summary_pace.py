@@ -1,11 +1,20 @@
-"""Decides when a rack's summary is broadcast. Every node receives the summaries of all racks."""
+"""Decides when a rack's summary is broadcast. Every node receives the summaries of all racks.
+
+A *summary* is the record in which one node of a rack tells the rest of the cluster about that
+rack's health and power. The traffic grows with the number of racks, so large clusters send
+summaries less often. The *verdict* is the part of a summary whose change must not wait, such as
+whether the budget is enforced. An *all-clear* is the part that says that nothing in the rack needs
+attention.
+"""
 
 from math import inf
 
 from cluster.rack.model import RackState
 
 CHECK_SECONDS = 5.0
+"""How often a node checks whether its rack's summary is due."""
 _SUMMARIES_PER_SECOND = 8
+"""The summaries per second that the racks send together while no verdict changes."""
 
 
 def summary_seconds(racks_count: int) -> float:

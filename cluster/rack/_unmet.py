@@ -1,4 +1,10 @@
-"""The conditions of the power guarantee that can be unmet, and their form in gossip."""
+"""The conditions of the power guarantee that can be unmet, and their form in gossip.
+
+The *guarantee* is that a rack's power caps stay within its budget. It has conditions, such as that
+every agent can set its GPUs' limits. Each node gossips to its rack which of them it does not meet,
+and the rack's *summary* tells the rest of the cluster. `esnode.power._unmet.kinds` describes each
+kind.
+"""
 
 from enum import StrEnum
 

@@ -1,5 +1,10 @@
 """Tracks a node's power cap from request to enforcement. Watts are above the slot's floor.
 
+The *cap* is the most that the node may draw, and the *floor* is the power that its rack's budget
+always reserves for it. The node's *ledger* gives the rest of its cap to peers on request, but may
+do so only once the hardware has really stopped using those watts. This module does no I/O, and
+tells the ledger when that is the case.
+
 Terms:
 
 - The *target* is the cap that the node should have.

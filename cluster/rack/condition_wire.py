@@ -1,5 +1,9 @@
 """Encoding of the conditions in a node state: `[omitted count, condition, ...]`.
 
+A *condition* is a named, ongoing state of a node, such as an overheating GPU. The *node state* is
+the record that the node gossips, and has a size limit. Each condition is encoded as `[kind,
+severity's rank, start time, subject, message]`. A *notice* is a condition of the severity `INFO`.
+
 Conditions use only the room that the rest of the state leaves, so they never displace power data.
 """
 

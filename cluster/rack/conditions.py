@@ -99,6 +99,7 @@ _K = ConditionKind
 _CRITICAL = Severity.CRITICAL
 _WARNING = Severity.WARNING
 _INFO = Severity.INFO
+# Each entry starts with the kind's severity and its summary.
 KIND_TRAITS: dict[str, KindTraits] = {
     _K.GPU_FAULT: KindTraits(
         _CRITICAL,

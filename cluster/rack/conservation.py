@@ -1,5 +1,9 @@
 """Detects when reported balances exceed the total shares. Used only for alerts.
 
+A power budget is divided into a fixed number of *shares*, which its members transfer to each other.
+Each member gossips a report, called a `row`, with its *balance* and its `promises`: the transfers
+that it has begun and that the recipient has not acknowledged.
+
 An excess indicates forged shares or a rolled-back ledger. Reports arrive at different times, so
 each member counts with its minimum over a window, and transfers to live members count only once
 credited. Transfers in flight therefore never inflate the sum.

@@ -1,5 +1,8 @@
 """Divides a continuous budget in proportion to the caps that the ledger allows under a peak.
 
+Each node holds *shares* of a power budget in its *ledger*. Its *highest cap* is what they are
+worth, plus its *floor*, the power that is always reserved for it.
+
 With a *peak*, the caps may total the peak, and the *continuous budget* bounds the mean draw. A node
 *regulates* if feedback holds its mean draw within its *allowance*, its part of that budget.
 

@@ -1,5 +1,9 @@
 """Records of what the site file declares, and their stable encoding in the operator log.
 
+The *site file* lists a site's power *domains*: its racks, and the rows and feeds above them. Each
+domain normally has a *ledger*, in which its nodes share its budget. Applying the file signs a
+*declaration* for whatever the budget records alone cannot say.
+
 A declaration with parts describes a *divided* domain: one that is too large for a ledger, and whose
 bound holds because the budgets of its parts total no more than its own. No agent enforces it.
 
@@ -20,7 +24,9 @@ from cluster.rack.meter import METER_ID_CHARACTERS_MAX, RACK_METERS_MAX
 from cluster.rack.units import WATTS_MAX, PowerDomainId
 
 DECLARATION_KIND = "power-declaration"
-"""The prefix, and a first field that names the domain, admit keys that are for one rack."""
+"""An operator key can be restricted to one rack. Such a key may sign this record because the kind
+starts with ``power-`` and the first field names the domain.
+"""
 PARTS_MAX = 200
 _ID_CHARACTERS_MAX = 80
 

@@ -1,5 +1,8 @@
 """Emergency throttling when measured rack power exceeds the budget.
 
+Normally, the *ledger* keeps the nodes' caps within the budget. The *dynamic* watts are the part of
+the budget above the margin and the nodes' fixed floors; only they can be cut.
+
 This backs up the ledger against faulty nodes, ineffective caps and underestimated loads. It only
 lowers caps, so a false alarm costs throughput but never safety.
 

@@ -1,5 +1,10 @@
 """Grades how reliably a rack's budget is enforced.
 
+A budget has one *slot* for each load, with a *floor* that is always reserved for it. Grade A means
+that every node has confirmed its cap and that the draw is metered. Grade B means that the caps
+hold, but that a draw is estimated or a node is not reporting. Grade C means that the rack is
+unprotected.
+
 A slot of unknown state, or a machine without a slot, makes the rack unprotected.
 """
 
@@ -33,6 +38,7 @@ class SlotObservation:
     complied: BudgetVersion | None = None
     """The budget that the node last reported enforcing in this epoch; None before it settles."""
     row_age_seconds: float | None = None
+    """The age of the node's last ledger report; None if there is none."""
     is_metered: bool = False
     """Whether the draw is measured rather than modelled."""
     is_unset: bool = False

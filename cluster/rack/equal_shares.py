@@ -1,5 +1,9 @@
 """Gives each frozen node an equal part of a domain's shares, without regard to demand.
 
+The nodes of a power budget (a *domain*) normally trade *shares*, fractions of the watts above their
+fixed floors, according to demand. An operator can *freeze* a rack to return it to equal, static
+caps. A frozen node says so in its account report, called a `row`, with `demand.is_fixed`.
+
 The ledger bounds a frozen node like any other, so a freeze needs no agreement and is safe at every
 step. Shares that an unreachable node holds stay with it; the others then divide the rest equally.
 """

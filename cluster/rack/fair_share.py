@@ -1,7 +1,21 @@
 """Weighted max-min fair allocation targets.
 
+The nodes of a rack divide the power above their fixed floors in units of *shares*. Each node
+reports a `PowerDemand` in watts. From all reports, `target` computes how many shares each node
+should hold, and the nodes then trade towards those targets. `budget_watts` is always what all
+shares together are worth.
+
+The calculation has three levels, each with its own type:
+
+- A `ShareRange` is one node's minimum, demand and maximum, converted to shares.
+- A `Claimant` is what competes for shares: a single node, or a *gang*, the nodes of one job that
+  runs at the pace of its slowest node. It has a range for each member.
+- A `ShareClaim` is the input of `water_fill`: only a weight and two bounds. Each pass of the
+  allocation makes one from each claimant.
+
 The method is *water-filling*: one level rises for all claims, and each gets its weight times that
-level, within its own bounds, until the total is used up.
+level, within its own bounds, until the total is used up. If not even all minima fit, some claimants
+are *parked*: they stop their jobs.
 
 It is deterministic, so nodes with the same reports agree. Targets are advisory and cannot affect
 safety.
@@ -36,8 +50,11 @@ class ShareRange(NamedTuple):
     """A node's minimum, demand and maximum, in shares."""
 
     minimum: int
+    """The least with which the node's jobs can run."""
     demand: int
+    """What its work would use now."""
     maximum: int
+    """The most that its hardware can use."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -47,12 +64,17 @@ class Claimant:
     members: tuple[NodeId, ...]
     """Sorted by ID."""
     ranges: tuple[ShareRange, ...]
+    """One for each member, in the same order."""
     weight: int
+    """The sum of the members' weights."""
     priority: int
+    """The highest priority among the members; 0 is the highest."""
 
     def bounds(self) -> tuple[list[int], list[int]]:
         """Minimum and demand of each member."""
-        return [limits.minimum for limits in self.ranges], [limits.demand for limits in self.ranges]
+        return [share_range.minimum for share_range in self.ranges], [
+            share_range.demand for share_range in self.ranges
+        ]
 
     def claim(self, low: Sequence[int], high: Sequence[int]) -> ShareClaim:
         """Sum per-member bounds into one claim."""
@@ -157,13 +179,13 @@ def claimants_of(demands: Mapping[NodeId, PowerDemand], budget_watts: int) -> tu
         gangs.setdefault((gang, b"" if gang else node_id), []).append(node_id)
     claimants = []
     for members in gangs.values():
-        node_claims = [_node_claim(demands[node_id], budget_watts) for node_id in members]
+        nodes = [_node_input(demands[node_id], budget_watts) for node_id in members]
         claimants.append(
             Claimant(
                 members=tuple(members),
-                ranges=tuple(claimant.room for claimant in node_claims),
-                weight=sum(claimant.weight for claimant in node_claims),
-                priority=min(claimant.priority for claimant in node_claims),
+                ranges=tuple(node.room for node in nodes),
+                weight=sum(node.weight for node in nodes),
+                priority=min(node.priority for node in nodes),
             )
         )
     return tuple(claimants)
@@ -185,16 +207,18 @@ def parked(
 def parked_of(total_shares: int, claimants: Iterable[Claimant]) -> dict[NodeId, None]:
     """Like `parked`, for grouped claimants."""
     with_jobs = [
-        claimant for claimant in claimants if any(limits.minimum for limits in claimant.ranges)
+        claimant
+        for claimant in claimants
+        if any(share_range.minimum for share_range in claimant.ranges)
     ]
-    needed = sum(limits.minimum for claimant in with_jobs for limits in claimant.ranges)
+    needed = sum(share_range.minimum for claimant in with_jobs for share_range in claimant.ranges)
     parked_nodes: dict[NodeId, None] = {}
     for claimant in sorted(
         with_jobs, key=lambda claimant: (-claimant.priority, claimant.members[0])
     ):
         if needed <= total_shares:
             break
-        needed -= sum(limits.minimum for limits in claimant.ranges)
+        needed -= sum(share_range.minimum for share_range in claimant.ranges)
         parked_nodes.update(dict.fromkeys(claimant.members))
     return parked_nodes
 
@@ -208,8 +232,8 @@ def distribute_surplus(
         return
     headrooms = [
         [
-            limits.maximum - targets[node]
-            for node, limits in zip(claimant.members, claimant.ranges, strict=True)
+            share_range.maximum - targets[node]
+            for node, share_range in zip(claimant.members, claimant.ranges, strict=True)
         ]
         for claimant in running
     ]
@@ -238,26 +262,27 @@ def split_among_members(
     if len(claimant.members) == 1:
         targets[claimant.members[0]] += part
         return
-    ranges = [upper - lower for lower, upper in zip(low, high, strict=True)]
-    extras = split(part - sum(low), ranges)
+    widths = [upper - lower for lower, upper in zip(low, high, strict=True)]
+    extras = split(part - sum(low), widths)
     for node, lower, extra in zip(claimant.members, low, extras, strict=True):
         targets[node] += lower + extra
 
 
-class _NodeClaim(NamedTuple):
-    """A single node's claim."""
+class _NodeInput(NamedTuple):
+    """One node's demand converted to shares, before the nodes are grouped into claimants."""
 
     room: ShareRange
+    """The node's entry in `Claimant.ranges`."""
     weight: int
     priority: int
 
 
 @lru_cache(maxsize=4096)  # demand rarely changes between ticks
-def _node_claim(demand: PowerDemand, budget_watts: int) -> _NodeClaim:
+def _node_input(demand: PowerDemand, budget_watts: int) -> _NodeInput:
     maximum = max(0, demand.maximum_watts)
     minimum = min(max(0, demand.minimum_watts), maximum)
     wanted = min(max(minimum, demand.demand_watts), maximum)
-    return _NodeClaim(
+    return _NodeInput(
         room=ShareRange(*(_shares(watts, budget_watts) for watts in (minimum, wanted, maximum))),
         weight=max(1, round(demand.weight * WEIGHT_SCALE)),
         priority=min(max(demand.priority, 0), len(PRIORITY_WEIGHTS) - 1),

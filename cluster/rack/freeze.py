@@ -1,5 +1,9 @@
 """Freeze records, their stable encoding in the operator log, and which racks they freeze.
 
+An operator *freezes* a rack to stop automatic changes: its nodes move to fixed, equal power caps,
+and migrations and policies pause. Both the freeze and its end are signed records in the *operator
+log*, which every node replicates.
+
 A freeze covers one rack or the cluster, including racks that are added later. An unfreeze names the
 freezes that it lifts, so a freeze that was signed concurrently stays in force in any log order.
 Agents before 0.4.0 store and relay both records without reading them.
@@ -20,7 +24,9 @@ from cluster.identity.operator_records import NOTE_CHARACTERS_MAX, OpaqueCommand
 from cluster.rack.domain_ids import rack_domain_id
 
 FREEZE_KIND = "power-freeze"
-"""The prefix, and a first field that names the rack's domain, admit keys that are for one rack."""
+"""An operator key can be restricted to one rack. Such a key may sign this record because the kind
+starts with ``power-`` and the first field names the rack's domain.
+"""
 _CLUSTER = "cluster"
 
 

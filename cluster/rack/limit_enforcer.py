@@ -1,5 +1,9 @@
 """Applies temporary limits to one node's shares, and covers for peers that have not.
 
+A *temporary limit* lowers a power budget for a period, for example during a demand-response event.
+Each node holds *shares*, fractions of the budget above all fixed floors, and a limit makes every
+share worth less. A `row` is a node's report of its shares and of the budget that it applies.
+
 Terms:
 
 - A *level* is what all shares together are worth, in shared watts: above margin and floors. A limit

@@ -1,5 +1,8 @@
 """Derives conditions from the hardware's present state.
 
+A *condition* is a named, ongoing state of the node, such as a failed power supply. Status pages and
+alerts show it for as long as it lasts. Its *subject* is the affected device.
+
 None of them depends on having seen an event, so each is found again after a restart.
 """
 

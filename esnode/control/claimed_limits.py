@@ -1,5 +1,9 @@
 """One controller's view of the node's `LimitManager`.
 
+Thermal control, policies, jobs and calibration can each want a lower power limit on the same GPU.
+Each states an upper bound, its *claim*, and the `LimitManager` applies the lowest. Under a rack's
+power budget, the *governor* writes the limits, and also keeps them within the node's cap.
+
 A controller changes its claims, persists them, and then calls `write`. The *original* is the limit
 that a GPU had before its first claim, and to which it returns afterwards.
 """
@@ -46,17 +50,17 @@ class ClaimedLimits:
     @property
     def claims(self) -> Mapping[str, ClaimedLimit]:
         """Active limits by GPU."""
-        holds = {}
+        limits_by_gpu = {}
         for gpu, claim in self._table.claims_of(self._source).items():
             original = self._table.gpus[gpu].original_watts
             is_rising = claim.is_released and not self._manager.has_budget
-            holds[gpu] = ClaimedLimit(
+            limits_by_gpu[gpu] = ClaimedLimit(
                 watts=original if is_rising and original else claim.watts,
                 original_watts=original,
                 is_returning=claim.is_released,
                 resumed_watts=claim.resumed_watts,
             )
-        return holds
+        return limits_by_gpu
 
     @property
     def original_watts(self) -> Mapping[str, int]:

@@ -2,6 +2,10 @@
 
 A *condition* is a named state of the node, such as an overheating GPU. A *trigger* is a condition
 that moves jobs or drains the node. Unknown readings never trigger a migration.
+
+The *gate* says whether the node's power state allows work to start. The *timeline* is the node's
+event log. A *power brake* is a hardware signal, for example from a power supply, that slows the
+GPUs.
 """
 
 from collections import defaultdict
@@ -76,6 +80,7 @@ class ConditionMonitor:
     """
 
     peers: MigrationPeers
+    """The other nodes to which a job could move, and this node's drain state."""
     heat: ThermalMonitor
     power: PowerController
     work: WorkloadManager
@@ -91,7 +96,9 @@ class ConditionMonitor:
     _announced: list[str] = field(default_factory=list)
     """The kinds of the power conditions on the timeline."""
     _short_since: float | None = field(default=None)
+    """Since when the node's cap has been well below its demand; None while it is not."""
     _gate_closed_since: float | None = field(default=None)
+    """Since when a budget has kept work from starting; None while it does not."""
 
     def update(self, reported: Iterable[Condition]) -> None:
         """Replace the list, keeping the start time of each condition that continues.

@@ -1,5 +1,10 @@
 """Passes automatic migrations through the guardrails and the audit log.
 
+The migration policy may want to move a job because its GPU is hot or failing, or its node is short
+of power. The *guardrails* rate-limit such automatic actions. If they approve, they issue a
+*ticket*, which stays open until the result is recorded. The caller gets a *permit* with the
+ticket's ID or the reason for the refusal.
+
 An operator's drain is audited but needs no authorization.
 """
 

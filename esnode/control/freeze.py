@@ -1,4 +1,11 @@
-"""Follows the freeze of this node's rack: pauses the controllers, and reports the conditions."""
+"""Follows the freeze of this node's rack: pauses the controllers, and reports the conditions.
+
+An operator *freezes* a rack with `esnode cluster freeze` to stop all automatic changes. The nodes
+then move to fixed, equal parts of the rack's power budget, their *static caps*. That takes a few
+transfers of power between them, during which the freeze is reported as *pending*. The *governor* is
+the task that enforces the node's cap, and a *row* is a node's gossiped report of its part of the
+budget.
+"""
 
 from collections.abc import Iterator
 from typing import TYPE_CHECKING
@@ -27,6 +34,7 @@ class FreezeMonitor:
         self._goal: tuple[PowerGovernor, list[int]] | None = None
         """The governor and each domain's static cap. A change restarts the wait."""
         self._goal_seconds = 0.0
+        """When `_goal` last changed."""
         self._is_reached = False
 
     @property
@@ -70,7 +78,10 @@ class FreezeMonitor:
             yield Condition.of(ConditionKind.FREEZE_PENDING)
 
     def _has_reached(self, governor: PowerGovernor) -> bool:
-        """Whether the fixed limits were reached, and the cap has not been above them since."""
+        """Whether the fixed limits were reached, and the cap has not been above them since.
+
+        The call records the answer, and restarts the wait if the static caps have changed.
+        """
         power = self._power
         writer = self._power.hardware
         now = power.now()

@@ -1,4 +1,9 @@
-"""Conditions that count only once they have lasted: an overloaded rack, and a power brake."""
+"""Conditions that count only once they have lasted: an overloaded rack, and a power brake.
+
+A *condition* is a named, ongoing state that status pages and alerts show. A rack is *overloaded* if
+its draw is above what its caps may total: its budget, or its *peak* if it has one. With a peak, the
+budget still bounds each minute's mean. A *power brake* is a hardware signal that slows the GPUs.
+"""
 
 from collections import deque
 from collections.abc import Callable, Iterator

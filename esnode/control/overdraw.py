@@ -1,5 +1,9 @@
 """Removes the work of a node that ignores its cap while its rack is over budget.
 
+A node whose hardware does not obey its power limits can overload its rack, and stopping work is
+then the only way to lower its draw. Such a node's *gate* is closed, which means that no new work
+starts on it. Each stop must first be authorized by the guardrails, which issue a *ticket* for it.
+
 A job is stopped at once, not migrated: the closed gate keeps it from restarting here, so the
 cluster scheduler moves it when another node has room.
 """
@@ -41,9 +45,12 @@ class OverdrawController:
     """Removes one job at a time, lowest priority first, until the rack is within its budget."""
 
     monitor: ConditionMonitor
+    """Has the node's present conditions, and its jobs."""
     executor: ActionExecutor
+    """Authorizes and audits each action."""
     evictions: Evictions
     scheduler: MigrationBackend | None
+    """Moves the jobs of Slurm or Kubernetes; None without such a scheduler."""
     scheduler_jobs: Callable[[], Sequence[str]]
     """Returns the IDs of the Slurm jobs or pods that run here."""
 

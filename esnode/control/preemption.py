@@ -1,5 +1,9 @@
 """Passes preemption plans through the guardrails and the audit log.
 
+The job scheduler plans to stop lower-priority jobs, the *victims*, to make room for a waiting job.
+The *guardrails* rate-limit such automatic actions. If they approve, they issue a *ticket*, which
+stays open until `follow` records the result. A parameter named `book` is the node's job table.
+
 A plan is one action: all of its victims are authorized, or none.
 """
 

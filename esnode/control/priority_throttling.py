@@ -2,6 +2,9 @@
 
 The job's CPU weight is lowered under a renewable lease, and its GPUs get a smaller share of the
 node's power. Both matter only under contention.
+
+L1 is the mildest form of preemption: no job is stopped. A *lease* is a persisted record of the
+change, which the executor reverts unless it is renewed, even after a crash.
 """
 
 from collections.abc import Callable, Mapping

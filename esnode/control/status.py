@@ -1,4 +1,10 @@
-"""The control status document (`esnode.control/1`). Fields may only be added."""
+"""The control status document (`esnode.control/1`). Fields may only be added.
+
+It shows what the automatic controllers, called `features`, may do and have recently proposed. Some
+keys have older names: `trouble` is an error that blocks all actions, `word` is a decision's verdict
+or result, `line` is its text, and `tripped` says why a controller has reached its hourly limit on
+actions, its `budget_per_hour`.
+"""
 
 from collections.abc import Iterable
 

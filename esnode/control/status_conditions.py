@@ -1,4 +1,9 @@
-"""Derives node conditions from telemetry and the guardrails, for `esnode.control.conditions`."""
+"""Derives node conditions from telemetry and the guardrails, for `esnode.control.conditions`.
+
+A *condition* is a named, ongoing state of the node that status pages and alerts show. The
+*guardrails* approve the actions of the automatic controllers. A controller in *observe* mode only
+reports what it would do.
+"""
 
 from collections.abc import Iterable, Iterator, Mapping
 

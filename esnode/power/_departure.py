@@ -1,5 +1,9 @@
 """Decides when a node returns its shares because it is about to stop trading. No I/O.
 
+The nodes of a rack divide its power budget. Each has a fixed *floor* in watts, and holds *shares*:
+fractions of the watts above all floors, which it trades with its peers. Only a running agent can
+give shares away, so a stopped node's shares are unavailable until the node returns.
+
 A leaving node keeps at most an equal share, so its peers never have less than under static caps.
 If no more work is expected, it also asks for its floor only, and busy peers take the rest. Idle
 peers do not: the last node to shut down would hold every share, and the first to boot none.
@@ -33,6 +37,7 @@ class Departure:
 
     def __init__(self) -> None:
         self.stop: Stop | None = None
+        """What is about to stop; None in normal operation."""
         self._is_drained = False
         self._idle_ticks = 0
 

@@ -1,4 +1,9 @@
-"""Adds a node's power to its gossip state: range, draw, cap, meters and ledger reports."""
+"""Adds a node's power to its gossip state: range, draw, cap, meters and ledger reports.
+
+The *gossip state* is the record that a node regularly sends to its rack's peers. The *cap* in it is
+the most that the node can draw under its present device limits. A ledger report tells the peers how
+much of a power budget the node holds, and how much it wants.
+"""
 
 from cluster.base.structs import replace
 from cluster.rack.model import NodeState
@@ -16,7 +21,10 @@ def gossiped_power(
     writer: CapWriter | None,
     governor: PowerGovernor | None,
 ) -> NodeState:
-    """Return the state with its power fields."""
+    """Return the state with its power fields.
+
+    `writer` is None if the node has no power hardware, and `governor` while it enforces no budget.
+    """
     now = deps.clock()
     state = replace(
         _with_bounds(state, writer.devices) if writer else state,

@@ -1,7 +1,9 @@
 """Finds the peers in shadow mode, and decides when `power_raise_limits` may take effect.
 
-A node in shadow mode may draw more than its share, so until every node enforces, the site's own
-limits are what protects the rack.
+A site often has GPU power limits of its own before it installs esnode: the *originals*. The setting
+`power_raise_limits` lets the agent exceed them, because the rack's budget then protects the
+breaker. A node in *shadow mode* only observes, and may draw more than its part of that budget. So
+the originals must stay until every member of the budget enforces a cap.
 """
 
 from collections.abc import Collection
@@ -52,7 +54,10 @@ class Handover:
         return found
 
     def keeps_originals(self, observers: Collection[NodeId]) -> bool:
-        """Whether the site's limits must stay. A member that stays silent counts as off."""
+        """Whether the site's limits must stay. A member that stays silent counts as off.
+
+        The call also records whether the handover from the site's limits to the budget is complete.
+        """
         if not self._deps.settings.may_raise_limits:
             return False
         rack_state = self._deps.rack_state

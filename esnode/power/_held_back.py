@@ -1,4 +1,12 @@
-"""Finds what slows a node besides its budget: temporary limits, site limits, absent peers."""
+"""Finds what slows a node besides its budget: temporary limits, site limits, absent peers.
+
+The results explain to an operator why work is power-capped. A node's cap is set by the tightest of
+its *power domains*: its rack, and any row or feed with a budget. Three other things can lower it:
+
+- A temporary limit, or the *fallback*: the lower budget that applies while a feed is lost.
+- A *site limit*: a GPU limit that another program has set, and that the agent does not exceed.
+- A member that has stopped reporting. Its part of the budget stays reserved (*stranded*).
+"""
 
 from collections.abc import Iterator
 from math import inf
@@ -86,6 +94,7 @@ def is_site_limited(power: PowerController, snapshot: Snapshot) -> bool:
     for domain in (describe_domain(status, domain_id) for domain_id in status.domain_configs):
         demand_watts = sum(slot["demand_watts"] or slot["floor_watts"] for slot in domain["slots"])
         spare_watts = domain["floors_watts"] + domain["shared_watts"] - demand_watts
+        # Grade C means that the budget is not enforced.
         if (
             domain["grade"] == "C"
             or domain.get("limit")

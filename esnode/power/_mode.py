@@ -1,5 +1,10 @@
 """Decides the node's power mode, and with it why the gate is closed. No I/O.
 
+The *gate* tells schedulers whether work may start on the node. It stays closed until the node is
+known to be within its part of the rack's power budget. The *governor* is the task that enforces
+that part as a cap, and the *ledger* is the node's durable record of its part. A *slot* is the
+node's entry in the budget, and has a *floor*: the watts that are always reserved for the node.
+
 The controller and the governor only record facts. The gate, the mode's alarm and the state in
 `esnode power status` all derive from `node_mode`.
 """
@@ -43,12 +48,15 @@ class Mode(Enum):
     """What the node does about its power."""
 
     UNBUDGETED = auto()
+    """No budget applies to the node."""
     OBSERVING = auto()
+    """Shadow mode: the node reports, and writes no limits."""
     UNABLE = auto()
     """The node cannot enforce a cap, or cannot keep a ledger."""
     HELD_LOWEST = auto()
     """The allocation is unknown, so the devices stay at their minimum if a budget may apply."""
     GOVERNED = auto()
+    """A budget applies, and the agent is responsible for the node's cap."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -57,6 +65,7 @@ class NodeFacts:
 
     budget: Budget = Budget.UNKNOWN
     is_connected: bool = False
+    """Whether the agent's cluster networking is running."""
     is_observing: bool = False
     static_reason: str = ""
     """Why the node writes no limits."""

@@ -1,4 +1,8 @@
-"""Settings and services shared by the power controller and governor."""
+"""Settings and services shared by the power controller and governor.
+
+The *controller* lives as long as the agent, and starts a *governor* whenever a power budget
+applies. The governor trades power with the node's peers and enforces the resulting cap.
+"""
 
 import random
 from collections import Counter
@@ -36,19 +40,25 @@ class NodePowerSettings:
     """Per-node power settings."""
 
     settle_seconds: float
+    """How long a device may still draw at its old limit after a reduction."""
     priority: int = 1
+    """The node's power priority when power is scarce; 0 is the highest."""
     limit_watts: int | None = None
+    """An upper bound on the node's cap, whatever the budget allows."""
     static_reason: str = ""
     """Why this node never trades power; otherwise empty."""
     is_observing: bool = False
+    """Shadow mode: the node reports, and writes no limits."""
     budget_racks: tuple[str, ...] = ()
     """Racks whose nodes start no work without a budget."""
     speed_curve: tuple[tuple[float, float], ...] = ()
     """The measured curve, if one is configured."""
     is_diskless: bool = False
+    """The state directory does not survive a reboot."""
     may_be_workstation: bool = True
     """Whether workstation cards may get the smaller default reserve."""
     may_raise_limits: bool = False
+    """Whether a budget may raise a device above the limit that it had without this agent."""
 
 
 @dataclass(slots=True, kw_only=True, eq=False)
@@ -61,9 +71,12 @@ class PowerDependencies:
 
     settings: NodePowerSettings
     gate: PowerGate
+    """Tells jobs and schedulers whether the node's power state allows work to start."""
     ledger_store: LedgerStore
+    """Persists the node's part of each budget."""
     audit: PowerAudit
     clock: Callable[[], float]
+    """Returns monotonic seconds."""
     rng: random.Random
     read_boot_id: Callable[[], str]
     """Injected because a simulated machine reboots independently of its host."""
@@ -75,12 +88,18 @@ class PowerDependencies:
     """Contains an exception in the named advisory component."""
     demand_estimator: NodeDemandEstimator = field(default_factory=NodeDemandEstimator)
     rack_state: RackStateCache = field(default_factory=RackStateCache)
+    """The budgets that apply, and the peers' latest reports."""
     meters: MeterService = field(default_factory=MeterService)
     confirmations: ConfirmationStore = field(default_factory=ConfirmationStore)
+    """The last budget that each member is known to have applied."""
     departure: Departure = field(default_factory=Departure)
+    """Whether the node is about to stop, and should give its power to its peers."""
     counts: Counter[str] = field(default_factory=Counter)
+    """Event counts for the metrics, by name."""
     facts: NodeFacts = field(default_factory=NodeFacts)
+    """The inputs from which the node's mode and its gate follow."""
     budget_marker: BudgetMarker = field(default_factory=BudgetMarker)
+    """Remembers outside the state directory that a budget applies."""
     _alarms: dict[str, float] = field(default_factory=dict)
     """Expiry time by message."""
 

@@ -1,5 +1,9 @@
 """Holds the limits that thermal control, policies, jobs and calibration claim.
 
+A *claim* is an upper bound that one of those sources puts on one GPU's power limit, and the lowest
+claim wins. The *original* is the limit that the GPU would have without this agent. The *governor*
+is the task that enforces the node's part of a rack's power budget.
+
 `esnode.power.plan.claim_table` has the rules. Under a rack budget the governor applies the claims
 within a second; without one, `sync` writes them. Nothing is written after startup until it is known
 which case applies.

@@ -1,4 +1,9 @@
-"""What the probes and the gate taint need to know about power capping."""
+"""What the probes and the gate taint need to know about power capping.
+
+The *gate* says whether the node is known to be within its part of the rack's power budget, so that
+work may start. The agent's readiness probe and its Kubernetes taint use the same decision as
+`esnode power gate`.
+"""
 
 from esnode.power.admin.gate_check import _decide_gate, _GateFacts
 from esnode.power.controller import PowerController

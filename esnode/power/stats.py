@@ -1,4 +1,9 @@
-"""Rack power metrics, computed at scrape time."""
+"""Rack power metrics, computed at scrape time.
+
+A sample is a tuple of label values and a number. The first label is usually the *domain*: the rack,
+row or feed that has the budget. The figures come from the same document as `esnode power status`,
+and docs/metrics.md describes each of them.
+"""
 
 from collections import Counter
 from collections.abc import Callable, Mapping
@@ -18,6 +23,7 @@ from esnode.readings.schemas.limits import LimitDocument
 from esnode.readings.schemas.power import DomainStatus
 
 GRADES = ("A", "B", "C")
+"""A is enforced and metered, B is enforced with assumptions, and C is not enforced."""
 
 
 def count_power(

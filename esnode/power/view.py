@@ -1,4 +1,10 @@
-"""Read-only snapshots of the power controller, for status documents and metrics."""
+"""Read-only snapshots of the power controller, for status documents and metrics.
+
+The *controller* runs a *governor* while a power budget applies, and the governor has a *ledger* for
+each *domain*: the rack, and any row or feed with a budget. The *binding* domain is the one that
+sets the node's cap. A *parked* node is held at its lowest limits and runs no jobs. In *shadow
+mode*, the node writes no limits, and the status predicts them instead.
+"""
 
 from collections.abc import Mapping
 from functools import partial

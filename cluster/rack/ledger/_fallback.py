@@ -1,5 +1,9 @@
 """The operator record of a fallback: a limit that applies unless every feed is known to work.
 
+A rack or row (a *domain*) with redundant feeds may have a budget above what remains when one feed
+fails. Its *fallback* is the lower budget for that case. A *cut* is a reduction that an operator has
+made by hand, and that automation must not undo.
+
 The record is separate from the budget, so an emergency cut never removes a fallback. Agents before
 0.5.0 store and relay it unread.
 """

@@ -1,5 +1,8 @@
 """Closes an epoch to redistribute the shares of decommissioned nodes.
 
+The nodes of a power budget each hold *shares* of it, recorded in a *ledger* on their own disks. No
+node can take another's shares, so those of a dead node would stay unused for ever.
+
 Terms:
 
 - An *epoch* is a period in which the ledger loses no member. Closing it is the only way to reclaim

@@ -1,5 +1,11 @@
 """Signing, verification and bounded storage of closing statements and switch notices.
 
+To reclaim the power of a dead node, an operator signs a *retirement* record, which ends the
+ledger's present *epoch*. Each remaining node, a *signer*, then signs a *closing statement* of its
+final balance. A node that has all statements computes its balance in the next epoch, and announces
+that with a *switch notice*. A retirement of a higher *rank* supersedes an unfinished one. `closing`
+runs this protocol.
+
 Both are individually signed, so any node can relay them. They count only from a record's required
 signers, or from members while the record is unknown. If a node signs two statements for one record,
 both are relayed and neither is used, since nodes could otherwise reach different outcomes.

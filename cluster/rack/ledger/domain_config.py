@@ -1,5 +1,12 @@
 """Derives each power domain's configuration from verified operator records.
 
+A *power domain* is a rack, row or feed with a budget, and its *genesis* is its first budget record.
+It has one *slot* for each load, with a *floor* that is always reserved for that load. The rest of
+the budget, its *dynamic* part, is divided into *shares*, which the members trade. To *retire* a
+dead member closes the present *epoch* and frees its shares. The operator log *forks* into
+*branches* if operators sign records without knowing each other's, for example during a network
+partition.
+
 Membership and budget never depend on liveness, so nodes with the same records agree.
 
 1. The first genesis applies; later ones are ignored with an alert. If forked branches each have

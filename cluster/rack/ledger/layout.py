@@ -1,5 +1,8 @@
 """The slots and margin of a rack, including changes that are not committed yet.
 
+A budget has one *slot* for each load, with a *floor* that is always reserved for that load. The
+*margin* is a part of the budget that is never allocated. What remains are the *shared watts*.
+
 A node's cap is its floor plus its part of the shared watts. Nodes learn of a change at different
 times, so no single record may raise one of the two and lower the other. A change takes two records:
 

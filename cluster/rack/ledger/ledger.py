@@ -1,5 +1,10 @@
 """The I/O-free ledger state machine of one node in one power domain.
 
+A *power domain* is a rack, row or feed with a budget. Each member keeps its own part of that budget
+in a *ledger* on its disk, so no leader or quorum is needed. Its *floor* is the power that is always
+reserved for it. A `row` is a node's report of its account to its peers, and the *genesis* is the
+operator's record that creates the domain.
+
 Terms:
 
 - The budget above the margin and the slots' floors is divided into `SHARES_TOTAL` *shares*. A
@@ -80,6 +85,7 @@ from cluster.rack.rows import NO_DEMAND, STAMP_BITS, AccountReport, PowerDemand
 from cluster.rack.units import FIRST_EPOCH, BudgetVersion, Epoch, PowerDomainId, watts_of
 
 _GENESIS = "genesis"
+"""The key of the hold on an account whose genesis was superseded."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -91,11 +97,15 @@ class LedgerView:
     members: tuple[NodeId, ...]
     own_shares: int
     reserved_shares: int
+    """Shares set aside for transfers while the cap is being lowered."""
     sent: tuple[tuple[NodeId, OutboxTransfer], ...]
+    """The transfers that await their receipt, with their recipients."""
     allowance_watts: int
     own_watts: int
     version: BudgetVersion
+    """The newest budget on disk."""
     complied: BudgetVersion
+    """The newest budget that the hardware is known to enforce."""
     bound_watts: int | None
     """The highest cap above the floor that may affect the draw; None if unknown."""
     is_refusing: bool
@@ -103,6 +113,7 @@ class LedgerView:
     absent: tuple[NodeId, ...]
     """Nodes whose closing statement a pending retirement still needs."""
     quarantine: str
+    """Why the ledger is permanently untrusted; otherwise empty."""
     alarms: tuple[str, ...]
 
 

@@ -1,4 +1,9 @@
-"""The message in which a node reports its whole rack to another rack, and its encoding."""
+"""The message in which a node reports its whole rack to another rack, and its encoding.
+
+Nodes gossip their state only within their rack, but a power budget (a *domain*) such as a row spans
+several racks. One node therefore relays to the other racks each node's draw and cap, and its `row`:
+its report of its account in that budget.
+"""
 
 from cluster.base.codec import Document, Value, decode_document, encode_document
 from cluster.base.errors import Malformed
@@ -12,6 +17,7 @@ from cluster.rack.rows import AccountReport
 from cluster.rack.units import WATTS_MAX
 
 _TENTHS = 10
+"""Ages are sent in tenths of a second."""
 _AGE_TENTHS_MAX = 2**32
 _CHANGES_MAX = 8
 _CONTROLS = (None, BudgetControl.CAP, BudgetControl.METER, BudgetControl.EXCEEDED)
@@ -29,11 +35,14 @@ class NodeLoad:
     cap_watts: float | None = None
     is_draw_estimated: bool = False
     is_unset: bool = False
+    """The node reports that its draw is not capped."""
     is_observing: bool = False
+    """The node is in shadow mode, and writes no limits."""
     supports_layout_changes: bool = True
     supports_nested_domains: bool = True
     budget_control: BudgetControl | None = BudgetControl.CAP
     acknowledged_changes: tuple[str, ...] = ()
+    """The IDs of the pending slot and margin changes for which the node has made room."""
     domain_meters: bytes = b""
     """As `cluster.rack.wire.encode_meters` gives them."""
 

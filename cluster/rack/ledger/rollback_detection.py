@@ -7,6 +7,14 @@ remembers the highest incarnation that it has seen.
 
 Terms:
 
+- The account has two states. `account.state` is *durable*: it is on disk. `account.pending_state`
+  also includes the entries that are still being written. A peer's evidence is compared with the
+  pending state, because an entry that is being written was not lost.
+- In both, `out_sequences` has the sequence number of the last transfer to each peer, and `last_in`
+  that of the last transfer from each peer. A donor *debits* a transfer and sends a *grant*; the
+  recipient *credits* it and sends a *receipt*.
+- An *account report* is the summary of its account that a node sends to its peers. Parameters and
+  message fields call it `row`.
 - An *incarnation* is one run of the agent. Its number is persisted in the ledger.
 - An *epoch* is a period with fixed members. To close it, each member *freezes* its account and
   signs a *closing statement*; the *switch* then opens the next epoch.
@@ -55,8 +63,11 @@ FOLLOW_UP_INTERVAL_SECONDS = 1.0
 """The interval between queries after the check, to peers that made a claim or appeared late."""
 QUARANTINE_CLAIM_COUNT = 2
 """How many peers must make a claim before the ledger is quarantined."""
-_HOLD = "witness"
-"""The key of this module's hold on the account."""
+_ROLLBACK_HOLD_KEY = "witness"
+"""The key under which this module's hold is stored in `account.holds`, apart from the holds of
+other modules. The text only has to be unique; it refers to the peer that has witnessed the
+rollback.
+"""
 
 
 class RollbackDetector:
@@ -74,9 +85,11 @@ class RollbackDetector:
         self._first_contact_seconds: float | None = None
         """Time of first contact with a peer."""
         self._next_query_seconds = 0.0
+        """When the next queries are due."""
         self._live_peers: dict[NodeId, None] = {}
         """Peers whose account report has arrived since the last check began."""
         self._confirmed: dict[NodeId, None] = {}
+        """The peers that have confirmed the ledger. Dictionaries serve as ordered sets here."""
         self._is_history_complete = False
         """True if no earlier incarnation wrote in this epoch, so nothing needs confirming."""
         self._was_frozen = False
@@ -86,6 +99,7 @@ class RollbackDetector:
         self._distrusted: dict[NodeId, None] = {}
         """Peers that made an impossible claim (rule 3)."""
         self._retired: tuple[NodeId, ...] = ()
+        """The members that an operator has declared powered off."""
         self._peer_incarnations: dict[NodeId, int] = {}
         """The highest incarnation seen of each peer, with which its queries are answered."""
 
@@ -215,7 +229,10 @@ class RollbackDetector:
                 self.check_credit(row.node_id, credit.sequence)
 
     def handle_query(self, requester: NodeId, query: RollbackQuery, row: AccountReport) -> None:
-        """Reply with the requester's last credited transfer and highest known incarnation."""
+        """Reply with the requester's last credited transfer and highest known incarnation.
+
+        `row` is this node's own account report, which the response carries.
+        """
         account = self._account
         state = account.state
         if state.epoch is None or requester not in state.members:
@@ -348,11 +365,11 @@ class RollbackDetector:
         claims = self.claims
         names = " and ".join(sorted(node_id.short for node_id in claims))
         if not claims:
-            account.release(_HOLD)
+            account.release(_ROLLBACK_HOLD_KEY)
         elif len(claims) < QUARANTINE_CLAIM_COUNT:
             evidence = next(iter(claims.values()))
             account.hold(
-                _HOLD,
+                _ROLLBACK_HOLD_KEY,
                 f"{names} has seen {evidence}: either this ledger is an old copy or {names} is "
                 "faulty; retire the node that is wrong",
             )

@@ -1,4 +1,10 @@
-"""Encoding of account reports, shared by ledger messages and gossiped node state."""
+"""Encoding of account reports, shared by ledger messages and gossiped node state.
+
+An *account report*, or `row`, tells a node's peers how many *shares* of a power budget it holds and
+how much power it wants. Its `promises` are the transfers that it has begun and that are not
+acknowledged yet, and its `credits` those that it has recently received. The `stamp` orders a node's
+reports.
+"""
 
 from cluster.base import fields
 from cluster.base.codec import Document, Value

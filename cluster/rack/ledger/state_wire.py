@@ -1,5 +1,8 @@
 """The on-disk encoding of ledger entries.
 
+A node's *ledger* is the log from which its part of a power budget follows; `state` describes each
+entry. An entry is encoded as an array of the format number, the entry's kind, and its fields.
+
 Kinds are only added, never renamed. Unknown entries are errors: skipping one could corrupt a
 balance.
 """

@@ -1,5 +1,11 @@
 """Share transfers: reserve, lower the cap, settle, debit, send, credit, acknowledge.
 
+The nodes of a rack move power between them as *shares* of its budget. The donor *debits* them in
+its own ledger and sends a *grant*. The recipient *credits* them in its ledger and sends a
+*receipt*. `account.state` is what is on disk, and `account.pending_state` also has the entries that
+are being written. A `row` is a node's report of its account, and lists its open transfers as
+`promises`.
+
 Safety depends on this order. The sender's cap is lowered before the debit is durable, the debit is
 durable before the grant is sent, and the credit is durable before the recipient's cap rises. Each
 sender has at most one open transfer per recipient, so one sequence number per pair detects

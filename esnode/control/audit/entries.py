@@ -1,4 +1,10 @@
-"""Audit record formats. Fields may be added, but never renamed or removed."""
+"""Audit record formats. Fields may be added, but never renamed or removed.
+
+The audit log records every automatic action. A controller, called a `feature`, describes an action
+in a *proposal*. If the guardrails allow it, the controller gets a *ticket*. One record is written
+before the action and one after it, both under the ticket's ID. `read_back` is the state that the
+controller found after acting, and `line` is a text for people.
+"""
 
 from esnode.control.guardrails.types import ActionResult, DryRun, Mode, Proposal, Ticket
 

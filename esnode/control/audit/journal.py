@@ -1,5 +1,8 @@
 """Audit log writer. A line is durable when `add` returns.
 
+The audit log records the agent's automatic actions as JSON lines. Each line holds the hash of the
+previous one, so the lines form a *chain* in which an edit shows.
+
 A partial line left by a crash is truncated at the next start and quoted in a note. Files have mode
 0600 and rotate by size; the chain continues across files. The only writer is the agent that holds
 the state directory.
@@ -42,7 +45,9 @@ class AuditJournal:
         self._file_number = 0
         """0 until the end of the chain has been located."""
         self._number = 0
+        """The sequence number of the last line."""
         self._previous = FIRST
+        """The hash of the last line."""
 
     def add(self, fields: Mapping[str, object]) -> str:
         """Append a line and return its hash.

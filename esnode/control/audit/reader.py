@@ -1,4 +1,8 @@
-"""Reads, filters and verifies the audit log. Needs no running agent."""
+"""Reads, filters and verifies the audit log. Needs no running agent.
+
+The audit log records the agent's automatic actions as JSON lines, in numbered files. Each line
+holds a sequence number and the hash of the previous line, so an edit breaks the *chain*.
+"""
 
 from collections import deque
 from collections.abc import Iterable, Iterator, Mapping, Sequence

@@ -1,5 +1,11 @@
 """Checks each assumption about the hardware against a self-test's readings. No I/O.
 
+Power capping relies on assumptions about GPUs, drivers and meters, such as that a lower limit takes
+effect within seconds. The self-test runs a load on the node in *phases*, each with one load mode
+and one limit, and records `Readings`. A *step time* is how long one iteration of that load takes.
+The *reserve*, or `rest`, is the power set aside for everything but the capped devices. A *module*
+is a superchip, whose own limit covers its GPUs and its CPU.
+
 `CHECKS` lists the assumptions, each with a function and a remedy. A function takes the readings and
 the calibration's result, which is None if the test stopped early, and returns a `Finding`. A check
 whose readings prove nothing says "not measured", never "holds".

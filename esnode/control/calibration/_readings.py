@@ -1,4 +1,9 @@
-"""The raw readings of a self-test. They go into bug reports, so nothing here names a machine."""
+"""The raw readings of a self-test. They go into bug reports, so nothing here names a machine.
+
+The self-test checks the assumptions that power capping makes about a node's hardware. It runs a
+load in several *modes*, such as steady, memory-bound or pulsed, and polls the GPUs at several
+limits. A *step* is one iteration of that load, so its time shows the load's speed.
+"""
 
 from statistics import fmean, median
 from typing import NamedTuple
@@ -39,8 +44,11 @@ class Phase(Struct, kw_only=True):
     level_ratio: float
     """0 is the lowest limit, and 1 the highest allowed."""
     gpus: list[list[Reading]]
+    """The readings of each GPU."""
     step_seconds: list[float] = []
+    """The load's step times during the phase."""
     sync_seconds: list[float] = []
+    """The duration of each fsync, in the disk phase."""
 
     def steady(self, gpu: int) -> list[Reading]:
         """Return the second half of a GPU's readings."""

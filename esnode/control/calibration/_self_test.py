@@ -1,6 +1,11 @@
 """Takes a calibrated node through the self-test's load modes and limits. `_checks` evaluates them.
 
 A *phase* holds one load mode at one limit *level*, from 0 (the lowest limit) to 1 (the highest).
+
+The self-test checks the assumptions that power capping makes about a node's hardware. The load runs
+in the operator's command, in a *mode* such as ``steady``, ``memory`` (memory-bound), ``pin`` (pins
+host memory) or ``pulse-50`` (bursts of about 50 ms). A load may print its *step times*, the
+duration of each iteration, which show its speed.
 """
 
 import os

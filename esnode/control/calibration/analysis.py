@@ -1,5 +1,9 @@
 """Derives a node's power settings from the samples of a calibration. No I/O.
 
+Power control needs three figures for a node: the non-GPU draw, for which a *reserve* is set aside;
+the *floor*, which is the node's draw with every GPU at its lowest limit; and the *settle time* that
+the draw needs to follow a lower limit.
+
 A calibration alternates between *high* steps, with the GPUs at their highest allowed limit, and
 *low* steps, at their lowest. The second half of each step counts as *steady*. The *rest* is the
 node's non-GPU draw. A figure that was not measured is None.

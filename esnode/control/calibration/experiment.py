@@ -1,4 +1,10 @@
-"""Steps loaded GPUs between their highest allowed and lowest limits, and records their draw."""
+"""Steps loaded GPUs between their highest allowed and lowest limits, and records their draw.
+
+This is the measuring part of `esnode power calibrate`. Each *step* keeps one limit for the *hold*
+time, and the second half of that time counts as *steady*. The steps show whether and how fast the
+GPUs obey a limit. The node's meter, minus the GPUs' draw, gives the non-GPU draw, called
+`rest_watts`.
+"""
 
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from statistics import fmean

@@ -1,5 +1,9 @@
 """Runs one calibration at a time, and restores the limits however it ends.
 
+A *calibration* steps the GPUs of a drained node between their highest and lowest limits, to measure
+the figures that power capping needs. The *arbiter* sets each GPU to the lowest of the upper bounds,
+or *claims*, that the agent's controllers have put on it.
+
 The client runs the load and renews a lease. Limits are claims on the arbiter, so they never exceed
 the node's cap or the limits found at the start. Those are persisted before the first write.
 """

@@ -1,6 +1,6 @@
-"""Feeds GPU readings to the thermal policy and excludes hot GPUs from scheduling.
-
-State changes are reported in every mode. Exclusion needs no permit: it affects no running job.
+"""`CoolingController` carries out the policy's decisions. State changes are reported in every mode,
+also while thermal control only observes. Keeping new jobs off a GPU needs no authorization by the
+guardrails, because it affects no running job.
 """
 
 from collections.abc import Callable, Iterable, Mapping

@@ -1,5 +1,9 @@
 """Thermal policy: an I/O-free state machine per GPU. The figures are in `ThermalSettings`.
 
+Each GPU has a *level*: OK, warm, hot, severe or critical. The policy decides from it whether the
+GPU gets new jobs, whether its jobs must leave, and its *ceiling*: the power limit that should cool
+it.
+
 1. A level is entered when three of the last four samples, or all for ten seconds, reach it. Thermal
   slowdown is severe immediately. A level is left when every sensor has been 5 C below it for two
   minutes.
@@ -41,8 +45,10 @@ class ThermalSettings:
     stale_seconds: float = 15.0
     """Three collection intervals; older samples count as unknown."""
     lower_ratio: float = 0.05
+    """The small reduction of a hot GPU's limit, as a part of its maximum limit."""
     lower_seconds: float = 10.0
     cut_ratio: float = 0.2
+    """The large reduction at the level severe."""
     cut_seconds: float = 30.0
     """Minimum time between large reductions, so that each can take effect."""
     raise_ratio: float = 0.02

@@ -1,5 +1,8 @@
 """Thermal action proposals, in escalating order: exclude, lower power, checkpoint, stop.
 
+The thermal controller may act only after the guardrails have approved a *proposal*, which names the
+action, its target and the *evidence*: the readings that justify it.
+
 Each step is a separate rule with its own cooldown and audit record.
 """
 
@@ -119,6 +122,7 @@ def drain(
 
 def stop(decision: ThermalDecision, evidence: tuple[Evidence, ...], job: HotJob) -> Proposal:
     """Propose stopping and requeueing a job, with a checkpoint if supported."""
+    # L4 and L6 name the levels of intervention, as they appear in the audit log.
     action = (
         "L4: checkpoint and stop the job"
         if job.can_save

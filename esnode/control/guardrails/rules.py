@@ -1,5 +1,10 @@
 """Guardrail state machine, shared by all controllers.
 
+Every automatic action, such as throttling a hot GPU or preempting a job, is first *proposed* here
+with its *evidence*, the readings that justify it. A controller, called a `feature`, has several
+*rules*, and each acts on a *target*, such as one GPU. An approved proposal gets a *ticket*. The
+*budget* in this module is a controller's hourly limit on actions, and not a power budget.
+
 `evaluate` runs these checks in order; the first to fail is the skip reason in metrics:
 
 - off: the controller is disabled

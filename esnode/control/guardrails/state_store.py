@@ -1,5 +1,11 @@
 """JSON encoding of guardrail state.
 
+The guardrails limit how often each controller, called a `feature`, may act. Their state is stored
+so that a restart resets no limit. Some keys have older names: `spent_ages_seconds` has the ages of
+each controller's recent actions, `conditions` the state of each rule on each target, and `tripped`
+the controllers that have reached their hourly limit. A *lease* is a temporary change that is
+reverted when it expires.
+
 Fields may only be added. Times are stored as ages because the clock resets on reboot.
 """
 

@@ -1,4 +1,9 @@
-"""Guardrail types: controllers (features), modes, proposals, evidence and verdicts."""
+"""Guardrail types: controllers (features), modes, proposals, evidence and verdicts.
+
+A *controller* is a part of the agent that acts on its own, such as thermal control. Before each
+action it submits a `Proposal` to the *guardrails*, which apply pauses and rate limits and answer
+with a `Verdict`.
+"""
 
 from enum import StrEnum
 
@@ -148,7 +153,7 @@ class Ticket:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Execute:
-    """Verdict: write the audit record, act, then call `Guardrails.done`."""
+    """Verdict: write the audit record, act, then call `Guardrails.record_result`."""
 
     ticket: Ticket
 

@@ -1,4 +1,9 @@
-"""The meaning and the remedy of each kind of unmet condition."""
+"""The meaning and the remedy of each kind of unmet condition.
+
+esnode guarantees that a rack's power caps stay within its budget, but only under conditions, such
+as that every agent can set its GPUs' limits. `TRAITS` has the text that the status, previews and
+alerts show for each condition that a rack does not meet.
+"""
 
 from enum import Enum, auto
 from typing import NamedTuple
@@ -10,7 +15,7 @@ class Effect(Enum):
     """What an unmet condition does under a budget."""
 
     BLOCKS_WORK = auto()
-    """The budget is not enforced, and the node's gate is closed."""
+    """The budget is not enforced, and the node lets no work start."""
     VOIDS_GUARANTEE = auto()
     """The budget is not enforced."""
     RISK = auto()

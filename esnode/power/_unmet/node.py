@@ -1,4 +1,9 @@
-"""Checks a node against the conditions of the guarantee. This needs no budget."""
+"""Checks a node against the conditions of the guarantee. This needs no budget.
+
+The *guarantee* is that a rack's power caps stay within its budget. It depends on things that only
+the node itself can check, such as whether its GPUs accept limits. The power controller collects
+them in a `NodeEvidence`, and gossips the kinds of the resulting findings to the rack.
+"""
 
 from collections.abc import Iterable, Iterator, Sequence
 from typing import NamedTuple
@@ -22,15 +27,23 @@ class NodeEvidence:
 
     rack: str = ""
     contested: str = ""
+    """Set if another machine uses this node's key."""
     is_observing: bool = False
+    """The node is in shadow mode, and writes no limits by design."""
     is_diskless: bool = False
+    """The state directory does not survive a reboot."""
     static_reason: str = ""
+    """Why the node writes no power limits."""
     overridden: str = ""
+    """Set if another program keeps raising the GPUs' limits."""
     unbounded_gpus: Sequence[str] = ()
+    """One text for each GPU whose draw cannot be limited."""
     persistence_warnings: Sequence[str] = ()
     ledger_error: str = ""
     budget_racks: Sequence[str] = ()
+    """The setting `power_budget_racks`."""
     marker_problem: str = ""
+    """Why the agent cannot keep the marker that recalls a budget after the node's state is lost."""
     meter_problem: str = ""
 
 

@@ -1,5 +1,10 @@
 """Computes a rack's unmet conditions.
 
+The guarantee that a rack's power caps stay within its budget has conditions, such as that every
+node is included in the budget. This module groups the nodes' findings into one entry for each
+condition. An entry is a *fault* if the budget is not enforced because of it, and otherwise a
+*notice* of a risk.
+
 To add one: append an `UnmetKind`, describe it in `kinds.TRAITS`, and yield it from
 `node.check_node` if a node can tell, or else from a function in `_SOURCES`.
 """
@@ -32,7 +37,9 @@ class RackNodeFacts:
     is_observing: bool = False
     has_slot: bool = True
     slot_floor_watts: int | None = None
+    """The watts that the budget always reserves for the node."""
     needed_floor_watts: float | None = None
+    """What the node can draw at its lowest limits."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

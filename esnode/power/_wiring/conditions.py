@@ -1,4 +1,12 @@
-"""The wiring's entries in a rack's list of unmet conditions, for its status and for previews."""
+"""The wiring's entries in a rack's list of unmet conditions, for its status and for previews.
+
+A rack can be within its budget and still overload one *circuit*: a phase of its feed, or a bank of
+a PDU. An operator can therefore sign the rack's *wiring*, which lists the loads on each circuit,
+and each circuit then gets a budget of its own. This module reports the gaps in that protection.
+
+A *slot* is a load's entry in a budget, and its *floor* is the power that is always reserved for it.
+With a *peak*, the caps may total that higher figure, and the budget bounds only the mean draw.
+"""
 
 import math
 from collections.abc import Iterator, Mapping

@@ -1,5 +1,9 @@
 """The power domains of circuits, such as ``phase:r01.l1`` and ``bank:r01.b2``.
 
+A *power domain* is anything that has a power budget. A *circuit* is one phase or PDU bank of a
+rack, and gets a domain so that the agents keep its nodes within the circuit's rating. This module
+derives the IDs of those domains, and finds them in the operator log.
+
 A ledger needs a member to hold its shares. When a circuit loses its last node, its budget is
 therefore removed, and the next node gets a new domain with a number, such as ``phase:r01.l1.2``.
 """
@@ -23,6 +27,7 @@ Configs = Mapping[PowerDomainId, DomainConfig]
 _RACK_CHARACTERS_MAX = 16
 """Leaves room in an ID for the longest names of a feed and a phase, and for a number."""
 _HASH_CHARACTERS = 6
+# Matches phase:RACK[.FEED].l1[-l2][.NUMBER] and bank:RACK.BANK[.NUMBER], and captures RACK.
 _CIRCUIT_ID = re.compile(
     r"phase:([a-z0-9-]+)(?:\.[a-z0-9-]+)?\.l[123](?:-l[123])?(?:\.\d+)?"
     r"|bank:([a-z0-9-]+)\.[a-z0-9-]+(?:\.\d+)?"

@@ -1,4 +1,8 @@
-"""Writes a rack's wiring as keys of its table in the site file."""
+"""Writes a rack's wiring as keys of its table in the site file.
+
+The *wiring* is the rack's breaker, and the loads on each of its phases and PDU banks. The *site
+file* is the TOML file in which an operator declares all power budgets.
+"""
 
 import json
 from collections.abc import Iterator
@@ -22,6 +26,7 @@ def wiring_keys(wiring: Wiring) -> Iterator[tuple[str, str]]:
 
 
 def _breaker_toml(breaker: Breaker) -> str:
+    # LN is a line-to-neutral voltage, and LL a line-to-line voltage.
     reference = "LN" if breaker.is_line_to_neutral else "LL"
     # The suffix is omitted only where a bare voltage is unambiguous.
     is_plain = breaker.phases == 1 and not breaker.is_line_to_neutral and breaker.volts <= 350

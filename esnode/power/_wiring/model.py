@@ -1,4 +1,9 @@
-"""What a site states about a rack's wiring, and which circuits count each load."""
+"""What a site states about a rack's wiring, and which circuits count each load.
+
+A *load* is a node, or equipment with a fixed draw such as a switch. A *circuit* is a phase or PDU
+bank, and gets a power budget of its own. A circuit *counts* a load if the load's draw is charged to
+that budget.
+"""
 
 from collections import Counter
 from collections.abc import Collection
@@ -38,6 +43,7 @@ class Circuit:
     breaker: Breaker | None = None
     """None if the circuit is rated by the rack's breaker, or only by its budget."""
     allowance: Allowance = Allowance()
+    """The budget and peak that the site states for the circuit, if any."""
 
     @property
     def group(self) -> tuple[CircuitKind, str]:

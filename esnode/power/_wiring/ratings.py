@@ -1,4 +1,9 @@
-"""Derives a budget and a peak from a breaker's rating and from the values that the site states."""
+"""Derives a budget and a peak from a breaker's rating and from the values that the site states.
+
+A breaker has a *full* rating, and a lower *continuous* one. The *budget* bounds the sustained draw,
+and defaults to the continuous rating. The *peak* is what the nodes' caps may total while the mean
+draw stays within the budget, and defaults to the full rating. A *strict* budget has no peak.
+"""
 
 from typing import Final, NamedTuple
 

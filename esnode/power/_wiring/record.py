@@ -1,6 +1,13 @@
 """The operator record of a rack's wiring, format 1. Older agents store and relay it unread.
 
 Each record replaces the rack's whole wiring. Of concurrent records, the last in log order applies.
+
+The *wiring* lists the loads on each phase and PDU bank of a rack. An *operator record* is a signed
+entry of the log that every node replicates. The body is this array:
+
+- Record: rack's domain ID, format, breaker, whether all loads use all phases, circuits.
+- Circuit: kind, feed, name, loads, breaker, budget, peak.
+- Breaker: amps, volts, phases, power factor, continuous factor.
 """
 
 from collections.abc import Iterable, Mapping
@@ -30,7 +37,9 @@ from esnode.power.admin.breakers import Breaker, read_breaker
 from esnode.power.admin.errors import PowerCommandError
 
 WIRING_KIND = "power-wiring"
-"""The prefix, and a first field that names the rack's domain, admit keys that are for one rack."""
+"""An operator key can be restricted to one rack. Such a key may sign this record because the kind
+starts with ``power-`` and the first field names the rack's domain.
+"""
 _FORMAT = 1
 _NUMBER_CHARACTERS_MAX = 40
 

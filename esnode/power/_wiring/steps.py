@@ -1,5 +1,10 @@
 """Compares the domains of a rack's circuits with its wiring, and orders the changes.
 
+A *circuit* is a phase or PDU bank, and the *wiring* lists the loads on each. Every circuit with a
+node needs a *domain*: a power budget of its own. A domain has one *slot* for each load, whose
+*floor* is the power that is always reserved for that load. A node that a circuit counts but has not
+admitted is *parked*: held at its lowest limits. The steps are:
+
 1. Circuits without a domain get one. That only adds a bound.
 2. The wiring is signed. A node that has moved is parked from then on, until step 4 admits it.
 3. Loads leave their former circuits, which frees their floors. Two nodes can therefore swap
@@ -40,12 +45,19 @@ class StepKind(IntEnum):
     """In the order in which the steps of one rack are applied."""
 
     CREATE = auto()
+    """Create the domain of a circuit."""
     RECORD = auto()
+    """Sign the wiring."""
     RELEASE = auto()
+    """Take loads off a circuit."""
     REMOVE = auto()
+    """Remove the budget of a circuit."""
     RECREATE = auto()
+    """Create the successor of a removed domain."""
     SLOTS = auto()
+    """Add slots, or change their floors."""
     JOIN = auto()
+    """Admit a node to its slot."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -56,6 +68,7 @@ class WiringStep:
     rack: str
     domain_id: PowerDomainId
     line: str
+    """The step's description in the printed plan."""
     slots: tuple[Slot, ...] = ()
     """The slots that the step creates, changes, fills or removes."""
     budget: tuple[int, int | None] | None = None

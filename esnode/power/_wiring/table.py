@@ -1,4 +1,9 @@
-"""Reads the keys `breaker`, `phases` and `banks` of a rack's table in the site file."""
+"""Reads the keys `breaker`, `phases` and `banks` of a rack's table in the site file.
+
+The *site file* declares a site's power budgets. These three keys are a rack's *wiring*: its
+breaker, and the loads on each *circuit*, which is a phase or a PDU bank. The *signed* wiring is the
+one that an earlier `esnode power site apply` has stored in the cluster.
+"""
 
 import re
 from collections.abc import Iterator, Mapping
@@ -39,6 +44,7 @@ _CIRCUIT_KEYS = ("nodes", "breaker", "budget", "peak")
 _PHASES_EXAMPLE = 'phases = { L1 = ["n1"], L2 = ["n2"], L3 = ["n3"] }, or phases = "spread"'
 _LINE = r"(l[123]|[abcxyz])"
 _PHASE = re.compile(rf"{_LINE}(?:[-/_ ]?(?:n|{_LINE}))?")
+"""One line, a line and neutral, or two lines: ``l1``, ``a-n``, ``l1-l2`` or ``xy``."""
 _LINE_NUMBERS = {"l1": 1, "l2": 2, "l3": 3, "a": 1, "b": 2, "c": 3, "x": 1, "y": 2, "z": 3}
 _PAIRS = {(1, 2): "l1-l2", (2, 3): "l2-l3", (1, 3): "l3-l1"}
 

@@ -1,6 +1,20 @@
-"""Validates a fallback, and says what a lost feed would mean under a budget.
+"""Validates a fallback, and words the warnings that a command shows before it sets one.
 
-A *fallback* is the lower budget that applies while one of a domain's redundant feeds is lost.
+A rack or row with redundant power feeds may have a budget above what remains when one feed fails.
+Its *fallback* is the lower budget that is safe in that case. Agents poll a meter on each feed, and
+lower their caps to the fallback unless every meter shows that its feed carries load.
+
+Two things weaken this protection, and the warnings describe both:
+
+- The reaction takes seconds, during which the remaining feeds carry the whole load.
+- A node whose agent is *absent* keeps its last cap. The other nodes *cover* for it by lowering
+  their own caps further, but no node can go below its *floor*, the power that is always reserved
+  for it.
+
+`limit_watts` is always what the caps may total while every feed works: the peak, or else the
+budget. `BREAKER_RATIO` is 1.25, a breaker's full rating over its continuous rating. Up to that
+multiple of the fallback, a breaker that carries the fallback continuously stays within its full
+rating.
 """
 
 from collections.abc import Iterator, Mapping
@@ -16,9 +30,11 @@ from esnode.power.admin.quantities import BadQuantity, read_watts
 from esnode.readings.schemas._fallback import FeedMeter
 
 _REACT_SECONDS = 5.0
-"""From a poll that reads zero until the limits have fallen."""
+"""The time from the poll that shows a feed without load until the GPUs' limits have fallen."""
 _COVER_SECONDS = 6.0
-"""From the expiry of the last reading until peers have covered for a silent agent."""
+"""The time from the expiry of a meter's last reading until the running agents have lowered their
+caps far enough to make up for an absent one.
+"""
 
 
 def read_fallback(watts: object, feeds: object, limit_watts: int) -> Fallback | None:
@@ -54,21 +70,32 @@ def _read_feeds(feeds: object) -> tuple[str, ...]:
 
 
 def absence_note(fallback: Fallback, limit_watts: int, layout: Layout) -> str:
-    """Say how many nodes can be absent, each with an equal share, while the fallback is met."""
-    count = sum(not slot.is_static for slot in layout.slots)
-    ratio = layout.shared_watts(fallback.watts) / max(1, layout.shared_watts(limit_watts))
-    tolerated = min(count, int(count * ratio))
+    """Say how many nodes can be absent while the others can still meet the fallback.
+
+    The *shared* watts of a budget are what remains above its margin and all floors. Assume that
+    each of N nodes holds 1/N of the shared watts of `limit_watts`. An absent node keeps those
+    watts, and the others can fall to their floors. So the fallback is met while the absent nodes'
+    watts fit into the shared watts of the fallback. For example, if that is 6 kW instead of 10 kW,
+    4 of 8 nodes can be absent.
+    """
+    node_count = sum(not slot.is_static for slot in layout.slots)
+    remaining_shared_ratio = layout.shared_watts(fallback.watts) / max(
+        1, layout.shared_watts(limit_watts)
+    )
+    tolerated_count = min(node_count, int(node_count * remaining_shared_ratio))
     consequence = "an alert says that a lost feed would leave the caps above the fallback"
     if limit_watts > BREAKER_RATIO * fallback.watts:
+        # A lost feed would take the others beyond their breakers' full rating. The agents then do
+        # not wait for a feed to fail, and apply the fallback in advance.
         consequence = "the other nodes drop to their floors, even while every feed works"
     return (
-        f"the fallback tolerates {tolerated} of {count} nodes being absent with an equal share; "
-        f"beyond that, {consequence}"
+        f"the fallback tolerates {tolerated_count} of {node_count} nodes being absent with an "
+        f"equal share; beyond that, {consequence}"
     )
 
 
 def check_meters(fallback: Fallback, meters: Mapping[str, FeedMeter], role: str) -> None:
-    """Refuse feeds whose meters are unknown or too slow."""
+    """Refuse feeds whose meters are unknown or too slow. `meters` are those that agents read."""
     for name in fallback.feeds:
         if name not in meters or not (interval := meters[name]["interval_seconds"]):
             raise PowerCommandError(
@@ -90,6 +117,9 @@ def fallback_notes(
     feeds = {name: meters[name] for name in fallback.feeds if name in meters}
     intervals = (meter["interval_seconds"] for meter in feeds.values())
     interval = max(filter(None, intervals), default=INTERVAL_SECONDS_MAX)
+    # A lost feed would take the others beyond their breakers' full rating, the 125% in the text,
+    # until the agents react. A meter that goes silent is noticed later than one that reads zero,
+    # because its last reading first has to expire (`evidence_seconds`).
     if limit_watts > BREAKER_RATIO * fallback.watts > 0:
         yield (
             f"after a feed is lost, the others carry up to {limit_watts:,} W, "

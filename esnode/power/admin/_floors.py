@@ -1,4 +1,10 @@
-"""Explains a node's floor, and names the settings that change it."""
+"""Explains a node's floor, and names the settings that change it.
+
+A node's *floor* is the most that it can draw with every device at its lowest power limit. It
+includes the *reserve*, an allowance for the parts that cannot be capped, such as fans and drives.
+The node's *slot*, its entry in the rack's budget, sets a floor aside for it, and the two figures
+should agree.
+"""
 
 import math
 from collections.abc import Sequence
@@ -17,6 +23,7 @@ _SOURCES = {
     "configured": "as configured",
     "metered": "raised by the node's meter",
 }
+"""Where a node's reserve comes from, by the `reserve_source` that the node reports."""
 _SPARE_RATIO = 1.05
 """A slot's floor may exceed the node's by this much, as after calibration, without advice."""
 

@@ -81,6 +81,8 @@ def read_breaker(
 
     Raises:
         PowerCommandError: a value is invalid, or the voltage is ambiguous.
+    # A suffix such as "LL", "L-N" or "line to neutral" says between which conductors the voltage
+    # is.
     """
     current = _read("--breaker", amps, parse_amps, "1", "6300")
     suffix = _REFERENCE.search(volts.strip())

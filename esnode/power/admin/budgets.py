@@ -1,4 +1,11 @@
-"""Validates a rack budget change and previews its effect on node caps."""
+"""Validates a rack budget change and previews its effect on node caps.
+
+A budget has one *slot* for each load. After a safety margin and each slot's *floor*, the power that
+is always reserved for it, the rest is the *shared* pool. A node's cap is its floor plus its
+fraction of that pool, so a new budget rescales every cap. With a *peak*, the pool is computed from
+the peak, and the budget bounds only the mean draw. A *parked* node is held at its lowest limits,
+and runs no jobs.
+"""
 
 from collections.abc import Mapping, Sequence
 
@@ -126,6 +133,9 @@ def plan_budget(
 
     Raises:
         PowerCommandError: the budget is out of range, or an agent is too old to apply it.
+
+    `settles` names the conflicting budget records that this command supersedes, if operators have
+    signed different budgets concurrently.
     """
     if watts < lowest_budget_watts(config):
         raise _budget_too_low(config, watts, machines)

@@ -1,5 +1,9 @@
 """Keeps automation from raising a budget that someone has lowered.
 
+During an incident, an operator may lower a power budget by hand. A job that regularly applies the
+site file, or reconciles a rack, would raise it again at its next run. Such commands therefore read
+the budget's history in the operator log first.
+
 A *cut* is a budget that was lowered by hand. Each budget record has an origin: `Origin.HAND`, or
 `Origin.FILE` if automation wrote it. `Origin.UNDO` marks the end of a cut. While a cut is in force,
 its value is a *ceiling* for automation.
@@ -34,9 +38,11 @@ class _Cut(NamedTuple):
     """The state of one value after its history."""
 
     ceiling_watts: int = WATTS_MAX
+    """The most that automation may set; `WATTS_MAX` without a cut."""
     before_watts: int = 0
     """The value before the cut; 0 if none is in force."""
     last_watts: int = 0
+    """The latest value."""
 
 
 class _Cuts(NamedTuple):

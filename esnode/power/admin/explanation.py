@@ -1,4 +1,10 @@
-"""Explains a node's power cap in sentences, using only the power status document."""
+"""Explains a node's power cap in sentences, using only the power status document.
+
+This is the text of `esnode power explain`. A node has a *slot* in each *power domain* that covers
+it: its rack, and any row or feed with a budget. Its *allocation* there is the slot's fixed *floor*
+plus the part of the domain's shared power that the node holds. The document has legacy keys:
+`currencies` lists the domains, `currency` is a domain's ID, and `share_watts` is the allocation.
+"""
 
 from collections.abc import Mapping, Sequence
 from typing import Any
@@ -15,6 +21,7 @@ _PAUSED_RATIO = 0.8
 _RESERVE_MET_RATIO = 0.95
 """Smaller differences are not worth a transfer."""
 CLASS_WORDS = ("first", "second", "third", "last")
+"""One entry for each power priority. Only the number of entries is used."""
 UNGOVERNED = (
     "{rack} has no power budget, so {node} is not capped. `esnode power budget set {rack} WATTS` "
     "creates one."
@@ -56,6 +63,7 @@ _HOLDERS = {
     "job": "its job's own power limit",
     "calibration": "a running power calibration",
 }
+"""What keeps a device below its maximum limit, by the `held_by` of the device."""
 
 
 def explain(document: Document, text: str) -> list[str]:

@@ -1,5 +1,10 @@
 """Decides whether work may start on the node. This check is stricter than the agent's own gate.
 
+The *gate* tells schedulers whether a node is known to be within its part of the rack's power
+budget. This check also requires that the node's cap has *settled*: the limits were read back, and
+the draw has had time to fall. In the status document, `currencies` lists the node's power budgets,
+and the slot state ``missing`` means that the node is not known to enforce a cap.
+
 The CLI takes the facts from a power status document, and `esnode.power.readiness` from the agent's
 state. Both apply `_decide_gate`.
 """

@@ -2,6 +2,11 @@
 
 The *genesis* is a power domain's first budget record. It lists the slots, and divides all shares
 among their nodes.
+
+A *power domain* is a rack, row or feed with a budget. It has one *slot* for each load, with a
+*floor*: the watts that are always reserved for that load. A *static* slot is charged that figure
+and never capped. *Shares* are fractions of the watts that remain above the margin and all floors,
+and nodes trade them.
 """
 
 import math
@@ -175,8 +180,8 @@ def _resolve_nodes(
 
 
 def _share_problems(slots: Sequence[SlotSpec]) -> list[str]:
-    errors = []
     """Return the errors in the slots' weights and percentages."""
+    errors = []
     for slot in slots:
         has_shares = slot.weight is not None or slot.share_ratio is not None
         if has_shares and (slot.is_static or slot.node is None):

@@ -1,4 +1,9 @@
-"""Validates a rack specification loaded from TOML or YAML. Unknown keys are errors."""
+"""Validates a rack specification loaded from TOML or YAML. Unknown keys are errors.
+
+The specification is the file of `esnode power create --file`. It gives a budget, a safety margin
+and one *slot* for each load. A node's slot has a *floor*, the watts that are always reserved for
+the node. A *static* slot is for a load that cannot be capped, and is charged in full.
+"""
 
 import difflib
 from collections.abc import Callable, Mapping
@@ -31,7 +36,9 @@ class SlotSpec:
     floor_watts: int
     is_static: bool = False
     weight: int | None = None
+    """The node's initial part of the watts above the floors, relative to the other slots."""
     share_ratio: Fraction | None = None
+    """The same part as a fraction. A file uses either this or weights."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -1,6 +1,9 @@
 """Parses nodes and slots from an agent's status documents.
 
 Optional fields that another agent version omits become None.
+
+The `esnode power` commands plan their changes from these records. A *power domain* is a rack, row
+or feed with a budget; the document calls it a `currency`. A *slot* is one load's entry in a domain.
 """
 
 from collections.abc import Mapping, Sequence
@@ -65,15 +68,22 @@ class InventorySlot:
     node_id: NodeId | None
     state: str
     floor_watts: int | None = None
+    """The power that is always reserved for the slot."""
     share_watts: int | None = None
+    """The floor plus the node's part of the domain's shared power."""
     cap_watts: int | None = None
+    """The cap that the node enforces now."""
     minimum_watts: int | None = None
     """Lowest cap at which the node's jobs can run, including the floor."""
     priority: int | None = None
     version: int | None = None
+    """The sequence number of the last budget that the node has applied."""
     epoch: Epoch | None = None
+    """The generation of the node's ledger; each retirement of a member starts a new one."""
     age_seconds: float | None = None
+    """The age of the node's last ledger report."""
     is_behind: bool = False
+    """The node has not applied the present budget yet."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

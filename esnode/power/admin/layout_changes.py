@@ -1,5 +1,9 @@
 """Validates changes to the slots and margin of a rack, and previews their effect on caps.
 
+A budget's *layout* is its safety margin and its *slots*, one for each load. Each slot has a
+*floor*, the watts that are always reserved for it. The rest of the budget is divided into *shares*,
+which nodes hold and trade, so a larger floor or margin lowers every node's cap.
+
 A change is first *prepared*, and takes effect once every node that holds shares has acknowledged
 it. Until then it is *pending*.
 """
@@ -41,6 +45,7 @@ class ChangePlan:
     after: Layout
     caps: tuple[CapChange, ...]
     parked: tuple[str, ...]
+    """The slots whose jobs must stop, because the remaining power cannot run them all."""
     notes: tuple[str, ...]
     peak_watts: int | None = None
     covered: tuple[str, ...] = ()
@@ -114,9 +119,11 @@ def _coverable(
     domain: InventoryDomain,
     machines: Sequence[InventoryNode],
 ) -> dict[NodeId, str]:
-    """Return the names of the holders that are down, if the change is safe without them.
+    """Return the names of the members that are down, if the change is safe without them.
 
-    The others acknowledge only once they cover for such a node's shares, but not for its floor.
+    A reporting node acknowledges a change only once it has also lowered its cap to make up for the
+    shares of such members. Nothing makes up for a floor, so a member whose own slot changes is left
+    out.
     """
     by_id = {node.node_id: node for node in machines}
     support = domain.nesting_support or {}

@@ -1,5 +1,8 @@
 """Validates adding nodes to a rack's power budget and retiring them.
 
+Each member has a *slot* in the budget, and records its part of the power in a durable *ledger*. To
+*retire* a node is to declare it powered off for good, so that the others may use its power.
+
 An *epoch* is a period with one set of members. A retirement ends it: every remaining node signs a
 closing statement, and the retired node's allocation is redistributed. The budget would be exceeded
 if that node still drew power, so retirement is rejected while the node is reporting.
@@ -28,7 +31,7 @@ from esnode.power.admin.layout_changes import check_no_pending_change, support_p
 from esnode.power.admin.node_lookup import check_rack
 
 FRESH_SECONDS = 10.0
-"""Ledger rows arrive every second; older rows are stale."""
+"""Members report their ledgers every second; an older report is stale."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -1,4 +1,9 @@
-"""Validates the removal of a power budget."""
+"""Validates the removal of a power budget.
+
+Once a budget is removed, each node restores its *original* limits: those that its GPUs had before
+the agent capped them. The warnings say how much the rack can then draw. A removal is signed as a
+budget of `WATTS_MAX`.
+"""
 
 from collections.abc import Mapping, Sequence
 from typing import Any

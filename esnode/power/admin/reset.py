@@ -1,4 +1,11 @@
-"""Plans the two records that give a power domain new ledgers; see `esnode.power.rack.reset`."""
+"""Plans the two records that give a power domain new ledgers; see `esnode.power.rack.reset`.
+
+Each member of a power budget records its *shares*, its part of the power, in a *ledger* on its
+disk. A ledger that was lost or restored from a backup cannot be trusted, and is *quarantined*: its
+node uses no shares. A reset starts over. The first record quarantines every ledger, each node then
+reveals a token to show that it has lowered its cap, and the second record lists the tokens and
+divides the shares equally.
+"""
 
 from collections.abc import Collection, Mapping, Sequence
 

@@ -1,4 +1,13 @@
-"""Predicts a rack's part of a row or feed: what the demand of the other racks leaves."""
+"""Predicts a rack's part of a row or feed: what the demand of the other racks leaves.
+
+The capacity model predicts one rack at a time. If the rack shares a larger budget, the *domain*,
+with other racks, it can use less than its own budget. This module divides the domain's watts among
+all GPUs by max-min fairness, at each step of the recorded demand, and returns what is left for the
+rack as a lower budget.
+
+A *layout* lists a budget's loads, each with a *floor* that is always reserved. With a *peak*, the
+caps may total that figure, and the budget bounds only the mean draw.
+"""
 
 from collections.abc import Sequence
 from math import ceil
@@ -88,6 +97,7 @@ class _Pool:
         self.unused_floor_watts = sum(
             node.floor_watts - node.feedback_line.base_watts for node in self._nodes if is_mean
         )
+        """A mean limit counts real draw, so the GPUs can use this part of their nodes' floors."""
         bound_watts = setting.budget_watts if is_mean else _caps_watts(setting)
         self.watts = max(0.0, setting.layout.spare_watts(bound_watts) + self.unused_floor_watts)
 

@@ -1,4 +1,9 @@
-"""Predicts work under overlapping budgets, of which a node obeys the lowest."""
+"""Predicts work under overlapping budgets, of which a node obeys the lowest.
+
+A node can be under the budgets of its rack, row and feed at once. The *pool* of a budget is what
+remains above its margin and the fixed *floors* of its nodes. `JointPrediction` replays the recorded
+demand of all GPUs against all pools together.
+"""
 
 from collections.abc import Iterable, Mapping
 from math import inf

@@ -1,4 +1,14 @@
-"""Compares esnode with the static caps that a site would really set, and chooses a set-up."""
+"""Compares esnode with the static caps that a site would really set, and chooses a set-up.
+
+A capacity report predicts the speed of a rack's recorded work under four *methods*:
+
+- ``static``: fixed, equal GPU limits that add up to the budget.
+- ``tuned_static``: fixed limits, raised until a fully busy rack's meters read the budget.
+- ``strict``: esnode moves power between nodes, and the caps add up to the budget.
+- ``peak``: the same, but the caps add up to a higher *peak*, and the budget bounds the mean draw.
+
+A node's *reserve* is the power set aside for its parts that cannot be capped, such as fans.
+"""
 
 from bisect import bisect_left
 from collections.abc import Callable
@@ -30,6 +40,7 @@ class Gain(NamedTuple):
 
     points: float
     by_curve: tuple[float, ...]
+    """The same difference on each of the measured power-to-speed curves."""
 
 
 class Outlook(Comparison):

@@ -1,4 +1,7 @@
-"""Holds the draw of a whole period in bounded memory. Sampled windows could miss an overload.
+"""Keeps a rack's draw over a long period in bounded memory, for capacity reports.
+
+The capacity model replays only samples of a recording, and those could miss an overload. The report
+therefore also gets the whole period, at a resolution that falls as the period grows.
 
 A *track* is one series, averaged over fixed *steps* of time. A *window* is a short stretch of the
 original samples, which the model replays.
@@ -116,6 +119,7 @@ class NodeTracks(NamedTuple):
     """A node's whole record. Tracks in one list are duplicates or successors of each other."""
 
     meters: Sequence[Track]
+    """The readings of the node's own power meter."""
     parts: Sequence[Sequence[Track]]
     """Their sum, through `line`, stands in where no meter has a reading."""
     line: MeterLine
@@ -131,6 +135,7 @@ class RackDraw(NamedTuple):
     coverage: Mapping[str, float]
     """The part of the period that each node's readings cover."""
     metered_ratio: float
+    """The part of the readings that come from node meters, and not from estimates."""
 
 
 def rack_draw(nodes: Mapping[str, NodeTracks], interval_ms: int = 0) -> RackDraw | None:

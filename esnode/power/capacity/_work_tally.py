@@ -1,4 +1,9 @@
-"""Adds up the work of a prediction: in all, by job, and in the busiest period."""
+"""Adds up the work of a prediction: in all, by job, and in the busiest period.
+
+The capacity model replays recorded GPU demand step by step, and finds what part of each job's power
+demand a budget would meet. A *speed curve* maps that part to the job's speed, where 1 is the
+uncapped speed.
+"""
 
 from collections import defaultdict
 from collections.abc import Mapping

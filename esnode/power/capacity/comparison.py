@@ -1,4 +1,9 @@
-"""Compares traded caps with the static caps that a site would set instead."""
+"""Compares traded caps with the static caps that a site would set instead.
+
+`Comparison` predicts the speed of a rack's recorded work for each method and number of nodes. With
+*traded* caps, esnode moves power to the nodes that need it. *Static* caps are equal and never move.
+A *peak* lets the caps total more than the budget, as long as the metered mean draw stays within it.
+"""
 
 from bisect import bisect_left
 from collections.abc import Callable
@@ -17,8 +22,8 @@ from esnode.power.capacity.rack import (
 )
 
 Method = Literal["static", "strict", "tuned_static", "peak"]
-"""``static`` and ``strict`` keep the caps within the budget. The others only keep the metered mean
-within it, and need a peak."""
+"""``static`` and ``strict`` are static and traded caps that total the budget. ``tuned_static`` and
+``peak`` are their counterparts under a peak."""
 
 FULL_SPEED_RATIO = 0.95
 _ROUGH_GPU_STEPS = 12_000

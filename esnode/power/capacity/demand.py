@@ -12,7 +12,9 @@ from esnode.power.capacity.model import MeterLine
 BUSY_RATIO = 0.9
 """Assumed demand of a capped GPU that was never seen uncapped, as a part of its maximum limit."""
 FOLLOWED_RATIO = 0.3
-"""For samples 5 s apart and an agent that needs 3.5 s to raise a limit."""
+"""The part of a rise in demand that a GPU's limit has followed by the next sample, for samples 5 s
+apart and an agent that needs 3.5 s to raise a limit.
+"""
 _AT_LIMIT_RATIO = 0.97
 """A draw of this part of the limit counts as capped, even without a throttle flag."""
 _ASSUMPTION_WEIGHT = 3

@@ -1,5 +1,10 @@
 """Replays per-GPU demand against a rack's slots and budget.
 
+This is the model behind `esnode power capacity` and the previews of budget changes. A node's
+*floor* is the power that the budget always reserves for it, and the *shared watts* are what remains
+above all floors. With a *peak*, the caps may total more than the budget, which then bounds the
+metered mean. Node figures are at the *inlet*, so they include fans and supply losses.
+
 At each *step* of the recorded demand, every GPU starts from its *base*, the limit that its node's
 floor pays for. The *pool*, the shared watts converted to GPU watts, is then divided by max-min
 fairness, as the agents would. A speed curve turns the part of each job's demand that is met into
@@ -70,8 +75,11 @@ class NodeDemand:
     """A node's range of caps at the inlet, and its GPUs."""
 
     floor_watts: float
+    """The power that the budget always reserves for the node."""
     lowest_watts: float
+    """The node's cap with every GPU at its minimum limit."""
     highest_watts: float
+    """The node's cap with every GPU at its maximum limit."""
     gpus: tuple[GpuDemand, ...]
     meter: MeterLine | None = None
     """None if neither the node nor its rack has a power meter."""

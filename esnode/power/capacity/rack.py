@@ -1,6 +1,10 @@
 """Applies the model to a rack's slots, including nodes that are unreadable or not installed yet.
 
 Such nodes are assumed to be like the average known node.
+
+The model (`esnode.power.capacity.model`) predicts how fast recorded GPU demand would run under a
+power budget. A budget's `Layout` has one *slot* for each load, with a *floor* that is always
+reserved for it. `Demands` has the recorded demand of the nodes that could be read.
 """
 
 from collections.abc import Mapping, Sequence

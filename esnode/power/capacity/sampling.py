@@ -1,4 +1,8 @@
-"""Reduces a long history to a few hundred steps without averaging, which would hide bursts."""
+"""Reduces a long history to a few hundred steps without averaging, which would hide bursts.
+
+The capacity model cannot replay weeks of GPU samples. This module chooses short *windows* of the
+recording, and then the *instants* within them at which every GPU is sampled.
+"""
 
 from bisect import bisect_left
 from collections.abc import Iterable, Mapping, Sequence

@@ -1,4 +1,9 @@
-"""Remembers what each GPU's work drew before a power limit hid its demand."""
+"""Remembers what each GPU's work drew before a power limit hid its demand.
+
+A GPU that is held at its limit does not show how much it would draw without one. Predictions of a
+budget's effect need that figure, so the agent keeps a running mean from the times when the same
+processes ran unthrottled.
+"""
 
 from collections.abc import Mapping
 
@@ -8,6 +13,7 @@ from esnode.readings.snapshot import Snapshot
 SMOOTHING_RATIO = 0.03
 """Averages one-second samples over about half a minute."""
 BUSY_RATIO = 0.5
+"""A GPU below this utilization is not sampled."""
 
 
 class UncappedDraws:

@@ -1,4 +1,11 @@
-"""The record of one occurrence of a limit in one rack: totals, and a bounded series for a chart."""
+"""The record of one occurrence of a limit in one rack: totals, and a bounded series for a chart.
+
+A *temporary limit* lowers a rack's power budget for a period, which may repeat daily; each such
+period is an *occurrence*. The record shows afterwards whether the rack complied, in two respects:
+whether the nodes' *caps* were confirmed to be within the limit, and whether the measured *draw*
+was. An *announced* limit must hold from its start. An *immediate* one starts when it is signed, so
+the time until it is first met is not counted against the rack.
+"""
 
 from collections import deque
 from math import inf
@@ -45,15 +52,20 @@ class Occurrence(msgspec.Struct, kw_only=True):
     complied_after_seconds: float | None = None
     """From the start until the draw was within the limit."""
     metered_seconds: float = 0.0
+    """How long the draw was known."""
     joules: float = 0.0
     breach_seconds: float = 0.0
+    """How long the draw was above the limit."""
     highest_breach_watts: int = 0
     unmet_seconds: float = 0.0
     """How long the caps were not proven to be within the limit."""
     causes: list[str] = []
+    """Why the caps were not within the limit; the latest few reasons."""
     step_seconds: int = 1
+    """The resolution of `points`."""
     points: list[Point] = []
     sampled_unix_seconds: float = 0.0
+    """The time of the last sample."""
     unrecorded_seconds: float = 0.0
     """Gaps between samples, in which neither the draw nor the caps are known."""
 

@@ -1,4 +1,9 @@
-"""Divides a temporary limit over racks."""
+"""Divides a temporary limit over racks.
+
+A *temporary limit* lowers power budgets for a period, for example during a demand-response event.
+An operator may give one total for several racks. No rack can go below its *floors*, the power that
+is always reserved for its nodes.
+"""
 
 from collections.abc import Sequence
 from fractions import Fraction

@@ -2,6 +2,9 @@
 
 Every node of the rack records what it sees, in `STATE_DIR/power/limits/ID-START.json`. A row or
 other domain has a recorder of its own; its limits name nothing else, so file names do not collide.
+
+A *temporary limit* lowers a power budget for a period, and the caps *ramp* down before it starts.
+The *baseline* is the draw in the minutes before that, against which the shed energy is measured.
 """
 
 from collections import deque

@@ -1,6 +1,11 @@
 """Compares this boot with what earlier agents recorded in the power directory.
 
 Every function here blocks on the disk, so the agent calls them in a thread.
+
+Device limits outlive an agent, but not a reboot. A starting agent therefore needs to know what its
+predecessor left behind. The *gate file* says whether that agent had confirmed its cap, and in which
+boot. Empty flag files say whether the present limits were set by a budget, or *held* at their
+lowest because a required budget was missing.
 """
 
 import contextlib

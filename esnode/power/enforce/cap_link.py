@@ -1,5 +1,12 @@
 """Connects the rack power core to the cap writer, in the agent and in the power simulator.
 
+The *core* (`RackPower`) trades power with the node's peers and decides the node's *cap*, without
+I/O. The *writer* turns a cap into device limits, and the *actuator* tracks which cap the hardware
+has confirmed. The *floor* is the power that the budget always reserves for the node, and the
+*demand* is what its work would use. A *revision* is a counter that increases whenever a device's
+demand changes. Under a *peak*, the caps may total more than the budget, and a node can *lend* the
+energy that it leaves unused.
+
 The core counts watts above the slot's floor; the writer counts watts at the inlet. This module
 converts between them.
 
@@ -66,6 +73,7 @@ class CapLink:
     execute: Callable[[list[Effect]], None]
     """Executes the core's effects."""
     has_rebooted: Callable[[], bool] = lambda: False
+    """Whether the machine has rebooted, and so lost its limits, since this link was created."""
     wake: Callable[[], None] = lambda: None
     """Ends the caller's wait for the next step."""
     on_poll: Callable[[], None] = lambda: None

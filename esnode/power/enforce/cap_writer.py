@@ -1,5 +1,9 @@
 """Applies a node's cap to its devices through the power setter.
 
+The *cap* is the most that the node may draw at its power inlet. The *setter* is the privileged
+component that writes limits to GPUs and CPUs, in this process or in a root helper. It *journals*
+each write first, and raises no limit while it cannot.
+
 Calls may hang, so they run in threads, bounded by the setter's deadlines. A reduction completes
 when the devices confirm it or the wait times out. A raise completes immediately, because the new
 cap also bounds the transition.

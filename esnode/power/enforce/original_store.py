@@ -1,5 +1,9 @@
 """Persists the devices' original limits in the power directory.
 
+A device's *original* is the limit that it would have without this agent. It is restored when a
+budget ends, so it must survive a restart of the agent. The records are *untracked* if an earlier
+agent may have changed limits without recording them.
+
 The file is overwritten in place, which also works on a full disk. It is not synced: a power loss
 resets the limits that it describes.
 """

@@ -1,4 +1,9 @@
-"""Finds the devices that accept limits, and keeps looking for missing ones."""
+"""Finds the devices that accept limits, and keeps looking for missing ones.
+
+A GPU that the agent cannot limit could draw more than the node's part of the rack's power budget,
+so the node starts no work until discovery has found every GPU. Drivers can load late or be
+reloaded, which is why discovery repeats.
+"""
 
 from collections.abc import Callable
 
@@ -56,7 +61,10 @@ class DeviceDiscovery:
     async def run(
         self, seconds: float, retry_seconds: float, is_polled: Callable[[], bool]
     ) -> None:
-        """Discover every `seconds`, or `retry_seconds` while a device is missing or silent."""
+        """Discover every `seconds`, or `retry_seconds` while a device is missing or silent.
+
+        `is_polled` says whether another task reads the devices' limits. If not, this loop does.
+        """
         writer = self._hardware
         while not isinstance(writer, NoPowerHardware):
             due = self._deps.clock() + seconds

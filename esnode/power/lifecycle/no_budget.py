@@ -1,5 +1,10 @@
 """Manages the limits of a node that knows no budget: it is missing, unreadable or removed.
 
+A node that has lost its state cannot know whether its rack has a power budget. Two things say that
+it may: the setting `power_budget_racks`, and the *budget marker*, a file outside the state
+directory that the node writes while it enforces a budget. The *gate* tells schedulers whether work
+may start.
+
 A *hold* closes the gate and keeps every device at its lowest limit. It applies while a budget may
 cover the node, according to `power_budget_racks` or to the budget marker.
 
@@ -59,7 +64,9 @@ class NoBudgetHold:
         self._is_settable = is_settable
         self._limits_before_hold: tuple[Limit, ...] = ()
         self.was_held = False
+        """Whether a hold has begun, and has not been undone or replaced by a budget."""
         self.restore_error = ""
+        """The alarm while a device rejects its original limit; otherwise empty."""
 
     @property
     def reason(self) -> str:

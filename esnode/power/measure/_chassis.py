@@ -2,6 +2,10 @@
 
 That bound is the node's *reserve*. A *module* is a superchip, whose own limit covers its GPUs and
 its CPU together.
+
+A node's *floor* is the most that it can draw with every device at its lowest limit, so it includes
+the reserve. The node's *slot* in the rack's budget sets that much aside. Names with `rest` mean the
+reserve.
 """
 
 from collections.abc import Mapping

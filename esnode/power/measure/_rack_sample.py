@@ -1,5 +1,10 @@
 """Collects what a node needs to derive its draw from the rack's meter. No I/O.
 
+A node without a power meter of its own knows only its GPUs' draw and its *reserve*: the most that
+its other parts, such as fans, can draw. If the rack has a meter, `_rack_share` divides that reading
+among the nodes. *Static loads* are equipment such as switches, which the meter also sees, and which
+the budget charges at a fixed figure.
+
 Everything comes from fields that every release gossips, so older peers count like any other.
 """
 

@@ -4,6 +4,9 @@ Every node fits the meter as a line of the whole rack's GPU draw, as it would fi
 line's *base* is what the rack draws besides its GPUs. A node's draw is its part of the base, plus
 the slope times its own GPUs' draw. The parts add up to the meter, so an error in dividing the base
 cancels over the rack, though not over one phase of it.
+
+A node's *reserve* is the most that it can draw besides its GPUs. The base is divided in proportion
+to the reserves, and no node's part can exceed what its reserve allows.
 """
 
 from collections.abc import Mapping

@@ -1,4 +1,8 @@
-"""The default reserve for everything that has no power limit, from a node's devices."""
+"""The default reserve for everything that has no power limit, from a node's devices.
+
+A node's cap must cover fans, memory, network cards and any CPU without a limit. The *reserve* is
+the power set aside for them, unless an operator has measured it and set `power_rest_watts`.
+"""
 
 from collections.abc import Collection, Container
 

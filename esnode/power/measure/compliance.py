@@ -1,5 +1,9 @@
 """Checks measured draw against limits: power still being drawn must not be reallocated.
 
+When the agent lowers a device's limit, the draw takes a while to follow: the *settle time*. Only
+then may the freed watts go to another device or node. This module finds devices that still draw
+more, so that they are counted at their measured draw.
+
 1. A draw is excessive once no limit has allowed it, within measurement error, for the settle time.
   A limit change restarts that timer only if it allows the draw.
 2. The last reading taken during the settle time counts for `WAIT_SECONDS` more, so that a newer one

@@ -2,6 +2,12 @@
 
 Decisions use polls if a device reports its draw in them. Comparisons with the node meter use
 snapshots, which sample meter and devices together.
+
+A device's *demand* is the limit that its work needs: its highest recent draw, which is *held*
+through pauses. A *serving reserve* is a minimum demand for a GPU of a model server, whose requests
+arrive in bursts. A *decode* worker only generates tokens, and needs little power. A node is
+*lending* if its rack's budget has a *peak*: the caps may then total more than the budget, and peers
+can borrow what the node leaves unused.
 """
 
 from collections.abc import Container, Iterable, Mapping, Sequence
@@ -276,7 +282,10 @@ class DrawTracker:
         return _total_draw_watts([self.newest(device) for device in devices])
 
     def has_changed(self) -> bool:
-        """Whether any device's throttle state or draw changed notably since last reported."""
+        """Whether any device's throttle state or draw changed notably since last reported.
+
+        A changed load counts as reported from this call on.
+        """
         is_new = False
         for device, load in self.loads(self._polls).items():
             known = self._reported_loads.get(device)

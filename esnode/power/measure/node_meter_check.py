@@ -1,4 +1,9 @@
-"""Checks the node's meter against its devices' draw before anything may rely on it. No I/O."""
+"""Checks the node's meter against its devices' draw before anything may rely on it. No I/O.
+
+A node's *meter*, usually its BMC, measures the whole node. Its *devices*, the GPUs and CPUs, report
+their own draw, which must be below the meter's and move with it. The *reserve* is the power set
+aside for all other parts, such as fans. A working meter shows how much of it is unused.
+"""
 
 from functools import partial
 from math import inf
@@ -46,6 +51,7 @@ class NodeMeterCheck:
         self._partial_source = ""
         """A meter that stayed below the devices, and so covers only part of the node."""
         self._devices: object = None
+        """Identifies the devices that the estimator has been fitted to."""
         self._plausible_seconds: float | None = None
         self._mean_reserve = 0.0
         self._reserve = 0

@@ -1,4 +1,9 @@
-"""Extracts power loads from telemetry snapshots."""
+"""Extracts power loads from telemetry snapshots.
+
+A *load* is one device's draw and throttle state. The *uncapped* load, called `rest`, is everything
+without a power limit, such as fans and memory. The *inlet* draw also includes the losses of the
+power supplies.
+"""
 
 from cluster.base.structs import dataclass
 from esnode.power.measure.device_draws import DeviceLoad

@@ -1,5 +1,9 @@
 """Estimates uncapped load. The estimate rises immediately and decays slowly.
 
+*Uncapped load* is the draw of the parts that have no power limit, such as fans and memory. The
+node's cap, minus this estimate, is what its GPUs and CPUs may divide, so an estimate that is too
+low would break the cap.
+
 The *learned* term is the peak difference between meter and device draw, plus a margin; it decays
 over minutes. The *surplus* term integrates any excess over the cap, whatever its cause, which
 reduces the devices' split; it decays by 2% per second.

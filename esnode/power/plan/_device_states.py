@@ -13,6 +13,11 @@ Terms:
 Invariant: no device is counted below what it may draw. A raise counts from the moment it is
 requested, and a reduction only once it is read back. An unknown limit counts as the maximum, or
 makes the node's cap unknown.
+
+A *claim* is an upper bound that a controller, such as thermal control, puts on one device's limit.
+A device's *original* is the limit that it would have without this agent. The *reserve*, or `rest`,
+is the power set aside for parts without a limit, and the node's *floor* is its cap with every
+device at its minimum.
 """
 
 from collections.abc import Iterable, Mapping

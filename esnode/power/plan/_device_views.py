@@ -1,4 +1,9 @@
-"""Explains each device's limit: which program set it, and which bound holds it. No I/O."""
+"""Explains each device's limit: which program set it, and which bound holds it. No I/O.
+
+A *claim* is an upper bound that a controller, such as thermal control, puts on one device's limit.
+The *original* is the limit that the device would have without this agent: the vendor's default, or
+one that the site has set. A *module* is a superchip, whose own limit covers GPUs and CPU together.
+"""
 
 from cluster.base.structs import dataclass
 from esnode.power.measure.demand.serving_reserve import ReserveView
@@ -17,9 +22,11 @@ class DeviceView:
     set_by: str
     """``esnode``, ``other``, ``default``, ``firmware``, or ``unknown`` if it is unreadable."""
     is_given_up: bool
+    """Another program keeps raising the limit, so the agent lowers it only periodically."""
     is_refusing: bool
     """The device rejects raises, so its unused power goes to other devices."""
     refusal: str
+    """Why the device rejected the last write; otherwise empty."""
     limited_by: str | None = None
     """The source of the claim that determines the limit; None if no claim does."""
     held_by: str | None = None

@@ -1,5 +1,9 @@
 """The claims of this agent's controllers on GPU power limits, and each GPU's original. No I/O.
 
+Thermal control, efficiency policies, jobs and calibration can each want a lower limit on the same
+GPU. Each such *source* states an upper bound, its *claim*. The *original* is the limit to which the
+GPU returns once every claim is released.
+
 1. The first claim on a GPU records the original limit. Later claims share that original, and
    `esnode.power.plan.originals` corrects it.
 2. The target is the lowest of the claims and the original. A claim counts once its source has
@@ -56,7 +60,9 @@ class GpuLimit:
     found_watts: int | None
     """The limit before the first claim; None if unknown."""
     external_watts: int | None = None
+    """A lower limit that another program has set since then."""
     is_observed: bool = False
+    """Whether `observe` has compared this entry with the device."""
     claims: dict[ClaimSource, Claim] = field(default_factory=dict)
 
     @property

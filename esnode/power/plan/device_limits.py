@@ -1,5 +1,10 @@
 """Decides each device's power limit under the node's cap, and which writes are safe now. No I/O.
 
+The *cap* is the most that the node may draw. After a limit is lowered, a device may draw at the old
+limit for the *settle time*; its *peak* is its highest limit within that time. A *claim* is a
+controller's upper bound on one device, and a *contested* device is one whose limit another program
+keeps raising.
+
 Invariant: the cap reported as enforced bounds the combined draw, even while limits change. Each
 device counts at its highest limit within the last settle time, and a raise must fit under the cap
 on that basis, so it waits for other devices' reductions to settle. Limits that use only part of the

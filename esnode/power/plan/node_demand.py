@@ -1,5 +1,10 @@
 """Turns the devices' demands into the node's report to its rack.
 
+A node's *demand* is the power that its work would use without a cap. Its *gain*, from 0 to 1, is
+its weight when power is scarce. The *fair level* is the fraction of its limit range that a busy
+device gets at present. A *gang* is a set of GPUs that run one job in lockstep, often on several
+nodes. Reported watts are above the node's *floor*, the power that is always reserved for it.
+
 The rack divides power in proportion to each node's gain, up to its demand. A partly busy node
 reports a lower gain, so the result approximates max-min fairness over all devices of the rack.
 """

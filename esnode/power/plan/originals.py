@@ -1,5 +1,8 @@
 """The limit that each device would have without this agent. No I/O.
 
+The agent needs this *original* to restore a device when its budget ends, and to respect a limit
+that the site has chosen. A driver does not say who set a limit, so the agent tracks its own writes:
+
 1. A device's original is the last requested limit that this agent did not write: the vendor's
   default, or the site's choice. A BMC's limit is not a request, and the hardware enforces it.
 2. A limit is ours from the moment it is requested until shortly after a later one is read back.
@@ -39,9 +42,11 @@ class _Device:
     known: dict[int, float] = field(default_factory=dict)
     """Expiry time by limit, oldest first."""
     seen_watts: int | None = None
+    """The limit at the last poll; None before the first."""
     pending_watts: int | None = None
     """The last request, until it is read back."""
     is_assumed: bool = False
+    """The device had no record, so its original is a guess."""
 
 
 class OriginalLimits:

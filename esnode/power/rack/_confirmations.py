@@ -2,6 +2,10 @@
 
 Without it, a member that stays off after an outage would count at the highest budget ever signed.
 A missing, damaged or outdated file only lowers this node's cap.
+
+An operator can lower a budget while a member is unreachable. The other members must then assume
+that it still uses the last budget that it *confirmed*, and lower their own caps to make up for it.
+Budgets are identified by their sequence numbers.
 """
 
 from collections.abc import Iterable, Mapping

@@ -1,6 +1,11 @@
 """Decides which of this node's domains are in their fallback. Without evidence, each one is.
 
 A *fallback* is the lower budget that applies while one of a domain's redundant feeds is lost.
+
+The fallback applies unless recent meter readings show every feed carrying load. A node whose agent
+is silent, or too old to know fallbacks, would not lower its cap. The other nodes, the *reacting*
+ones, *cover* for it by lowering theirs further. A domain is *uncovered* if even that would not
+reach the fallback.
 """
 
 from collections.abc import Mapping

@@ -1,6 +1,9 @@
 """Sums node reports into a power domain's draw, for emergency throttling.
 
 Only the two live members with the lowest IDs do this, to limit duplicate emergency messages.
+
+A *power domain* is a rack, row or feed with a budget. If its measured draw is too high despite the
+caps, these two *readers* tell all members to throttle.
 """
 
 from collections import defaultdict

@@ -1,4 +1,9 @@
-"""The agent's meters: its own, and those that rack peers report."""
+"""The agent's meters: its own, and those that rack peers report.
+
+A *meter* is an external device, such as a PDU, that an agent polls as configured in a `[[drivers]]`
+table. Its *role* says what it measures, such as this node, a feed of the rack, or a larger *domain*
+such as a row. Only some nodes poll a shared meter, and they gossip its readings to the others.
+"""
 
 import socket
 from collections.abc import Iterator, Mapping, Sequence
@@ -39,6 +44,7 @@ HELD = (
     "the emergency throttle stays while a load that the failed meters showed may not fit; to "
     "release it, repair them, or set enabled = false in their [[drivers]] tables and reload"
 )
+"""The alarm while a rack is throttled and its meters have failed."""
 IGNORED = "not used: the reading does not fit this node; check the scale and list every feed"
 _SIMULATED = "not used: simulated hardware reports its own draw"
 NO_NODE_ID = NodeId(bytes(16))

@@ -1,4 +1,9 @@
-"""The local view of rack power, maintained even if the node does not trade."""
+"""The local view of rack power, maintained even if the node does not trade.
+
+The nodes of a rack, row or feed (a *power domain*) divide its budget by trading *shares* of it.
+Each keeps its account in a *ledger*, and gossips a report of that account, which is called a *row*
+here. This cache holds what the node has last heard, for the governor, the meters and the status.
+"""
 
 from collections.abc import Callable, Container, Iterable, Mapping
 from math import inf

@@ -1,5 +1,9 @@
 """A node's part in `esnode power reset`, which gives a domain new ledgers. No I/O.
 
+A node's *ledger* records its *shares*, the part of a power budget that it may use. A *quarantined*
+ledger cannot be trusted, so its node uses only its *floor*, the power that is always reserved for
+it. A reset replaces every member's ledger by way of two signed operator records:
+
 1. The first record quarantines every ledger of the domain, so no old share is used again.
 2. A node reveals a token once its quarantine is durable and its cap has settled at the floor.
 3. The second record lists the token of every member, and divides all shares equally.

@@ -1,5 +1,8 @@
 """Truncates ledger rows to fit a datagram or gossip state.
 
+A *row* is a node's report of its account in a power budget. Its *promises* and *credits* describe
+the node's transfers to and from each peer, so the row grows with the number of peers.
+
 Only promises and credits, which are advisory, are dropped. A row that is still too large is not
 sent.
 """

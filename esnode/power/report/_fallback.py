@@ -1,4 +1,9 @@
-"""A fallback in force: the limit that stands for it, and its part of the power status."""
+"""A fallback in force: the limit that stands for it, and its part of the power status.
+
+A *fallback* is the lower power budget that applies to a rack or row while one of its redundant
+feeds is lost. The agent already enforces *temporary limits*, which are budget reductions with a
+start and an end. An active fallback is presented as such a limit, with an end that never comes.
+"""
 
 from collections.abc import Iterable, Mapping
 
@@ -52,6 +57,7 @@ def gossiped_fallbacks(states: Iterable[NodeState]) -> ActiveFallbacks:
     for state in states:
         for condition in state.conditions:
             if condition.kind == ConditionKind.POWER_FALLBACK:
+                # The message is text for people. The reason follows the fallback's watts.
                 _, _, reason = condition.message.partition(" W: ")
                 active[PowerDomainId(condition.subject)] = (
                     reason or "see `esnode cluster alerts`",

@@ -1,4 +1,10 @@
-"""The real state of racks that count as static loads in a domain above them."""
+"""The real state of racks that count as static loads in a domain above them.
+
+A row or feed with a budget (a *domain*) normally has every node of its racks as a member. A *fixed*
+rack, whose agents cannot share power across racks, is instead charged as one *static load* of
+constant size. That is safe only while the rack enforces its own budget, so the domain's status
+reads the rack's gossiped summary. A *grade* is A or B if a budget is enforced, and C if it is not.
+"""
 
 from collections.abc import Iterable
 from contextlib import suppress

@@ -1,5 +1,8 @@
 """Predicts a budget's effect on the present load from gossip alone, for a rack in shadow mode.
 
+In *shadow mode*, a rack has a power budget, but its agents write no limits. The status then shows
+the caps and the slowdown that enforcement would bring.
+
 Gossip lacks the GPUs' ranges, so every GPU is assumed to have the range of this node's.
 """
 
@@ -27,6 +30,7 @@ class ShadowRack(NamedTuple):
     peak_watts: int | None
     demands: Demands
     default_watts: float
+    """The vendor's default limit of a GPU. A lower limit counts as set by the site."""
 
     def caps(self) -> dict[str, int]:
         """Return each known node's cap, by slot."""

@@ -1,4 +1,10 @@
-"""Applies the agent's demand rule to a recording, which has gaps and shows no processes."""
+"""Applies the agent's demand rule to a recording, which has gaps and shows no processes.
+
+An agent does not lower a GPU's limit as soon as its draw falls. It *holds* the highest recent draw
+as the GPU's demand (`DemandHold`), so that a job's pauses do not cost it its power. To predict what
+the agents would have done, the capacity model runs recorded samples through the same rule. A
+*window* is a stretch of samples without a gap.
+"""
 
 from collections.abc import Iterator, Sequence
 from itertools import takewhile

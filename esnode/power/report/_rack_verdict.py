@@ -2,6 +2,11 @@
 
 The *verdict* says how well the rack is protected, what it draws, and how its work fares. It comes
 from the nodes' reports if they were read, and otherwise from the rack's gossiped summary.
+
+A `DomainStatus` is the status document of one power budget, with a *slot* for each load. A *static*
+slot is charged its `floor_watts` and never capped. Grade C means that the budget is not enforced.
+In *shadow* mode, the agents only observe. A *peak* is what the caps may total while the budget
+bounds the mean draw.
 """
 
 from collections.abc import Sequence

@@ -1,4 +1,11 @@
-"""What the nodes' account reports prove about their caps, for an agent that may have no ledger."""
+"""What the nodes' account reports prove about their caps, for an agent that may have no ledger.
+
+A node's cap is its fixed *floor* plus its *shares*, a fraction of the budget's shared watts. When
+an operator lowers the budget (a *cut*) or adds a temporary limit, each node lowers its cap only
+once it learns of that. Its account report, called a *row*, names the version of the budget that it
+uses. A node that has not reported the new version may still use its shares at the value of an older
+one.
+"""
 
 from cluster.base.ids import KEY_ID_BYTES, NodeId
 from cluster.rack._confirmed import highest_budget_watts

@@ -1,4 +1,9 @@
-"""Gathers the facts for a rack's unmet conditions from an agent's view of the rack."""
+"""Gathers the facts for a rack's unmet conditions from an agent's view of the rack.
+
+The guarantee that a rack's caps stay within its budget has conditions, such as that every node can
+set its limits. Each node gossips the kinds of conditions that it does not meet. This module
+converts those reports into the input of `esnode.power._unmet.rack`.
+"""
 
 from msgspec import to_builtins
 

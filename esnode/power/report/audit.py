@@ -2,6 +2,9 @@
 
 Neither blocks the ledger: audit lines that cannot be written are dropped and counted. The log is
 JSON lines, mode 0600, rotated to `.1` at 4 MiB.
+
+The *gate* says whether the node's power state allows work to start. Its file lets other programs
+read that without asking the agent.
 """
 
 import contextlib

@@ -1,4 +1,9 @@
-"""Says which bound on a rack's power holds now."""
+"""Says which bound on a rack's power holds now.
+
+A plain budget bounds the sum of the nodes' caps. With a *peak*, the caps may total that higher
+figure, and each node regulates its draw so that the mean stays within the budget. `slots` has the
+status of each load, and grade C means that the caps are not known to be enforced.
+"""
 
 from collections import Counter
 from collections.abc import Sequence

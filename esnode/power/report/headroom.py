@@ -1,4 +1,24 @@
-"""How much of a rack's budget new load can use without slowing the running load."""
+"""How much of a rack's budget new load can use without slowing the running load.
+
+A budget first pays for a safety *margin*, and for each node's *floor*: the power that is always
+reserved for that node. The rest is divided into *shares*, which the nodes trade. A node's *demand*
+is the power above its floor that its work wants. *Unclaimed* watts are those that reachable nodes
+hold beyond their demand, so a new job can get them by trading.
+
+The *headroom* is the budget minus the present draw. Most of it is usually not free, and
+`describe_headroom` splits it into these parts:
+
+- `margin_watts`: the safety margin.
+- `unreported_watts`: the floors of nodes whose draw is unknown.
+- `floors_watts`: the part of the other floors that is not being drawn.
+- `stranded_watts`: the shares of nodes that are not reporting, which no peer can take.
+- `usable_watts`: the unclaimed watts that new load can really use.
+- `above_watts`: unclaimed watts for which a larger budget, such as the row's, has no room.
+- `busy_reserve_watts`: the rest, which is reserved for running work but is not being drawn, for
+  example during a job's pause.
+
+A *power domain* is anything with a budget: a rack, row or feed.
+"""
 
 from collections.abc import Iterable, Mapping
 from typing import Any
@@ -16,11 +36,11 @@ def unclaimed_watts(reports: Iterable[AccountReport]) -> int | None:
     Floors, the margin and the shares of unreachable nodes are excluded, because no job can get
     them by trading.
     """
-    spare = [
+    surplus_by_node = [
         watts_of(report.shares, report.version.watts) - report.demand.demand_watts
         for report in reports
     ]
-    return max(0, sum(spare)) if spare else None
+    return max(0, sum(surplus_by_node)) if surplus_by_node else None
 
 
 def live_reports(status: PowerStatus, domain: PowerDomainId) -> list[AccountReport]:
@@ -33,20 +53,28 @@ def live_reports(status: PowerStatus, domain: PowerDomainId) -> list[AccountRepo
 
 
 def spare_watts(status: PowerStatus) -> int:
-    """Return the power above the lowest limits that a new job on this node can count on."""
-    domains = [
+    """Return the power above the lowest limits that a new job on this node can count on.
+
+    This is what the node can obtain by trading in the tightest of its domains. A node with a
+    *fixed* demand has been frozen by an operator, and does not trade.
+    """
+    trading_reports_by_domain = [
         [report for report in live_reports(status, domain) if not report.demand.is_fixed]
         for domain in status.domain_configs
     ]
-    traded = min((unclaimed_watts(reports) or 0 for reports in domains), default=0)
-    if (
-        status.view is not None and status.view.demand.is_fixed
-    ):  # a frozen node has only its own cap
-        traded = max(0, (status.view.actuator.wanted_watts or 0) - status.view.demand.demand_watts)
+    obtainable_watts = min(
+        (unclaimed_watts(reports) or 0 for reports in trading_reports_by_domain), default=0
+    )
+    if status.view is not None and status.view.demand.is_fixed:
+        # A frozen node has only what its own cap leaves above its demand.
+        obtainable_watts = max(
+            0, (status.view.actuator.wanted_watts or 0) - status.view.demand.demand_watts
+        )
+
     if status.view is None or status.view.demand.demand_watts or status.lowest_watts is None:
-        # An idle node also has the part of its floor that its lowest limits do not need.
-        return traded
-    return traded + max(0, (status.floor_watts or 0) - status.lowest_watts)
+        return obtainable_watts
+    # An idle node also has the part of its floor that its lowest limits do not need.
+    return obtainable_watts + max(0, (status.floor_watts or 0) - status.lowest_watts)
 
 
 def describe_headroom(
@@ -60,6 +88,7 @@ def describe_headroom(
     slots = domain["slots"]
     draw = domain["metered_watts"]
     if draw is None and domain["draw_watts"] is not None:
+        # A static slot is a load that is never capped. Without a reading, it counts in full.
         unmetered = [slot for slot in slots if slot["is_static"] and slot["draw_watts"] is None]
         draw = domain["draw_watts"] + sum(slot["floor_watts"] for slot in unmetered)
     if draw is None or unclaimed is None:

@@ -1,6 +1,10 @@
 """The node's part of the power status document.
 
 Node figures are whole watts at the inlet. Unknown values are null, never 0.
+
+A *power domain* is a rack, row or feed with a budget. In each, a node has a *slot* with a *floor*,
+the power that is always reserved for it, and a *ledger* that records its part of the rest. A *row*
+is a node's gossiped report of its ledger. The *gate* says whether work may start on the node.
 """
 
 from collections.abc import Callable, Mapping
@@ -53,15 +57,22 @@ class DeviceFact:
     draw_watts: float | None
     set_by: str
     is_given_up: bool
+    """Another program keeps raising the limit, so the agent lowers it only periodically."""
     is_refusing: bool = False
     """The device rejects raises."""
     refusal: str
+    """Why the device rejected the last write; otherwise empty."""
     limited_by: str | None = None
     held_by: str | None = None
+    """What keeps the limit below the maximum, such as ``budget``, ``site`` or ``bmc``."""
     original_watts: int | None = None
+    """The limit that the device would have without this agent."""
     uncapped_ratio: float | None = None
+    """What its work drew while unthrottled, as a part of the maximum limit."""
     lowest_draw_watts: int | None = None
+    """Set if the device cannot get down to its minimum limit under load."""
     reserve: ReserveView | None = None
+    """The power that is kept ready for a model server on this GPU."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -80,6 +91,7 @@ class PeerPowerReport:
     """Why the node's gate is closed, if it has reported that."""
     supports_layout_changes: bool = False
     acknowledged_changes: tuple[str, ...] = ()
+    """The IDs of the pending slot and margin changes for which the node has made room."""
     budget_control: BudgetControl | None = None
     """None if the agent is too old to support a peak."""
     reading_age_seconds: float = 0.0
@@ -98,6 +110,7 @@ class PeerPowerReport:
     checks: NodeChecks | None = None
     """None if the agent is too old to report them."""
     needed_floor_watts: float | None = None
+    """The node's lowest enforceable cap."""
     highest_watts: float | None = None
     work: WorkDigest | None = None
 
@@ -166,6 +179,7 @@ class PowerStatus:
     is_draw_measured: bool = False
     """Whether a reading confirms that every device respects its current limit."""
     view: PowerView | None = field(repr=False, default=None)
+    """The state of the node's ledgers and cap; None while it enforces no budget."""
     devices: tuple[DeviceFact, ...] = ()
     domain_configs: Mapping[PowerDomainId, DomainConfig] = field(repr=False, default_factory=dict)
     rows: Mapping[tuple[PowerDomainId, NodeId], RowFact] = field(repr=False, default_factory=dict)
@@ -206,6 +220,7 @@ class PowerStatus:
     """The racks that count as static loads, by slot name."""
     wiring: SignedWiring = field(repr=False, default=NO_WIRING)
     confirmations: Callable[[], Confirmations] = dict
+    """Returns the last budget that each member is known to have applied."""
     name_of: Callable[[NodeId], str] = lambda node_id: node_id.short
     """Names a member that has not reported since this agent started."""
     findings: tuple[Finding, ...] = ()

@@ -1,4 +1,10 @@
-"""Describes temporary limits, and decides whether a rack meets the one in force."""
+"""Describes temporary limits, and decides whether a rack meets the one in force.
+
+A *temporary limit* lowers a power budget for a period, for example during a demand-response event.
+It bounds either the sum of the nodes' caps or, with `is_mean`, the mean draw. `compliance` is what
+the members' reports prove about their caps. Grade C means that the rack's caps are not known to be
+enforced at all.
+"""
 
 from collections.abc import Iterable, Sequence
 

@@ -1,5 +1,10 @@
 """The power domains' part of the power status document: configuration and node reports by slot.
 
+A *power domain* is a rack, row or feed with a budget. It has a *slot* for each load, with a *floor*
+that is always reserved for that load. The watts above the margin and all floors are divided into
+*shares*, which the members trade. A *cut* is a reduction of the budget. The *grade* is A if the
+budget is enforced and metered, B if it is enforced with assumptions, and C if it is not enforced.
+
 Two things are known about each node. Its *report* comes from gossip, and has its draw and cap. Its
 *row* is its account in a domain's ledger, with its shares and the budget that it has confirmed.
 Either may be missing or stale, and an unknown figure is None, never 0.

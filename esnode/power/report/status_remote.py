@@ -1,6 +1,10 @@
 """Power status of another rack, from the operator log and its nodes' reports.
 
 A rack without reports is shown as unknown, not as unprotected.
+
+The functions here assemble a `PowerStatus` as a node of that rack would have it, so that the same
+code describes local and remote racks. A *domain* is anything with a power budget. A *nested* domain
+is any other than a rack: a row, a feed, or one of a rack's phases and PDU banks.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -118,8 +122,8 @@ def describe_nested_domains(
 
 
 def _fixed_rack(status: PowerStatus, config: DomainConfig) -> FixedRack:
-    rack = describe_domain(status, config.domain_id)
     """Describe a rack for the domain in which it counts as a static load."""
+    rack = describe_domain(status, config.domain_id)
     draw_watts, _ = rack_draw(config, status.peer_reports, rack["metered_watts"])
     return FixedRack(
         grade=rack["grade"],

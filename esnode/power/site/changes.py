@@ -1,5 +1,18 @@
 """Compares a site file with the operator log, and orders the changes so that every bound holds.
 
+The *site file* declares the power budgets of racks and of the *domains* above them, such as rows.
+The *operator log* holds the budgets that are signed now. These terms recur:
+
+- A *cut* is a reduction of a budget. A file does not undo a cut that was made by hand.
+- A *fallback* is the lower budget that applies while a redundant feed is lost.
+- A *floor* is the power that is always reserved for a node, and a *static load* is a fixed charge
+  for equipment that cannot be capped.
+- A *fixed* rack has agents that cannot share power across racks, so it counts as a static load.
+- A *divided* domain is too large for the agents to share, so its *parts* get budgets that add up to
+  at most its own.
+
+The order is:
+
 1. Fallbacks, new budgets and cuts come first. They only add or tighten bounds.
 2. A divided domain is declared once its parts fit, and before any of them is raised.
 3. Raises come next, then the racks that a domain gains and may need them for.

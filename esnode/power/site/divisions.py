@@ -1,7 +1,13 @@
 """Keeps the parts of a divided domain within its budget, and finds the topmost budgets.
 
-A domain with too many slots for one ledger is *divided*: no agent enforces its budget, so the
-budgets of its parts must add up to no more than its own.
+A *domain* is anything with a power budget: a rack, row, feed or site. Normally its nodes enforce
+that budget together, each with an account in the domain's *ledger*. A ledger has a limited number
+of members. A larger domain is *divided* instead: it is only declared, as a list of smaller domains,
+its *parts*. No agent enforces a divided domain, so the commands that change budgets must check that
+the parts add up to no more than the whole.
+
+`configs` always has the domains with a ledger, and `divided` the declarations of the others. A
+domain's `limit_watts` is what its caps may total: its peak if it has one, or else its budget.
 """
 
 from collections.abc import Mapping, Sequence
@@ -18,6 +24,7 @@ from esnode.power.site.file import SiteDomain
 from esnode.power.site.names import name_in_file
 
 _Budgeted = SiteDomain | DomainConfig | Declaration
+"""A domain from the site file, one with a ledger, or a declared one. Each has a budget."""
 _Divided = dict[PowerDomainId, Declaration]
 
 
@@ -35,11 +42,16 @@ def division_excess(whole: _Budgeted, parts: Sequence[_Budgeted]) -> str:
 def check_divisions(
     part: Declaration, configs: Mapping[PowerDomainId, DomainConfig], divided: _Divided
 ) -> None:
-    """Refuse to raise or remove a budget beyond what the domains above have set aside for it."""
+    """Refuse to raise or remove a budget beyond what the domains above have set aside for it.
+
+    `part` is the proposed budget.
+    """
     budgets: dict[PowerDomainId, _Budgeted] = {**configs, **divided}
     present = budgets.get(part.domain_id)
+    # If the new budget, taken as the only part, fits into the present one, it is no raise.
     if present is not None and not division_excess(present, [part]):
         return  # a cut is never refused
+    # A domain above may be charged a fixed figure for this one, in a static slot of its name.
     for above in configs.values():
         slot = above.layout.slot(part.domain_id)
         if slot is not None and slot.is_static and slot.floor_watts < part.limit_watts:
@@ -63,7 +75,11 @@ def check_divisions(
 def top_budgets(
     configs: Mapping[PowerDomainId, DomainConfig], machines: Sequence[InventoryNode]
 ) -> list[DomainConfig]:
-    """Cover every rack once, by the largest domains that allow less than their racks."""
+    """Return budgets that together cover every rack exactly once.
+
+    A domain replaces its racks if its budget is below the sum of theirs. Domains with more racks
+    are tried first, and a domain that overlaps a chosen one is skipped.
+    """
     uncovered = {
         domain_id: config for domain_id, config in configs.items() if is_rack_domain(domain_id)
     }
@@ -90,7 +106,7 @@ def top_budgets(
 def leaf_budgets(
     domain_id: PowerDomainId, configs: Mapping[PowerDomainId, DomainConfig], divided: _Divided
 ) -> list[DomainConfig]:
-    """Return the ledgers that make up a divided domain."""
+    """Return the domains with a ledger that make up a divided domain, through any nesting."""
     leaves = leaves_of(domain_id, divided)
     if missing := [name_in_file(leaf) for leaf in leaves if leaf not in configs]:
         raise PowerCommandError(

@@ -1,4 +1,8 @@
-"""Parses the site file. Every error names the line of its table."""
+"""Parses the site file. Every error names the line of its table.
+
+The *site file* declares a site's power budgets: one table for each rack under `racks`, and one for
+each row, feed or other group of racks under `domains`. A domain lists its *parts* in `contains`.
+"""
 
 import re
 from collections.abc import Iterable, Iterator, Mapping
@@ -72,11 +76,13 @@ class SiteDomain:
     nodes: tuple[str, ...] = ()
     node_count: int | None = None
     static_watts: Mapping[str, int] = field(default_factory=dict)
+    """The loads that cannot be capped, such as switches, by name."""
     floor_watts: int | None = None
     """Of every node slot of a rack."""
     meters: tuple[str, ...] = ()
     """Sorted IDs of [[drivers]] tables."""
     fallback: Fallback | None = None
+    """The lower budget that applies while a redundant feed is lost."""
     wiring: StatedWiring = field(default_factory=StatedWiring)
     """Of a rack. The breaker of any other domain only gives its budget and peak."""
 
@@ -176,6 +182,7 @@ def _tables(document: object) -> Iterator[tuple[str, str, object]]:
 
 def _table_lines(text: str) -> dict[str, int]:
     """Return where each name first stands as a table header or a key."""
+    # Matches the name in `[racks.r01]`, `r01 = {...}` or YAML's `r01:`, with or without quotes.
     name = r"""(?:"([^"\n]+)"|'([^'\n]+)'|([\w-]+))"""
     heading = rf"(?:\[ *)?(?:\w+ *\. *)?{name} *(?:\]|=|:(?!\w))"
     lines: dict[str, int] = {}

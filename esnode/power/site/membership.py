@@ -1,4 +1,9 @@
-"""The slots of a domain above racks while its racks change, and afterwards."""
+"""The slots of a domain above racks while its racks change, and afterwards.
+
+A *domain* here is a row or feed with a power budget, and a *slot* is one load's entry in it. A
+*member* rack appears in the domain with all of its slots. A *fixed* rack, whose agents cannot share
+power across racks, appears as one *static load* of constant size.
+"""
 
 from collections.abc import Collection, Mapping
 
@@ -11,7 +16,9 @@ from esnode.power.admin.nested_domains import fixed_slot
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Membership:
-    """Racks are added before any leave, so `interim` has the slots of both."""
+    """A domain's slots during and after a change. Racks are added before any leave, so `interim`
+    has the slots of both.
+    """
 
     interim: Layout
     final: Layout

@@ -1,5 +1,8 @@
 """The setter's journal: JSON lines, mode 0600, rotated to `.1` at 1 MiB and then compressed.
 
+The *setter* is the privileged component that writes power limits to devices. It records each
+request here before and after the write, so that every limit can be traced to its reason.
+
 A record reaches the kernel before the limit is written, so it survives a crash of the process. A
 thread syncs it afterwards, because a healthy disk can take over a second. A power loss can drop the
 last records, but also resets the limits that they describe.

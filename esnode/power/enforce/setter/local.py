@@ -1,4 +1,8 @@
-"""Builds the setter for this machine's devices, in the agent or in the root helper."""
+"""Builds the setter for this machine's devices, in the agent or in the root helper.
+
+The *setter* is the privileged component that writes power limits: to GPUs through their driver, and
+to CPUs through RAPL.
+"""
 
 from collections.abc import Callable, Mapping
 from functools import partial

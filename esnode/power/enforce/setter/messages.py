@@ -1,5 +1,8 @@
 """Setter requests, replies and their wire format.
 
+The *setter* is the privileged component that writes power limits. An unprivileged agent reaches it
+over a socket. An `Absence` says why a device's range or limit is missing from a reply.
+
 These requests are the entire privileged interface; none resets a power limit or a device. A
 message holds a version, a tag and ordered fields. Fields may only be appended, and unknown ones are
 ignored. Invalid input raises only `Malformed`.

@@ -1,4 +1,9 @@
-"""Describes the work on each GPU, from a telemetry snapshot."""
+"""Describes the work on each GPU, from a telemetry snapshot.
+
+The power planner uses this to decide how long a GPU keeps its power through a pause, and whether
+its limit may be shifted within its *gang*: a job whose GPUs run in lockstep, so that the slowest
+sets the pace.
+"""
 
 import zlib
 from collections.abc import Mapping

@@ -2,6 +2,9 @@
 
 Watts take seconds to return, so a job that gave them up in each pause would run each burst slowly.
 Max-min fairness then gives every device its demand, or at least an equal limit.
+
+A *peak* is a rack setting that lets the caps total more than the budget, as long as the mean draw
+stays within it. `_Peak` here is unrelated: it is one high reading.
 """
 
 from collections import deque

@@ -1,5 +1,10 @@
 """Estimates the draw in case the load changed shortly before the history began.
 
+A node's power meter (usually its BMC) is slow: a reading describes a *window* of time that ended a
+*lag* ago. The *main fit*, in `estimator`, learns a straight line from the GPUs' draw to the
+readings, and needs the *history* of that draw to do so. Just after the agent starts, a reading may
+describe a time before that history. A *timing candidate* is one possible lag and window.
+
 The main fit assumes that it did not. It takes a slow meter's response to that change for a low
 level, noise or another timing, and needs minutes to recover. Here each timing candidate has its
 own lines: one without a change, and one for each of a few times of a change of unknown size.
@@ -71,6 +76,7 @@ class _Hypothesis:
         """`candidate` indexes the timings. `change_seconds` is infinite if there was no change."""
         self.candidate = candidate
         self.change_seconds = change_seconds
+        # The count, and the running sums of x, u, y and their products; see `add`.
         self._sums = [0.0] * 10
         self.line = _Line(0.0, 0.0, 0.0, SLOPE, 0.0)
 

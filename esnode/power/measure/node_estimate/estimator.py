@@ -1,5 +1,10 @@
 """The estimate of a node's draw: the devices give the fast part, and the meter corrects it.
 
+A node's power meter, usually its BMC, sees the whole node, but late, averaged and with noise. GPUs
+and CPUs (the *devices*) report their own draw promptly, but miss fans and supply losses. Power
+control needs the whole draw without the delay, so this module combines both. The *timing* of a
+meter is its refresh *period*, its *lag* and its averaging *window*.
+
 Terms:
 
 - A *reading* is a new value of the meter. A *repeat* is an unchanged value that is counted again.

@@ -1,5 +1,9 @@
 """Fits the node meter as a straight line of the devices' draw, with a Kalman filter.
 
+The *devices* are the GPUs and CPUs, which report their own draw promptly. The node's meter also
+sees everything else, but late and with noise. With the line, the devices' present draw predicts
+what the meter will show.
+
 The line's slope covers supply losses and fans. Its level covers everything else, and may drift or
 jump. A precise meter corrects the line within two readings, and a noisy one over minutes.
 """

@@ -98,7 +98,10 @@ class MeterTiming:
         return self.period_seconds is not None and min(self._intervals) > _USUAL_PERIOD_SECONDS
 
     def is_new(self, watts: float, at_seconds: float) -> bool:
-        """Whether a polled value is a new reading, and not the last one again."""
+        """Whether a polled value is a new reading, and not the last one again.
+
+        Call this once for each poll: it also records the value, and learns the period from it.
+        """
         if at_seconds <= self._counted_seconds:
             return False
         if watts != self._watts:
