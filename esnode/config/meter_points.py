@@ -1,4 +1,19 @@
-"""Parsers for the value lists of `[[drivers]]` tables: OIDs, registers, topics and paths."""
+"""Parsers for the value lists of `[[drivers]]` tables: OIDs, registers, topics and paths.
+
+A `[[drivers]]` table configures an external power meter or sensor. A *point* is one value to read
+from that device, written as fields separated by colons:
+
+- SNMP: ``1.3.6.1.4.1.318.1.1:power:10`` (`parse_oid`)
+- DNP3: ``7:power`` (`parse_analog_input`)
+- Modbus: ``0x10:power:f32:1000`` (`parse_register`)
+- MQTT: ``pdu/a:power:kW:feeds[0].power`` (`parse_mapping`)
+- Redfish: ``/redfish/v1/Chassis/1`` (`parse_resource`)
+
+Every parser takes the same arguments, whether or not it needs `is_meter`, and returns a
+`PointSpec`. The field `PointSpec.encoding` says how to extract the number from a response: it holds
+the register format for Modbus, and the JSON path for MQTT. A `BadValue` message has no subject,
+because the caller puts the entry or the setting in front of it.
+"""
 
 import math
 import re
@@ -23,6 +38,7 @@ UNITS = {
 WATTS_PER_UNIT = {"w": 1, "watt": 1, "watts": 1, "kw": 1000, "kilowatt": 1000, "kilowatts": 1000}
 MODBUS_TYPES = ("u16", "i16", "u32", "i32", "u64", "i64", "f32", "f64")
 REGISTER_COUNTS = {"1": "u16", "2": "u32", "4": "u64"}
+"""The Modbus format that a bare number of 16-bit registers stands for."""
 
 
 def parse_items(value: object) -> tuple[str, ...]:
@@ -64,7 +80,9 @@ def points_of(
 def parse_oid(text: str, is_meter: bool) -> PointSpec:
     """Parse ``OID[:TYPE[:SCALE]]``."""
     oid, sensor_type, scale = _fields(text, "OID:TYPE:SCALE", required=1)
+    # Accept the forms that net-snmp prints: `.1.3.6.1` and `iso.3.6.1` both mean `1.3.6.1`.
     oid = re.sub(r"^iso\.", "1.", oid.removeprefix("."))
+    # An OID starts with 0, 1 or 2, and has at most 128 numbers.
     if not re.fullmatch(r"[012](\.[0-9]{1,10}){2,127}", oid):
         raise BadValue("is not a numeric OID; `snmptranslate -On` converts names")
     return _point(oid, sensor_type or ("power" if is_meter else "other"), scale)
@@ -94,6 +112,7 @@ def parse_mapping(text: str, is_meter: bool) -> PointSpec:
     )
     kind = _sensor_type(kind)
     factor = _scale(scale)
+    # A path such as `0.1` or `1000` is probably a scale that was written one field too early.
     if not scale and re.fullmatch(r"[0-9]*\.[0-9]+|10+", path):
         raise BadValue(
             f"has a number as its JSON path; for a scale, write {topic}:{kind}:{unit}::{path}, "
@@ -109,6 +128,7 @@ def parse_mapping(text: str, is_meter: bool) -> PointSpec:
             raise BadValue("converts kW twice; remove the scale, or write watts")
         unit = "watts"
         factor *= watts_per_unit
+    # Normalize the path: `$.feeds[0].power` becomes `feeds.0.power`.
     path = re.sub(r"\[([0-9]+)\]", r".\1", path).lstrip("$.") or "value"
     return PointSpec(
         address=check_topic(topic), sensor_type=kind, unit=unit, scale=factor, encoding=path
@@ -116,9 +136,14 @@ def parse_mapping(text: str, is_meter: bool) -> PointSpec:
 
 
 def _with_every_field(mapping: str) -> str:
-    """Add the optional fields as empty ones, so that the topic may contain colons."""
+    """Add the optional fields as empty ones, so that the topic may contain colons.
+
+    `_fields` splits from the right, which works only if all five fields are present. For example,
+    ``a:b:power:kW`` (topic ``a:b``) becomes ``a:b:power:kW::``.
+    """
     fields = [field.strip().lower() for field in mapping.split(":")]
-    # TYPE is the fourth field from the end, or later if optional fields were omitted.
+    # Find TYPE by its value. It is the fourth field from the end if nothing was omitted, the third
+    # if SCALE was omitted, and the second if JSON_PATH was omitted too. Position 0 is the topic.
     for omitted, type_position in enumerate(range(len(fields) - 4, len(fields) - 1)):
         if type_position > 0 and fields[type_position] in UNITS:
             return mapping + ":" * omitted
@@ -134,6 +159,7 @@ def parse_resource(text: str, is_meter: bool) -> PointSpec:
 
 def check_topic(topic: str) -> str:
     """Validate an MQTT topic filter."""
+    # Each level is `+` or plain text, and the last may also be `#`: `pdu/+/power`, `pdu/#`.
     if len(topic) > 256 or not re.fullmatch(r"((\+|[^/+#]*)/)*([+#]|[^/+#]*)", topic):
         raise BadValue("has an invalid topic; + replaces one level, and # only the last")
     return topic
@@ -172,6 +198,7 @@ def _address(text: str) -> str:
 
 
 def _scale(text: str) -> float:
+    # Some locales write one thousand as `1.000`.
     if re.fullmatch(r"[1-9][0-9]{0,2}\.000", text):
         raise BadValue(f"has an ambiguous scale; write {text[:-4]} or {text.replace('.', '')}")
     try:

@@ -1,4 +1,20 @@
-"""Slowly polled GPU metrics: traffic, links, activity and MIG instances."""
+"""Slowly polled GPU metrics: traffic, links, activity and MIG instances.
+
+`GPU_DETAIL`, at the end of the file, declares the metric families. Each family has a *reader*: a
+function that takes the `MetricsView` of one scrape and yields (label values, value) pairs. A value
+of None is unknown, and produces no series.
+
+The functions above the table build these readers. Each one iterates over one level of the hardware
+and prepends that level's label, so that a row of the table supplies only the last step:
+
+- `detail` and `detail_each` iterate over the GPUs, and add `uuid`.
+- `_links` iterates over each GPU's NVLinks, and adds `uuid` and `link`.
+- `instances` iterates over each GPU's MIG (Multi-Instance GPU) partitions, and adds `uuid` and
+  `gpu_instance`. `compute_instances` goes one level deeper, and also adds `compute_instance`.
+
+For example, `detail_each(lambda d: [(("module",), 700.0)])` yields `((uuid, "module"), 700.0)` for
+every GPU. GPM is NVML's GPU Performance Monitoring interface.
+"""
 
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
@@ -128,6 +144,10 @@ def compute_instances(
 
 _family = partial(families, "gpu")
 
+# Each `_family(...)` call takes the label names, and then one row for each metric with those labels:
+#     (metric name without its prefix, Prometheus type, HELP text, reader)
+# In the readers, `d` is a `GpuDetail` (the slowly polled reading). `g` is a `GpuState`, which also
+# holds the regular reading and the counters that the agent integrates.
 GPU_DETAIL = (
     *_family(
         ("uuid",),

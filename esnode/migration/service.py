@@ -1,4 +1,9 @@
-"""The agent's single entry point to cluster scheduling and migration."""
+"""The agent's single entry point to cluster scheduling and migration.
+
+To *drain* a node is to stop giving it jobs and to migrate its jobs away. `peers.decrees()` returns
+the state that operators' signed commands have set, including the drained nodes. An *evacuation* is
+an automatic migration, caused by a drain, heat, a GPU fault, a power shortage or a policy.
+"""
 
 from collections.abc import Callable, Iterator, Mapping
 
@@ -82,7 +87,9 @@ class MigrationService:
     is_used_by_scheduler: Callable[[], bool] = lambda: False
     """Whether Slurm or Kubernetes has jobs on this node, or may start some."""
     plan_scheduler_drain: SchedulerPlan | None = None
+    """Previews what a drain would do with Slurm's or Kubernetes' jobs."""
     scheduler_migrations: Callable[[], list[Document]] | None = None
+    """Describes the migrations of Slurm's or Kubernetes' jobs."""
     backups: BackupSender | None = None
     recovery: RecoveryPlanner | None = None
     gpus: GpuLister | None = None

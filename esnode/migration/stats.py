@@ -1,4 +1,10 @@
-"""Job statistics for `/metrics` and rack gossip."""
+"""Job statistics for `/metrics` and rack gossip.
+
+A job in phase `HANDED` has been sent to another node, which has not confirmed it yet. In
+`JobCounts`, `held` counts those whose destination does not answer. In `JobStats`, a *move* is a
+migration, a *turn* is a job event such as a start, a *place* is a reservation for an inbound job,
+and *other* work is GPU work that esnode does not manage.
+"""
 
 from collections import Counter
 from collections.abc import Iterator
@@ -18,13 +24,13 @@ def count_for_rack(workloads: WorkloadManager, moves: MigrationService) -> JobCo
     """Count each of this node's jobs once; counts are unknown until the journal is loaded."""
     if workloads.error:
         return JobCounts()
-    under_way = moves.outbound.why_held_back()
+    migrating_jobs = moves.outbound.why_held_back()
     unanswered = moves.outbound.unanswered
     running = migrating = held = queued = 0
     for job in workloads.job_table.held(*HELD, Phase.HANDED):
         if job.id in unanswered:
             held += 1
-        elif job.phase is Phase.HANDED or job.id in under_way:
+        elif job.phase is Phase.HANDED or job.id in migrating_jobs:
             migrating += 1
         elif job.phase is Phase.QUEUED:
             queued += 1

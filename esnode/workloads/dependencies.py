@@ -1,4 +1,8 @@
-"""The workload manager's dependencies and its request error."""
+"""The workload manager's dependencies and its request error.
+
+The defaults describe a node outside a cluster. A node's *cap* is its allocation from the rack's
+power budget, and its *demand* is what its work would draw without a cap.
+"""
 
 import random
 from collections.abc import Awaitable, Callable, Collection
@@ -39,11 +43,16 @@ class WorkloadDependencies:
 
     journal: JobJournal
     adapter: Adapter
+    """Starts, polls and signals the jobs' processes."""
     scheduler: JobScheduler
     gate: WorkloadGate
+    """Says whether jobs may start on this node now."""
     room_rules: PreemptionGuardrails
+    """Authorizes and audits preemptions."""
     meter: JobMeter
+    """Accounts for each job's energy and tokens."""
     drain: Callable[[Job], Awaitable[None]]
+    """Waits until an inference server has no requests in flight."""
     unix_clock: Callable[[], float]
     rng: random.Random
     read_boot_id: Callable[[], str]
@@ -54,6 +63,7 @@ class WorkloadDependencies:
     other_work_on_gpus: Callable[[Collection[str]], Awaitable[str]] = no_other_work
     """Names a process that still works on these GPUs; empty if none does."""
     why_no_memory_limit: Callable[[], str] = lambda: ""
+    """Why this node cannot enforce memory limits; empty if it can."""
     health: EngineHealth = field(default_factory=lambda: EngineHealth(clock=monotonic_seconds))
     notify: Callable[[str, Job, str], None] = lambda kind, job, line: None
     """Called for every job event with its kind, the job and a message."""
@@ -62,14 +72,15 @@ class WorkloadDependencies:
     wait_for_backup: Callable[[Job], Awaitable[None]] = _skip_backup
     """Returns once a peer holds the job's spec, or the first attempt to find a peer has failed."""
     binding_domain: Callable[[], str] = lambda: ""
-    """The row or feed that holds the node's cap lower than its rack does; otherwise empty."""
+    """The row or power feed whose budget limits the node more than its rack's; otherwise empty."""
     is_peak_binding: Callable[[], bool] = lambda: False
-    """Whether a peak holds the node back, rather than a budget."""
+    """Whether the node is limited by a rating for peak draw, rather than by a budget."""
     temporary_limit: Callable[[], str] = lambda: ""
     """Describes the temporary limit that sets the node's cap; otherwise empty."""
     throttle_watts: Callable[[], int] = lambda: 0
     """What the rack's emergency throttle withholds from the node's cap."""
     describe_own_limit: Callable[[Job], str] = lambda job: ""
+    """Describes the power limit that a job asked for; empty if it asked for none."""
     is_own_limit_binding: Callable[[str], bool] = lambda gpu: False
     """Whether the limit in force on a GPU is the one that its job asked for."""
     backup_of: Callable[[Job], tuple[str, str]] = lambda job: ("", "")

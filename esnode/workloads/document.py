@@ -2,6 +2,14 @@
 
 Within a schema version keys are only added. Unknown values are null. The command and environment
 may contain secrets, so they appear only in the authenticated single-job document.
+
+An *attempt* is one start of a job on a node. The *training hook* is code that esnode loads into a
+job's Python processes. It reports the training step, and can save a checkpoint of a training loop
+that it recognizes, such as those of Transformers and Lightning.
+
+Some JSON keys keep their released names: `trouble` is an error message, `waits` lists the reasons
+why a job is pending, `line` is a name for display, `epoch` counts the job's changes of node, and
+`promised_by` is the target time for restarting a preempted job.
 """
 
 from collections.abc import Sequence
@@ -27,20 +35,31 @@ class JobView:
     """A job with its runtime status and usage."""
 
     job: Job
+    """The job's state as recorded in the journal."""
     seen: AttemptStatus | None = None
+    """The latest observation of the attempt's processes; None if there is none."""
     stage: str = ""
+    """A temporary activity, such as ``draining``, which is displayed in place of the state."""
     error: str = ""
     waits: tuple[str, ...] = ()
+    """The reasons why a queued job has not started."""
     power_watts: float | None = None
     run_energy_joules: float | None = None
+    """The energy of the current attempt; `job` holds the total of the earlier attempts."""
     run_tokens: float | None = None
+    """The tokens of the current attempt, likewise."""
     served: ServedModels | None = None
+    """For an inference server, its engine and the models that it serves."""
     backup_node: str = ""
     """The peer that holds the job's spec."""
     unprotected_reason: str = ""
+    """Why no peer holds the spec, so that the job could not be recovered if this node died."""
     power_limit_status: str = ""
+    """Describes the power limit that the job asked for; empty if it asked for none."""
     why_no_memory_limit: str = ""
+    """Why this node cannot enforce memory limits; empty if it can."""
     training: Training | None = None
+    """The step count and speed, if the job is known to train a model."""
 
 
 def state_word(view: JobView) -> str:
@@ -144,7 +163,11 @@ def _memory_limit_warning(view: JobView) -> str | None:
 
 
 def _resume_warning(view: JobView) -> str | None:
-    """Warn of a preemptible job that trains, and has shown no way to resume."""
+    """Return a warning if a preemption would lose a training job's progress; None otherwise.
+
+    A preempted job keeps its progress if it has arguments to resume with, if the training hook
+    saves it, or if it saves a checkpoint by itself on request.
+    """
     spec = view.job.spec
     status = view.seen
     if spec is None or status is None or view.training is None or not view.job.is_live:
@@ -165,7 +188,10 @@ def _resume_warning(view: JobView) -> str | None:
 
 
 def _describe_checkpoint(view: JobView) -> dict[str, Any] | None:
-    """The summary can quote the job, so it is not among the public fields."""
+    """Describe the job's checkpoint; None for a job without application checkpoints.
+
+    The summary can contain text that the job wrote, so only authorized callers get it.
+    """
     job = view.job
     if job.spec is None or job.spec.checkpoint != "app":
         return None
@@ -214,5 +240,6 @@ def _describe_other(work: ExternalWorkload) -> dict[str, Any]:
     }
 
 
-def _sum(before: float | None, now: float | None) -> float | None:
-    return before if now is None else (before or 0.0) + now
+def _sum(earlier_total: float | None, current: float | None) -> float | None:
+    """Add the current attempt's usage to the earlier total; None if both are unknown."""
+    return earlier_total if current is None else (earlier_total or 0.0) + current

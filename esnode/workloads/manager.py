@@ -1,5 +1,8 @@
 """Accepts, starts and monitors the jobs of one node.
 
+The *journal* is the node's persistent log of job records. To *adopt* a job is to resume monitoring
+it after an agent restart. The *gate* says whether jobs may start on this node now.
+
 Startup order: replay the journal, kill unowned job processes, adopt running jobs, and only then
 start jobs. Every start is persisted first. Jobs keep running when the agent exits.
 """
@@ -49,6 +52,7 @@ READ_AGAIN_SECONDS = 10.0
 LONG_QUEUE_COUNT = 100
 """Each multiple of this many waiting jobs adds `DECIDE_SECONDS` between idle scheduling passes."""
 IDLE_BEATS_MAX = 10
+"""Limit on the multiples of `DECIDE_SECONDS` between idle scheduling passes."""
 _SHUTDOWN_SECONDS = 120.0
 """The longest wait for jobs at a shutdown. `TimeoutStopSec` in the systemd units exceeds it."""
 _CONFIRM_SECONDS = 3.0
@@ -85,9 +89,11 @@ class WorkloadManager:
         self.event_counts: Counter[str] = Counter()
         """Job event counts since the agent started."""
         self.waits: dict[JobId, tuple[str, ...]] = {}
+        """The reasons why each queued job is pending."""
         self.runners: dict[JobId, JobRunner] = {}
         self.inventory = Inventory(self._live, self.pids_of)
         self.others = ExternalWorkloads()
+        """The GPU workloads that esnode does not manage."""
         self.snapshot: Snapshot | None = None
         self.tasks = Tasks()
         """Tasks of the legacy orchestrator API."""
@@ -489,7 +495,8 @@ class WorkloadManager:
             self.waits = {job.id: (reason,) for job in queued}
             return
         for runner in self.runners.values():
-            # Telemetry would show its process as foreign, and a preemptor would lose its claim.
+            # The job has left its GPUs, but telemetry may still show its process. Without this, the
+            # GPUs would look occupied, and the job that preempted it would lose its reservation.
             if runner.job.phase in (Phase.QUEUED, Phase.ENDED):
                 self.deps.scheduler.freed(runner.gpus, now)
         decided = self.deps.scheduler.decide(self.job_table, self.snapshot, now)

@@ -1,4 +1,13 @@
-"""Expensive NVML reads. Their state is separate because regular reads may run concurrently."""
+"""Expensive NVML reads. Their state is separate because regular reads may run concurrently.
+
+The regular read of a GPU covers power, temperature and the like. This module reads what is polled
+less often: PCIe and NVLink traffic, activity from GPM (GPU Performance Monitoring), the NVLink
+fabric, memory repairs, the topology, and MIG (Multi-Instance GPU) partitions.
+
+Calls go through an `NvmlFieldReader`. Its `take(name, function, *arguments)` returns the result of
+an NVML function. If the GPU cannot provide the value, it returns None and records `name` with the
+reason in `absent`.
+"""
 
 from collections.abc import Mapping
 from ctypes import byref
@@ -32,22 +41,25 @@ _FABRIC_PROBLEMS = (
     ("access_timeout_recovery", 6, 0x3, frozenset({1})),
     ("incorrect_configuration", 8, 0xF, frozenset(range(2, 16))),
 )
-"""(name, first bit, mask, values that mean trouble). Source: nvml.h, NVML_GPU_FABRIC_HEALTH_*."""
+"""(name, first bit, mask, values that mean a fault). Source: nvml.h, NVML_GPU_FABRIC_HEALTH_*."""
 
 _PATHS = {0: "INTERNAL", 10: "PIX", 20: "PXB", 30: "PHB", 40: "NODE", 50: "SYS"}
 """Source: nvml.h, nvmlGpuTopologyLevel_t, with the words of ``nvidia-smi topo``."""
 
+# A `FieldId` is (field ID, scope ID) for nvmlDeviceGetFieldValues. The field IDs are the
+# NVML_FI_DEV_* constants of nvml.h. The part of a key after the dot becomes a label.
 _PCIE_ERROR_FIELDS: dict[str, FieldId] = {
-    "pcie_errors.correctable": (173, 0),
-    "pcie_errors.nonfatal": (179, 0),
-    "pcie_errors.fatal": (180, 0),
+    "pcie_errors.correctable": (173, 0),  # PCIE_COUNT_CORRECTABLE_ERRORS
+    "pcie_errors.nonfatal": (179, 0),  # PCIE_COUNT_NON_FATAL_ERROR
+    "pcie_errors.fatal": (180, 0),  # PCIE_COUNT_FATAL_ERROR
 }
 """Counters on recent GPUs, used if the kernel reports no AER statistics."""
 _POWER_FIELDS: dict[str, FieldId] = {
     "scope_power_watts.module": MODULE_POWER,
-    "scope_power_watts.memory": (185, 2),
+    "scope_power_watts.memory": (185, 2),  # POWER_AVERAGE, in NVML_POWER_SCOPE_MEMORY
 }
 _REMAP_BANKS = ("max", "high", "partial", "low", "none")
+"""The fields of NVML's histogram that counts memory banks by their remaining spare rows."""
 
 
 @dataclass(slots=True)
@@ -55,12 +67,15 @@ class DetailCache:
     """Per-device state between detail reads. Not thread-safe."""
 
     unsupported: UnsupportedFields = field(default_factory=UnsupportedFields)
+    """The fields that this GPU is known not to provide."""
     links: LinkCache = field(default_factory=LinkCache)
     samplers: dict[int | None, Sampler] = field(default_factory=dict)
-    """By GPU instance; the whole device is ``None``."""
+    """The GPM sampler of each MIG GPU instance; that of the whole device has the key ``None``."""
     answer: pynvml.c_nvmlGpmMetricsGet_t = field(default_factory=pynvml.c_nvmlGpmMetricsGet_t)
+    """The buffer into which NVML writes GPM results; all samplers share it."""
     neighbours: tuple[GpuNeighbour, ...] = ()
     neighbour_reads_left: int = 0
+    """How many more reads may reuse `neighbours`."""
 
     def sampler(self, gpu_instance: int | None) -> Sampler:
         """Return an instance's sampler, creating it on first use."""
@@ -69,9 +84,9 @@ class DetailCache:
         return self.samplers[gpu_instance]
 
     def keep(self, *gpu_instances: int | None) -> None:
-        """Free the samplers of all other instances, whose IDs may be reused.
+        """Keep only the samplers of these instances, and free the others, whose IDs may be reused.
 
-        The library must still be open.
+        The NVML library must still be open.
         """
         for unused in [number for number in self.samplers if number not in gpu_instances]:
             self.samplers.pop(unused).free()
@@ -85,7 +100,10 @@ def read_detail(
     others: Mapping[str, pynvml.c_nvmlDevice_t],
     has_instances: bool,
 ) -> GpuDetail:
-    """Read a device's expensive metrics. `others` holds the other GPUs' handles.
+    """Read a device's expensive metrics.
+
+    `memory` is the device's cache, which this call updates. `others` holds the handles of the other
+    GPUs by UUID. `has_instances` says whether the device is partitioned with MIG.
 
     Raises:
         DeviceGone: the device or the session is invalid.
@@ -98,7 +116,10 @@ def read_detail(
     instances = None
     if has_instances:
         instances = read_instances(
-            fields, lambda parts, number: activity_of(memory.sampler(number).read(parts))
+            fields,
+            lambda instance_fields, instance_id: activity_of(
+                memory.sampler(instance_id).read(instance_fields)
+            ),
         )
     memory.keep(None, *(instance.gpu_instance for instance in instances or ()))
     return GpuDetail(
@@ -107,18 +128,18 @@ def read_detail(
         pcie_transmit_bytes_per_second=transmit,
         pcie_receive_bytes_per_second=receive,
         pcie_errors=tuple(
-            PcieErrors(severity=what.rpartition(".")[2], errors_total=int(values[what]))
-            for what in _PCIE_ERROR_FIELDS
-            if what in values
+            PcieErrors(severity=field_name.rpartition(".")[2], errors_total=int(values[field_name]))
+            for field_name in _PCIE_ERROR_FIELDS
+            if field_name in values
         ),
         links=links,
         nvlink_transmit_bytes_per_second=gpm.get("nvlink_transmit") if links else None,
         nvlink_receive_bytes_per_second=gpm.get("nvlink_receive") if links else None,
         fabric=_read_fabric(fields),
         scope_power_watts=tuple(
-            (what.rpartition(".")[2], values[what] / _MILLI)
-            for what in _POWER_FIELDS
-            if values.get(what)  # parts without this scope may answer with success and 0
+            (field_name.rpartition(".")[2], values[field_name] / _MILLI)
+            for field_name in _POWER_FIELDS
+            if values.get(field_name)  # parts without this scope may answer with success and 0
         ),
         is_retirement_pending=_read_retirement(fields),
         is_sram_threshold_exceeded=_read_sram_threshold(fields),
@@ -136,8 +157,8 @@ def _read_pcie_traffic(
     if "pcie_transmit" in gpm and "pcie_receive" in gpm:
         return gpm["pcie_transmit"], gpm["pcie_receive"]
     rates = [
-        fields.take(what, pynvml.nvmlDeviceGetPcieThroughput, fields.handle, counter)
-        for what, counter in (
+        fields.take(field_name, pynvml.nvmlDeviceGetPcieThroughput, fields.handle, counter)
+        for field_name, counter in (
             ("pcie_transmit_bytes_per_second", pynvml.NVML_PCIE_UTIL_TX_BYTES),
             ("pcie_receive_bytes_per_second", pynvml.NVML_PCIE_UTIL_RX_BYTES),
         )

@@ -1,4 +1,8 @@
-"""Reports jobs that should be evacuated from a node but are blocked."""
+"""Reports jobs that should be evacuated from a node but are blocked.
+
+An *evacuation* is an automatic migration, caused by a drain, heat, a GPU fault, a power shortage or
+a policy. It is blocked if, for example, the job is pinned or no other node can run it.
+"""
 
 from collections.abc import Callable, Sequence
 
@@ -34,6 +38,7 @@ class BlockedJobs:
 
     work: WorkloadManager
     held: Callable[[], Sequence[BlockedMigration]]
+    """Returns the evacuations that this node currently cannot carry out."""
     peers: MigrationPeers
 
     def own(self) -> tuple[BlockedJob, ...]:

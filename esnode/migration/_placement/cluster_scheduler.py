@@ -2,6 +2,14 @@
 
 A job is accepted where it is submitted and may migrate before it first starts. Each destination
 reserves its own capacity, so no GPU is assigned twice.
+
+Terms:
+
+- A *search* asks peers for their capacity, and ranks them for one job.
+- A job with *patience* (`placement.patience`) prefers to wait for faster GPUs for a while, instead
+  of starting at once on slower ones.
+- *Pace* is the speed that a job would have on a node.
+- A *machine* is a `NodeCapacity`: one node's report of its GPUs, CPUs, memory and power.
 """
 
 import random
@@ -60,6 +68,7 @@ ASK_SECONDS = 1.5
 RETRY_SECONDS = (5.0, 10.0, 20.0, 30.0)
 """Delays between placement attempts; the last one repeats."""
 AT_ONCE_MAX = 4
+"""Limit on concurrent searches."""
 OFFERS_MAX = 3
 """Destinations tried in sequence per placement attempt."""
 PATIENT_SECONDS = 5.0
@@ -96,6 +105,7 @@ class _CapacityReports:
     own: NodeCapacity | None = None
     others: tuple[NodeCapacity, ...] = ()
     silent: tuple[str, ...] = ()
+    """The names of the nodes that were asked and did not answer."""
     not_asked_count: int = 0
 
 
@@ -170,11 +180,14 @@ class ClusterScheduler:
     _looked: dict[JobId, PlacementSearch] = field(default_factory=dict)
     """The result of each job's last search, oldest first."""
     _free: FreeGpus = field(default_factory=FreeGpus)
-    _asking: dict[JobId, str] = field(default_factory=dict)
+    """Detects that gossip shows more free GPUs than before."""
+    _awaiting_first_search: dict[JobId, str] = field(default_factory=dict)
     """The jobs that must not start here during their first search, with the reason."""
-    _busy: set[JobId] = field(default_factory=set)
+    _searching: set[JobId] = field(default_factory=set)
     """The jobs whose search is in progress."""
-    _machines: dict[tuple[NodeId, bytes], tuple[float, NodeCapacity]] = field(default_factory=dict)
+    _capacity_cache: dict[tuple[NodeId, bytes], tuple[float, NodeCapacity]] = field(
+        default_factory=dict
+    )
     """Capacity reports with their time of arrival, by node and job owner."""
     _woken: trio.Event = field(default_factory=trio.Event)
     _ready_at: float | None = None
@@ -185,7 +198,7 @@ class ClusterScheduler:
         jobs = self.work.job_table.held(Phase.QUEUED)
         return {
             **{job.id: SEARCHING for job in jobs if self._awaits_first_query(job)},
-            **self._asking,
+            **self._awaiting_first_search,
         }
 
     def pace_elsewhere(self, job: JobId) -> NodeSpeed:
@@ -254,7 +267,7 @@ class ClusterScheduler:
                     self._retry_on_free_capacity()
                     for job in self._due():
                         self._hold_back(job)
-                        self._busy.add(job.id)
+                        self._searching.add(job.id)
                         nursery.start_soon(self._search, job.id, limiter)
                 self._drop_stale_state()
                 with trio.move_on_at(next_aligned_time(POLL_SECONDS)):
@@ -264,6 +277,7 @@ class ClusterScheduler:
         self, job: Job, *, with_full: bool = False, include: str = ""
     ) -> list[NodeOption]:
         """Query candidate nodes for a job and rank them, best first."""
+        # `with_full` also asks nodes without free GPUs; `include` is a node ID to ask in any case.
         if job.spec is None:  # declined jobs have no spec
             return []
         reports = await self._collect_reports(job, are_full_asked=with_full, known=include)
@@ -299,9 +313,9 @@ class ClusterScheduler:
             return _CapacityReports()
         request = self.curves.request_of(job)
         others = self.peers.others()
-        turn = self.rng.randrange(256)
+        rotation = self.rng.randrange(256)
         chosen = candidates(
-            request, local_node, others, turn, are_full_asked=are_full_asked, known=known
+            request, local_node, others, rotation, are_full_asked=are_full_asked, known=known
         )
         machines = await self._ask_all(chosen, job.owner)
         snapshot = self.work.snapshot
@@ -336,7 +350,7 @@ class ClusterScheduler:
         return [
             job
             for job in self.work.job_table.held(Phase.QUEUED)
-            if job.id not in self._busy
+            if job.id not in self._searching
             and self._sought.get(job.id, _SearchState()).next_at <= now
             and self._may_leave(job)
         ]
@@ -366,7 +380,7 @@ class ClusterScheduler:
     def _hold_back(self, job: Job) -> None:
         """Delay a local start for the first search only."""
         if job.id not in self._sought and not job.from_node and not job.attempt:
-            self._asking[job.id] = SEARCHING
+            self._awaiting_first_search[job.id] = SEARCHING
 
     def _awaits_first_query(self, job: Job) -> bool:
         """Return whether a job with patience still awaits its first search."""
@@ -427,11 +441,11 @@ class ClusterScheduler:
                     not_asked_count=reports.not_asked_count,
                     at_seconds=self.clock(),
                 )
-                too_slow, _ = why_patient(request, reports.own, reports.others, now)
-                if too_slow:
+                too_slow_nodes, _ = why_patient(request, reports.own, reports.others, now)
+                if too_slow_nodes:
                     search_state.next_at = min(search_state.next_at, self.clock() + PATIENT_SECONDS)
                 search_state.is_first_search_done = True
-                fast_enough = [option for option in options if option.node not in too_slow]
+                fast_enough = [option for option in options if option.node not in too_slow_nodes]
                 if must_wait:
                     await self._send_in_order(job, search_state, better_nodes(fast_enough))
                 else:
@@ -441,8 +455,8 @@ class ClusterScheduler:
         except Exception:  # one bad job or response must not stop scheduling
             log.exception("job_not_sought", job=job_id)
         finally:
-            self._asking.pop(job_id, None)
-            self._busy.discard(job_id)
+            self._awaiting_first_search.pop(job_id, None)
+            self._searching.discard(job_id)
             self.work.wake()
 
     async def _without_unable(
@@ -548,7 +562,7 @@ class ClusterScheduler:
         except (JobRefused, ValueError) as refused:
             log.debug("job_not_sent", job=job_id, detail=str(refused))
             return True
-        self._asking.pop(job_id, None)  # the migration now holds the job back
+        self._awaiting_first_search.pop(job_id, None)  # the migration now holds the job back
         await migration.reserved.wait()
         return not migration.departure.is_over
 
@@ -558,7 +572,7 @@ class ClusterScheduler:
         capacities = {
             peer.node_id: cached[1]
             for peer in peers
-            if (cached := self._machines.get((peer.node_id, request))) and cached[0] > oldest
+            if (cached := self._capacity_cache.get((peer.node_id, request))) and cached[0] > oldest
         }
         due = [peer for peer in peers if peer.node_id not in capacities]
         results = await ask_peers(
@@ -580,7 +594,7 @@ class ClusterScheduler:
                 reported, peer
             )  # no node speaks for another
             self.curves.learn_from_peer(reported.speeds)
-            self._machines[peer.node_id, request] = received_at, capacities[peer.node_id]
+            self._capacity_cache[peer.node_id, request] = received_at, capacities[peer.node_id]
         return [capacities[node_id] for node_id in sorted(capacities)]
 
     def _drop_stale_state(self) -> None:
@@ -590,7 +604,9 @@ class ClusterScheduler:
         while len(self._looked) > SEARCH_RESULTS_MAX:
             del self._looked[next(iter(self._looked))]
         oldest = self.clock() - STALE_SECONDS
-        self._machines = {key: entry for key, entry in self._machines.items() if entry[0] > oldest}
+        self._capacity_cache = {
+            key: entry for key, entry in self._capacity_cache.items() if entry[0] > oldest
+        }
 
 
 def _needs(job: Job) -> object:

@@ -44,6 +44,7 @@ class DrainStep:
     detail: str
 
 
+# In the functions below, `scheduled` plans the work of an external scheduler, if there is one.
 SchedulerPlan = Callable[[], Awaitable[tuple[list[DrainStep], set[str]]]]
 """Returns the steps for Slurm jobs or pods, and the UUIDs of their GPUs."""
 
@@ -142,7 +143,8 @@ async def _plan_job(
         return DrainStep(job=job.id, name=job.name, detail=reason)
     request = scheduler.curves.request_of(job)
     now = scheduler.unix_clock()
-    machines = {  # the gate depends on the job's owner
+    # `gate_reason` says why a node accepts no job of this owner, so `filled` cannot supply it.
+    machines = {
         machine.node: replace(filled.get(machine.node, machine), gate_reason=machine.gate_reason)
         for machine in await scheduler.destinations(job)
     }

@@ -1,6 +1,11 @@
 """The migration back end for esnode's own jobs, and the loop that requests their evacuation.
 
 Every cause except an operator's drain needs a permit from the guardrails.
+
+An *evacuation* moves a job away because of its node's conditions. The *cause* is a drain, a GPU
+fault, heat, a power shortage (the rack's budget slows the job down) or a policy. The *guardrails*
+are the control plane's rules for automatic actions: they grant or refuse a *permit*, and write the
+audit log.
 """
 
 from collections.abc import Callable
@@ -65,13 +70,16 @@ class EvacuationGuardrails(Protocol):
     """Authorizes evacuations and audits their outcome."""
 
     async def ask(self, wish: MigrationProposal, job: Job, to: str) -> JobActionPermit:
-        """Request a permit to migrate the job to the named node."""
+        """Request a permit for the proposed migration (`wish`) to the node named `to`."""
         ...
 
     async def follow(
         self, leave: JobActionPermit, trip: OutboundMigration | None, why_not: str
     ) -> None:
-        """Wait for the outcome and record it; `trip` is None if the migration never started."""
+        """Wait for the outcome of a migration, and record it under its permit (`leave`).
+
+        `trip` is the migration. If it never started, `trip` is None and `why_not` says why.
+        """
         ...
 
 
@@ -89,6 +97,7 @@ class Evacuator:
     outbound: OutboundManager
     scheduler: ClusterScheduler
     condition: Callable[[], NodeConditions]
+    """Returns the node's current conditions: a drain, hot or failing GPUs, a power shortage."""
     rules: EvacuationGuardrails
     clock: Callable[[], float]
     unix_clock: Callable[[], float]
@@ -99,9 +108,11 @@ class Evacuator:
     is_enforcing: Callable[[], bool] = lambda: True
     """Whether the migration controller may act. If not, no marker is written to shared storage."""
     restarts: LocalRestarts | None = None
+    """Restarts a job on other GPUs of this node; None if that is not available."""
     evictions: Evictions = field(init=False)
     """Shared with the scheduler integration and policies."""
     _restored_unix_seconds: list[float] = field(default_factory=list, init=False)
+    """The start times that were loaded from `history_file`."""
     _nursery: trio.Nursery | None = field(default=None, init=False)
 
     def __post_init__(self) -> None:
@@ -143,6 +154,10 @@ class Evacuator:
         return BackendLoad(len(self._jobs()), active_count, self._moved_unix_seconds())
 
     def _moved_unix_seconds(self) -> list[float]:
+        """Return the start times of the automatic migrations that count toward the hourly limit.
+
+        A migration counts once it can no longer be aborted, unless the job came back.
+        """
         return self._restored_unix_seconds + [
             move.began_unix_seconds
             for move in (*self.outbound.past, *self.outbound.migrations.values())
@@ -152,7 +167,7 @@ class Evacuator:
         ]
 
     def candidate(self, proposal: EvictionRequest) -> MigrationCandidate:
-        """Describe the job, with any reason that it cannot move."""
+        """Describe the job. The result's `why_fixed` says why it cannot move; empty if it can."""
         job = self.work.job_table.get(JobId(proposal.job))
         if job is None or job.spec is None:
             return MigrationCandidate(job=proposal.job, why_fixed="the job has left this node")
@@ -257,11 +272,16 @@ class Evacuator:
             raise EvictionRefused(reason)
         options = [option for option in await self.scheduler.rank_nodes(job) if not option.is_own]
         best = self._best_option(job, cause, options)
+        # The preflight check can write a marker to shared storage, so a dry run skips it.
         if cause in (Cause.DRAIN, Cause.POLICY) or self.is_enforcing():
             best = self._best_option(job, cause, await self.scheduler.preflight(job, options))
         return best
 
     def _best_option(self, job: Job, cause: Cause, options: list[NodeOption]) -> NodeOption:
+        """Return the best destination, or raise `EvictionRefused`.
+
+        During a power shortage, the gain in speed must also be worth the cost of the migration.
+        """
         best = next((option for option in options if option.score is not None), None)
         if best is None:
             reasons = "; ".join(f"{option.name}: {option.reason}" for option in options[:3])

@@ -80,7 +80,7 @@ class Evictions:
         self._unix_clock = unix_clock
         self._lock = trio.Lock()
         self._refusals: dict[tuple[str, str], tuple[float, str]] = {}
-        """The time of the next attempt, and why the last one failed."""
+        """By job and cause: the time of the next attempt, and why the last one failed."""
 
     @property
     def active_count(self) -> int:
@@ -138,6 +138,7 @@ class Evictions:
         if not self._has_peers():  # Slurm and Kubernetes need no esnode cluster
             conditions = replace(conditions, why_unable="", steady_seconds=STEADY_SECONDS)
         loads = [migration_backend.load() for migration_backend in self.backends]
+        # The offset converts Unix times to the monotonic clock.
         offset = now - self._unix_clock()
         moves_at = [at + offset for load in loads for at in load.moved_unix_seconds]
         self._refusals = {key: entry for key, entry in self._refusals.items() if entry[0] > now}

@@ -1,4 +1,9 @@
-"""Asks nodes whether they could ever run a job. Advisory: the destination decides on admission."""
+"""Asks nodes whether they could ever run a job. Advisory: the destination decides on admission.
+
+A job that is merely waiting for free GPUs is *feasible*. A job is infeasible on a node that lacks
+its hardware or files, or that rejects its user. The answers let esnode report such a job instead of
+leaving it in the queue without an explanation.
+"""
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import field
@@ -38,6 +43,7 @@ class _Verdict(msgspec.Struct, frozen=True):
     """A node's answer. An empty reason means that it could run the job."""
 
     reason: str = ""
+    """False if the reason may be temporary, so that the node counts as unknown."""
     is_certain: bool = True
 
 
@@ -51,10 +57,11 @@ class Feasibility:
 
     able: list[str] = field(default_factory=list)
     unable: dict[str, str] = field(default_factory=dict)
+    """The reason of each node that can never run the job."""
     unknown: dict[str, str] = field(default_factory=dict)
     """Nodes that did not answer, or that may join again."""
     answered: list[str] = field(default_factory=list)
-    """Includes the unknown nodes that cannot run the job now, as while a GPU is lost."""
+    """The nodes that answered, including those whose answer was uncertain (a GPU is lost, say)."""
     placement_error: str = ""
     """Which names in the job's placement match no node."""
 
@@ -90,7 +97,7 @@ def by_reason(reasons: Mapping[str, str]) -> str:
 
 
 class FeasibilityChecker:
-    """Queries and answers feasibility requests."""
+    """`is_sending` says whether this node's jobs may move to peers; if not, no peer is asked."""
 
     def __init__(self, admission: JobAdmission, peers: ClusterPeers, *, is_sending: bool) -> None:
         self._admission = admission
@@ -197,13 +204,13 @@ class FeasibilityChecker:
         machine = self._admission.scheduler.machine(work.job_table, snapshot, work.unix_now())
         if reason := missing_hardware(spec, machine):
             inventory = snapshot.gpu_inventory
-            is_unread = bool(inventory and inventory.lost) or any(
+            is_gpu_data_incomplete = bool(inventory and inventory.lost) or any(
                 source.collector == "gpu" and source.state not in ("ok", "unavailable")
                 for source in snapshot.sources
             )
             if spec.gpu_count and inventory and inventory.lost:
                 reason += " (not counting GPUs that do not answer)"
-            return _Verdict(reason, is_certain=not (spec.gpu_count and is_unread))
+            return _Verdict(reason, is_certain=not (spec.gpu_count and is_gpu_data_incomplete))
         with trio.move_on_after(FILES_SECONDS):
             return _Verdict(
                 await trio.to_thread.run_sync(missing_files, spec, paths, abandon_on_cancel=True)

@@ -82,6 +82,7 @@ class LocalRestarts:
         now = self._workloads.unix_now()
         self._history = [entry for entry in self._history if now - entry[1] < DAY_SECONDS]
         self._history.append((job.id, now))
+        # The local scheduler treats the GPUs of a job in `kept` as allocated.
         self._scheduler.kept[job.id] = replace(job, gpus=tuple(gpu.uuid for gpu in gpus))
         self.active.add(job.id)
 

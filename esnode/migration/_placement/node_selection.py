@@ -1,4 +1,9 @@
-"""Selects and ranks candidate nodes for a job. Advisory: the destination decides on admission."""
+"""Selects and ranks candidate nodes for a job. Advisory: the destination decides on admission.
+
+The cluster scheduler calls `candidates` to choose the few peers to ask for their capacity, and
+`rank` to score their answers. `need` is always the job's resource request. A job with *patience*
+prefers to wait for faster GPUs for a while, so full nodes matter to it too.
+"""
 
 from collections.abc import Mapping, Sequence
 from itertools import islice, zip_longest
@@ -32,6 +37,7 @@ class NodeOption:
     """None if the job does not fit; see `reason`."""
     reason: str = ""
     terms: tuple[TermRow, ...] = ()
+    """The components of the score, for `esnode job explain`."""
 
 
 def candidates(
@@ -43,10 +49,11 @@ def candidates(
     are_full_asked: bool = False,
     known: str = "",
 ) -> list[PeerNode]:
-    """Return the nodes to query, most promising first; `turn` rotates racks and ties.
+    """Return the nodes to query, most promising first.
 
-    Nodes without free GPUs are skipped unless `are_full_asked` or the job has patience. The node
-    `known` is included even if full.
+    `turn` is a random number that rotates the racks and breaks ties, so that searches spread over
+    the cluster. Nodes without free GPUs are skipped unless `are_full_asked` or the job has
+    patience. The node whose ID is `known` is included even if full.
     """
     are_full_asked = are_full_asked or need.patience_seconds > 0.0
     queryable = [
@@ -69,14 +76,20 @@ def candidates(
         if peer.rack != own.rack:
             racks = free_racks if _rack_may_have_free(need, peer) else full_racks
             racks.setdefault(peer.rack, []).append(peer)
-    near = rack_peers[:QUERIED_NODES_MAX]
-    far = _round_robin(free_racks, turn)
+    same_rack = rack_peers[:QUERIED_NODES_MAX]
+    other_racks = _round_robin(free_racks, turn)
     if are_full_asked:
         # Always include one full rack, while preferring racks with free GPUs.
-        far_full = _round_robin(full_racks, turn)
-        far = [*far[: FAR_MIN - 1], *far_full[:1], *far[FAR_MIN - 1 :], *far_full[1:]]
-    near = near[: max(QUERIED_NODES_MAX - len(far), QUERIED_NODES_MAX - FAR_MIN)]
-    asked = [*(peer for peer in queryable if peer.node_id.hex() == known), *near, *far]
+        other_full_racks = _round_robin(full_racks, turn)
+        other_racks = [
+            *other_racks[: FAR_MIN - 1],
+            *other_full_racks[:1],
+            *other_racks[FAR_MIN - 1 :],
+            *other_full_racks[1:],
+        ]
+    # Leave up to `FAR_MIN` of the queries to other racks.
+    same_rack = same_rack[: max(QUERIED_NODES_MAX - len(other_racks), QUERIED_NODES_MAX - FAR_MIN)]
+    asked = [*(peer for peer in queryable if peer.node_id.hex() == known), *same_rack, *other_racks]
     return list({peer.node_id: peer for peer in asked}.values())[:QUERIED_NODES_MAX]
 
 
@@ -119,6 +132,7 @@ def rank(
 
 def can_preempt_on(need: ResourceRequest, machine: NodeCapacity) -> bool:
     """Return whether a node has enough free or preemptible GPUs for the job."""
+    # A job can preempt a GPU's current job if its priority is above the GPU's `yields_above`.
     capable = [
         gpu
         for gpu in usable_gpus(need, machine)
@@ -214,7 +228,11 @@ class FreeGpus:
         self._announced_at = -TRIGGER_INTERVAL_SECONDS
 
     def are_more(self, others: Sequence[PeerNode], now: float) -> bool:
-        """Return whether any count rose above its minimum since the last True result."""
+        """Record the current counts, and return whether GPUs have become free.
+
+        The result is True if any count rose above its minimum since the last True result, but at
+        most once in `TRIGGER_INTERVAL_SECONDS`.
+        """
         free = {}
         for peer in others:
             # Of a peer in another rack, only its rack's total is known.

@@ -1,4 +1,10 @@
-"""Job speed estimates, in reference GPUs, to judge whether migrating for power is worthwhile."""
+"""Estimates job speeds, to judge whether a migration away from a power shortage is worthwhile.
+
+A speed is a multiple of one reference GPU at full power, so that different GPU models can be
+compared. A `PowerCurve` maps a power limit, as a fraction of the GPU's highest limit, to the
+fraction of full speed that the job reaches. A GPU model's *peak* is its speed without a cap:
+measured for this job if possible, and otherwise taken from the model's rating.
+"""
 
 from collections.abc import Sequence
 

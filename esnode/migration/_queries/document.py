@@ -1,6 +1,16 @@
 """Migration documents for the API and CLI.
 
 Within a schema version keys are only added. Unknown values are null.
+
+A job's `epoch` counts its changes of node. A *reclaim* is an operator's command that reassigns the
+job of a powered-off node. Some JSON keys keep their released names:
+
+- `trouble`: an error message, empty if there is none.
+- `may_be_given_up`: whether the migration can still be aborted.
+- `silent`: the nodes that did not answer.
+- `copy`: the ID of the job that replaces a model server.
+- `held_count`: the jobs of an unreachable node that are listed from their backups.
+- `more_count`: the jobs that were omitted because of the size limit.
 """
 
 import socket

@@ -40,6 +40,7 @@ REQUEST_SECONDS = 55.0
 POLL_SECONDS = 1.0
 PER_PEER_MAX = 1000
 """Requests of one peer that are running, or whose reply is kept."""
+# Matches `/v1/jobs/ID`, `/v1/jobs/ID/stop`, `/v1/jobs/ID/logs?...` and so on; group 1 is the ID.
 _JOB_PATH = re.compile(
     r"/v1/jobs/([0-9a-z]+)(/(stop|resume|move|logs|explain|options|trace|audit))?(\?[\w=&%]*)?",
     re.ASCII,
@@ -47,10 +48,13 @@ _JOB_PATH = re.compile(
 _PUBLIC_PATH = re.compile(
     r"/v1/(aiops|migrations|scheduler|control/rules|jobs/[0-9a-z]+/whereabouts)"
 )
+"""The read-only routes that any peer may query."""
 
 
 @dataclass(slots=True, eq=False)
 class _Call:
+    """A forwarded request that is running or has finished."""
+
     done: trio.Event = field(default_factory=trio.Event)
     reply: bytes = b""
     expires_at: float = inf
@@ -88,6 +92,7 @@ class ForwardedRequests:
     """Runs an authorized request on behalf of the named caller."""
     _nursery: trio.Nursery | None = None
     _calls: dict[tuple[NodeId, bytes], _Call] = field(default_factory=dict)
+    """By sending node and hash of the request, so that a repeated RPC finds its call."""
 
     async def run(self) -> None:
         """Run requests until cancelled."""
@@ -174,7 +179,10 @@ class ForwardedRequests:
         return await self.execute(request, f"operator {operator} via {peer.name}")
 
     async def _why_not_owner(self, job: Job, peer: NodeIdentity, envelope: Envelope) -> str:
-        """A peer is trusted for a user only if it could also start that user's jobs here."""
+        """Return why the caller does not count as the job's owner; empty if the caller does.
+
+        A peer is trusted to name a user only if it could also start that user's jobs here.
+        """
         user = job.owner.user or str(job.owner.uid)
         if (envelope.uid, envelope.user) != (job.owner.uid, user):
             return f"the job belongs to {user}"

@@ -1,4 +1,9 @@
-"""Lists the GPUs of all nodes, with the jobs that use them."""
+"""Lists the GPUs of all nodes, with the jobs that use them.
+
+A *holder* of a GPU is any workload that uses it: an esnode job, a Slurm job, a pod or an unmanaged
+process. A *remnant* is a workload that telemetry still shows although its job has ended; it is not
+listed. A *row* describes one GPU.
+"""
 
 from collections import Counter
 from collections.abc import Iterable
@@ -122,6 +127,7 @@ class GpuLister:
         return printable(self._user_names.get(user, user)[:128])
 
     def _holders(self, snapshot: Snapshot, gpu: str) -> list[str]:
+        """Return the display names of the workloads that use a GPU."""
         work = self._jobs.work
         names = []
         for workload in work.inventory.workloads(snapshot):
@@ -186,7 +192,11 @@ def _row(node_name: str, gpu: GpuState, jobs: list[str]) -> GpuRow:
 
 
 def _state(reading: GpuReading, *, has_jobs: bool, is_used: bool | None = None) -> str:
-    """`is_used` is the queue's view, which says nothing about MIG instances: it gives out none."""
+    """Return ``idle``, ``busy``, ``capped`` or ``unknown``.
+
+    `is_used` is the job queue's judgement of the GPU. The queue does not allocate MIG instances, so
+    that judgement cannot show that a GPU in MIG mode is idle.
+    """
     if not (has_jobs or reading.has_work):
         if is_used is None or (reading.is_mig_enabled and reading.utilization_ratio is None):
             return "unknown"

@@ -1,4 +1,10 @@
-"""Estimates a workload's speed from its GPUs' power limits, for `jobs`, `why` and `report`."""
+"""Estimates a workload's speed from its GPUs' power limits, for `jobs`, `why` and `report`.
+
+A `PowerCurve` describes how a workload slows down under a power limit: `work_ratio` maps a limit,
+as a fraction of the GPU's highest limit, to a fraction of full speed. For comparison, the estimate
+also gives the speed under *static caps*: fixed, equal limits that fit the same rack budget, as an
+operator would set them without esnode.
+"""
 
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
@@ -9,6 +15,7 @@ from esnode.workloads._inventory.capping import is_power_capped
 from esnode.workloads.scheduler.curves import PowerCurve
 
 _NOISE_RATIO = 0.02
+"""A measured slowdown below this fraction does not count as capping."""
 
 
 class Speed(NamedTuple):
@@ -29,11 +36,15 @@ def estimate_speed(
     *,
     is_measured: bool = False,
 ) -> Speed | None:
-    """Return None if a limit or draw is unknown.
+    """Estimate the speed of a workload on these GPUs; None if a limit or draw is unknown.
 
-    `static_position` is how far a static cap lies from a GPU's lowest limit to its highest.
-    A limit that the job asked for, `own_limit`, replaces the default: the job chose that speed.
-    A measured curve also applies without a throttle reason: a limit can clip only brief peaks.
+    `static_position` locates the static cap between a GPU's lowest limit (0) and its highest (1).
+    `limit_source` returns what sets the limit of the GPU with a given UUID. `own_limit` returns the
+    limit that the GPU's job asked for. That limit replaces the default, because the job chose that
+    speed.
+
+    `is_measured` says that the curve was measured on this workload. Such a curve is trusted even if
+    the GPU reports no throttling, because a limit can clip brief peaks that a sample misses.
     """
     is_any_capped = False
     ratio = 1.0

@@ -89,7 +89,9 @@ class JobLister:
     held_jobs: Callable[[Collection[NodeId]], Awaitable[list[HeldBackup]]] | None = None
     """Returns the backups of the jobs on these nodes and on removed nodes."""
     curves: LearnedCurves = field(default_factory=LearnedCurves)
+    """How each workload's speed depends on its power limit."""
     uncapped_ratio: Callable[[str], float | None] = lambda uuid: None
+    """Returns the draw of a GPU without a cap, as a fraction of its maximum limit."""
     own_limit: Callable[[str], int | None] = lambda uuid: None
     """Returns the limit that a GPU's job asked for."""
     limit_source: Callable[[str], str] = lambda uuid: ""
@@ -107,6 +109,7 @@ class JobLister:
 
     def answer(self, body: bytes) -> bytes:
         """Serve this node's job list to a peer. Raises `Malformed`."""
+        # A request is (format version, whether to include ended jobs).
         match decode_document(body):
             case (1, bool() as is_all, *_):
                 return encode_job_list(*self.own_jobs(is_all=is_all))
@@ -318,6 +321,7 @@ def _observed_job(workload: Workload) -> ListedJob:
 
 
 def _held_job(held: HeldBackup) -> ListedJob:
+    """Return the row of a job whose node is down, and of which only a backup is known."""
     backup = held.backup
     node = backup.node_name or backup.node[:8]
     why = f"if the node is off for good: esnode cluster recover {node} --powered-off"

@@ -1,6 +1,19 @@
 """The wire format of job listings, and merging across nodes.
 
 Exposes only what `GET /v1/jobs` shows publicly: no command and no environment.
+
+A job is sent as a *row*, a tuple whose fields are identified by position. Newer agents append
+fields, and trailing fields without a value are omitted, so that agents of all versions understand
+each other. The positions are:
+
+- 0-11: ID, epoch, phase, state, name, user, reason, priority, GPU count and three times.
+- 12-14: scheduler, energy and capped time.
+- 15-17: power, speed and `is_cancelled`.
+- 18: `has_own_limit`.
+- 19-21: the slowest GPU's index, clock and cause.
+- 22-23: `is_demand_assumed` and `is_speed_measured`.
+- 24-31: the training progress.
+- 32-34: `limited_by` and the unused GPUs.
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -35,7 +48,7 @@ _USAGE_FIELD = 15
 _CAUSES_FIELD = 32
 """Where `limited_by` and the unused GPUs begin, after the fields of `training`."""
 _MILLIONTHS = 10**6
-"""The codec has no floats."""
+"""The codec has no floats, so a fractional value is sent as a whole number of millionths."""
 _FIGURE_MAX = 2**62
 
 
@@ -45,6 +58,7 @@ class ListedJob:
 
     job: str
     epoch: int
+    """Increases whenever the job changes its node."""
     phase: str
     state: str
     """The state as displayed to users."""
@@ -70,17 +84,19 @@ class ListedJob:
     """Whether the job runs with a power limit that it asked for; None from older agents."""
     slowest_gpu: SlowestGpu | None = None
     is_demand_assumed: bool = False
-    """The job was never seen uncapped, so its speed rests on a default demand."""
+    """The job was never seen without a cap, so its speed estimate assumes a default power
+    demand.
+    """
     gpu_uuids: tuple[str, ...] = ()
     """Of a running job of this node; not sent to peers."""
     is_speed_measured: bool = False
-    """The speed comes from the job's own curve."""
+    """The speed comes from measurements of this job at different power limits."""
     training: Training | None = None
     limited_by: str = ""
     """The source of the lowest power limit of a job that is capped."""
     unused_gpu_count: int | None = None
     unused_seconds: int | None = None
-    """As in `Unused`. None if the utilization is unknown, or the agent is older."""
+    """How long the job has left its GPUs idle; None if unknown, or if the agent is older."""
 
 
 def select(
@@ -326,6 +342,7 @@ def _read_row(row: object, read_id: Callable[[str], str] = read_job) -> ListedJo
             str() as user, str() as reason, priority, gpu_count, submitted, started, ended, *_,
         ):  # fmt: skip
             padded = (*row[_USAGE_FIELD:], None, None, None)  # older agents send fewer fields
+            # `later` starts at position 18; see the table at the top of the file.
             watts, speed, is_cancelled, *later = padded
             source, unused_count, unused_seconds, *_ = (*row[_CAUSES_FIELD:], None, None, None)
             return ListedJob(

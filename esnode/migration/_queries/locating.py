@@ -56,6 +56,7 @@ def matching(jobs: Iterable[Job], text: str) -> list[JobRecord]:
             epoch=job.epoch,
             phase=str(job.phase),
             from_node=job.from_node,
+            # Only a recovery brings a job to a node at a later epoch without a source node.
             is_recovered=job.came_epoch > 1 and not job.from_node,
             earlier_attempts=job.earlier_attempts,
             to_node=job.to_node,

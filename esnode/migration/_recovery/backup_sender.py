@@ -7,6 +7,10 @@ the job's own rack accepts the spec, another rack stores the name too.
 
 When a job ends, its closing record is repeated until every holder has confirmed it. A recovery asks
 every member, so the record also goes to one peer that is up, in case the holders are not.
+
+A job's *epoch* increases whenever the job changes its node, so a backup is valid for one epoch. A
+*closing record* is a backup without a spec that says that the job has ended or left. A peer that
+stores the spec is a *holder*. A *witness* stores only the job's name, or only its closing record.
 """
 
 import hashlib
@@ -60,6 +64,7 @@ class _Sent:
     """Without the spec."""
     holder: NodeId | None = None
     reason: str = ""
+    """Why no peer holds the spec; empty if one does."""
     informed: frozenset[NodeId] = frozenset()
     """The peers that must be told when the job ends."""
     present: frozenset[NodeId] = frozenset()
@@ -68,6 +73,7 @@ class _Sent:
     """Consecutive searches that found no holder."""
     searches: int = 0
     due_at: float = 0.0
+    """When the backup is to be refreshed, or the search repeated."""
 
 
 @dataclass(slots=True, kw_only=True)
@@ -76,7 +82,9 @@ class _Closing:
 
     record: JobBackup
     holders: set[NodeId]
+    """The peers that have not confirmed the record yet."""
     needs_witness: bool
+    """Whether some live peer has yet to store the record, as a witness."""
     attempts: int = 0
     due_at: float = 0.0
 
@@ -227,6 +235,7 @@ class BackupSender:
         present = frozenset(peer.node_id for peer in peers)
         remote = frozenset(peer.node_id for peer in peers if self._is_remote(peer))
         due = [job for job in held if not _has_ended(job) and self._is_due(job, present, remote)]
+        # Jobs without a backup come first, and among them those with the highest priority.
         due.sort(
             key=lambda job: (
                 self._current(job) is not None,

@@ -1,6 +1,12 @@
 """Stores the backups of other nodes' jobs, and closes each backup when its job is over.
 
 The files are outside the job journal, which an older agent must still be able to read.
+
+A *backup* is a copy of a job's spec, from which an operator can recover the job if its node dies.
+The job's node is the backup's *owner*. To *close* a backup is to replace it with a short record
+that the job has ended or moved on, which overrules older copies on other nodes. A job's *epoch*
+increases with each change of owner, and a *reclaim* is an operator's command that reassigns the job
+of a powered-off node.
 """
 
 import contextlib
@@ -57,10 +63,13 @@ class BackupStore:
     ownership: OwnershipMonitor
     admission: JobAdmission
     roster: Callable[[], Sequence[PeerNode]]
+    """Returns the cluster's other members, including those that are down."""
     loaded: trio.Event = field(default_factory=trio.Event)
+    """Set once the stored backups have been read from disk."""
     _backups: dict[str, dict[str, JobBackup]] = field(default_factory=dict)
     """By job and node; the job with the oldest change comes first."""
     _orphaned_at: dict[tuple[str, str], float] = field(default_factory=dict)
+    """When each (job, owner) was first found to be an orphan."""
     _reconciled: set[str] = field(default_factory=set)
     """The nodes that have answered since they last became reachable."""
     _writing: trio.Lock = field(default_factory=trio.Lock)
@@ -183,6 +192,7 @@ class BackupStore:
             return set()
         peers = {peer.node_id.hex(): peer for peer in self.roster()}
         present = [peer for peer in peers.values() if peer.is_live]
+        # The backups whose owner cannot be asked are grouped under the empty key.
         by_node: dict[str, list[JobBackup]] = {}
         for backup in held:
             if not backup.is_closed:

@@ -1,6 +1,11 @@
 """Job backups: a peer's record of a job, from which the job is recovered if its node dies.
 
 A backup grants no right to run the job; only an operator's reclaim does. This module does no I/O.
+
+A *reclaim* is an operator's signed command that reassigns the job of a powered-off node. It gives
+the job a higher *epoch*, the number that increases with each change of owner. The peer that stores
+a backup is its *holder*. Parameters and fields named `work` hold an encoded job, with its spec and
+user.
 """
 
 from typing import Annotated
@@ -44,7 +49,9 @@ class JobBackup(msgspec.Struct, frozen=True, kw_only=True):
     node_name: _Text = ""
     epoch: Annotated[int, msgspec.Meta(ge=1, le=EPOCH_MAX)]
     resumes: _Count = 0
+    """How often a user resumed the job on that node."""
     attempts: _Count = 0
+    """How often the job has started."""
     is_closed: bool = False
     """The job has ended or left the node. The record is kept to overrule older backups."""
     name: _Text = ""
@@ -54,6 +61,7 @@ class JobBackup(msgspec.Struct, frozen=True, kw_only=True):
     gpu_count: _Count | None = None
     submitted_unix_seconds: Annotated[int, msgspec.Meta(ge=0, lt=2**37)] | None = None
     unprotected_reason: _Text = ""
+    """Why the holder has no spec, so that it cannot recover the job."""
     work: bytes = b""
     """The encoded job, with its command and environment; empty if the holder may not have it."""
 

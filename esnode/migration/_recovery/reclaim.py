@@ -8,6 +8,10 @@ Invariant: a job never runs twice. Two rules keep it:
 - After a reboot, a node starts none of its earlier jobs until a peer confirms that they were not
   reclaimed.
 - A target takes a reclaimed job only once every peer knows of the reclaim and none has the job.
+
+Reclaims are distributed in the *operator log*, the replicated list of signed commands, which
+`peers.decrees()` returns. A job in phase `HANDED` is being migrated away, one in `GONE` has left,
+and the phases in `HELD` are those of a job that this node owns and that has not ended.
 """
 
 import math
@@ -120,11 +124,12 @@ class OwnershipMonitor:
     peers: MigrationPeers
     unix_clock: Callable[[], float]
     notify: Callable[[str, JobId, str], None]
+    """Emits a job event, given its kind, the job and a message."""
     cleared: trio.Event = field(default_factory=trio.Event)
     """Set once ownership of the jobs found at startup is confirmed."""
-    _before: dict[JobId, None] | None = None
+    _jobs_at_startup: dict[JobId, None] | None = None
     """Jobs found at startup; None until the journal is loaded."""
-    _claimed: dict[NodeId, float] = field(default_factory=dict)
+    _reclaim_reported_at: dict[NodeId, float] = field(default_factory=dict)
     """When each peer first reported a reclaim. Monotonic: wall clocks often step after boot."""
     backup_of: Callable[[str], JobBackup | None] = lambda job: None
     """Returns this node's latest backup of a job."""
@@ -144,7 +149,7 @@ class OwnershipMonitor:
     async def run(self) -> None:
         """Confirm ownership and apply reclaims until cancelled."""
         await self.work.started.wait()
-        self._before = {job.id: None for job in self.work.job_table}
+        self._jobs_at_startup = {job.id: None for job in self.work.job_table}
         while True:
             await self._give_up_reclaimed()
             if not self.cleared.is_set() and await self._confirm_ownership():
@@ -170,7 +175,7 @@ class OwnershipMonitor:
         return {
             job.id: OUTDATED_JOURNAL if is_outdated else unconfirmed
             for job in self.work.job_table.held(Phase.QUEUED)
-            if self._before is None or job.id in self._before
+            if self._jobs_at_startup is None or job.id in self._jobs_at_startup
         } | reclaimed
 
     def answer(self, body: bytes) -> bytes:
@@ -199,7 +204,7 @@ class OwnershipMonitor:
     def _is_busy(self, name: str, job: Job | None) -> bool:
         if name in self._busy or (job is not None and job.id in self.work.runners):
             return True
-        return self._before is None  # the journal is not loaded yet
+        return self._jobs_at_startup is None  # the journal is not loaded yet
 
     async def records_of(
         self, peers: Sequence[PeerNode], jobs: Sequence[str]
@@ -292,7 +297,7 @@ class OwnershipMonitor:
     def _honors_reclaim_report(self, member: PeerNode) -> bool:
         """Honor an unsigned reclaim report for a limited time, so it cannot block forever."""
         now = trio.current_time()
-        if now - self._claimed.setdefault(member.node_id, now) < RECORD_SECONDS:
+        if now - self._reclaim_reported_at.setdefault(member.node_id, now) < RECORD_SECONDS:
             return True
         log.warning("reclaim_without_record", by=member.name)
         return False
@@ -322,7 +327,7 @@ class OwnershipMonitor:
         if local_node is None or not commands:
             self.waiting = {}
             return
-        if not self._is_due((commands, operator_commands.powered_off)):
+        if not self._start_check_if_due((commands, operator_commands.powered_off)):
             return
         peers = [peer for peer in (self.roster or self.peers.others)() if not peer.has_left]
         found = await self.records_of(peers, [command.job for command in commands])
@@ -336,8 +341,12 @@ class OwnershipMonitor:
                 waiting[command.job] = reason
         self.waiting = waiting
 
-    def _is_due(self, reclaims: object) -> bool:
-        """Check unchanged reclaims less and less often, because each check asks every peer."""
+    def _start_check_if_due(self, reclaims: object) -> bool:
+        """Return whether to check the reclaims now, and if so record the time of the check.
+
+        Each check asks every peer, so unchanged reclaims are checked less and less often: the
+        interval is a tenth of the time since the first check.
+        """
         now = trio.current_time()
         previous, first_checked_at, last_checked_at = self._retry
         if reclaims != previous:
@@ -453,6 +462,8 @@ def _read(data: bytes) -> tuple[PeerJobRecord, ...]:
 
 def _read_row(row: object) -> PeerJobRecord:
     match row:
+        # `more` holds the fields that older agents omit: the destination, result and reason, and
+        # then the reclaim's target and `is_busy`.
         case (str() as job, int() as epoch, str() as phase, int() as reclaimed_epoch, *more):
             to_node, result, reason = _read_outcome(more)
             return PeerJobRecord(

@@ -1,4 +1,10 @@
-"""Finds the jobs of dead nodes in the cluster's backups, and plans where each job resumes."""
+"""Finds the jobs of dead nodes in the cluster's backups, and plans where each job resumes.
+
+Every job has a *backup* on a peer, its *holder*. When an operator declares nodes powered off
+(`esnode cluster recover`), the plan names a holder to take each of their jobs. The operator then
+signs a *reclaim*, the command that gives the job to that holder at a higher *epoch*. The epoch
+increases with each change of owner, so the highest epoch identifies the current owner.
+"""
 
 import contextlib
 import math
@@ -47,6 +53,7 @@ class HeldBackup(msgspec.Struct, frozen=True, kw_only=True):
     is_confirmed: bool = True
     """False if the holder only sent the job to that node, and would not have learned of its end."""
     refusal: str = ""
+    """Why the holder cannot run the job; empty if it can, or if that was not checked."""
     resumes_from: str = ""
     """``checkpoint``, ``start``, or ``interrupted`` if only its user may restart the job."""
     waiting: str = ""
@@ -128,6 +135,7 @@ def _has_job(record: PeerJobRecord, backup: JobBackup, powered_off: Collection[s
         return True
     if record.phase == Phase.ENDED:
         return record.epoch >= backup.epoch
+    # A job that is `GONE` at the epoch of a reclaim was taken from the node, not sent by it.
     is_sent = record.phase == Phase.HANDED or (
         record.phase == Phase.GONE and backup.epoch < record.epoch != record.reclaimed_epoch
     )
@@ -145,7 +153,9 @@ class RecoveryPlanner:
 
     store: BackupStore
     admission: JobAdmission
-    """Ignores a drain: a drained node passes a recovered job on."""
+    """Checks whether a job can run here. It ignores a drain, because a drained node passes a
+    recovered job on to another node.
+    """
 
     async def answer(self, body: bytes) -> list[bytes]:
         """Serve a peer's query. Raises `PeerFault`."""

@@ -1,4 +1,9 @@
-"""Admission checks for jobs from other nodes: user policy, files, disk space and capacity."""
+"""Admission checks for jobs from other nodes: user policy, files, disk space and capacity.
+
+In this module, `work` as a parameter is an encoded job, `giver` is the source node, and a *place*
+is a reservation of capacity. A function named `why_...` returns the reason for a refusal, or an
+empty string if there is none.
+"""
 
 from collections.abc import Callable
 from dataclasses import field
@@ -57,9 +62,10 @@ class JobAdmission:
     check_room: Callable[[int], None]
     """Raises `CheckpointRefused` if a checkpoint of the given size in bytes does not fit."""
     _names: dict[int, str | None] = field(default_factory=dict)
-    _lacking: dict[bytes, str] = field(default_factory=dict)
+    """User names by UID; None for a user who does not exist."""
+    _file_errors: dict[bytes, str] = field(default_factory=dict)
     """Missing-file errors, by job digest."""
-    _crowded: dict[bytes, str] = field(default_factory=dict)
+    _disk_space_errors: dict[bytes, str] = field(default_factory=dict)
     """Disk space errors, by job digest."""
 
     async def resolve_user(self, uid: int) -> None:
@@ -85,7 +91,7 @@ class JobAdmission:
             reason = await trio.to_thread.run_sync(
                 why_not_runnable, decoded.spec, decoded.paths, abandon_on_cancel=True
             )
-        _remember(self._lacking, work, reason)
+        _remember(self._file_errors, work, reason)
 
     async def check_disk_space(self, work: bytes) -> None:
         """Check for checkpoint disk space before the source stops the job; cache the result."""
@@ -100,7 +106,7 @@ class JobAdmission:
                 reason = await trio.to_thread.run_sync(
                     self._why_no_disk_space, saved_bytes, abandon_on_cancel=True
                 )
-        _remember(self._crowded, work, reason)
+        _remember(self._disk_space_errors, work, reason)
 
     def _why_no_disk_space(self, saved_bytes: int) -> str:
         try:
@@ -116,7 +122,7 @@ class JobAdmission:
         return self._why_refused(source, work)
 
     def _why_refused(self, source: NodeId, work: bytes) -> str:
-        return self.why_never(source, work) or self._crowded.get(digest_of(work), "")
+        return self.why_never(source, work) or self._disk_space_errors.get(digest_of(work), "")
 
     def why_no_place(self, job: str, giver: NodeId, work: bytes) -> str:
         """Reserve capacity for a job; return the reason on failure, else an empty string."""
@@ -137,6 +143,7 @@ class JobAdmission:
         job_table = self.work.job_table
         snapshot = self.work.snapshot
         refusals = self.scheduler.keep_place(stored_job, job_table, snapshot, now)
+        # If the job does not fit, try to make room by preempting other jobs.
         if refusals and decoded.is_room_wanted:
             refusals = self.scheduler.promise_room(stored_job, job_table, snapshot, now)
         return "; ".join(refusals)
@@ -152,8 +159,8 @@ class JobAdmission:
             decoded = decode_job(work)
         except Malformed as malformed:
             return str(malformed)
-        file_error = self._lacking.get(digest_of(work), "")
-        return self.why_not_as(decoded.owner) or self._why_not_here(decoded) or file_error
+        file_error = self._file_errors.get(digest_of(work), "")
+        return self.why_not_as(decoded.owner) or self._why_node_is_unsuitable(decoded) or file_error
 
     def why_not_as(self, owner: Owner) -> str:
         """Return why this user's remote jobs are rejected; empty if they are accepted."""
@@ -182,13 +189,13 @@ class JobAdmission:
         """Release the job's reservation."""
         self.scheduler.drop_place(JobId(job))
 
-    def _why_not_here(self, work: MigratingJob) -> str:
+    def _why_node_is_unsuitable(self, work: MigratingJob) -> str:
         spec = work.spec
         snapshot = self.work.snapshot
-        name = self.scheduler.node()
-        if spec.nodes and name.name not in spec.nodes and name.id not in spec.nodes:
+        own_node = self.scheduler.node()
+        if spec.nodes and own_node.name not in spec.nodes and own_node.id not in spec.nodes:
             return "the destination is not in the job's placement.nodes"
-        if spec.racks and name.rack not in spec.racks:
+        if spec.racks and own_node.rack not in spec.racks:
             return "the destination is not in the job's placement.racks"
         if spec.is_pinned:
             return "the job is pinned to its node"

@@ -1,4 +1,10 @@
-"""Destination side of checkpoint migration: fetch, restore and garbage collection."""
+"""Destination side of checkpoint migration: fetch, restore and garbage collection.
+
+A checkpoint is a directory tree. Its *manifest* lists the files with their hashes, and the
+manifest's hash is the checkpoint's *digest*. A copied checkpoint is first *staged*, that is,
+downloaded into the agent's state directory, and later *restored* into the job's working directory.
+A *shared* checkpoint is on storage that both nodes mount, and is not copied.
+"""
 
 import os
 import random
@@ -144,9 +150,9 @@ class CheckpointReceiver:
     kept_job: Callable[[JobId], Job | None]
     """Looks up a remote job that has a reservation on this node."""
     settings: FetchSettings = field(default_factory=FetchSettings)
-    _coming: dict[bytes, _Transfer] = field(default_factory=dict)
+    _transfers: dict[bytes, _Transfer] = field(default_factory=dict)
     """Transfers, until they complete or their error is reported."""
-    _whole: set[bytes] | None = None
+    _complete: set[bytes] | None = None
     """Complete checkpoints, cached so that RPCs never wait for the disk; None until loaded."""
     _last_used_at: dict[bytes, float] = field(default_factory=dict)
     """Time of each checkpoint's last reference, on the agent's clock."""
@@ -154,6 +160,7 @@ class CheckpointReceiver:
     """Digests to retain. Mutate in place: cleanup threads, even abandoned ones, read this set."""
     _verified: VerifiedCheckpoints = field(init=False)
     _expiry: StoredExpiryClock | None = None
+    """A persisted clock that decides when files on disk are old enough to delete."""
     _nursery: trio.Nursery | None = None
 
     def __post_init__(self) -> None:
@@ -164,7 +171,7 @@ class CheckpointReceiver:
         await self.work.started.wait()
         async with trio.open_nursery() as nursery:
             self._nursery = nursery
-            while self._whole is None:
+            while self._complete is None:
                 await self._load_staged()
             while True:
                 await self._collect()
@@ -181,7 +188,7 @@ class CheckpointReceiver:
             return
         digests = (*(checkpoint.claim.digest for checkpoint in staged), *verified)
         self._last_used_at |= dict.fromkeys(digests, self.clock())
-        self._whole = {
+        self._complete = {
             checkpoint.claim.digest for checkpoint in staged if checkpoint.is_whole
         } | verified
 
@@ -191,15 +198,15 @@ class CheckpointReceiver:
         Raises:
             PeerFault: staged checkpoints are not loaded yet.
         """
-        if self._whole is None:
+        if self._complete is None:
             raise PeerFault("the destination has not loaded its checkpoints yet; retry")
-        transfer = self._coming.get(digest)
+        transfer = self._transfers.get(digest)
         if transfer is None:
-            if digest in self._whole:
+            if digest in self._complete:
                 self._mark_in_use(digest)  # the caller is about to rely on the checkpoint
-            return Progress(is_complete=digest in self._whole)
+            return Progress(is_complete=digest in self._complete)
         if transfer.error:
-            del self._coming[digest]
+            del self._transfers[digest]
             return Progress(error=transfer.error)
         progress = transfer.pull.progress()
         return Progress(verified_bytes=0 if progress is None else progress.verified_bytes)
@@ -207,7 +214,7 @@ class CheckpointReceiver:
     def fetch(self, fetch: FetchCheckpoint) -> None:
         """Start fetching a checkpoint unless the transfer is already running."""
         stage = fetch.stage
-        if stage.digest in self._coming or self._nursery is None:
+        if stage.digest in self._transfers or self._nursery is None:
             return
         self._mark_in_use(stage.digest)
         claim = DeclaredSize(
@@ -227,9 +234,9 @@ class CheckpointReceiver:
             settings=self.settings,
         )
         held_bytes = sum(
-            transfer.manifest_bytes for transfer in self._coming.values() if not transfer.error
+            transfer.manifest_bytes for transfer in self._transfers.values() if not transfer.error
         )
-        transfer = self._coming[stage.digest] = _Transfer(download, stage.manifest_bytes)
+        transfer = self._transfers[stage.digest] = _Transfer(download, stage.manifest_bytes)
         if held_bytes + stage.manifest_bytes > MANIFESTS_BYTES_MAX:
             transfer.error = "the destination is busy with other checkpoint manifests; try again"
             return
@@ -246,9 +253,9 @@ class CheckpointReceiver:
             transfer.error = str(refused)
             log.warning("checkpoint_not_fetched", detail=transfer.error)
         else:
-            assert self._whole is not None
-            self._whole.add(stage.digest)
-            del self._coming[stage.digest]
+            assert self._complete is not None
+            self._complete.add(stage.digest)
+            del self._transfers[stage.digest]
         self._mark_in_use(stage.digest)
 
     async def _download(self, download: CheckpointDownload, stage: Stage) -> None:
@@ -299,6 +306,7 @@ class CheckpointReceiver:
         await restore_checkpoint(staged, swap.new, owner, self.threads, within=_relative_path(spec))
         await self.threads.run(swap.folder, swap.built)
 
+    # The marker identifies this arrival, because a job can come to the same node twice.
     def _workdir_swap(self, job: Job) -> WorkdirSwap:
         mark = f"{job.came_epoch} {job.data_digest}\n"
         return WorkdirSwap(folder=self.work.folder_of(job.id), work=WORK, mark=mark)
@@ -342,10 +350,10 @@ class CheckpointReceiver:
         self._last_used_at = {
             digest: at
             for digest, at in self._last_used_at.items()
-            if at > oldest or (digest in self._coming and not self._coming[digest].error)
+            if at > oldest or (digest in self._transfers and not self._transfers[digest].error)
         }
-        self._coming = {
-            key: transfer for key, transfer in self._coming.items() if key in self._last_used_at
+        self._transfers = {
+            key: transfer for key, transfer in self._transfers.items() if key in self._last_used_at
         }
         held = [
             job
@@ -356,10 +364,11 @@ class CheckpointReceiver:
             job.data_digest for job in held if (restored_at.get(job.id) or inf) > oldest_unix
         )
         needed = {*self._last_used_at, *map(bytes.fromhex, unrestored)}
+        # Together these two lines assign `needed` in place, without ever dropping a needed digest.
         self._needed |= needed
         self._needed &= needed
-        if self._whole is not None:
-            self._whole &= self._needed
+        if self._complete is not None:
+            self._complete &= self._needed
             self._verified.let_go(self._needed)
 
     def _is_forgotten(self, name: str) -> bool:

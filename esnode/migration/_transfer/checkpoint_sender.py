@@ -1,4 +1,9 @@
-"""Source side of checkpoint migration: check the directory, then offer it to one destination."""
+"""Source side of checkpoint migration: check the directory, then offer it to one destination.
+
+A checkpoint on shared storage is not copied; the destination only has to prove that it sees the
+files (see `preflight`). Any other checkpoint is hashed after the job has stopped, and the
+destination then downloads it. A parameter named `trip` is the outbound migration.
+"""
 
 import contextlib
 from functools import partial

@@ -1,6 +1,15 @@
 """Serves migration requests on the destination node.
 
-`MigrationDestination` (`arrivals`) decides each reply, and this module does its I/O.
+The source node drives a migration with these requests:
+
+1. `Reserve` asks this node to set capacity aside for the job.
+2. `Stage` asks it to download the stopped job's checkpoint.
+3. `Commit` hands the job over, with an *ownership token* that the source has signed. This node
+   accepts or declines the job.
+4. `Settle` says that the source has recorded that decision.
+
+`Cancel` releases a reservation. The state machine `MigrationDestination` decides each reply, and
+this module does its I/O. It also answers the capacity queries that precede a migration.
 
 Invariant: the source never hears of a decision that a crash of this node could undo. Requests are
 therefore serialized, and a reply is sent only after its record is persisted.
@@ -51,16 +60,27 @@ class InboundMigrations:
     """Handles inbound migration and capacity requests."""
 
     work: WorkloadManager
+    """This node's jobs, their journal and the latest telemetry."""
     scheduler: LocalScheduler
+    """Allocates this node's GPUs."""
     peers: MigrationPeers
+    """The other nodes of the cluster."""
     arrivals: MigrationDestination
+    """The protocol's state machine, which holds the reservations."""
     clock: Callable[[], float]
+    """Monotonic time, for the expiry of reservations."""
     unix_clock: Callable[[], float]
+    """Wall-clock time, for journal records and the scheduler."""
     why_closed: Callable[[], str]
+    """Returns why this node accepts no new jobs; empty if it does."""
     admission: JobAdmission
+    """Checks a job's user, files and disk space on this node."""
     notify: Callable[[str, JobId, str], None]
+    """Emits a job event, given its kind, the job and a message. The kind ``came`` is an arrival."""
     fetch: Callable[[FetchCheckpoint], None]
-    _turn: trio.Lock = field(default_factory=trio.Lock)
+    """Starts the download of a checkpoint in the background."""
+    _lock: trio.Lock = field(default_factory=trio.Lock)
+    """Serializes the requests."""
 
     async def run(self) -> None:
         """Expire abandoned reservations until cancelled."""
@@ -84,11 +104,13 @@ class InboundMigrations:
             raise PeerFault(f"the destination is not accepting jobs: {self.work.error}")
         if isinstance(request, Commit) and not self.peers.is_signed(request.signed_token):
             raise PeerFault("the ownership token is not signed by its source node")
+        # These checks can block, so they run before the lock is taken. The state machine then
+        # decides from their cached results.
         if isinstance(request, Reserve | Commit):
             await self.admission.check_files(request.work)
         if isinstance(request, Reserve):
             await self.admission.check_disk_space(request.work)
-        async with self._turn:
+        async with self._lock:
             self.arrivals.advance(self.clock())
             answer = self.arrivals.receive(request, asker, self.clock())
             if answer.record is not None:
@@ -98,20 +120,29 @@ class InboundMigrations:
         return encode_message(answer.reply)
 
     async def answer_machine(self, body: bytes) -> bytes:
-        """Report this node's capacity for the requested user. Raises `PeerFault` if unknown."""
+        """Report this node's capacity to a peer that is looking for a node for one user's job.
+
+        Raises:
+            PeerFault: the capacity is not known.
+        """
         snapshot = self.work.snapshot
         if snapshot is None or self.work.error:
             raise PeerFault(self.work.error or "the node has no telemetry yet")
-        gate = self.work.gate
+        start_gate = self.work.gate
         owner = decode_owner(body)
         await self.admission.resolve_user(owner.uid)
-        refusal = self.admission.why_not_as(owner)
-        machine = self.scheduler.machine_with_yields(
+        # Empty if this node accepts the user's jobs from other nodes.
+        user_refusal = self.admission.why_not_as(owner)
+        # The report also says which GPUs a job of higher priority could take by preemption.
+        capacity = self.scheduler.machine_with_yields(
             self.work.job_table, snapshot, self.unix_clock()
         )
-        reason = self.why_closed() or refusal or ("" if gate.is_open else gate.reason)
+        # The start gate is closed while the control plane blocks job starts on this node.
+        reason = (
+            self.why_closed() or user_refusal or ("" if start_gate.is_open else start_gate.reason)
+        )
         speeds = tuple(self.scheduler.curves.runs.speeds())
-        return encode_machine(replace(machine, gate_reason=reason, speeds=speeds))
+        return encode_machine(replace(capacity, gate_reason=reason, speeds=speeds))
 
     async def _persist(self, record: InboundRecord) -> None:
         job = JobId(record.job)

@@ -2,6 +2,9 @@
 
 The encoding is canonical because the ownership token contains its digest. Decoded jobs are
 untrusted and validated like submissions.
+
+The *ownership token* is the source's signed grant of the job to the destination. The encoded job is
+a JSON object, and is called `work` in the migration messages.
 """
 
 import json
@@ -30,6 +33,7 @@ from esnode.workloads._model.spec_parser import SpecRefused, document_of, spec_o
 from esnode.workloads._process.runnable import PATHS_MAX, named_paths
 
 MOVES_MAX = 8
+"""How many of a job's latest migration times are sent."""
 _FORMAT = 1
 _CONTAINER_KEY = "owns_container"
 """Agents before 0.6.0 cannot stop a container. They refuse a spec with this unknown field."""

@@ -18,7 +18,9 @@ _TEXT_CHARACTERS_MAX = 200
 _NUMBER_MAX = 2.0**53
 _MAY_BE_NEGATIVE = ("margin_celsius",)
 _DIVISORS = ("supply_efficiency_ratio", "highest_watts")
+"""The fields that must not be zero, because the scheduler divides by them."""
 _SKIPPED = ("running", "labels", "resident")
+"""The fields that are ignored if a peer sends them."""
 
 
 def encode_machine(machine: NodeCapacity) -> bytes:

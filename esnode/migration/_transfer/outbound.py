@@ -5,6 +5,9 @@ The *ownership token* is this node's signed grant of the job's next epoch to the
 Invariant: a job never runs twice and is never lost. The token is signed only once the journal
 confirms that the job has stopped, and is sent only once it is persisted. A failure before that
 leaves the job on this node. After an agent restart, the migration resumes from the journal.
+
+A job's *epoch* increases with each change of owner. The *journal* is this node's persistent log of
+job records. A parameter named `trip` is an `OutboundMigration`.
 """
 
 from collections.abc import Callable
@@ -58,6 +61,7 @@ POLL_SECONDS = 0.5
 """Fallback poll interval while the job stops."""
 CANCEL_SECONDS = 3.0
 BY = "esnode"
+"""The actor that is recorded for a migration that no user requested."""
 SAVE_TIMED_OUT = (
     "the job neither wrote its ready file (checkpoint_ready by default) nor exited within "
     "checkpoint.timeout, and keeps running"
@@ -77,6 +81,7 @@ class MigrationDependencies:
     clock: Callable[[], float]
     unix_clock: Callable[[], float]
     checkpoint_of: "CheckpointProvider"
+    """Checks and offers the job's checkpoint."""
     notify: Callable[["OutboundMigration", str], None]
     """Called with a message at every step."""
 
@@ -118,6 +123,7 @@ class OutboundMigration:
     cause: str
     """``operator``, ``placement``, ``resumed`` (after a restart) or an evacuation cause."""
     by: str = BY
+    """Who requested the migration."""
     began_unix_seconds: float = 0.0
     ended_unix_seconds: float | None = None
     step_seconds: dict[str, float] = field(default_factory=dict)
@@ -138,7 +144,7 @@ class OutboundMigration:
     _step_at: float = 0.0
     _inputs: list[Input] = field(default_factory=list)
     _woken: trio.Event = field(default_factory=trio.Event)
-    _asking: set[type[Question]] = field(default_factory=set)
+    _requests_in_flight: set[type[Question]] = field(default_factory=set)
     """The kinds of request that are in flight; a retry is skipped meanwhile."""
     _nursery: trio.Nursery | None = None
     _stopping: bool = False
@@ -230,8 +236,8 @@ class OutboundMigration:
                     await self._ask(effect)
             case SendRequest():
                 kind = type(effect.message)
-                if kind not in self._asking:
-                    self._asking.add(kind)
+                if kind not in self._requests_in_flight:
+                    self._requests_in_flight.add(kind)
                     nursery.start_soon(self._ask, effect)
             case Stop(reason=reason):
                 nursery.start_soon(self._stop, reason)
@@ -253,7 +259,7 @@ class OutboundMigration:
             self.last_error = f"invalid response: {malformed}"
             return
         finally:
-            self._asking.discard(type(request.message))
+            self._requests_in_flight.discard(type(request.message))
         self.last_error = ""
         if isinstance(message, Reply):
             self._queue_input(message)
@@ -331,6 +337,7 @@ class OutboundMigration:
             self._queue_input(MigrationCancelled(reason="the job has ended"))
             return
         self.down_since_unix_seconds = job.ended_unix_seconds if self.has_stopped else None
+        # Equal times mean that the progress was lost in this stop, and not in an earlier one.
         if self.has_stopped and job.progress_lost_unix_seconds == job.ended_unix_seconds:
             self.loss = job.progress_lost
         assert self._nursery is not None
@@ -388,6 +395,7 @@ class OutboundMigration:
         self._queue_input(WritePersisted())
 
     def _note_step(self) -> None:
+        """If the step has changed, record its duration, set the events and report the new step."""
         step = self.departure.step
         now = self.deps.clock()
         if step is self._step:

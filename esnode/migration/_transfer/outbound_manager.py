@@ -1,4 +1,10 @@
-"""Starts, resumes and tracks outbound migrations, and decides whether a job may migrate."""
+"""Starts, resumes and tracks outbound migrations, and decides whether a job may migrate.
+
+A migration reserves capacity on the destination, stops the job, transfers its checkpoint, and then
+*commits* by sending a signed ownership token. Until the commit it can be aborted, and the job stays
+here. It ends as `RELEASED` (the destination has the job), `REOWNED` (the destination declined the
+job) or `ABORTED`.
+"""
 
 from collections import deque
 from collections.abc import Callable, Mapping
@@ -83,7 +89,9 @@ class OutboundManager:
     clock: Callable[[], float]
     unix_clock: Callable[[], float]
     checkpoint_of: CheckpointProvider
+    """Checks and offers the checkpoints of migrating jobs."""
     notify: Callable[[str, JobId, str], None]
+    """Emits a job event, given its kind, the job and a message."""
     migrations: dict[JobId, OutboundMigration] = field(default_factory=dict)
     """Active migrations, by job."""
     past: deque[OutboundMigration] = field(default_factory=lambda: deque(maxlen=HISTORY_MAX))
@@ -303,7 +311,7 @@ class OutboundManager:
         self.counts.add(migration)
         self.work.wake()
 
-    def _emit_event(self, migration: OutboundMigration, line: str) -> None:
+    def _emit_event(self, migration: OutboundMigration, message: str) -> None:
         outcome = migration.departure.outcome
         if outcome and migration.is_reported:
             return
@@ -311,12 +319,12 @@ class OutboundManager:
         name = self.peers.name_of(migration.departure.plan.to)
         is_placement = migration.cause == "placement"
         released = ("placed", f"on {name}") if is_placement else ("moved", f"to {name}")
-        words = {
+        events_by_outcome = {
             MigrationStep.RELEASED: released,
-            MigrationStep.REOWNED: ("came back", f"{name} declined it: {line}"),
-            MigrationStep.ABORTED: ("not moved", f"to {name}: {line}"),
+            MigrationStep.REOWNED: ("came back", f"{name} declined it: {message}"),
+            MigrationStep.ABORTED: ("not moved", f"to {name}: {message}"),
         }
-        kind, text = words[outcome] if outcome else ("moving", line)
+        kind, text = events_by_outcome[outcome] if outcome else ("moving", message)
         if outcome and migration.loss:
             text += f"; {migration.loss}"
         log.info("job_" + kind.replace(" ", "_"), job=migration.job, detail=text)

@@ -3,6 +3,11 @@
 The *epoch* of a job counts its changes of owner. A migration from epoch N gives the destination N +
 1. If the destination declines the job, the source takes it back at N + 2. The journal stores the
 ownership token in the field `right`.
+
+The *ownership token* is the source's signed grant of the next epoch to the destination. The
+protocol knows three states of a job on a node: `HELD` (the node owns the job), `PASSED` (it has
+signed the job away) and `DECLINED`. A *reclaim* is an operator's command that reassigns the job of
+a powered-off node.
 """
 
 from collections.abc import Callable

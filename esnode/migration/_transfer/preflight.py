@@ -49,6 +49,7 @@ class Request(msgspec.Struct, frozen=True):
 
     work: str
     marker: Annotated[str, msgspec.Meta(pattern=r"\A([0-9a-f]{32})?\Z")] = ""
+    """The encoded job."""
     sizes: dict[str, int | None] = {}
     """Files that must exist, with their size if it is final."""
 
@@ -58,6 +59,7 @@ class Response(msgspec.Struct, frozen=True):
 
     refusal: str = ""
     differing: tuple[str, ...] = ()
+    """The names of the requested files that are missing or have another size."""
 
 
 class PreflightClient:

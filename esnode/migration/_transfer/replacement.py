@@ -3,6 +3,11 @@
 The original is drained only while the replacement is ready, and stopped only if the replacement is
 still ready afterwards. Any earlier failure leaves the original running. State is rebuilt from the
 journal after a restart.
+
+The replacement, also called the *copy*, is a new job. It is submitted on this node, and migrates to
+its destination while it is still queued. Its phase here is therefore `QUEUED`, then `HANDED` (sent,
+but not yet confirmed) and then `GONE`. To *drain* a server is to wait until its requests in flight
+have finished.
 """
 
 from collections.abc import Callable
@@ -45,6 +50,7 @@ SILENT_SECONDS_MAX = 300.0
 """A replacement on an unresponsive node is abandoned after this long."""
 LINE_CHARACTERS_MAX = 200
 KEPT_MAX = 200
+"""How many finished replacements are remembered."""
 BY = "esnode"
 _FORMAT = 1
 
@@ -122,6 +128,7 @@ class Replacer:
     """Whether a job is migrating."""
     unix_clock: Callable[[], float]
     notify: Callable[[str, JobId, str], None]
+    """Emits a job event, given its kind, the job and a message."""
     known: dict[JobId, Replacement] = field(default_factory=dict)
     """By replacement job id, oldest first."""
 
@@ -185,7 +192,7 @@ class Replacer:
                 node = node_to_poll or NodeId(bytes.fromhex(copy.to_node))
                 node_to_poll = await self._poll_replacement(replacement, original, node)
             elif copy.phase is Phase.HANDED:
-                await self._note_silence(
+                await self._give_up_if_silent_too_long(
                     replacement, f"{copy.to_name} has not confirmed receipt of the replacement"
                 )
             else:
@@ -200,7 +207,9 @@ class Replacer:
             status = await self._ask(node, replacement)
         except PeerRequestFailed as failed:
             replacement.stage = ReplacementStage.STARTING
-            await self._note_silence(replacement, f"{self.peers.name_of(node)}: {failed}")
+            await self._give_up_if_silent_too_long(
+                replacement, f"{self.peers.name_of(node)}: {failed}"
+            )
             return node
         replacement.silent_since_seconds = None
         if status.to_node is not None:
@@ -219,8 +228,12 @@ class Replacer:
             await self._retire_original(replacement, original, node)
         return node
 
-    async def _note_silence(self, replacement: Replacement, reason: str) -> None:
-        """Abandon an unresponsive replacement after a timeout; safe as replicas may overlap."""
+    async def _give_up_if_silent_too_long(self, replacement: Replacement, reason: str) -> None:
+        """Record that the replacement's node is silent, and give up after `SILENT_SECONDS_MAX`.
+
+        The replacement may still be running then. That is safe, because a replicated server may run
+        twice.
+        """
         replacement.detail = reason
         now = trio.current_time()
         if replacement.silent_since_seconds is None:
@@ -311,6 +324,7 @@ class Replacer:
                 replacement, "the replacement's record expired before it became ready"
             )
             return
+        # `_retire_original` records the replacement's ID as the `decision` of the stop.
         stop = None if original is None else original.stop
         if stop is not None and stop.decision == replacement.copy:
             self._enter(

@@ -2,6 +2,10 @@
 
 This is the only case in which two copies run at once. A replacement is a separate job with its own
 ownership token; the journal links it to the original.
+
+Such a server moves without downtime: its replacement, the *copy*, starts on the destination while
+the *original* still serves. The copy is submitted on this node, but may start only on another one.
+`replacement.py` stops the original once the copy is ready.
 """
 
 from collections.abc import Callable
@@ -36,6 +40,7 @@ def replacement_of(job: Job, job_table: JobTable) -> Job | None:
     """Return the remote replacement for which this job was stopped, if any."""
     if job.phase is not Phase.ENDED or not (job.stop and job.stop.decision):
         return None
+    # The stop record of a replaced job holds the replacement's ID as its `decision`.
     replacement = job_table.get(JobId(job.stop.decision))
     if replacement is None or replacement.replaces != job.id or not replacement.to_node:
         return None
@@ -67,7 +72,7 @@ class ReplacementJobs:
     """Failures, by replacement job id."""
     placing: dict[JobId, None] = field(default_factory=dict)
     """Replacements whose migration is about to start."""
-    _turn: trio.Lock = field(default_factory=trio.Lock)
+    _lock: trio.Lock = field(default_factory=trio.Lock)
 
     def copy_of(self, original: JobId) -> Job | None:
         """Return the job's pending replacement, if any."""
@@ -121,7 +126,7 @@ class ReplacementJobs:
         """
         assert may_overlap(original)
         assert original.spec is not None
-        async with self._turn:  # concurrent requests share one replacement
+        async with self._lock:  # concurrent requests share one replacement
             if reason := self.refusal_reason(original):
                 raise JobRefused(f"job {original.id} cannot migrate: {reason}")
             return self.copy_of(original.id) or await self._submit(original, original.spec)

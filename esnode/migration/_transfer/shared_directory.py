@@ -1,4 +1,9 @@
-"""Runs `storage_probe` on a job's shared checkpoint directory."""
+"""Runs `storage_probe` on a job's shared checkpoint directory.
+
+Before a migration, the two nodes must prove that they share the directory. The source creates a
+*marker*, an empty file with a random name, and the destination looks for it. `storage_probe` does
+both in a separate process, with the permissions of the job's user.
+"""
 
 import json
 import os

@@ -3,6 +3,9 @@
 It has only that user's permissions, so it may follow links, and it works where NFS squashes root.
 It reads one JSON request and writes one JSON reply. A marker is removed when stdin closes, even if
 the agent has crashed. The agent runs this file by path: import only the standard library.
+
+The agent uses it to prove that two nodes share the directory. On the source, `mark` creates a
+*marker*, an empty file with a random name. On the destination, `compare` looks for that file.
 """
 
 import contextlib

@@ -27,7 +27,7 @@ class VerifiedCheckpoints:
     folder: Path
     threads: DiskThreadPool
     digests: frozenset[bytes] = frozenset()
-    _turn: trio.Lock = field(default_factory=trio.Lock)
+    _lock: trio.Lock = field(default_factory=trio.Lock)
 
     async def read(self) -> frozenset[bytes]:
         """Load the digests; an unreadable file counts as empty.
@@ -40,7 +40,7 @@ class VerifiedCheckpoints:
 
     async def add(self, digest: bytes) -> None:
         """Add a digest and persist the set. Raises `CheckpointRefused`."""
-        async with self._turn:
+        async with self._lock:
             self.digests |= {digest}
             write = partial(_write, self.folder / FILE, self.digests)
             await self.threads.run(self.folder, write)

@@ -1,4 +1,9 @@
-"""Resumable checkpoint download: the I/O driver for `fetch_state` and `writer`."""
+"""Resumable checkpoint download: the I/O driver for `fetch_state` and `writer`.
+
+The destination of a migration uses this module to copy a checkpoint from the source into its
+*staging area*, a directory of the agent. The *manifest* lists the checkpoint's files with one hash
+for each *chunk* of a file. A *claim* is the size and manifest digest that the source declared.
+"""
 
 import random
 from collections.abc import Callable
@@ -166,8 +171,9 @@ class CheckpointDownload:
             raise DownloadFailed(f"the received manifest is invalid: {error}") from None
 
     def _wait_seconds(self, failures_count: int) -> float:
-        seconds = self._settings.retry_seconds_min * 2.0 ** min(failures_count - 1, 16)
-        return min(seconds, self._settings.retry_seconds_max) * self._rng.uniform(0.5, 1.0)
+        """Return an exponential backoff with jitter."""
+        backoff_seconds = self._settings.retry_seconds_min * 2.0 ** min(failures_count - 1, 16)
+        return min(backoff_seconds, self._settings.retry_seconds_max) * self._rng.uniform(0.5, 1.0)
 
     async def _ask(self, request: ManifestRange | Pieces, size_bytes: int) -> tuple[bytes, ...]:
         ticket = self._ticket

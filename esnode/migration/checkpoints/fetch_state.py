@@ -3,6 +3,9 @@
 Chunks are requested in order, small ones batched. Request size grows while responses are fast.
 Failed ranges are retried first, in smaller requests, with exponential backoff. The download fails
 after repeated hash mismatches of one chunk, consecutive refusals, or a stall.
+
+A *chunk* is the part of a file that one hash in the checkpoint's manifest covers. A *piece* is a
+byte range within one chunk, and a request asks for one or more pieces.
 """
 
 import random

@@ -107,7 +107,7 @@ class Manifest:
 
 def chunks_of(size_bytes: int) -> int:
     """Return the number of chunks in a file of this size."""
-    return -(-size_bytes // CHUNK_BYTES)
+    return -(-size_bytes // CHUNK_BYTES)  # rounds up
 
 
 def digest_of(encoded: bytes) -> Digest:

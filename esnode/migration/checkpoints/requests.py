@@ -3,6 +3,10 @@
 A request names a transfer, a token and byte ranges; the response is the raw bytes. The token binds
 job, epoch, destination and digest. The destination's identity comes from its certificate, never
 from the request.
+
+A field or parameter named `passage` is the `TransferId`. The *digest* is the hash of the
+checkpoint's manifest, and the *epoch* is a number that increases with each change of the job's
+node.
 """
 
 import hashlib
@@ -122,6 +126,7 @@ def encode_checkpoint_request(question: CheckpointRequest) -> bytes:
 def decode_checkpoint_request(data: bytes) -> CheckpointRequest:
     """Decode a checkpoint request. Raises `Malformed`."""
     document = decode_document(data)
+    # `True == 1` in Python, so a boolean would otherwise pass for the format version.
     if len(document) < 7 or document[0] is True or document[0] != FORMAT:
         raise Malformed("checkpoint request in an unknown format")
     _, job, epoch, digest, token, kind, *rest = document

@@ -3,6 +3,10 @@
 A request needs the right certificate, a valid token and an active offer; the error does not reveal
 which check failed. Files modified since hashing are refused, and the destination's hash check
 catches undetected changes.
+
+The source of a migration registers an *offer* for one stopped job's checkpoint. The destination
+then requests the *manifest*, which lists the files with their hashes, and byte ranges of the files
+(*pieces*).
 """
 
 import os
@@ -85,7 +89,7 @@ class CheckpointServer:
         self._secret = secret
         self._threads = threads
         self._offers: dict[TransferId, CheckpointOffer] = {}
-        self._held: Counter[KeyId] = Counter()
+        self._buffered_counts: Counter[KeyId] = Counter()
         """Buffered responses, by destination."""
         self.sent_bytes_total = 0
         self.refused_total = 0
@@ -114,10 +118,10 @@ class CheckpointServer:
         offer = self._offers.get(request.passage)
         if not is_allowed or offer is None or offer.destination_id != caller.node_id:
             raise PeerFault(NO_SUCH_OFFER)
-        if self._held[offer.destination_id] >= ANSWERS_MAX:
+        if self._buffered_counts[offer.destination_id] >= ANSWERS_MAX:
             raise PeerFault("too many pending responses; retry")
         # The slot is held from the read until the response is garbage collected.
-        self._held[offer.destination_id] += 1
+        self._buffered_counts[offer.destination_id] += 1
         parts: _Parts | None = None
         try:
             match request.wanted:
@@ -144,9 +148,9 @@ class CheckpointServer:
         return parts
 
     def _release(self, destination_id: KeyId) -> None:
-        self._held[destination_id] -= 1
-        if not self._held[destination_id]:
-            del self._held[destination_id]
+        self._buffered_counts[destination_id] -= 1
+        if not self._buffered_counts[destination_id]:
+            del self._buffered_counts[destination_id]
 
 
 def _read(offer: CheckpointOffer, request: Pieces) -> bytes:

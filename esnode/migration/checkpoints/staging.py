@@ -36,7 +36,9 @@ PART = ".part"
 BLOCK_BYTES = 4096
 """Approximate minimum disk usage per file."""
 _NAME = re.compile(rf"([0-9a-f]{{{2 * HASH_BYTES}}})(\.part)?")
+"""Matches a checkpoint's directory: the digest in hexadecimal, and `.part` if it is incomplete."""
 _GONE = ".gone-"
+"""The prefix of a directory that is being deleted."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -141,6 +143,7 @@ class StagingArea:
             )
         with translate_os_errors(self.folder):
             existing = next(path for path in (self.folder, *self.folder.parents) if path.exists())
+            # Downloads in progress will still use this much of the free space.
             promised_bytes = sum(
                 max(checkpoint.claim.room_bytes - _written_bytes(checkpoint.folder), 0)
                 for checkpoint in staged

@@ -2,6 +2,10 @@
 
 Rejects special files, unsafe symlinks, files that change during the read, and files with hard links
 outside the tree, which may be another user's.
+
+The *manifest* lists every entry of the directory, with one SHA-256 for each fixed-size *chunk* of a
+file. A *mark* is a file's fingerprint (device, inode, size and modification time), which shows
+whether the file has changed since the scan. `place` is the location of the directory.
 """
 
 import hashlib
@@ -218,6 +222,7 @@ async def hash_all(
         return [hash_chunk(place, chunk, marks.get(chunk.path)) for chunk in batch]
 
     async def worker() -> None:
+        # The workers share one iterator, so each batch is hashed once.
         for batch in waiting:
             actual = await threads.run(place, partial(hash_batch, batch))
             hashes.update(zip(batch, actual, strict=True))

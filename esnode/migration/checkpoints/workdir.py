@@ -37,6 +37,7 @@ class WorkdirSwap:
     folder: Path
     """The job's state directory, writable only by the agent."""
     work: str
+    """The name of the working directory within `folder`."""
     mark: str
     """Marker content, unique to each arrival of the job."""
 

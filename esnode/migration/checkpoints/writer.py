@@ -2,6 +2,10 @@
 
 Chunks are verified by reading them back, and again after a restart. Directories are 0700 and files
 0600 until restore applies their modes. All calls block; disk errors raise `CheckpointRefused`.
+
+The *manifest* lists the checkpoint's files, with one hash for each *chunk* of a file. The *claim*
+is the size and manifest digest that the source declared before the download. A response from the
+source holds *pieces*, which are byte ranges within chunks.
 """
 
 import contextlib

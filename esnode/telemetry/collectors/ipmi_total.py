@@ -1,4 +1,12 @@
-"""Polls the BMC's total draw alone between its slow sensor listings, for power control."""
+"""Reads the node's total power draw from the BMC more often than the other IPMI sensors.
+
+Listing all sensors with ipmitool is slow, but power control needs a recent total. This collector
+therefore wraps `IpmiCollector`, and keeps two schedules:
+
+- A *listing* reads every sensor, once in `listing_seconds`.
+- A *poll*, between listings, reads only the total. It uses the DCMI power reading or the few
+  sensors that make up the total, and updates that part of the last listing.
+"""
 
 from collections.abc import Callable
 from math import inf
@@ -12,6 +20,7 @@ from esnode.telemetry.collectors.ipmi import IpmiCollector
 from esnode.telemetry.derive.sensor_names import classify_supply, is_node_total
 
 INTERVAL_SECONDS = 2.0
+"""How often `read` is called."""
 
 
 class IpmiTotalCollector:
@@ -26,38 +35,49 @@ class IpmiTotalCollector:
         self._listing_seconds = listing_seconds
         self._clock = clock
         self._last: IpmiReading | CollectFailed = CollectFailed("the BMC has not been read yet")
-        self._listing_due = -inf
-        self._poll_due = -inf
-        self._total_seconds = -inf
+        """The latest reading, or the error of the last listing, raised until the next listing."""
+        self._listing_due_at = -inf
+        """The time of the next listing."""
+        self._poll_due_at = -inf
+        """The earliest time of the next poll."""
+        self._total_read_at = -inf
         """When the total in `_last` was read."""
 
     def read(self) -> IpmiReading:
         """Return the last listing with the latest total. Raises as `IpmiCollector.read` does."""
         started = self._clock()
-        if started >= self._listing_due:
-            self._listing_due = started + self._listing_seconds
-            self._total_seconds = started
+        if started >= self._listing_due_at:
+            self._listing_due_at = started + self._listing_seconds
+            self._total_read_at = started
             try:
                 self._last = self._listing.read()
             except CollectFailed as error:
                 self._last = error
-            self._poll_due = -inf
+            self._poll_due_at = -inf
         if isinstance(self._last, CollectFailed):
+            # Drop the traceback, which would grow each time that the same error is raised.
             raise self._last.with_traceback(None)
-        before = self._clock()
+        # Read the clock again, because a listing may have taken seconds.
+        poll_started = self._clock()
         call_seconds = None
-        if before >= self._poll_due and before - self._total_seconds >= INTERVAL_SECONDS / 2:
+        # Skip the poll if the total is still fresh, as it is after a quick listing. Half an
+        # interval separates that case from a total that the previous call read.
+        if (
+            poll_started >= self._poll_due_at
+            and poll_started - self._total_read_at >= INTERVAL_SECONDS / 2
+        ):
             polled = self._poll(self._last)
-            after = self._clock()
-            duration = after - before
-            self._poll_due = after + duration
+            poll_ended = self._clock()
+            duration = poll_ended - poll_started
+            self._poll_due_at = poll_ended + duration
             if polled is not None:
                 self._last = polled
-                self._total_seconds = (before + after) / 2
+                # The BMC sampled at an unknown moment during the call; assume the middle.
+                self._total_read_at = (poll_started + poll_ended) / 2
             # A failed poll's duration is reported only if it was slow.
             if polled is not None or duration > INTERVAL_SECONDS:
                 call_seconds = duration
-        age_seconds = started - self._total_seconds
+        age_seconds = started - self._total_read_at
         return replace(self._last, total_age_seconds=age_seconds, total_call_seconds=call_seconds)
 
     def _poll(self, last: IpmiReading) -> IpmiReading | None:
@@ -72,6 +92,7 @@ class IpmiTotalCollector:
         outcome, _ = self._listing.records.run((*READING_COMMAND, *names))
         watts = parse_readings(outcome.output)
         if not all(name in watts for name in names):
+            # The cached sensor definitions may be out of date.
             self._listing.records.expire()
             return None
         return replace(

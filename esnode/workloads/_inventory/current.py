@@ -1,4 +1,9 @@
-"""Keeps the node's one list of workloads."""
+"""Keeps the node's one list of workloads, which the scheduler, the API and the metrics share.
+
+A *workload* is anything that uses a GPU or has one allocated: an esnode job, a Slurm job, a pod, a
+service or an unmanaged process. Its *pace* is its measured speed, in training steps or tokens per
+second.
+"""
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 
@@ -28,6 +33,7 @@ class Inventory:
         self._pids_of = pids_of
         self._snapshot: Snapshot | None = None
         self._jobs: tuple[Sequence[Job], Sequence[Workload]] = ((), ())
+        """The esnode jobs and the scheduler's jobs from which the cached list was built."""
         self._job_of_pid: dict[int, str] = {}
         self._workloads: Sequence[Workload] = ()
 

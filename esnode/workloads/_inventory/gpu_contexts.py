@@ -1,4 +1,8 @@
-"""Asks the driver what remains on a job's GPUs after the job's processes have exited."""
+"""Asks the driver what remains on a job's GPUs after the job's processes have exited.
+
+The driver can keep a GPU context for a process that has exited. The job runner treats a job as
+ended only once no such context remains, so that the job never runs twice.
+"""
 
 from collections.abc import Callable, Collection
 from functools import partial
@@ -11,9 +15,10 @@ from esnode.readings.gpu import GpuReading
 
 ANSWER_SECONDS = 5.0
 _MPS_SERVER = "nvidia-cuda-mps"
-"""It starts for its first client, and stays after the last."""
+"""The server of CUDA's Multi-Process Service. It outlives its clients, so it is not work."""
 
 _Describe = Callable[[str, GpuReading], str]
+"""Given a GPU's display name and reading, returns a finding or an empty string."""
 
 
 class GpuContexts:

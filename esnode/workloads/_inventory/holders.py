@@ -1,4 +1,9 @@
-"""Names the holders of a GPU. An allocation may be stale, so it comes with its source and age."""
+"""Describes the workloads that use a GPU (its *holders*), for messages to users.
+
+A Slurm job or a pod holds a GPU through an *allocation*, even while it has no process there. The
+agent learns of allocations from the scheduler, the kubelet or a job mapping file. That information
+may be stale, so the description gives its source and age.
+"""
 
 from collections.abc import Sequence
 

@@ -1,6 +1,9 @@
 """Per-job accounting of GPU energy and tokens.
 
 Device counters keep running while the agent is down. Missing data is never estimated.
+
+An *attempt* is one start of a job. Its usage is the increase of its GPUs' energy counters and of
+its inference server's token counters, summed over the telemetry snapshots.
 """
 
 from collections.abc import Iterable, Mapping
@@ -39,7 +42,11 @@ class UsageAccumulator:
     gpu_joules: dict[str, float] = field(default_factory=dict)
     """Last counter of each GPU."""
     device_joules: dict[str, float] = field(default_factory=dict)
-    """Last uncorrected counter of each GPU whose counter works; valid after a restart."""
+    """The last raw counter of each GPU that has a working one.
+
+    `gpu_joules` includes corrections that are lost when the agent restarts, so only these values
+    are persisted.
+    """
     joules: float | None = None
     token_counts: dict[str, float] = field(default_factory=dict)
     tokens: float | None = None

@@ -1,4 +1,9 @@
-"""Sorts a workload's measured speeds by power limit. No I/O."""
+"""Sorts a workload's measured speeds by power limit. No I/O.
+
+A *window* is a few seconds in which the limit stayed the same, and gives one measurement of speed
+and draw. A *level* is the median of several windows at one limit. Both are stored as a `Level`. The
+levels show how much a power cap slows the workload down.
+"""
 
 from collections import deque
 from collections.abc import Sequence
@@ -30,6 +35,7 @@ class LevelTable:
         windows.append(window)
         earlier = list(windows)[:-WINDOWS_MIN]
         recent = list(windows)[-WINDOWS_MIN:]
+        # If the work itself has changed, the measurements at all limits are out of date.
         if len(earlier) >= WINDOWS_MIN and _has_changed(earlier, recent):
             self._windows = {key: deque(recent, maxlen=WINDOWS_MAX)}
         complete = (known for known in self._windows.values() if len(known) >= WINDOWS_MIN)

@@ -1,4 +1,13 @@
-"""Measures one workload's speed, and relates it to the power of its GPUs. No I/O."""
+"""Measures one workload's speed, and relates it to the power of its GPUs. No I/O.
+
+The input is a series of `StepReport`s: running totals of training steps or tokens. They are *timed*
+if the training hook, which runs inside the job, measured each step. They are *sampled* if the agent
+scrapes a counter. A *pause* is an unusually long gap between steps, as for a checkpoint, and the
+*steady* totals leave pauses out. A *stall* is a gap too long to be a pause.
+
+The output is a `Pace`. It holds the current rate, and the *levels*: the speed at each power limit
+at which the workload has run.
+"""
 
 from collections import deque
 from collections.abc import Sequence
@@ -26,7 +35,7 @@ _MARKS_MAX = 1000
 _PER_SECOND_MIN = 1e-6
 
 
-class _Mark(NamedTuple):
+class _ProgressSample(NamedTuple):
     """A snapshot at which the steady count had advanced."""
 
     steps: float
@@ -40,8 +49,10 @@ class _Mark(NamedTuple):
 class PaceMeter:
     """Turns step reports and GPU readings into a `Pace`.
 
-    Each snapshot with progress becomes a `_Mark`. The latest marks (`_recent`) give the current
-    rate. Marks at an unchanged power limit also fill `_window`, and each full window adds one
+    Each snapshot with progress becomes a *mark* (`_ProgressSample`). The latest marks (`_recent`)
+    give the current rate.
+
+    Marks at an unchanged power limit also fill `_window`, and each full window adds one
     measurement to the table of speeds by limit.
     """
 
@@ -50,8 +61,8 @@ class PaceMeter:
         self.is_timed = is_timed
         self._report = StepReport()
         self._stepped_at_seconds: float | None = None
-        self._recent: deque[_Mark] = deque(maxlen=_MARKS_MAX)
-        self._window: deque[_Mark] = deque(maxlen=_MARKS_MAX)
+        self._recent: deque[_ProgressSample] = deque(maxlen=_MARKS_MAX)
+        self._window: deque[_ProgressSample] = deque(maxlen=_MARKS_MAX)
         self._window_limit_ratio: float | None = None
         self._table = LevelTable()
 
@@ -75,10 +86,10 @@ class PaceMeter:
         self._report = report
         is_paused = report.idle_seconds > report.pause_from_seconds
         limit_ratio = None if is_shared or is_paced_elsewhere else _limit_ratio(gpus)
-        is_same_limit = self._follow_limit(limit_ratio)
+        is_same_limit = self._keep_or_restart_window(limit_ratio)
         if has_advanced:
             watts = sum_if_complete(gpu.power_watts for gpu in gpus)
-            mark = _Mark(
+            mark = _ProgressSample(
                 steps=report.steady_steps,
                 seconds=report.steady_seconds,
                 watts=None if is_paused or is_shared else watts,
@@ -102,7 +113,7 @@ class PaceMeter:
             training=self._training(gpus, idle_seconds) if self.unit == STEPS else None,
         )
 
-    def _follow_limit(self, limit_ratio: float | None) -> bool:
+    def _keep_or_restart_window(self, limit_ratio: float | None) -> bool:
         """Return whether the window's limit still applies; otherwise start a new window."""
         before = self._window_limit_ratio
         if limit_ratio and before and abs(limit_ratio - before) <= 2 * LIMIT_TOLERANCE_RATIO:
@@ -111,18 +122,18 @@ class PaceMeter:
         self._window.clear()
         return False
 
-    def _is_long_enough(self, marks: Sequence[_Mark], first: int = 0) -> bool:
+    def _is_long_enough(self, marks: Sequence[_ProgressSample], first: int = 0) -> bool:
         count_min = TIMED_MARKS_MIN if self.is_timed else SAMPLED_MARKS_MIN
         if len(marks) - first < count_min:
             return False
         return marks[-1].seconds - marks[first].seconds >= WINDOW_SECONDS
 
-    def _add_recent(self, mark: _Mark) -> None:
+    def _add_recent(self, mark: _ProgressSample) -> None:
         self._recent.append(mark)
         while self._is_long_enough(self._recent, first=1):
             self._recent.popleft()
 
-    def _add_to_window(self, mark: _Mark) -> None:
+    def _add_to_window(self, mark: _ProgressSample) -> None:
         marks = self._window
         marks.append(mark)
         if not self._is_long_enough(marks):
@@ -154,6 +165,7 @@ class PaceMeter:
         watts = _watts(self._recent)
         if training.last_step:
             seconds = (training.last_step - training.step) / per_second
+            # Assume that pauses will take the same share of the time as they have so far.
             seconds *= 1 + report.pause_seconds / report.steady_seconds
             training = training._replace(remaining_seconds=round(seconds))
         return training._replace(
@@ -163,7 +175,10 @@ class PaceMeter:
 
 
 def _limit_ratio(gpus: Sequence[GpuReading]) -> float | None:
-    """Return the lowest limit; None if it is unknown, or if something else holds a clock."""
+    """Return the lowest power limit, as a fraction of the maximum.
+
+    Returns None if a limit is unknown, or if something other than power, such as heat, slows a GPU.
+    """
     ratios = []
     for gpu in gpus:
         limit = gpu.power_limit_enforced_watts
@@ -173,11 +188,11 @@ def _limit_ratio(gpus: Sequence[GpuReading]) -> float | None:
     return min(ratios, default=None)
 
 
-def _per_second(marks: Sequence[_Mark]) -> float:
+def _per_second(marks: Sequence[_ProgressSample]) -> float:
     seconds = marks[-1].seconds - marks[0].seconds
     return max(_PER_SECOND_MIN, (marks[-1].steps - marks[0].steps) / seconds)
 
 
-def _watts(marks: Sequence[_Mark]) -> float | None:
+def _watts(marks: Sequence[_ProgressSample]) -> float | None:
     draws = [mark.watts for mark in marks if mark.watts is not None]
     return fmean(draws) if draws else None

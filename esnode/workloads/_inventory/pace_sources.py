@@ -1,4 +1,9 @@
-"""Reduces a workload's processes, or its scraped counter, to one series of reports. No I/O."""
+"""Reduces a workload's processes, or its scraped counter, to one series of reports. No I/O.
+
+A `StepReport` holds running totals of training steps and their durations. The *training hook*,
+which esnode loads into a job's Python processes, sends one report for each process (`HookSource`).
+For a job without the hook, the agent times the increases of a Prometheus counter (`CounterSource`).
+"""
 
 from collections.abc import Mapping
 
@@ -9,16 +14,23 @@ from esnode._instrument.step_reports import StepReport
 
 _SUMS = ("steps", "steady_steps", "steady_seconds", "pause_seconds")
 _TAKEOVER_SECONDS = 10.0
+"""How far the followed process may fall behind the most recent one before it is replaced."""
 _COUNTER_PAUSE_RATIO = 2.5
-"""A step that just misses a scrape doubles the interval, and is no pause."""
+"""A gap of this many usual intervals is a pause.
+
+The ratio exceeds 2, because a step that just misses a scrape doubles the interval.
+"""
 
 
 class HookSource:
-    """Follows one process at a time, so that the ranks of a job count once."""
+    """Follows one process at a time, because all ranks of a distributed job report the
+    same steps.
+    """
 
     def __init__(self) -> None:
         self._pid: int | None = None
         self._counted: dict[int, StepReport] = {}
+        """The previous report of each process, from which the increases are computed."""
         self._sums = dict.fromkeys(_SUMS, 0.0)
 
     def merge(self, reports: Mapping[int, StepReport]) -> StepReport:

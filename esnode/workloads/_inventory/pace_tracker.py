@@ -1,4 +1,9 @@
-"""Keeps a `PaceMeter` for each workload that reports steps or tokens. No I/O."""
+"""Keeps a `PaceMeter` for each workload that reports steps or tokens. No I/O.
+
+A workload's *pace* is its measured speed. Steps come from the training hook, which runs inside the
+job's processes, or from a counter on the job's metrics endpoint. Tokens come from an inference
+server's metrics.
+"""
 
 from collections import Counter
 from collections.abc import Mapping, Sequence
@@ -81,6 +86,8 @@ class _Run:
         is_timed = bool(reports)
         if self._meter is None or (self._meter.unit, self._meter.is_timed) != (unit, is_timed):
             self._meter = PaceMeter(unit, is_timed=is_timed)
+        # The speed of a multi-node job, or of a server without a backlog, does not show what the
+        # local power limit allows.
         spans_nodes = bool(workload.tracked and workload.tracked.job.gang)
         lacks_requests = bool(unit == TOKENS and app and app.is_engine and not app.requests_waiting)
         return self._meter.observe(

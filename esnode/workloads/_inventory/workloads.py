@@ -1,4 +1,16 @@
-"""Lists the workloads on this node's GPUs. No I/O."""
+"""Lists the workloads on this node's GPUs. No I/O.
+
+A *workload*, or *holder*, is anything that uses a GPU or has one allocated. The list combines three
+sources:
+
+- The jobs that the agent knows: its own, and those that Slurm or Kubernetes lists.
+- *Uses* (`GpuJob`): telemetry's entries that tie a GPU to a job. They come from the kubelet, from
+  the cgroups of processes, or from job mapping files, whose kind is ``hpc``.
+- The processes that the GPU driver reports.
+
+The sources may know one job by different names, its *aliases*. Work that no source explains goes to
+a single workload of the kind `UNMANAGED`.
+"""
 
 from collections.abc import Iterable, Mapping, Sequence
 from typing import NamedTuple
@@ -149,7 +161,9 @@ def with_endpoints(
     external = [workload for workload in matched if not workload.job]
     own_apps = [workload.app for workload in own]
     spare = [app for app in endpoints if not app.of and app not in own_apps]
-    if len(external) == len(spare) == 1 and external[0].app is None:  # unambiguous without #NAME
+    # An endpoint's URL names its workload with a `#NAME` suffix. One unnamed endpoint and one
+    # external workload belong together even without that.
+    if len(external) == len(spare) == 1 and external[0].app is None:
         external = [replace(external[0], app=spare[0])]
     return [*own, *external]
 
@@ -220,6 +234,10 @@ class _ListBuilder:
         )
 
     def _possible_owners(self, gpu: str, process: GpuProcess) -> list[Workload]:
+        """Return the workloads to which a process may belong, using the best evidence first.
+
+        The caller assigns the process only if there is exactly one.
+        """
         owner = process.owner
         job_id = self._job_of_pid.get(process.pid)
         if job_id and (workload := self._find(OWN, job_id)):

@@ -1,8 +1,14 @@
-"""What is known of a job's saves and resumes. A declaration in the spec proves neither."""
+"""Records what a job was seen to save and resume, and describes that to users.
+
+A spec can declare that a job writes checkpoints, but that does not prove that it does. The evidence
+comes from the job's *attempts* (its starts), and from the *training hook*: code that esnode loads
+into an *instrumented* job to count its steps and save its state.
+"""
 
 from cluster.base.structs import dataclass
 
 _WARNING = "; warning: "
+"""Separates the warnings in a summary, so that later attempts can recover them."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -23,7 +29,7 @@ class TrainingProgress:
     is_training: bool = False
     """The hook is inside the training loop, where it answers requests."""
     problem: str = ""
-    """Why the hook stands aside."""
+    """Why the hook is inactive, as with an unsupported framework; empty if it is active."""
     step: int | None = None
     saved_step: int | None = None
     resumed_step: int | None = None

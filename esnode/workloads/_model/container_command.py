@@ -13,6 +13,7 @@ from cluster.base.structs import dataclass
 _CLIENTS = ("docker", "podman", "podman-remote")
 _CLIENT_VARIABLES = ("DOCKER_", "CONTAINER_", "CONTAINERS_", "XDG_", "SSL_CERT_")
 _STARTS_CONTAINER = re.compile(r"\b(docker|podman)[ -]+(container +|compose +)?(run|start|up)\b")
+"""Finds `docker run`, `podman compose up` and the like anywhere in a command line."""
 _GPU_RUNTIMES = ("nvidia", "amd")
 _GPU_DEVICES = ("nvidia.com/gpu=", "amd.com/gpu=", "/dev/kfd")
 _CLIENT_SWITCHES = (
@@ -140,6 +141,7 @@ def _options_in(word: str, switches: Collection[str]) -> Iterator[Option]:
         name = f"-{letter}"
         rest = word[index:]
         if name in switches and not rest.startswith("="):
+            # Here `rest` is the option's attached value, if it has one, as in `-p80:80`.
             yield Option(name)
         else:
             yield Option(name, rest.removeprefix("=") if rest else None)

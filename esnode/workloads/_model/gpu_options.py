@@ -19,6 +19,10 @@ _SELECTING_VARIABLE = r"(?:CUDA|ROCR|HIP)_VISIBLE_DEVICES"
 _ASSIGNMENT = re.compile(
     rf"((?:--env=|APPTAINERENV_|SINGULARITYENV_)?({_SELECTING_VARIABLE})=)((?:\d|GPU-)[\w,-]*)"
 )
+"""Matches a word such as `CUDA_VISIBLE_DEVICES=2,3` or `--env=HIP_VISIBLE_DEVICES=0`.
+
+The groups are the text up to the value, the variable's name, and the list of GPUs.
+"""
 _UNSETS = re.compile(rf"(?:-u|--unset) {_SELECTING_VARIABLE}")
 _DEEPSPEED_COUNTS = ("--num_gpus", "--num_accelerators")
 _ACCELERATE_IDS = ("--gpu_ids", "--gpu-ids")
@@ -27,6 +31,7 @@ _DEEPSPEED_SWITCHES = (
     "--save_pid", "--elastic_training", "--bind_cores_to_rank", "-q", "--quiet",
 )  # fmt: skip
 _SAME_COMMAND = r"(?:[^\n;|&]|\\\n)*?"
+"""Matches further text of one shell command, including continued lines."""
 _CHOICES_IN_SCRIPTS = (
     # An assignment of anything but an empty value, -1, or a part of the variable itself.
     rf"""(?:\w*\[["'])?{_SELECTING_VARIABLE}(?:["']\] *= *(?!=)|=)"""
@@ -59,6 +64,7 @@ def on_own_gpus(command: Sequence[str], environment: Mapping[str, str]) -> list[
         gpus = own.split(",") if own else []
         if choice.gpus_count is None or choice.gpus_count > len(gpus):
             continue  # `uncorrectable_choice` has refused it, and the user insisted
+        # `--include` for all of the job's GPUs is what DeepSpeed does anyway, so it is dropped.
         is_default = choice.prefix.startswith("--include") and choice.gpus_count == len(gpus)
         corrected = choice.prefix + ",".join(gpus[: choice.gpus_count])
         words[choice.start : choice.stop] = [corrected] if choice.prefix and not is_default else []
@@ -120,6 +126,7 @@ def _deepspeed_choices(command: Sequence[str], position: int) -> Iterator[Choice
         if name in _DEEPSPEED_COUNTS and value.isdecimal() and len(value) < 6:
             yield Choice(position, stop, int(value), prefix)
         elif name in ("-i", "--include", "-e", "--exclude"):
+            # Only an include list for one host, such as `localhost:0,1`, gives a count.
             slots = re.fullmatch(r"[^:@]+:([\d,]+)", value) if "i" in name[:3] else None
             yield Choice(position, stop, _count(slots[1]) if slots else None, prefix)
         elif (name, value) == ("--num_nodes", "1"):

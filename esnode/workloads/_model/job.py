@@ -1,4 +1,9 @@
-"""A node's view of one job. Only journal records change it."""
+"""A node's view of one job. Only journal records change it.
+
+An *attempt* is one start of the job. The *epoch* increases whenever the job changes its node, and
+only the node with the highest epoch may run it. In a migration, the source *commits* by sending the
+destination an *ownership token*, its signed grant of the next epoch.
+"""
 
 import re
 from dataclasses import field
@@ -63,7 +68,9 @@ class Job:
     submitted_unix_seconds: float = 0.0
     """When the job arrived on this node."""
     waits_since_unix_seconds: float = 0.0
+    """When the job was first submitted, on any node; determines its age in the queue."""
     from_node: str = ""
+    """The ID of the node from which the job migrated; empty if it did not."""
     came_epoch: int = 1
     """The epoch at which the job was submitted or migrated to this node."""
     is_settled: bool = False
@@ -78,27 +85,33 @@ class Job:
     """The number of starts on this node."""
     gpus: tuple[str, ...] = ()
     boot_id: str = ""
+    """The machine's boot ID when the attempt started, to detect a reboot."""
     started_unix_seconds: float | None = None
     ended_unix_seconds: float | None = None
     """When the end was recorded. Also set when the job is requeued."""
     exited_unix_seconds: float | None = None
     """When the attempt that has ended was last seen running, perhaps long before that."""
     stop: StopRequested | None = None
+    """The request to stop the current or last attempt, if there was one."""
     result: Result | None = None
     reason: str = ""
     """The reason for the current phase."""
     exit_code: int | None = None
     exit_signal: int | None = None
     not_before_unix_seconds: float = 0.0
+    """The earliest time of the next start, after a failed one."""
     promised_by_unix_seconds: float = 0.0
+    """The target time for restarting a preempted job; 0 if none."""
     requeues_count: int = 0
     requeued_unix_seconds: float | None = None
     energy_joules: float | None = None
     """GPU energy of finished attempts; None if unknown."""
     tokens: float | None = None
     to_node: str = ""
+    """The ID of the node to which the job was sent; `to_name` is its name."""
     to_name: str = ""
     moved_unix_seconds: tuple[float, ...] = ()
+    """The times of the job's recent migrations, for rate limiting."""
     replaces: str = ""
     """The local job that this job will replace on another node; empty if none."""
     is_final: bool = False

@@ -42,7 +42,7 @@ class JobJournal:
         self._unix_clock = unix_clock
         self._file = RecordLog(self.path, KIND, _ADVICE)
         self._records_count = 0
-        self._turn = trio.Lock()
+        self._write_lock = trio.Lock()
 
     def load(self) -> str:
         """Replay the journal (blocking); return a warning if its tail was truncated.
@@ -81,7 +81,7 @@ class JobJournal:
 
     async def add_made(self, make: Callable[[], Sequence[AnyRecord]]) -> None:
         """Like `add`, but build the records under the write lock. Errors from `make` propagate."""
-        async with self._turn:
+        async with self._write_lock:
             records = make()
             if records:
                 self.table.check(*records)

@@ -1,6 +1,11 @@
 """The record format of the job journal. Changes within a version must be additive.
 
 Starts and submissions are recorded before they take effect; exits after they are confirmed.
+
+A record is one change to one job. An *attempt* is one start of a job. The *epoch* increases
+whenever the job changes its node. In a migration, the source *commits* by sending the destination
+an *ownership token*, its signed grant of the next epoch. Each `kind` is the record's name on disk,
+and therefore never changes.
 """
 
 import json

@@ -31,11 +31,13 @@ GAP_SECONDS = 86_400.0
 """A longer gap between polls is treated as a clock jump."""
 POLL_SECONDS = 60.0
 KEEP_SECONDS = 600.0
+"""How often the retention clock is written to disk."""
 NAME = "seen.json"
 """In the folder of jobs."""
 UNREADABLE = (
     OSError, ValueError, LookupError, TypeError, AttributeError, ArithmeticError, RecursionError,
 )  # fmt: skip
+"""The errors that reading a missing or corrupt clock file can raise."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -69,7 +71,11 @@ class RetentionClock:
 
 
 def expiry_records(job_table: JobTable, seen: RetentionClock) -> tuple[JobExpired, ...]:
-    """Return expiry records for jobs past retention, oldest first."""
+    """Return expiry records for jobs past retention, oldest first.
+
+    A record also expires early, after `RECENT_SECONDS`, while more than `ENDED_KEPT_MAX` jobs have
+    finished.
+    """
     finished = sorted(
         (job for job in job_table if _is_over(job)), key=lambda job: _order(job, seen)
     )

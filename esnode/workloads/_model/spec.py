@@ -25,10 +25,13 @@ class SpecKey:
     """The metadata of one spec field."""
 
     path: str
+    """The field's name in a job file, such as ``devices.gpu``."""
     attribute: str
+    """The field's name in `JobSpec`."""
     parse: Callable[[object], object]
     metavar: str
     why: str
+    """The help text."""
     default: object
     """`MISSING` for a required field."""
     since: tuple[int, int] = _FIRST_RELEASE
@@ -37,6 +40,7 @@ class SpecKey:
     """The environment variable that holds a later field in the journal, which older agents would
     reject for an unknown field after a rollback."""
     stored_unit: str = ""
+    """The unit that follows the value in that variable."""
     is_later_value: Callable[[Any], bool] | None = None
     """For a field that every release has: selects the values to which `since` applies."""
 
@@ -60,6 +64,11 @@ def _key(
     default: object = MISSING,
     **release: object,
 ) -> Any:
+    """Declare a field of `JobSpec`; without a default, the field is required.
+
+    The arguments become the field's `SpecKey`. `release` holds its `since`, `stored_as` and similar
+    fields.
+    """
     metadata = {
         "path": path,
         "metavar": metavar,

@@ -218,9 +218,11 @@ def _drops_added_arguments(command: tuple[str, ...]) -> bool:
     if command[0].rpartition("/")[2] not in ("bash", "sh", "dash", "zsh"):
         return False
     for index, word in enumerate(command[1:-1], start=1):
+        # Matches `-c`, and combined flags such as `-lc`.
         if re.fullmatch("-[a-z]*c[a-z]*", word):
             line, *given = command[index + 1 :]
-            return not (given and re.search(r"\$\{?[@*1]", line))  # the first becomes `$0`
+            # The line must use `$@`, `$*` or `$1`, and be followed by a word that becomes `$0`.
+            return not (given and re.search(r"\$\{?[@*1]", line))
     return False
 
 

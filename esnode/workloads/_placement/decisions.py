@@ -1,4 +1,10 @@
-"""The interface between the workload manager and the local scheduler."""
+"""The interface between the workload manager and the local scheduler.
+
+In the signatures, `book` is the job table, `room` is a preemption request (it *makes room* for a
+queued job), and `leave` is a permit. The *guardrails* are the control plane's rules for automatic
+actions: they grant or refuse a permit, and write the audit log. A *victim* is a job that is
+preempted.
+"""
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import field
@@ -19,6 +25,7 @@ class ScheduledStart:
 
     job: JobId
     given: JobAllocation
+    """The GPUs and CPUs for the job."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

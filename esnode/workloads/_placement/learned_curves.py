@@ -1,4 +1,9 @@
-"""What this node has measured about its jobs' response to power limits."""
+"""What this node has measured about its jobs' response to power limits.
+
+A *curve* maps a GPU's power limit, as a fraction of its maximum, to the job's speed as a fraction
+of its uncapped speed. A *level* is one measurement of the speed at one limit. The schedulers use
+the curves to rank nodes, and the job list uses them to show how much a cap slows a job.
+"""
 
 import hashlib
 from collections.abc import Iterable, Sequence
@@ -22,7 +27,7 @@ from esnode.workloads.scheduler.request import ResourceRequest
 CURVES_MAX = 200
 PEER_SPEEDS_MAX = 1000
 _NEAR_RATIO = 0.03
-"""Of the maximum limit. Further from a measured limit, the speed is an estimate."""
+"""A limit within this fraction of the maximum from a measured limit counts as measured."""
 _Levels = dict[tuple[str, str], tuple[Level, ...]]
 
 
@@ -50,12 +55,18 @@ class LearnedCurves:
         self.measured: dict[str, MeasuredCurve] = {}
         """By user, job name and command, so that later runs benefit. Oldest first."""
         self._draw_ratios: dict[str, float | None] = {}
+        """Each running job's draw without a cap, as a fraction of the GPU's limit; None
+        if unknown.
+        """
         self._tuned_ids: dict[str, str] = {}
         """The job on which the optimizer measured each curve."""
         self.runs = MeasuredRuns()
         self._levels: _Levels = {}
+        """The levels of each workload at the last update, to detect new ones."""
         self._running_curves: dict[str, MeasuredCurve] = {}
+        """The curves from counted steps, by the ID of the running job."""
         self._peer_speeds: dict[tuple[str, str], ModelSpeed] = {}
+        """The speeds that other nodes measured, by run key and GPU model."""
 
     def learn(self, job: Job, curve: MeasuredCurve) -> None:
         """Record a job's measured curve."""

@@ -1,4 +1,9 @@
-"""Builds a job's speed curve from its speeds at several power limits."""
+"""Builds a job's speed curve from its speeds at several power limits.
+
+A *level* is the speed that was measured at one limit. A curve is a list of points (limit as a
+fraction of the GPU's maximum, speed as a fraction of the uncapped speed). The *assumed* curve is
+the default for the job's type of workload.
+"""
 
 from collections.abc import Iterator, Sequence
 from itertools import pairwise
@@ -8,6 +13,7 @@ from esnode.workloads._inventory.pace import Level
 from esnode.workloads.scheduler.curves import MeasuredCurve, PowerCurve
 
 _SPACING_RATIO = 0.05
+"""The approximate distance between interpolated points, as a fraction of the maximum limit."""
 _Point = tuple[float, float]
 
 
@@ -34,7 +40,11 @@ def level_curve(levels: Sequence[Level], assumed: PowerCurve) -> MeasuredCurve |
 
 
 def _ascending(rates: Sequence[float]) -> list[float]:
-    """Average the neighbours that noise has put out of order: more power is never slower."""
+    """Make the rates non-decreasing, because more power never makes a job slower.
+
+    Neighbours that noise has put out of order get their mean (the pool adjacent violators
+    algorithm).
+    """
     pools: list[list[float]] = []
     for rate in rates:
         pool = [rate]

@@ -1,4 +1,10 @@
-"""Schedules this node's queue and reserves capacity for inbound jobs. Performs no I/O."""
+"""Schedules this node's queue and reserves capacity for inbound jobs. Performs no I/O.
+
+A *machine* is a `NodeCapacity`, the scheduler's model of the node. A *place* is a reservation of
+capacity for a job that is migrating here, and to make *room* is to preempt running jobs. A job with
+*patience* waits for a while for faster GPUs. In the signatures, `book` is the job table and `need`
+is a job's resource request.
+"""
 
 from collections import deque
 from collections.abc import Callable, Mapping, Sequence
@@ -74,6 +80,7 @@ class LocalScheduler:
 
     node: Callable[[], NodeName]
     power: Callable[[], PowerHeadroom]
+    """Returns the node's power cap, and how much more power it could get."""
     boot_id: Callable[[], str]
     refusals: Callable[[], Mapping[str, str]] = dict
     """GPUs that accept no new jobs, with reasons."""
@@ -96,8 +103,13 @@ class LocalScheduler:
     why_no_preemption: Callable[[], str] = lambda: _PREEMPTION_OFF
     """Why preemption is disabled; empty if it is enabled."""
     is_preemption_off: bool | None = None
-    """Whether the mode is `off`, so that no plan is made. None: while the reason is the default."""
+    """Whether preemption is switched off, so that none is even planned.
+
+    In observe mode, preemption is also disabled, but is still planned for display. If None, the
+    mode counts as off while `why_no_preemption` returns its default.
+    """
     preemptions: deque[Preemption] = field(default_factory=lambda: deque(maxlen=PREEMPTIONS_KEPT))
+    """The recent preemptions, for the hourly limit and the victims' immunity."""
     snapshot_age_seconds: Callable[[Snapshot], float] = lambda snapshot: 0.0
     """The time since a snapshot was taken, which the ages of its readings do not include."""
     _freed: dict[str, float] = field(default_factory=dict)
@@ -237,6 +249,7 @@ class LocalScheduler:
                 for job in machine.running
             ),
             gpus=tuple(
+                # A reading from before the GPU was freed still shows the job that has ended.
                 _as_idle(gpu, workloads) if now - ages[gpu.uuid] < freed.get(gpu.uuid, 0.0) else gpu
                 for gpu in gpus
             ),
@@ -269,7 +282,10 @@ class LocalScheduler:
     def machine_with_yields(
         self, job_table: JobTable, snapshot: Snapshot, now: float
     ) -> NodeCapacity:
-        """Return the node's capacity with preemptible GPUs marked."""
+        """Return the node's capacity for a report to a peer.
+
+        The `yields_above` of each GPU is the priority that a job must exceed to preempt there.
+        """
         machine = self.machine(job_table, snapshot, now)
         if self.why_no_preemption():
             return machine
@@ -286,6 +302,7 @@ class LocalScheduler:
         if reason or snapshot is None:
             return (reason or "the node has no telemetry yet",)
         machine = self.machine(job_table, snapshot, now_unix_seconds)
+        # A reservation without GPUs is an earlier promise to preempt, which competes with this job.
         reserved = [
             resource_request_of(other)
             for other in self.kept.values()

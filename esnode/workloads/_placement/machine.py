@@ -1,4 +1,10 @@
-"""Builds the scheduler's inputs from telemetry and the journal, afresh for every pass."""
+"""Builds the scheduler's inputs from telemetry and the journal, afresh for every pass.
+
+The result is a `NodeCapacity`, called the *machine*. A *holder* of a GPU is a workload that uses it
+or has it allocated. Node power is measured at the *inlet*, the AC side of the power supplies. If
+the rack has a power budget, the node has a *cap*, and each job is *guaranteed* its minimum power
+per GPU.
+"""
 
 from collections.abc import Mapping, Sequence
 
@@ -159,7 +165,8 @@ def _gpu_capacity(
             uuid=gpu.uuid, index=gpu.index or 0, model="", is_up=False, holders=holders
         )
     capabilities = reading.capabilities
-    # Under a budget, the reserve covers a GPU without a limit, so a job on it needs no more power.
+    # Under a budget, the full draw of a GPU without a power limit is set aside in advance, so a job
+    # on that GPU needs no more power.
     lowest = 0.0 if capabilities.limit is LimitControl.NONE else capabilities.lowest_limit_watts
     promised = 0.0
     if holder is not None and holder.spec is not None:
@@ -171,7 +178,7 @@ def _gpu_capacity(
     if reading.identity.is_superchip and reading.processes is not None and not reading.has_work:
         baseline = used_bytes  # a NUMA node: the kernel keeps its own pages there
     default = reading.power_limit_default_watts
-    is_governed = power.cap_watts is not None
+    has_cap = power.cap_watts is not None
     return GpuCapacity(
         uuid=gpu.uuid,
         index=gpu.index or 0,
@@ -186,7 +193,7 @@ def _gpu_capacity(
         holders=holders,
         holder_name="" if holder is None else holder.name,
         margin_celsius=reading.temperature_margin_celsius,
-        draw_watts=lowest if is_governed else reading.power_watts,
+        draw_watts=lowest if has_cap else reading.power_watts,
         promised_watts=promised,
         lowest_watts=lowest,
         highest_watts=reading.power_limit_max_watts,
@@ -196,7 +203,10 @@ def _gpu_capacity(
 
 
 def is_in_use(gpu: GpuState) -> bool | None:
-    """Whether the queue takes a GPU without a known holder for occupied; None if it cannot tell."""
+    """Whether the scheduler would consider a GPU occupied, judging only by its telemetry.
+
+    Returns None if neither its memory use nor its utilization is known.
+    """
     capacity = _gpu_capacity(gpu, None, "", PowerHeadroom())
     if capacity.memory_used_bytes is None and capacity.utilization_ratio is None:
         return None

@@ -1,4 +1,9 @@
-"""What was measured for each job on each GPU model. No I/O."""
+"""Remembers each job's measured speed on each GPU model, so that later runs benefit. No I/O.
+
+A *pace* is a workload's current measurement, in training steps or tokens. It includes *levels*: the
+speed at each power limit at which the workload has run. The levels give a *curve* of speed against
+limit. The highest level, if no GPU was capped in it, gives the job's *speed* on that model.
+"""
 
 import hashlib
 from collections.abc import Sequence

@@ -1,4 +1,8 @@
-"""Turns the scheduler's preemption plans into stop requests and pending reasons."""
+"""Turns the scheduler's preemption plans into stop requests and pending reasons.
+
+A plan names *victims*, the running jobs that must yield, each with a *level*: L1 throttles the
+victim, L4 checkpoints and stops it, and L6 stops it without a checkpoint.
+"""
 
 from cluster.base.structs import replace
 from esnode.workloads._model.ids import JobId

@@ -1,4 +1,9 @@
-"""Feeds step reports to the inventory and the learned curves, and persists what they measure."""
+"""Measures the speed of the node's workloads, and persists the results.
+
+Jobs report their training steps through the training hook, and servers count tokens. The
+measurements go to the `Inventory`, for display, and to `LearnedCurves`, which relates each job's
+speed to its power limit.
+"""
 
 from pathlib import Path
 
@@ -54,6 +59,7 @@ class SpeedMonitor:
                 await trio.sleep(SAVE_SECONDS)
                 await self._file.save(runs.records)
         finally:
+            # Reading no process closes the receiver's connections.
             self._receiver.read(())
             with trio.move_on_after(_LAST_SAVE_SECONDS) as scope:
                 scope.shield = True

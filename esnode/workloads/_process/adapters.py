@@ -1,6 +1,11 @@
 """The interface between the agent and a job runtime.
 
 Every method may block. Calls for one job are never concurrent.
+
+An *attempt* is one start of a job, and the *epoch* increases whenever the job changes its node.
+Each attempt runs under a *supervisor*, a small process that outlives the agent and records the
+exit. An *instrumented* job has the *training hook* loaded into its Python processes, which reports
+steps and saves checkpoints.
 """
 
 from collections.abc import Mapping

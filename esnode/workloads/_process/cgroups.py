@@ -1,6 +1,9 @@
 """Job cgroups (v1 and v2): detection, limits, usage, freezing and killing.
 
 Source: kernel documentation, cgroup-v2 and cgroup-v1.
+
+A parameter named `own` is the content of /proc/self/cgroup, that is, the agent's own cgroups. A
+*parent* is the directory in which the jobs' cgroups are created.
 """
 
 import contextlib
@@ -112,9 +115,11 @@ def probe(root: Path = ROOT, own: str | None = None) -> Cgroups:
 
 
 def _top_level_groups(root: Path, own: str) -> Cgroups | None:
-    """Return a top-level parent on cgroup v2, if jobs below the agent's unit could have no limits.
+    """On cgroup v2, return a top-level parent if jobs below the agent's unit could have no limits.
 
-    See `_enable_controllers`. systemd leaves alone a cgroup that is no unit's.
+    The agent can enable controllers in its systemd unit's cgroup only if the unit runs it in a
+    subgroup (see `_enable_controllers`). A top-level cgroup belongs to no unit, so systemd leaves
+    it alone.
     """
     below_unit = root / _parent_path(own, "")
     parent = root / PARENT
@@ -172,6 +177,7 @@ def _enable_controllers(mount: Path, parent: Path, own: str) -> None:
 def _parent_path(own: str, controller: str) -> str:
     """Return the parent path: below the agent's systemd unit, or at the top level."""
     for line in own.splitlines():
+        # A line looks like `4:cpu,cpuacct:/system.slice/esnode.service`; v2 has no names.
         _, names, path = line.split(":", 2)
         unit = path.removesuffix(f"/{_SUBGROUP}")
         if controller in names.split(",") and unit.endswith(".service"):

@@ -1,9 +1,13 @@
 """Requests a checkpoint from a job's processes and finds out whether one was written.
 
-A request goes to the training hook if that is active, and otherwise to the processes that handle
-the checkpoint signal. It is persisted first, so an exit that follows is attributed to the request
-even if the agent restarts in between. One request is in flight, and all callers await it. The
-job's files are inspected, never changed. Every call blocks.
+A job can save in two ways. An *instrumented* job has the *training hook* loaded into its Python
+processes, and the hook saves at the next step when it finds a request file. Any other job gets the
+checkpoint signal, and reports a finished save by writing its *ready file*. A `state` parameter is
+the state file of the job's supervisor process, and an *attempt* is one start of the job.
+
+A request is persisted before it is sent, so an exit that follows is attributed to the request even
+if the agent restarts in between. One request is in flight, and all callers await it. The job's
+files are inspected, never changed. Every call blocks.
 """
 
 import contextlib
@@ -33,7 +37,7 @@ LATE_EXIT_SECONDS = 3600.0
 """How long after `checkpoint.timeout` an exit is still attributed to an unanswered signal."""
 _POLL_SECONDS = 0.1
 _SHARED_ANSWER_SECONDS = 1.0
-"""A caller that arrives this soon after an answer gets that answer, as earlier callers still do."""
+"""A caller that arrives this soon after a finished save shares it, and causes no new request."""
 
 _FileVersion = tuple[int, int, int]
 """Inode, modification time in nanoseconds, size."""
@@ -51,7 +55,9 @@ class _Request(msgspec.Struct, frozen=True, kw_only=True):
     handlers_count: int
     """Processes that handle the checkpoint signal or the stop signal."""
     ready_before: _FileVersion | None
+    """The version of the ready file before the request."""
     saved_before_unix_seconds: float | None
+    """The time of the newest file in the checkpoint directory before the request."""
     hook_request: str = ""
     """The id of the request to the training hook; empty if the hook was not active."""
     keeps_running: bool = False
@@ -200,7 +206,10 @@ class Checkpointer:
         return self._container.tree() if self._container else process_tree(state.supervisor.pid)
 
     def may_stop(self, state: launch.SupervisorState | None) -> bool:
-        """Return whether the stop signal can be sent without interrupting a save."""
+        """Return whether the stop signal can be sent without interrupting a save.
+
+        This also records when the save was first seen finished, and may set `failure`.
+        """
         if self._request is None:
             return self._ready.exists()
         is_over = self._is_over(self._request, state)

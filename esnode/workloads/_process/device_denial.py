@@ -33,6 +33,7 @@ _ALLOW_MULTI = 2
 """The programs of parent and child cgroups apply too."""
 _CHARACTER_DEVICE = 2
 
+# The opcodes of the eBPF instructions that the program uses.
 _LOAD_WORD = 0x61
 _AND = 0x57
 _JUMP_UNLESS_EQUAL = 0x55
@@ -82,6 +83,8 @@ def _instruction(
 
 def _program(denied: Sequence[_Device]) -> list[bytes]:
     """Return a program that returns 0 for these character devices, and 1 for all else."""
+    # For each device: skip to the next device unless both numbers match, and otherwise deny. A
+    # jump's `offset` is the number of instructions to skip.
     comparisons = []
     for major, minor in denied:
         comparisons += [

@@ -17,6 +17,7 @@ from esnode.workloads._model.job import Job
 
 ASK_SECONDS = 1.0
 SILENT_MAX = 5
+"""Consecutive scrapes without a response, after which the server counts as idle."""
 IDLE_MIN = 2
 """Consecutive idle scrapes required, since a load balancer may still have a request in transit."""
 

@@ -3,6 +3,9 @@
 `NAME.fence` stores the job id and the highest epoch that has written. Lower epochs are rejected on
 every node that shares the files. Source: fencing tokens, Designing Data-Intensive Applications,
 chapter 8.
+
+A job's *epoch* increases whenever it changes its node. A copy at a lower epoch can still be
+running, for example on a node that an operator believed to be off.
 """
 
 import os

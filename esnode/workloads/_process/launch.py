@@ -1,6 +1,10 @@
 """The supervisor's launch and state files.
 
 Both formats must stay compatible, because an upgraded agent adopts older supervisors.
+
+The *supervisor* is a small process that runs one job and outlives the agent. The agent tells it
+what to run in the *launch file*, and it reports back in the *state file*. Both are in the job's
+directory. The *epoch* increases whenever the job changes its node.
 """
 
 import hashlib
@@ -30,13 +34,16 @@ LAUNCH_SCHEMA = "esnode.job_launch/1"
 STATE_SCHEMA = "esnode.job_state/1"
 STATE = "state.json"
 FENCE = "fence"
+"""Holds the latest epoch that was started on this node."""
 LOCK = "lock"
+"""Locked by the supervisor for as long as it lives."""
 STOP_REQUEST = "stop-request"
 """Tells the supervisor that its SIGTERM comes from the agent, and not from a shutdown."""
 WORK = "work"
+"""The job's default working directory."""
 PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 _OUTPUT_VARIABLES = {"PYTHONUNBUFFERED": "1", "TERM": "dumb", "PAGER": "cat", "GIT_PAGER": "cat"}
-"""The job writes to a terminal without a keyboard, and Python buffers a pipe inside the job."""
+"""Unbuffers the job's output, and keeps pagers from waiting for a keyboard that it lacks."""
 RESTART_BACKOFF_SECONDS_MAX = 60.0
 RESTART_RESET_SECONDS = 600.0
 _TIME_LIMIT_MARGIN_SECONDS = 2.0
@@ -64,6 +71,7 @@ class SupervisorState:
     """``starting``, ``running``, ``waiting``, ``stopping`` or ``ended``."""
     supervisor: ProcessIdentity
     main: ProcessIdentity | None
+    """The process that runs the job's command."""
     restarts: int
     exit_code: int | None
     exit_signal: int | None
@@ -71,6 +79,7 @@ class SupervisorState:
     output_bytes: int | None
     output_lost_bytes: int | None
     is_proved_empty: bool
+    """Whether the supervisor has confirmed that no process of the job remains."""
     error: str = ""
     ended_unix_seconds: float | None = None
     start_error: str = ""

@@ -1,5 +1,8 @@
 """Finds and kills leftover job processes, and confirms that none remain before a restart.
 
+A job's *epoch* increases whenever it changes its node, and its *supervisor* is the small process
+that runs it and records its exit. A parameter named `runs` selects one job's epochs.
+
 Processes are found by cgroup, and by their *tag*: the job id in their environment. Supervisors are
 found by their lock.
 
@@ -27,6 +30,7 @@ ASK_SECONDS = 1.0
 KILL_SECONDS = 2.0
 """Time limit for one direct kill attempt; callers retry."""
 HOLD_ROUNDS = 10
+"""Limit on the rounds of stopping processes and looking for new children, before the kill."""
 SHOWN_PIDS = 5
 Identity = tuple[int, int]
 """A pid, and its start in ticks."""

@@ -1,6 +1,10 @@
 """Runs jobs as local processes, each under its own supervisor. All calls block.
 
 State lives in the job directory, cgroups and the process table, so it survives agent restarts.
+
+An *attempt* is one start of a job, and the *epoch* increases whenever the job changes its node. The
+*supervisor* is a small process that outlives the agent: it reads the attempt's *launch file*, runs
+the command, and records the exit in its *state file*.
 """
 
 import contextlib
@@ -110,7 +114,7 @@ class LocalProcesses:
                 memory_bytes=spec.memory_bytes,
                 cpu_count=spec.cpu_count,
             )
-            command = container_command(spec.command)  # it would run outside these cgroups
+            command = container_command(spec.command)  # a container runs outside these cgroups
             is_confined = not command and deny_gpus(paths, given.other_gpu_minors, _DEVICE_FOLDER)
             document = launch.launch_document(
                 job,

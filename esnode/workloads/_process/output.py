@@ -1,4 +1,9 @@
-"""Reads job logs across rotated files, reporting any gap caused by rotation."""
+"""Reads job logs across rotated files, reporting any gap caused by rotation.
+
+The files are `output.log`, `output.log.1` and so on, newest first. A *cursor* is ``INODE:OFFSET``,
+so it stays valid when its file is renamed. A job's *epoch* increases whenever it changes its node,
+and a separator line marks where it ran elsewhere.
+"""
 
 import codecs
 import contextlib

@@ -41,6 +41,7 @@ def describe_process(pid: int, proc: Path = PROC) -> ProcessAttributes | None:
         uid = folder.stat().st_uid
     except OSError:
         return None
+    # The format is `PID (NAME) STATE PPID PGRP SESSION TTY ...`, and NAME may contain parentheses.
     name, _, rest = text.partition(b"(")[2].rpartition(b")")
     fields = rest.split()
     try:

@@ -1,4 +1,8 @@
-"""Decides whether an attempt gets the job's `checkpoint.resume_args`. Calls block."""
+"""Decides whether an attempt gets the job's `checkpoint.resume_args`. Calls block.
+
+These arguments, such as `--resume ckpt/last.pt`, make a program load its own checkpoint. They are
+added only to a later start (*attempt*) of the job, and only once a checkpoint exists.
+"""
 
 import os
 import shlex
@@ -40,6 +44,7 @@ def resume_arguments(job: Job, workdir: Path) -> list[str]:
 
     if has_checkpoint():
         return words
+    # NFS may deny root, so look again as the job's user.
     with file_access_as(job.owner):
         return words if has_checkpoint() else []
 

@@ -1,4 +1,9 @@
-"""Checks that the files in a job's command exist on the destination node. All calls block."""
+"""Checks that the files in a job's command exist on the destination node. All calls block.
+
+On the source of a migration, `named_paths` collects the paths that the command mentions and that
+exist there. On the destination, `why_not_runnable` checks them. Scripts are recognized by
+heuristics.
+"""
 
 import contextlib
 import os
@@ -15,6 +20,7 @@ from esnode.workloads._process.launch import PATH
 PATHS_MAX = 32
 _SHELLS = ("sh", "bash", "dash", "zsh")
 _BEFORE_A_SCRIPT = (*_SHELLS, "python", "python3", "source", "exec", "&&", ";")
+"""The word after one of these is taken for a script."""
 _SCRIPT_SUFFIXES = (".py", ".sh", ".bash", ".sbatch", ".slurm", ".R", ".jl", ".js", ".pl", ".ipynb")
 _OWN_FILES = ("cd", "pushd", "cp", "ln", "git", "tar", "unzip", "curl", "wget", "rsync", "tee", ">")
 """After one of these words, a shell command finds or fetches its scripts by itself."""
@@ -40,6 +46,7 @@ def missing_script(command: Sequence[str], folder: str) -> str | None:
 
 
 def _script_names(command: Sequence[str]) -> Iterator[str]:
+    """Yield the words of a command that may name scripts, also inside `sh -c "..."`."""
     if command and "/" in command[0]:
         yield command[0]
     for before, word in pairwise(command):

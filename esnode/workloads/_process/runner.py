@@ -1,5 +1,8 @@
 """Runs one job attempt from start or adoption to its persisted exit.
 
+An *attempt* is one start of a job. Its *supervisor* is a small process that runs the command and
+records the exit. An *instrumented* job has the training hook loaded, which can save a checkpoint.
+
 The job keeps running if the agent exits. A restarted agent *adopts* the attempt: it monitors the
 processes without having started them.
 
@@ -55,6 +58,7 @@ FAULT_SECONDS = 5.0
 """Retry delay after an internal error."""
 SAVE_POLL_SECONDS = 0.2
 FOLLOW_SAVES_SECONDS = 15.0
+"""How often to look for a new checkpoint; the next constant applies to an instrumented job."""
 FOLLOW_HOOK_SECONDS = 2.0
 SAVED_JUST_NOW_SECONDS = 2.0
 """A checkpoint this recent is not requested again before a stop."""
@@ -77,7 +81,9 @@ class RunnerDependencies:
 
     journal: JobJournal
     adapter: Adapter
+    """Starts, polls and signals the job's processes."""
     gate: WorkloadGate
+    """Says whether jobs may start on this node now."""
     unix_clock: Callable[[], float]
     read_boot_id: Callable[[], str]
     drain: Callable[[Job], Awaitable[None]]
@@ -89,6 +95,7 @@ class RunnerDependencies:
     why_left_on_gpus: Callable[[Collection[str], Collection[int]], Awaitable[str]]
     """Describes any of these pids that the driver still lists on these GPUs; empty if none."""
     other_work_on_gpus: Callable[[Collection[str]], Awaitable[str]] = no_other_work
+    """Names a process that still works on these GPUs; empty if none does."""
 
 
 class JobRunner:
@@ -254,7 +261,7 @@ class JobRunner:
         end = None if allocation is None else await self._start(allocation)
         if end is None:
             async with trio.open_nursery() as nursery:
-                nursery.start_soon(self._follow_saves)
+                nursery.start_soon(self._track_last_save)
                 end = await self._watch(nursery)
                 nursery.cancel_scope.cancel()
         await self._persist(end)
@@ -383,6 +390,7 @@ class JobRunner:
             yield
 
     def _bound_waiting(self) -> None:
+        """Shorten the current drain or save, if the node is shutting down."""
         if self._waiting is not None:
             scope, seconds = self._waiting
             scope.deadline = min(scope.deadline, self._shutdown_at_seconds + seconds)
@@ -418,7 +426,7 @@ class JobRunner:
             self.waiting_for = ""
         return False
 
-    async def _follow_saves(self) -> None:
+    async def _track_last_save(self) -> None:
         """Track the last checkpoint time in a separate thread, since that disk may hang."""
         job = self.job
         adapter = self._deps.adapter

@@ -14,8 +14,10 @@ from esnode.workloads.supervisor._roles import ProcessRoles
 from esnode.workloads.supervisor.processes import EnvironmentReader
 
 _NEVER_HANDLED_ON_PURPOSE = getattr(signal, "SIGVTALRM", 0)  # absent on Windows
+"""A process that catches this signal presumably catches every signal, whatever its purpose."""
 _SCRIPT_BYTES_MAX = 1 << 20
 _ABOVE_ROOT = -1
+"""A stand-in for the root's parent pid."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -1,4 +1,10 @@
-"""The agent's side of the training hook, for one attempt of an instrumented job. Calls block."""
+"""The agent's side of the training hook, for one attempt of an instrumented job. Calls block.
+
+The *training hook* is code that esnode loads into a job's Python processes; such a job is
+*instrumented*. The hook can save a checkpoint of a training loop that it supports. The two sides
+communicate through files in the job's directory: the agent writes a request, and each training
+process writes a report of its status. An *attempt* is one start of the job.
+"""
 
 import contextlib
 import os
@@ -55,7 +61,7 @@ class TrainingHook:
         _instrument.write_request(path, request_id=request_id, then_exit=then_exit)
 
     def withdraw_request(self) -> None:
-        """Keep a process from answering later. Raises `OSError`."""
+        """Remove the request, so that no process acts on it later. Raises `OSError`."""
         (self._folder / REQUEST_FILE).unlink(missing_ok=True)
 
     def statuses(self) -> list[HookStatus]:
@@ -88,7 +94,7 @@ class TrainingHook:
 
 
 def is_in_loop(status: HookStatus) -> bool:
-    """Return whether a process answers requests."""
+    """Return whether a process is in its training loop, where it answers requests."""
     # The hook of 0.6.0 reports a failed save as a problem after a step, and can be asked again.
     has_failed = status.is_alive is None and status.state == "unsupported" and bool(status.step)
     return has_failed or (status.state == "training" and status.is_alive is not False)
@@ -114,6 +120,7 @@ def progress_of(statuses: Sequence[HookStatus]) -> TrainingProgress | None:
 
 
 def _urgency(status: HookStatus) -> tuple[bool, int, bool, int]:
+    """Return a sort key that puts first the process with the most to lose from a stop."""
     order = ("training", "unsupported", "exited", "between")
     is_saved = status.step == status.saved_step
     return not status.is_alive, order.index(status.state), is_saved, status.saved_step or 0

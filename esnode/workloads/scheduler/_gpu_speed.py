@@ -1,4 +1,9 @@
-"""A GPU's speed for a job: measured for that job, from a data sheet, or estimated."""
+"""A GPU's speed for a job: measured for that job, from a data sheet, or estimated.
+
+The scheduler needs these speeds to compare GPU models. *Work* is a speed as a multiple of an
+H100's. A `Peak` is a model's arithmetic rate and memory bandwidth, and `PEAKS` lists them for
+common models. Any other model is estimated by scaling an A100.
+"""
 
 import re
 from collections.abc import Sequence
@@ -47,6 +52,7 @@ _GDDR_RATIO = 0.5
 _GEFORCE_RATIO = 0.5
 """GeForce cards accumulate in FP32 at half speed."""
 _HBM_HERTZ_MAX = 4.5e9
+"""HBM runs below this memory clock, and GDDR usually above it."""
 _SLOWER_VARIANT = re.compile(r"pcie|nvl|laptop", re.IGNORECASE)
 
 

@@ -1,4 +1,8 @@
-"""Rates the GPU models of a node for one job."""
+"""Rates the GPU models of a node for one job.
+
+A GPU's *work* is the job's speed on it, as a multiple of an H100's. A `Packing` is one possible
+choice of GPUs for the job. A *risky* GPU has a high failure risk score.
+"""
 
 import re
 from collections.abc import Iterable, Sequence
@@ -81,6 +85,7 @@ def best_model_first(
 
 
 def _merit(request: ResourceRequest, gpu: GpuCapacity) -> float:
+    """Return the work per watt, weighted toward speed according to the job's latency class."""
     work = gpu_work(request, gpu)
     watts = demand_watts(request, gpu)
     if not (work and watts):

@@ -1,4 +1,10 @@
-"""GPU throughput by power, workload type and model, relative to an uncapped H100."""
+"""GPU throughput by power, workload type and model, relative to an uncapped H100.
+
+A *curve* maps a power limit, as a fraction `p` of the GPU's maximum limit, to a fraction of the
+uncapped throughput. Its *knee* is the draw without a cap, and its *floor* is the limit at which
+throughput would reach zero. *Work* is throughput, and `load` is the workload type: ``compute``,
+``mixed`` or ``decode``.
+"""
 
 import re
 from functools import lru_cache

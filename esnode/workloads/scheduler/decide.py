@@ -1,4 +1,13 @@
-"""One deterministic scheduling pass. No resource is allocated twice within a pass."""
+"""One deterministic scheduling pass. No resource is allocated twice within a pass.
+
+The pass goes through the queue in order. A job that fits is placed. One that does not may
+*backfill*, that is, use reserved capacity if it will finish before that is needed. Otherwise it
+preempts jobs of lower priority, or waits and perhaps reserves capacity.
+
+A *machine* is a node's capacity, and a *need* is a job's resource request. `rooms` tracks what the
+pass has allocated on each node. A request's *shape* is the request without its queue attributes. A
+job with *patience* declines slow GPUs for a while.
+"""
 
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import field
@@ -199,6 +208,7 @@ def _preempted(request: ResourceRequest, state: _Pass) -> Preempt | None:
     state.planned += [
         Preemption(job=victim.job, node=node_plan.node, at_seconds=state.now)
         for victim in node_plan.victims
+        # Level L1 only throttles its victim, and does not count toward the hourly limit.
         if victim.level != "L1"
     ]
     return Preempt(

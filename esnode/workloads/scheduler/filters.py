@@ -2,6 +2,11 @@
 
 Usage is the greater of reserved and observed, so jobs never start on top of unmanaged processes. An
 unknown value rejects a job only if the job depends on it.
+
+A *need* is a job's resource request, and a *machine* is a node's capacity. Each job is *guaranteed*
+a minimum power for each GPU. A node's *committed* power is its draw once all its jobs use their
+guarantees, and must stay under the node's power *bound*. Board power is that of a GPU, and inlet
+power is measured at the node's power supplies.
 """
 
 from collections.abc import Mapping, Sequence

@@ -1,4 +1,10 @@
-"""The scheduler's model of a node: GPUs, allocations and power. None means unknown."""
+"""The scheduler's model of a node: GPUs, allocations and power. None means unknown.
+
+A GPU's *holders* are the jobs to which it is allocated. Each job is guaranteed (*promised*) a
+minimum power for each GPU. GPU figures are *board* watts. Node figures are *inlet* watts, measured
+at the power supplies. A node's *cap*, or *share*, is its allocation from the rack's power budget. A
+queued job's priority rises as it waits, which is called *ageing*.
+"""
 
 from collections.abc import Collection, Mapping
 
@@ -152,6 +158,7 @@ class NodeCapacity:
     """Why job starts are blocked; empty if they are not."""
     is_paused: bool = False
     flap_score: float = 0.0
+    """A scoring penalty for an unstable node."""
     labels: tuple[tuple[str, str], ...] = ()
     resident: Mapping[str, int] | None = None
     """Locally stored bytes per data path; None if unknown."""

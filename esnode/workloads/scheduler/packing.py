@@ -3,6 +3,9 @@
 Prefers one NVLink island, then one PCIe switch, one NUMA node, one model, and finally any GPUs.
 Ties go to the choice that leaves the largest whole islands, then the coolest GPUs, then the lowest
 indexes. GPUs with a high failure risk come last.
+
+An *island* is a set of GPUs that NVLink connects fully. A free GPU is *stranded* if the rest of its
+island is partly in use, because only a small job can then use it.
 """
 
 from collections.abc import Callable, Hashable, Iterator, Sequence
@@ -31,6 +34,7 @@ def _island(gpu: GpuCapacity) -> Hashable | None:
 
 
 def _unit(gpu: GpuCapacity) -> Hashable:
+    """Return the GPU's island, or without NVLink its NUMA node; see `stranded_count`."""
     if gpu.island is not None:
         return (gpu.model, "island", gpu.island)
     return (gpu.model, "numa", gpu.numa_node)

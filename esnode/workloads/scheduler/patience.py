@@ -2,6 +2,9 @@
 
 Run time is unknown and jobs do not migrate for GPU speed, so the submitter chooses how long to
 wait. The default is not to wait.
+
+A *need* is a job's resource request, and `rooms` holds the capacity of the nodes. *Pace* and *work*
+both mean the job's speed on a GPU, as a multiple of an H100's.
 """
 
 from collections.abc import Sequence

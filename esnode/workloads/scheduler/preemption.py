@@ -1,5 +1,9 @@
 """Plans preemption on one node. The caller must persist a plan before executing it.
 
+A *victim* is a running job that must yield to a queued one. The *level* says how: L1 throttles it,
+L2 would pause it, L4 checkpoints and stops it, and L6 stops it without a checkpoint. A *gang* is a
+group of jobs that run together. *Ageing* raises the effective priority of a job as it waits.
+
 The mildest sufficient level is used: L1 if only power is short, otherwise L4 or L6 per victim. L2
 is never used, because it frees no host or GPU memory.
 
@@ -146,6 +150,7 @@ class _Unit:
 
 
 Change = Callable[[NodeCapacity, Collection[str]], NodeCapacity]
+"""Returns a node as it would be after the named jobs are throttled or stopped."""
 
 
 def plan(
@@ -283,6 +288,7 @@ def _planned(
 
 
 def _victim(job: RunningJob, level: str, policy: PreemptionPolicy, now: float) -> Victim:
+    # The planner calls every stop L6. A victim that can checkpoint gets the milder L4.
     if level == "L6":
         level = "L4" if job.has_checkpoint else "L6"
     lost_by_level = {"L4": job.lost_gpu_seconds(now), "L6": _all_work(job, now)}

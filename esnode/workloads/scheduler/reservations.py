@@ -2,6 +2,10 @@
 
 Each node has three views: `plain` includes this pass's placements, `kept` adds reservations, and
 `future` is `kept` after pending preemptions finish. Transferable power is shared across a rack.
+
+A *room* is the set of views of one node, and a *need* is a job's resource request. *Transferable*
+power is the part of the rack's budget that any of its nodes could still obtain, so what one node
+takes is deducted from the others.
 """
 
 from collections.abc import Sequence
@@ -62,6 +66,7 @@ class ReservationTable:
             self._racks.setdefault(reservations.plain.rack, []).append(reservations)
         self._shapes: dict[ResourceRequest, int] = {}
         self._refused: dict[int, None] = {}
+        """The numbers of the shapes that fit no node."""
 
     def candidates(self, need: ResourceRequest) -> list[Candidate]:
         """Return the feasible nodes; a rejected shape stays rejected for the pass."""

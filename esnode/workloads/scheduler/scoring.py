@@ -2,6 +2,16 @@
 
 Each term is normalized to 0..1 across candidates, and an unknown value scores worst. Ties go to the
 lowest node id.
+
+The terms of the score:
+
+- work per watt, speed: the job's estimated throughput, as a multiple of an H100's.
+- free watts: the node's spare power once the job has its guaranteed minimum.
+- thermal margin: how far the warmest chosen GPU is from slowing down.
+- data here, to be moved: the job's input that is on the node, and its state that is not.
+- stranded: the increase in free GPUs whose NVLink group is partly in use.
+- flaps: a penalty for an unstable node.
+- failure risk: the number of chosen GPUs that are likely to fail.
 """
 
 from collections.abc import Sequence

@@ -1,4 +1,10 @@
-"""Rewrites a container command so that the job can find its container, on the job's GPUs."""
+"""Rewrites a container command so that the job can find its container, on the job's GPUs.
+
+The job's command is `docker run ...` or `podman run ...`. The rewritten command gives the container
+a known name and labels, passes the job's variables in, and replaces any request for GPUs with the
+GPUs that the job was allocated. The *client* is the `docker` or `podman` program, and CDI is the
+Container Device Interface.
+"""
 
 import csv
 import os
@@ -16,7 +22,11 @@ _DROPPED = ("-d", "--detach", "-i", "--interactive", "--restart", "--name")
 """The client must stay attached, has no input, and only the job's owner may restart it."""
 _JOB_VARIABLES = ("ESNODE_JOB_ID", "ESNODE_JOB_NAME", "ESNODE_JOB_ATTEMPT")
 _NO_AGENT = "container"
-"""The searches for leftover processes skip these processes: no epoch, and no agent's id."""
+"""The value of `ESNODE_JOB_AGENT` inside a container.
+
+It is no agent's ID, so the agent's search for leftover processes skips the container, which is
+stopped through its engine instead.
+"""
 _GPU_REQUEST_KEYS = ("capabilities", "driver", "options")
 _CDI_NVIDIA = "nvidia.com/gpu="
 _DEVICES = {"ROCR_VISIBLE_DEVICES": ("/dev/kfd", "/dev/dri"), "ZE_AFFINITY_MASK": ("/dev/dri",)}
@@ -85,6 +95,7 @@ def _gpu_request(command: ContainerCommand, option: Option, gpus: list[str]) -> 
         return [Option("--device", _CDI_NVIDIA + gpu) for gpu in gpus]
     if command.is_podman:  # Podman's --gpus takes CDI names
         return [Option("--gpus", gpu) for gpu in gpus]
+    # Docker parses the value as CSV: `"device=GPU-a,GPU-b","capabilities=compute"`.
     fields = next(csv.reader([" ".join((option.value or "").splitlines())]), [])
     other_fields = [field for field in fields if field.partition("=")[0] in _GPU_REQUEST_KEYS]
     quoted = (field.replace('"', '""') for field in (f"device={','.join(gpus)}", *other_fields))
@@ -111,5 +122,6 @@ def _cuda_devices(command: ContainerCommand, gpus: list[str], variables: dict[st
     if set(command.values("--privileged")) - {"false"} or os.path.exists(_WSL_DEVICE):
         return variables["CUDA_VISIBLE_DEVICES"]  # the container has every GPU of the host
     mounts = command.values("-v", "--volume", "--device")
+    # A mount of /dev or of /dev/nvidiaN may give the container further GPUs.
     has_others = any(re.match(r"/dev/?(:|$)|/dev/nvidia\d", mount) for mount in mounts)
     return from_zero(uuids) if command.requests_gpus and not has_others else uuids

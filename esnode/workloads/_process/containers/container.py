@@ -1,5 +1,8 @@
 """The container of one attempt. All calls block.
 
+An *attempt* is one start of a job. The *client* is the `docker` or `podman` program that the job's
+command runs, and the *engine* is the service behind it. A container can outlive its client.
+
 `RECORD_FILE` exists from before the start until the engine has confirmed the container's end, so
 a restarted agent still waits for the container. A container is the job's only if it has both the
 job's name and the job's label: an image made from it inherits the label.
@@ -30,6 +33,7 @@ _SEARCH_SECONDS_MIN = 1.0
 _SEARCH_SECONDS_MAX = 15.0
 _RETRY_SECONDS = 1.0
 _INSPECTED = re.compile(r"/?(\S+) (\w+) (\d{1,9})")
+"""Parses the output of `inspect`: name, state and pid, as in ``/train running 4711``."""
 
 
 class _Record(msgspec.Struct, frozen=True, kw_only=True):
@@ -65,8 +69,10 @@ class Container:
         self._init: tuple[int, int] | None = None
         """Pid and start time of the container's first process, if it is on this machine."""
         self._search_at = 0.0
+        """When `tree` may next ask the engine for the first process; the interval doubles."""
         self._search_seconds = _SEARCH_SECONDS_MIN
         self._last_reason = (0.0, "")
+        """When `why_not_ended` may next ask the engine, and its last result."""
 
     @classmethod
     def prepare(
