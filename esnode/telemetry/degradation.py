@@ -2,6 +2,9 @@
 
 A flag is active only while its cause persists. The score counts distinct flag kinds, so forty busy
 disks score the same as one. Each check also rules out what a healthy host does.
+
+A *flag* is one finding, such as a saturated disk or a throttled GPU. The node's health reports the
+flags and a *score*.
 """
 
 from cluster.base.structs import dataclass
@@ -32,13 +35,20 @@ _QUEUED_SECONDS = 0.02
 """A busy disk that answers faster is not saturated: SSDs and arrays serve many requests at once."""
 _REQUESTS_PER_SECOND_MIN = 2.0
 _STUCK_RATIO = 0.5
-"""A few slow requests are flushes, or wake a disk, unless they keep it busy."""
+"""A disk with few requests is judged only if it is busy for at least this part of the time.
+
+Otherwise its slow requests are probably flushes, or have woken the disk.
+"""
 _OVERRUN_RATIO_MIN = 0.0001
+"""Overruns count as a loss from this fraction of the packets on."""
 _OTHER_DROPS_FACTOR = 100
 _OTHER_DROPS_RATIO_MIN = 0.01
-"""Linux counts a switch's spanning tree, loop detection and foreign VLANs as dropped frames."""
+"""Other drops count only at this fraction of the packets, and far above the threshold.
+
+Linux also counts harmless frames as dropped: spanning tree, loop detection and foreign VLANs.
+"""
 _RETRANSMISSIONS_PER_SECOND_MIN = 10.0
-"""Fewer come from one unreachable peer."""
+"""A single unreachable peer causes fewer retransmissions than this."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

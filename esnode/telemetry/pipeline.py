@@ -2,6 +2,10 @@
 
 The pipeline does no I/O, logging or clock reads. `esnode.daemon.node` drives it in real time, and
 simulations in virtual time.
+
+A `Reading` holds the latest sample of every collector. A `Snapshot` adds what is derived from
+successive readings: rates, energy totals, node power and health flags. A *tick* turns one reading
+into one snapshot.
 """
 
 from dataclasses import field
@@ -34,6 +38,7 @@ class PipelineSettings:
     thresholds: Thresholds = field(default_factory=Thresholds)
     price: EnergyPrice = field(default_factory=EnergyPrice)
     envelope_watts: float | None = None
+    """The node is flagged while its draw exceeds this; None disables the check."""
     meter_efficiency: float = 1.0
     """Efficiency of the conversion between the inlet and the node's meter."""
     work_count: int = 20

@@ -95,7 +95,11 @@ class Hardware:
         return self._driver
 
     def plan_reads(self, interval_seconds: float, scrape_seconds: float) -> None:
-        """Read the GPU values that no controller needs only once per scrape interval."""
+        """Let the driver reuse slowly changing GPU values between scrapes.
+
+        Controllers poll the GPUs every `interval_seconds`, but need only a few values. If that is
+        shorter than `scrape_seconds`, the other values are read only once per scrape interval.
+        """
         is_quick = interval_seconds < scrape_seconds
         self._reuse_seconds = scrape_seconds - interval_seconds / 2 if is_quick else 0.0
 
@@ -173,6 +177,7 @@ def make_plan(
         deadline_seconds: float = config.collect_deadline,
         is_slow: bool = False,
     ) -> None:
+        """Add a collector to the plan; `make` is called only if the collector is enabled."""
         if not system.IS_LINUX and name not in _PORTABLE:
             return
         if not is_on:

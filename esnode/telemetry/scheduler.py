@@ -2,6 +2,10 @@
 
 One task submits due reads to the worker pool. A source with a read in flight is skipped, so a hung
 source never delays the others.
+
+A *source* is one thing to read: a collector, or one *target* (a GPU, a mount or a URL) of a
+*fan-out* collector, which first *discovers* its targets. A *round* reads the sources that are due
+at the same time.
 """
 
 from collections.abc import Callable
@@ -31,11 +35,13 @@ hangs, it delays the rest once by tens of milliseconds.
 LISTING_SECONDS = 5.0
 """Minimum discovery interval while all targets respond. A failed read triggers discovery."""
 
+# The fields of `Reading` that hold a collector's own sample, named like the collector.
 _PART_FIELDS = frozenset({
     "cpu", "memory", "disk", "network", "numa", "power", "ipmi", "chassis", "gpu", "hardware",
     "rdma", "clock", "work", "kubelet", "job_files", "system", "network_detail", "units",
     "textfile",
 })  # fmt: skip
+# For each fan-out collector, the field of `Reading` that holds its samples by target.
 _TARGET_FIELDS = {
     "filesystem": "filesystems",
     "gpu": "gpus",

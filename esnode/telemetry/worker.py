@@ -5,6 +5,9 @@ returns. Late results are served with their true age.
 
 A thread per call would cost more than most reads (0.1 ms for a /proc file), so one thread runs a
 round's calls in sequence. If a call exceeds `HANDOFF_SECONDS`, a new thread runs the rest.
+
+A *source* is one thing that is polled: a collector, or one of its targets, such as a GPU or a
+mount. A *round* is the set of calls that are due at the same time.
 """
 
 from collections import deque

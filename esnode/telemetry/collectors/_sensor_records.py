@@ -1,6 +1,9 @@
 """Caches the BMC's sensor records, which ipmitool would otherwise fetch for every command.
 
 Fetching them takes three requests per sensor, and reading a sensor only one.
+
+The BMC (baseboard management controller) describes each sensor in a Sensor Data Record. `ipmitool
+sdr dump` saves these records, and `ipmitool -S FILE` uses the saved copy.
 """
 
 from collections.abc import Callable, Sequence
@@ -35,18 +38,18 @@ class SensorRecords:
         self._deadline_seconds = deadline_seconds
         self._clock = clock
         self._records = b""
-        self._due_seconds = -inf
-        self._expiry_due_seconds = -inf
+        self._refresh_due_at = -inf
+        self._next_expiry_allowed_at = -inf
 
     def refresh(self) -> None:
         """Fetch the records if they are due. After a failure, the earlier ones stay in use."""
-        if self._clock() < self._due_seconds:
+        if self._clock() < self._refresh_due_at:
             return
         with suppress(OSError), NamedTemporaryFile(prefix="esnode-sdr-") as file:
             outcome, error = self._run_command(
                 ("sdr", "dump", file.name), DUMP_DEADLINES * self._deadline_seconds
             )
-            self._due_seconds = self._clock() + _CACHE_SECONDS
+            self._refresh_due_at = self._clock() + _CACHE_SECONDS
             if not error:
                 self._records = file.read()
             elif not outcome.is_overdue:
@@ -54,9 +57,9 @@ class SensorRecords:
 
     def expire(self) -> None:
         """Bring the next refresh forward, but only once in the time for which records are kept."""
-        if (now := self._clock()) >= self._expiry_due_seconds:
-            self._due_seconds = now
-            self._expiry_due_seconds = now + _CACHE_SECONDS
+        if (now := self._clock()) >= self._next_expiry_allowed_at:
+            self._refresh_due_at = now
+            self._next_expiry_allowed_at = now + _CACHE_SECONDS
 
     def run(self, command: Sequence[str]) -> _Result:
         """Run a command that needs the records; without any, ipmitool fetches them itself."""

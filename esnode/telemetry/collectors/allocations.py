@@ -17,6 +17,7 @@ from esnode.telemetry.collectors.base import CollectFailed, CollectUnavailable
 JOBS_PER_GPU_MAX = 64
 _JOB_WORD_MAX = 128
 _DEVICE_NAME = re.compile(r"\d{1,4}(?:\.\d{1,3})?|(?:GPU|MIG)-[0-9A-Za-z-]{1,80}")
+"""A mapping file's name: a GPU index (`0`), a MIG instance's (`0.1`), or a UUID."""
 
 
 class KubeletCollector:

@@ -1,5 +1,9 @@
 """Map inference servers' metric names to token counts, queue lengths and latencies.
 
+A *dialect* is the set of metric names of one server. An *engine* runs the model, and a *front end*
+relays requests to engines. With *disaggregated* serving, a *prefill* worker processes the prompt
+and a *decode* worker generates the output. `absent` collects the reasons for missing values.
+
 Disjoint series are summed over all labels except the model. A sum with an invalid term is omitted,
 because a partial sum would look like a counter reset. Request counters, such as Triton's
 `nv_inference_request_success`, are never reported as tokens.
@@ -38,7 +42,7 @@ _FRONTEND_WORDS = frozenset({"frontend", "router", "gateway", "proxy", "litellm"
 
 _ROLE_LABELS = ("engine_type", "dynamo_component")
 _NOT_COMPUTED = {"prefill": GENERATION, "decode": PROMPT}
-"""By role, the kind of token that a worker reports although its partner also does."""
+"""By a disaggregated worker's role, the kind of token that it reports but does not compute."""
 _BY_SOURCE = "vllm:prompt_tokens_by_source_total"
 _TRANSFERRED = "external_kv_transfer"
 
@@ -81,7 +85,9 @@ class Dialect:
     kind_label: str = ""
     """The label that tells prompt from generated tokens, if the name does not."""
     first_token: tuple[_Latency, ...] = ()
+    """The counters for the time to the first token; the first pair that is present is used."""
     next_token: tuple[_Latency, ...] = ()
+    """The counters for the time between tokens, likewise."""
 
     def names(self) -> frozenset[str]:
         """Every name that this dialect reads."""

@@ -50,7 +50,7 @@ class Scraper:
         self._timeout_seconds = timeout_seconds
         self._body_limit_bytes = body_limit_bytes
         self._client: httpx.Client | None = None
-        self._deadline_seconds = 0.0
+        self._deadline_at = 0.0
 
     def fetch(self) -> bytes:
         """Return the body of a 200 response; raise `CollectFailed` on any error or limit."""
@@ -60,7 +60,7 @@ class Scraper:
         try:
             if self._client is None:
                 self._client = self._make_client()
-            self._deadline_seconds = self._clock() + self._timeout_seconds
+            self._deadline_at = self._clock() + self._timeout_seconds
             return self._follow(self._client, self._url)
         except httpx.TimeoutException:
             raise NoResponse(
@@ -80,7 +80,7 @@ class Scraper:
 
     def remaining_seconds(self) -> float:
         """Return the time until the deadline; zero or negative once it has passed."""
-        return self._deadline_seconds - self._clock()
+        return self._deadline_at - self._clock()
 
     def _check_url(self) -> None:
         try:

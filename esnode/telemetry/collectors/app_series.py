@@ -1,6 +1,9 @@
 """Removes series that repeat or subtotal other series, so that the rest can be summed.
 
 Source: SGLang, srt/observability/metrics_collector.py.
+
+A server that runs on several GPUs can report the same requests once for each rank (*shard*). It can
+also report a total beside its breakdown by a label such as `priority`.
 """
 
 from collections.abc import Collection, Iterable, Mapping

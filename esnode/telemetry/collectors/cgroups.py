@@ -27,7 +27,7 @@ _HOLDS_JOBS = re.compile(rf"esnode-jobs|job_\d+|{SLUID}|kubepods.*")
 _STAT_FIELDS = 22
 """Number of `/proc/PID/stat` fields read, starting at the state."""
 _STAT_POSITIONS = (11, 12, 19, 21)
-"""Of utime, stime, starttime and rss among those fields."""
+"""The positions of utime, stime, starttime and rss among those fields."""
 
 
 class CgroupCollector:

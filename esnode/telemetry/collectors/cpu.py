@@ -41,7 +41,9 @@ _STAT_WORDS = {
     "processes_running": "procs_running",
     "processes_blocked": "procs_blocked",
 }
+"""For each field of `Stat`, the first word of its line in `/proc/stat`."""
 _STALLED = re.compile(r"^(some|full)\b.*\btotal=(\S+)", re.MULTILINE)
+"""Matches a line of a pressure file, such as ``some avg10=0.00 ... total=14036781``."""
 _PRESSURE_RESOURCES = ("cpu", "io", "memory", "irq")
 
 

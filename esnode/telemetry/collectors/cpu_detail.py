@@ -12,6 +12,7 @@ from esnode.telemetry.collectors.root import HostRoot
 
 _CPU = re.compile(r"cpu(\d{1,5})")
 _RUN_QUEUE = re.compile(r"^cpu(\d{1,5})((?: \d{1,20}){9})$", re.MULTILINE)
+"""A CPU's line of `/proc/schedstat`. Its last three numbers are the ones that are used."""
 _NANOSECONDS = 1e9
 
 

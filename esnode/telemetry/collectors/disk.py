@@ -13,6 +13,7 @@ SECTOR_BYTES = 512
 """Fixed unit of the statistics on every device. Source: kernel doc, block/stat."""
 
 _NOT_A_DISK = re.compile(r"(loop|ram|zram|fd)\d+(p\d+)?")
+# For example sda1, nvme0n1p2 and mmcblk0p1.
 _PARTITION = re.compile(
     r"(?:(?:sd|hd|vd|xvd|dasd)[a-z]+|(?:nvme\d+(?:c\d+)?n|mmcblk|md|nbd|rbd|cciss/c\d+d)\d+p)\d+"
 )

@@ -1,4 +1,9 @@
-"""Vendor-neutral GPU collector, with device selection and a per-GPU process limit."""
+"""Vendor-neutral GPU collector, with device selection and a per-GPU process limit.
+
+The driver's *inventory* lists the GPUs that it can open, and the *lost* ones that it cannot. An
+`Absence` names something that could not be read, with the reason. A lost GPU is identified only by
+its index, as ``gpu:3``.
+"""
 
 import os
 import threading

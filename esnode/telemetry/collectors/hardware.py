@@ -1,6 +1,10 @@
 """EDAC, NVMe, PCIe AER and hwmon collector. Polled slowly: many sensors are on a 100 kHz bus.
 
 Sources: kernel documentation, admin-guide/ras, PCI/pcieaer-howto, hwmon/sysfs-interface.
+
+EDAC is the kernel's reporting of memory errors, AER is PCIe's Advanced Error Reporting, and hwmon
+is the kernel's interface for sensors. Each reader appends the reasons for missing values to
+`absent`.
 """
 
 import os
@@ -30,6 +34,7 @@ from esnode.telemetry.collectors.root import HostRoot, require_sysfs
 
 _CONTROLLER = re.compile(r"mc(\d{1,5})")
 _PLACE = re.compile(r"(?:csrow|dimm|rank)\d{1,5}")
+"""A directory for one part of a controller's memory: a chip-select row, a DIMM or a rank."""
 _NVME = re.compile(r"nvme\d{1,5}")
 _CLASSES = {"0x01": "storage", "0x02": "network", "0x06": "bridge"}
 """Device kind by PCI class. GPUs are covered by their own drivers."""

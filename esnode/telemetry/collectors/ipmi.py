@@ -44,6 +44,7 @@ class IpmiCollector:
         self._total_sensors = tuple({name.casefold(): name for name in names if name}.values())
         self._binary = binary
         self._filled_bays: set[str] = set()
+        """The power supply bays that have been seen to hold a supply."""
         self._deadline_seconds = deadline_seconds
         self._run = run or ProcessRunner()
         self.records = SensorRecords(self.run_command, deadline_seconds, clock)

@@ -37,7 +37,7 @@ _KIBIBYTE_COUNTERS = ("pgpgin", "pgpgout")
 """These two count KiB, not pages. Source: kernel, mm/vmstat.c (sectors halved on output)."""
 _SIZE = re.compile(r"^([^:\n]+):[ \t]*([0-9]{1,20})[ \t]+kB[ \t]*$", re.MULTILINE)
 _COUNTER = re.compile(r"^(\S+)[ \t]+([0-9]{1,20})[ \t]*$", re.MULTILINE)
-_SERVED = re.compile(
+_EXPORTED_COUNTER = re.compile(
     _COUNTER.pattern.replace(r"\S+", "|".join(VMSTAT_WORDS.values())), re.MULTILINE
 )
 """Matches only the exported counters, out of about 200."""
@@ -60,7 +60,7 @@ def parse_vmstat(text: str) -> dict[str, int] | None:
 
     If any `VMSTAT_WORDS` counters are present, only those are returned.
     """
-    counters = parse_rows(_SERVED, text) or parse_rows(_COUNTER, text)
+    counters = parse_rows(_EXPORTED_COUNTER, text) or parse_rows(_COUNTER, text)
     for name in _KIBIBYTE_COUNTERS:
         if name in counters:
             counters[name] *= 1024

@@ -217,6 +217,8 @@ class NetworkCollector:
             readings.append(
                 InterfaceReading(
                     interface=name,
+                    # A line of /proc/net/dev has eight columns for receiving, then eight for
+                    # transmitting.
                     receive_bytes_total=counts[0],
                     receive_packets_total=counts[1],
                     receive_errors_total=counts[2],

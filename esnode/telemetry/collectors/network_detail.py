@@ -53,6 +53,7 @@ def parse_udp_queues(text: str) -> tuple[int, int]:
         words = line.split()
         if len(words) <= 4:
             continue
+        # The fifth column is `tx_queue:rx_queue`, in hexadecimal.
         transmit, _, receive = words[4].partition(":")
         sent += parse_hexadecimal(transmit) or 0
         received += parse_hexadecimal(receive) or 0

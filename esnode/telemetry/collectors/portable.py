@@ -24,6 +24,7 @@ from esnode.telemetry.collectors.exclusions import is_excluded
 
 _BYTES_PER_MEGABIT = 125_000
 _OTHER_COLUMNS = (None,) * 4
+"""Stands in for the four columns per direction of `/proc/net/dev` that psutil does not have."""
 _UNMONITORED_DRIVES = frozenset({"cdrom", "removable"})
 
 

@@ -10,6 +10,14 @@ from pathlib import Path
 from esnode.readings.gpu import ProcessOwner
 
 NAME_MAX = 80
+# Each pattern is searched in a cgroup path. Examples, with the captured name in capitals:
+#   _ESNODE      /esnode-jobs/JOB-1-0a1b2c3d
+#   _SLURM       /system.slice/slurmstepd.scope/job_ID/step_0
+#   _POD         /kubepods.slice/kubepods-podUID.slice/...
+#   _CONTAINER   /system.slice/docker-ID....scope
+#   _SESSION     /user.slice/user-UID.slice/session-NUMBER.scope
+#   _USERS_UNIT  /user.slice/user-1000.slice/user@UID.service/app.slice/UNIT
+#   _UNIT        /system.slice/UNIT
 _ESNODE = re.compile(r"/esnode-jobs/([0-9a-z]{26})-\d+")
 SLUID = r"s[0-9A-Z]{13}"
 """Slurm 26.05 names a job's cgroup by this unique ID, unless `CgroupJobIdPaths` is set."""

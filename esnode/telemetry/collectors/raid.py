@@ -10,6 +10,15 @@ from esnode.readings.system import ArrayReading, DiskIdentity
 from esnode.telemetry.collectors.disk import is_whole_disk
 from esnode.telemetry.collectors.root import HostRoot
 
+# The patterns read entries of /proc/mdstat such as this one:
+#
+#   md0 : active raid1 sdb1[1](F) sda1[0]
+#         1048512 blocks [2/1] [U_]
+#         [==>......]  recovery = 12.6% (132096/1048512) finish=0.1min
+#
+# `_ARRAY` captures the name, state, members, size and the rest of the second line. `_MEMBER` finds
+# each member's flag: (F) is failed and (S) is a spare. `_PRESENT` reads the required and active
+# members from [2/1], and `_ACTION` reads the operation in progress.
 _ARRAY = re.compile(r"^(md\S{1,60}) : ([\w-]{1,30})(.*)(?:\n +(\d{1,18}) blocks(.*))?", re.M)
 _MEMBER = re.compile(r"\S\[\d{1,6}\](\(\w\))*")
 _PRESENT = re.compile(r"\[(\d{1,6})/(\d{1,6})\] \[[U_]+\]")

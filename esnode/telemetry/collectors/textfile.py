@@ -25,11 +25,13 @@ FILES_MAX = 1000
 """Guards against scripts that create a new file on every run."""
 
 _PAIR = r'([a-zA-Z_][a-zA-Z0-9_]*)\s*=\s*"((?:[^"\\\n]|\\["\\n])*)"'
+"""One label, `name="value"`, whose value may contain backslash escapes."""
 _SAMPLE = re.compile(
     r"(?P<name>[a-zA-Z_:][a-zA-Z0-9_:]*)"
     rf"(?:\s*\{{(?P<labels>(?:\s*{_PAIR}\s*(?:,|(?=\}})))*)\s*\}}\s*|\s+)"
     r"(?P<value>[+-]?(?:[0-9.]+(?:[eE][+-]?[0-9]+)?|[iI]nf|[nN]a[nN]))"
 )
+"""A sample line without a timestamp: `name{label="value",...} 1.5`."""
 _LABEL = re.compile(_PAIR)
 _METADATA = re.compile(r"#\s*(TYPE|HELP)\s+([a-zA-Z_:][a-zA-Z0-9_:]*)\s+(.*)")
 _ESCAPE = re.compile(r"\\(.?)")

@@ -2,6 +2,10 @@
 
 A source's last data is retained, with its age, during outages such as a kubelet restart. All
 workloads that share a GPU are listed.
+
+An *allocation* ties a device name to a pod or a job. Each source names devices in its own way, and
+the patterns below cover those forms. MIG (Multi-Instance GPU) partitions a GPU into instances, and
+DRA is Kubernetes' Dynamic Resource Allocation. A job of the kind ``hpc`` comes from a mapping file.
 """
 
 import re

@@ -1,4 +1,8 @@
-"""Token throughput and energy efficiency over a sliding window."""
+"""Token throughput and energy efficiency over a sliding window.
+
+An *engine* is a server that runs a model. A *front end* relays requests to engines and reports the
+same tokens again, so it is counted only on a node without an engine.
+"""
 
 from collections import deque
 from typing import NamedTuple
@@ -85,6 +89,7 @@ class AppDeriver:
             return AppState(endpoints=endpoints)
         tokens = end.tokens - start.tokens
         joules = increase(start.node_joules, end.node_joules)
+        # A kilowatt-hour is 3.6e6 joules.
         kilowatt_hours_per_token = joules / 3.6e6 / tokens if joules and tokens else None
         tariff = price.price_per_kilowatt_hour
         carbon = price.carbon_grams_per_kilowatt_hour

@@ -1,4 +1,10 @@
-"""Per-GPU derived counters: throttled time, energy and new ECC errors."""
+"""Per-GPU derived counters: throttled time, energy and new ECC errors.
+
+A GPU's energy comes from its own counter if it has one (``counter``), and otherwise from the
+integral of its draw (``integrated``). A *superchip* combines a GPU and a CPU in one module; its
+counter is not used. A *secondary die* is the second half of a two-die card, whose draw the first
+half reports.
+"""
 
 from collections.abc import Collection
 from dataclasses import field
@@ -151,6 +157,7 @@ def _accumulate(device: _Device, sample: Sample[GpuReading]) -> None:
             reading.power_watts,
             sample.taken_at_seconds,
             gap_seconds=sample.stale_after_seconds,
+            # `plausible_watts_max` includes a margin of a factor of two.
             highest_watts=reading.plausible_watts_max / 2,
         )
     if not device.energy_source:

@@ -21,7 +21,9 @@ class GpuDetailDeriver:
     transmit: Integral = field(default_factory=Integral)
     receive: Integral = field(default_factory=Integral)
     unready_fabric: GpuFabric | None = None
+    """The GPU's NVLink fabric registration, while that is not complete and successful."""
     unready_since_seconds: float = 0.0
+    """When the fabric was first seen not ready, on the monotonic clock."""
 
     def derive(self, sample: Sample[GpuDetail] | None, *, now: float) -> GpuDetail | None:
         """Return the latest reading with derived rates, or None if it is stale."""

@@ -5,6 +5,10 @@
 3. The counter is distrusted if that recurs, if it stalls, or if its rate is far from the draw. The
    energy that it missed until then is added over the next readings.
 4. The counter is trusted again once it agrees with the draw.
+
+Energy is *counted* by the GPU's counter, and *drawn* according to the integral of its power
+readings. A *step* is one comparison of the two, about a second after the previous one, and a
+*window* is a number of consecutive steps.
 """
 
 import math
@@ -12,6 +16,7 @@ from collections import deque
 from typing import NamedTuple
 
 _STALL_SECONDS = 8.0
+"""A counter that has not changed for this long has stalled."""
 _LAG_SECONDS = 1.5
 """A counter and a draw that are read together can describe times this far apart."""
 _ERROR_RATIO = 0.1
@@ -23,8 +28,11 @@ _WINDOWS = (2, 4, 8, 16, 24, 32, 64, 128, 256)
 _UNSEEN_STEPS = 6
 """Bursts or pauses that take this many steps in total may all fall between the readings."""
 _NOISE_DEVIATIONS = 4
+"""The allowance for noise in the draw, in standard deviations."""
 _AGREEMENT_STEPS = 16
+"""The window in which a distrusted counter must agree with the draw."""
 _RECURRENCE_READINGS = 3
+"""Two impossible jumps within this many readings make the counter distrusted."""
 
 
 class _Sums(NamedTuple):
@@ -34,7 +42,10 @@ class _Sums(NamedTuple):
     counted_joules: float
     drawn_joules: float
     variance_sum: float
-    """From successive differences of the draw, so that a change of load adds little."""
+    """The sum of the draw's variances, estimated from differences between successive readings.
+
+    Unlike deviations from a mean, these differences hardly grow when the load changes once.
+    """
     draw_watts: float
 
 
@@ -150,6 +161,7 @@ class CheckedEnergy:
             unseen_max = max(0.0, highest_watts - mean_watts) if excess_watts > 0 else mean_watts
             unseen = min(1.0, _UNSEEN_STEPS / steps) * unseen_max
             noise = _NOISE_DEVIATIONS * math.sqrt(now.variance_sum - then.variance_sum) / steps
+            # The tolerance is the sum of sensor error, timing skew, unseen load and noise.
             if (
                 abs(excess_watts)
                 > (_ERROR_RATIO + _LAG_SECONDS / seconds) * mean_watts + unseen + noise

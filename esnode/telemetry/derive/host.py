@@ -1,4 +1,9 @@
-"""CPU, disk, network and swap rates between two samples."""
+"""CPU, disk, network and swap rates between two samples.
+
+A `Span` is a pair of successive samples. The kernel's CPU times can step back slightly, which
+Prometheus would take for a counter reset. The *served* values, which are exported, therefore never
+follow such a step.
+"""
 
 from operator import le
 

@@ -1,6 +1,11 @@
 """Selects the meter that measures the whole node, and explains each meter that is rejected.
 
 Meters are never mixed or averaged, because they disagree (prometheus-community/ipmi_exporter#242).
+
+The possible meters are an external one, the BMC (its DCMI power reading, a total sensor, or the sum
+of the power supplies), and the ACPI power meter in hwmon. A *candidate* is either a meter's reading
+or an `Absence` with the reason why that meter is unusable. A supply's *side* is its AC input or its
+DC output.
 """
 
 from collections.abc import Iterable, Iterator
@@ -159,7 +164,11 @@ def _supplies(ipmi: IpmiReading, side: SupplySide, age: float) -> Iterator[Candi
 
 
 def _is_saturated(watts: float, total: NodePower | None) -> bool:
-    """Whether a supply shows a scaled 0xFF that the total contradicts, like HPE's 2550 W."""
+    """Whether a supply's reading is a saturated 8-bit value that the BMC's total contradicts.
+
+    An IPMI sensor reports one byte times a scale. A raw 0xFF gives a multiple of 255, such as HPE's
+    2550 W.
+    """
     return total is not None and watts % 0xFF == 0 and watts > 2 * total.power_watts
 
 

@@ -1,4 +1,10 @@
-"""Derive node power, from a meter or else a model flagged as an estimate, and integrate energy."""
+"""Derive node power, from a meter or else a model flagged as an estimate, and integrate energy.
+
+The model adds the processors, the GPUs, a constant for the rest of the board, and the losses of the
+power supplies. A *zone* is a domain of RAPL, the CPU's energy counters: a package, its DRAM, or the
+platform (``psys``). The *inlet* is the AC side of the supplies, and the *envelope* is a configured
+draw above which the node is flagged.
+"""
 
 import re
 
@@ -34,6 +40,7 @@ WHOLE_MACHINE_CHIPS = ACPI_METER_CHIPS
 
 _PART_WATTS_MAX = 20_000.0
 _UNREAD_PACKAGE = re.compile(r"rapl:[a-z]+-rapl:[0-9a-f]+")
+"""Matches the name under which a RAPL package that could not be read is reported."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -2,6 +2,9 @@
 
 IPMI has no sensor type for a node's total, and many BMCs put every sensor on the system board
 entity. A name with an unknown word is never a total, so that a component cannot pass for the node.
+
+An *entity* is IPMI's number for the kind of component to which a sensor belongs. The word lists
+below are compared with the words of a sensor's name.
 """
 
 import re

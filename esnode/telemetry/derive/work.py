@@ -3,6 +3,9 @@
 As in Kepler (docs/design, power attribution), package energy is split by utilization into active
 and idle parts, and the active part is apportioned by CPU time. This underestimates vector-heavy
 workloads. All workloads are accounted, so totals do not drop when one re-enters the exported top N.
+
+A *unit* is a cgroup or a process. Only the largest units are exported, to limit the number of
+series.
 """
 
 import heapq

@@ -1,6 +1,9 @@
 """Flight recording storage: one file each, with the oldest deleted at the count or size limit.
 
 Samples are stored as rows, which take a third of the space of JSON objects.
+
+A *flight recording* is a GPU's telemetry from the minute before and the minute after a serious
+hardware event. Each file is named by the event's ID.
 """
 
 import json

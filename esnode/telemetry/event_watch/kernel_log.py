@@ -3,6 +3,9 @@
 `/dev/kmsg` sequence numbers prevent duplicates and reveal overwritten messages. A plain file
 (syslog, `dmesg -w`) is tracked by offset and followed across rotation. Source:
 Documentation/ABI/testing/dev-kmsg.
+
+A *finding* is a message that esnode recognizes as a hardware event, such as an NVIDIA Xid error. A
+message is *live* if it was read as it arrived, rather than from the backlog.
 """
 
 import errno

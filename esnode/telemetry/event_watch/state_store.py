@@ -76,5 +76,6 @@ def save_event_state(folder: Path, stored: StoredEventState) -> None:
 
 def _document(stored: StoredEventState) -> dict[str, object]:
     fields = asdict(stored)
+    # `book` is the stored name of the field `state`, whose own fields are stored at the top level.
     tracker_state = fields.pop("book")
     return {"schema": SCHEMA, **fields, **tracker_state}

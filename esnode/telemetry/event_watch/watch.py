@@ -2,6 +2,10 @@
 
 Counts are exported only once persisted, so a restart never makes them decrease. If the write fails,
 they are exported anyway and a warning is logged.
+
+An *event* is a hardware error from the kernel log or the GPU driver, such as an NVIDIA Xid. An
+event that calls for a reset or a reboot opens a *fault* on its GPU. A *flight recording* is a GPU's
+telemetry from the minute before and the minute after a serious event.
 """
 
 from collections.abc import Callable, Sequence

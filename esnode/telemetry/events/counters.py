@@ -1,4 +1,7 @@
-"""Event counters, limited to `SERIES_MAX` series so that bogus codes cannot exhaust memory."""
+"""Event counters, limited to `SERIES_MAX` series so that bogus codes cannot exhaust memory.
+
+An Xid is an error code of NVIDIA's GPU driver, and an SXid is one of an NVSwitch.
+"""
 
 from collections.abc import Iterable
 

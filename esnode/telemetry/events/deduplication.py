@@ -4,6 +4,9 @@ A report matches the oldest occurrence within `WINDOW_SECONDS` that its source h
 so two faults seen by both sources count as two in any interleaving. An echo (such as a repeated
 "has fallen off the bus" line) matches any occurrence in the window. Any other report is a new
 occurrence.
+
+An *occurrence* is one real event. A *report* is one source's message about it, and its *subject* is
+the device, kind and code.
 """
 
 from collections import deque

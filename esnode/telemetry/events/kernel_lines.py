@@ -11,6 +11,9 @@ MESSAGE_CHARACTERS_MAX = 2048
 """The kernel's PRINTK_MESSAGE_MAX; longer lines from files are truncated."""
 
 _RECORD = re.compile(rb"(\d{1,6}),(\d{1,20}),(\d{1,20}),[^;\n]{0,200};")
+# Matches the prefix of a text line. Every part is optional, in this order: a priority (`<6>`, or
+# `kern  :info  : ` from `dmesg -x`), a syslog date, the host up to `kernel:`, and the uptime
+# (`[ 12.345678]`) or the date of `dmesg -T`.
 _PLAIN = re.compile(
     r"(?:<\d{1,3}>|kern  :[a-z ]{6}: )?"
     r"(?:(?P<syslog>\d{4}-\d\d-\d\d[T ][\d:.,+Z-]{8,25}"

@@ -3,6 +3,11 @@
 Patterns are anchored at the start, so look-alike messages with a program's prefix are ignored.
 Source: Linux 6.12 (x86 MCE, EDAC, APEI, arm64 traps, amdgpu, i915, xe, habanalabs, nvme, mlx5),
 and 6.16 for AMD's reset reasons.
+
+`read_message` tries the patterns in `_FORMS`, at the end of the file. Each pattern has a *factory*
+that turns the match and the time into a finding. An Xid is an error code of NVIDIA's GPU driver,
+and an SXid is one of an NVSwitch. An *echo* is one of several messages about the same fault, and is
+not counted again.
 """
 
 import re
@@ -28,6 +33,7 @@ Found = re.Match[str]
 Make = Callable[[Found, float], Finding | None]
 
 _PROCESS = re.compile(r"pid='?(\d{1,10}|<unknown>)'?,(?: name=([^,]{0,40}),)? ?")
+"""Matches the process at the start of an Xid's text: ``pid=4711, name=python3,``."""
 _INSTANCE = r"(?: GPU-I:\d{1,3})?(?: GPU-CI:\d{1,3})?"
 """Optional MIG instance IDs."""
 _UNCORRECTED_OR_DEFERRED = 1 << 61 | 1 << 44
@@ -218,7 +224,10 @@ _DRIVER_FORMS: tuple[tuple[str, Make], ...] = (
     (r"MES(?:\(\d\))? failed to respon|(?:[hs]w_init|resume) of IP block <\w+> failed|PSP resume failed", _GPU_ERROR),
     (r"GPU over temperature range|Critical Temperature Fault|due to GPU [HS]W CTF", _echo(_of_device("gpu_overheated"))),
 )  # fmt: skip
-"""Searched within the messages of GPU drivers, whose prefixes differ between kernel versions."""
+"""(pattern, factory) for the messages of GPU drivers; the first match wins.
+
+The patterns are searched anywhere in a message, because its prefix differs between kernel versions.
+"""
 
 
 _FORMS: tuple[tuple[str | tuple[str, ...], str, Make], ...] = (

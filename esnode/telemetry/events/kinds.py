@@ -1,4 +1,9 @@
-"""Look up the name, severity and remedy of any event kind."""
+"""Look up the name, severity and remedy of any event kind.
+
+An Xid is an error code of NVIDIA's GPU driver, and an SXid is one of an NVSwitch. Both have
+catalogues of their own. A *recovery action* is the driver's statement of what the GPU needs, such
+as a reset. All other kinds are in the table below.
+"""
 
 import re
 
@@ -55,9 +60,13 @@ _PLAIN: dict[str, tuple[str, Severity, Remedy]] = {
     "device_failed": ("NVMe drive or network adapter failed", _DEGRADED, Remedy.CONTACT_MAKER),
     "cpu_lockup": ("CPU lockup", _DEGRADED, Remedy.CONTACT_MAKER),
 }
-"""ECC and similar events are informational here: the accompanying Xid carries the remedy."""
+"""(name, severity, remedy) by kind.
+
+ECC and similar events are informational here, because the accompanying Xid carries the remedy.
+"""
 
 _STOPS_NODE = re.compile(r"\b[Ff]atal\b|^Kernel panic|^SError|context corrupt")
+"""Finds the words that mark a machine check or a firmware report as fatal."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -6,6 +6,10 @@ merged into one event, so a flood cannot evict other events.
 An event that requires a reset or reboot opens a fault. The fault clears when the driver is reloaded
 or reports that no recovery is needed, when the GPU's energy counter resets, or on reboot. Events
 from earlier boots are counted and listed but open no fault.
+
+A *report* is one message from the kernel log or the GPU driver, and an *occurrence* is the real
+event behind it. A *subject* is a device, kind and code. An *echo* is a report that may only repeat
+an earlier one.
 """
 
 from collections.abc import Iterable

@@ -1,5 +1,9 @@
 """Tells a job's training processes from their launchers and workers.
 
+The supervisor uses the roles to choose who gets a signal first. A *saver* is a process that handles
+the signal, and so may write a checkpoint. A *launcher* only starts other programs, and a *worker*
+only serves a training process. A *rank* is one process of a distributed training.
+
 A signal handler does not show a process's role: `uv` relays every signal, `torchrun` ends its
 ranks' process groups, and a DataLoader worker's exit raises an error in its trainer. Only files
 that cannot block are read, apart from environments, which have their own timeout.
@@ -34,6 +38,7 @@ class _Process(NamedTuple):
     name: str
     executable: str
     caught_mask: int
+    """Bit N - 1 is set if the process has a handler for signal N."""
     ignored_mask: int
 
     def catches(self, *numbers: int) -> bool:

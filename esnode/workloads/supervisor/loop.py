@@ -1,5 +1,9 @@
 """The supervisor's event loop: start, restart, stop and record one job.
 
+The *supervisor* is a small process that runs one start (*attempt*) of a job, and outlives the
+agent. `launch` is the file in which the agent describes the attempt. A job's *epoch* increases
+whenever the job changes its node.
+
 The job's directory is the working directory. Its `fence` file holds the highest epoch that has
 started there; a supervisor of a lower epoch is *fenced*, and kills its job.
 
@@ -44,7 +48,7 @@ _HEARTBEAT_SECONDS = 30.0
 _SETTLE_SECONDS = 2.0
 """A shutdown signals processes in any order, so the job's exit can precede our SIGTERM."""
 _SETTLE_RATIO = 0.25
-"""The part of its run time that a job waits at most, unless a shutdown would requeue it."""
+"""The wait is at most this fraction of the run time, unless a shutdown would requeue the job."""
 _SHUTDOWN_CODES = (-signal.SIGTERM, -signal.SIGHUP, 128 + signal.SIGTERM, 128 + signal.SIGHUP)
 READ_BYTES = 65536
 LAST_READS_MAX = 64
@@ -108,8 +112,9 @@ class JobSupervisor:
         """When the main process last started."""
         self.restarts = 0
         self.failures = 0
-        self.fence_at = 0.0
         """The consecutive restarts that count towards the limit and the backoff."""
+        self.fence_at = 0.0
+        """When to read the fence file next."""
         self.persist_at: float | None = None
         """When to retry a failed state write."""
         self.kept_at = 0.0
@@ -212,7 +217,7 @@ class JobSupervisor:
             if not has_exited or self.wants_restart(os.waitstatus_to_exitcode(self.status or 0)):
                 self.state["is_time_up"] = True
                 self.end("stopped")
-        self._ask_deferred()
+        self._signal_deferred()
         if self.kill_at is not None and now >= self.kill_at:
             self.kill()
         if self.restart_at is not None and now >= self.restart_at:
@@ -333,7 +338,7 @@ class JobSupervisor:
         self.ask(self.find_by_environment(near))
         self.kill_at = monotonic_seconds() + self.grace_seconds
 
-    def _ask_deferred(self) -> None:
+    def _signal_deferred(self) -> None:
         """Signal the processes whose savers have all exited."""
         due = {
             pid: ticks
@@ -400,7 +405,11 @@ class JobSupervisor:
         self.record_end(code)
 
     def _is_unsettled(self, code: int) -> bool:
-        """Return whether a shutdown may yet turn out to have caused the job's exit."""
+        """Return whether a shutdown may yet turn out to have caused the job's exit.
+
+        The first call starts the waiting period. Once that is over, this sets `stop_reason` to
+        ``stopped`` if the system is shutting down.
+        """
         now = monotonic_seconds()
         if self.stop_reason == "exited" and self._settled_at is None:
             self._settled_at = now + self._settle_seconds(code)

@@ -122,13 +122,13 @@ class EnvironmentReader:
     def __init__(self) -> None:
         self._silent: ProcessSet = {}
         """Processes with a read outstanding; a late reader may remove its entry at any time."""
-        self._turn = _thread.allocate_lock()
+        self._lock = _thread.allocate_lock()
 
     def read(
         self, pids: Iterable[int], proc: str = "/proc"
     ) -> tuple[dict[int, bytes | OSError], ProcessSet]:
         """Return each pid's environment or error, and the hung processes skipped in this call."""
-        with self._turn:
+        with self._lock:
             silent = self._silent.copy()
             for pid, ticks in silent.copy().items():
                 if _ticks_of(pid, proc) != ticks:

@@ -25,7 +25,7 @@ def exec_job(launch: dict[str, Any], cgroup: Cgroup, output: int, told: int) -> 
 
     Call with all signals blocked.
     """
-    # Renaming the parameter would make every supervisor import `inspect`, for the old keyword.
+    # `told` is the released name. An alias for it would make every supervisor import `inspect`.
     error_fd = told
     step = ""
     try:
