@@ -20,8 +20,11 @@ class _Needs(NamedTuple):
     """What the controllers need from collection, beyond the configuration."""
 
     is_quick: bool = False
+    """Whether power and GPUs are read every second."""
     is_capping: bool = False
+    """Whether the node enforces a power cap or calibrates, and so needs the BMC's total often."""
     job_urls: tuple[str, ...] = ()
+    """The metrics endpoints of the running jobs."""
 
 
 class CollectionLoop:

@@ -1,4 +1,9 @@
-"""Builds and connects history, the timeline and AIOps. Disabled parts are never imported."""
+"""Builds and connects history, the timeline and AIOps. Disabled parts are never imported.
+
+The *timeline* is the node's log of events. A *stop notice* tells peers that this agent is stopping
+on purpose. The *demand record* is the history of the node's power demand. AIOps is the analysis of
+root causes and failure risks.
+"""
 
 import json
 from collections.abc import Mapping

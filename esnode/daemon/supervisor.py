@@ -3,6 +3,9 @@
 A critical controller ends the agent, and the service manager restarts the process; caps stay in
 force and jobs keep running. An advisory controller is restarted with backoff and reported as
 failing, while all others continue.
+
+A *controller* is one of the agent's long-running tasks. It is either *critical* (power, jobs,
+cluster membership and the like) or *advisory*.
 """
 
 from collections import Counter

@@ -1,4 +1,9 @@
-"""Checks, persists and drives migrations. After a restart, each continues at its saved step."""
+"""Checks, persists and drives migrations. After a restart, each continues at its saved step.
+
+These are migrations of Slurm jobs or pods, which the *back end* carries out through the scheduler.
+An automatic migration needs a *ticket*: the authorization of the guardrails, which are the control
+plane's rules for automatic actions. The ticket is closed with the migration's result.
+"""
 
 import trio
 

@@ -1,4 +1,9 @@
-"""Scheduler-neutral types, and the interface of a back end."""
+"""Scheduler-neutral types, and the interface of a back end.
+
+esnode can work alongside Slurm or Kubernetes. It then *drains* the node in that scheduler (keeps
+new jobs off it), publishes the node's power *headroom* so that jobs go where power is spare, and
+migrates the scheduler's jobs. A *back end* implements these actions for one scheduler.
+"""
 
 from collections.abc import Collection
 from enum import StrEnum
@@ -91,13 +96,16 @@ class Migration(Struct, frozen=True, kw_only=True):
 
     job: str
     attempt: str
+    """The run of the job that is migrated: Slurm's restart count, or the pod's UID."""
     reason: Reason
     began_unix_seconds: float
+    """When the migration began; it fails if it is not done by `expires_unix_seconds`."""
     expires_unix_seconds: float
     to: str = ""
     """The requested destination; empty lets the scheduler choose."""
     step: Step = Step.PREPARING
     wait_until_unix_seconds: float = 0.0
+    """The end of the wait in the current step, such as the grace period after a signal."""
     detail: str = ""
     remark: str = ""
     """Reported with the outcome."""

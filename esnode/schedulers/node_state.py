@@ -1,4 +1,10 @@
-"""Publishes this node's drain and power headroom in the scheduler."""
+"""Publishes this node's drain and power headroom in the scheduler.
+
+The scheduler is Slurm or Kubernetes. A *drain* keeps new jobs off the node, for example after a GPU
+fault. *Headroom* says how much of the rack's power budget is spare, so that the scheduler can
+prefer other racks. The *guardrails* are the control plane's rules for automatic actions, which
+authorize each change with a *ticket*.
+"""
 
 from collections.abc import Awaitable, Callable
 from contextlib import nullcontext

@@ -2,6 +2,10 @@
 
 A node announces its claim before it counts the claims of its rack. Of two concurrent claimants at
 least one therefore sees the other. Both may give up; they retry at random times.
+
+Only a fraction of a rack's nodes may be drained automatically at once. A node that is about to
+drain itself makes a *claim*: it sets `is_claiming`, which makes it count as drained in its replies
+to peers.
 """
 
 import random

@@ -1,4 +1,10 @@
-"""The control loop of the scheduler integration. Power capping reads only its cached results."""
+"""The control loop of the scheduler integration. Power capping reads only its cached results.
+
+The scheduler is Slurm or Kubernetes. A node's *power priority* ranks it when the rack's budget is
+short, and follows from the classes of its jobs. A *gang* is a job that spans several nodes in
+lockstep. *Headroom* says how much of the rack's budget is spare. A job's *own limit* is a GPU power
+limit that the job asked for.
+"""
 
 import random
 from collections.abc import Awaitable, Callable, Iterable, Iterator

@@ -6,6 +6,9 @@ dies, its follower finds nobody below, and continues from that list. When the se
 stands by until the follower has handed the list back.
 
 A partition can give each side a sender. Repeating an alert is then preferred to losing it.
+
+A node is *below* another if its ID is lower. An alert is *announced* once the receiver has been
+told that it is firing.
 """
 
 import hashlib

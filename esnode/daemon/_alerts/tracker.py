@@ -1,4 +1,9 @@
-"""Decides which alerts to announce as firing or resolved. No I/O."""
+"""Decides which alerts to announce as firing or resolved. No I/O.
+
+A rack is *dark* if none of its nodes can be reached. A node is *isolated* if it reaches no other
+member. An alert is *visible* if this node would see it were it still active; an alert that is not
+visible is never resolved.
+"""
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Annotated, NamedTuple

@@ -1,4 +1,9 @@
-"""Builds every component of the agent, in dependency order."""
+"""Builds every component of the agent, in dependency order.
+
+The *executor* authorizes and audits automatic actions, by rules called the *guardrails*. `work` is
+the manager of this node's jobs. A job's *own limit* is a GPU power limit that the job asked for. An
+*emitter* adds messages to the node's timeline of events.
+"""
 
 from collections.abc import Callable, Mapping
 from functools import partial

@@ -1,4 +1,8 @@
-"""Builds the action executor with each controller's configured mode and rate limit."""
+"""Builds the action executor with each controller's configured mode and rate limit.
+
+The *executor* authorizes and audits every automatic action. A *feature* is one controller's entry
+in it. A mode is ``off``, ``observe`` (a dry run) or ``enforce``.
+"""
 
 from collections.abc import Callable
 from pathlib import Path

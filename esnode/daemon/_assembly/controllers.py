@@ -1,4 +1,8 @@
-"""Lists the agent's controllers, in the order in which they start and observe each snapshot."""
+"""Lists the agent's controllers, in the order in which they start and observe each snapshot.
+
+A *controller* is a long-running task, which may also observe each telemetry snapshot. If an
+*advisory* controller fails, it is restarted. The failure of any other ends the agent.
+"""
 
 from collections.abc import Callable
 from functools import partial

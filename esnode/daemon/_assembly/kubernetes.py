@@ -1,4 +1,8 @@
-"""Builds the controllers that join a Kubernetes node to its cluster and publish its power gate."""
+"""Builds the controllers that join a Kubernetes node to its cluster and publish its power gate.
+
+The *power gate* is closed while the node must not take work, because it has no power cap in force
+yet.
+"""
 
 from collections.abc import Mapping
 from pathlib import Path

@@ -1,4 +1,8 @@
-"""What the agent derives from several components at once: conditions, idleness and gossip state."""
+"""What the agent derives from several components at once: conditions, idleness and gossip state.
+
+A *condition* is a named fact about the node, such as a GPU fault or a drain. The conditions are
+shown in the node's status and gossiped to its peers.
+"""
 
 from collections.abc import Iterable, Iterator, Sequence
 

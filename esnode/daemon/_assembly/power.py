@@ -1,4 +1,11 @@
-"""Builds the power controller, and decides whether this node can exchange power shares."""
+"""Builds the power controller, and decides whether this node can exchange power shares.
+
+A *share* is a node's allocation from its rack's power budget. Nodes pass shares to each other as
+their demand changes. A node that cannot do that safely keeps a *static* allocation. The *budget
+marker* is a file outside the state directory that records that the node is under a budget. The
+*reserve* is the power set aside for the parts that esnode cannot limit; a workstation needs a
+smaller one.
+"""
 
 import contextlib
 import os
@@ -95,7 +102,11 @@ def _make_marker(
 
 
 def _may_be_workstation(config: Config, hardware: Hardware, state_folder: Path) -> bool:
-    """Whether the smaller reserve would cover the CPUs, and raise no limit by an upgrade."""
+    """Return whether the node may use a workstation's smaller reserve.
+
+    That reserve covers only one CPU socket. A node that had a budget under an earlier version keeps
+    its reserve, because a smaller one would raise its GPU limits after the upgrade.
+    """
     if _has_earlier_budget(state_folder / FOLDER):
         return False
     return hardware.is_simulated or _count_sockets(Path(config.sysfs_path)) <= 1

@@ -124,6 +124,7 @@ def make_local_controllers(
         notify=notify,
     )
     adapter = work.adapter
+    # Each entry is (capability, the controllers that need it, a check that returns its error).
     prober = CapabilityProber(
         (
             ("set-power-limits", (THERMAL.name,), limits.node_error),

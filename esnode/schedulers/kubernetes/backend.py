@@ -1,4 +1,9 @@
-"""Implements `Backend` with taints, a node condition, Events and the Eviction API."""
+"""Implements `Backend` with taints, a node condition, Events and the Eviction API.
+
+`Backend` is what esnode needs from a scheduler: to drain this node, to publish its *headroom* (how
+much of the rack's power budget is spare), and to migrate its jobs. A job's `attempt` is the pod's
+UID. Where a method takes `blocked`, that is the reason why esnode may not act now, or empty.
+"""
 
 import random
 from collections import Counter

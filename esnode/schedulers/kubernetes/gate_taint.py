@@ -1,7 +1,10 @@
 """Keeps a taint on the node while its power gate is closed, and labels cluster members.
 
-The taint applies in every scheduler mode and bypasses the drain guardrails: it only states that the
-node has no cap, and a whole rack may boot at once.
+The *power gate* is closed while the node must not take work, because it has no power cap in force
+yet. The taint keeps new pods away meanwhile.
+
+The taint applies in every scheduler mode, and bypasses the limits on automatic drains: it only
+states a fact, and a whole rack may boot at once.
 """
 
 import structlog
@@ -66,6 +69,7 @@ class GateTaint:
         )
         is_labelled = MEMBER_LABEL in node["metadata"].get("labels", {})
         is_tainted = self._key in taints_of(node)
+        # Nothing has changed if the node is tainted exactly while the gate is closed.
         if is_tainted != is_open and is_labelled == is_member:
             return
         if is_labelled and is_restarting and not is_open:

@@ -1,4 +1,11 @@
-"""Joins the cluster with a mounted invite, and retries while the agent holds the lowest limits."""
+"""Joins the esnode cluster automatically, for an agent that runs as a Kubernetes pod.
+
+An *invite* is a token that lets a node join one rack; the invites are mounted from a Secret. Its
+*seeds* are addresses of members to contact. An invite that *may found* also lets the first node
+start the cluster. An *issuer* is the credential with which a rack's nodes renew their certificates.
+Joining is retried until it succeeds, and meanwhile the agent keeps the GPUs at their lowest power
+limits.
+"""
 
 import secrets
 from functools import partial

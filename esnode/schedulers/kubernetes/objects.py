@@ -1,4 +1,9 @@
-"""Interprets pods and nodes. No I/O."""
+"""Interprets pods and nodes. No I/O.
+
+A *gang* is a group of pods that work in lockstep, such as those of one distributed training. An
+*obstacle* is a reason why a pod cannot migrate. esnode migrates a pod by evicting it, so that its
+controller creates a replacement on another node.
+"""
 
 from collections import Counter
 from collections.abc import Iterable
@@ -33,6 +38,7 @@ _GANG_KEYS = (
     "jobset.sigs.k8s.io/jobset-name",
     "training.kubeflow.org/job-name",
 )
+"""The labels and annotations by which batch schedulers and operators name a group of pods."""
 
 
 def job_of(pod: Object) -> SchedulerJob:

@@ -1,4 +1,10 @@
-"""Implements `Backend` with Slurm's commands."""
+"""Implements `Backend` with Slurm's commands.
+
+`Backend` is what esnode needs from a scheduler: to drain this node, to publish its *headroom* (how
+much of the rack's power budget is spare), and to migrate its jobs. A job's `attempt` is its restart
+count. `seen` holds the IDs of the jobs that telemetry finds on the GPUs. A *marker* is esnode's
+note in a job's AdminComment, and a SLUID is the unique job ID of recent Slurm releases.
+"""
 
 import random
 import socket

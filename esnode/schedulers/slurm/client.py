@@ -103,6 +103,7 @@ class SlurmClient:
             output = await self.run("scontrol", "listpids", "*", *filter(None, [node]))
         except SchedulerError:  # also if no step is running
             return set()
+        # Each line is `PID JOBID STEPID ...`.
         return set(re.findall(r"^-?\d+ +(\d+) ", output, re.MULTILINE))
 
     async def has_topology(self) -> bool:

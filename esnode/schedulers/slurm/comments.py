@@ -1,4 +1,9 @@
-"""What esnode reads from a job's Comment and stores in its AdminComment. No I/O."""
+"""What esnode reads from a job's Comment and stores in its AdminComment. No I/O.
+
+Users write options such as ``esnode:migrate`` or ``esnode:power=450W`` into the Comment. While
+esnode migrates a job, it keeps a *marker* in the AdminComment, such as
+``esnode-migration/1:held:node7:0:1767225600:node7:``.
+"""
 
 import re
 from collections.abc import Callable
@@ -14,6 +19,7 @@ from esnode.schedulers.slurm.signals import NAMES, CheckpointSignal, parse_signa
 
 GRACE_SECONDS_MAX = 900.0
 _OPTION = re.compile(r"(?<![^\s,;])esnode:([^\s,;=]*)(?:=([^\s,;]*))?", re.IGNORECASE)
+"""Matches ``esnode:NAME`` or ``esnode:NAME=VALUE`` at the start or after a separator."""
 _WATTS_OPTION = r"(?<![^\s,;])esnode:{}(?![^\s,;=])=?((?:[^\s,;]|,(?=\d))*(?: +[km]?W\b)?)"
 """Unlike other values, watts may contain a separator: ``1,000W`` and ``1 kW`` are not 1 W."""
 _POWER = re.compile(_WATTS_OPTION.format("power"), re.IGNORECASE)

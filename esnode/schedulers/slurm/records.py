@@ -1,6 +1,8 @@
 """Parses Slurm's jobs, nodes, host lists and GRES. No I/O.
 
 Each record's wire names are the fields of `squeue --Format` or `sinfo --Format`.
+
+GRES are Slurm's generic resources, which include GPUs.
 """
 
 import itertools
@@ -15,7 +17,9 @@ DRAIN_PREFIX = "esnode: "
 HOSTS_MAX = 100_000
 _OUT_OF_SERVICE = ("drain", "down", "fail", "reboot", "inval")
 _GPUS = re.compile(r"(?:^|,)(?:gres[:/])?gpu(?::([^:,=]+))?[:=](\d+)(?=,|$)")
+"""Matches ``gpu:4``, ``gpu:h100:4`` or ``gres/gpu=4``; the groups are model and count."""
 _ALLOCATION = re.compile(r"^ +Nodes=(\S+) CPU_IDs=\S* Mem=\S* GRES=(\S*)", re.MULTILINE)
+"""Matches a line such as ``Nodes=n1 CPU_IDs=0-7 Mem=0 GRES=gpu:h100:2(IDX:0-1)``."""
 
 
 class JobRecord(Struct, frozen=True, kw_only=True):

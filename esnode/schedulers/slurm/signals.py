@@ -15,6 +15,7 @@ _BY_NUMBER = {
     for signal in system.signals(*(f"SIG{name}" for name in NAMES))
 }
 _SIGNAL = re.compile(r"(?:([BR]{1,2}):)?(?:SIG)?(\w+)(?:@\d+)?")
+"""Matches sbatch's ``[{R|B}:]SIGNAL[@SECONDS]``."""
 _OPTION = re.compile(r"""\s--signal(?:=|\s+)["']?([\w:@]+)""")
 _TRAP = re.compile(r"^[^#\n]*\btrap\s", re.MULTILINE)
 

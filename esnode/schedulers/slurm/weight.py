@@ -1,4 +1,9 @@
-"""Publishes power headroom as an increment of the node's weight. Slurm prefers low weights."""
+"""Publishes power headroom as an increment of the node's weight. Slurm prefers low weights.
+
+*Headroom* says how much of the rack's power budget is spare. A node with little headroom gets a
+higher weight, so that Slurm places jobs elsewhere first. The *base* is the weight that the site has
+configured.
+"""
 
 from pathlib import Path
 

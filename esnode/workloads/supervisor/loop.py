@@ -46,7 +46,11 @@ KEEP_OUTPUT_SECONDS = 10.0
 _HEARTBEAT_SECONDS = 30.0
 """Maximum age of the persisted run time, which is all that remains after a power loss."""
 _SETTLE_SECONDS = 2.0
-"""A shutdown signals processes in any order, so the job's exit can precede our SIGTERM."""
+"""How long to wait after an exit, in case a shutdown caused it.
+
+A shutdown signals processes in any order, so the job can exit before the supervisor gets its own
+SIGTERM. Such an exit must count as an interruption, not as the job's result.
+"""
 _SETTLE_RATIO = 0.25
 """The wait is at most this fraction of the run time, unless a shutdown would requeue the job."""
 _SHUTDOWN_CODES = (-signal.SIGTERM, -signal.SIGHUP, 128 + signal.SIGTERM, 128 + signal.SIGHUP)
