@@ -1,5 +1,9 @@
 """The standard `dataclass` decorator, for classes with a row in `_aliases/fields.py`.
 
+Some fields have been renamed since a release. The old, *released* name must remain the real field,
+so that code which uses it, or which reads `dataclasses.fields`, keeps working. `_aliases/fields.py`
+lists the renames.
+
 Like `cluster.base.structs`, it builds a renamed field under its released name, and adds the name
 that the source declares.
 """
@@ -32,6 +36,7 @@ else:
         return make
 
     def _declare_released_fields(plain: type, released: Mapping[str, str]) -> None:
+        """Move each renamed field's annotation and default to its released name."""
         hints = plain.__annotations__
         plain.__annotations__ = {released.get(name, name): hint for name, hint in hints.items()}
         for new, old in released.items():

@@ -1,5 +1,9 @@
 """Crash-safe storage: an append-only record log and the incarnation counter.
 
+A *torn tail* is the incomplete last record that a crash during a write leaves. The *incarnation
+counter* numbers the runs of the agent, so that peers can tell its new messages from old ones; the
+code also calls its value the epoch.
+
 A torn log tail is truncated, saved and reported on load. Files in a newer format are rejected and
 left unchanged. The counter alternates between two preallocated slots, so one is always intact and a
 full disk does not prevent a restart.

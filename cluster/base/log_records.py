@@ -1,5 +1,9 @@
 """Log record framing (length, CRC-32, data) and recovery from corruption.
 
+A log is a file of records that are only appended. A crash can leave a *torn* write, an incomplete
+last record, which was never committed. A *corrupt* record was complete once, and has been damaged
+since.
+
 Recovery scans for the next valid frame without trusting corrupt lengths. Bytes inside a corrupt
 record can resemble a frame, so salvaged records must be signed or harmless.
 """
@@ -16,7 +20,9 @@ RECORD_BYTES_MAX = 1 << 20
 _HEAD = struct.Struct(">II")
 """Record length and CRC-32."""
 _MAY_BEGIN = re.compile(rb"(?=\0[\0-\x10])(?!\0{4})")
-"""Matches a plausible non-zero length field."""
+"""Matches, without consuming it, a big-endian length that is not zero and is at most about 1 MiB: a
+zero byte, then a byte of at most 0x10.
+"""
 _SEARCH_BYTES_MAX = 1 << 30
 """Checksum limit per recovery scan: under a second, enough for 8 MB of contiguous garbage."""
 _UNWRITTEN = bytes(8)

@@ -1,5 +1,8 @@
 """Signing interfaces with domain separation, and an HMAC substitute for simulations.
 
+*Domain separation* means that every signed message starts with a prefix that names its purpose, so
+that a signature for one purpose is never valid for another.
+
 The substitute shares one table of secrets among all verifiers, so real clusters cannot use it.
 """
 

@@ -1,5 +1,9 @@
 """Private files on Windows, by the rule that OpenSSH applies to its keys there.
 
+A *SID* identifies a user or group. A file's *ACL* (or DACL) lists the SIDs that have access, one
+per *entry* (ACE). *SDDL* is the text form of such a list. The functions call the Win32 API through
+`ctypes`, and exist only on Windows.
+
 Only the user, SYSTEM and the Administrators group may own a private file or have access to it.
 """
 

@@ -1,5 +1,8 @@
 """Retransmit-limited broadcast queue.
 
+Gossip spreads news by *broadcast*: each item is added to a limited number of outgoing datagrams, in
+the space that their own messages leave free.
+
 Each priority class gets a share of a datagram's free space, so none starves. Unused space goes to
 the other classes in priority order. Items within a class are sent round-robin.
 """

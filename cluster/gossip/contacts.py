@@ -1,5 +1,9 @@
 """Rate-limited contact attempts to seeds, failed members and unknown senders.
 
+A *seed* is a configured address through which a node finds the cluster. Normal probes go only to
+live members, so this module is what joins a new node, and what reunites the two sides of a network
+partition.
+
 Attempts continue indefinitely, because a partition can heal at any time.
 """
 
@@ -52,6 +56,7 @@ class Reconnector:
         self._tokens_refilled_seconds = 0.0
         self._hurried_seconds = -math.inf
         self._is_hurried = False
+        """Whether the next attempt was brought forward by `reconnect_soon`."""
         self.due_seconds = math.inf
 
     def set_seeds(self, seeds: Iterable[Address]) -> None:

@@ -1,4 +1,9 @@
-"""Outputs of the gossip state machine, which the driver must execute in order."""
+"""Outputs of the gossip state machine, which the driver must execute in order.
+
+The state machine tracks which nodes are alive, and does no I/O. The *driver* is the code that owns
+its socket and files. An *incarnation* is one run of a node's agent; its number, the `epoch`, rises
+with each start and is the first part of every `Version`.
+"""
 
 from dataclasses import field
 from enum import StrEnum

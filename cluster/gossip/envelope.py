@@ -1,5 +1,10 @@
 """Datagram framing, authentication and replay protection. Layout: `docs/protocol.md`.
 
+The *envelope* is the header and signature around a gossip datagram's messages. Its *sender* is the
+node ID in the header, and its *source* is the network address that it came from. A *statement* is a
+message with its own signature. A sender's `epoch` numbers the runs of its agent (*incarnations*),
+and its `sequence` counts the datagrams of one run.
+
 Checks run cheapest first, before any decoding: length, format, cluster, sender, replay window (RFC
 4303, section 3.4.3), signature. Signature failures are rate-limited per source and overall. Each
 *familiar* source (one that has sent valid datagrams) has a reserved quota, which holds even if all

@@ -1,5 +1,11 @@
 """SWIM probing with Lifeguard's local health awareness.
 
+In the SWIM protocol, nodes detect failures by pinging each other. A *helper* is a member that pings
+the target on this node's behalf, and answers with the target's ack or with a *nack*. To *accuse* a
+member is to broadcast a signed *claim* that it is suspect; the member *refutes* that by signing a
+higher version. Lifeguard adds a *local health* score: a node that seems to be slow itself lengthens
+its timeouts.
+
 Each probe interval, one member is pinged. After an adaptive timeout it is pinged again, directly
 and through helpers; if still silent when the interval ends, it is suspected. Relayed acks carry the
 target's signature, so a helper can drop them but not forge them.

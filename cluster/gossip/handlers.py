@@ -1,5 +1,11 @@
 """Handlers for incoming gossip messages.
 
+A *statement* is a message that its origin signed, and that others relay. A *claim* is a statement
+that a member is suspect or has failed; the member *refutes* it by signing a higher version. The
+*digest* is a hash of a node's member records. If two digests differ, *anti-entropy* repairs the
+difference, starting with a *summary* of partial hashes. *Operator records* are signed commands that
+every node stores.
+
 Replies go to the source address. Suspect and failed senders receive the claims against them so that
 they can refute; senders with a different digest receive a summary.
 """

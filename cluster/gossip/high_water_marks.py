@@ -1,4 +1,8 @@
-"""Periodic persistence of peer versions, for replay protection across restarts."""
+"""Periodic persistence of peer versions, for replay protection across restarts.
+
+A node's *high-water mark* is the highest version of its signed messages that this node has seen.
+After a restart, anything below the stored mark is rejected as a replay.
+"""
 
 import math
 

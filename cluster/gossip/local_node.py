@@ -1,4 +1,10 @@
-"""The local node's identity, incarnation and sequence numbers."""
+"""The local node's identity, incarnation and sequence numbers.
+
+An *incarnation* is one run of the agent, and its number is the `epoch`. A *statement* is a signed
+message that other nodes relay; its version is the epoch and a sequence number. The *member record*
+is the statement that gives this node's name, rack and addresses. A *claim* is a statement that one
+version of another member is suspect or has failed.
+"""
 
 from dataclasses import field
 

@@ -1,5 +1,9 @@
 """The member list and its status transitions.
 
+Each node keeps its own view of the other members. A member that is accused of having failed
+*refutes* that by signing a higher version of its record. To *reap* a member is to drop it from the
+list. The transitions are:
+
 - alive -> suspect: a probe failed
 - suspect -> failed: see `suspicion_timer`
 - suspect or failed -> alive: the member refuted with a higher version

@@ -1,5 +1,9 @@
 """Gossip message types; see `docs/protocol.md`.
 
+Nodes track each other with the SWIM protocol: they probe random members, and gossip what they
+learn. Pings and acks carry a `view_digest`, a hash of the sender's member records. If two digests
+differ, *anti-entropy* finds and repairs the difference, with `BucketSummary` and `DigestPage`.
+
 A *statement* is signed by its origin and relayed unchanged. Other messages pass between two peers
 and are authenticated by their envelope.
 """

@@ -1,4 +1,10 @@
-"""Outgoing effects and datagram assembly. Broadcasts are piggybacked in unused space."""
+"""Outgoing effects and datagram assembly. Broadcasts are piggybacked in unused space.
+
+The gossip state machine does no I/O. Its components queue *effects* here, such as a datagram to
+send, and its caller performs them. A *statement* is a signed message that nodes relay. A
+*broadcast* is a statement or operator record that is added to several outgoing datagrams, so that
+it reaches every node; `has_news=False` sends a datagram without any.
+"""
 
 from collections.abc import Iterable, Sequence
 

@@ -1,5 +1,9 @@
 """Push/pull anti-entropy, which repairs lost broadcasts.
 
+Every node stores each member's signed *record*. The records are divided into 64 *buckets* by node
+ID, and a node's *digest* is a hash of all of them. Two nodes narrow a difference down from digest
+to bucket to record. A *page* lists the versions of the records in a part of one bucket.
+
 1. A pings B, and their digests differ.
 2. B sends a summary of 64 bucket hashes.
 3. A sends records for B's empty buckets, and pages of versions for other differing buckets.

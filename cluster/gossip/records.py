@@ -1,5 +1,10 @@
 """The latest statements of each node, and the membership digest.
 
+A *statement* is a message that its *origin* node signed. Each origin has one *slot* for each kind:
+its member record, its state and its rack summary. Nodes compare digests to see whether they have
+the same member records, and then *buckets*, 64 partial digests, to see where they differ. The
+*shared baseline* is an initial table that simulated nodes share; it is empty in a real agent.
+
 The digest is the XOR of the member entry hashes, so it is incremental and order-independent. Only
 differences from the shared baseline are stored. Callers verify signatures.
 """

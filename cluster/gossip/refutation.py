@@ -1,5 +1,9 @@
 """Refutation of suspicions, recovery from a stale incarnation and duplicate key detection.
 
+A *claim* is another member's signed statement that this node is suspect or has failed. It names one
+version of this node's *member record*. A version starts with the *incarnation*, a number that is
+stored on disk and rises with each start of the agent.
+
 A node refutes a claim by signing a higher version of its member record. If it sees a record of its
 own that it did not sign in this run, its disk was rolled back or another process has its key. It
 then moves to a higher incarnation, with backoff, so that two clones do not outbid each other at

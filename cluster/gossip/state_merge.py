@@ -1,5 +1,11 @@
 """Validates gossip statements and merges them into local state.
 
+A *statement* is a message that one node signed and others relay: its *member record* (name, rack
+and addresses), its state, its rack's summary, its leave, or a *claim* that another member has
+failed. Its *version* orders it among its signer's statements. A node *equivocates* if it signs two
+different statements with one version. A node is *excluded* once an operator has removed or revoked
+it. The rules are:
+
 1. The signer must have a known certificate and not be excluded. Stale and duplicate statements are
   dropped before signature verification.
 2. Only a node's own signature raises its version.

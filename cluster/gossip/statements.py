@@ -1,5 +1,8 @@
 """Encoding, signing and verification of gossip statements.
 
+A *statement* is a message that one node signs, and that other nodes relay unchanged. It is a
+header, a body and a signature. The signature also covers the cluster ID, which is not sent.
+
 The fixed-size header lets stale statements be dropped before verification or decoding.
 """
 

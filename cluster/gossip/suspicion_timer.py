@@ -1,5 +1,9 @@
 """Suspicion timeouts (Lifeguard, section IV-B).
 
+A member that misses a probe becomes *suspect*, and is declared failed when a timeout ends. An
+*accuser* is a node that reports a failed probe of it, and each accuser after the first is a
+*confirmation*. Lifeguard is a paper that refines the SWIM membership protocol. The rules are:
+
 1. Each distinct accuser shortens the timeout, from `suspicion_max_seconds` down to
   `suspicion_min_seconds`.
 2. Declaring a failure also requires a failed local probe or `quorum_count` accusers.

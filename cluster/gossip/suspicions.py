@@ -1,5 +1,9 @@
 """The suspect and failed transitions, driven by local probes and peers' claims.
 
+A *claim* is a signed statement in which an *accuser* says that one version of a member, its
+*subject*, is suspect or has failed. A member that is still running *refutes* a claim by signing a
+higher version. A member is *live* while it is alive or suspect.
+
 A claim is void once its subject's version increases. Only claims from live members count. A member
 that accuses more than half of the cluster is ignored as probably partitioned. Timeouts are in
 `suspicion_timer`.

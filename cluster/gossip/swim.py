@@ -1,5 +1,8 @@
 """The deterministic, I/O-free SWIM state machine. Callers execute its effects in order.
 
+SWIM is a membership protocol without a central server: each node pings random members to detect
+failures, and gossips what it learns.
+
 Terms:
 
 - A *statement* is signed by its origin, and relayed unchanged. A *member record* is the statement

@@ -1,5 +1,10 @@
 """Which operator records were known when another was signed.
 
+The *operator log* holds the signed commands of a cluster's operators. Each record names the hash of
+the one before it. If two operators sign without seeing each other's records, the log *forks* into
+branches. A branch's *head*, or *tip*, is its last record. A record *knows* all records that it
+follows from.
+
 A record has one predecessor. A merge record also names the heads of other branches, and so does a
 budget. Two records are *concurrent* if neither knew the other. Agents before 0.5.0 store and relay
 a merge record without reading it.

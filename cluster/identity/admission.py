@@ -1,5 +1,8 @@
 """Signed records of node admissions.
 
+An operator creates an *invite*: a certificate with which a new node can issue its own node
+certificate. The node is a member only once an existing member has *admitted* it.
+
 Certificates alone cannot enforce an invite's `--ttl` and `--uses`, so the admitting member checks
 them and signs a record. `Admissions` merges records and `admission_rules` evaluates them,
 independently of arrival order.

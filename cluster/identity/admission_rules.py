@@ -1,5 +1,10 @@
 """Admission rules. The result depends only on the set of records, not on arrival order.
 
+A new node issues its own certificate from an operator's *invite*, which limits its rack, its time
+and its number of uses. An existing member checks these limits, and signs an *admission*. A
+*founder* has an invite that lets it admit itself. A *delegated issuer* is a node that may renew
+members' certificates, but not admit new nodes.
+
 Trust starts at founders and operator-approved nodes and extends to the nodes they admitted. An
 invite's uses go to its earliest admissions by (time, ID). Concurrent admissions beyond the limit
 are flagged for an operator to approve or remove.

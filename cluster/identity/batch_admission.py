@@ -1,4 +1,8 @@
-"""Batch admission, counting invite uses as if the nodes had joined sequentially."""
+"""Batch admission, counting invite uses as if the nodes had joined sequentially.
+
+A new node joins with an operator's *invite*, which may be used a limited number of times. An
+existing member *admits* the node by signing a record that counts the use.
+"""
 
 from collections import Counter
 from collections.abc import Iterable, Mapping

@@ -1,5 +1,12 @@
 """Certificate profile checks, applied after X.509 path validation.
 
+A cluster has one certificate *authority* (CA). It signs operator certificates, *invites*, with
+which new nodes issue their own certificates, and *delegated issuers*, which renew them. A node's
+chain is therefore its own certificate and that of an invite or issuer. *Terms* are the
+esnode-specific extensions of a certificate, such as its kind and roles.
+The `validate_` functions return a `ValidationFailure` instead of raising it. The checks return None
+for success.
+
 Each certificate must match its kind in `templates` exactly. Expiry is checked in `validity` and
 admission in `admission_rules`.
 """

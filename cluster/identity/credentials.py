@@ -1,5 +1,9 @@
 """Saves, loads and validates operator and node credentials.
 
+Credentials are private keys and certificates, as PEM files in one private directory. The
+*authority* is the cluster's CA. A *delegated issuer* is a node that may renew other nodes'
+certificates, and *seeds* are the addresses through which a node finds its cluster.
+
 A failed write, or a missing, corrupt, mismatched or non-private file, raises `CredentialsError`.
 """
 

@@ -1,4 +1,8 @@
-"""Minimal DER codec for private certificate extensions (ITU-T X.690, sections 8 and 10)."""
+"""Minimal DER codec for private certificate extensions (ITU-T X.690, sections 8 and 10).
+
+A DER element is a tag byte, a length and the content. A length below 0x80 is one byte. Otherwise
+the first byte is 0x80 plus the number of length bytes that follow.
+"""
 
 from cluster.base.errors import Malformed, Misuse
 

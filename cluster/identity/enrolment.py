@@ -1,4 +1,11 @@
-"""Cluster creation, invites, node enrolment and renewal. Every issued certificate is validated."""
+"""Cluster creation, invites, node enrolment and renewal. Every issued certificate is validated.
+
+A cluster has one certificate *authority* (CA). The CA signs operators' certificates and *invites*.
+An invite is a small CA for one rack, and its *token* includes its private key, so a new node can
+issue its own certificate without contacting anyone. A *delegated issuer* is a similar CA that a
+member holds to renew other members' certificates. *Seeds* are the addresses through which a new
+node finds the cluster.
+"""
 
 from collections.abc import Sequence
 from dataclasses import field

@@ -1,5 +1,9 @@
 """Private X.509 extensions: a stable format, described in `docs/identity.md`.
 
+The extensions hold a certificate's *terms*: what esnode needs to know beyond standard X.509, such
+as its kind and roles. An *invite* is a certificate with which new nodes issue their own, and an
+*issuer* is one with which a member renews those of others.
+
 All are non-critical, so TLS libraries ignore them and only `chains` enforces them.
 """
 

@@ -1,5 +1,10 @@
 """Evaluates detached records against the operator log, independently of their order.
 
+A *temporary limit* lowers the power budgets of racks for a time. Limits and their cancellations are
+signed by operators like other commands, but are *detached*: they stand outside the hash chain of
+the *operator log*. That log still says which operator keys exist and which are revoked. A `curtail`
+key has the weakest role, and may only add and cancel limits. The rules are:
+
 1. The signer is the CA or a registered operator that is not revoked. Revoking a key lifts its
    limits and voids its cancellations, because a detached record cannot prove that it preceded the
    revocation. The command that revokes a key therefore signs its cancellations again.

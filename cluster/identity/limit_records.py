@@ -1,5 +1,9 @@
 """Temporary power limits as signed operator records.
 
+A *temporary limit* lowers the power budgets of racks for a time, for example at a utility's
+request. Other operator commands form a hash chain, the *operator log*, in which each record names
+its predecessor.
+
 These records are *detached*: they have sequence 0 and no predecessor. Limits only lower and the
 lowest wins, so their order does not matter. They therefore cannot fork or block the operator log,
 may be signed on both sides of a partition, and can be discarded. Agents before 0.3.0 skip them.

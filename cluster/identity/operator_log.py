@@ -1,5 +1,11 @@
 """Evaluates the hash-chained operator log, independently of the order in which records arrive.
 
+The *operator log* holds every command that an operator has signed, such as a revocation or a power
+budget. Each record names the hash of its predecessor. Every node stores the log, and there is no
+central server, so records can arrive in any order and the chain can fork. A *head* is the last
+record of a branch, and a later record *merges* branches by naming their heads. The *CA* is the
+cluster's certificate authority. The rules are:
+
 1. A record is valid if signed by the CA or by an operator that the CA certified and whose role
   allows the record.
 2. Only the CA can revoke an operator, so a stolen operator key cannot revoke others. A revoked

@@ -1,5 +1,8 @@
 """Operator record types and their permanent encoding.
 
+An *operator record* is one signed command of a cluster's operator. Together they form the *operator
+log*, which every node stores. A record's *statement* is the command itself.
+
 The CLI signs records; agents store and relay them, including unknown kinds. Each record contains
 its predecessor's hash, starting from the cluster-specific `log_root`. Temporary limits are the
 exception (`limit_records`).

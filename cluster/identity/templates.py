@@ -1,4 +1,9 @@
-"""Certificate templates, which must match the profiles in `chains`."""
+"""Certificate templates, which must match the profiles in `chains`.
+
+A cluster's certificate *authority* (CA) signs operators, *invites* and *delegated issuers*. An
+invite lets new nodes of one rack issue their own certificates, and an issuer lets a member renew
+those of others. A `window` is a validity period.
+"""
 
 from collections.abc import Sequence
 

@@ -1,5 +1,9 @@
 """Invite token encoding. A token contains a private key and never appears in a `repr` or error.
 
+An operator gives the token to a new node, which then has all that it needs to join: the CA's
+certificate, the invite's certificate and key, and member addresses. "Seed" has two meanings here:
+`invite_seed` is the private key, and `seeds` are the addresses.
+
 Format: ``esnode-invite-1.``, then unpadded base64url of the document's length (two bytes), the
 first eight bytes of its SHA-256, and the document.
 """
@@ -67,6 +71,8 @@ def parse_token(text: str) -> InviteToken:
     """
     if len(text) > TOKEN_CHARACTERS_MAX:
         raise Malformed(f"this is longer than any invite token ({len(text)} characters)")
+    # U+FEFF is a byte order mark, U+200B a zero-width space, and U+201C and U+201D are curly
+    # quotes.
     cleaned = re.sub(r"[\s\ufeff\u200b]", "", text).strip("\"'`\u201c\u201d")
     if not cleaned.startswith(PREFIX):
         raise Malformed(_describe_wrong_prefix(cleaned))

@@ -1,5 +1,9 @@
 """Bounded storage for admission records.
 
+A new node issues its own certificate from an operator's *invite*, which has a limited number of
+uses. An *admission* is the record in which an existing member, the *signer*, admits that node, the
+*subject*. A *chain* is a node's certificate with that of its invite or issuer.
+
 An admission is stored only once the chains of both signer and subject are known, so invite uses
 cannot be spent on nonexistent nodes. Until then it waits in a bounded buffer.
 """

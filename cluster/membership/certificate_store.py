@@ -1,5 +1,8 @@
 """Bounded storage for node certificate chains.
 
+A *chain* is a node's certificate and that of the *invite* which signed it. A node is *unadmitted*
+until a member has signed a record that admits it, which *vouches* for it.
+
 Even an expired invite can sign unlimited certificates for any key. Unadmitted nodes are therefore
 limited per invite, so that a misused invite cannot block others.
 """

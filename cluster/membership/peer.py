@@ -1,5 +1,10 @@
 """The I/O-free membership state machine, combining gossip (liveness) and the roster (trust).
 
+*Gossip* is the datagram protocol that finds out which nodes are alive. The *roster* derives who is
+a member from three kinds of *record*: certificate chains, *admissions*, in which a member accepts a
+new node, and signed operator commands. Nodes exchange missing records in a *sync* over TLS, and
+name the records that they have by short hashes, called fingerprints or `marks`.
+
 It fetches missing certificates, applies operator records and admits callers. Agents and simulations
 drive the same code.
 """

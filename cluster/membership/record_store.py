@@ -1,5 +1,9 @@
 """Index of validated membership records, used to answer sync requests.
 
+*Membership records* are nodes' certificate chains, *admissions*, in which one member (the
+*admitter*) accepts a new node, and the signed commands of the *operator log*. In a *sync*, one node
+sends another the records that it lacks.
+
 A sync request must say which records the caller already has. It lists their *fingerprints* (also
 called marks), which are short hashes. Two kinds of digest keep that list short:
 

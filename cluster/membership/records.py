@@ -1,5 +1,9 @@
 """Encoding of membership records: certificate chains, admissions and operator records.
 
+In a *sync*, one node asks another for the records that it lacks. The request names the records that
+it has by their *fingerprints* (`marks`), which are short hashes. The response is a list of *parts*:
+records, gossip *statements*, and a list of fingerprints that the responder *wants* in return.
+
 Streams, gossip and disk use the same bytes. Unknown kinds are skipped. See `docs/protocol.md`.
 """
 

@@ -1,5 +1,10 @@
 """Derives cluster membership from the known records, independently of arrival order.
 
+There are three kinds of record. A *chain* is a node's certificate with that of the *invite* which
+signed it. An *admission* is a member's signed statement that it accepts a new node; a *founder*,
+the cluster's first node, admits itself. *Operator records* are signed commands, which can approve,
+remove or revoke a node. The rules are:
+
 1. A node is a member if it has a valid chain, a valid admission with that chain's invite, and no
   revocation or removal. An invite holder can sign further chains for its key, so the chain that the
   node advertises in gossip takes precedence, then the newest.

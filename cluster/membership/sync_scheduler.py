@@ -1,5 +1,9 @@
 """I/O-free scheduling of membership syncs and join batches, shared with simulations.
 
+In a *sync*, a node fetches certificates and other membership records from a peer over TLS. A *full*
+sync has no `node_ids` and asks for everything. A sync with `offered` records is a *push*, and one
+without is a *pull*. To *narrow* a sync is to drop the nodes that have become known while it waited.
+
 In a mass join, nodes answered immediately would need further syncs for every later arrival. Joins
 are therefore held until arrivals stop, then admitted and answered together.
 """

@@ -1,5 +1,10 @@
 """Runs a `Peer` over real sockets and disk.
 
+A `Peer` is the I/O-free state machine that tracks a cluster's members. It gossips over UDP, and
+fetches certificates and operator records in *syncs* over TLS. The *incarnation number* (`epoch`)
+rises with each run of the agent, and orders the node's signed messages. *Seeds* are configured
+addresses through which the node finds the cluster.
+
 The incarnation number is persisted before any send. Syncs and disk writes run in separate tasks, so
 they cannot delay probes. Seed and advertised names are re-resolved every `RESOLVE_SECONDS`.
 """

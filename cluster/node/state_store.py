@@ -1,5 +1,13 @@
 """Persistent cluster state: `epoch`, `operator.log`, `roster.log`, `limits.log` and `heads`.
 
+The files hold, in that order:
+- The *incarnation number*, which rises with each run of the agent and orders its signed messages.
+- The commands that operators have signed.
+- The nodes' certificates and admissions.
+- Temporary power limits.
+- Each member's last address and *high-water mark*: the highest version seen of its signed
+  statements.
+
 The incarnation number is persisted before any send, and high-water marks reject stale statements
 after a restart. Records are independent, so corruption loses only the affected ones. Losses are
 reported because they may include revocations. Allows one writer; I/O errors raise `StorageError`.

@@ -1,5 +1,9 @@
 """Background persistence of cluster state, so that a slow or full disk does not block gossip.
 
+The state has three parts. *Records* are certificates, admissions and operator commands. *High-water
+marks* are the highest message versions seen from each member. The *incarnation number* (`epoch`)
+orders this node's own signed messages, so it must be on disk before a message uses it.
+
 Failed writes are retried. Only a pending incarnation write blocks sends.
 """
 

@@ -1,4 +1,9 @@
-"""Coalesces and rate-limits membership syncs. Failed syncs are dropped, since gossip retries."""
+"""Coalesces and rate-limits membership syncs. Failed syncs are dropped, since gossip retries.
+
+In a *sync*, this node fetches certificates and other membership records from a peer over TLS.
+Gossip asks for one whenever it meets an unknown node, so a mass join causes many. A *full* sync
+asks for all records, and a *partial* one for those of a few nodes.
+"""
 
 import math
 from collections.abc import Awaitable, Callable

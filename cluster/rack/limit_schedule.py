@@ -1,5 +1,9 @@
 """The watts that temporary limits allow a rack at a given time.
 
+A *temporary limit* is a signed operator record that holds racks below their power budgets for a
+time, for example at a utility's request. Its *level* is the watts that it allows at a moment. Its
+*depth* is the fraction of its full reduction that applies: 0 is none, and 1 is all.
+
 A limit applies in full during each of its *windows*. It may have a *ramp*, over which it deepens
 before a window and recovers after it. Times are Unix seconds.
 """
@@ -31,6 +35,7 @@ class RackLimit:
 
     limit: TemporaryLimit
     watts: int
+    """The rack's level while the limit applies in full."""
 
     def is_over(self, unix_seconds: float) -> bool:
         """Whether the limit has ended or was cancelled, and its ramp has passed."""

@@ -1,5 +1,9 @@
 """Lends a node's unused allowance to the nodes that are short of power, within one domain.
 
+A *domain* is a group of nodes with one power budget, such as a rack. If the budget limits the mean
+draw, each node has an *allowance*: the mean draw that it may have. An idle node leaves some of its
+allowance unused, and a busy node could use that energy. The rules are:
+
 1. A lender gives only energy that its meter shows it has *not used*, and gives each joule to one
    borrower. Its own allowance and cap stay as they are, so there is nothing to recall.
 2. A borrower draws ahead, at the rate that it has lately received. It owes whatever no loan covers,
@@ -40,6 +44,7 @@ class Loans:
         self._expected_watts = 0.0
         self._owed_joules = self._received_joules = 0.0
         self._stamps: dict[NodeId, int] = {}
+        """The stamp of each lender's newest loan. Stamps rise with every loan."""
         self._settled_seconds = -inf
 
     def receive(self, lender: NodeId, loan: AllowanceLoan) -> None:

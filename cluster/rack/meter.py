@@ -1,4 +1,10 @@
-"""Rack power measurement, which backs up the ledger but is never an input to it."""
+"""Measures a rack's total draw, from a rack meter or as the sum of its nodes' readings.
+The budget is enforced by the *ledger*, the record of which node may use which part of it. That
+needs no measurement. The readings here are a second line of defense, and never an input to the
+ledger.
+A *slot* is a node's place in the budget. A *static load* is equipment without an agent, such as a
+switch, that counts with fixed watts. A meter's *readers* are the nodes that poll it.
+"""
 
 from collections.abc import Iterable
 from enum import StrEnum

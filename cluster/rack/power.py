@@ -1,5 +1,13 @@
 """The I/O-free state machine that combines ledgers, rebalancing, throttling and the actuator.
 
+Nodes that have one power budget divide it into *shares*, and trade them without a central server.
+Each node records its shares in a *ledger* on its own disk, and its *actuator* sets a hardware cap
+that is at most its fixed floor plus what the shares are worth. The actuator's *bound* is the most
+that the hardware may be allowing now.
+A budget with a *peak* has two levels: the shares divide the peak, and the lower *continuous budget*
+bounds the mean draw. The *gate* says whether jobs may start on the node. A `row` is an *account
+report*: the summary of its ledger and its demand that a node sends to its peers.
+
 Terms:
 
 - A node has one ledger for each *power domain* that contains it: its rack, a feed or a row.

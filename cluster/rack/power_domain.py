@@ -1,7 +1,23 @@
 """Ledger, rebalancing and emergency throttling for one power domain.
-
-`cluster.rack.power` defines the terms. Only the ledger can raise a cap; everything else here
-subtracts from what the node's shares are worth, or proposes transfers to the ledger.
+A *power domain* is a group of nodes with one budget: a rack, a feed or a row of racks. Its members
+divide the budget into *shares*, and trade them. Each records its shares in a *ledger* on its own
+disk. Only the ledger can raise a cap; everything else here subtracts from what the node's shares
+are worth, or proposes transfers to the ledger.
+Terms:
+- A node's *floor* is its fixed part of the budget. Watts are above the floor, unless stated
+  otherwise.
+- A `row` is an *account report*: the summary of its ledger and its demand that a node sends to its
+  peers.
+- *Coverage* is the amount by which this node lowers its cap to compensate for peers that have not
+  confirmed a budget cut.
+- A *witness* is one of the members that read the meter and may declare an *emergency*: a measured
+  overload, which makes every member *throttle* its cap.
+- The *ceiling* is the highest cap that the domain allows: the value of the shares, less coverage
+  and throttle.
+- With a *peak*, the shares divide the peak, and the lower *continuous budget* bounds the mean draw.
+  The domain is then *regulated*: feedback holds each node's mean draw within its *allowance*. A
+  temporary limit on the mean has the same effect.
+- The *settle time* is how long the hardware takes to follow a lower cap.
 """
 
 import math

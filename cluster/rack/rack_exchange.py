@@ -1,5 +1,9 @@
 """Carries account reports between the racks of one power domain.
 
+A *power domain* is a group of nodes with one budget; a row or a feed spans several racks. Its
+members trade *shares* of the budget, guided by each other's *account reports* (`row` in the code),
+which state a node's shares and demand. A report's *revision* is a checksum of its content.
+
 Gossip spreads a node's report only within its rack. Once a second, every member of another rack
 therefore gets one `RackReport` from this rack, so messages grow with the racks and not the nodes.
 

@@ -1,5 +1,13 @@
 """Proposes share transfers from peers' account reports. Only the ledger enforces safety.
 
+Nodes that have one power budget divide it into *shares*. Each records its own in a *ledger*, and
+sends its peers an *account report* (`row` in the code) with its shares, its demand and its open
+outgoing transfers (`promises`). `budget_watts` is what all shares are worth together. Shares beyond
+a node's demand are *burst headroom*.
+"Frozen" has two meanings. `demand.is_fixed` says that an operator has frozen the node at a static
+cap. `row.is_frozen` says that its ledger cannot trade, because it is untrusted or is closing an
+*epoch*, a period with fixed members.
+
 A node's *balance* is the shares that it holds or is about to receive, and its *target* is its fair
 part. A node whose balance is above its target by more than a *deadband* is a donor. Every node
 computes all transfers from the same reports, and starts only its own.

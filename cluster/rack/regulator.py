@@ -1,5 +1,9 @@
 """Holds a node's mean draw within its allowance, by feedback on an estimate of that draw.
 
+A rack's power budget may have two levels: a *peak*, which its draw must never exceed, and a lower
+*continuous budget* for the mean draw. The *ledger* divides the peak among the nodes, and each
+node's hardware *cap* stays within its part.
+
 Under a peak, the ledger bounds the caps by the peak. Each node's *allowance* is its part of the
 continuous budget, and the allowances total at most that budget. A cap overstates the draw, because
 it reserves the most that fans, CPUs and idle GPUs could use. The regulator therefore adds *slack*

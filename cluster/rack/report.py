@@ -1,4 +1,8 @@
-"""On-demand status RPCs, answered with one report per node from the responder's view."""
+"""On-demand status RPCs, answered with one report per node from the responder's view.
+
+A command such as a status query asks one node, the *responder*, what it knows about the members.
+This module has the format of the answer. Ages are sent in tenths of a second.
+"""
 
 from dataclasses import field
 

@@ -1,4 +1,12 @@
-"""Power account reports (rows). A stale report can make allocation unfair but never unsafe."""
+"""Power account reports (rows). A stale report can make allocation unfair but never unsafe.
+
+Nodes that have one power budget divide it into *shares*. Each node records its own in an *account*,
+and sends its peers a report of its balance and its demand. From these reports, the nodes decide
+which shares to transfer.
+In a transfer, the donor first *reserves* the shares and lowers its cap, then *debits* them; the
+recipient *credits* them. A node's *floor* is its fixed part of the budget, outside the shares. An
+*incarnation* is one run of the agent, and an *epoch* is a period with fixed members.
+"""
 
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass

@@ -1,5 +1,8 @@
 """Units of the power ledger.
 
+A *power domain* is a group of nodes with one budget, such as a rack. Each node has a *slot* in it,
+with a *floor*: watts that it always keeps. Its *ledger* records how much of the rest it holds.
+
 A *share* is a fixed fraction of a power domain's budget, so a budget change needs no transfers.
 Watts are *dynamic*: above the fixed floor of a node's slot.
 """

@@ -1,5 +1,8 @@
 """Encoding of node and rack states.
 
+Nodes gossip these states to each other. A state is one array, and each field is identified only by
+its position, so the encoder and the decoder must list the fields in the same order.
+
 For mixed-version clusters, fields are only appended, missing fields have defaults and extra fields
 are ignored. Measurements are sent as integer tenths, ratios as thousandths.
 """

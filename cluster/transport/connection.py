@@ -1,5 +1,8 @@
 """A framed, mutually authenticated TLS connection with bounded buffers.
 
+After the TLS handshake, each side sends a *hello* frame with its certificates and addresses.
+Requests and responses follow; `stream_frames` has the format.
+
 Connection errors raise `StreamFailed` and invalid frames raise `Malformed`. Callers set timeouts.
 """
 

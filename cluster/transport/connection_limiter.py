@@ -1,5 +1,9 @@
 """Limits on inbound peer connections.
 
+A TLS handshake costs CPU time before the caller is authenticated, so a flood of connections could
+keep members out. A *pool* is a bounded set of connections, and a *network* is one IPv4 address or
+one IPv6 /64. The rules are:
+
 1. Handshakes from member addresses and from other addresses use separate pools.
 2. In a full pool, a new connection evicts a stalled one or one from the network with the most. One
   network can fill a pool, as in a mass join behind NAT, but cannot lock others out.

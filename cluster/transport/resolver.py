@@ -1,4 +1,8 @@
-"""Name resolution and detection of the advertised address, both of which can change at runtime."""
+"""Name resolution and detection of the advertised address, both of which can change at runtime.
+
+The *advertised* address is the one that this node tells its peers to use. It can differ from the
+*bound* address, which may be a wildcard. *Seeds* are the configured addresses of other members.
+"""
 
 import ipaddress
 import socket

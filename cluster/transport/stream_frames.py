@@ -32,7 +32,7 @@ LINE_CHARACTERS_MAX = 300
 
 _LENGTH = struct.Struct(">I")
 _PART_HEAD = encode_document((FRAME_FORMAT, "part", b""))[:-2]
-"""The encoded prefix of a response part."""
+"""The encoded prefix of a response part, without the two bytes that encode the empty body."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

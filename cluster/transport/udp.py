@@ -1,5 +1,8 @@
 """Drives an I/O-free state machine over a UDP socket.
 
+The state machine, the *core*, receives datagrams and timer calls, and returns *effects*: datagrams
+to send, and other actions for the owner of the driver. The loop works as follows:
+
 1. The loop wakes on input or a deadline and yields after `BATCH_COUNT` datagrams, so a flood delays
   timers and other tasks by at most one batch (about 10 ms).
 2. Other tasks in the thread pass effects to `submit`, which executes them at once in FIFO order.
@@ -103,6 +106,8 @@ class UdpDriver(Generic[_EffectT]):
         self._effects: deque[_EffectT] = deque()
         self._is_executing = False
         self._refused: deque[Address] = deque(maxlen=BATCH_COUNT)
+        """Addresses that answered with port unreachable, and that the core has not been told about
+        yet."""
         self._socket_addresses: dict[Address, SocketAddress | None] = {}
         self._sources: dict[SocketAddress, Address] = {}
         self._lag_max_seconds = 0.0

@@ -1,5 +1,9 @@
 """Detects that this node's ledger was rolled back, by comparing it with the peers' records.
 
+The nodes of a rack divide its power budget into *shares*. Each records its balance, and every
+transfer to or from a peer, in a *ledger* on its own disk. Its cap is its fixed *floor* plus what
+its shares are worth.
+
 A restored backup or a resumed snapshot brings back shares that this node has since given away.
 Spending them again would exceed the budget. The old ledger looks valid, so only peers can tell:
 each persists the sequence number of the last transfer that it credited from this node, and

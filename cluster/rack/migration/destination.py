@@ -1,5 +1,10 @@
 """The destination side of job migration.
 
+A migration moves a job from its *source* node to a *destination*. Only the job's *owner* may run
+it. The source passes ownership on with a signed *ownership token*, which raises the job's *epoch*,
+a counter of its changes of owner. Requests carry the epoch before the migration, and the token has
+that epoch plus one. `work` is the encoded job specification.
+
 Commit responses depend only on durable state, so retries get the same response across restarts.
 Reservations are in memory and safe to lose: a job committed without one is queued if it can run on
 this node at all.
@@ -76,7 +81,9 @@ class OwnershipJournal(Protocol):
 
 
 class AdmissionPolicy(Protocol):
-    """Admission checks and resource reservations for incoming jobs."""
+    """Admission checks and resource reservations for incoming jobs.
+    `giver` is the source node, and a *place* is a reservation of resources.
+    """
 
     def why_no_place(self, job: str, giver: NodeId, work: bytes) -> str:
         """Reserve resources; return the reason for failure, or an empty string."""
@@ -178,6 +185,7 @@ class MigrationDestination:
         self._admission = admission
         self._progress_of = progress_of
         self._places: dict[str, InboundReservation] = {}
+        """The reservations, by job."""
 
     @property
     def reservations(self) -> Mapping[str, InboundReservation]:

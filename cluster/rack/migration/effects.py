@@ -1,4 +1,10 @@
-"""Inputs and effects of the source side of a migration."""
+"""Inputs and effects of the source side of a migration.
+
+A migration moves a job from its *source* node to a *destination*. The source's state machine does
+no I/O. It returns *effects*, which its caller performs, and the results come back as *inputs*.
+Only the job's *owner* may run it. The source passes ownership on with a signed *ownership token*,
+which raises the job's *epoch*, a counter of its changes of owner.
+"""
 
 from dataclasses import field
 from enum import StrEnum
@@ -51,7 +57,9 @@ class Checkpoint:
     data_bytes: int
     entries_count: int
     token: bytes = field(repr=False)
+    """Authorizes the destination to download the checkpoint. It is not the ownership token."""
     is_shared: bool = False
+    """Whether the checkpoint is on shared storage and only needs verifying."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -63,8 +71,10 @@ class MigrationPlan:
     """The job's epoch at the source."""
     to: NodeId
     decision: str
+    """The ID of the decision to migrate, for both nodes' audit logs."""
     reason: str
     work: bytes = field(repr=False)
+    """The encoded job specification."""
     stop_seconds: float = 0.0
     """Timeout for checkpointing and stopping, after which the migration aborts."""
 

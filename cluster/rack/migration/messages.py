@@ -1,5 +1,9 @@
 """Migration protocol messages and their encoding; see `docs/protocol.md`.
 
+A migration moves a job from its *source* node to a *destination*, in the order `Reserve`, `Stage`,
+`Commit`, `Settle`. Only the job's *owner* may run it. `Commit` passes ownership on with a signed
+*ownership token*, which raises the job's *epoch*, a counter of its changes of owner.
+
 The source sends requests and the destination replies; both may be duplicated, delayed or reordered.
 Mutual TLS authenticates them. Only the ownership token is signed, because it is stored.
 """
@@ -41,7 +45,9 @@ class Reserve(About):
     """Create or renew a resource reservation."""
 
     decision: str
+    """The ID of the decision to migrate, for both nodes' audit logs."""
     work: bytes = field(repr=False)
+    """The encoded job specification."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -1,5 +1,9 @@
 """Decides which jobs should migrate off a node, subject to rate limits.
 
+To *migrate* a job is to checkpoint it, stop it and restart it on another node. A job should leave
+if an operator *drains* its node, if one of its GPUs is failing or too hot, or if the node is
+*short* of power: its cap stays below what its jobs would draw.
+
 `cause_of` says whether a node condition moves a job, and `why_blocked` whether the job may go now.
 Both apply to esnode jobs, Slurm jobs and pods. A policy supplies its own cause.
 

@@ -1,5 +1,10 @@
 """The source side of one migration, as a table-driven state machine.
 
+A migration moves a job from this node, the *source*, to a *destination*. Only the job's *owner* may
+run it. In the step `HANDING`, the source signs and persists an *ownership token*, which names the
+destination as the owner and raises the job's *epoch*, a counter of its changes of owner. The
+machine does no I/O: it returns *effects* for its caller to perform.
+
 Before `HANDING`, a migration can abort and the job resumes locally. Once the transfer is durable,
 the source never runs the job in that epoch again. It resends the token, across timeouts and
 restarts, until the destination accepts or declines it.
@@ -132,6 +137,7 @@ class MigrationSource:
         self.checkpoint: Checkpoint | None = None
         self._token = token
         self._ends_as = MigrationStep.RELEASED
+        """The final step after `SETTLING`: `REOWNED` if the destination declined the job."""
         self._resend_at = 0.0
         self._wait_seconds = RETRY_SECONDS
         self._late_at: float | None = None
