@@ -29,12 +29,14 @@ from esnode.runtime.tls import client_context
 
 TIMEOUT_SECONDS = 5.0
 FORWARD_PATH = "/v1/control/jobs/forward"
+"""The route on which an agent passes a request on to another node."""
 FORWARD_SECONDS = 65.0
 STREAM_SILENT_SECONDS = 40.0
 """Agents send a keep-alive at least every 15 s."""
 _WAIT_SECONDS_MAX = 300
+"""The longest extension of the deadline that an agent can ask for with `Esnode-Wait-Seconds`."""
 _EXTENDED_FROM_SECONDS = 3.0
-"""A caller with a shorter timeout, such as shell completion, cannot wait."""
+"""The shortest timeout that an agent may extend. Callers such as shell completion cannot wait."""
 _SOCKET_PATH_BYTES_MAX = 107
 """Source: unix(7), sun_path of 108 bytes with the NUL at its end."""
 _LINE_CHARACTERS_MAX = 400
@@ -149,6 +151,9 @@ def request_document(
 ) -> dict[str, Any]:
     """GET `path`, or POST `order` to it, and return a document of the given schema.
 
+    `order` is the JSON body of a control request. `schema` is a prefix of the document's `schema`
+    field: "esnode.status/" accepts every version of that document.
+
     Raises:
         AgentStopped: nothing is listening, so the request was not executed.
         AgentUnreachable: the response timed out or was incomplete.
@@ -210,6 +215,8 @@ def follow(
             _check_response(endpoint, path, response)
         event_id = ""
         data = []
+        # An event is a group of "name: value" lines that ends with an empty line. Any line,
+        # including a keep-alive, moves the deadline that the client's transport reads.
         for line in response.iter_lines():
             ends_at = monotonic_seconds() + STREAM_SILENT_SECONDS
             name, _, value = line.partition(":")
@@ -253,6 +260,7 @@ def _send(
 
 
 def _client(endpoint: AgentEndpoint, remaining_seconds: Callable[[], float]) -> httpx.Client:
+    """Return a client whose every socket operation ends within `remaining_seconds()`."""
     try:
         parse_url(endpoint.base_url)  # an out-of-range port would pass httpx and wrap around
     except BadValue:
@@ -287,6 +295,7 @@ def _probe_socket(endpoint: AgentEndpoint, path: Path, timeout_seconds: float) -
     except PermissionError:
         raise AgentForbids(why_denied(path), status=403) from None
     except OSError as error:
+        # The power gate has a socket of its own. An answer there shows that the agent is running.
         if (reason := read_gate_reason(path.parent)) is not None and path.name == "agent.sock":
             hint = "check that the disk has space and was mounted before the agent started"
             raise AgentStopped(
@@ -331,6 +340,10 @@ def _one_line_errors(
 def _translate_error(
     endpoint: AgentEndpoint, error: httpx.HTTPError, write_caveat: str
 ) -> AgentUnreachable:
+    """Return the error for a failed connection or an interrupted exchange.
+
+    `write_caveat` is the warning that a write may still take effect. It is empty for a read.
+    """
     is_connected = not isinstance(error, httpx.ConnectError)
     if endpoint.socket_path is not None or (is_connected and write_caveat):
         detail = write_caveat if is_connected else ""
@@ -385,6 +398,7 @@ def _check_response(endpoint: AgentEndpoint, path: str, response: httpx.Response
 def _read_document(
     endpoint: AgentEndpoint, response: httpx.Response, schema: str
 ) -> dict[str, Any]:
+    """Parse a response, or raise `AgentRefused` unless its `schema` starts with `schema`."""
     try:
         document = json.loads(response.content)
         actual_schema = document["schema"]

@@ -37,6 +37,7 @@ _HISTORY_COUNT_MIN = 4 * SAMPLES_MIN
 _RECOVERED_SCALE = 0.5
 """A dip ends at this part of the thresholds that started it, so that it does not flap."""
 _BUDGETS = ("rack", "temporary", "fallback")
+"""The values of `GpuSample.limit_source` that stand for a power budget."""
 _SUCCESSORS: dict[str, tuple[str, ...]] = {
     **dict.fromkeys(_BUDGETS, ("job", "policy")),
     "emergency": (*_BUDGETS, "job", "policy"),
@@ -51,6 +52,7 @@ class OpenDip(msgspec.Struct, frozen=True):
     baseline: GpuSample
     symptoms: set[Symptom]
     incident_ms: int
+    """The `timestamp_ms` of the incident."""
     limit_source: str = ""
     """What set the power limit, if the incident is blamed on power."""
 
@@ -64,7 +66,9 @@ class _Track:
     pending: Dip | None = None
     """Detected, but neither reported nor dismissed yet."""
     reported: list[OpenDip] = field(default_factory=list)
+    """The dips that belong to ongoing incidents."""
     unexplained_at_seconds: float = -math.inf
+    """When the last unexplained dip began."""
 
 
 class Analyzer:
@@ -78,6 +82,7 @@ class Analyzer:
         self._history: list[Observation] = []
         self._tracks: dict[str, _Track] = {}
         self._new: list[Incident] = []
+        """The incidents that the current observation has started."""
         for dip in open_dips:
             self._tracks.setdefault(dip.uuid, _Track(-math.inf)).reported.append(dip)
 
@@ -158,7 +163,7 @@ class Analyzer:
         return dip
 
     def _resolve(self, track: _Track, dip: Dip, recent: list[GpuSample]) -> bool:
-        """Report or dismiss a dip; return False to wait for more evidence."""
+        """Report or dismiss a dip and return True, or return False to wait for more evidence."""
         has_ended = _has_ended(dip, recent[-1])
         causes = rank(dip, self._history, events_only=has_ended)
         if causes[0].cause is Cause.UNKNOWN:
@@ -233,10 +238,12 @@ def _add_gpu(incident: Incident, dip: Dip | OpenDip) -> None:
 
 
 def _blamed_source(dip: Dip, causes: list[Finding]) -> str:
+    """Return what set the power limit if power is the top cause; otherwise ""."""
     return dip.level.limit_source if causes[0].cause is Cause.POWER else ""
 
 
 def _has_new_limit_source(dip: OpenDip, recent: list[GpuSample]) -> bool:
+    """Whether, in every recent sample, one of `_SUCCESSORS` has replaced the blamed source."""
     return all(sample.limit_source in _SUCCESSORS.get(dip.limit_source, ()) for sample in recent)
 
 
@@ -258,6 +265,7 @@ def _is_load_change(dip: Dip) -> bool:
 
 
 def _is_over(dip: Dip | OpenDip, recent: list[GpuSample]) -> bool:
+    """Whether, in every recent sample, the workload has ended or the GPU has recovered."""
     return all(
         _has_ended(dip, sample)
         or not dip.symptoms & dips.symptoms(dip.baseline, sample, _RECOVERED_SCALE)

@@ -1,4 +1,10 @@
-"""Compares a GPU's recent samples with its own baseline."""
+"""Compares a GPU's recent samples with its own baseline.
+
+Terms:
+
+- A GPU's *baseline* is the median of its earlier samples under the same workload.
+- A *symptom* is a measure that has dropped below the baseline by more than its threshold.
+"""
 
 from collections.abc import Sequence
 from enum import Enum
@@ -10,12 +16,14 @@ from esnode.aiops.model import GpuSample
 from esnode.readings.gpu import HARMFUL_THROTTLE_REASONS
 
 BUSY_RATIO = 0.5
+"""The utilization from which a GPU counts as busy."""
 IDLE_RATIO = 0.1
 UTILIZATION_DROP = 0.2
 """Absolute: 20 percentage points."""
 SPEED_DROP = 0.15
 """Relative, for clocks, and for tokens or steps per second."""
 DEMAND_DROP = 0.1
+"""Relative, for the number of requests at an inference server."""
 _MEASURES = (
     "utilization_ratio",
     "clock_hertz",
@@ -25,6 +33,7 @@ _MEASURES = (
     "limit_watts",
     "steps_per_second",
 )
+"""The fields of `GpuSample` that `typical` takes the median of."""
 
 
 class Symptom(Enum):
@@ -33,12 +42,15 @@ class Symptom(Enum):
     UTILIZATION = "utilization"
     CLOCK = "clock"
     TOKENS = "tokens"
-    """Throughput, also in steps: an older agent could not load a new value."""
+    """Throughput, in tokens or steps. An older agent could not load a separate value for steps."""
     LOST = "lost"
 
 
 def typical(samples: Sequence[GpuSample]) -> GpuSample:
-    """Return the last sample, with each measure replaced by its median."""
+    """Return the last sample, with each measure replaced by its median.
+
+    A measure is None unless more than half of the samples have it.
+    """
     medians: dict[str, Any] = {}
     for name in _MEASURES:
         known = [value for sample in samples if (value := getattr(sample, name)) is not None]
@@ -102,6 +114,7 @@ def has_less_demand(baseline: GpuSample, now: GpuSample) -> bool:
 
 def describe(found: set[Symptom], before: GpuSample, now: GpuSample) -> str:
     """Describe the symptoms with their values."""
+    # Each row is the symptom, its name, the `GpuSample` field, a display factor and the unit.
     measures = (
         (Symptom.TOKENS, "throughput", "tokens_per_second", 1, " tokens/s"),
         (Symptom.UTILIZATION, "utilization", "utilization_ratio", 100, "%"),

@@ -35,7 +35,9 @@ class Context:
     """All retained events, not only the new ones."""
     pod_events: Sequence[PodEvent] = ()
     rack: Mapping[str, Temperature] | None = None
+    """The temperatures of the rack's other nodes, by node name."""
     limit_source: Callable[[str], str]
+    """Returns what set a GPU's power limit, given its UUID."""
 
 
 class Engine:
@@ -51,10 +53,13 @@ class Engine:
         self.risk = RiskTracker(records)
         self.assessments: list[Assessment] = []
         self.detections: Counter[Cause] = Counter()
+        """Incident counts, by top cause."""
         self._rates = CounterRates()
         self._expiry = ExpiryClock()
         self._event_counts: dict[int, int] = {}
+        """The repeat count of each hardware event at the previous update, by event ID."""
         self._previous: Mapping[str, GpuSample] = {}
+        """The GPU samples of the previous update."""
 
     def update(self, snapshot: Snapshot, context: Context) -> list[Incident]:
         """Analyse a snapshot and return the new incidents."""

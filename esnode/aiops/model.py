@@ -1,4 +1,11 @@
-"""The inputs and results of root-cause analysis. None means unknown."""
+"""The inputs and results of root-cause analysis. None means unknown.
+
+Terms:
+
+- A *dip* is a sustained drop below a GPU's usual utilization, clock or throughput.
+- A *signal* is something abnormal that could explain a dip: a single *event*, or an ongoing
+  *condition*.
+"""
 
 from collections.abc import Mapping
 from enum import StrEnum
@@ -82,6 +89,7 @@ class Signal:
     level: float | None = None
     """Multiple of the threshold for an ongoing condition; None for a single event."""
     relevance: float = 1.0
+    """From 0 to 1: how likely the signal is to concern the GPU. It scales the confidence."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

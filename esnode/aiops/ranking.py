@@ -2,6 +2,15 @@
 
 A signal counts to the extent that it is new, lasts through the dip, and can produce the symptom:
 heat and power limits lower the clock, while everything else starves the GPU of work.
+
+A finding's confidence is its cause's `CONFIDENCE` times several weights from 0 to 1. An *offset* is
+a time in seconds after the dip's start, and is negative before it.
+
+Terms:
+
+- A *dip* is a sustained drop below a GPU's usual utilization, clock or throughput.
+- A *signal* is something abnormal that could explain a dip: a single *event*, or an ongoing
+  *condition*.
 """
 
 import math
@@ -18,11 +27,13 @@ from esnode.aiops.throttling import clock_findings
 LEAD_SECONDS = 30.0
 """A cause can precede its dip by this long."""
 CONFIDENCE_MIN = 0.15
+"""Findings with a lower confidence are dropped."""
 _SAME_JOB_WEIGHT = 0.9
 """For a cause on another GPU of the same job. The GPUs of one job wait for each other."""
 _MISMATCH_WEIGHT = 0.35
 """For a cause that does not produce the observed symptom."""
 _CLOCK_DROP_MIN = 0.05
+"""A clock counts as lower once it has fallen by this fraction."""
 _WHOLE_NODE = ""
 """The `Signal.gpu` of a signal that affects every GPU."""
 UNKNOWN = Finding(
@@ -40,6 +51,7 @@ class Dip:
 
     uuid: str
     start: Observation
+    """The first observation of the dip."""
     baseline: GpuSample
     level: GpuSample
     """Typical of the dip's first samples."""
@@ -71,6 +83,7 @@ def rank(dip: Dip, history: Sequence[Observation], *, events_only: bool = False)
 def _throttling(
     dip: Dip, history: Sequence[Observation], weights: dict[str, float]
 ) -> Iterator[Finding]:
+    """Yield the findings about heat and power limits on each GPU in `weights`."""
     earlier = [past for past in history if past.at_seconds < dip.start.at_seconds]
     for uuid, weight in weights.items():
         samples = [past.gpus[uuid] for past in earlier if uuid in past.gpus]
@@ -89,6 +102,7 @@ def _throttling(
 def _signals(
     dip: Dip, history: Sequence[Observation], weights: dict[str, float], events_only: bool
 ) -> Iterator[Finding]:
+    """Yield a finding for each distinct signal on the GPUs in `weights`."""
     offsets = [past.at_seconds - dip.start.at_seconds for past in history]
     # The occurrences of each signal, by their time relative to the dip's start.
     series: dict[tuple[str, str], dict[float, Signal]] = {}
@@ -98,6 +112,7 @@ def _signals(
                 series.setdefault((signal.gpu, signal.key), {})[offset] = signal
     is_clock_bound = Symptom.CLOCK in dip.symptoms and Symptom.UTILIZATION not in dip.symptoms
     for signals in series.values():
+        # The latest occurrence supplies the evidence.
         signal = signals[max(signals)]
         match = (
             _event_match(signals) if signal.level is None else _condition_match(signals, offsets)
@@ -113,10 +128,12 @@ def _signals(
 
 def _event_match(signals: dict[float, Signal]) -> float:
     """Return 1 for an event at the dip's start; less if it recurred earlier without harm."""
+    # The keys of `signals` are offsets, so this is the occurrence closest to the dip's start.
     distance = min(map(abs, signals))
     if distance > LEAD_SECONDS:
         return 0.0
     harmless_count = sum(offset < -2 * LEAD_SECONDS for offset in signals)
+    # The match falls to 0.8 at `LEAD_SECONDS` away. Two harmless occurrences halve it.
     return (1 - 0.2 * distance / LEAD_SECONDS) / (1 + 0.5 * harmless_count)
 
 
@@ -126,11 +143,14 @@ def _condition_match(signals: dict[float, Signal], offsets: Sequence[float]) -> 
     for offset, signal in signals.items():
         levels[offset] = signal.level or 0.0
     during = [level for offset, level in levels.items() if offset >= 0]
+    # The last 10 s before the dip are left out, so that the cause may start slightly earlier.
     before = [level for offset, level in levels.items() if -2 * LEAD_SECONDS <= offset < -10]
     if not any(during):
         return 0.0
     mean = sum(during) / len(during)
     mean_before = sum(before) / max(1, len(before))
+    # Novelty is low if the condition was already present. Coverage is the part of the dip in which
+    # it was present. Severity is 0.7 at the threshold, and 1 from eight times that.
     novelty = max(0.3, 1 - mean_before / mean)
     coverage = sum(map(bool, during)) / len(during)
     severity = min(1.0, 0.7 + 0.1 * math.log2(max(1.0, mean)))

@@ -1,6 +1,10 @@
 """A GPU's failure risk score: the sum of its past problems, each fading with a half-life.
 
 The score orders GPUs by their record. It is not a probability.
+
+Terms:
+
+- An *Xid* is an error report of the NVIDIA driver, identified by a number.
 """
 
 from typing import NamedTuple
@@ -15,7 +19,9 @@ class Factor(NamedTuple):
 
     title: str
     points_each: float
+    """The points for one occurrence."""
     points_max: float
+    """The most that this factor adds to the score."""
     half_life_days: float
 
 
@@ -28,6 +34,7 @@ FACTORS = {
     "thermal": Factor("thermal throttling", 10 / 3600, 30, 7),  # counted in seconds
     "repair": Factor("recent repairs or resets", 65, 60, 7),
 }
+"""Each row is `Factor(title, points_each, points_max, half_life_days)`. The keys are stored."""
 
 
 class GpuRecord(msgspec.Struct, kw_only=True):
@@ -61,6 +68,7 @@ class GpuRecord(msgspec.Struct, kw_only=True):
         factor = FACTORS[name]
         weight = 0.5 ** (max(0.0, age_seconds) / DAY_SECONDS / factor.half_life_days)
         total = self.points.get(name, 0.0) + count * factor.points_each * weight
+        # Twice the maximum fades to the maximum in one half-life.
         self.points[name] = min(total, 2 * factor.points_max)
 
     def set_faulted(self, is_faulted: bool) -> None:

@@ -1,4 +1,10 @@
-"""Updates each GPU's risk record from telemetry and events, and reports the vendor's verdicts."""
+"""Updates each GPU's risk record from telemetry and events, and reports the vendor's verdicts.
+
+Terms:
+
+- An *Xid* is an error report of the NVIDIA driver, identified by a number.
+- A *verdict* is an action that the vendor's rules require. An *RMA* is a return to the vendor.
+"""
 
 from collections.abc import Iterator, Sequence
 from typing import Annotated
@@ -19,6 +25,7 @@ RECORDS_MAX = 256
 RETIRED_PAGES_MAX = 63
 """DCGM's limit."""
 BURST_SECONDS = 180.0
+"""An Xid that follows the previous one within this time belongs to the same burst."""
 LONG_BURST_SECONDS = 3 * 3600.0
 _LONG_BURST_XIDS = (74, 79, 95, 109, 119)
 """These repeat until the GPU is reset. The windows are those of NVSentinel."""
@@ -56,6 +63,7 @@ class RiskTracker:
         newest = sorted(records.items(), key=lambda item: -item[1].updated_unix_seconds)
         self.records = dict(newest[:RECORDS_MAX])
         self._throttled_seconds: dict[str, float] = {}
+        """Each GPU's total of thermal throttling that has already been counted."""
 
     def update(
         self,
@@ -89,6 +97,7 @@ class RiskTracker:
 
 
 def _memory_counters(gpu: GpuState) -> dict[str, int]:
+    """Return the GPU's memory error totals, by the name of their risk factor."""
     counters = ecc_totals(gpu)
     if gpu.reading and (lost := (*gpu.reading.remapped_rows, *gpu.reading.retired_pages)):
         counters["remapped"] = sum(count for _, count in lost)
@@ -139,6 +148,7 @@ def _verdicts(gpu: GpuState, faults: Sequence[GpuFault]) -> Iterator[Verdict]:
 
 
 def _assess(record: GpuRecord, gpu: GpuState, faults: Sequence[GpuFault]) -> Assessment:
+    """Score a GPU. A fault or an RMA verdict is critical by itself."""
     verdicts = list(_verdicts(gpu, faults))
     factors = record.contributions()
     factors |= {verdict.reason: CRITICAL_SCORE for verdict in verdicts if verdict.action == "rma"}

@@ -25,6 +25,7 @@ def sample_gpus(
         workloads = list_workloads(snapshot, jobs)
     endpoints = snapshot.app.endpoints
     speeds = {server.endpoint: _token_rate(server, snapshot, rates) for server in endpoints}
+    # A server is *unowned* if neither the configuration nor an esnode job says whose it is.
     claimed = _endpoints(jobs)
     unowned = [server for server in endpoints if not server.of and server.endpoint not in claimed]
     samples = {}
@@ -68,12 +69,14 @@ def _step_rate(holders: Iterable[Workload]) -> float | None:
 
 
 def _external_names(workload: Workload) -> list[str]:
+    """Return the IDs of a workload that is not an esnode job; none if nothing manages it."""
     if workload.kind == UNMANAGED:
         return []
     return [workload.id, *(use.job_id for use in workload.uses if use.job_id)]
 
 
 def _endpoints(jobs: Iterable[Job]) -> set[str]:
+    """Return the jobs' metrics URLs, in the form in which a snapshot names its endpoints."""
     return set(map(display_url, metrics_urls_of(jobs)))
 
 
@@ -93,5 +96,6 @@ def _token_rate(server: AppReading, snapshot: Snapshot, rates: CounterRates) -> 
 
 
 def _requests(server: AppReading) -> float | None:
+    """Return a server's running and queued requests; None if it does not report them."""
     running = server.requests_running
     return None if running is None else running + (server.requests_waiting or 0.0)

@@ -67,7 +67,9 @@ class AiopsService:
         self._file = AiopsFile(deps.state_folder)
         self._engine = Engine({})
         self._due_seconds = math.inf
+        """When the next analysis is due. None is due until `run` has restored the state."""
         self._stopped_jobs: dict[str, Job] = {}
+        """The jobs that were asked to stop since the last analysis, by GPU."""
         self._changed = trio.Event()
 
     async def run(self) -> None:
@@ -172,6 +174,7 @@ class AiopsService:
         )
 
     def _limit_source(self, uuid: str) -> str:
+        """Return what set a GPU's power limit, with the source "rack" split into its causes."""
         hardware = self._deps.power.hardware
         if isinstance(hardware, NoPowerHardware):
             return "other"
@@ -199,6 +202,7 @@ class AiopsService:
         }
 
     def _announce(self, incidents: list[Incident], previous: list[Assessment]) -> None:
+        """Add the new incidents and the changes of risk level to the cluster's events."""
         timeline = self._deps.timeline
         for incident in incidents:
             gpus = ",".join(map(str, incident.gpu_indices))

@@ -1,4 +1,11 @@
-"""Finds what could slow GPUs down, in telemetry and in events."""
+"""Finds what could slow GPUs down, in telemetry and in events.
+
+Terms:
+
+- A *dip* is a sustained drop below a GPU's usual utilization, clock or throughput.
+- A *signal* is something abnormal that could explain a dip: a single *event*, or an ongoing
+  *condition*.
+"""
 
 from collections.abc import Iterator, Mapping
 from typing import NamedTuple
@@ -14,6 +21,8 @@ from esnode.workloads._model.records import StopPurpose
 
 
 class _Rule(NamedTuple):
+    """When a measure becomes a signal, and how the signal is described."""
+
     cause: Cause
     threshold: float
     evidence: str
@@ -52,6 +61,10 @@ _RULES = {
     "memory": _Rule(Cause.MEMORY, 0.05, "tasks wait for memory {1:.0%} of the time", _MEMORY),
     "swap": _Rule(Cause.MEMORY, 256, "the host swaps {1:,.0f} pages/s", _MEMORY),
 }
+"""Each row is `_Rule(cause, threshold, evidence, next_step)`. The evidence shows the unit.
+
+"cpu", "io" and "memory" are the resources of the kernel's pressure stall information.
+"""
 _RDMA_ERRORS = frozenset(
     {
         "symbol_error",
@@ -69,12 +82,14 @@ _STOPS = {
     StopPurpose.REQUEUE: (Cause.PREEMPTION, "stopped and requeued"),
     StopPurpose.MOVE: (Cause.MIGRATION, "stopped for migration"),
 }
+"""The cause and the wording for each kind of stop that explains a dip."""
 _EVENT_CAUSES = {
     "oom_kill": Cause.MEMORY,
     "memory_uncorrected": Cause.MEMORY,
     "hung_task": Cause.DISK,
     "sxid": Cause.NETWORK,
 }
+"""The cause for each kind of hardware event. All other kinds count as GPU faults."""
 
 
 def telemetry_signals(snapshot: Snapshot, rates: CounterRates) -> Iterator[Signal]:
@@ -86,6 +101,9 @@ def telemetry_signals(snapshot: Snapshot, rates: CounterRates) -> Iterator[Signa
 
 
 def _check(name: str, subject: object, value: float | None, gpu: str = "") -> Iterator[Signal]:
+    """Yield a signal if `value` reaches the threshold of rule `name`. An empty `gpu` is
+    the node.
+    """
     rule = _RULES[name]
     if value is not None and value >= rule.threshold:
         yield Signal(
@@ -101,6 +119,7 @@ def _check(name: str, subject: object, value: float | None, gpu: str = "") -> It
 def _network_measures(
     snapshot: Snapshot, rates: CounterRates
 ) -> Iterator[tuple[str, str, float | None]]:
+    """Yield the rule name, the subject and the value of each network measure."""
     yield "retransmits", "", snapshot.rates.tcp_retransmission_ratio
     for interface in snapshot.rates.interfaces:
         yield "drops", interface.interface, interface.drops_per_second
@@ -114,6 +133,7 @@ def _network_measures(
 def _host_measures(
     snapshot: Snapshot, rates: CounterRates
 ) -> Iterator[tuple[str, str, float | None]]:
+    """Yield the rule name, the subject and the value of each CPU, memory and disk measure."""
     yield "cpu_busy", "", snapshot.cpu_usage.utilization_ratio
     yield "swap", "", snapshot.rates.swap_pages_per_second
     for disk in snapshot.rates.disks:

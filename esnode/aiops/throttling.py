@@ -141,6 +141,7 @@ def _lowered_by(uuid: str, history: Sequence[Observation]) -> str:
 def _power(
     code: ReasonCode | None, evidence: str, next_step: str, confidence: float = 1.0
 ) -> Finding:
+    """Return a finding with the cause `Cause.POWER`."""
     return Finding(
         cause=Cause.POWER,
         confidence=confidence,
@@ -180,6 +181,7 @@ def _count_warming(history: Sequence[Mapping[str, Temperature]]) -> tuple[int, i
     count = 0
     for name, now in history[-1].items():
         first = next(earlier[name] for earlier in history if name in earlier)
+        # A GPU is busier if its earlier draw was more than 20% below its present one.
         is_busier = fell(now.draw_watts, first.draw_watts, 0.2)
         is_warming = now.celsius - first.celsius >= WARMING_CELSIUS and not is_busier
         if now.is_overheating or is_warming:

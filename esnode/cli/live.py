@@ -33,6 +33,7 @@ class Screen:
         """Draw a screen below a heading."""
         if self._is_terminal:
             if not self._is_drawn:
+                # Clear the whole terminal once.
                 self._out.write("\x1b[2J")
             # Home, clear to the end of each line and of the screen: no flicker.
             text = at_size(f"{head}\n\n{screen}", *shutil.get_terminal_size())

@@ -1,4 +1,7 @@
-"""`esnode release`. Exit code 0 guarantees that the agent has no GPU open."""
+"""`esnode release`. Exit code 0 guarantees that the agent has no GPU open.
+
+The JSON key `trouble` says why the release could not be persisted, and is empty if it was.
+"""
 
 import json
 from typing import Any
@@ -71,7 +74,10 @@ def release(
 
 
 def other_gpu_holders(agent: int) -> dict[str, Any]:
-    """List other processes with open GPUs. The caller can usually see more than the agent."""
+    """List other processes with open GPUs. The caller can usually see more than the agent.
+
+    `agent` is the agent's process ID.
+    """
     from esnode.drivers.device_files import find_holders
 
     holders = find_holders(agent)

@@ -1,4 +1,12 @@
-"""The parts of `esnode report` that come from the nodes' demand records."""
+"""The parts of `esnode report` that come from the nodes' demand records.
+
+A node's *demand record* is its stored history of draw, demand and budget.
+
+Terms:
+
+- A power *domain* is anything with a power budget: a rack, row, feed, phase or bank.
+- In *shadow mode* (`power_control = "observe"`), a node computes but writes no power limits.
+"""
 
 from collections.abc import Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
@@ -30,7 +38,9 @@ if TYPE_CHECKING:
     from esnode.display.html_page import Page
 
 _CHARTS_MAX = 12
+"""The most racks that get a chart."""
 _POINTS_COUNT = 400
+"""The number of points that a chart asks each node for."""
 _STEP_MS_MIN = 10_000
 """Two samples of the record, so that jitter leaves no gap."""
 _TIMEOUT_SECONDS = 60.0
@@ -45,6 +55,7 @@ class ReportRacks:
     ) -> None:
         self._ctx = ctx
         self._endpoint = endpoint
+        # The time of the oldest usage record on any node, as ISO 8601 text.
         oldest = min(filter(None, (node["recorded_since"] for node in report["nodes"])), default="")
         self._since_ms = int(1000 * parse_since(report["since"]))
         self._until_ms = int(1000 * parse_since(report["until"]))
@@ -134,6 +145,7 @@ class ReportRacks:
     def _read_record(
         self, socket: AgentEndpoint | None, from_ms: int, node: InventoryNode
     ) -> dict[str, Any] | None:
+        # Each of these is the name of one series in the record.
         names = record.NODE_DRAW, record.NODE_ESTIMATE, record.BUDGET, record.OBSERVING
         query = {"metric": ",".join(names), "from": from_ms, "to": self._until_ms}
         query |= {"points": _POINTS_COUNT, "step": _STEP_MS_MIN}

@@ -24,9 +24,11 @@ from esnode.display.cluster_text import colored, plain
 from esnode.readings.schemas.status import NodeStatus
 
 _HEAT_KINDS = ("overheating", "thermal_slowdown")
+"""The conditions that replace a `gpu_too_hot` condition about the same GPU."""
 _SUPPORTED_DRIVER = "supported driver"
 """The `what` of the absence that an old driver reports."""
 _SOURCE_KINDS = ("failed_source", "stalled_source")
+"""The conditions about collectors, which `_agent_failure_lines` reports in more detail."""
 
 
 @click.command()

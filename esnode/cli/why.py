@@ -3,6 +3,10 @@
 The command first collects everything that is known about its subject in `_CurrentDecisions`: from
 the agent's control status, the nodes that ran the job, the job list, the incidents and the usage
 report. It then adds the audit entries, and prints the whole as text or JSON.
+
+A *decision* is an automatic action that a controller takes or proposes. An *incident* is a slowdown
+that root-cause analysis has explained. In the audit log, an entry's phase is `before` if the action
+was about to run, and `would` if it was only proposed.
 """
 
 import json
@@ -44,6 +48,7 @@ if TYPE_CHECKING:
     from esnode.control.audit import AuditEntry
 
 _LIMIT_FIRST = "Wait for the temporary limit to end; see `esnode power limit list`."
+"""With `_FEED_FIRST` and `_THROTTLE_FIRST`, advice that replaces that about the budget."""
 _NODE_SHORTFALL = (
     "That demand is the whole node's recent peak. At their last reading, this job's GPUs had "
     "nearly all the power that they could use."
@@ -66,7 +71,9 @@ class _CurrentDecisions:
     gpu_indices: Mapping[str, int | None] = field(default_factory=dict)
     power_cap: dict[str, int] | None = None
     slowdowns: tuple[dict[str, Any], ...] = ()
+    """The incidents that affect the subject."""
     scheduler_runs: tuple[Mapping[str, Any], ...] = ()
+    """The subject's runs as a Slurm job or a pod."""
     job_ids: tuple[str, ...] = ()
     usage: tuple[dict[str, Any], ...] = ()
     """The job's rows of the usage report."""
@@ -430,6 +437,7 @@ def _decision_lines(now: _CurrentDecisions, before: "list[AuditEntry]") -> Itera
     explained: set[tuple[str, ...]] = set()
 
     def is_repeat(*key: str) -> bool:
+        """Whether this key has been seen before. Also records it as seen."""
         is_known = key in explained
         explained.add(key)
         return is_known

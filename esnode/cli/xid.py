@@ -47,6 +47,7 @@ def xid(what: tuple[str, ...], *, as_json: bool) -> None:
 
 
 def _explain(text: str) -> EventExplanation:
+    # The groups are the code and the rest of a line such as "Xid (PCI:0000:18:00): 79, ...".
     log_match = re.search(r"S?Xid \([^)]*\): (\d{1,6})(?:, (.*))?", text)
     number = (
         log_match[1] if log_match else text.lower().removeprefix("sxid").removeprefix("xid").strip()

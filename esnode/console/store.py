@@ -15,6 +15,7 @@ from esnode.sdk._alerts import list_alerts, standalone_alerts
 
 Document = dict[str, Any]
 SAMPLES_MAX = 300
+"""The most samples that a `Trend` keeps."""
 UNUSED_SECONDS = 600.0
 """Responses and samples that no screen has used for this long are dropped."""
 _WATCH_INTERVALS = 3

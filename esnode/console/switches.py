@@ -16,7 +16,9 @@ from esnode.console.backend import ActionFailed, Backend
 from esnode.console.store import SETTINGS, Document
 
 _CREDENTIALS = struct.Struct("iII")
+"""The layout of `struct ucred`: pid, uid and gid."""
 _RELOAD_POLLS = 50
+"""How often the agent's settings are read, 0.1 s apart, before a reload counts as failed."""
 
 
 class SwitchPlan(NamedTuple):

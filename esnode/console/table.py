@@ -21,12 +21,15 @@ from esnode.display.text import COLUMN_GAP, UNKNOWN
 
 T = TypeVar("T")
 _GUTTER = 3
+"""The cells to the left of the first column, for the selection arrow and the severity mark."""
 _GRAPHIC_CELLS_MIN = 14
+"""The narrowest width at which a graphic, such as a bar, is drawn."""
 _ROWS_MIN = 4
 _WRAPPED_LINES_MAX = 6
 _TALL_LINES = 24
 """A table of this height wraps long cells even if it then has to scroll."""
 _COMPARISON = re.compile(r"\s*(?:not\s+)?([A-Za-z%]+)\s*(?:!=|[=<>~])")
+"""The start of a filter expression such as `not state=ok`. The group is the column's name."""
 
 
 @dataclass(eq=False)
@@ -43,11 +46,13 @@ class Table(Panel):
     rows: Sequence[Row]
     _: KW_ONLY
     empty: str = "None."
+    """The message of a table without rows."""
     notes: Sequence[tuple[str, str]] = ()
     """(text, level) of messages below the rows."""
     identity: str = "id"
     """The field that keeps a row selected when the order changes."""
     level: Callable[[Row], str] = lambda row: theme.level_of(row.get("state"))
+    """Returns a row's severity, which sets its colour and its mark."""
     graphics: Mapping[str, Callable[[Row], Graphic]] = field(default_factory=dict)
     """Columns that share the remaining width, by heading."""
     needs_graphics: bool = False
@@ -60,6 +65,7 @@ class Table(Panel):
     _line_rows: list[int] = field(init=False, default_factory=list)
     """The index of the row on each line that was drawn."""
     _widths: dict[str, int] = field(init=False, default_factory=dict)
+    """The widths of the columns that fit, by name."""
 
     def attach(self, state: PanelState) -> None:
         """Apply the filter and the order, and find the selected row again."""
@@ -111,7 +117,7 @@ class Table(Panel):
         return self.rows[self.state.cursor] if self.rows else None
 
     def move(self, lines: int) -> bool:
-        """Select another row."""
+        """Move the selection by `lines` rows, and return whether it changed."""
         before = self.state.cursor
         last = len(self.rows) - 1
         self.state.cursor = max(0, min(before + lines, last))
@@ -180,7 +186,9 @@ class Table(Panel):
         return [cells | {name: parts[0]}, *(blank | {name: part} for part in parts[1:])]
 
     def _lines_per_row(self, cells: list[dict[str, str]], height: int) -> int:
-        """Wrap as far as all rows still fit."""
+        """Return the most lines that a row may wrap to, such that all rows still fit if
+        possible.
+        """
         if self.footnote:
             return _WRAPPED_LINES_MAX
         least = 3 if height >= _TALL_LINES else 1
@@ -252,6 +260,7 @@ class Table(Panel):
         cells = {
             column.name: [row[index] for row in written] for index, column in enumerate(columns)
         }
+        # Widths follow the widest text seen so far, so that columns do not jump while scrolling.
         widest = self.state.widest
         for name, texts in cells.items():
             known = (text for text in (widest.get(name, UNKNOWN), *texts) if text != UNKNOWN)

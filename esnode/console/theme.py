@@ -32,6 +32,7 @@ _STATES = {
     "warning": "warning degraded suspect stalled pending firing flapping throttled blocked aborted",
     "critical": "critical failed dark isolated down quarantined lost overloaded",
 }
+"""The state names of each level, separated by spaces."""
 _LEVEL_OF_STATE = {state: level for level, states in _STATES.items() for state in states.split()}
 
 

@@ -54,6 +54,7 @@ class Canvas(Widget):
 
 @lru_cache(maxsize=256)
 def _strip(line: tuple[Segment, ...], background: Style, width: int) -> Strip:
+    """Return a line on its background, padded to `width`. Cached, as most lines rarely change."""
     segments = Segment.apply_style(Segment.simplify(line), background)
     return Strip(segments).adjust_cell_length(width, background)
 

@@ -11,8 +11,11 @@ from esnode.readings.schemas.cluster import ClusterWarning
 ROWS_MAX = 40
 """A table with more rows is folded."""
 TROUBLED_MAX = 10
+"""The most troubled rows that a folded table shows."""
 RUNS_MAX = 128
+"""The most name ranges, such as `r[01-03]`, in one list of names."""
 _WORDINGS_MAX = 3
+"""The most distinct messages that are shown for one warning code."""
 
 
 def generic(text: str, subject: str) -> str:

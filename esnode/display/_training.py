@@ -1,4 +1,7 @@
-"""A job's steps, as table columns and as sentences."""
+"""A job's steps, as table columns and as sentences.
+
+A job that reports its training steps has a `training` object in its row.
+"""
 
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
@@ -17,6 +20,7 @@ def figure(value: float | None) -> str:
 
 
 def _field(name: str) -> Callable[[Row], Any]:
+    """Return a function that reads one field of a job's `training` object."""
     return lambda job: (job.get("training") or {}).get(name)
 
 

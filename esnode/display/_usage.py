@@ -56,6 +56,7 @@ def row_labels(row: _Row) -> list[str]:
     """Return a row's name, kind, ID and user."""
     if row["kind"] in ("idle", "unobserved", "unmanaged"):
         return [f"({row['kind']})", "", "", ""]
+    # An esnode job is shown by the last 8 characters of its ID.
     job_id = (row["id"] or "")[-8:] if row["kind"] == "esnode" else row["id"]
     is_repeated = job_id == row["name"] or not job_id
     kind = "pod" if row["kind"] == "kubernetes" else row["kind"]

@@ -1,4 +1,11 @@
-"""A rack's verdict as text. The CLI, the console and the web view all use these sentences."""
+"""A rack's verdict as text. The CLI, the console and the web view all use these sentences.
+
+Terms:
+
+- A rack's *verdict* sums up whether its budget is enforced, and how much it slows the jobs.
+- With a *peak*, the caps may total more than the budget, which then bounds each minute's mean draw.
+- In *shadow mode* (`power_control = "observe"`), a node computes but writes no power limits.
+"""
 
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
@@ -19,7 +26,7 @@ _PROTECTIONS = {
     "no_budget": ("no budget", "info"),
     "unknown": ("unknown", "warning"),
 }
-"""The words and the severity of each value."""
+"""The words and the severity of each value of a verdict's `protection`."""
 
 
 def protection_text(verdict: RackVerdict) -> str:

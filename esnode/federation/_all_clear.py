@@ -3,6 +3,14 @@
 An all-clear is the part of a rack's gossiped summary that confirms what is in order. In a large
 cluster, `cluster status` queries only the racks that have none. A missing, old or outdated summary
 proves nothing, so its rack is queried.
+
+A rack is *quiet* if its nodes are alive and have only routine conditions. A domain is *confirmed*
+if every one of its racks reports it in order, under the current budget.
+
+Terms:
+
+- A power *domain* is anything with a power budget: a rack, row, feed, phase or bank.
+- A *freeze* fixes a rack's GPU limits, and stops power trading and automatic actions.
 """
 
 from collections import Counter
@@ -35,6 +43,7 @@ _ROUTINE_CONDITIONS = (
     ConditionKind.POWER_LIMIT,
     ConditionKind.FROZEN,
 )
+"""Conditions that are part of normal operation, and leave a node quiet."""
 
 
 def all_clear_of(nodes: Iterable[ObservedNode], domains: Iterable[DomainStatus]) -> AllClear:
@@ -66,6 +75,7 @@ def all_clear_of(nodes: Iterable[ObservedNode], domains: Iterable[DomainStatus])
 
 
 def _is_in_order(totals: DomainSummary) -> bool:
+    """Whether a domain is enforced, has no problem, and draws no more than its peak or budget."""
     if totals["problem"] or totals["grade"] == "C":
         return False
     return (totals["draw_watts"] or 0) <= (totals["peak_watts"] or totals["budget_watts"])
@@ -86,7 +96,10 @@ def cleared(
     racks_of: Mapping[PowerDomainId, Collection[RackId]],
     limits: Sequence[TemporaryLimit],
 ) -> Steps[tuple[set[RackId], dict[PowerDomainId, DomainSummary]]]:
-    """Return the racks that need no request, and the domains that each of their racks confirms."""
+    """Return the racks that need no request, and the domains that each of their racks confirms.
+
+    This is a generator of `Steps`, so that a large cluster does not block the event loop.
+    """
     members = snapshot.view.gossip.members
     now = snapshot.now_unix_seconds
     alive_counts = Counter(member.rack for member in members if member.status == "alive")

@@ -23,6 +23,7 @@ DETAIL_SECONDS = 1.5
 CACHE_SECONDS = 1.0
 """Response cache lifetime."""
 TRIES = 2
+"""The most members of one rack that a read asks."""
 CONCURRENT_REQUESTS_MAX = 16
 REPORTS_PER_MEMBER = 2
 """Reports decoded per locally known member: allows for a larger remote view, but bounds work."""

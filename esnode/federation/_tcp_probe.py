@@ -15,6 +15,7 @@ from esnode.federation.status import ClusterSnapshot
 _TIMEOUT_SECONDS = 0.5
 _REPEAT_SECONDS = 10.0
 _PROBES_MAX = 32
+"""The most members that one status read probes."""
 _FAILED_SECONDS = 3.0
 """A member that has only just failed may be restarting."""
 

@@ -39,7 +39,9 @@ if TYPE_CHECKING:
 
 RPC_TIMEOUT_SECONDS = 10.0
 _ALWAYS_STEADY_SECONDS = 1e9
+"""What `steady_seconds` reports if there are no other members."""
 _CACHED_MEMBERS_MIN = 128
+"""A cluster with fewer members does not use the cache."""
 _CACHE_SECONDS_PER_MEMBER = 0.005
 """Bounds the age of other racks' free GPUs. A change of membership shows at once."""
 
@@ -256,6 +258,7 @@ class ClusterPeers:
         return b"".join(answer.parts)
 
     def _host(self) -> ClusterHost | None:
+        """Return the running host; None if there is none, or if the node has withdrawn."""
         host = self._cluster.host
         return None if host is None or host.withdrawn is not None else host
 

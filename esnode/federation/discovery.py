@@ -83,6 +83,7 @@ class ScrapeTargets:
 
 
 def _targets(gossip_address: str, endpoint: MetricsEndpoint) -> list[str]:
+    """Return a member's "host:port" as a list of one; empty if its address is malformed."""
     try:
         host = _routable(endpoint.host) or split_address(gossip_address)[0]
     except Malformed:

@@ -1,6 +1,8 @@
 """Bounded log of the cluster events that this agent observed.
 
 Slow subscribers never block gossip; they catch up from the retained events.
+
+A member's *incarnation* is a number that rises whenever its agent starts again.
 """
 
 import math

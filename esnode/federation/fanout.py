@@ -16,6 +16,7 @@ T = TypeVar("T")
 
 NODE_SECONDS = 4.0
 ALL_SECONDS = 15.0
+"""The deadline for all peers together. `NODE_SECONDS` is that for each peer."""
 CONCURRENT_REQUESTS_MAX = 16
 UNSUPPORTED = "needs an upgrade"
 """The error for a peer that is up and does not serve the request."""

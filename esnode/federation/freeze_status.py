@@ -1,4 +1,9 @@
-"""Freezes in the cluster status, and the nodes that do not follow them."""
+"""Freezes in the cluster status, and the nodes that do not follow them.
+
+Terms:
+
+- A *freeze* fixes a rack's GPU limits, and stops power trading and automatic actions.
+"""
 
 from collections.abc import Iterator, Sequence
 

@@ -10,6 +10,7 @@ _ENGINES = {
     "llama-server": "llama.cpp",
     "tritonserver": "triton",
 }
+"""The kind of model server, by the name of its program or module."""
 
 
 def option_of(argv: Sequence[str], *names: str) -> str | None:
@@ -25,6 +26,7 @@ def option_of(argv: Sequence[str], *names: str) -> str | None:
 
 def engine_of(argv: Sequence[str]) -> str | None:
     """Return the kind of model server, started as a program or with `python -m`."""
+    # Drop the directory and everything from the first dot: "vllm.entrypoints.api_server" is "vllm".
     programs = (word.rpartition("/")[2].partition(".")[0] for word in argv[:4])
     return next((_ENGINES[program] for program in programs if program in _ENGINES), None)
 

@@ -1,4 +1,9 @@
-"""Runs blocking probes and programs under a deadline."""
+"""Runs blocking probes and programs under a deadline.
+
+Terms:
+
+- A *probe* is one read of the machine that may block, such as a run of `nvidia-smi`.
+"""
 
 import threading
 from collections.abc import Callable

@@ -12,10 +12,14 @@ from esnode.overview.engines import job_paths
 from esnode.overview.model import Disk, Section, Target
 
 LOW_RATIO = 0.1
+"""A disk is low on space if less than this fraction is free."""
 
 
 def start_disks(target: Target, probes: Probes) -> Callable[[], Section[Disk]]:
-    """Measure each path in its own probe, so that a hung mount hides no other path."""
+    """Measure each path in its own probe, so that a hung mount hides no other path.
+
+    Returns a function that waits for the results.
+    """
     cache = Path(os.environ.get("HF_HOME") or os.path.expanduser("~/.cache/huggingface"))
     paths = [("weights", path) for path in target.weights or (cache,)]
     paths.append(("checkpoints", target.state_dir / "jobs"))
@@ -39,6 +43,7 @@ def start_disks(target: Target, probes: Probes) -> Callable[[], Section[Disk]]:
 
 
 def _measure(use: str, path: Path) -> Disk:
+    """Measure the file system of `path`, or of its nearest parent if it does not exist yet."""
     existing = next(folder for folder in (path, *path.absolute().parents) if folder.exists())
     total, _, free = shutil.disk_usage(existing)
     if free < LOW_RATIO * total:

@@ -1,4 +1,8 @@
-"""Lists model servers and other jobs from their supervisors' state files."""
+"""Lists model servers and other jobs from their supervisors' state files.
+
+A job's *supervisor* is the process that runs it, and outlives the agent. The overview calls every
+job an *engine*, after the inference engines that most of them are.
+"""
 
 import json
 import os
@@ -60,6 +64,7 @@ def _job_folders(target: Target) -> list[Path]:
 
 
 def _read_active(folder: Path) -> tuple[SupervisorState, dict[str, Any]] | None:
+    """Return a job's supervisor state and launch request; None if the job is not active."""
     state = read_state(folder)
     if state is None or state.phase == "ended":
         return None

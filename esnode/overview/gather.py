@@ -1,4 +1,9 @@
-"""Runs all probes concurrently and builds the overview document."""
+"""Runs all probes concurrently and builds the overview document.
+
+Terms:
+
+- A *probe* is one read of the machine that may block, such as a run of `nvidia-smi`.
+"""
 
 import socket
 from collections.abc import Callable
@@ -55,6 +60,7 @@ def gather(target: Target, probes: Probes) -> dict[str, Any]:
 
 
 def _merged(*results: Callable[[], Section[F]]) -> Section[F]:
+    """Wait for each result and join them into one section. A failed probe becomes a note."""
     merged: Section[F] = Section()
     for result in results:
         try:
@@ -69,6 +75,7 @@ def _merged(*results: Callable[[], Section[F]]) -> Section[F]:
 def _with_models(
     section: Section[Gpu], models: Callable[[], dict[str, dict[int, str]]]
 ) -> Section[Gpu]:
+    """Add the models on each GPU to its row, or a note if that probe failed."""
     try:
         for gpu in section.rows:
             gpu.models = models().get(gpu.uuid, {})

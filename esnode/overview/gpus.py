@@ -25,6 +25,7 @@ _FIELDS = (
     "enforced.power.limit"
 )
 _SCALES = (0.01, 1 << 20, 1 << 20, 1, 1, 1)
+"""The factors that convert the numeric `_FIELDS` to a ratio, bytes, bytes, °C, W and W."""
 _FORMAT = "--format=csv,noheader,nounits"
 _UNEXPECTED = "nvidia-smi: unexpected output"
 

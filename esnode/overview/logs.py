@@ -22,8 +22,10 @@ WINDOW_SECONDS = 3600
 JOURNAL_LINES_MAX = 4000
 SHOWN_MAX = 20
 _TEXT_LINE = re.compile(r"(\S+) \[(\w+) *\] (.*)")
+"""A line of the agent's text log. The groups are the timestamp, the level and the message."""
 _LEVELS: dict[str, Level] = {"warning": "warning", "error": "critical", "critical": "critical"}
 _SYSLOG_WARNING = 4
+"""The syslog priority of a warning. Lower numbers are more severe."""
 
 
 def read_warnings(target: Target) -> Section[LogWarning]:
@@ -44,6 +46,10 @@ def read_warnings(target: Target) -> Section[LogWarning]:
 
 
 def _log_file(target: Target) -> Path | None:
+    """Return the regular file that the agent's stderr goes to; None if there is none.
+
+    Without a running agent, this is `agent.log` in the state directory.
+    """
     path = target.state_dir / "agent.log"
     with suppress(OSError, *PARSE_ERRORS):
         if agent := running_agent(target):
@@ -114,6 +120,7 @@ def parse_line(line: str) -> LogWarning | None:
 
 
 def _grouped(warnings: Iterable[LogWarning | None]) -> Section[LogWarning]:
+    """Merge the recent warnings that have the same message, and keep the newest `SHOWN_MAX`."""
     since = unix_seconds() - WINDOW_SECONDS
     recent = (warning for warning in warnings if warning and warning.last_unix_seconds >= since)
     groups: dict[str, LogWarning] = {}

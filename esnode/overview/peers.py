@@ -1,4 +1,7 @@
-"""Dials the agent's seeds and the members that it has persisted. The node's key is never read."""
+"""Dials the agent's seeds and the members that it has persisted. The node's key is never read.
+
+A *seed* is a configured address through which a node finds its cluster.
+"""
 
 import socket
 import ssl
@@ -42,6 +45,7 @@ def start_peers(target: Target, probes: Probes) -> Callable[[], Section[Peer]]:
 
 
 def _known_peers(target: Target) -> Section[Peer]:
+    """Return the seeds and the persisted members as rows that have not been dialed yet."""
     identity = node_folder(target.state_dir)
     seeds = [parse_seed(seed) for seed in target.config.cluster_seeds]
     learned: dict[str, str | None] = {}

@@ -2,6 +2,10 @@
 
 The search compares steps without pauses. A pause can be a wait for the GPU, though: the host runs
 ahead of an asynchronous device, and an evaluation slows down under a limit too.
+
+Terms:
+
+- A job is *timed* if the training hook reports its steps and how long they took.
 """
 
 import math
@@ -14,6 +18,8 @@ _REPORT_DELAY_SECONDS = 1.0
 
 @dataclass(slots=True, kw_only=True)
 class _Totals:
+    """The steps and the wall-clock time measured at one power limit."""
+
     steps: float = 0.0
     seconds: float = 0.0
     periods: int = 0
@@ -48,12 +54,19 @@ class WallClockCheck:
         totals.seconds += sample.at_seconds - previous.at_seconds
 
     def slowdown_ratio_min(self, limit_watts: int, top_watts: int) -> float:
-        """Return the added time that remains even if the pauses fell unevenly."""
+        """Return a lower bound on the slowdown at `limit_watts`, compared with `top_watts`.
+
+        The bound is the slowdown that remains even if the pauses fell unevenly between the limits.
+        """
         limited = self._totals.get(limit_watts)
         top = self._totals.get(top_watts)
         if limited is None or top is None or not limited.steps or not top.steps:
             return 0.0
+        # Each period can be off by one pause and one late report. The errors are treated as
+        # independent, so their sum grows with the square root of the number of periods.
         error_seconds = self._longest_pause_seconds + _REPORT_DELAY_SECONDS
-        fastest = (limited.seconds - error_seconds * math.sqrt(limited.periods)) / limited.steps
-        slowest = (top.seconds + error_seconds * math.sqrt(top.periods)) / top.steps
-        return max(0.0, fastest / slowest - 1)
+        limited_step_seconds_min = (
+            limited.seconds - error_seconds * math.sqrt(limited.periods)
+        ) / limited.steps
+        top_step_seconds_max = (top.seconds + error_seconds * math.sqrt(top.periods)) / top.steps
+        return max(0.0, limited_step_seconds_min / top_step_seconds_max - 1)

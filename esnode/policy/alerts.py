@@ -15,6 +15,7 @@ from esnode.runtime.times import utc_text
 
 QUEUE_MAX = 1000
 RETRY_SECONDS = (1.0, 2.0, 4.0, 8.0)
+"""The delay before each retry of a failed delivery."""
 TIMEOUT_SECONDS = 10.0
 RESEND_SECONDS = 60.0
 """Alertmanager resolves an alert after four missed repeats, as it does with Prometheus."""
@@ -66,6 +67,7 @@ class Receiver:
         self._sender, self._queue = trio.open_memory_channel[Notification](QUEUE_MAX)
         self.is_alertmanager = is_alertmanager
         self.results: Counter[str] = Counter()
+        """Notification counts, by "delivered" or "dropped"."""
         self.error = ""
         """Why the last delivery failed; empty if it succeeded."""
 
@@ -113,7 +115,9 @@ class Receiver:
         }
 
     async def _post(self, body: object) -> tuple[str, bool]:
-        """Return the failure, if any, and whether a retry may succeed."""
+        """Send one request. Return the failure (empty on success), and whether a retry
+        may succeed.
+        """
         import httpx
 
         logging.getLogger("httpx").setLevel(logging.WARNING)  # it logs whole URLs

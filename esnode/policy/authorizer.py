@@ -1,4 +1,10 @@
-"""Passes policy actions through the guardrails and the audit log, and counts their results."""
+"""Passes policy actions through the guardrails and the audit log, and counts their results.
+
+Terms:
+
+- A *rule* is one condition with one action. Profile files and the CLI call it a *policy*.
+- A *ticket* is the guardrails' permission for one action. The action's result closes it.
+"""
 
 import zlib
 from collections import Counter
@@ -21,6 +27,7 @@ from esnode.policy.model import Rule
 
 POLL_SECONDS = 0.5
 READ_BACK_SECONDS = 15.0
+"""How long an action waits for its effect to show before it counts as failed."""
 DRY_RUN = 'dry run; set enforcement_mode = "enforce" to act'
 
 
@@ -48,7 +55,7 @@ class PolicyAuthorizer:
     def __init__(self, deps: PolicyDependencies) -> None:
         self._deps = deps
         self.results: Counter[tuple[str, str, bool]] = Counter()
-        """By policy, GPU and success."""
+        """Action counts, by rule name, GPU UUID and whether the action succeeded."""
 
     @property
     def is_enforcing(self) -> bool:
@@ -79,7 +86,12 @@ class PolicyAuthorizer:
         owners: tuple[str, ...] = (),
         measured: tuple[str, float] | None = None,
     ) -> Ticket:
-        """Return a ticket, or raise `NotDone`. `measured` replaces the condition as evidence."""
+        """Return a ticket for an action, or raise `NotDone`.
+
+        `target` names what is acted on, and defaults to the GPU. `owners` are the users whose
+        processes the action ends. `measured` is a description and a value that replace the rule's
+        condition as the evidence in the audit log.
+        """
         if rule.condition is None and not measured and gpu.reading:
             limit_watts = gpu.reading.power_limit_enforced_watts
             measured = None if limit_watts is None else ("always; power limit", limit_watts)

@@ -9,6 +9,7 @@ from esnode.policy.model import Rule
 from esnode.policy.trigger import RuleState, Trigger
 
 GAP_INTERVALS = 3
+"""A pause in the readings that is longer than this many usual intervals is a gap."""
 
 
 @dataclass(slots=True, kw_only=True)

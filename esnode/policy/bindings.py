@@ -1,4 +1,12 @@
-"""Tracks every rule on every GPU that its profile selects."""
+"""Tracks every rule on every GPU that its profile selects.
+
+Terms:
+
+- A *profile* is a named document of rules, with selectors for the GPUs that they apply to.
+- A *rule* is one condition with one action. Profile files and the CLI call it a *policy*.
+- A *binding* is one rule on one GPU. It is *active* while the rule is firing there.
+- An *effect* is the limit or alert that an active binding keeps in place.
+"""
 
 from collections.abc import Iterable, Mapping
 from dataclasses import field
@@ -17,10 +25,16 @@ Key = tuple[str, str, str]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Effect:
-    """What an active rule holds on a GPU. Persisted, so that a restart continues from it."""
+    """What an active rule holds on a GPU. Persisted, so that a restart continues from it.
+
+    The effect of a power limit has `watts`, that of a clock limit has `megahertz`, and that of an
+    alert has `alert`.
+    """
 
     fingerprint: str
+    """The rule's content when the effect began. See `authorizer.fingerprint`."""
     action_type: str
+    """The class name of the rule's action."""
     watts: int | None = None
     megahertz: int | None = None
     alert: Notification | None = None
@@ -36,7 +50,9 @@ class Binding:
     gpu: GpuFacts | None = None
     """None while the GPU is missing from the snapshot."""
     detail: str = ""
+    """The outcome of the last action, for `esnode policy status`."""
     next_attempt_seconds: float = 0.0
+    """The action is not tried again before this time."""
     occupants: set[object] = field(default_factory=set)
     """The processes and workloads on the GPU, if the rule's action removes work."""
 
@@ -84,11 +100,16 @@ class BindingTable:
         return ended + self._end_inactive()
 
     def _end_inactive(self) -> list[Effect]:
+        """Remove and return the effects whose binding is gone or no longer active."""
         active = {key for key, binding in self.bindings.items() if binding.trigger.is_active}
         return [self.effects.pop(key) for key in self.effects.keys() - active]
 
     def _bind(self, key: Key, rule: Rule, gpu: GpuFacts | None) -> Binding:
-        """Continue an effect after a restart, and a limit after an edit that is still violated."""
+        """Create a binding, which starts out active if it takes over an existing effect.
+
+        An unchanged rule takes over its effect, as after a restart. An edited rule takes over a
+        limit of the same kind if its new condition is met.
+        """
         effect = self.effects.get(key)
         value = None if gpu is None else gpu.value_for(rule)
         is_met = rule.condition is None or rule.condition.is_met(value)

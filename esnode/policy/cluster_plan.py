@@ -18,6 +18,8 @@ from esnode.runtime.documents import Document
 
 
 class _Verdict(msgspec.Struct):
+    """The result of one rule on one GPU, as `plan._verdict` builds it."""
+
     policy: str
     condition: str
     gpu: str

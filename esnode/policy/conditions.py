@@ -29,6 +29,7 @@ _UNITS = {
     Target.TOKENS_PER_WATT: r"tok(ens)?/(w|watt|j|joule)",
     **dict.fromkeys(PERCENTAGES, "%|percent"),
 }
+"""A regular expression for the unit that may follow each target's numbers."""
 _COMPARISONS = {
     ">": operator.gt,
     ">=": operator.ge,
@@ -38,6 +39,7 @@ _COMPARISONS = {
     "!=": operator.ne,
 }
 _SPELLINGS = {"=": "==", "≥": ">=", "≤": "<=", "≠": "!="}
+"""Other spellings of the comparison operators."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -48,6 +50,7 @@ class Condition:
     comparison: str
     threshold: float
     hysteresis: float
+    """How far the reading must move back past the threshold before the condition clears."""
 
     def __str__(self) -> str:
         return f"{self.target} {self.comparison} {self.threshold:g}"
@@ -65,6 +68,7 @@ class Condition:
         """Whether the reading has recovered by at least the hysteresis."""
         if self.is_met(value):
             return False
+        # At the end of its scale, a reading cannot move further, however large the hysteresis is.
         is_at_end_of_scale = value <= 0 or (self.target in PERCENTAGES and value >= 100)
         is_equality = self.comparison in ("==", "!=")
         return is_equality or is_at_end_of_scale or abs(value - self.threshold) >= self.hysteresis
@@ -72,6 +76,7 @@ class Condition:
 
 def parse_condition(target: Target, text: str, hysteresis: float | None = None) -> Condition:
     """Parse ``> 82``, ``>82°C`` or ``<= 5 %``. Raises `BadValue`."""
+    # The groups are the comparison operator and the amount.
     match = re.fullmatch(r"([<>=!]=|[<>=≥≤≠])([^<>=]+)", text.strip())
     if match is None:
         raise BadValue('is not a condition; write >, >=, <, <=, == or != and a number, e.g. "> 80"')

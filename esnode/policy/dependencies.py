@@ -32,6 +32,7 @@ class PolicyDependencies:
     config: Config
     state_folder: Path
     executor: ActionExecutor
+    """Applies the guardrails to actions, and writes the audit log."""
     power: PowerController
     thermal_limits: ClaimedLimits | None = None
     """Unused: original limits are shared through `power.limits`."""
@@ -43,6 +44,7 @@ class PolicyDependencies:
     emit: Callable[[str], None]
     """Publishes an event."""
     scheduler: "SchedulerService | None" = None
+    """The link to an external scheduler, if there is one."""
 
     @property
     def folder(self) -> Path:

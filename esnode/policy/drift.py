@@ -1,4 +1,8 @@
-"""Compares the profiles in force on each node with those in the operator log."""
+"""Compares the profiles in force on each node with those in the operator log.
+
+A node has *drifted* if it lacks a cluster profile, runs another revision of it, overrides it with a
+profile of its own, or still runs one that the cluster has deleted.
+"""
 
 from collections import Counter
 from collections.abc import Iterator, Mapping
@@ -94,6 +98,7 @@ def _failed(error: PeerRequestFailed) -> Document:
 
 
 def _compare(reply: bytes, desired: Mapping[str, Revision]) -> Document:
+    """Return the row of a node, given its encoded `NodeSummary` and the cluster's profiles."""
     summary = convert(parse_object(reply, PeerRequestFailed), NodeSummary, PeerRequestFailed)
     differences = "; ".join(_differences(summary.profiles, desired))
     row = _row("drifted" if differences else "in-sync", differences, summary.mode)

@@ -20,6 +20,7 @@ class EfficiencyReport:
         self._jobs = jobs
         self._optimizer = optimizer
         self._external: dict[tuple[str, str], UsageAccumulator] = {}
+        """The usage of each workload that is not an esnode job, by `Workload.key`."""
 
     def observe(self, snapshot: Snapshot, workloads: Sequence[Workload]) -> None:
         """Add a snapshot's energy and tokens."""
@@ -34,6 +35,8 @@ class EfficiencyReport:
             for gpu in snapshot.gpus:
                 if gpu.uuid in workload.gpus:
                     usage.take_energy(gpu)
+                # Forget the GPU's energy counter, so that other work on it is not charged to this
+                # workload.
                 else:
                     usage.gpu_joules.pop(gpu.uuid, None)
 
@@ -61,6 +64,7 @@ class EfficiencyReport:
         }
 
     def _row(self, workload: Workload, snapshot: Snapshot, running: Sequence[Workload]) -> Document:
+        """Return a workload's figures. They are estimates while it shares a GPU with other work."""
         usage = self._usage(workload)
         is_running = workload in running
         gpus = set(workload.gpus)
@@ -91,6 +95,7 @@ class EfficiencyReport:
         }
 
     def _usage(self, workload: Workload) -> JobUsage:
+        """Return a workload's energy and tokens. For an esnode job, they cover all its attempts."""
         if (job := workload.job) is None:
             metered = self._external.get(workload.key, UsageAccumulator())
             return JobUsage(energy_joules=metered.joules, tokens=metered.tokens)
@@ -102,6 +107,7 @@ class EfficiencyReport:
 
 
 def _tuning(session: Session | None, is_metered: bool) -> Document:
+    """Return the optimizer's part of a row. The ratios are known once the search has settled."""
     saved = None
     slowdown = None
     if session and (search := session.tuner.search) and search.is_settled:
@@ -118,9 +124,11 @@ def _tuning(session: Session | None, is_metered: bool) -> Document:
 
 
 def _figure(value: float | None, is_measured: bool) -> Document | None:
+    """Return a value together with whether it is measured or estimated; None if it is unknown."""
     basis = "measured" if is_measured else "estimated"
     return None if value is None else {"value": value, "basis": basis}
 
 
 def _add(first: float | None, second: float | None) -> float | None:
+    """Add two optional amounts. The sum is None only if both are."""
     return second if first is None else first + (second or 0.0)

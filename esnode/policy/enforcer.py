@@ -1,4 +1,12 @@
-"""Evaluates the rules and carries out the actions of those that are active."""
+"""Evaluates the rules and carries out the actions of those that are active.
+
+Terms:
+
+- A *rule* is one condition with one action. Profile files and the CLI call it a *policy*.
+- A *binding* is one rule on one GPU. It is *active* while the rule is firing there.
+- An *effect* is the limit or alert that an active binding keeps in place.
+- A *ticket* is the guardrails' permission for one action. The action's result closes it.
+"""
 
 import math
 from collections import Counter
@@ -52,6 +60,7 @@ class Enforcer:
         self._nursery = nursery
         self._job_actions = JobActions(deps, authorizer)
         self._resend_at = 0.0
+        """When the firing alerts are next sent to Alertmanager again."""
         self.file = StateFile(deps.folder / "effects.json", list[tuple[Key, Effect]])
         self.table = BindingTable(deps.config.dampening_interval)
         self.violations: Counter[tuple[str, str]] = Counter()
@@ -102,6 +111,9 @@ class Enforcer:
         return {binding.key for binding in bindings if binding.trigger.state is RuleState.FLAPPING}
 
     async def _act(self, binding: Binding, gpu: GpuFacts, now: float) -> None:
+        """Start the action of an active binding, unless its effect is in place. Raises
+        `NotDone`.
+        """
         effect = self.table.effects.get(binding.key)
         match action := binding.rule.action:
             case ThrottlePower():
@@ -122,6 +134,7 @@ class Enforcer:
                 pass
 
     def _hold(self, binding: Binding, **held: Any) -> None:
+        """Record the binding's effect. `held` are the `Effect` fields that its action uses."""
         rule = binding.rule
         binding.detail = ""
         self.table.effects[binding.key] = Effect(
@@ -131,6 +144,9 @@ class Enforcer:
     async def _throttle(
         self, binding: Binding, gpu: GpuFacts, action: ThrottlePower, held_watts: int | None
     ) -> None:
+        """Request the next power limit. `held_watts` is the limit that this binding
+        already holds.
+        """
         if self._authorizer.is_enforcing and (reason := self._limits.power.gpu_error(gpu.uuid)):
             raise NotDone(reason)
         current = None if gpu.reading is None else gpu.reading.power_limit_enforced_watts
@@ -171,6 +187,7 @@ class Enforcer:
         await self._authorizer.finish(ticket, binding.rule, gpu, outcome, is_done=is_done)
 
     async def _remove_work(self, binding: Binding, gpu: GpuFacts) -> None:
+        """Migrate or kill each workload on the GPU, and then allow the binding's next attempt."""
         outcomes = []
         for workload in gpu.workloads:
             try:

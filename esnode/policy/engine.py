@@ -1,4 +1,11 @@
-"""The policy control loop: follows the profiles, evaluates them and applies the limits."""
+"""The policy control loop: follows the profiles, evaluates them and applies the limits.
+
+Terms:
+
+- A *profile* is a named document of rules, with selectors for the GPUs that they apply to.
+- A *rule* is one condition with one action. Profile files and the CLI call it a *policy*.
+- A *ticket* is the guardrails' permission for one action. The action's result closes it.
+"""
 
 import socket
 from collections.abc import Iterable, Sequence
@@ -31,6 +38,7 @@ CYCLE_SECONDS = 1.0
 START_SECONDS = 10.0
 """Longest wait for the jobs and the node name that selectors depend on."""
 REPLY_SECONDS = 2.0
+"""How long `evaluate_now` waits for the evaluation."""
 
 
 class PolicyEngine:
@@ -51,12 +59,18 @@ class PolicyEngine:
         self.efficiency = EfficiencyReport(deps.jobs, self.optimizer)
         self._curves = StateFile(deps.folder / "curves.json", dict[str, MeasuredCurve])
         self._tags = dict.fromkeys(("hostname", "node"), socket.gethostname())
+        """The node's tags for selectors. The cluster's node name replaces the host name
+        in "node".
+        """
         self._announced: dict[str, Revision] = {}
+        """The revision of each profile that was last recorded in the audit log."""
         self._reported_errors: list[str] = []
         self._fault = ""
+        """The internal error of the last cycle; empty if the cycle succeeded."""
         self._evaluate_at = 0.0
         self._wake = trio.Event()
         self._evaluated = trio.Event()
+        """Set when the next evaluation to start has finished."""
 
     def cluster_peers(self) -> ClusterPeers:
         """Return a client for requests to the other members."""
@@ -125,6 +139,7 @@ class PolicyEngine:
         return snapshot, workloads, gpus
 
     async def _cycle(self) -> None:
+        """Evaluate the rules if that is due, then advance the optimizer and write the limits."""
         now = self.deps.executor.now
         table = self.enforcer.table
         if now >= self._evaluate_at:
@@ -186,6 +201,7 @@ class PolicyEngine:
 
 
 def _lowest(limits: Iterable[tuple[str, int | None]]) -> dict[str, int]:
+    """Return the lowest limit of each GPU, given (GPU, limit) pairs. None is no request."""
     lowest: dict[str, int] = {}
     for gpu, limit in limits:
         if limit is not None:

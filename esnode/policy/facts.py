@@ -25,8 +25,11 @@ class GpuFacts:
     index: int | None
     reading: GpuReading | None
     age_seconds: float
+    """The age of the reading."""
     values: Mapping[Target, float | None]
+    """The readings that conditions can watch; None if unknown."""
     tags: Mapping[str, str]
+    """The properties of the node and the GPU that `match_tags` compares with."""
     workloads: tuple[Workload, ...]
 
     def value_for(self, rule: Rule) -> float | None:
@@ -61,6 +64,7 @@ class GpuFacts:
         return ""
 
     def _has_tag(self, key: str, expected: str) -> bool:
+        """Whether a tag matches. Models, memory sizes and driver versions may match loosely."""
         actual = self.tags.get(key)
         if actual is None:
             return False

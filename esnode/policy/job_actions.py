@@ -1,4 +1,11 @@
-"""The actions that remove work from a GPU: `migrate` and `kill_process`."""
+"""The actions that remove work from a GPU: `migrate` and `kill_process`.
+
+Terms:
+
+- A workload is an esnode job (`workload.job`), a job of an external scheduler (`workload.tracked`),
+  or neither.
+- A *ticket* is the guardrails' permission for one action. The action's result closes it.
+"""
 
 import os
 import signal
@@ -24,7 +31,7 @@ from esnode.workloads.dependencies import JobRefused
 
 KILL_DISABLED = "kill_process needs policy_allow_kill = true in the agent's configuration"
 _HOST_PID_NAMESPACE = 0xEFFFFFFC
-"""Source: linux/proc_ns.h, PROC_PID_INIT_INO."""
+"""The inode number of the host's PID namespace. Source: linux/proc_ns.h, PROC_PID_INIT_INO."""
 
 
 class JobActions:
@@ -55,7 +62,9 @@ class JobActions:
         return await self._kill(rule, gpu, rule.action.grace_seconds)
 
     async def _act_on_external(self, rule: Rule, gpu: GpuFacts, workload: Workload) -> str:
-        """Handle a workload that only its own scheduler may move or end."""
+        """Refuse a workload that only its own scheduler may move or end. Always raises
+        `NotDone`.
+        """
         if not self._authorizer.blocked:
             self._authorizer.results[rule.name, gpu.uuid, False] += 1
         raise NotDone(f"{workload.name} ({workload.kind}) is not an esnode job")
@@ -63,6 +72,9 @@ class JobActions:
     async def _migrate(
         self, rule: Rule, gpu: GpuFacts, backend: MigrationBackend, job_id: str, name: str
     ) -> str:
+        """Ask `backend` to move a job, and describe the outcome. Raises `NotDone` without
+        a ticket.
+        """
         evictions = self._deps.migration.evacuator.evictions
         proposal = EvictionRequest(job=job_id, cause=Cause.POLICY, evidence=rule.id)
         ticket = None
@@ -108,6 +120,7 @@ class JobActions:
         return outcome
 
     async def _kill(self, rule: Rule, gpu: GpuFacts, grace_seconds: float) -> str:
+        """Send SIGTERM to the GPU's compute processes, and SIGKILL after the grace period."""
         is_simulated = self._deps.config.hardware.startswith("simulated")
         if not is_simulated and os.stat("/proc/self/ns/pid").st_ino != _HOST_PID_NAMESPACE:
             raise NotDone("the driver reports host PIDs; run the agent in the host PID namespace")
@@ -131,7 +144,10 @@ class JobActions:
 
 
 def _identify(pids: Iterable[int], seen_at: float) -> dict[tuple[int, int], str]:
-    """Return the owner of each unprotected process, by PID and start time, or raise `NotDone`."""
+    """Return the owner of each unprotected process, by PID and start time, or raise `NotDone`.
+
+    `seen_at` is when the driver listed the PIDs, in seconds since boot.
+    """
     victims = {}
     refusal = "the driver lists no live compute process"
     for pid in pids:

@@ -1,4 +1,12 @@
-"""Decides which GPUs get the power limit that their job asks for. No I/O."""
+"""Decides which GPUs get the power limit that their job asks for. No I/O.
+
+A power limit applies to a whole GPU, so a job gets one only on the GPUs that it uses alone.
+
+Terms:
+
+- A workload is an esnode job (`workload.job`), a job of an external scheduler (`workload.tracked`),
+  or neither.
+"""
 
 from collections.abc import Collection, Sequence
 from typing import NamedTuple
@@ -53,6 +61,8 @@ def has_left(workload: Workload, snapshot: Snapshot, local_jobs: Collection[str]
     uses = [use for use in snapshot.gpu_jobs.jobs if use.uuid in workload.gpus]
     if any(_is_of(use, workload) for use in uses):
         return False
+    # Use the best evidence available: Slurm's local steps, then the kubelet's list of pods, and
+    # otherwise whether the job's GPUs have no work processes.
     if workload.kind == "slurm" and local_jobs:
         return _names(workload).isdisjoint(local_jobs)
     kubelet = [source.state for source in snapshot.sources if source.collector == "kubelet"]
@@ -90,8 +100,10 @@ def _why_shared(
 
 
 def _names(workload: Workload) -> set[str]:
+    """Return the IDs under which the GPU telemetry may list a workload."""
     return {workload.id, workload.tracked.job.cgroup_id} if workload.tracked else {workload.id}
 
 
 def _is_of(use: GpuJob, workload: Workload) -> bool:
+    """Whether a use of a GPU belongs to the workload."""
     return use in workload.uses or not _names(workload).isdisjoint((use.name, use.job_id))

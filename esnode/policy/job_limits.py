@@ -1,4 +1,11 @@
-"""Applies the power limits that jobs ask for. A limit is persisted before it is written."""
+"""Applies the power limits that jobs ask for. A limit is persisted before it is written.
+
+Terms:
+
+- A *claim* is one feature's request for a GPU's power limit. The lowest claim applies.
+- A workload is an esnode job (`workload.job`), a job of an external scheduler (`workload.tracked`),
+  or neither.
+"""
 
 import math
 from collections.abc import Callable, Collection, Iterator
@@ -33,9 +40,13 @@ _LOCAL_JOBS_SECONDS = 5.0
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class _SavedLimit:
+    """The persisted claim on one GPU."""
+
     watts: int
     original_watts: int | None
+    """The GPU's limit before the claim, if it is known."""
     kind: str
+    """With `job`, the `Workload.key` of the claim's owner."""
     job: str
 
 
@@ -71,8 +82,13 @@ class JobLimits:
         self._owners: dict[str, tuple[str, str]] = {}
         """The workload key of each claim, by GPU."""
         self._requests: dict[tuple[str, str], LimitRequest] = {}
+        """The current requests, by `Workload.key`."""
         self._announced: dict[tuple[str, str], str] = {}
+        """The outcome that was last recorded for each request."""
         self._local_jobs: Collection[str] = ()
+        """The scheduler's jobs with a step on this node. Read only while the scheduler is
+        unreachable.
+        """
         self._local_jobs_seconds = -math.inf
         self._snapshot = Snapshot(taken_at_seconds=0.0, sequence=0)
         self._observed = trio.Event()
@@ -129,6 +145,7 @@ class JobLimits:
             yield Condition.of(kind, f"Job power limits: {error}", "state file")
 
     async def _plan(self) -> None:
+        """Collect the requests of the workloads that are still running."""
         snapshot = self._snapshot
         scheduler = self._scheduler
         workloads = self._jobs.inventory.workloads(snapshot)
@@ -152,6 +169,7 @@ class JobLimits:
         }
 
     async def _apply(self) -> None:
+        """Update and write the claims. While the controllers are paused, the claims are frozen."""
         claims = self._claims
         if self._is_paused:
             for gpu in list(claims.claims):
@@ -166,6 +184,7 @@ class JobLimits:
             self._owners = {gpu: self._owners[gpu] for gpu in claims.claims}
 
     async def _update_claims(self) -> None:
+        """Release the claims that are no longer requested, and add and persist the new ones."""
         claims = self._claims
         before = set(self._claims.claims)
         requests = self._requests.values() if self._is_enabled() else ()
@@ -206,6 +225,7 @@ class JobLimits:
                     await backend.warn(request.workload.tracked.job, "PowerLimitNotApplied", line)
 
     async def _save(self) -> bool:
+        """Persist the claims, and return whether that succeeded."""
         gpus = {}
         for gpu, hold in self._claims.claims.items():
             kind, job = self._owners[gpu]
@@ -222,7 +242,10 @@ class JobLimits:
         return self._executor.guardrails.pause_of(EVERYTHING) is not None
 
     def _is_listed(self, kind: str) -> bool:
-        """Whether jobs of this kind are known yet. After a start, none seems to be running."""
+        """Whether the running jobs of this kind have been listed since the agent started.
+
+        Until then, every such job seems to have ended, and its claim must not be released.
+        """
         if kind == OWN:
             return self._jobs.started.is_set()
         scheduler = self._scheduler
@@ -243,6 +266,9 @@ class JobLimits:
         return watts is not None and in_force is not None and in_force <= watts
 
     def _problems(self, request: LimitRequest) -> list[str]:
+        """Return one line for each reason why the request is not applied, with the GPUs
+        concerned.
+        """
         claims = self._claims
         reasons = dict(request.refusals)
         for gpu in request.gpus:

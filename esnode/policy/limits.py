@@ -1,4 +1,9 @@
-"""Applies the power and clock limits of policies. A limit is persisted before it is written."""
+"""Applies the power and clock limits of policies. A limit is persisted before it is written.
+
+Terms:
+
+- A *claim* is one feature's request for a GPU's power limit. The lowest claim applies.
+"""
 
 from collections.abc import Mapping
 from dataclasses import field
@@ -46,6 +51,9 @@ class PolicyLimits:
         self._to_release: dict[str, int] = {}
         """Clock limits that may be in force, including those with an unknown result."""
         self._attempts: dict[str, _ClockAttempt] = {}
+        """The last write of each GPU's clock limit. It is repeated after
+        `CLOCK_REFRESH_SECONDS`.
+        """
 
     async def load(self) -> None:
         """Restore the claims of the previous run."""
@@ -63,6 +71,7 @@ class PolicyLimits:
         """
         rules = self._deps.executor.guardrails
         is_paused = rules.pause_of(POLICY.name) is not None
+        # A pause that is not local comes from a freeze. A governor means that a budget applies.
         if is_paused and self._deps.power.governor and not rules.local_pause_of(POLICY.name):
             is_paused = False
             watts = {}
@@ -94,6 +103,7 @@ class PolicyLimits:
         return False, self.power.refusal(gpu) or self.file.error or "the limit did not change"
 
     async def _claim_power(self, desired: Mapping[str, int]) -> None:
+        """Claim the desired limits and release the others. `sync` writes them afterwards."""
         new = desired.keys() - self.power.claims.keys()
         for gpu in self.power.claims.keys() - desired.keys():
             self.power.update_target(gpu, None)
@@ -144,6 +154,7 @@ class PolicyLimits:
         return await hardware.set_clock_limit(gpu, megahertz)
 
     async def _save(self) -> bool:
+        """Persist the limits, and return whether that succeeded."""
         holds = self.power.claims.items()
         return await self.file.save(
             SavedLimits(

@@ -1,4 +1,10 @@
-"""A validated profile. `str` of an action describes it to an operator."""
+"""A validated profile. `str` of an action describes it to an operator.
+
+Terms:
+
+- A *profile* is a named document of rules, with selectors for the GPUs that they apply to.
+- A *rule* is one condition with one action. Profile files and the CLI call it a *policy*.
+"""
 
 from cluster.base.structs import dataclass
 from esnode.policy.conditions import Condition
@@ -10,6 +16,7 @@ class ThrottlePower:
 
     floor_watts: int
     step_watts: int | None = None
+    """The size of one reduction; None to go to `floor_watts` at once."""
 
     def __str__(self) -> str:
         if self.step_watts is None:
@@ -70,6 +77,7 @@ class OptimizePower:
 
     max_slowdown_ratio: float
     window_seconds: float
+    """The length of one measurement."""
     floor_watts: int = 0
 
     def __str__(self) -> str:
@@ -88,6 +96,7 @@ class Rule:
     condition: Condition | None
     """None if the rule always applies."""
     duration_seconds: float
+    """How long the condition must hold before the rule becomes active."""
     severity: str
     action: Action
 
@@ -104,7 +113,7 @@ class Rule:
 
     @property
     def is_safe_when_active(self) -> bool:
-        """The side on which a flapping rule is held.
+        """Whether a flapping rule is held active, rather than inactive.
 
         Alerts and limits against high readings stay on. An idle cap, a kill or a migration would
         harm running work, so those stay off.
@@ -121,6 +130,8 @@ class Profile:
     name: str
     version: str
     match_tags: dict[str, str]
+    """The required properties of the node and the GPU."""
     match_labels: dict[str, str]
+    """The labels that every workload on the GPU must have. A tag also counts as a label."""
     rules: tuple[Rule, ...]
     warnings: tuple[str, ...] = ()

@@ -1,4 +1,8 @@
-"""The action `optimize_power`: keeps a tuner for each selected workload."""
+"""The action `optimize_power`: keeps a tuner for each selected workload.
+
+A `Tuner` finds the power limit at which one workload uses the least energy per unit of work. Its
+limit is requested only after the guardrails have authorized the search.
+"""
 
 import math
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -19,6 +23,7 @@ from esnode.readings.snapshot import Snapshot
 from esnode.workloads._inventory.workloads import Workload
 
 SAVINGS_MAX = 1000
+"""The number of workloads whose savings are remembered."""
 
 
 @dataclass(slots=True, kw_only=True, eq=False)
@@ -60,6 +65,7 @@ class PowerOptimizer:
         self._limits = limits
         self._nursery = nursery
         self.sessions: dict[tuple[str, str], Session] = {}
+        """By `Workload.key`."""
         self.saved_joules: dict[tuple[str, str], float] = {}
         """By workload, since the agent started."""
         self.node_saved_joules: float | None = None
@@ -117,6 +123,7 @@ class PowerOptimizer:
     async def _advance(
         self, session: Session, workload: Workload, snapshot: Snapshot, gpus: Mapping[str, GpuFacts]
     ) -> None:
+        """Feed one sample to a session's tuner. Raises `Unmeasurable` or `NotDone`."""
         sample = sample_of(workload, snapshot)
         tuner = session.tuner
         for uuid in workload.gpus:
@@ -129,6 +136,7 @@ class PowerOptimizer:
         tuner.observe(sample)
         if tuner.saved_joules is not None:
             self._add_saving(workload, tuner.saved_joules - (saved_before or 0.0))
+        # The search needs a ticket from the moment that it first wants to lower the limit.
         if tuner.limit_watts and tuner.latest and not session.is_authorized:
             gpu = gpus[workload.gpus[0]]
             rule = session.rule

@@ -1,4 +1,8 @@
-"""Parses a profile. Errors and warnings name the line, the field and the cause."""
+"""Parses a profile. Errors and warnings name the line, the field and the cause.
+
+A field's *path* looks like `policies[0].action.type`. Its *section* is the path without the list
+indices.
+"""
 
 import difflib
 import re
@@ -28,7 +32,9 @@ T = TypeVar("T")
 
 PROFILE_BYTES_MAX = 32 * 1024
 WINDOW_SECONDS = 30.0
+"""The default of `window` in `optimize_power`."""
 GRACE_SECONDS = 30.0
+"""The default of `grace_period_seconds` in `kill_process`."""
 _SECTIONS: dict[str, type[msgspec.Struct]] = {
     "": schema.EfficiencyProfile,
     "metadata": schema.Metadata,
@@ -37,19 +43,23 @@ _SECTIONS: dict[str, type[msgspec.Struct]] = {
     "policies.action": schema.Action,
     "policies.action.parameters": schema.Parameters,
 }
+"""The structure that defines the keys of each section. "" is the top level."""
 _CHOICES = {
     "policies.target": tuple(Target),
     "policies.severity": ("info", "warning", "critical"),
     "policies.action.type": get_args(schema.ActionType),
 }
+"""The allowed values of the fields that are enumerations."""
 _ALIASES = dict.fromkeys(
     ("failure_risk", "failure_risk_score", "gpu_failure_risk"), Target.FAILURE_RISK.value
 )
+"""Other accepted names of a target."""
 _VERBATIM = (
     "metadata.name",
     "policies.name",
     *(f"selectors.{name}" for name in schema.Selectors.__struct_encode_fields__),
 )
+"""The fields that are read as written, without YAML's conversion to numbers and booleans."""
 _RESTRICTING_WORDS = frozenset(
     """
     enable enabled disable disabled active inactive suspend suspended pause paused skip state
@@ -90,6 +100,7 @@ class _ProfileBuilder:
     def __init__(self, text: str) -> None:
         self._text = text
         self._warnings: list[tuple[str, str]] = []
+        """The path and the cause of each warning."""
 
     def build(self, document: object) -> model.Profile:
         try:
@@ -134,7 +145,10 @@ class _ProfileBuilder:
         return text and _unicode(text, path)
 
     def _is_known(self, section: str, key: str, value: object, path: str) -> bool:
-        """Ignore unknown keys, as esnode-core does, unless that would likely widen a rule."""
+        """Whether the section defines the key. For an unknown key, add a warning or raise an error.
+
+        Unknown keys are ignored, as in esnode-core, unless that would likely widen a rule.
+        """
         known = _SECTIONS[section].__struct_encode_fields__
         if key in known:
             return True
@@ -195,6 +209,7 @@ def _restricts(section: str, key: str, value: object) -> bool:
         return False
     if isinstance(value, bool) or key in _DEFAULT_SWITCHES:
         return True
+    # Split both snake_case and camelCase into words.
     words = re.findall("[a-z]+", re.sub("(?<=[a-z])(?=[A-Z])", " ", key).lower())
     return section != "metadata" and not _RESTRICTING_WORDS.isdisjoint(words)
 
@@ -266,6 +281,7 @@ def _megahertz(text: str) -> int:
 
 
 def _seconds(lowest: int, bare_unit: str, text: str) -> float:
+    """Parse a duration from `lowest` seconds to 1 h. `bare_unit` is the unit of a plain number."""
     return _within(parse_seconds(text, bare_unit=bare_unit), lowest, 3600, f"{lowest}s and 1h")
 
 
@@ -282,6 +298,7 @@ def _name(text: str) -> str:
 
 
 def _unicode(text: str, path: str) -> str:
+    """Return the text unless it has a surrogate, which cannot be encoded as UTF-8."""
     if re.search("[\ud800-\udfff]", text):
         raise _FieldError(path, "contains an invalid Unicode escape")
     return text
@@ -295,17 +312,20 @@ def _choice(choices: tuple[str, ...], text: str) -> str:
 
 
 def _matchers(snake_case: schema.Matchers, camel_case: schema.Matchers) -> dict[str, str]:
+    """Return a selector from whichever spelling was used, such as `match_tags` or `matchTags`."""
     if snake_case and camel_case:
         raise _FieldError("selectors", "has both spellings of the same selector; keep one")
     matchers = {key: str(value) for key, value in (snake_case or camel_case).items()}
     if "vram_size" in matchers:
         _parse("selectors.vram_size", matchers["vram_size"], parse_bytes)
+    # A glob pattern is not a list of indices, and is not checked.
     if "gpu_index" in matchers and not re.search(r"[*?[]", matchers["gpu_index"]):
         _parse("selectors.gpu_index", matchers["gpu_index"], parse_indices)
     return matchers
 
 
 def _parse(path: str, value: object, parse: Callable[[str], T]) -> T:
+    """Parse a field's value, and add the field's path to any error."""
     try:
         return parse(str(value))
     except BadValue as error:
@@ -313,6 +333,7 @@ def _parse(path: str, value: object, parse: Callable[[str], T]) -> T:
 
 
 def _syntax_tree(text: str) -> yaml.Node | None:
+    """Return the YAML nodes of the text, which carry the line numbers; None if that fails."""
     try:  # JSON may be indented with tabs
         roots = yaml.compose_all(text.replace("\t", " "), yaml.SafeLoader)
         return next((root for root in roots if root.value), None)

@@ -30,6 +30,7 @@ def plan_document(engine: PolicyEngine, profile: Profile, source: Source) -> Doc
         reason = gpus[0].mismatch(profile) if gpus else "no GPU was found"
         warnings.append(f"the selectors match no GPU on this node: {reason}")
     if revision is not None and revision.source is not source:
+        # Of two sources, the later one in `Source` wins.
         winner = max(revision.source, source, key=list(Source).index)
         warnings.append(
             f"a {revision.source} profile has the same name; the {winner} one wins on this node"
@@ -51,6 +52,7 @@ def plan_document(engine: PolicyEngine, profile: Profile, source: Source) -> Doc
 
 
 def _changes(current: Profile | None, profile: Profile) -> Iterator[Document]:
+    """Yield the selectors and the rules that are added, removed or changed."""
     old = {rule.name: rule for rule in current.rules} if current else {}
     new = {rule.name: rule for rule in profile.rules}
     if current and _selectors(current) != _selectors(profile):
@@ -70,6 +72,7 @@ def _text(rule: Rule | None) -> str | None:
 
 
 def _verdict(rule: Rule, gpu: GpuFacts) -> Document:
+    """Return what a rule would do on a GPU with the present reading, ignoring its duration."""
     value = gpu.value_for(rule)
     action = rule.action
     condition = rule.condition

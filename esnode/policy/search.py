@@ -4,6 +4,13 @@ The search measures a baseline at the highest limit and steps down until the job
 less efficient. A limit qualifies only if its slowdown plus a noise margin is within the allowance;
 close calls are measured again. A final baseline measurement confirms that the differences came
 from the limit and not from the workload.
+
+Terms:
+
+- A *window* is one measurement period at one power limit.
+- The *allowance* is the slowdown that the rule permits, as a fraction.
+- The *baseline* is the set of windows at the highest limit, `top_watts`.
+- A limit is *binding* if the GPU draws close to it.
 """
 
 import math
@@ -15,6 +22,7 @@ from cluster.base.structs import dataclass
 
 BASELINE_WINDOWS = 4
 STEP_WINDOWS = 2
+"""The number of windows that a lower limit gets first. A close call doubles it."""
 WINDOWS_MAX = 8
 """Most measurements of one limit."""
 STANDARD_ERRORS = 1.65
@@ -26,8 +34,11 @@ _SAVING_PER_SLOWDOWN_MIN = 0.25
 BINDING_RATIO = 0.8
 """A limit is unlikely to explain a slowdown if the mean draw is below this fraction of it."""
 DEMAND_DROP_RATIO = 0.15
+"""A fall in demand by this fraction makes the search start again."""
 DRAW_CHANGE_RATIO = 0.1
+"""A window differs from the earlier ones if its draw changes by more than this fraction."""
 CHANGED_WINDOWS = 3
+"""This many differing windows in a row mean that the workload has changed."""
 SETTLED_WINDOWS_MAX = 480
 """Four hours of default windows. A capped job can change without a visible sign."""
 
@@ -78,6 +89,7 @@ class PowerSearch:
         self._allowance = max_slowdown_ratio
         self.top_watts = self._limits[0]
         self.windows: dict[int, list[Measurement]] = {}
+        """The measurements of each limit, by watts."""
         self.is_settled = False
         self.outdated: Outdated | None = None
         self._steps = self._run()
@@ -114,17 +126,17 @@ class PowerSearch:
         for watts in self._limits[1:]:
             yield from self._probe(watts)
             energy_ratio = self.joules_per_unit(watts) / self.joules_per_unit(best)
-            excess = self.slowdown_ratio(watts) - self._allowance
+            excess_slowdown = self.slowdown_ratio(watts) - self._allowance
             added_time = max(0.0, self._speed(best) / self._speed(watts) - 1)
             is_worthwhile = 1 - energy_ratio > _SAVING_PER_SLOWDOWN_MIN * added_time
-            if is_worthwhile and excess + self._margin(watts) <= 0:
+            if is_worthwhile and excess_slowdown + self._margin(watts) <= 0:
                 best = watts
             is_binding = self.draw_watts(watts) >= BINDING_RATIO * watts
             # A limit wastes energy only by slowing the job; draw also rises as a GPU warms up.
             time_ratio = self._speed(best) / self._speed(watts)
             is_wasteful = min(energy_ratio, time_ratio) > 1 + TOLERANCE_RATIO + self._margin(watts)
-            is_far_too_slow = excess > max(self._allowance, TOLERANCE_RATIO)
-            if is_far_too_slow or (is_binding and (excess > 0 or is_wasteful)):
+            is_far_too_slow = excess_slowdown > max(self._allowance, TOLERANCE_RATIO)
+            if is_far_too_slow or (is_binding and (excess_slowdown > 0 or is_wasteful)):
                 break
         # Confirm the baseline: if it has changed, the differences may not be due to the limits.
         for _ in range(CHANGED_WINDOWS):
@@ -136,6 +148,7 @@ class PowerSearch:
     def _probe(self, watts: int) -> Generator[int, Measurement, None]:
         """Measure a limit until it is clearly inside or outside the allowance."""
         yield from self._measure(watts, 1)
+        # Give up after one window if the limit is too slow by twice the noise margin.
         if self.slowdown_ratio(watts) - 2 * self._margin(watts) > self._allowance:
             return
         count = STEP_WINDOWS
@@ -168,6 +181,7 @@ class PowerSearch:
         return bool(demands) and measurement.demand < (1 - DEMAND_DROP_RATIO) * min(demands)
 
     def _differs(self, measurement: Measurement, watts: int) -> bool:
+        """Whether a window's speed or draw is unlike that of the earlier windows at `watts`."""
         speed_change = abs(measurement.speed / self._speed(watts) - 1)
         draw_change = abs(measurement.gpu_watts / self.draw_watts(watts) - 1)
         tolerance = max(TOLERANCE_RATIO, 3 * self._noise_ratio())
@@ -183,9 +197,11 @@ class PowerSearch:
             for watts, windows in self.windows.items()
             for window in windows
         ]
+        # Each limit's mean uses up one degree of freedom.
         return math.sqrt(sum(squares) / (len(squares) - len(self.windows)))
 
     def _margin(self, watts: int) -> float:
         """Return how much of the slowdown at a limit may be noise."""
+        # The standard error of the difference between two means.
         weight = 1 / len(self.windows[watts]) + 1 / len(self.windows[self.top_watts])
         return STANDARD_ERRORS * self._noise_ratio() * math.sqrt(weight)

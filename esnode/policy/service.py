@@ -1,4 +1,7 @@
-"""Loads the policy engine when the node first has a profile or receives a request."""
+"""Loads the policy engine when the node first has a profile or receives a request.
+
+The imports inside the methods are deliberate: a node without policies never loads the engine.
+"""
 
 import os
 from collections.abc import Iterable, Mapping
@@ -22,6 +25,7 @@ if TYPE_CHECKING:
 log = structlog.get_logger("esnode.policy")
 
 LOAD_SECONDS = 4.0
+"""How long a request waits for the engine to load."""
 
 
 class PolicyService:
@@ -33,7 +37,9 @@ class PolicyService:
         self._needed = trio.Event()
         self._loaded = trio.Event()
         self._advice = "check the state directory, then retry"
+        """What to tell the user while the engine is not loaded."""
         self._checked_log: object = None
+        """The operator log's records as last searched. A changed log is a different object."""
         deps.cluster.rpc_handlers[STATUS_RPC] = self._answer_peer
         deps.cluster.rpc_handlers[PLAN_RPC] = self._answer_plan
 
@@ -104,6 +110,7 @@ class PolicyService:
         return firing_conditions(self._engine)
 
     def _is_in_use(self) -> bool:
+        """Whether a profile is configured, or an earlier run has stored policy state."""
         return bool(self._deps.config.efficiency_profile_path) or os.path.isdir(self._deps.folder)
 
     async def _answer_plan(self, peer: NodeIdentity, request: bytes) -> Iterable[bytes]:

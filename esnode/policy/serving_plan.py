@@ -1,4 +1,14 @@
-"""Decides which GPUs keep a serving reserve. No I/O."""
+"""Decides which GPUs keep a serving reserve. No I/O.
+
+A *serving reserve* is power that a GPU keeps while its inference server is idle, so that a new
+request does not start under a low limit. The node and each job choose a `Reserve`: `auto`, `on`,
+`off` or a number of watts.
+
+Terms:
+
+- A workload is an esnode job (`workload.job`), a job of an external scheduler (`workload.tracked`),
+  or neither.
+"""
 
 from collections.abc import Sequence
 from urllib.parse import urlsplit
@@ -19,6 +29,7 @@ _PROCESS_NAMES = {
 }
 """How the names of each engine's GPU processes begin, where the engine names them."""
 _DECODE_PROMPT_RATIO = 0.05
+"""A server is decode-only if its prompt tokens are below this fraction of its generated ones."""
 _ALWAYS_NAMED = ("llamacpp",)
 """Without such a process on a GPU, this engine runs on the CPU."""
 

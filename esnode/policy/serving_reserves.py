@@ -1,4 +1,7 @@
-"""Reports to the power controller which GPUs serve requests. A reserve writes no limit itself."""
+"""Reports to the power controller which GPUs serve requests. A reserve writes no limit itself.
+
+`serving_plan` explains serving reserves, and decides which GPUs keep one.
+"""
 
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
@@ -33,7 +36,9 @@ _log = structlog.get_logger("esnode.policy")
 _SILENT_SECONDS = 120.0
 """An overloaded server may miss scrapes just when it needs its reserve."""
 _CHECK_SECONDS = 5.0
+"""The time between checks for invalid requests of a scheduler's jobs."""
 _PLACEMENT_SECONDS = 30.0
+"""The time between checks for servers whose GPUs are unknown."""
 
 
 class ServingReserves:

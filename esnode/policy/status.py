@@ -76,6 +76,7 @@ def policy_stats(engine: PolicyEngine) -> PolicyStats:
     )
     deliveries = sum((receiver.results for receiver in enforcer.receivers), Counter[str]())
     saved = engine.optimizer.node_saved_joules
+    # Each metric is a tuple of (label values, value) pairs.
     return PolicyStats(
         violations_total=tuple(
             ((policy, f"GPU-{gpu}", "violation"), count)
@@ -121,6 +122,7 @@ def _gpu_name(binding: Binding) -> str:
 
 
 def _rule(engine: PolicyEngine, binding: Binding) -> Document:
+    """Return the status row of one rule on one GPU."""
     rule = binding.rule
     gpu = binding.gpu
     trigger = binding.trigger

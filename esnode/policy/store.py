@@ -1,4 +1,11 @@
-"""The profiles in force and their history, from a file, local applies and the operator log."""
+"""The profiles in force and their history, from a file, local applies and the operator log.
+
+Terms:
+
+- A *profile* is a named document of rules, with selectors for the GPUs that they apply to.
+- The *operator log* is the hash-chained log of signed cluster-wide commands. Concurrent commands
+  fork it, so it can have several *heads*.
+"""
 
 import hashlib
 from collections.abc import Sequence
@@ -39,9 +46,11 @@ class Revision:
     source: Source
     name: str
     number: int
+    """Counts the revisions of this name in this source, from 1."""
     text: str
     """Empty for a deletion."""
     by: str
+    """Who applied the revision. For a profile from a file, this is the file's path."""
     at_unix_seconds: float
 
     @property
@@ -62,8 +71,10 @@ class ProfileStore:
         """The profile, or the error, by text."""
         self._source_errors: dict[Source, str] = {}
         self._file_text: str | None = None
+        """The configured file's text at the last refresh; None if it was not read."""
         self.revisions: list[Revision] = []
         self.in_force: dict[str, tuple[Revision, Profile]] = {}
+        """The winning valid revision of each profile, by name."""
 
     @property
     def errors(self) -> list[str]:
@@ -117,6 +128,9 @@ class ProfileStore:
             await self._file.save(self.revisions)
 
     async def _follow_file(self, path: str | None) -> None:
+        """Add a revision if the configured file has changed, and delete a profile that it
+        dropped.
+        """
         desired: dict[str, str] = {}
         previous = self._file_text
         self._file_text = None
@@ -141,6 +155,7 @@ class ProfileStore:
                 self._adopt([*self.revisions, revision])
 
     def _follow_log(self, records: Sequence[SignedRecord]) -> None:
+        """Rebuild the cluster's revisions from the whole operator log."""
         revisions = [item for item in self.revisions if item.source is not Source.CLUSTER]
         self._source_errors.pop(Source.CLUSTER, None)
         counts: dict[str, int] = {}
@@ -172,6 +187,7 @@ class ProfileStore:
             )
 
     def _next(self, source: Source, name: str, text: str, by: str) -> Revision:
+        """Return a profile's next revision, without storing it."""
         same = (item for item in self.revisions if (item.source, item.name) == (source, name))
         number = 1 + max((revision.number for revision in same), default=0)
         return Revision(
@@ -213,6 +229,7 @@ class ProfileStore:
         self._parsed = {text: parsed for text, parsed in self._parsed.items() if text in texts}
 
     def _parse(self, text: str) -> Profile | str:
+        """Return the profile, or the error message if the text is invalid. Results are cached."""
         if text not in self._parsed:
             try:
                 self._parsed[text] = parse_profile(text)

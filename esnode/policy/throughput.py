@@ -1,4 +1,12 @@
-"""Measures a workload's throughput and power over windows of telemetry samples."""
+"""Measures a workload's throughput and power over windows of telemetry samples.
+
+A unit of *work* is a token, a training step or whatever the workload's progress counter counts.
+
+Terms:
+
+- A *window* is one measurement period at one power limit.
+- A job is *timed* if the training hook reports its steps and how long they took.
+"""
 
 from collections.abc import Iterable, Sequence
 from statistics import fmean
@@ -14,6 +22,7 @@ from esnode.workloads._inventory.workloads import Workload
 UNITS_MIN = 100
 """A window is extended until it has this much work, which bounds the counting error to 1%."""
 EXTENSION_MAX = 10
+"""A window with too little work ends anyway at this multiple of its normal length."""
 _TIMED_STEPS_MIN = 5
 """Timed steps have no counting error."""
 _NO_STEP = "waiting for the first step of a PyTorch optimizer"
@@ -47,12 +56,15 @@ class Sample:
     is_training: bool = False
     """The timed job has neither stalled nor finished, although it may pause."""
     steps_total: float | None = None
-    """Of a timed job, with the steps that ended a pause."""
+    """All steps of a timed job. Unlike `work_total`, this includes the steps that ended a pause."""
     longest_pause_seconds: float = 0.0
 
 
 def sample_of(workload: Workload, snapshot: Snapshot) -> Sample:
-    """Extract a workload's sample, or raise `Unmeasurable`. The hook precedes a counter."""
+    """Extract a workload's sample, or raise `Unmeasurable`.
+
+    The training hook's steps are preferred to a scraped counter.
+    """
     app = workload.app
     total = work_total(app)
     at_seconds = scraped_at_seconds(app, snapshot) if app else None

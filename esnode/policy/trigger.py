@@ -10,6 +10,7 @@ UNKNOWN_SECONDS = 60.0
 FLAP_TOGGLES = 5
 FLAP_WINDOW_SECONDS_MIN = 600.0
 HOLD_SECONDS = 120.0
+"""How long a flapping rule is first held. Each further hold is twice as long."""
 HOLD_SECONDS_MAX = 3600.0
 
 
@@ -37,12 +38,15 @@ class Trigger:
         """Whether the latest reading meets the condition."""
         self.state = RuleState.UNKNOWN
         self.held_until = float("-inf")
+        """A flapping rule does not toggle before this time."""
         cycle_seconds = rule.duration_seconds + dampening_seconds
         self._window_seconds = max(FLAP_WINDOW_SECONDS_MIN, FLAP_TOGGLES * cycle_seconds)
         self._violated_since: float | None = None
         self._known_at: float | None = None
+        """The time of the last known reading."""
         self._toggles: deque[float] = deque(maxlen=FLAP_TOGGLES)
         self._hold_seconds = 0.0
+        """The length of the last hold; 0 if the rule has been calm since."""
 
     def update(self, value: float | None, now: float) -> None:
         """Process a reading; None is unknown."""
@@ -74,6 +78,9 @@ class Trigger:
         self._violated_since = None
 
     def _toggle(self, now: float) -> None:
+        """Switch between active and inactive, and hold a flapping rule once it is on its
+        safe side.
+        """
         self.is_active = not self.is_active
         if now - self.held_until > self._window_seconds:
             self._hold_seconds = 0.0

@@ -1,4 +1,11 @@
-"""Runs the power search for one workload on a stream of samples."""
+"""Runs the power search for one workload on a stream of samples.
+
+Terms:
+
+- A *window* is one measurement period at one power limit.
+- A job is *timed* if the training hook reports its steps and how long they took.
+- The *allowance* is the slowdown that the rule permits, as a fraction.
+"""
 
 from esnode.policy._wall_clock import WallClockCheck
 from esnode.policy.model import OptimizePower
@@ -8,10 +15,11 @@ from esnode.power.plan.split import DEADBAND_RATIO
 from esnode.workloads.scheduler.curves import MeasuredCurve
 
 STEP_RATIO = 0.05
-"""Of the GPU's maximum limit; larger than the arbiter's deadband."""
+"""The step between limits, as a fraction of the GPU's maximum. Above the arbiter's deadband."""
 SETTLE_SECONDS = 2.0
 """The reported draw lags behind a new limit."""
 STALL_WINDOWS = 5
+"""The search is discarded after this many windows without progress at the requested limit."""
 STALL_SECONDS_MIN = 30.0
 
 
@@ -104,7 +112,10 @@ class Tuner:
         return MeasuredCurve(knee_ratio=draw_ratio, points=tuple(reversed(points)))
 
     def _is_too_slow(self, sample: Sample, *, is_in_effect: bool) -> bool:
-        """Search again above the present limit, if that exceeds the allowance by the wall clock."""
+        """Whether the present limit exceeds the allowance by the wall clock.
+
+        If it does, this also starts a new search among the higher limits.
+        """
         search = self.search
         self._wall_clock.observe(search.limit_watts if search and is_in_effect else None, sample)
         if search is None or self.limit_watts is None:
@@ -126,11 +137,14 @@ class Tuner:
         excess = sample.limit_watts - self.search.limit_watts
         if abs(excess) <= DEADBAND_RATIO * sample.maximum_watts:
             return True
+        # A lower limit from elsewhere is harmless while it does not throttle the GPU.
         if excess < 0:
             return not sample.is_throttled
+        # A higher limit is harmless while the baseline is measured, if that was not throttled.
         return self.limit_watts is None and not self._top.is_throttled
 
     def _end_window(self, measurement: Measurement, sample: Sample) -> None:
+        """Pass a finished window to the search, add its saving, and start the next window."""
         work = sample.work_total - self._window[0].work_total
         seconds = work / measurement.work_per_second  # without the pauses of a timed job
         self.latest = measurement
@@ -156,6 +170,7 @@ class Tuner:
             self._steady_since = None
 
     def _limits(self, sample: Sample) -> list[int]:
+        """Return the limits to try, from the sample's limit down to the lowest that is allowed."""
         step = max(1, round(STEP_RATIO * sample.maximum_watts))
         floor = max(self.action.floor_watts, sample.minimum_watts, step, self._too_slow_watts + 1)
         return list(range(sample.limit_watts, floor - 1, -step)) or [sample.limit_watts]

@@ -1,4 +1,10 @@
-"""``esnode job list``, ``show`` and ``top``."""
+"""``esnode job list``, ``show`` and ``top``.
+
+Terms:
+
+- A job is in phase `handed` while it migrates away from a node, and `gone` once it has left.
+- The JSON key `trouble` holds an error message, and is empty if there is none.
+"""
 
 import datetime
 import json
@@ -109,6 +115,7 @@ class LocalJobsScreen:
 
     def __init__(self) -> None:
         self._cpu_samples: dict[str, tuple[float, float]] = {}
+        """Each job's CPU seconds at the previous screen, and that screen's Unix time."""
 
     def render(self, document: dict[str, Any], *, is_all: bool) -> str:
         """Render the job list, followed by the resource use."""
@@ -206,6 +213,7 @@ def _top(endpoint: "AgentEndpoint", *, is_live: bool) -> None:
 
 
 def _needs_attention(job: dict[str, Any]) -> bool:
+    """Whether `job list` shows the job without `--all`."""
     return _is_open(job) or job["state"] == "interrupted"
 
 
@@ -219,6 +227,7 @@ def job_row(job: dict[str, Any], why: str) -> tuple[str, ...]:
 
 
 def _cpu_ratio(job: dict[str, Any], before: tuple[float, float] | None, now: float) -> float | None:
+    """Return the mean number of busy CPUs since `before`, a pair of CPU seconds and Unix time."""
     if before is None and job["started_at"] is not None:  # first sample: average since start
         before = (0.0, datetime.datetime.fromisoformat(job["started_at"]).timestamp())
     if before is None or job["cpu_seconds"] is None:
@@ -230,6 +239,7 @@ def _cpu_ratio(job: dict[str, Any], before: tuple[float, float] | None, now: flo
 
 
 def _facts(job: dict[str, Any]) -> list[tuple[str, str]]:
+    """Return the labelled lines of `job show`."""
     facts: list[tuple[str, str]] = [
         ("job", job["id"]),
         ("name", job["name"]),
@@ -292,4 +302,5 @@ def _facts(job: dict[str, Any]) -> list[tuple[str, str]]:
 
 
 def _state_with_reason(job: dict[str, Any]) -> str:
+    """Return "state (reason)", or "state: reason" if the reason has parentheses of its own."""
     return _format_state(job, "{}: {}" if "(" in str(job["reason"]) else "{} ({})")

@@ -1,4 +1,7 @@
-"""`esnode plan --since`: replays the agent's local history through a profile."""
+"""`esnode plan --since`: replays the agent's local history through a profile.
+
+The agent only supplies the readings. The rules are evaluated here, by `esnode.policy.backtest`.
+"""
 
 import sys
 from functools import cache, partial
@@ -27,12 +30,14 @@ METRICS = {
     Target.TOKENS_PER_WATT: "ai_tokens_per_joule",
     Target.FAILURE_RISK: "gpu_failure_risk_score",
 }
+"""The recorded metric of each target, without the `esnode_` prefix."""
 
 
 def backtest_rows(
     endpoint: AgentEndpoint, profile: Profile, plan: dict[str, Any], since: float
 ) -> list[dict[str, Any]]:
     """Return a row for each conditional policy and selected GPU; `result` is None without data."""
+    # The start of each day to read, in Unix milliseconds.
     days = range(int(1000 * since), int(1000 * unix_seconds()), DAY_MS)
     if not 0 < len(days) <= DAYS_MAX + 1:
         raise click.UsageError(f"--since must be within the last {DAYS_MAX} days.")

@@ -45,7 +45,7 @@ def profile_or_exit(*paths: str | None) -> "tuple[str, Profile]":
 def fetch(
     endpoint: "AgentEndpoint", path: str, schema: str, body: Mapping[str, object] | None = None
 ) -> dict[str, Any]:
-    """Request a document."""
+    """GET `path`, or POST `body` to it. `schema` is the NAME in `esnode.NAME/VERSION`."""
     from esnode.client import AgentRefused, request_document
 
     try:

@@ -1,4 +1,8 @@
-"""Text views of plans, policy status and efficiency."""
+"""Text views of plans, policy status and efficiency.
+
+Each `*_sections` function yields blocks of text. `show` drops the empty ones, and separates the
+others with a blank line.
+"""
 
 import json
 from collections.abc import Callable, Iterator, Sequence
@@ -198,6 +202,7 @@ def _mode(document: Json) -> str:
 
 
 def _mode_name(mode: str | None) -> str:
+    """Return a mode under its name in `enforcement_mode`, where "observe" is "monitor"."""
     if mode == "observe":
         return "monitor"
     return mode or UNKNOWN

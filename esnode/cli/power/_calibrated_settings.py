@@ -12,7 +12,12 @@ Settings = dict[str, str | int]
 def settings_of(
     result: Mapping[str, Any], reserve_watts: int, curve: Points = (), settle_seconds: float = 0.0
 ) -> Settings:
-    """Return what is safe to store. A run that may understate a present value can only raise it."""
+    """Return what is safe to store. A run that may understate a present value can only raise it.
+
+    `reserve_watts` and `settle_seconds` are the node's present values. The *reserve*, stored as
+    `power_rest_watts`, is the power set aside for everything but the GPUs. Nothing is stored unless
+    every GPU obeyed its limits.
+    """
     settings: Settings = {}
     if any(gpu["verdict"] != "obeyed" for gpu in result["gpus"]):
         return settings

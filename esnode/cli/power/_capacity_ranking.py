@@ -1,4 +1,8 @@
-"""`esnode power capacity --by`: all racks, ranked by their gain."""
+"""`esnode power capacity --by`: all racks, ranked by their gain.
+
+Each rack's entry is the document that `esnode power capacity RACK` builds. Its *gain* is over tuned
+static caps, in points: a point is 1 % of the speed without caps.
+"""
 
 from collections.abc import Callable, Iterable, Iterator
 from math import inf

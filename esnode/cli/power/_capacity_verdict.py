@@ -2,6 +2,14 @@
 
 `NAMES` lists the four ways to keep a budget that are compared. Gains are in points: a point is 1 %
 of the speed without caps. The first row of a document's `outlook` describes the present nodes.
+
+A *strict* budget bounds the sum of the caps at all times.
+
+Terms:
+
+- With a *peak*, the caps may total more than the budget, which then bounds each minute's mean draw.
+- A *floor* is the power that a budget always reserves for a node: its lowest cap.
+- A *fallback* is a lower budget that applies while a power feed is not known to work.
 """
 
 from collections.abc import Iterator, Mapping
@@ -24,7 +32,9 @@ NAMES = {
     "peak": "esnode with the peak",
 }
 _PLAUSIBLE_WATTS_MIN = 500
+"""A smaller budget was probably meant in kilowatts."""
 _AMPLE_SPEED_RATIO = 0.985
+"""Caps that leave more than this fraction of the speed leave nothing to gain."""
 _CASES = {
     "uncalibrated": "Without calibration",
     "calibrated": "If calibration confirms the meters",
@@ -33,6 +43,7 @@ _CASES = {
     "limits_kept": "With the present GPU limits kept",
     "never_capped": "If the GPUs with a flat draw were not capped",
 }
+"""The words for each alternative premise in `outlook["alternatives"]`."""
 
 
 def percent(ratio: float | None) -> str:
@@ -66,6 +77,7 @@ def _counted(count: int, noun: str) -> str:
 
 
 def _minute(time: str) -> str:
+    """Shorten an ISO 8601 time to "YYYY-MM-DD HH:MM"."""
     return time[:16].replace("T", " ")
 
 
@@ -198,6 +210,7 @@ def _no_gain(document: Document) -> Iterator[str]:
 
 
 def _gains_with_a_peak(case: Document) -> bool:
+    """Whether, in this case, a peak is faster or fits more nodes than tuned static caps."""
     peak_speed = case["peak_speed_ratio"] or 0
     static_speed = case["tuned_static_speed_ratio"] or 0
     points = round(100 * (peak_speed - static_speed))

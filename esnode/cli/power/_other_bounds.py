@@ -1,4 +1,12 @@
-"""Adds the bounds that a preview's prediction, which is for one budget alone, leaves out."""
+"""Adds the bounds that a preview's prediction, which is for one budget alone, leaves out.
+
+Terms:
+
+- A power *domain* is anything with a power budget: a rack, row, feed, phase or bank.
+- A *fallback* is a lower budget that applies while a power feed is not known to work.
+- A *freeze* fixes a rack's GPU limits, and stops power trading and automatic actions.
+- A `Setting` is a set of slots together with a budget and a peak.
+"""
 
 from collections.abc import Collection, Iterable, Iterator
 
@@ -54,6 +62,7 @@ def with_other_bounds(
     }
     lines = [prediction]
     if endpoint and others:
+        # The planned setting enters the other budgets' predictions only if it is that of a rack.
         rack = planned if all(map(is_rack_domain, own_ids)) else None
         rows = [
             [name, *_slowdowns(endpoint, context, others[name], rack)] for name in sorted(others)

@@ -1,4 +1,12 @@
-"""What a preview adds to its table: the site's own limits, a peak, and compute-bound work."""
+"""What a preview adds to its table: the site's own limits, a peak, and compute-bound work.
+
+Terms:
+
+- The *site's limits* are GPU power limits that were set outside esnode.
+- With a *peak*, the caps may total more than the budget, which then bounds each minute's mean draw.
+- A `Setting` is a set of slots together with a budget and a peak.
+- Gains are in *points*. A point is 1 % of the speed without caps.
+"""
 
 from collections.abc import Iterator, Mapping
 from math import ceil
@@ -17,6 +25,7 @@ from esnode.sdk._slowdown import predict_setting, slowdown_ratio
 from esnode.workloads.scheduler.curves import CURVES
 
 _NOTABLE_RATIO = 0.03
+"""Compute-bound work is mentioned if its slowdown exceeds the typical one by this much."""
 _KEPT_RATIO = 0.99
 """GPU limits count as kept if they stay at or above this part of the site's."""
 _PEAK_STEP_WATTS = 100
@@ -26,6 +35,7 @@ def compute_bound_note(setting: Setting, demands: Demands) -> Iterator[str]:
     """Give the slowdown of a job with `load: compute`, unless the site has measured its curve."""
     if all(node.speed_curve for node in demands.values()):
         return
+    # The speed of compute-bound work at 0%, 5%, ... 100% of the power.
     curve = tuple((step / 20, CURVES["compute"].work_ratio(step / 20)) for step in range(21))
     steep = {node_id: replace(node, speed_curve=curve) for node_id, node in demands.items()}
     typical = slowdown_ratio(setting, demands, is_full=True) or 0.0
@@ -63,6 +73,7 @@ def site_limit_warnings(
     if not (names := [reading.name for reading in readings.values() if reading.limited]):
         return
     demands = known_demands(readings)
+    # Under a budget that never binds, only the site's limits remain.
     site_watts = _busy_watts(Setting(setting.layout, WATTS_MAX), demands)
     planned_watts = _busy_watts(setting, demands)
     if planned_watts < _KEPT_RATIO * site_watts:
@@ -106,6 +117,7 @@ def _peak_advice(
     ]
     # Slots without a reading count as the mean of the others.
     allowed_watts = layout.charged_watts + sum(above_floors) * len(slots) / len(above_floors)
+    # Add the margin, which is in parts per million of the result.
     needed_watts = allowed_watts * MILLION / (MILLION - layout.charged_margin_ppm)
     peak_watts = _PEAK_STEP_WATTS * ceil(needed_watts / _PEAK_STEP_WATTS)
     opening = f"With the reserve, the site's limits already allow {allowed_watts / 1000:,.1f} kW"

@@ -1,4 +1,12 @@
-"""The prompts of `esnode power create --wizard`."""
+"""The prompts of `esnode power create --wizard`.
+
+Terms:
+
+- A *slot* is a place in a budget, for one node or for a *static load* that is not capped, such as a
+  switch.
+- A *floor* is the power that a budget always reserves for a node: its lowest cap.
+- The *margin* is the part of a budget that is never allocated.
+"""
 
 import sys
 from collections.abc import Callable
@@ -94,7 +102,7 @@ def _ask_other_slots(what: str, *, is_static: bool) -> list[SlotSpec]:
 
 
 def _ask(question: str, read: Callable[[object], T], proposed: str | None) -> T:
-    """Prompt until the answer is valid."""
+    """Prompt until `read` accepts the answer. `proposed` is the default."""
     while True:
         answer = click.prompt(question, default=proposed, err=True, type=str)
         try:

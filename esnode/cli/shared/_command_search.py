@@ -1,4 +1,9 @@
-"""Finds the commands that an unknown word may mean, in the whole command tree and its help."""
+"""Finds the commands that an unknown word may mean, in the whole command tree and its help.
+
+Every word of a command's name, options and help is reduced to a *stem*, and weighted by where it
+appears. A command's score is the sum of the weights of the typed stems, in which rare stems count
+more.
+"""
 
 import math
 import re
@@ -37,13 +42,15 @@ class Entry(NamedTuple):
     path: tuple[str, ...]
     summary: str
     weights: dict[str, float]
+    """The weight of each stem that the command has."""
     options: dict[str, str]
-    """By the stems of their names."""
+    """The command's option flags, by the stems of their names."""
 
 
 def stems(text: str) -> list[str]:
     """Return the words of a text without their endings, so that `limits` finds `limited`."""
     words = re.findall(r"[a-z0-9]{2,}", text.lower())
+    # The lookbehind keeps at least three letters of every word.
     return [re.sub(r"(?<=...)(ions?|ings?|ies|ed|es|e|s|y)$", "", word) for word in words]
 
 
@@ -86,6 +93,8 @@ def related_commands(ctx: click.Context, words: Sequence[str], *, only_names: bo
     """Describe the best matches for the words that follow the group of `ctx`.
 
     Each has its summary, so that nobody runs a disruptive command on a guess.
+
+    With `only_names`, a command must have the word in its name, its group or its options.
     """
     root = ctx.find_root()
     assert isinstance(root.command, click.Group)

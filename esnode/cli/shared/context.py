@@ -30,7 +30,9 @@ EXIT_NOT_ALLOWED = 4
 EXIT_ISOLATED = 5
 
 _ERRORS_REPORTED = "esnode.config-told"
+"""Key in the click context's `meta`: whether the configuration's errors have been printed."""
 _LOCATOR = "esnode.locator"
+"""Key in the click context's `meta`: the command's `AgentLocator`."""
 _COMPLETION_SECONDS = 5
 """Time to connect to a remote agent during shell completion."""
 
@@ -38,7 +40,10 @@ F = TypeVar("F", bound=Callable[..., Any])
 
 
 def add_config_options(*, is_hidden: bool) -> Callable[[F], F]:
-    """Give a command one option for each configuration key."""
+    """Give a command one option for each configuration key.
+
+    With `is_hidden`, the help lists only `--socket`. Without it, the help lists all others.
+    """
 
     def decorate(function: F) -> F:
         for key in reversed(list(KEYS.values())):

@@ -23,7 +23,9 @@ SAFE_TO_SUGGEST = frozenset({
 SHOWS_ALL = "esnode.help_all"
 """Key in the click context's `meta`: whether the help lists every command."""
 _WORDS = "esnode.words"
+"""Key in the click context's `meta`: the words of the whole command line."""
 _TYPO_RATIO = 0.8
+"""An unknown word that is at least this similar to a command's name is taken for a typo."""
 
 
 def _accept_short_help(command: click.Command) -> None:
@@ -82,6 +84,7 @@ class CommandGroup(click.Group):
         return [item for item in items if item.value not in self.replaced]
 
     def _load(self, ctx: click.Context, name: str) -> click.Command | None:
+        """Return the command with this exact name. `LazyCommands` imports it instead."""
         return self.commands.get(name)
 
     def resolve_command(

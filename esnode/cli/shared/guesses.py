@@ -86,7 +86,7 @@ _ADVICE = {
         "create": _CREATE,
     },
 }
-"""By command path and rejected word."""
+"""What to use instead, by command path and rejected word. The path "" is `esnode` itself."""
 
 
 def with_advice(error: click.UsageError, words: Sequence[str]) -> click.UsageError:

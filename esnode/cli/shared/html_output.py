@@ -25,7 +25,9 @@ def _remember(ctx: click.Context, option: click.Parameter, path: Path | None) ->
 
 
 def _holds_other_data(path: Path) -> bool:
-    """Only an earlier page is replaced, and never a recording that was named by mistake."""
+    """Whether a file has content that is not HTML, such as a recording that was named by
+    mistake.
+    """
     try:
         with path.open("rb") as file:
             start = file.read(64).lstrip()

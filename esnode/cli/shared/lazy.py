@@ -15,6 +15,9 @@ class LazyCommands(CommandGroup):
     """A group whose `places` map command names to ``module:attribute``.
 
     Only `help --all` lists the `advanced` and the `replaced` commands.
+
+    `summaries` holds each command's line in the help, so that the help needs no import. `sections`
+    groups the commands under headings. `unlisted` commands work, but never appear.
     """
 
     def __init__(

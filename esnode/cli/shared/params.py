@@ -10,6 +10,7 @@ from esnode.inputs.names import fold_currency, fold_name
 from esnode.inputs.quantities import parse_bytes, parse_seconds
 
 _OUTPUT = "esnode.output"
+"""Key in the click context's `meta`: the value of `-o`."""
 _NAME_PARAMETERS = frozenset(
     {"node", "nodes", "rack", "racks", "rack_id", "currency", "cluster_name", "name_prefix"}
     | {"job", "jobs"}

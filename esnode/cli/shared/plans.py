@@ -1,4 +1,8 @@
-"""Opens the library for a command, applies plans and prints their progress."""
+"""Opens the library for a command, applies plans and prints their progress.
+
+The *library* is `esnode.sdk`. A *plan* is a change that it has checked but not yet made. Applying a
+plan signs one or more *records*, and submits them to the cluster's operator log.
+"""
 
 import json
 import sys
@@ -34,6 +38,7 @@ class ProgressPrinter:
         self._as_json = as_json
         self._prints_records = prints_records
         self._is_line_open = False
+        """Whether the terminal's last line is a progress line without a newline."""
         self.kinds: set[str] = set()
         """The kinds of the reports so far."""
 
@@ -117,6 +122,8 @@ def apply_plan(
     except KeyboardInterrupt:
         # Once a record is signed, Ctrl-C no longer stops the change, so say that.
         if not printer.kinds & {"signed", "accepted"}:
+            # `message_on_interrupt` is entered only to handle the interrupt that is raised again
+            # here.
             raise
         with message_on_interrupt(on_interrupt):
             raise

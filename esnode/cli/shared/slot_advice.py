@@ -1,4 +1,12 @@
-"""Tells the operator when a node that joined the cluster still needs a power slot."""
+"""Tells the operator when a node that joined the cluster still needs a power slot.
+
+Terms:
+
+- A *slot* is a place in a budget, for one node or for a *static load* that is not capped, such as a
+  switch.
+- Power documents list the power domains (racks, rows, feeds ...) under the legacy key `currencies`,
+  and a domain's ID under `currency`.
+"""
 
 import contextlib
 from collections.abc import Mapping
@@ -29,7 +37,8 @@ def fetch_slot_hint(endpoint: "AgentEndpoint", node: Mapping[str, Any]) -> str:
     try:
         power = request_document(endpoint, PATH, schema=SCHEMA)
         with contextlib.suppress(AgentRefused):
-            # A node that has just joined has no power report, and so no name, for a dead node.
+            # The joined node has no power reports yet, so its slots lack the name of a dead node.
+            # Take the names from the cluster status instead.
             status = request_document(endpoint, "/v1/cluster", schema="esnode.cluster_status/")
             namesakes = [member for member in status["nodes"] if member["name"] == node["name"]]
             machines = read_machines({"nodes": namesakes})

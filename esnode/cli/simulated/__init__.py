@@ -1,6 +1,9 @@
 """``esnode simulated``: inject load, heat and faults into a simulated machine.
 
 Commands edit the machine's file under its lock and need no agent.
+
+Each command that changes the machine builds a *plan*: a function from the machine's current state
+to the events to record. `selection.change` runs it under the lock.
 """
 
 import json
@@ -46,6 +49,7 @@ from esnode.drivers.simulated.physics import _lowest_limit_watts
 from esnode.drivers.simulated.store import Store
 
 FAULT_WORDS = ("xid", "ecc", *(kind for kind in FAULT_KINDS if not kind.startswith(("xid", "ecc"))))
+"""The faults as they are typed. "xid" and "ecc" stand for several kinds, chosen by their values."""
 ECC_KINDS = {"corrected": ECC_CORRECTED, "uncorrected": ECC_UNCORRECTED}
 
 NumberReader = Callable[[click.Context, click.Parameter, str | None], float | None]
@@ -321,6 +325,7 @@ def read_fault(kind: str, values: tuple[str, ...]) -> tuple[str, int | None]:
     Raises:
         click.UsageError: the values do not fit the fault.
     """
+    # Here and below, only the first 12 digits are read, so that a huge number does no harm.
     if kind == "xid" and len(values) == 1 and values[0].isdecimal():
         return kind, int(values[0][:12])
     if kind == "xid":

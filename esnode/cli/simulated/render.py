@@ -1,4 +1,7 @@
-"""Renders a simulated machine and its history as text and JSON."""
+"""Renders a simulated machine and its history as text and JSON.
+
+The *truth* is what a simulated GPU really does, as opposed to what its sensors report.
+"""
 
 from collections.abc import Sequence
 from dataclasses import asdict

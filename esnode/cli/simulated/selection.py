@@ -48,7 +48,10 @@ def exit_on_store_error() -> Iterator[None]:
 
 
 def change(store: Store, plan: Plan, cause: str) -> Machine:
-    """Apply a change and report any repairs to the machine's files."""
+    """Apply a change and report any repairs to the machine's files.
+
+    `cause` is the rest of the command line, which the machine's history records.
+    """
     with exit_on_store_error(), as_owner_of(store.path.parent):  # sudo must not lock the agent out
         machine = store.change(plan, cause=f"esnode simulated {cause}")
     for repair in store.repairs:

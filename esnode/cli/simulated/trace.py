@@ -1,4 +1,8 @@
-"""`esnode simulated load --trace`: plays one node of a demand trace in real time."""
+"""`esnode simulated load --trace`: plays one node of a demand trace in real time.
+
+A *demand trace* is a CSV file with one column of watts for each GPU, and one row for each step in
+time.
+"""
 
 import sys
 import time
@@ -44,6 +48,7 @@ def play_trace(store: Store, file: Path, node: str | None, load: Load) -> None:
             change(store, partial(_load_changes, watts, load), "load --trace")
             if sys.stderr.isatty():
                 echo_progress(f"{elapsed:.0f} of {duration:.0f} s")
+            # Sleep until the start of the next row.
             time.sleep(step - (monotonic_seconds() - started) % step)
     finally:
         change(store, partial(_load_changes, dict.fromkeys(columns, 0.0), load), "load --trace")

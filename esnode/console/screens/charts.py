@@ -1,4 +1,8 @@
-"""Charts of a node's main values: from its history if that is on, else from this session."""
+"""Charts of a node's main values: from its history if that is on, else from this session.
+
+A chart has two possible sources. *History* is the agent's stored time series. *Live* values are the
+samples that this console has taken since it started.
+"""
 
 from collections import defaultdict
 from collections.abc import Callable, Sequence
@@ -22,6 +26,7 @@ DAY = 86400
 RANGES = (0, DAY, HOUR)
 """Chart ranges in seconds, in reverse order of the `h` key."""
 _POINTS = 120
+"""The number of points that a chart requests from the history."""
 _POINTS_MIN = 15
 """The shortest series that is stretched to a chart's width."""
 _RACK_CHARTS_MAX = 3
@@ -35,8 +40,11 @@ class Signal(NamedTuple):
 
     title: str
     field: str
+    """The dotted path of the value in the status document, or in each of its GPUs."""
     write: Callable[[float], str]
+    """Formats a value."""
     metric: str = ""
+    """The metric's name without `esnode_`; empty if there is no history."""
     per_gpu: Combine | None = None
     """Combines the values of all GPUs."""
 
@@ -104,6 +112,7 @@ def history(view: View, signal: Signal, seconds: int, points: int = _POINTS) -> 
 
 
 def _top(signal: Signal, status: NodeStatus) -> float | None:
+    """Return the top of a chart's scale; None to fit it to the values."""
     if signal is GPU_DRAW:
         return max(
             (find(gpu, "power_limit", "max_watts") or 0 for gpu in status["gpus"]), default=0
@@ -142,6 +151,7 @@ def live_chart(
 ) -> Chart:
     """Chart the watts that this session has sampled."""
     limit = limits[-1] if limits else None
+    # Pad a short series with unknown values on the left.
     return Chart(
         title,
         [*[None] * (_POINTS_MIN - len(values)), *values],

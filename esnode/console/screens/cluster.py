@@ -23,7 +23,12 @@ _BAR = "■ DRAW □ CAP"
 
 
 def _node_column(column: Column) -> Column:
-    """Keep CAP and UTIL on a narrow terminal, and let flags wrap between words."""
+    """Keep CAP and UTIL on a narrow terminal, and let flags wrap between words.
+
+    Terms:
+
+    - A column's `keeps` is its priority. On a narrow screen, the lowest is hidden first.
+    """
     if column.name == "FLAGS":
         return replace(
             column,
@@ -37,7 +42,10 @@ _NODE_COLUMNS = list(map(_node_column, NODE_COLUMNS))
 
 
 def open_node(node: Row) -> Route:
-    """Return the route to a node's page."""
+    """Return the route to a node's page.
+
+    The connected node needs no redirection of queries, so its route has only a subject.
+    """
     subject = Subject(node["id"], node["name"])
     return Route("node", None, subject) if node["is_asked"] else Route("node", subject)
 

@@ -13,6 +13,7 @@ from esnode.display.text import UNKNOWN, number, size
 from esnode.readings.schemas.status import NodeStatus
 
 Notes = list[tuple[str, str]]
+"""The messages below a table, as (text, level) pairs."""
 _NOTES_MAX = 3
 _OVERLOAD_CODES = ("rack-over-budget", "power-limit-unmet", "power-budget-exceeded")
 

@@ -1,4 +1,9 @@
-"""The Efficiency screen: work per unit of energy, policies and savings."""
+"""The Efficiency screen: work per unit of energy, policies and savings.
+
+Terms:
+
+- A column's `keeps` is its priority. On a narrow screen, the lowest is hidden first.
+"""
 
 from esnode.console.graphics import gauge
 from esnode.console.panels import Fact, Facts, Page

@@ -18,10 +18,12 @@ from esnode.readings.schemas.status import NodeStatus
 
 HOT_CELSIUS = 80
 _CONTROL_STATES = {"ungoverned": "no power budget"}
+"""The words for those states of power control whose names would puzzle a user."""
 
 
 def _ecc(gpu: Row, error: str) -> int | None:
     """Return the number of errors since the driver was loaded."""
+    # The driver calls the counters since it was loaded "volatile".
     counters = find(gpu, "health", "ecc") or ()
     counts = {(row["error"], row["scope"], row["location"]): row["count"] for row in counters}
     return counts.get((error, "volatile", "total"))

@@ -37,6 +37,7 @@ def overview(view: View) -> Page:
 
 
 def _host(status: NodeStatus) -> list[Fact]:
+    """Return the rows of the Host panel."""
     averages = status["load_avg_1m"], status["load_avg_5m"], status["load_avg_15m"]
     loads = " ".join(number(load, "", 2) for load in averages)
     cpu = f"{charts.CPU.text(status)} of {number(status['cpu_cores'])} cores"
@@ -76,6 +77,7 @@ def _io(status: NodeStatus) -> str:
 
 
 def _power(view: View) -> list[Fact]:
+    """Return the rows of the Power and GPUs panel."""
     status = view.status
     used = charts.over_gpus(status, "memory_used_bytes", sum)
     total = charts.over_gpus(status, "memory_total_bytes", sum)
@@ -97,6 +99,7 @@ def _power(view: View) -> list[Fact]:
 
 
 def _spikes(view: View) -> str:
+    """Describe the highest draw of the last day, and how often the draw was above the limit."""
     minutes = charts.history(view, charts.NODE_DRAW, charts.DAY, points=1440)
     known = [watts for watts in minutes if watts is not None]
     if not known:
@@ -112,6 +115,7 @@ def _temperatures(status: NodeStatus) -> str:
     bmc = status.get("bmc_temperatures", [])
 
     def hottest(sensors: Sequence[Row], *words: str) -> str:
+        """Format the highest reading of the sensors named with one of `words`. "" matches all."""
         named = (row for row in sensors if any(word in row["sensor"].lower() for word in words))
         known = (row["celsius"] for row in named if row["celsius"] is not None)
         return charts.as_celsius(max(known, default=None))

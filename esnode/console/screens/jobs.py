@@ -1,4 +1,11 @@
-"""The Jobs & Migrations screen, and the log of one job."""
+"""The Jobs & Migrations screen, and the log of one job.
+
+A row with a `scheduler` field is a Slurm job or a pod, which esnode cannot stop and has no log of.
+
+Terms:
+
+- A job is in phase `handed` while it migrates away from a node, and `gone` once it has left.
+"""
 
 from cluster.rack.migration.causes import Cause
 from esnode.console.intents import Route, RowKey, RunCommand, Subject
@@ -113,6 +120,7 @@ def job_table(view: View, node: str | None = None) -> Table:
 
 
 def _row_key(job: Row) -> object:
+    """Return what identifies a row. A scheduler's job can have one row for each node and run."""
     return (job["id"], job.get("node"), job["started_at"]) if job.get("scheduler") else job["id"]
 
 
@@ -141,6 +149,7 @@ def _migrations(view: View) -> Table:
         read = view.get if node["is_asked"] or find(node, "jobs", "migrating") else view.watch
         document = read(MIGRATIONS._replace(node="" if node["is_asked"] else node["id"]))
         answered += bool(document)
+        # "held" lists the jobs that cannot migrate. They have no step, and show as "blocked".
         for kind in ("held", "replacements", "migrations", "scheduler_migrations"):
             for row in document.get(kind, ()):
                 step = row.get("outcome") or row.get("step") or row.get("stage") or "blocked"
@@ -159,6 +168,7 @@ def _migrations(view: View) -> Table:
                 rows.append(row | shown)
     if len(cluster.get("nodes", ())) == 1:
         rows = [row for row in rows if not _stays_capped(row)]
+    # Blocked jobs, which have no start time, come first. Then the newest migration follows.
     rows.sort(key=lambda row: ("began_at" not in row, row.get("began_at") or ""), reverse=True)
     return Table(
         "Migrations",

@@ -62,6 +62,7 @@ def page(view: View) -> Page:
 
 
 def _autonomy(control: Document) -> str:
+    """Summarize whether automatic control acts, by the strongest mode that any feature has."""
     if control["pause"]:
         return "PAUSED by an operator"
     for mode, label in (("enforce", "ACTIVE"), ("observe", "OBSERVE ONLY")):
@@ -71,6 +72,7 @@ def _autonomy(control: Document) -> str:
 
 
 def _device(device: GpuStatus, running: list[Row], control: Document) -> Row:
+    """Return a GPU's row, with its jobs and its state. The later checks override the earlier."""
     jobs = ", ".join(job["name"] for job in running if device["uuid"] in job["gpus"])
     busy = device.get("util_percent")
     if jobs or busy:
@@ -84,6 +86,7 @@ def _device(device: GpuStatus, running: list[Row], control: Document) -> Row:
 
 
 def _exposure(view: View) -> Panel:
+    """Return the panel that says who can reach the control API over TCP."""
     query = view.of_node(SETTINGS)
     title = "Control API over TCP"
     settings = view.get(query)

@@ -1,4 +1,22 @@
-"""The Rack Power screen: budgets, caps and draw, from rack to node to GPU."""
+"""The Rack Power screen: budgets, caps and draw, from rack to node to GPU.
+
+The table is a tree whose rows all have the same keys, whether they stand for a rack, a node or a
+device. A row's `scale` is the full width of its bar. `view.toggled` holds the rows that the user
+has switched from their initial expanded or collapsed state.
+
+Terms:
+
+- A *slot* is a place in a budget, for one node or for a *static load* that is not capped, such as a
+  switch.
+- *Shares* are the parts of a budget above the floors. Nodes trade them, and each node records its
+  transfers in its *ledger*.
+- With a *peak*, the caps may total more than the budget, which then bounds each minute's mean draw.
+- The *grade* of a budget is A (enforced and metered), B (enforced, but a draw is estimated or a
+  node is silent) or C (not enforced).
+- In *shadow mode* (`power_control = "observe"`), a node computes but writes no power limits.
+- Power documents list the power domains (racks, rows, feeds ...) under the legacy key `currencies`,
+  and a domain's ID under `currency`.
+"""
 
 from collections.abc import Iterable, Iterator
 from functools import partial
@@ -82,6 +100,7 @@ def _rack_query(rack: str) -> Query:
 
 
 def _budget(view: View, rack: str) -> DomainStatus | None:
+    """Return a rack's own power domain; None if it has no budget, or that is not loaded yet."""
     domains: list[DomainStatus] = view.get(_rack_query(rack)).get("currencies", [])
     return next((domain for domain in domains if domain["currency"] == rack_domain_id(rack)), None)
 
@@ -191,6 +210,7 @@ def _rack_chart(view: View, rack: str) -> list[Chart]:
 
 
 def _allowed_watts(budget: DomainStatus) -> int:
+    """Return the lower of the budget and a temporary limit."""
     return min(budget["budget_watts"], find(budget, "limit", "watts") or budget["budget_watts"])
 
 
@@ -307,11 +327,13 @@ def _set_by(device: Row, *, has_budget: bool) -> str | None:
 
 
 def _colors(view: View, rack: str) -> dict[str | None, Style]:
+    """Return the colour of each node in the rack, by node ID. It matches the bar of `_shares`."""
     slots = enumerate(_slots(view, rack))
     return {slot["node_id"]: theme.SERIES[index % len(theme.SERIES)] for index, slot in slots}
 
 
 def _summary(view: View, rack: str) -> Facts:
+    """Return the panel about a rack's budget, draw and caps."""
     budget = _budget(view, rack)
     title = f"Rack {rack}"
     if not budget:
@@ -432,7 +454,11 @@ def _meter_facts(view: View) -> Iterator[Fact]:
 
 
 def _shares(budget: DomainStatus, width: int, *, is_legend: bool) -> Line:
-    """Draw the budget as one bar with a section per slot. The borders move as power does."""
+    """Draw the budget as one bar with a section per slot. The borders move as power does.
+
+    "█" is a slot's draw, "░" the rest of its cap, "?" an unknown draw, and "·" the budget that no
+    slot has. With `is_legend`, return the labels that go below the sections instead.
+    """
     caps = [
         slot["cap_watts"]
         or slot.get("predicted_cap_watts")

@@ -17,6 +17,7 @@ PROFILES = (
     ("App", "Tokens of inference servers", ("enable_app",)),
     ("Rack thermals", "BMC sensors; needs Power & energy", ("enable_ipmi",)),
 )
+"""Each row is a profile's name, what it collects, and the settings that it switches."""
 _COLUMNS = (
     fields.text("PROFILE", "id", keeps=ALWAYS),
     fields.text("ON", lambda row: "[Y]" if row["is_on"] else "[N]", keeps=ALWAYS),

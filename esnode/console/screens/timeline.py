@@ -27,6 +27,7 @@ _COLUMNS = (
     ),
     fields.text("DETAIL", lambda row: what_and_why(row)[1], is_wide=True),
 )
+"""`at[5:19]` is the month, the day and the time of an ISO 8601 timestamp."""
 
 
 def _level(event: Row) -> str:
