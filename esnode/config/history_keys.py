@@ -1,4 +1,8 @@
-"""Keys of local history, AIOps and the Kubernetes API. Imported by `esnode --help`."""
+"""Keys of local history, AIOps and the Kubernetes API. Imported by `esnode --help`.
+
+Each field is declared as ``key(default, (metavar, parser), help text)``. The `*Keys` classes
+inherit from each other in one chain that ends in `keys.Config`; the order has no meaning.
+"""
 
 from cluster.base.structs import base_dataclass
 from esnode.config import values

@@ -2,6 +2,9 @@
 
 Flags, environment variables, `esnode config show` and `docs/configuration.md` are generated from
 `Config`. Imported by `esnode --help`: keep imports light.
+
+Each field is declared as ``key(default, (metavar, parser), help text)``; see `schema.key`. Further
+fields are inherited from the `*Keys` classes of the neighbouring modules.
 """
 
 from collections.abc import Mapping

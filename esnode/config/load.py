@@ -26,6 +26,8 @@ SYSTEM_FILE = Path("/etc/esnode/esnode.toml")
 CLIENT_VARIABLES = frozenset({"ESNODE_CONFIG", "ESNODE_AGENT", "ESNODE_NO_COLOR"})
 """``ESNODE_*`` variables that are not configuration keys."""
 
+# Matched against NAME=VALUE, such as ESNODE_SERVICE_HOST=10.0.0.1, ESNODE_PORT=tcp://10.0.0.1:9100
+# and ESNODE_PORT_9100_TCP_PROTO=tcp.
 _SERVICE_LINK = re.compile(
     r"ESNODE_(\w+_)?(SERVICE_(HOST|PORT(_\w+)?)=.*"
     r"|PORT(_\d+_(TCP|UDP|SCTP))?=\w+://.*|PORT_\d+_(TCP|UDP|SCTP)_(PROTO|PORT|ADDR)=.*)"
@@ -371,6 +373,7 @@ def _key_lines(text: str) -> dict[str, str]:
     """Map each dotted key, and each ``[section]``, to its ``:LINE`` for error messages."""
     lines: dict[str, str] = {}
     section = ""
+    # Group 1 is the name in `[section]` or `[[table]]`; group 2 is the key in `key =`.
     statement = re.compile(r'\s*(?:\[\[?([^\[\]]{1,100})\]|"?([\w.-]+)"?\s*=)')
     for number, line in enumerate(text.split("\n"), start=1):
         match = statement.match(line)

@@ -1,4 +1,10 @@
-"""Parses `[[drivers]]` tables. Errors never quote a value that could be a secret."""
+"""Parses `[[drivers]]` tables. Errors never quote a value that could be a secret.
+
+Each table describes one external device, such as a PDU, a BMC or a sensor, and becomes a
+`MeterSpec`. Its *role* says what it measures: a rack, a larger power domain, a node, the facility
+or its IT load. A ``sensor`` is only exported as metrics. A *point* is one value on the device, and
+a *preset* stands for the points of a known vendor.
+"""
 
 import difflib
 import re
@@ -23,6 +29,7 @@ T = TypeVar("T")
 TABLES_MAX = 1000
 MAX_WATTS = {"rack": 2e6, "domain": 2e9, "node": 1e5, "facility": 2e9, "it": 2e9, "sensor": 2e9}
 """The roles, each with its default for `max_watts`."""
+# Readings of these meters are shared with other nodes through gossip.
 GOSSIPED_ROLES = ("rack", "domain")
 SCHEMES = {
     "snmp": ("snmp", "udp"),
@@ -33,6 +40,7 @@ SCHEMES = {
 }
 PORTS = {"snmp": 161, "redfish": 80, "modbus": 502, "mqtt": 1883, "dnp3": 20000}
 TLS_PORTS = {"redfish": 443, "mqtt": 8883}
+# Other accepted spellings, after `_choice` has removed case and separators.
 SYNONYMS = {
     "v1": "1", "2": "2c", "v2": "2c", "v2c": "2c", "v3": "3", "sha1": "sha", "aes128": "aes",
     "modbustcp": "modbus", "geist": "vertiv", "sentry": "servertech",
@@ -316,6 +324,7 @@ def _target(value: object, protocol: str) -> tuple[str, str, int | None]:
         port = url.port
     except ValueError:
         raise malformed from None
+    # A host name or IPv4 address, or else an IPv6 address without its brackets.
     if not re.fullmatch(r"([\w-]{1,63}\.)*[\w-]{1,63}\.?|[0-9a-f]*:[\w:.%]+", host, re.ASCII):
         raise malformed
     if port == 0 or url.query or url.fragment or not text.isprintable():
@@ -355,6 +364,7 @@ def _choice(*choices: str) -> Callable[[object], str]:
     """Return a parser that ignores case and separators, and accepts `SYNONYMS`."""
 
     def parse(value: object) -> str:
+        # Drop separators within the word: "SHA-256" becomes "sha256".
         word = re.sub(r"\b[-_ ]\b|_", "", str(value).strip().lower())
         word = SYNONYMS.get(word, word)
         if word not in choices:

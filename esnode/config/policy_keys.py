@@ -1,4 +1,7 @@
-"""Keys of efficiency profiles and alerts. Imported by `esnode --help`: keep imports light."""
+"""Keys of efficiency profiles and alerts. Imported by `esnode --help`: keep imports light.
+
+Each field is declared as ``key(default, (metavar, parser), help text)``.
+"""
 
 from cluster.base.structs import base_dataclass
 from esnode.config import values

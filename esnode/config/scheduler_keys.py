@@ -1,4 +1,8 @@
-"""Keys of the Slurm and Kubernetes integration. Imported by `esnode --help`."""
+"""Keys of the Slurm and Kubernetes integration. Imported by `esnode --help`.
+
+Each field is declared as ``key(default, (metavar, parser), help text)``. A *job class* names a
+group of jobs in the scheduler's terms, such as ``qos:high`` or ``namespace:research``.
+"""
 
 import re
 from collections.abc import Mapping

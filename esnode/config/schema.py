@@ -47,7 +47,11 @@ class Key:
 
 
 def key(default: object, kind: tuple[str, Parser], text: str, **more: Any) -> Any:
-    """Declare a `Config` field. Returns Any so that the field's annotation sets its type."""
+    """Declare a `Config` field. Returns Any so that the field's annotation sets its type.
+
+    `kind` is (placeholder in the help, parser), like the constants below. `text` is the help, and
+    `more` sets further fields of `Key`.
+    """
     metavar, parse = kind
     about = {"parse": parse, "metavar": metavar, "help": text, **more}
     return field(default=default, repr=not more.get("is_secret"), metadata={"key": about})

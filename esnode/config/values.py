@@ -69,8 +69,10 @@ def parse_gpu_list(value: object) -> str:
     """Normalize a GPU selection to comma-separated text, expanding ranges such as ``0-3``."""
     items = value if isinstance(value, list) else [value]
     text = ",".join(str(item) if type(item) is int else parse_text(item) for item in items)
+    # Join ranges written as "0 - 3", also with an en dash.
     text = re.sub(r" ?[-\u2013] ?", "-", " ".join(text.split()))
     entries: list[str] = []
+    # Entries are separated by spaces, commas or semicolons. Quotes and brackets are ignored.
     for entry in re.findall(r"""[^ ,;"'\[\]]+""", text):
         if span := re.fullmatch(r"([0-9]{1,3})-([0-9]{1,3})", entry):
             first, last = span.groups()
@@ -89,6 +91,7 @@ def parse_gpu_list(value: object) -> str:
 def parse_glob(value: object) -> str:
     """Parse a shell pattern. Reject regular expressions, which would silently match nothing."""
     text = parse_text(value)
+    # Signs of a regular expression: ^ at the start, $ at the end, |, parentheses, .* or .+
     if re.search(r"^\^|\$$|[|()]|\.[*+]", text):
         raise BadValue(
             "looks like a regular expression; write shell patterns such as veth*,cali* "
@@ -127,6 +130,7 @@ def size_in(unit_bytes: int, suffix: str = "") -> Callable[[object], int]:
     def parse(value: object) -> int:
         size = value.strip().removesuffix(suffix) if isinstance(value, str) else value
         size_bytes = quantities.parse_bytes(size, bare_unit_bytes=unit_bytes)
+        # Negating twice makes the floor division round up.
         return parse_count(-(-size_bytes // unit_bytes))
 
     return parse
@@ -258,6 +262,7 @@ def parse_rack(value: object) -> str:
 def parse_pci_address(value: object) -> str:
     """Parse a PCI address as lspci or nvidia-smi prints it; return the kernel's spelling."""
     text = str(value).strip().lower()
+    # [DOMAIN:]BUS:DEVICE.FUNCTION. nvidia-smi prints the domain with eight digits.
     match = re.fullmatch(r"(?:([0-9a-f]{4,8}):)?([0-9a-f]{2}:[0-9a-f]{2}\.[0-7])", text)
     if match is None:
         raise BadValue("is not a PCI address, such as 0000:3b:00.0")

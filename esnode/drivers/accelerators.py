@@ -1,4 +1,8 @@
-"""Finds GPUs and accelerators on the PCI bus that no GPU back end lists, and explains why."""
+"""Finds GPUs and accelerators on the PCI bus that no GPU back end lists, and explains why.
+
+An `Absence` names something that is missing from a reading, with the reason. A device's *uevent* is
+the sysfs file that lists its PCI address, class, ID and driver.
+"""
 
 import os
 from collections.abc import Iterable
@@ -9,12 +13,14 @@ from esnode.readings.gpu import GpuIdentity
 from esnode.readings.host import Absence
 from esnode.readings.limits import UNLISTED, UNSUPPORTED
 
+# The sysfs directories to scan, each with the path from an entry to its PCI device.
 _PLACES = {"bus/pci/devices": "", "class/drm": "device", "class/accel": "device"}
 _COMPUTE_CLASSES = ("0302", "0380", "1200")
 """3D controllers, other display controllers and processing accelerators."""
 _VGA_CLASS = "0300"
 _VENDORS = {"10de": "NVIDIA", "1002": "AMD", "8086": "Intel", "1da3": "Intel Gaudi"}
 """VGA devices of other vendors are usually the BMC's console."""
+# Why a device is not listed, by the kernel driver that it is bound to.
 _REASONS = {
     "": "has no kernel driver: install or load the driver, and check `esnode events`",
     "vfio-pci": "is bound to vfio-pci for passthrough: run esnode in the virtual machine",
@@ -69,12 +75,16 @@ class AcceleratorScanner:
         ]
 
     def _describe(self, folder: str) -> dict[str, tuple[str, dict[str, str]]]:
+        """Return ``{address: (folder, uevent)}`` for an accelerator, and nothing for
+        other devices.
+        """
         text = read_text(f"{folder}/uevent")
         if isinstance(text, Unreadable):
             return {}
         event = dict(line.partition("=")[::2] for line in text.lower().splitlines())
         address = event.get("pci_slot_name")
         pci_id = event.get("pci_id", "")
+        # The kernel omits leading zeros. Of the six hex digits, four are the class and subclass.
         kind = event.get("pci_class", f"{_VGA_CLASS}00").zfill(6)[:4]
         vendor = _VENDORS.get(pci_id[:4])
         if not address or not (kind in _COMPUTE_CLASSES or (kind == _VGA_CLASS and vendor)):

@@ -17,6 +17,7 @@ from esnode.runtime.clock import monotonic_seconds
 _Answer = TypeVar("_Answer")
 _StartThread = Callable[[Callable[[], None]], None]
 
+# How long `QuickReads` may share one thread before the remaining calls get their own.
 _HANDOFF_SECONDS = 0.01
 
 

@@ -2,6 +2,9 @@
 
 NVIDIA comes first, so that its indices match its own tools. Per-driver versions are in
 `GpuInventory.parts`.
+
+A *back end* is one vendor's driver. Each numbers its GPUs from 0, so this module adds the number of
+GPUs of the earlier back ends to get a node-wide index.
 """
 
 from collections.abc import Sequence
@@ -157,6 +160,7 @@ def _join_unique(errors: Sequence[DriverUnavailable]) -> str:
 
 
 def _moved(loss: Absence, first_index: int) -> Absence:
+    """Convert the index in a lost GPU's name, ``gpu:N``, to the node-wide index."""
     index = loss.what.removeprefix("gpu:")
     what = f"gpu:{first_index + int(index)}" if index.isdecimal() else loss.what
     return replace(loss, what=what)

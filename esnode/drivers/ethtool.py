@@ -25,6 +25,8 @@ _STATS = 1
 """ETH_SS_STATS."""
 _REQUEST = struct.Struct("=16sQ16x")
 """struct ifreq."""
+# The headers of struct ethtool_gstrings (command, string set, count) and struct ethtool_stats
+# (command, count). The names or the 64-bit values follow them.
 _STRINGS = struct.Struct("=III")
 _VALUES = struct.Struct("=II")
 NAME_BYTES = 32
@@ -37,6 +39,7 @@ use no memory.
 _WAY = r"(?P<way>rx|tx)"
 _QUEUE = r"(?P<queue>\d+)"
 _WORD = r"(?P<word>\w*(?:drop|discard)\w*)"
+# Examples, in order: "rx_queue_0_drops", "[0]: rx_discards" and "rx_dropped_pkt[0]".
 _LOSSES = (
     re.compile(rf"{_WAY}(?:_queue_|_|-|q)?{_QUEUE}[_.]{_WORD}"),
     re.compile(rf"\[{_QUEUE}\]: {_WAY}_{_WORD}"),

@@ -1,6 +1,10 @@
 """Reads hwmon temperatures, fans and power, with chip names that are stable across reboots.
 
 Source: kernel documentation, hwmon/sysfs-interface.
+
+hwmon is the kernel's sensor interface. A *chip* is one directory in /sys/class/hwmon. A *channel*
+is one of its sensors, such as ``temp1``, whose files are ``temp1_input``, ``temp1_label`` and so
+on.
 """
 
 import os
@@ -29,8 +33,10 @@ _COLDEST_CELSIUS = -60.0
 _HOTTEST_CELSIUS = 200.0
 """Plausible range; -128 and 255 are common "no value" codes."""
 
+# A channel's value file, such as "temp1_input" or "power2_average".
 _CHANNEL = re.compile(r"(temp|power|fan)(\d+)_(input|average)")
 _KINDS = ("temp", "power", "fan")
+# Characters that node_exporter replaces in a chip's name.
 _UNFIT = re.compile(r"[^a-z0-9:_]")
 
 
@@ -267,6 +273,7 @@ def read_power(
 
 
 def _read_interval(paths: dict[str, str], read: ReadFile) -> float | None:
+    """Return the averaging interval in seconds; None if it is missing, 0 or above 10 minutes."""
     text = read(paths["average_interval"]) if "average_interval" in paths else None
     milliseconds = parse_count(text) if isinstance(text, str) else None
     return milliseconds / 1000 if milliseconds and milliseconds <= 600_000 else None

@@ -1,6 +1,10 @@
 """Runs `ipmitool` with time and output limits, since a BMC can hang, and parses its output.
 
 Source for the formats: ipmitool, lib/ipmi_dcmi.c and lib/ipmi_sdr.c.
+
+The BMC (baseboard management controller) is the server's service processor, and IPMI its protocol.
+DCMI is an IPMI extension that reports the draw of the whole server. The SDR is the BMC's list of
+sensors, in which an *entity* identifies the component that a sensor belongs to.
 """
 
 import math
@@ -226,6 +230,7 @@ def explain_exit(outcome: ProcessOutcome, devices: Sequence[str] = DEVICES) -> s
 
 def parse_value(text: str) -> float | None:
     """Parse a finite number, or return None."""
+    # Python accepts "1_000" as a number, so make any underscore invalid.
     try:
         value = float(text.replace("_", "x"))
     except ValueError:
@@ -242,6 +247,7 @@ def find_power_fault(watts: float) -> str | None:
     return None
 
 
+# A "label: value" line, such as "Instantaneous power reading:   220 Watts".
 _DCMI_LINE = re.compile(r"^\s*([A-Za-z ]+?)\s*:\s*(.*?)\s*$", re.MULTILINE)
 _DCMI_LABELS = {
     "now": "instantaneous power reading",
@@ -292,7 +298,9 @@ class SensorTable:
     sensors: tuple[BmcSensorReading, ...]
     absent: tuple[Absence, ...]
     zero_sensors: tuple[PowerSensorReading, ...] = ()
+    """Power sensors that read exactly 0 W."""
     unread_sensors: tuple[str, ...] = ()
+    """The names of the sensors without a reading."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -305,9 +313,12 @@ class _Row:
     status: str
 
 
+# The second column of `sdr elist`, such as "0Eh".
 _SENSOR_NUMBER = re.compile(r"[0-9A-Fa-f]{2}h")
+# Readings that mean "no value".
 _SILENT_VALUES = frozenset({"na", "no reading", "disabled", "not readable", "unknown"})
 _IGNORED_UNITS = frozenset({"Volts", "Amps", "discrete"})
+# A sensor with such a name is reported as absent if its unit is not supported.
 _EXPORTED_KIND = re.compile(r"fan|temp|power|pwr", re.IGNORECASE)
 _SILENT_STATES = frozenset({"ns", "na"})
 
@@ -387,6 +398,7 @@ def _power_sensor(name: str, row: _Row, watts: float) -> PowerSensorReading:
 
 
 def _unique_names(rows: list[_Row]) -> list[str]:
+    """Return a name for each row. Duplicates get their entity and, if necessary, a number."""
     taken = Counter(row.name for row in rows)
     names = [f"{row.name} {row.place}".strip() if taken[row.name] > 1 else row.name for row in rows]
     counts: Counter[str] = Counter()
@@ -398,6 +410,7 @@ def _unique_names(rows: list[_Row]) -> list[str]:
 
 
 def _read_row(name: str, row: _Row) -> PowerSensorReading | BmcSensorReading | Absence | None:
+    """Convert a row to a reading or an absence; None for a kind that is not exported."""
     what = f"ipmi:{name}"
     if not row.value:
         return Absence(what=what, reason=f"the BMC has no reading for this sensor ({row.status})")

@@ -1,6 +1,10 @@
 """Parses power supply states from `ipmitool sdr type 0x08`.
 
 Source: IPMI 2.0 specification, table 42-3 (sensor type 08h); ipmitool, lib/ipmi_sdr.c.
+
+Each line has five cells: name, sensor number, status, entity and a list of states. For example:
+``PS1 Status | C8h | ok | 10.1 | Presence detected, Failure detected``. A *bay* is a slot for one
+supply.
 """
 
 import re
@@ -59,6 +63,7 @@ def _missing_supplies(text: str, seen: set[str]) -> tuple[str, ...]:
     filled = list[str]()
     empty = dict[str, str]()
     for sensor, _, _, entity, state in _rows(text):
+        # Sensors of one kind differ only in their digits, as "PS1 Status" and "PS2 Status" do.
         family = re.sub(r"\d+", "", sensor)
         states = _asserted_states(state)
         name = sensor if family != sensor else f"{sensor} {entity}"

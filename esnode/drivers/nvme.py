@@ -86,6 +86,7 @@ def parse_health(log: bytes) -> NvmeHealth:
     def count(offset: int) -> int:
         return int.from_bytes(log[offset : offset + 16], "little")
 
+    # Byte offsets from the specification. Counters are 128 bits wide.
     return NvmeHealth(
         warnings=tuple(name for bit, name in enumerate(_WARNINGS) if log[0] >> bit & 1),
         spare_ratio=log[3] / 100,
@@ -99,6 +100,8 @@ def parse_health(log: bytes) -> NvmeHealth:
 def _read_log(path: str, ioctl: Ioctl) -> bytes:
     log = ctypes.create_string_buffer(LOG_BYTES)
     words = (LOG_BYTES // 4 - 1) << 16 | _SMART_LOG  # dword count minus one, and log ID
+    # In order: opcode, flags, reserved, namespace, cdw2, cdw3, metadata, buffer address, metadata
+    # length, buffer length; then cdw10 to cdw15, timeout and result.
     command = bytearray(
         _COMMAND.pack(
             *(_GET_LOG_PAGE, 0, 0, _WHOLE_DRIVE, 0, 0, 0, ctypes.addressof(log), 0, LOG_BYTES),

@@ -1,6 +1,8 @@
 """Reads PCIe AER counters and link state from sysfs; NVML lacks them for most GPUs.
 
 Source: kernel documentation, ABI/testing/sysfs-bus-pci-devices-aer_stats and sysfs-bus-pci.
+
+AER (Advanced Error Reporting) is the PCIe feature that counts link errors.
 """
 
 from pathlib import Path

@@ -1,6 +1,9 @@
 """Minimal protobuf parser for the kubelet's pod resources response. Skips unknown fields.
 
 Source: kubernetes, kubelet/pkg/apis/podresources/v1/api.proto.
+
+A protobuf message is a sequence of fields. Each starts with a *tag* that holds the field number
+and, in its lowest three bits, the wire type. Strings and nested messages are length-delimited.
 """
 
 import re
@@ -10,6 +13,7 @@ from esnode.readings.work import Allocation
 
 _DEVICE = re.compile(rb"(?:GPU|MIG)-|nvidia\d")
 """Device ID prefixes used by GPU device plugins."""
+# Examples: nvidia.com/gpu, nvidia.com/mig-1g.10gb and amd.com/cpx_nps4 (an AMD partition).
 GPU_RESOURCE = re.compile(
     r"(?:nvidia|amd)\.com/(?:gpu|mig-|[a-z]px_nps).*|gpu\.intel\.com/(?:i915|xe)|habana\.ai/gaudi"
 )
@@ -53,6 +57,10 @@ def read_fields(message: memoryview) -> Iterator[tuple[int, memoryview]]:
 
 
 def _read_varint(message: memoryview, at: int) -> tuple[int, int]:
+    """Return the integer at offset `at`, and the offset after it.
+
+    Each byte carries seven bits, the lowest first. Its top bit says that another byte follows.
+    """
     value = shift = 0
     while at < len(message) and shift < 70:
         byte = message[at]
@@ -93,6 +101,7 @@ def parse_pod_resources(answer: bytes) -> tuple[Allocation, ...]:
 
 
 def _devices(container: list[tuple[int, memoryview]]) -> Iterator[str]:
+    """Yield the IDs of a container's GPUs, from device plugins and from dynamic resource claims."""
     for number, content in container:
         if number == 2:  # ContainerDevices: 1 is the resource, 2 one of up to thousands of IDs
             is_gpu = False

@@ -1,6 +1,10 @@
 """Reads raw RAPL energy counters. Rates and wraparound are handled downstream.
 
 Source: kernel documentation, power/powercap/powercap.
+
+RAPL (Running Average Power Limit) is the CPU's energy metering and limiting feature. A *zone* is
+one part with a counter, such as a package, its cores or its memory. The kernel may expose the same
+zone twice, through CPU registers (MSR) and through memory-mapped I/O (MMIO).
 """
 
 import errno
@@ -106,6 +110,7 @@ def _list_zones(
 
 
 def _top_of(folder: str) -> str:
+    """Return the top-level zone of a subzone: ``intel-rapl:0`` for ``intel-rapl:0:1``."""
     return ":".join(folder.split(":")[:2])
 
 

@@ -1,4 +1,10 @@
-"""Agent self-monitoring and node degradation metrics."""
+"""Agent self-monitoring and node degradation metrics.
+
+A *source* is one collector, or one of its targets such as a GPU. A *degradation flag* marks a part
+of the node, such as a disk or a GPU, that performs badly. Each row of the table is (name without
+``esnode_``, Prometheus type, HELP text, reader). A *reader* takes the `MetricsView` of one scrape
+and yields (label values, value) pairs.
+"""
 
 from collections.abc import Iterator
 from functools import partial

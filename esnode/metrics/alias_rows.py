@@ -1,4 +1,9 @@
-"""Helpers for declaring node_exporter aliases."""
+"""Helpers for declaring node_exporter aliases.
+
+An *alias* exports a value under the name that another exporter uses, so that existing dashboards
+keep working. Its *successor* is the ``esnode_`` metric with the same meaning, which the alias's
+HELP text recommends.
+"""
 
 from collections.abc import Callable, Iterable
 

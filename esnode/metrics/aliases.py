@@ -5,6 +5,16 @@ unit is exported in addition. Families that esnode-core never populated and that
 collect are omitted instead of being exported as 0.
 
 ``dcgm``: dcgm-exporter's names, units (MiB, MHz, percent, mJ) and labels.
+
+esnode-core is this agent's predecessor, and dcgm-exporter is NVIDIA's exporter. An alias's
+*successor* is the regular esnode metric that replaces it. A *reader* takes the `MetricsView` of one
+scrape and yields (label values, value) pairs. The rows of the tables are:
+
+- ``_legacy(name, Prometheus type, reader, successor)``
+- ``_legacy_gpu(name, reader, successor[, type])``
+- ``_dcgm_reading(name, HELP text, getter[, unit factor[, type]])``
+
+In the lambdas, `s` is a `Snapshot`, `r` a `GpuReading` and `g` a `GpuState`.
 """
 
 from collections.abc import Callable, Iterable, Iterator
@@ -114,6 +124,8 @@ def _numa_percent(snapshot: Snapshot) -> Iterator[Sample]:
 
 
 def _mounts(pick: Callable[[int, int, int], int]) -> Callable[[MetricsView], Iterable[Sample]]:
+    """Return a reader with one series per mount. `pick` gets (size, free, available) bytes."""
+
     def expand(snapshot: Snapshot) -> Iterator[Sample]:
         for fs in snapshot.filesystems:
             yield (fs.mount.mountpoint,), pick(fs.size_bytes, fs.free_bytes, fs.available_bytes)
@@ -122,6 +134,8 @@ def _mounts(pick: Callable[[int, int, int], int]) -> Callable[[MetricsView], Ite
 
 
 def _devices(attribute: str, factor: float = 1) -> Callable[[MetricsView], Iterable[Sample]]:
+    """Return a reader of one `BlockDeviceReading` attribute, multiplied by `factor`."""
+
     def expand(snapshot: Snapshot) -> Iterator[Sample]:
         for device in snapshot.disk.devices if snapshot.disk else ():
             yield (device.device,), times(getattr(device, attribute), factor)
@@ -182,6 +196,7 @@ def _core_zones(snapshot: Snapshot) -> Iterator[Sample]:
 
 
 def _throttle(view: MetricsView) -> Iterator[Sample]:
+    """Yield three series per GPU: whether heat, power or another cause lowers its clocks."""
     for state in view.snapshot.gpus:
         if state.reading is not None and state.reading.throttle_reasons is not None:
             active = state.reading.throttle_reasons
@@ -267,6 +282,8 @@ def _mig_utilization(instance: GpuInstance) -> Value:
 def _compat(
     get: Callable[[GpuReading], Value], get_mig: Callable[[GpuInstance], Value] | None
 ) -> Callable[[MetricsView], Iterable[Sample]]:
+    """Return a reader whose series are labelled with Kubernetes resource names."""
+
     # esnode-core gave all GPUs the same labels; the index keeps their series distinct.
     def read(view: MetricsView) -> Iterator[Sample]:
         for state in view.snapshot.gpus:
@@ -369,6 +386,7 @@ def _mig_free_mebibytes(instance: GpuInstance) -> Value:
 
 
 def _reason_bits(reading: GpuReading) -> int | None:
+    """Return the throttle reasons as a bit mask, in the order of `THROTTLE_REASONS`."""
     if reading.throttle_reasons is None:
         return None
     return sum(

@@ -1,4 +1,9 @@
-"""Aliases of the slowly polled GPU metrics; see `aliases`."""
+"""Aliases of the slowly polled GPU metrics; see `aliases`.
+
+Each alias exports a `GpuDetail` value under the name that esnode-core or dcgm-exporter uses. Its
+*successor* is the regular esnode metric that replaces it. MIG (Multi-Instance GPU) divides a GPU
+into *GPU instances*, and each of those into *compute instances*.
+"""
 
 from collections.abc import Callable, Iterable, Iterator
 

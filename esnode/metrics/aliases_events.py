@@ -1,4 +1,8 @@
-"""Aliases of error and event metrics; see `aliases`."""
+"""Aliases of error and event metrics; see `aliases`.
+
+An alias exports a value under the name that esnode-core or dcgm-exporter uses. An *Xid* is the code
+with which NVIDIA's driver reports a GPU error.
+"""
 
 from collections.abc import Callable, Iterable, Iterator
 

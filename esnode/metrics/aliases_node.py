@@ -25,6 +25,7 @@ MEMORY_SIZES = (
     "DirectMap1G", "Balloon", "SecPageTables", "Zswap", "Zswapped", "CmaTotal", "CmaFree",
     "Unaccepted", "GPUActive", "GPUReclaim",
 )  # fmt: skip
+# The columns of /proc/net/dev, in order.
 _RECEIVED = ("bytes", "packets", "errs", "drop", "fifo", "frame", "compressed", "multicast")
 _SENT = ("bytes", "packets", "errs", "drop", "fifo", "colls", "carrier", "compressed")
 _NETSTAT_GAUGES = ("Ip_Forwarding", "Tcp_CurrEstab")
@@ -38,11 +39,14 @@ PROTOCOL_COUNTERS = (
     "Tcp_RetransSegs", "Udp_InDatagrams", "Udp_InErrors", "Udp_NoPorts", "Udp_OutDatagrams",
     "Udp_RcvbufErrors", "Udp_SndbufErrors", "UdpLite_InErrors",
 )  # fmt: skip
+# Maps (resource, line) of /proc/pressure to node_exporter's name. "some" is the time in which at
+# least one task waited, and "full" the time in which all tasks did.
 _PRESSURE = {
     ("cpu", "some"): "cpu_waiting", ("io", "some"): "io_waiting", ("io", "full"): "io_stalled",
     ("memory", "some"): "memory_waiting", ("memory", "full"): "memory_stalled",
     ("irq", "full"): "irq_stalled",
 }  # fmt: skip
+# Maps node_exporter's InfiniBand names to the counter files in sysfs.
 PORT_COUNTERS = {
     "link_downed_total": "link_downed",
     "link_error_recovery_total": "link_error_recovery",

@@ -1,4 +1,8 @@
-"""node_exporter aliases for OS, network link and systemd metrics."""
+"""node_exporter aliases for OS, network link and systemd metrics.
+
+An *alias* exports a value under the name that node_exporter uses, so that its dashboards keep
+working. The tuples below list the kernel's names of the values that have an alias.
+"""
 
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping

@@ -1,6 +1,10 @@
 """Dependency tracking, so that a metric family is rendered only when its inputs change.
 
 Snapshot fields that were not collected again are the same objects, so identity comparison suffices.
+
+A *family* is one metric with all of its series. Its inputs are attributes of the `MetricsView`,
+which holds all data of one scrape. The renderer passes an `AccessTracker` in place of the view to
+learn which attributes a family reads, and compares these with `changed_names`.
 """
 
 from dataclasses import fields

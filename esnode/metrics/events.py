@@ -1,4 +1,9 @@
-"""GPU, NVSwitch and kernel event metrics."""
+"""GPU, NVSwitch and kernel event metrics.
+
+A `_gpu` or `_kernel` call in the table takes label names, then one row per metric: (name without
+``esnode_``, Prometheus type, HELP text, reader). A *reader* takes the `MetricsView` of one scrape
+and yields (label values, value) pairs. None produces no series.
+"""
 
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial

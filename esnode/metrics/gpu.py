@@ -1,4 +1,11 @@
-"""GPU metrics, keyed by `uuid`. Join with `esnode_gpu_info` for other identity labels."""
+"""GPU metrics, keyed by `uuid`. Join with `esnode_gpu_info` for other identity labels.
+
+The table groups metrics by their label names. Each row is (name without ``esnode_``, Prometheus
+type, HELP text, reader). A *reader* takes the `MetricsView` of one scrape and yields (label values,
+value) pairs. None produces no series.
+
+`_BASIC` lists the metrics that `esnode metrics basic` shows.
+"""
 
 from collections.abc import Callable, Iterator
 from functools import partial

@@ -1,4 +1,9 @@
-"""CPU, memory, disk, network and NUMA metrics."""
+"""CPU, memory, disk, network and NUMA metrics.
+
+The table groups metrics by their label names. Each row is (name without ``esnode_``, Prometheus
+type, HELP text, reader). A *reader* takes the `MetricsView` of one scrape and yields (label values,
+value) pairs. None produces no series.
+"""
 
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial

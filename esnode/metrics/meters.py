@@ -1,4 +1,9 @@
-"""Metrics of external meters and sensors; absent without `[[drivers]]` tables."""
+"""Metrics of external meters and sensors; absent without `[[drivers]]` tables.
+
+A `families` call in the table takes a collector and label names, then one row per metric: (name
+without ``esnode_``, Prometheus type, HELP text, reader). A *reader* takes the `MetricsView` of one
+scrape and yields (label values, value) pairs. None produces no series.
+"""
 
 from collections.abc import Callable, Iterator
 

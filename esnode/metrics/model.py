@@ -25,6 +25,7 @@ Labels = tuple[str, ...]
 Sample = tuple[Labels, Value]
 Kind = Literal["gauge", "counter", "info", "untyped"]
 """``untyped`` is for aliases that the original exporter declares as untyped."""
+# Finds NAME in a HELP text that ends like "Alias for node_exporter; use NAME."
 _SUCCESSOR = re.compile(r"; use (\w+)\b[^;]*\.$")
 
 
@@ -132,7 +133,10 @@ class JobStats:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RackPowerStats:
-    """Power control statistics of this node and its rack; None means unknown."""
+    """Power control statistics of this node and its rack; None means unknown.
+
+    The table in `esnode.metrics.power_rack` exports these fields, and its HELP texts define them.
+    """
 
     state: str = ""
     cap_wanted_watts: int | None = None
@@ -281,8 +285,11 @@ class MetricsView:
     """Counted by the renderer."""
     hostname: str = ""
     is_per_core: bool = False
+    """Whether to export a series for each CPU core."""
     is_per_process: bool = False
+    """Whether to export a series for each process."""
     is_per_link: bool = False
+    """Whether to export a series for each GPU link."""
 
     @property
     def outcomes(self) -> tuple[SourceOutcome, ...]:

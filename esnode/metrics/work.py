@@ -1,4 +1,11 @@
-"""Cgroup and process usage metrics, and GPU-to-job attribution."""
+"""Cgroup and process usage metrics, and GPU-to-job attribution.
+
+A `_family` call in the table takes a collector and label names, then one row per metric: (name
+without ``esnode_``, Prometheus type, HELP text, reader). A *reader* takes the `MetricsView` of one
+scrape and yields (label values, value) pairs. None produces no series.
+
+`_BASIC` lists the metrics that `esnode metrics basic` shows.
+"""
 
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial

@@ -1,4 +1,10 @@
-"""Decides power priority, headroom, drains and migrations. No I/O."""
+"""Decides power priority, headroom, drains and migrations. No I/O.
+
+- A node's *power priority* is that of its most important job. Lower numbers are more important.
+- A *gang* identifies a job that runs on several nodes.
+- *Headroom* is the rack's spare power, published to the scheduler as none, low or high.
+- To *drain* a node is to stop the scheduler from placing new jobs on it.
+"""
 
 import zlib
 from collections.abc import Collection, Mapping, Sequence
@@ -17,9 +23,11 @@ class Conditions(Struct, frozen=True, kw_only=True):
     """The node's health. Each text is empty unless its condition holds; keys are GPU UUIDs."""
 
     operator_drain: str = ""
+    """The reason that an operator gave for draining the node."""
     closed_gate: str = ""
+    """Why power control does not let new jobs start on this node."""
     shortage: str = ""
-    """Set only once the shortage has lasted."""
+    """Evidence that the node gets less power than its jobs need. Set only once that has lasted."""
     failing: Mapping[str, str] = field(default_factory=dict)
     hot: Mapping[str, str] = field(default_factory=dict)
     is_cool: bool = True

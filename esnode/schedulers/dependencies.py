@@ -27,10 +27,15 @@ class SchedulerDependencies:
 
     config: Config
     folder: Path
+    """Where the integration stores its state."""
     backend: Backend
+    """Talks to Slurm or Kubernetes."""
     executor: ActionExecutor
+    """Applies the *guardrails*: each controller's mode, rate limit and pause."""
     monitor: ConditionMonitor
+    """Reports failing and hot GPUs, and power shortages."""
     peers: MigrationPeers
+    """The other nodes of the cluster."""
     emit: Callable[[str], None]
     """Publishes an event."""
     evictions: Evictions | None = None

@@ -1,4 +1,8 @@
-"""The migration back end for Slurm jobs and pods. Requests their evacuation on each poll."""
+"""The migration back end for Slurm jobs and pods. Requests their evacuation on each poll.
+
+To *evacuate* a node is to move its jobs elsewhere. A *shortage* means that the node gets less power
+than its jobs need. It is the only cause for which the destination must have spare power.
+"""
 
 from collections.abc import Iterable
 from contextlib import nullcontext

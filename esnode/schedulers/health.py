@@ -1,4 +1,9 @@
-"""Reads the node's conditions and the power headroom of its budgets, ignoring brief changes."""
+"""Reads the node's conditions and the power headroom of its budgets, ignoring brief changes.
+
+*Headroom* is spare power, classified as none, low or high. A *domain* is a rack, or a row or feed
+above it, that has a power budget. The *gate* is the check of whether power control lets new jobs
+start. Slurm runs that check in its prolog, before each job.
+"""
 
 from collections import Counter
 
@@ -93,6 +98,7 @@ class NodeHealth:
         if (config := rack_state.domain_configs.get(rack)) is None:
             return None
         spare: Counter[PowerDomainId] = Counter()
+        # Each report is a node's gossiped power state in one domain: its share and its demand.
         for (domain, _), report in rack_state.rows(power.now()).items():
             if domain in rack_state.domain_configs and report.age_seconds <= REPORT_AGE_SECONDS_MAX:
                 domain_watts = rack_state.domain_configs[domain].version.watts

@@ -1,4 +1,9 @@
-"""Tracks the scheduler's jobs on this node: their GPUs, energy and time spent capped."""
+"""Tracks the scheduler's jobs on this node: their GPUs, energy and time spent capped.
+
+The scheduler names a job's GPUs by number, but does not say in which order it counts them.
+`gpu_numbering` lists the possible orders (*numberings*), and `JobTable.locate` picks the one that
+agrees with where the jobs' processes run. A GPU is *capped* while a power limit lowers its clocks.
+"""
 
 from collections import Counter
 from collections.abc import Callable, Iterable

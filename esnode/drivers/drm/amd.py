@@ -48,16 +48,20 @@ SMALLEST_BYTES = 4 << 30
 
 UNKNOWN_TO_KFD = "AMD's compute driver (KFD) does not list this card"
 
+# PCI IDs of the MI250X and MI250, whose two dies appear as two cards.
 _TWO_DIE_IDS = ("1002:7408", "1002:740C")
 _SECONDARY_DIE = Absence(
     what="power_limit",
     reason="power1_cap is 0: on an MI250, the first die's limit and draw cover the package",
 )
 
+# Maps amdgpu's block names to NVML's. `umc` is the memory controller.
 _LOCATIONS = {"umc": "device_memory"}
 _ERROR_KINDS = {"corrected": ("ce",), "uncorrected": ("ue", "de")}
 """A deferred error (`de`) is uncorrectable data that nothing has read yet."""
+# A clock level, such as "1: 2100Mhz *".
 _LEVEL = re.compile(r"^\d+:\s*(\d+)\s*mhz", re.IGNORECASE | re.MULTILINE)
+# A line of a `*_err_count` file: uncorrectable, correctable or deferred errors, as in "ce: 3".
 _ERRORS = re.compile(r"^(ue|ce|de):\s*(\d+)$", re.MULTILINE)
 
 
@@ -86,6 +90,7 @@ class Amd:
         self._read = read
         self._clock = clock
         self._ecc: dict[str, tuple[float, tuple[EccCount, ...]]] = {}
+        """(time of the read, counts), by PCI address."""
         self._board_ids: dict[str, str] = {}
         self._last_metrics: dict[str, AmdMetrics] = {}
         self._nodes: Mapping[str, KfdNode] = {}
@@ -286,6 +291,7 @@ class Amd:
     def _metrics(
         self, card: Card, margins: Mapping[str, float], fields: SysfsFieldReader
     ) -> AmdMetrics | None:
+        """Read `gpu_metrics`, and record in `fields` why energy or throttle reasons are missing."""
         path = f"{card.device}/gpu_metrics"
         try:
             metrics = parse_metrics(Path(path).read_bytes(), margins)

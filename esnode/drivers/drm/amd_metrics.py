@@ -3,6 +3,11 @@
 Energy is ignored in versions 1.1 to 1.3, where its unit depends on the GPU model. Source: Linux,
 drivers/gpu/drm/amd/include/kgd_pp_interface.h (gpu_metrics_v1_3 to v1_9), and the throttler bits of
 drivers/gpu/drm/amd/pm/swsmu/inc/amdgpu_smu.h.
+
+The table is a packed C struct that starts with its size and version. The `_AT` constants give a
+field's byte offset for each (major, minor) version. Some versions report throttling as a bit mask.
+Others report *residencies*: counters of the firmware cycles spent throttled, which show a cause by
+growing between two reads.
 """
 
 import struct
@@ -32,6 +37,7 @@ _RESIDENCY_AT = {(1, 6): 32, (1, 7): 40, (1, 8): 40}
 _RESIDENCY = struct.Struct("<6I")
 _RESIDENCY_REASONS = ("hw_thermal_slowdown", "sw_power_cap", *["sw_thermal_slowdown"] * 3)
 """PROCHOT, package power, and the temperatures of socket, voltage regulator and HBM."""
+# The keys of the same counters in version 1.9, which has no fixed offsets.
 _ENERGY_ATTRIBUTE = 7
 _RESIDENCY_ATTRIBUTES = range(9, 15)
 
@@ -94,9 +100,12 @@ def _counters(table: bytes, version: tuple[int, int]) -> tuple[int | None, tuple
 def _attributes(table: bytes) -> dict[int, int]:
     """Read the scalars of version 1.9, a packed list of 64-bit descriptors and their values."""
     values = {}
+    # The header has 4 bytes of size and version, then the number of descriptors in 4 bytes.
     at = 8
     for _ in range(int.from_bytes(table[4:8], "little")):
         descriptor = int.from_bytes(table[at : at + 8], "little")
+        # A descriptor has the type in bits 20-23, the key in bits 10-19, and the number of values
+        # in bits 0-9. Types come in unsigned and signed pairs of 1, 2, 4 and 8 bytes.
         kind = descriptor >> 20 & 15  # u8, s8, u16 ... s64
         key = descriptor >> 10 & 1023
         count = descriptor & 1023
@@ -105,6 +114,7 @@ def _attributes(table: bytes) -> dict[int, int]:
         at = start + count * value_bytes
         if kind > 7 or at > len(table):
             break
+        # A value with all bits set is unsupported.
         if count == 1 and table[start:at].strip(b"\xff"):
             values[key] = int.from_bytes(table[start:at], "little")
     return values
@@ -119,6 +129,7 @@ def _count(table: bytes, size: int, at: int | None) -> int | None:
 
 
 def _reasons(bits: int, margins: Mapping[str, float]) -> tuple[str, ...]:
+    """Name the throttle reasons in a bit mask, ignoring sensors that are far from their limit."""
     active = {bit for bit in range(bits.bit_length()) if bits >> bit & 1}
     active -= {
         bit for name, bit in _SENSOR_BITS.items() if margins.get(name, 0) > _NEAR_LIMIT_CELSIUS

@@ -2,6 +2,8 @@
 
 Partitions of an AMD Instinct appear as non-PCI cards and are skipped. Source: kernel documentation,
 ABI/testing/sysfs-bus-pci; drivers/pci/pci-driver.c (uevent).
+
+DRM (Direct Rendering Manager) is the kernel's GPU subsystem. It lists cards in /sys/class/drm.
 """
 
 import re

@@ -2,6 +2,9 @@
 
 Scanning all processes is expensive and needs root. It runs every `SCAN_SECONDS`; in between, only
 known descriptors are read. Source: kernel documentation, gpu/drm-usage-stats.
+
+The kernel describes each open GPU file in /proc/PID/fdinfo. Such an open file is a *client*, and an
+*engine* is a unit of the GPU, such as render, compute or copy.
 """
 
 import errno
@@ -62,6 +65,7 @@ class DrmClients:
         return tuple(clients.values())
 
     def _scan(self) -> tuple[tuple[int, str], ...] | Unreadable:
+        """Return (PID, fdinfo path) of every open file under /dev/dri."""
         descriptors = []
         pids = list_folder(str(self._procfs))
         for pid in () if isinstance(pids, Unreadable) else filter(str.isdecimal, pids):
@@ -86,6 +90,7 @@ def _pairs(text: str) -> list[tuple[str, str, str]]:
 
 
 def _client(pid: int, attributes: Mapping[str, str], now: float) -> DrmClient:
+    """Parse a client's fdinfo. i915 reports busy time in nanoseconds, and xe in cycles."""
     engines: dict[str, tuple[float, float]] = {}
     memory = 0
     for name, value in attributes.items():

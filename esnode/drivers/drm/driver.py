@@ -1,6 +1,9 @@
 """Vendor-independent `GpuDriver` over sysfs.
 
 Files are open only during a read, so the kernel module can be unloaded at any time.
+
+It serves AMD and Intel GPUs, which the kernel exposes through its DRM (Direct Rendering Manager)
+subsystem. A `Cap` is a card's power limit and the range in which it can be set.
 """
 
 import threading

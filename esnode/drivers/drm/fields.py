@@ -1,6 +1,10 @@
 """Reads numeric GPU attributes from sysfs, recording why any is missing.
 
 0 W, 0 degrees and percentages above 100 indicate a broken sensor and are discarded.
+
+Each method takes `what`, the name of the `GpuReading` field that the value is for. If the value is
+missing, an `Absence` with that name and the reason is added to `absent`. A *passing* absence is
+temporary, as during a reset.
 """
 
 from collections.abc import Mapping

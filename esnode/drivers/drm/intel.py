@@ -3,6 +3,10 @@
 Utilization and memory use are summed from per-process fdinfo (`clients`); draw is derived from the
 energy counter. Source: kernel documentation, ABI/testing/sysfs-driver-intel-i915-hwmon and
 -xe-hwmon, gpu/xe.
+
+i915 and xe are Intel's two kernel drivers. A card has one or more *tiles* (dies), and a tile has
+one or more *GTs* (groups of engines with their own clock). A `SysfsFieldReader` named `quiet` reads
+optional values, whose absence needs no reason.
 """
 
 import threading
@@ -269,11 +273,13 @@ class Intel:
         return folders
 
     def _highest(self, folders: list[str], *names: str) -> float | None:
+        """Return the highest frequency in hertz in any of these files, which hold megahertz."""
         quiet = SysfsFieldReader(self._read)
         values = [quiet.count("", f"{folder}/{name}") for folder in folders for name in names]
         return max((mhz * 1e6 for mhz in values if mhz is not None), default=None)
 
     def _throttle(self, folders: list[str], fields: SysfsFieldReader) -> tuple[str, ...] | None:
+        """Return the active throttle reasons of all GTs. i915 and xe name the files differently."""
         quiet = SysfsFieldReader(self._read)
         active: set[str] = set()
         is_reported = False

@@ -52,11 +52,14 @@ def read_topology(sysfs: Path, read: ReadFile) -> Mapping[str, KfdNode]:
     names = list_folder(base)
     nodes: dict[str, KfdNode] = {}
     platform_devices = _platform_devices(sysfs)
+    # Sorting by length first puts the decimal names in numeric order.
     for name in () if isinstance(names, Unreadable) else sorted(names, key=lambda n: (len(n), n)):
         values = _read_numbers(f"{base}/{name}/properties", read)
         gpu_id = read(f"{base}/{name}/gpu_id")
         if isinstance(gpu_id, Unreadable) or gpu_id.strip() == "0" or "location_id" not in values:
             continue  # a CPU node
+        # `location_id` has the PCI bus in bits 8-15, the device in bits 3-7, the function in bits
+        # 0-2, and the partition in bits 28-31.
         location = values["location_id"]
         slot = f"{values.get('domain', 0):04x}:{location >> 8 & 255:02x}:{location >> 3 & 31:02x}"
         part = KfdPart(

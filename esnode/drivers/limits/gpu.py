@@ -38,7 +38,9 @@ class GpuLimits:
         self._discovery = threading.Lock()
         self._gpus: dict[str, GpuIdentity] = {}
         self._found = FoundDevices()
+        """The highest draw that each GPU can have. Higher readings are discarded."""
         self._plausible_watts: dict[str, float] = {}
+        """The maximum limit in watts of each GPU whose firmware sets its limit."""
         self._fixed_loads: dict[str, int] = {}
         self._settable: set[str] = set()
         """A reset can make limits unsupported for a while, which does not make a fixed load."""
@@ -104,6 +106,7 @@ class GpuLimits:
         return self._as_bound(self._ask(device, lambda gpu: read_limits_only(self._driver, gpu)))
 
     def _as_bound(self, limit: EnforcedLimit) -> EnforcedLimit:
+        """For a fixed load, report its maximum as the limit. Other limits are unchanged."""
         if (watts := self._fixed_loads.get(limit.device)) is None:
             return limit
         return replace(limit, enforced_watts=watts, requested_watts=watts, is_held_back=False)

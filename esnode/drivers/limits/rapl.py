@@ -12,6 +12,10 @@
 
 Source: kernel documentation, power/powercap/powercap; drivers/powercap/intel_rapl_common.c; geopm
 issue 4026 (enable bit that stays set).
+
+RAPL (Running Average Power Limit) is the CPU's power limiting feature. The kernel exposes it as
+*zones* in /sys/class/powercap: one per CPU package, and `psys` for the whole platform. The TDP is
+the package's rated power.
 """
 
 import contextlib
@@ -36,6 +40,7 @@ from esnode.drivers.rapl import name_zone
 from esnode.readings.host import Absence
 from esnode.readings.limits import EnforcedLimit, LimitRange
 
+# A top-level zone, such as "intel-rapl:0" or "intel-rapl-mmio:0", but not "intel-rapl:0:1".
 _TOP_ZONE = re.compile(r"([a-z]+-rapl(?:-[a-z]+)?):[0-9a-f]+")
 _MMIO = "-mmio"
 _MICROWATTS = 1_000_000
@@ -195,4 +200,5 @@ class RaplLimits:
 
 
 def _to_watts(microwatts: int) -> int:
+    """Convert to watts, rounding up."""
     return -(-microwatts // _MICROWATTS)

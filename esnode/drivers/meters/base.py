@@ -1,4 +1,8 @@
-"""The interface of a protocol client, and the helpers that clients share."""
+"""The interface of a protocol client, and the helpers that clients share.
+
+A *meter* is an external device, such as a PDU or a BMC, that is polled over the network. A *point*
+is one value on it: `PointSpec` says where to find the value, and `Point` is the result.
+"""
 
 import math
 import os

@@ -1,4 +1,8 @@
-"""DNP3 master over TCP. It only reads static analog inputs (class 0)."""
+"""DNP3 master over TCP. It only reads static analog inputs (class 0).
+
+DNP3 is a protocol for utility equipment. Its client is the *master*, and the device is the
+*outstation*. Class 0 is the current value of every point, as opposed to buffered events.
+"""
 
 import logging
 

@@ -1,4 +1,8 @@
-"""One configured meter: polls its protocol client in a thread and validates the values."""
+"""One configured meter: polls its protocol client in a thread and validates the values.
+
+A *point* is one value on the device. A meter's draw is the sum of its power points, and is valid
+only if all of them are known and recent. A device with the role ``sensor`` has no sum.
+"""
 
 import contextlib
 import math

@@ -1,4 +1,9 @@
-"""MQTT subscriber. The library's thread receives messages; a poll returns the latest values."""
+"""MQTT subscriber. The library's thread receives messages; a poll returns the latest values.
+
+A *mapping* is a `PointSpec` whose `address` is a topic filter and whose `encoding` is the dotted
+path of the value in the JSON payload. A *retained* message is one that the broker stored earlier
+and delivers on subscription; without a timestamp, its age is unknown.
+"""
 
 import contextlib
 import json
@@ -45,6 +50,7 @@ class MqttClient:
         self._options = options
         self._client: Client | None = None
         self._answered = threading.Event()
+        """Set once the broker has confirmed the subscriptions, or the connection has failed."""
         self._error: MeterError | None = None
         self._connected_at = 0.0
         self._has_ignored_retained = False

@@ -1,4 +1,10 @@
-"""Where PDUs report their active input power, according to the vendors' MIBs."""
+"""Where PDUs report their active input power, according to the vendors' MIBs.
+
+A PDU is a rack's power distribution unit, and a MIB documents a vendor's SNMP objects. An SNMP
+table is read one *column* at a time by *walking* the column's OID. The OIDs here are relative to
+`ENTERPRISES`, so each starts with the vendor's number. The second argument of `_column` converts
+the value to watts.
+"""
 
 from collections.abc import Callable, Mapping
 from functools import partial
@@ -32,6 +38,11 @@ def _column(column: str, scale: float = 1) -> Table:
 
 
 def _raritan(measurements: str, digits_column: str, walk: Walk) -> Rows:
+    """Read active power from a Raritan measurement table.
+
+    Column 2 says whether a value is available, and column 4 holds it. A row's index ends with the
+    sensor type. `digits_column` gives the number of decimal places in each value.
+    """
     digits = walk(digits_column)
     available = walk(f"{measurements}.2")
     rows: Rows = {}

@@ -1,4 +1,8 @@
-"""Redfish client for BMCs and PDUs. It sends requests, and so credentials, only to its target."""
+"""Redfish client for BMCs and PDUs. It sends requests, and so credentials, only to its target.
+
+Redfish is a REST API for hardware management, in which JSON *resources* link to each other by path.
+A BMC is a server's management controller, and a PDU is a rack's power distribution unit.
+"""
 
 import functools
 import json
@@ -57,6 +61,7 @@ class RedfishClient:
             client.close()
 
     def _discover(self) -> list[str]:
+        """Return the paths of the resources whose power values add up to the meter's draw."""
         fetch = functools.lru_cache(maxsize=8)(self._fetch)
         role = self._spec.role
         devices = [point.address for point in self._options.points]

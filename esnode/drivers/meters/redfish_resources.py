@@ -1,4 +1,9 @@
-"""Finds and interprets the Redfish resources that report power (DMTF DSP0268)."""
+"""Finds and interprets the Redfish resources that report power (DMTF DSP0268).
+
+Redfish resources are JSON documents that link to each other through ``@odata.id``. Vendors report
+power in different places, so `power_paths` tries several, and `watts_of` knows each form of a
+reading. A *chassis* is any enclosure: a server, but also a part of one or a rack.
+"""
 
 import re
 from collections.abc import Callable, Iterator
@@ -16,6 +21,7 @@ _COMPONENT_CONTEXTS = (
     "CPU", "CPUSubsystem", "GPU", "GPUSubsystem", "Accelerator", "Memory", "MemorySubsystem", "Fan",
 )  # fmt: skip
 _WATTS_PER_UNIT = {"w": 1, "watt": 1, "watts": 1, "kw": 1000}
+# Matches a name for the whole system and a word for power, in either order.
 _TOTAL_SENSOR = re.compile(
     r"(power|chassis0?)?"
     r"((total(hsc)?|sys|system(board)?|node|chassis|server|platform)+(input)?(power|pwr)"
@@ -87,7 +93,11 @@ def power_paths(fetch: Fetch, path: str) -> list[str]:
 
 
 def _sources(fetch: Fetch, resource: object) -> Iterator[list[str]]:
-    """Yield the alternative ways to measure a chassis or PDU, best first."""
+    """Yield the alternative ways to measure a chassis or PDU, best first.
+
+    Each is a list of resources whose readings add up to the total: one for a meter or a sensor, and
+    several for the power supplies.
+    """
     for name in ("EnvironmentMetrics", "Power", "Metrics"):
         if link := _link(resource, name):
             yield [link]

@@ -1,4 +1,8 @@
-"""SNMP v1, v2c and v3 client."""
+"""SNMP v1, v2c and v3 client.
+
+An OID is the address of one value. A *preset* (see `presets`) lists the tables in which a vendor's
+PDUs may report power. The client keeps to the first table that has a value.
+"""
 
 import socket
 from functools import partial
@@ -119,6 +123,7 @@ def _get(session: SnmpSession, point: PointSpec) -> Point:
 
 
 def _walk(session: SnmpSession, column: str) -> Rows:
+    """Read a table column, and return its values by row index."""
     root = f"{ENTERPRISES}.{column}"
     rows = list(islice(session.fetch(root), POINTS_MAX + 1))
     if len(rows) > POINTS_MAX:

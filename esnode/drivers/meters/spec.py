@@ -14,6 +14,7 @@ class Secret:
     """A password or community, or the path of its file."""
 
     key: str
+    """The name of the setting, for error messages."""
     text: str = field(repr=False)
     is_file: bool = False
 
@@ -23,9 +24,11 @@ class PointSpec:
     """One value to read."""
 
     address: str
+    """An OID, register number, topic filter, resource path or input index, by protocol."""
     sensor_type: str = "power"
     unit: str = "watts"
     scale: float = 1.0
+    """The raw value is multiplied by this."""
     encoding: str = ""
     """A Modbus data type, or the JSON path in an MQTT message."""
 
@@ -73,6 +76,7 @@ class ModbusOptions:
     points: tuple[PointSpec, ...]
     slave_id: int
     is_holding: bool
+    """Whether to read holding registers instead of input registers."""
     is_low_word_first: bool
 
 
@@ -96,7 +100,9 @@ class Dnp3Options:
 
     points: tuple[PointSpec, ...]
     local_addr: int
+    """The DNP3 link address of this agent."""
     remote_addr: int
+    """The DNP3 link address of the device."""
 
 
 Options = SnmpOptions | RedfishOptions | ModbusOptions | MqttOptions | Dnp3Options
@@ -109,16 +115,21 @@ class MeterSpec:
     id: str
     protocol: str
     role: str
+    """What it measures: ``rack``, ``domain``, ``node``, ``facility``, ``it`` or ``sensor``."""
     host: str
     port: int
     options: Options
     interval_seconds: float
     timeout_seconds: float
     max_age_seconds: float
+    """An older value counts as unknown."""
     max_watts: float
+    """A higher total is rejected as a misreading."""
     is_enabled: bool = True
     rack: str = ""
+    """Only nodes of this rack read the meter; empty for any rack."""
     nodes: tuple[str, ...] = ()
+    """Only these nodes read the meter; empty for any node."""
 
     @property
     def target(self) -> str:

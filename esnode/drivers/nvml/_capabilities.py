@@ -8,6 +8,7 @@ from esnode.drivers.nvml.fields import NvmlFieldReader, Values
 from esnode.readings.gpu import GpuIdentity, GpuProcess
 from esnode.readings.host import Absence
 
+# NVML_DRIVER_WDDM: the Windows Display Driver Model.
 _WDDM = 0
 
 

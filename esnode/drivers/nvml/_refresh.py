@@ -1,4 +1,9 @@
-"""Refreshes a reading between two full reads, with five calls while the load is steady."""
+"""Refreshes a reading between two full reads, with five calls while the load is steady.
+
+A *full read* (`Session.read`) makes many NVML calls. A refresh always reads the draw, energy,
+throttle reasons, temperature and memory use. It reads other values only if one of those has changed
+in a way that suggests they have too, and copies the rest from the last reading.
+"""
 
 import pynvml
 
@@ -9,6 +14,7 @@ from esnode.drivers.nvml.fields import NvmlFieldReader, Values, to_float, to_her
 from esnode.drivers.nvml.processes import ReadName, read_processes
 from esnode.readings.gpu import GpuReading
 
+# The load counts as steady while the draw changes by less than this fraction.
 _STEADY_RATIO = 0.03
 
 
@@ -35,6 +41,7 @@ def refreshed(last: GpuReading, fields: NvmlFieldReader, read_name: ReadName) ->
 
 
 def _is_steady(last: GpuReading, values: Values) -> bool:
+    """Whether the draw and the throttle reasons are about the same as in the last reading."""
     name = "power_average_watts" if last.power_average_watts else "power_instant_watts"
     before = getattr(last, name) or 0.0
     watts = values[name] or 0.0

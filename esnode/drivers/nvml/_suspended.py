@@ -28,6 +28,7 @@ class SuspendedGpus:
     def __init__(self, sysfs: Path) -> None:
         self._sysfs = sysfs
         self._answers: dict[tuple[str, str], Any] = {}
+        """The last result, by (GPU UUID, kind of read)."""
 
     def is_suspended(self, gpu: GpuIdentity) -> bool:
         """Whether the kernel has powered the GPU down."""

@@ -1,6 +1,13 @@
 """Reads utilization, memory, temperatures, power, clocks and fans from NVML.
 
 Converts NVML's percent, milliwatts, millijoules and megahertz to base units.
+
+Each `read_*` function gets an `NvmlFieldReader` and returns `Values`: `GpuReading` fields by name.
+``fields.take(what, function, *arguments)`` calls NVML. If the call fails, it returns None and
+records why the value `what` is absent.
+
+A *violation* is NVML's term for time spent throttled. BAR1 is the part of GPU memory that is mapped
+into the host's address space. SM stands for streaming multiprocessor, the GPU's compute unit.
 """
 
 from collections.abc import Callable, Mapping
@@ -312,6 +319,7 @@ def _take_reported_temperature(fields: NvmlFieldReader) -> int | None:
         )
         if celsius is not None:
             return celsius
+        # Drop the absence, since the older function may still succeed.
         fields.absent.pop()
     # The older function is deprecated, and the only one that drivers before 570 have.
     return fields.take(

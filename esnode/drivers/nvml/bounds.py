@@ -1,4 +1,8 @@
-"""Reads rarely changing device bounds: temperature thresholds, maximum clocks, power range."""
+"""Reads rarely changing device bounds: temperature thresholds, maximum clocks, power range.
+
+``fields.take(what, function, *arguments)`` calls NVML, and returns None if the call fails. T.Limit
+is NVIDIA's name for the distance to the maximum operating temperature.
+"""
 
 import pynvml
 

@@ -67,10 +67,15 @@ class _Lease:
 
     session: "Session"
     calls: int = 0
+    """The number of calls that are running."""
     is_closing: bool = False
+    """`release` was called; the last running call closes the session."""
     is_void: bool = False
+    """NVML has reported the session as invalid."""
     inventory: GpuInventory | None = None
+    """The result of the last discovery; None if a device was lost in it."""
     discovered_seconds: float = -math.inf
+    """The monotonic time of that discovery."""
 
 
 class NvmlDriver:
@@ -354,6 +359,7 @@ class NvmlDriver:
 
     @contextmanager
     def _counted(self, lease: _Lease) -> Iterator[None]:
+        """Count a call as running, so that the session is not closed during it."""
         self._enter(lease)
         try:
             yield

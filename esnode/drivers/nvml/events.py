@@ -2,6 +2,9 @@
 
 Waits are short so that they do not delay a close or reopen. NVML keeps no events from before a
 device was registered. Source: nvml.h, nvmlEventSetWait_v2 and nvmlEventType*.
+
+An *event set* is NVML's queue of events from the devices that are registered with it. An *Xid* is
+the code with which the driver reports a GPU error.
 """
 
 import ctypes
@@ -56,6 +59,7 @@ class EventSet:
             raise_if_gone(function, error.value)
             raise _unsupported(function, error.value) from error
         self._uuids: dict[int | None, str] = {}
+        """The UUID of each registered device, by the address of its handle."""
 
     def listen(self, handles: Mapping[str, pynvml.c_nvmlDevice_t]) -> None:
         """Register new devices. Failed registrations are retried on the next call.
@@ -114,6 +118,7 @@ class EventSet:
             return
 
     def _name(self, handle: pynvml.c_nvmlDevice_t) -> str:
+        """Return the UUID of an event's device; empty if it is unknown."""
         known = self._uuids.get(_address(handle))
         if known is not None:
             return known

@@ -1,4 +1,12 @@
-"""Reads NVML values individually, so that one failure becomes an `Absence` for that value only."""
+"""Reads NVML values individually, so that one failure becomes an `Absence` for that value only.
+
+An `Absence` names a missing value (`what`) and gives the reason. It is *passing* if the cause may
+be temporary. The `take*` methods make an NVML call and append any absence to `absent`. Callers that
+have a fallback remove the absence again.
+
+A *field value* is a value that NVML identifies by number. One call can read many of them. Its
+*scope* selects a part of the device, such as one NVLink.
+"""
 
 from collections.abc import Callable, Sequence
 from ctypes import Array, Structure

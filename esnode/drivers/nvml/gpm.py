@@ -2,6 +2,9 @@
 
 GPM compares two samples. Unlike DCGM's counters, it needs no device lock and does not interfere
 with profilers.
+
+A *sample* is a snapshot of the GPU's counters. The numbers in `_RATIOS` and `_RATES` are GPM metric
+IDs. DCGM is NVIDIA's own monitoring daemon.
 """
 
 from contextlib import suppress
@@ -42,7 +45,9 @@ class Sampler:
         self._gpu_instance = gpu_instance
         self._name = "gpm" if gpu_instance is None else "instances.gpm"
         self._before: pynvml.c_nvmlGpmSample_t | None = None
+        """The previous sample."""
         self._spare: pynvml.c_nvmlGpmSample_t | None = None
+        """An allocated buffer for the next sample."""
 
     def read(self, fields: NvmlFieldReader) -> dict[str, float]:
         """Return ratios and byte rates since the previous call, by metric name."""

@@ -1,4 +1,10 @@
-"""Reads ECC errors, retired memory, PCIe link state and device modes from NVML."""
+"""Reads ECC errors, retired memory, PCIe link state and device modes from NVML.
+
+*Volatile* ECC counts start when the driver is loaded, and *aggregate* counts cover the life of the
+board. A GPU stops using faulty memory by *retiring* a page or, since Ampere, by *remapping* a row
+to a spare one. ``fields.take(what, function, *arguments)`` calls NVML, and returns None if the call
+fails.
+"""
 
 from collections.abc import Callable
 
@@ -141,6 +147,7 @@ def read_best_pcie(identity: GpuIdentity, fields: NvmlFieldReader) -> Values:
 def _take_numbers(
     fields: NvmlFieldReader, **functions: Callable[[pynvml.c_nvmlDevice_t], int]
 ) -> Values:
+    """Call each function with the device's handle, and return the results by keyword."""
     return {what: fields.take(what, ask, fields.handle) for what, ask in functions.items()}
 
 

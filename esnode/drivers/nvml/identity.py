@@ -1,4 +1,7 @@
-"""Reads device attributes that are constant while the driver is loaded."""
+"""Reads device attributes that are constant while the driver is loaded.
+
+A *superchip* is a module that combines a Grace CPU with GPUs, such as the GH200 or GB200.
+"""
 
 import pynvml
 
@@ -18,6 +21,7 @@ _ARCHITECTURE_NAMES = {
     13: "rubin",
 }
 
+# NVML_FI_DEV_POWER_AVERAGE and NVML_FI_DEV_POWER_CURRENT_LIMIT, with NVML_POWER_SCOPE_MODULE.
 MODULE_POWER: FieldId = (185, 1)
 """Combined GPU and CPU draw of a superchip."""
 MODULE_LIMIT: FieldId = (190, 1)

@@ -1,6 +1,9 @@
 """Reads all NVLink counters of a device in one field value call.
 
 NVML's older counter functions are avoided: they reset counters or support only six links.
+
+NVLink is NVIDIA's interconnect between GPUs. A link's *facts* are its version and its peer, which
+rarely change and are cached. Values are named ``links.NAME.LINK``, such as ``links.speed.3``.
 """
 
 from collections.abc import Callable
@@ -22,6 +25,7 @@ T = TypeVar("T")
 _MEGA = 1_000_000
 _KIBIBYTE = 1024
 
+# Field IDs for nvmlDeviceGetFieldValues. Source: nvml.h, NVML_FI_DEV_NVLINK_*.
 _LINK_COUNT = 91
 _STATE = 165
 _SPEED_MEGABYTES = 164
@@ -69,13 +73,15 @@ class LinkCache:
     facts: tuple[GpuLink, ...] = ()
     """Links with only their static fields."""
     wanted: dict[str, FieldId] = field(default_factory=dict)
+    """The fields to request on each read, by value name."""
     absent: tuple[Absence, ...] = ()
     """Unsupported fields that are no longer requested."""
     reads_left: int = 0
+    """Reads until the facts are read again."""
 
 
 def read_links(fields: NvmlFieldReader, memory: LinkCache) -> tuple[GpuLink, ...]:
-    """Read every link of the device; ``()`` where it has none."""
+    """Read every link of the device; ``()`` where it has none. Updates the cache `memory`."""
     memory.reads_left -= 1
     if memory.reads_left < 0:
         memory.reads_left = FACTS_READS
@@ -173,11 +179,13 @@ def _merge_absences(fields: NvmlFieldReader, first: int, count: int) -> None:
     for absence in absent:
         by_name.setdefault(absence.what.rpartition(".")[0], []).append(absence.reason)
     del fields.absent[first:]
+    # Where only one of two alternative counters is missing, the value is still known.
     for counter, alternative in (_TRANSMIT_NAMES, _RECEIVE_NAMES):
         if (counter in by_name) is not (alternative in by_name):
             by_name.pop(counter, None)
             by_name.pop(alternative, None)
     for name, reasons in by_name.items():
+        # Some counters exist only for the first 12 links; see `_ERRORS_BY_LINK`.
         is_on_all_links = len(reasons) >= min(count, 12)
         suffix = "" if is_on_all_links else f" (on {len(reasons)} of {count} links)"
         fields.mark_absent(name, reasons[0] + suffix)

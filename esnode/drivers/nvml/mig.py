@@ -1,4 +1,10 @@
-"""Read-only enumeration of MIG GPU instances and their compute instances."""
+"""Read-only enumeration of MIG GPU instances and their compute instances.
+
+MIG (Multi-Instance GPU) divides a GPU into *GPU instances*, each with its own memory, and those
+into *compute instances*. NVML has one *MIG device* for each compute instance. A *profile* such as
+``3g.40gb`` gives the number of compute slices and the memory. A *placement* is ``start:size`` in
+slices.
+"""
 
 import math
 import re
@@ -15,7 +21,9 @@ from esnode.readings.gpu_detail import ComputeInstance, GpuInstance
 _MEBIBYTE = 1 << 20
 _GIBIBYTE = 1 << 30
 _MEMORY_SLICES = 8
+# The profile at the end of a device name, such as "NVIDIA A100-SXM4-40GB MIG 1g.5gb".
 _PROFILE = re.compile(r"\bMIG (\S+)$")
+# The compute instance's prefix, "1c." in "1c.3g.20gb". The rest is the GPU instance's profile.
 _GPU_INSTANCE_PROFILE = re.compile(r"^\d+c\.")
 
 ReadActivity = Callable[[NvmlFieldReader, int], tuple[tuple[str, float], ...]]

@@ -1,4 +1,9 @@
-"""An open NVML session. Imported at first discovery; `driver` handles synchronization."""
+"""An open NVML session. Imported at first discovery; `driver` handles synchronization.
+
+A *full read* runs all of `_STEPS`, each of which returns some `GpuReading` fields. Between full
+reads, `refreshed` updates the last reading with fewer calls. `NVML_CALLS` times the calls and tells
+whether the driver is slow.
+"""
 
 from collections.abc import Callable
 from contextlib import AbstractContextManager
@@ -64,6 +69,7 @@ from esnode.runtime.clock import monotonic_seconds
 IDENTITY_ROUNDS = 60
 """Number of discoveries for which an identity is cached; reading it takes 12 calls."""
 
+# On a slow driver, about one GPU gets a full read in this time.
 _TURN_SECONDS = 2.0
 _MILLIWATTS = 1000
 
@@ -100,13 +106,18 @@ class Device:
     handle: pynvml.c_nvmlDevice_t
     identity: GpuIdentity
     identity_rounds_left: int = IDENTITY_ROUNDS
+    """Discoveries until the identity is read again."""
     unsupported: UnsupportedFields = field(default_factory=UnsupportedFields)
     is_mig_enabled: bool | None = None
     """As last read."""
     seldom: SlowFieldCache
+    """The cache of values that change slowly."""
     last: GpuReading | None = None
+    """The last reading, whether full or refreshed."""
     full_read_seconds: float = -inf
+    """The monotonic time of the last full read."""
     had_sensor_values: bool = False
+    """Whether any earlier reading had sensor values."""
 
 
 def open_session(module_version: Callable[[], str | None]) -> "Session":
@@ -150,6 +161,7 @@ class Session:
     def __init__(self, ticket: object) -> None:
         self._ticket = ticket
         self._turn_seconds = -inf
+        """When a GPU last claimed a full read, in monotonic time."""
         self.has_void_handles = False
         """A device was lost at the last discovery: only another session may find it again."""
         self._devices: dict[str, Device] = {}

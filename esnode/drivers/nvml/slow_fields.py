@@ -1,4 +1,8 @@
-"""Caches slowly changing NVML values, which account for most calls of a full read."""
+"""Caches slowly changing NVML values, which account for most calls of a full read.
+
+There are two groups. Counters and modes expire after `CACHE_SECONDS`, and static values such as
+thresholds last `STATIC_CACHE_FACTOR` times as long.
+"""
 
 from collections.abc import Callable, Sequence
 from dataclasses import field
@@ -41,11 +45,13 @@ class _CachedGroup:
 
     steps: Sequence[Step]
     times: int = 1
+    """The lifetime, as a multiple of `CACHE_SECONDS`."""
     values: Values = field(default_factory=dict)
     absent: tuple[Absence, ...] = ()
     errors: int = 0
     """Consecutive refreshes with a transient error."""
     asked_at_seconds: float | None = None
+    """The monotonic time of the last refresh; None forces one."""
 
     def recall(self, identity: GpuIdentity, fields: NvmlFieldReader) -> Values:
         """Return the values, refreshing them if expired.
@@ -98,6 +104,7 @@ class SlowFieldCache:
             times=STATIC_CACHE_FACTOR,
         )
         self._errors: object = None
+        """The ECC totals at the previous call."""
 
     def recall(self, identity: GpuIdentity, fields: NvmlFieldReader) -> Values:
         """Return the values, refreshing them if expired.

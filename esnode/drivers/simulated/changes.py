@@ -1,6 +1,9 @@
 """Applies instantaneous events to a simulated machine.
 
-History is replayed through `follow`, so results must depend only on the state and the event.
+History is replayed through `apply_event`, so results must depend only on the state and the event.
+
+A `Machine` is the state at one instant, and an `Event` is a change to it, such as a new limit, load
+or fault. `apply_event` first lets the physics run up to the event's time, and then applies it.
 """
 
 import hashlib
@@ -255,6 +258,7 @@ def _inject_fault(machine: Machine, gpu: Gpu, event: FaultInjected) -> Gpu:
 
 
 def _count_errors(machine: Machine, gpu: Gpu, kind: str, count: int) -> Gpu:
+    """Apply a fault that carries a number. For an Xid, `count` is its code."""
     if kind == ECC_CORRECTED:
         return replace(
             gpu,

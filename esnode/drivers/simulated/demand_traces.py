@@ -17,6 +17,7 @@ from esnode.inputs.table import parse_table
 
 _WATTS_MAX = 10_000
 _COLUMNS_MAX = 2048
+# How far a time step may differ from the first step, as a fraction of it.
 _JITTER_RATIO = 0.2
 
 

@@ -1,6 +1,8 @@
 """Simulated NVLink, PCIe, activity and MIG metrics.
 
 All derive from achieved throughput, so they reflect power capping and thermal throttling.
+
+`done_ratio` is that throughput, as a fraction of the unthrottled GPU at full load.
 """
 
 from collections.abc import Iterable

@@ -77,6 +77,7 @@ class EventDetector:
 
 
 def _between(before: Gpu, after: Gpu) -> Iterator[GpuEvent]:
+    """Yield the events that a real driver would report between two states of a GPU."""
     uuid = after.uuid
     if (before.is_lost and not after.is_lost) or (before.xids and not after.xids):
         yield GpuEvent(gpu=uuid, kind=RECOVERY_ACTION, code=0)

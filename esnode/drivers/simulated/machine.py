@@ -1,6 +1,10 @@
 """State and event types of the simulated machine.
 
 Times are the host's CLOCK_BOOTTIME, which all processes share and which cannot be set back.
+
+The state of a `Machine` changes in two ways: with time, as `physics` computes, and by an `Event`,
+which `changes` applies. The constants below name the faults that can be injected. An *Xid* is the
+code with which NVIDIA's driver reports a GPU error.
 """
 
 from msgspec import UNSET, UnsetType
@@ -104,6 +108,7 @@ class Gpu:
     uuid: str
     index: int
     part: str
+    """The key of its model in `parts.PARTS`."""
     limit_requested_watts: int
     limit_in_force_watts: int
     limits_pending: tuple[PendingLimit, ...] = ()
@@ -115,7 +120,9 @@ class Gpu:
     power_average_watts: float
     energy_joules: float = 0.0
     power_violation_seconds: float = 0.0
+    """Total time throttled by the power limit."""
     thermal_violation_seconds: float = 0.0
+    """Total time throttled by heat."""
     faults: tuple[str, ...] = ()
     is_shut_down: bool = False
     """Thermal shutdown, which lasts until a reboot."""
@@ -150,6 +157,7 @@ class Machine:
     """The whole machine at one instant; everything later follows from it by `physics`."""
 
     spec: str
+    """The GPU models and their counts, such as ``h100x8``."""
     seed: str
     """Determines UUIDs, serial numbers and boot IDs."""
     boot_number: int
@@ -158,6 +166,7 @@ class Machine:
     host_boot_id: str
     """The boot of the real host that `at_seconds` belongs to."""
     at_seconds: float
+    """The instant that this state describes."""
     inlet_celsius: float
     keeps_limits: bool
     """Whether power limits survive a reboot, as when a BMC stores them."""

@@ -362,6 +362,7 @@ SUPPLY_EFFICIENCY_RATIO = 0.94
 MIXED_SPEC = "h100x4+l40sx2"
 """Expansion of ``mixed``: two GPU models with different power ranges."""
 
+# One group of a specification, such as "h100x8" or "l40sx2".
 _GROUP = re.compile(r"(?P<part>[a-z][a-z0-9]*?)x(?P<count>[0-9]+)")
 
 

@@ -111,6 +111,7 @@ def _limited_watts(gpu: Gpu, demanded: float) -> float:
 def operate(gpu: Gpu, inlet_celsius: float) -> OperatingPoint:
     """Compute the operating point from demand, cap and temperature."""
     model, variation = board(gpu)
+    # Apply the limiters in turn to the demand: the clock limit, the power limit, then heat.
     resistance = variation.thermal_resistance_celsius_per_watt / gpu.cooling_ratio
     demanded = demanded_watts(gpu)
     clocked = demanded - (1 - _clock_ratio(gpu)) * max(0.0, demanded - variation.idle_watts)
@@ -289,6 +290,7 @@ def chassis_power_watts(machine: Machine) -> float:
     for gpu in machine.gpus:
         watts += operate(gpu, machine.inlet_celsius).draw_watts
         watts += PARTS[gpu.part].chassis_share_watts
+        # A fan's draw grows with the cube of its speed.
         watts -= PARTS[gpu.part].fans_watts * (1 - _fan_ratio(gpu, machine.inlet_celsius) ** 3)
     return watts / SUPPLY_EFFICIENCY_RATIO
 

@@ -144,6 +144,7 @@ def read_out(
     is_idle = busy_ratio == 0.0
     memory_used = memory_used_bytes(gpu)
     temperature, average, instant = _sensors(gpu, operation)
+    # Real GPUs set their clock in steps of 15 MHz.
     clock = round(clock_sm_hertz(gpu, operation) / 15e6) * 15e6
     memory_celsius = _memory_celsius(
         model, temperature, busy_ratio * curve.memory_utilization_ratio

@@ -113,7 +113,9 @@ class SimulatedMeter:
         self._rng = rng
         self._phase_seconds = rng.uniform(0, sensors.period_seconds)
         self._draws: deque[tuple[float, float]] = deque()
+        """(start time, true watts) of each change of the draw, oldest first."""
         self._shown = (-math.inf, 0.0)
+        """(time of the last refresh, reading in watts)."""
 
     def record(self, watts: float, now: float) -> None:
         """Record the true draw from now on. The first also applies to all earlier times."""
@@ -143,6 +145,7 @@ class SimulatedMeter:
         return self._shown[1]
 
     def _mean_watts(self, start: float, end: float) -> float:
+        """Return the mean true draw between two times, summing backwards from `end`."""
         joules = 0.0
         until = end
         for since, watts in reversed(self._draws):
@@ -181,6 +184,7 @@ class Fans:
     def __init__(self, sensors: Sensors) -> None:
         self._lag_seconds = sensors.fans_seconds
         self._last: tuple[float, float, float] | None = None
+        """(time, draw, steady draw) at the previous call."""
 
     def draw_watts(self, steady_watts: float, now: float) -> float:
         """Return the present draw; `steady_watts` is what the load asks for from now on."""

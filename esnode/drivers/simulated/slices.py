@@ -1,6 +1,9 @@
 """MIG profiles of simulated GPUs.
 
 Source: NVIDIA's MIG user guide (seven compute slices, eight memory slices).
+
+MIG (Multi-Instance GPU) divides a GPU into instances. A *profile* such as ``3g.40gb`` gives an
+instance's number of compute slices and its memory.
 """
 
 import hashlib

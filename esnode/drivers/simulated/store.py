@@ -88,6 +88,7 @@ class Store:
         """Descriptions of the repairs made by this instance."""
         self._lock_path = path.with_name(path.name + ".lock")
         self._cache: tuple[tuple[int, ...], Machine] | None = None
+        """(fingerprint of the files, machine) of the last read."""
 
     def read(self) -> Machine:
         """The machine as of its last change, without a lock and without writing.
@@ -279,6 +280,7 @@ class Store:
                 )
             lines.append(line)
         torn_bytes = len(torn)
+        # Lines of a transaction whose last line is missing were never committed.
         while lines and lines[-1].remaining:
             torn_bytes += len(texts[len(lines) - 1]) + len(newline)
             lines.pop()

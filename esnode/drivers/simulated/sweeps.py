@@ -1,4 +1,8 @@
-"""Measured power sweeps in the CSV format of the Zeus traces."""
+"""Measured power sweeps in the CSV format of the Zeus traces.
+
+A *sweep* runs the same training job at several power limits, and records its speed and draw at
+each. Zeus is a research project on the energy of training, which publishes such measurements.
+"""
 
 from pathlib import Path
 from statistics import fmean

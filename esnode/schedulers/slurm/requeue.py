@@ -3,6 +3,7 @@
 The *marker* is a note in the job's AdminComment that records what esnode has done to the job. To
 *claim* the job is to write that marker. To *steer* it is to exclude this node, or to require the
 destination, before the hold is released. `blocked` is the reason why esnode may not act now.
+
 Each step starts from the job's state in Slurm, so it can be repeated after a crash. Of several
 nodes of one job, only the node named in the marker proceeds.
 """

@@ -1,10 +1,10 @@
 """Supervisor entry point: `python -I -S main.py LAUNCH_FILE`.
 
 A separate daemon, so that jobs outlive the agent. One runs per job, so keep imports minimal. As a
+subreaper it adopts the job's orphans and knows when all have exited.
+
 A job's *epoch* increases whenever the job changes its node. The *fence* is a file with the highest
 epoch that has started in the job's directory; a supervisor of a lower epoch must not run the job.
-
-subreaper it adopts the job's orphans and knows when all have exited.
 
 Signals: TERM stops the job gracefully, QUIT kills it, USR1 rereads the fence.
 
