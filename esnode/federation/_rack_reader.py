@@ -112,7 +112,6 @@ class RackReader:
                         rack.answered_seconds = host.now
                         rack.silent = previously_silent
                         break
-                        break
         rack.asked_seconds = host.now
 
 

@@ -473,7 +473,6 @@ class Ledger:
         current_epoch = account.pending_state.epoch
         if opening is None or (current_epoch is not None and opening.epoch <= current_epoch):
             return
-            return
         # The lost ledger may have given shares away, so the opening balance would duplicate them.
         if not self._may_open:
             account.quarantine(
