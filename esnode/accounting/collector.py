@@ -1,4 +1,8 @@
-"""Collects every node's usage, page by page."""
+"""Collects the GPU usage of every node for a usage report.
+
+Each node stores only its own usage. The agent that receives the request for a report asks all
+members of the cluster, page by page, and merges their answers.
+"""
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from functools import partial
@@ -17,7 +21,9 @@ from esnode.runtime.times import utc_text
 
 RPC = "usage/1"
 ROWS_MAX = 200_000
-"""Of all nodes together, to bound the asking agent's memory."""
+"""The most rows that all nodes together may return, to bound the asking agent's memory."""
+# The whole collection may take this long, plus one second for every `_NODES_PER_SECOND` nodes, up
+# to `_MORE_SECONDS_MAX` more.
 _ALL_SECONDS = 45.0
 _NODES_PER_SECOND = 40
 _MORE_SECONDS_MAX = 250
@@ -100,6 +106,7 @@ async def collect_report(
                 nursery.start_soon(read_node, name, peer.rack, partial(read_peer, peer))
                 with trio.CancelScope(shield=True):  # so that every node is at least named
                     await trio.lowlevel.checkpoint()
+    # A node that was removed after the period began took part of the period's usage with it.
     names = [peers.own_name(), *namesakes, *(name for name, _ in removed.values())]
     for node_id, (name, removed_at) in removed.items():
         if removed_at > query.hours.start * HOUR_SECONDS:

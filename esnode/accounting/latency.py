@@ -1,4 +1,9 @@
-"""Attributes the latency that inference servers report to their workloads. No I/O."""
+"""Attributes the latency that inference servers report to their workloads. No I/O.
+
+An inference server, such as vLLM, exports running totals of its time to the first token and of its
+time per later token. The increase between two scrapes is charged to the workload that runs on the
+server's GPUs.
+"""
 
 from collections.abc import Iterator, Sequence
 
@@ -8,6 +13,7 @@ from esnode.readings.app import AppReading, LatencyTotal
 from esnode.readings.snapshot import Snapshot
 from esnode.workloads._inventory.workloads import Workload
 
+# How many servers that are absent from the current snapshot keep their previous reading.
 _SILENT_MAX = 64
 
 
@@ -22,7 +28,8 @@ class LatencyMeter:
     ) -> Iterator[tuple[Workload, Usage]]:
         """Yield what each server has added since its previous scrape, if its owner is clear."""
         gpus = server_gpus(snapshot, workloads)
-        # A server that misses scrapes is likely to be slow, so its baseline must survive.
+        # A server that misses scrapes is likely to be slow. Keep its previous reading, so that the
+        # latency of the gap is counted when the server answers again.
         owned = {app.endpoint: app for app in snapshot.app.endpoints if gpus.get(app.endpoint)}
         silent = [(endpoint, app) for endpoint, app in self._last.items() if endpoint not in owned]
         last = self._last

@@ -1,5 +1,16 @@
 """Divides each GPU's energy counter among its workloads, by hour. No I/O.
 
+The result feeds the usage report. The terms:
+
+- A *consumer* is whatever usage is charged to: a workload, `IDLE`, or `UNOBSERVED` if the user of
+  the GPU is unknown. An *unmanaged* consumer is load that belongs to no known job or service.
+- A consumer's *share* is the fraction of one GPU that it holds.
+- A *gap* is a long time without a reading, for example while the agent was down.
+- A *pause* is a time in which a workload holds a GPU without using it.
+- A *curve* gives a workload's speed as a function of its power limit. *Work* is busy GPU time
+  multiplied by that speed.
+- *Static* figures are those of the baseline in which the rack's budget is split equally.
+
 Every increase of a counter goes to some consumer, so the consumers add up to the counters.
 """
 
@@ -37,7 +48,9 @@ _STALE_SECONDS = 3.0
 _GAP_HOURS_MAX = 500
 """A longer gap is booked into its last hours, to bound the number of rows."""
 _IDLE_DRAW_RATIO = 1.5
-"""A gap in which a now idle GPU drew this much more was not idle."""
+"""If a GPU is idle now, but its mean draw during a gap was above this multiple of its present draw,
+then something ran during the gap.
+"""
 _GAP_DRAW_RATIO_MIN = 0.03
 """A counter that gained less than this part of the present draw during a gap had stalled."""
 _ALIASES_MAX = 200
@@ -58,15 +71,18 @@ class MeterContext(NamedTuple):
     gap_seconds: float = 30.0
     """A longer time between two readings was not observed."""
     static_position: float | None = None
-    """See `estimate_speed`."""
+    """Where the equal split's cap lies between the node's lowest (0) and highest (1) cap."""
     limit_source: Callable[[str], str] = lambda uuid: "rack"
+    """Returns what set a GPU's power limit, such as `rack` or `policy`."""
     curve_of: "Callable[[Job], PowerCurve | None]" = lambda job: None
     optimizer_joules: Mapping[tuple[str, str], float] = {}
-    """The optimizer's total savings, by `Workload.key`."""
+    """The energy that the efficiency optimizer has saved so far, by `Workload.key`."""
     own_limit: Callable[[str], int | None] = lambda uuid: None
+    """Returns the power limit in watts that the job on a GPU has asked for."""
     site_curve: Points = ()
+    """The site's curve, for workloads that have none of their own."""
     own_curve_of: "Callable[[Workload, Sequence[GpuReading]], OwnCurve | None] | None" = None
-    """Precedes `curve_of`, and also covers Slurm jobs and pods."""
+    """Returns a workload's learned curve. Overrides `curve_of`, and covers Slurm jobs and pods."""
 
 
 class GpuMark(msgspec.Struct):
@@ -75,7 +91,9 @@ class GpuMark(msgspec.Struct):
     at_seconds: float
     """Monotonic, so valid until a reboot."""
     joules: float | None
+    """The GPU's total energy at that time."""
     is_counter: bool
+    """Whether `joules` comes from the device's energy counter."""
     shares: list[tuple[Consumer, float]]
     correction_joules: float = 0.0
     """The part of `joules` that is not in the device's counter."""
@@ -96,7 +114,7 @@ class UsageMeter:
         self.marks = {uuid: _uncorrected(mark) for uuid, mark in (marks or {}).items()}
         self.pending: dict[Bucket, Usage] = {}
         self.speeds: dict[Consumer, Speed] = {}
-        """Of the running workloads."""
+        """The estimated present speed of each running workload."""
         self.measured: set[Consumer] = set()
         """The workloads whose speed is measured."""
         self.renamed: dict[_KindAndId, Consumer] = {}
@@ -157,7 +175,12 @@ class UsageMeter:
             )
 
     def _identify(self, workload: Workload) -> Consumer:
-        """Give a job one name, although its processes can precede or outlast its listing."""
+        """Return the consumer for a workload, and correct the name of its earlier usage.
+
+        A job's processes can appear before the scheduler lists the job, and can outlast the
+        listing. At those times only an ID from the cgroup is known. That ID is remembered as an
+        alias of the listed job, so that all of the job's usage ends up under one name.
+        """
         consumer = _consumer(workload)
         if workload.tracked is None:
             return self._aliases.get(_kind_and_id(consumer), consumer)
@@ -220,6 +243,7 @@ class UsageMeter:
             elif draw_ratio and speed and speed.is_capped:
                 gpu = gpus[0]
                 if context.limit_source(gpu.identity.uuid) == "policy":
+                    # The saving is the uncapped power needed for the same work, minus the draw.
                     uncapped_watts = draw_ratio * (gpu.power_limit_max_watts or 0.0)
                     saved_watts[consumer] = uncapped_watts * speed.ratio - (gpu.power_watts or 0.0)
         self._optimizer_joules = dict(context.optimizer_joules)

@@ -1,4 +1,10 @@
-"""Feeds the meter, persists its sums, and answers queries for this node."""
+"""Runs a node's usage accounting: feeds the meter, persists its sums, and answers queries.
+
+The *meter* divides each GPU's energy and time among the workloads, in memory. Its *marks* are the
+time and energy counter up to which each GPU is accounted. The marks are stored with the usage, as
+the *position*, so a restarted agent can account for the time in which it was down. A *loss* is a
+period whose usage is known to be missing; reports that overlap that period say so.
+"""
 
 import copy
 from collections.abc import Callable
@@ -51,7 +57,9 @@ class _Position(msgspec.Struct):
     losses: dict[str, tuple[float, float]] = {}
     """By reason: the Unix times between which usage was lost."""
     uncapped_draws: dict[str, tuple[set[int], float | None]] = {}
-    """A capped job never shows this draw again, and its estimated speed depends on it."""
+    """By GPU: what its job drew without a power limit. A capped job never shows this draw again,
+    and its estimated speed depends on it, so it must survive a restart.
+    """
 
 
 class UsageRecorder:
@@ -77,6 +85,7 @@ class UsageRecorder:
         """Keeps a query from missing the rows that are being written."""
         self._thread = trio.CapacityLimiter(1)
         self._is_writing = False
+        # User names by UID.
         self._names: dict[str, str] = {}
         self._write_error = ""
         self._load_error = ""
@@ -117,6 +126,7 @@ class UsageRecorder:
         if self._meter is not None and self._downtime is not None:
             self._downtime.set()
             self._downtime = None
+        # The same objects as last time mean that no GPU has been read since then.
         if self._meter is None or list(map(id, readings)) == list(map(id, self._readings)):
             return
         self._readings = readings
@@ -252,6 +262,7 @@ class UsageRecorder:
         for reason, (since, until) in position.losses.items():
             self._note_loss(reason, since, until)
         if position.boot_id != self._boot_id:  # counters and the monotonic clock began again
+            # Estimate the last write's time on the new monotonic clock, at the earliest the boot.
             started = max(0.0, monotonic_seconds() - max(0, unix_seconds() - position.unix_seconds))
             return {uuid: GpuMark(started, 0.0, True, []) for uuid in position.marks}
         self._draws.restore(position.uncapped_draws)

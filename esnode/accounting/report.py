@@ -1,4 +1,11 @@
-"""Merges the nodes' usage into the report document. No I/O."""
+"""Merges the nodes' GPU usage into the document of the usage report. No I/O.
+
+A *consumer* is whatever usage is charged to: a workload, `IDLE` (no workload held the GPU) or
+`UNOBSERVED` (the user is unknown). *Unused* time is different from idle time: a workload held the
+GPU but did not use it. *Work* is busy GPU time multiplied by the speed that the power limit
+allowed. The *gain* is the work done beyond the *static* baseline, in which the rack's budget is
+split equally among its nodes.
+"""
 
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
@@ -22,7 +29,9 @@ _JOULES_PER_KILOWATT_HOUR = 3.6e6
 _ESTIMATED_RATIO = 0.005
 """A smaller estimated part, such as one counter reset, does not mark a row."""
 _MEASURED_RATIO = 0.9
-"""Of the capped time. The first seconds under a cap always precede the measurement."""
+"""A slowdown counts as measured if more than this part of the capped time was measured. It is below
+1 because the first seconds under a cap always precede the measurement.
+"""
 
 
 class ReportFigures(TypedDict):
@@ -119,8 +128,11 @@ class _Sum:
     """The part of `use_known_seconds` in which a workload held the GPU."""
     nodes: set[str] = field(default_factory=set)
     currencies: set[str] = field(default_factory=set)
+    """The currencies of the nodes' energy prices. Costs can be added only if there is one."""
     speed_ratio: float | None = None
+    """A running job's present speed on its slowest node; 1 is the uncapped speed."""
     is_speed_assumed: bool = False
+    """Whether any node estimated that speed without measuring it."""
 
     def add(self, row: UsageRow, node: str, currency: str) -> None:
         self.usage.add(row.usage)
@@ -234,6 +246,8 @@ def _figures(entry: _Sum) -> ReportFigures:
     is_only_idle = usage.use_known_seconds > 0 and held_seconds < 1e-6
     is_use_known = entry.held_known_seconds > 0 or is_only_idle
     gained_points = None
+    # Agents before 0.5.0 record no `compared_work`, so the ratio is valid only if no such usage is
+    # in the sum.
     if usage.compared_work and isclose(usage.compared_static_work, usage.static_work):
         gained_points = round(100 * usage.gained_work / usage.compared_work, 2)
 

@@ -1,4 +1,11 @@
-"""Reads the meter's inputs from the other controllers."""
+"""Gathers the inputs of usage accounting from the agent's other controllers.
+
+The usage meter does no I/O, so this module hands it the workloads, prices and power limits. The
+usage report also compares the work done with a baseline, the *static cap*: the power cap that this
+node would have if its budget were split equally. Under that split, each node gets its *floor* (the
+power that is always reserved for the node) and an equal part of the remaining watts. A *domain* is
+anything with a budget, such as a rack or a row.
+"""
 
 import math
 from collections.abc import Callable, Sequence
@@ -102,7 +109,10 @@ class UsageSources:
         return power.gate.is_open and not power.unset_reason
 
     def _static_position(self) -> float | None:
-        """Locate the node's lowest static equal cap, of any domain, in its range of caps."""
+        """Return where the static cap lies between the node's lowest (0) and highest (1) cap.
+
+        The lowest static cap of all the node's domains applies. None if the node has no such cap.
+        """
         hardware = self._power.hardware
         rack = self._power.rack_state
         if isinstance(hardware, NoPowerHardware) or hardware.devices.cap_watts is None:
@@ -128,5 +138,6 @@ def _static_cap(
     if node_id not in holders:
         return None
     floor_watts = next(slot.floor_watts for slot in config.slots if slot.node_id == node_id)
+    # Temporary limits that are active now lower the budget.
     budget = min([config.budget_watts, *levels(limits, config.budget_watts, now, now).values()])
     return floor_watts + config.layout.shared_watts(budget) / len(holders)

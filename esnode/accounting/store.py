@@ -1,4 +1,8 @@
-"""The on-disk usage: an SQLite table with one row per consumer and hour. Calls block.
+"""The on-disk GPU usage of one node: an SQLite table with one row per consumer and hour.
+
+A *consumer* is a workload, `IDLE` or `UNOBSERVED`. The file also holds the *position*: an opaque
+record of how far the GPUs' energy counters are accounted. Usage and position are written in one
+transaction, so that a crash neither loses energy nor counts it twice. All calls block.
 
 The rollback journal, unlike a write-ahead log, allows reads on a full or read-only disk.
 """
@@ -70,7 +74,9 @@ _IN_CURRENCY = {  # energy that was priced in another currency counts as not pri
 }
 _CATEGORY = f"CASE WHEN kind IN ('{IDLE}', '{UNOBSERVED}') THEN kind ELSE '' END"
 _GROUPS = {"job": "kind, id", "user": f"{_CATEGORY}, user", "account": f"{_CATEGORY}, {{account}}"}
-"""As `UsageQuery.group_of`."""
+"""The two SQL expressions to group by, for each `UsageQuery.by`. They must match
+`UsageQuery.group_of`.
+"""
 
 
 class StoreError(Exception):
@@ -128,7 +134,8 @@ class UsageStore:
         with self._open(create=True) as db:
             assert db is not None
             with transaction(db):
-                for name in _missing_columns(db):  # older agents name the columns that they use
+                # Adding columns is safe, because older agents name every column that they use.
+                for name in _missing_columns(db):
                     db.execute(f"ALTER TABLE usage ADD COLUMN {name} REAL NOT NULL DEFAULT 0")
                 for key, consumer in (renamed or {}).items():
                     _rename(db, key, consumer)
@@ -146,7 +153,8 @@ class UsageStore:
     def page(self, query: UsageQuery, currency: str) -> UsagePage:
         """Return the sums of the next groups, in the order of their keys."""
         group = _GROUPS.get(query.by, f"{_CATEGORY}, ''")
-        # The plus keeps a page of jobs on the primary key, which is in page order.
+        # A unary plus stops SQLite from using the index on `hour`. A page of jobs is then read
+        # along the primary key, which is already in page order.
         hour = "+hour" if query.by == "job" else "hour"
         sql = f"""
             SELECT {group}, IFNULL(MAX(NULLIF(name, id)), MAX(name)), MAX(user), {{sums}}

@@ -1,4 +1,9 @@
-"""The additive usage record, and the query for it. Field names are stored and sent to peers."""
+"""The additive record of GPU usage, and the query for it.
+
+Each node sums its usage by hour and by *consumer*: a workload, or one of the two constants below.
+Every field of `Usage` is a plain sum, so records can be added across hours, jobs and nodes. Field
+names are stored and sent to peers.
+"""
 
 from typing import Annotated, Literal, NamedTuple
 
@@ -28,14 +33,19 @@ class Usage(msgspec.Struct, omit_defaults=True):
     unrated_joules: float = 0.0
     """The part of `joules` that `carbon_grams` does not cover."""
     limit_known_seconds: float = 0.0
+    """The part of `gpu_seconds` for which the effect of the power limit could be estimated."""
     capped_seconds: float = 0.0
+    """The part of `limit_known_seconds` in which a power limit held the GPU back."""
     uncapped_work: float = 0.0
     """What would have been done without power limits."""
     work: float = 0.0
+    """What was done under the actual power limits."""
     static_work: float = 0.0
-    """What static equal caps would have allowed, while the rack had a budget."""
+    """What would have been done with the rack's budget split equally, while it had a budget."""
     gained_work: float = 0.0
+    """The work done beyond `static_work`; negative if less was done."""
     saved_joules: float = 0.0
+    """The energy that efficiency policies saved."""
     first_token_seconds: float = 0.0
     """As inference servers report it, summed over `first_tokens` requests."""
     first_tokens: float = 0.0

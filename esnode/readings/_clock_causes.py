@@ -18,7 +18,9 @@ _CAUSES: dict[str, ClockCause] = {
     "sync_boost": "lock",
     SW_POWER_CAP: "power",
 }
-"""By throttle reason. The first applies: beside any other, a higher power limit would not help."""
+"""The cause for each of the driver's throttle reasons, in order of precedence. The power limit is
+last: while any other reason is active, a higher limit would not raise the clock.
+"""
 
 
 def core_clock_hertz(reading: GpuReading) -> float | None:

@@ -1,4 +1,9 @@
-"""The features that need a minimum agent version. The manual's upgrade table is generated here."""
+"""The features that need a minimum agent version.
+
+During an upgrade, a cluster runs agents of several versions. Commands use `lacks` and `who_lacks`
+to find the nodes that are too old for a feature. The manual's upgrade table is generated from
+`Feature`, so its strings are text for users.
+"""
 
 from collections.abc import Iterable
 from enum import Enum
@@ -11,7 +16,11 @@ Release = tuple[int, int]
 
 
 class Feature(Enum):
-    """Each has its first release, what an older agent does, and how commands handle that."""
+    """A feature that older agents lack.
+
+    Each value has four parts: the feature's title, the (major, minor) release that introduced it,
+    what an older agent does instead, and how commands handle a cluster with such an agent.
+    """
 
     LAYOUT_CHANGES = (
         "Changes to slots and margin", (0, 2),

@@ -1,4 +1,8 @@
-"""What a GPU can do. Health, the queue, the gate, previews and views all read this.
+"""Decides what a GPU can do: whether its power limit can be set, and its draw be read.
+
+Health checks, the job queue, power control and the views all use these answers. A reading lists
+each value that it lacks as an `Absence`, whose `what` names the field. An absence that `is_passing`
+is a temporary failure.
 
 An absent value has several meanings: unsupported, failed, or not asked for. Only this module tells
 them apart. Whether a GPU answers at all is decided in `esnode.drivers._answers`.

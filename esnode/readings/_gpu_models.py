@@ -31,6 +31,8 @@ class ModelPower(NamedTuple):
 
 GPUS_PER_MODULE = 2
 
+# Columns: the driver's name, the lowest limit, the default limit and the idle draw in watts, and
+# the source of the figures.
 MODELS = {
     "h100": ModelPower("NVIDIA H100 80GB HBM3", 200, 700, 71, _CAPTURE),
     "h200": ModelPower("NVIDIA H200", 200, 700, 80, "as the H100, with an assumed idle draw"),

@@ -4,7 +4,7 @@ Every estimate uses `DEFAULT`. The others show how much a result depends on that
 """
 
 Points = tuple[tuple[float, float], ...]
-"""(part of the uncapped draw that the limit allows, relative speed), ascending."""
+"""Points of a speed curve, ascending: (power limit / uncapped draw, speed / uncapped speed)."""
 
 DEFAULT: Points = (
     (0.17, 0.0), (0.384, 0.249), (0.455, 0.509), (0.553, 0.633), (0.652, 0.803), (0.748, 0.912),

@@ -11,6 +11,8 @@ from cluster.rack.conditions import KIND_TRAITS, ConditionKind
 
 
 class _Code(StrEnum):
+    """A string enum whose members are written as `NAME = value, meaning`."""
+
     meaning: str
 
     def __new__(cls, value: str, meaning: str = "") -> Self:
@@ -141,6 +143,7 @@ class WarningCode(_Code):
     VERSION_SKEW = "version-skew", "Agents are more than one minor version apart"
 
 
+# Node conditions that are reported under a shared warning code, and not under their own name.
 _MERGED_WARNINGS: dict[str, str] = {
     ConditionKind.OVERHEATING: WarningCode.GPU_OVERHEATING,
     ConditionKind.THERMAL_SLOWDOWN: WarningCode.GPU_OVERHEATING,
@@ -179,6 +182,7 @@ _BY_KIND = {
     "policy": EventCode.POLICY_NOTICE,
     "job": EventCode.JOB_CHANGED,
 }
+# The code for an event's kind and its `step` or `after`. It takes precedence over `_BY_KIND`.
 _BY_STATE: dict[tuple[str, str | None], EventCode] = {
     ("self", "alive"): EventCode.AGENT_STARTED,
     ("self", "left"): EventCode.NODE_LEFT,

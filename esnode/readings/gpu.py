@@ -21,6 +21,7 @@ _IDLE_PERFORMANCE_STATE = 8
 """From P8 on, clocks are so low that drawing a desktop takes much of the time. Work wakes a GPU."""
 _DESKTOP_OVERHEAD_BYTES = 1024**3
 """Beside a desktop, this much memory without an owner is frame buffers and unlisted programs."""
+# Below this temperature, an idle GPU's thermal slowdown flag is taken to be false.
 _COLD_CELSIUS = 55
 _UNKNOWN_LIMIT_WATTS_MAX = 5000.0
 """The highest plausible draw of a GPU that reports no limit."""

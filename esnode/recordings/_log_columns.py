@@ -1,4 +1,11 @@
-"""Recognises the columns of a power log by their names."""
+"""Recognises the columns of a power log by their names.
+
+A power log is a table of GPU power readings that a site has recorded, for example with `nvidia-smi
+--format=csv` or as an export from Grafana. Every tool names its columns differently, so each column
+is matched to a *role*: what the column holds, such as `time`, `power` or `gpu`. The user can assign
+roles with `--columns`. A *legend* is the name that Grafana gives to a series, such as `node1 GPU
+0`.
+"""
 
 import re
 from collections.abc import Sequence
@@ -44,11 +51,15 @@ _ROLES = {
     "model": ("name|model(_?name)?",),
     "series": ("series|metric",),
 }
-"""The names of each role's column, best first."""
+"""For each role, regular expressions for the name of its column, best first. They are matched
+against the name in lower case, with underscores and without its unit.
+"""
+# The end of a header that is not part of the name: ` [W]`, `(mW)`, `_kw`, or Grafana's ` #A`.
 _UNIT = re.compile(r"\s*[\[(](.*)[\])]$|[_ ]([mk]?w|watts)$|\s*#[a-z]$")
 _GPU_WATTS = re.compile(r"gpu[_ ]?[\[(]?([mk]?w|watts)[\])]?")
-"""A draw, although the name without its unit is that of an index."""
+"""A header such as `gpu [W]`. It holds a draw, although `gpu` alone would be a GPU's index."""
 _SCALES = {"mw": 0.001, "kw": 1000.0}
+# A legend with an optional node and a GPU's index: `3`, `node1 GPU 0`, `node1:gpu0 power [W]`.
 _LEGEND = re.compile(
     r"(?:power[ _.])?(?:(?P<node>\S+?)(?:\s*[:/|,]\s*|\s+-?\s*|[-_.](?=gpu)))?(?:gpu[ #_]?)?"
     r"(?P<gpu>[0-9]{1,2})(?:[ _.]power(?:[ _.]draw)?)?(?:[ _]w| ?[\[(]w[\])])?",
@@ -103,6 +114,7 @@ def guess_header(cells: Sequence[str]) -> list[str]:
         with suppress(BadValue):
             parse_cell_time(cell)
             names[position] = "time"
+    # The guess is safe only if every unnamed cell looks like a number, a P-state (`P0`) or `[N/A]`.
     # Other text may be a node's name.
     is_clear = all(
         name or re.match(r"P?[0-9]|\[", cell) for name, cell in zip(names, cells, strict=True)

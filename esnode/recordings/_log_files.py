@@ -1,4 +1,8 @@
-"""Finds log files in folders and archives, streams their lines, and names their nodes."""
+"""Finds power logs in folders and archives, streams their lines, and names their nodes.
+
+A log that was recorded on one node often does not contain that node's name. The name is then taken
+from the file's path: see `node_names`.
+"""
 
 import bz2
 import codecs
@@ -24,6 +28,7 @@ PIPE_BYTES_MAX = 256 << 20
 """A log is read twice, so a pipe is held in memory."""
 _LINE_CHARACTERS_MAX = 16 << 20
 """Enough for a header of 10,000 GPUs with all of dcgm-exporter's labels."""
+# Compression formats, by the bytes with which their files start.
 _DECOMPRESSORS: dict[bytes, Callable[[Any], Any]] = {
     b"\x1f\x8b": gzip.open,
     b"BZh": bz2.open,
@@ -45,10 +50,13 @@ _ERRORS = (
     tarfile.TarError,
     zipfile.BadZipFile,
 )
+# Paths to skip in a folder or archive: hidden files, READMEs, documents, images and scripts.
 _NOT_LOGS = re.compile(r"(^|/)(\.[^./]|readme|__macosx)|\.(html?|md|png|pdf|sh|py)$", re.I)
+# The extensions of a log, with a rotation number: `.csv`, `.log.1`, `.log-20261130.gz`.
 _SUFFIXES = re.compile(
     r"(\.(csv|tsv|log|txt|out|dmon|jsonl?)([.-][\d-]+)?)?(\.(gz|bz2|xz))?$", re.I
 )
+# The part of a file's name that tells one node's files apart: `_2026-11-30`, `-day2`, `part3`.
 _PART = re.compile(
     r"[-_. ]?(20\d\d[-_]?[01]\d[-_]?[0-3]\d([-_T]\d\d([-_:]?\d\d){1,2})?|(day|week|part)[-_]?\d+)",
     re.I,

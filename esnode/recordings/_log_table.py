@@ -1,6 +1,15 @@
 """Streams the readings of one power log: CSV, columns between spaces, or JSON lines.
 
-A log is *long* if each row is one GPU at one time, and *wide* if each column is a GPU.
+A power log is a table of GPU power readings that a site has recorded with its own tools, such as
+`nvidia-smi`, `dcgmi` or Grafana. The layout is not declared, so this module detects it. The terms:
+
+- A log is *long* if each row is one GPU at one time, and *wide* if each column is a GPU.
+- A column's *role* is what the column holds, such as `time`, `power`, `gpu` or `node`.
+- A *series* is one quantity (the draw, or a power limit) of one GPU.
+- A *legend* is the name that Grafana gives to a series, such as `node1 GPU 0`.
+- *Other loads* are things whose draw is not a GPU's: whole nodes, power supplies and CPUs.
+
+A variable named `at` is a column's position, and `at_ms` is a Unix time in milliseconds.
 """
 
 import csv
@@ -28,16 +37,20 @@ from esnode.recordings.metrics import Labels, Quantity
 
 SeriesKey = tuple[Quantity, frozenset[tuple[str, str]]]
 
+# Stand-ins for a delimiter, in the two formats that the `csv` module does not parse.
 _SPACES = " "
 _JSON = "{"
+# The header is searched for in this many lines at the top of the file.
 _PREAMBLE_LINES = 20
 _PROBED_ROWS = 4000
 _GPUS_MAX = 32
+# Replaces a line with an unclosed quote. One cell is too few for a row, so the row is skipped.
 _TORN_LINE = "torn"
 _DAY_MS = 86_400_000
 _TORN_COUNT_MAX = 10
 _TORN_RATIO_MAX = 0.1
 """More unreadable lines than both together mean that the format was misunderstood."""
+# Splits a time before its seconds: `2026-11-30 12:00:` and `07.25`.
 _SECONDS = re.compile(r"(.*\d:\d\d:)([0-5]\d(?:\.\d+)?)")
 _POWER_WORD = re.compile(r"power|pwr|watt|draw|[\W_][mk]?w\W?$", re.IGNORECASE)
 _PREFIX = re.compile(r"\S+: ")
@@ -74,11 +87,13 @@ class LogTable:
         self.path = file.path
         self._file = file
         self._options = options
+        # The keys are the warnings; the dictionary serves as an ordered set.
         self.warnings: dict[str, None] = {}
         self.round_sizes: dict[str, int] = {}
         """The GPUs of each node, if only the order of the rows tells them apart."""
         self._line = 1
         """The line that an error refers to."""
+        # A longer pause between two rows of one node starts a new round.
         self._round_gap_ms = math.inf
         self._last_line = 0
         """The furthest line that any pass has reached."""
@@ -99,6 +114,8 @@ class LogTable:
                 self._labels = [
                     column for column in self._labels if names[column] not in ("gpu", "uuid")
                 ]
+            # An *ordered* log names no GPU, so only a row's position in its round identifies the
+            # GPU.
             self._is_ordered = not (self._wide or _GPU_ROLES & {*names})
             if not (self._times or options.interval_ms or self._header[0].startswith("#")):
                 error = columns.missing_column("with a time", "time", self._header)
@@ -146,7 +163,7 @@ class LogTable:
         return _split(lines, self._delimiter, self._header)
 
     def _wide_columns(self) -> list[tuple[int, SeriesKey]]:
-        """Return the columns of a wide log; none for a long one."""
+        """Return the position and series of each GPU column of a wide log; empty for a long log."""
         rows = list(islice(self._cells(), _PREAMBLE_LINES))
         first_full_row = next((row for row in rows if len(row) == len(self._header)), [])
         _, renames = columns.parse_columns(self._options.columns)
@@ -335,6 +352,7 @@ class LogTable:
             is_after_header = False
             latest_ms[node] = at_ms
             yield at_ms, node, cells
+        # A short log stays below `_TORN_COUNT_MAX` even if much of it is unreadable.
         if self._torn and 2 * len(self._torn) > row_count:
             self._refuse()
 
@@ -431,6 +449,7 @@ class LogTable:
 
     @contextmanager
     def _located(self) -> Iterator[None]:
+        """Add the file's path and the current line to the errors that are raised in the block."""
         try:
             yield
         except (BadDocument, csv.Error) as error:
@@ -449,7 +468,8 @@ def _split(lines: Iterable[str], delimiter: str, keys: Sequence[str] | None) -> 
     elif delimiter == _SPACES:
         for line in lines:
             prefix = found[0] if (found := _PREFIX.match(line)) else ""
-            # Marks, units and the time of day belong to their neighbours.
+            # Split at spaces, but keep `# gpu`, `GPU 0`, `312 W` and `power [W]` in one cell each.
+            # `[N/A]` is a value, and is not joined to the cell before it.
             cells = re.findall(
                 r"(?:#\s*|GPU (?=\d))?\S+(?: W\b| \[\S+\](?<!A\]))?", line[len(prefix) :]
             )

@@ -1,4 +1,10 @@
-"""Reads power logs in two passes: the draw of the whole period, and then the windows to replay."""
+"""Reads GPU power logs from files, as input for the estimate of a rack's capacity.
+
+A log can cover months, which is too much to keep in memory. So the files are read in two passes.
+The first pass keeps a *track* of each GPU: a coarse summary of its draw over the whole period. The
+tracks determine a few *windows*: short periods that represent the recording. The second pass keeps
+the individual samples within those windows.
+"""
 
 from bisect import bisect_right
 from collections import defaultdict
@@ -17,6 +23,7 @@ from esnode.recordings._plausibility import DrawCheck
 from esnode.recordings.metrics import Labels, Quantity
 from esnode.recordings.series import GPU_WATTS_MAX, GPU_WATTS_MIN, SeriesSet
 
+# How many of a series' first times are kept, to find its sampling interval and repeated times.
 _FIRST_TIMES = 32
 _SERIES_MAX = 100_000
 _PROGRESS_READINGS = 200_000
@@ -33,7 +40,11 @@ class _Scanned:
 
     @property
     def has_repeated_times(self) -> bool:
-        """Whether most times repeat, other than in a fast log that has only whole seconds."""
+        """Whether the series has many readings per second, as if several GPUs had been merged.
+
+        A log that has readings in every consecutive second is exempt: it may just be sampled faster
+        than its timestamps can show.
+        """
         seconds = sorted({at // 1000 for at in self.first_times})
         is_fast = all(later - earlier == 1 for earlier, later in pairwise(seconds))
         return len(self.first_times) >= 1.5 * len(seconds) and not is_fast
@@ -152,6 +163,7 @@ class LogSource:
                     if scanned.track:
                         tracks.append(scanned.track)
                     gaps += [
+                        # The gaps between readings give the log's sampling interval.
                         later - earlier
                         for earlier, later in pairwise(sorted({*scanned.first_times}))
                     ]

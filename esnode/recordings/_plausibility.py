@@ -1,5 +1,9 @@
 """Refuses recordings that are not the draw of single GPUs in watts.
 
+The estimate of a rack's capacity reads recorded GPU power. A user may pass the wrong data by
+mistake: the draw of whole nodes, or milliwatts. The checks here detect that from the size of the
+readings and from the names of the columns.
+
 Dropping the readings that no GPU can have would drop the busy ones, and the estimate would then
 promise too much. Only a rare glitch is dropped.
 """
@@ -20,10 +24,14 @@ _ABOVE_LIMIT_RATIO = 1.25
 _ABOVE_LIMIT_SHARE_MAX = 0.05
 """A GPU overshoots its highest limit only briefly."""
 _PEAK_RATIO = 2.0
-"""Of a model's default limit. Peaks and raised limits stay below this."""
+"""A reading above this multiple of a model's default power limit is too high for that model. Brief
+peaks and raised limits stay below it.
+"""
 _BUSY_WATTS_MIN = 15
 """If no reading of any GPU reaches this, the unit is probably kilowatts."""
 _MILLIWATTS_MIN = 20_000
+# High readings are glitches if they are at most `_GLITCH_RATIO_MAX` of a series. A short series may
+# have `_GLITCH_COUNT_MAX` of them, unless that is more than `_MANY_RATIO` of its readings.
 _GLITCH_COUNT_MAX = 2
 _GLITCH_RATIO_MAX = 0.005
 _MANY_RATIO = 0.2
@@ -34,6 +42,7 @@ _NEEDS_GPUS = (
     "The estimate needs each GPU's draw, as from `nvidia-smi --query-gpu=timestamp,index,"
     "power.draw --format=csv -l 5` or dcgm-exporter"
 )
+# A word in a column's name that points to something other than a GPU: `n1_watts`, `PSU 2`.
 _OTHER_LOAD = re.compile(
     r"(?<![a-z])(n(?=[0-9])|node|host|server|srv|sys|system|chassis|rack|total|psu?|pdu|ups|outlet"
     r"|phase|bmc|ipmi|dcmi|inlet|wall|cpu)(?![a-z])",

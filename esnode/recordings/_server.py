@@ -1,4 +1,9 @@
-"""Reads a Prometheus API: each node's draw over the whole period, and raw samples in windows.
+"""Reads recorded GPU power from a Prometheus server, for the estimate of a rack's capacity.
+
+Fetching every raw sample of a long period would be too slow. So the server is first asked for a
+*track* of each node: its GPUs' total draw, averaged in coarse steps over the whole period. The
+tracks determine a few *windows*, which are short periods that represent the recording, and raw
+samples are fetched only for those. A *meter* is a metric of a whole node's draw, such as IPMI's.
 
 Every query names one metric exactly, as Google's service requires. Times lie on a grid from the
 Unix epoch, so the result does not depend on how far the period reaches beyond the data.
@@ -32,7 +37,9 @@ _QUERY_POINTS_MAX = 50_000
 _QUERY_STEPS_MAX = 10_000
 _PROBES = 8
 _METER_WATTS_MAX = 100_000
+# The names of the draw metrics, each also in lower case, which is how Azure returns them.
 _DRAWS = dict.fromkeys(form for name in metrics.DRAW_METRICS for form in (name, name.lower()))
+# AMD's first partition reports the draw of the whole package, so the others are excluded.
 _FIRST_PARTITION = Matcher("gpu_partition_id", "!~", "[1-9].*")
 
 
@@ -101,29 +108,33 @@ class ServerSource:
         if group:
             label, value = group
             matchers.append(_any_case(label, [value]))
+        # Find the exporters that have data, and the period of each.
         periods: dict[_Selection, _Period] = {}
         for name, variant in _selections(matchers):
-            is_found = name.islower() and (name.upper(), variant) in periods  # Azure ignores case
-            if not is_found and (period := self._extent(name + selector(variant))):
+            is_duplicate = (
+                name.islower() and (name.upper(), variant) in periods
+            )  # Azure ignores case
+            if not is_duplicate and (period := self._extent(name + selector(variant))):
                 periods[name, variant] = period
         if not periods:
             raise self._no_data(matchers)
         series.origin = f"{', '.join(dict(periods.keys()))} at {self._api.url}"
+        # The newest samples show the nodes and the scrape interval, which set the tracks' step.
         probes = {
             selection: self._probe(_query_of(selection), extent)
             for selection, extent in periods.items()
         }
-        sample = SeriesSet()
-        sample.node_labels = series.node_labels
+        probed = SeriesSet()
+        probed.node_labels = series.node_labels
         for probe in probes.values():
             for labels, points in probe:
-                sample.add(Quantity.DRAW, labels, points)
-        nodes = sample.rack_nodes()
+                probed.add(Quantity.DRAW, labels, points)
+        nodes = probed.rack_nodes()
         start_ms = min(first for first, _ in periods.values())
         end_ms = max(last for _, last in periods.values())
         period = (start_ms, end_ms)
         steps = min(STEPS_MAX, _POINTS_MAX // (len(nodes) or 1))
-        step_ms = step_ms_for(max(sample.interval_ms, (end_ms - start_ms) / steps))
+        step_ms = step_ms_for(max(probed.interval_ms, (end_ms - start_ms) / steps))
         tracks = []
         all_zero = set(probes)
         for selection, probe in probes.items():
@@ -132,8 +143,9 @@ class ServerSource:
                 series.add_track(labels, track)
                 tracks.append(track)
                 all_zero.discard(selection)
+        # Fetch the raw samples of the windows that the tracks select.
         if tracks:
-            window_ms = window_ms_for(round(sample.interval_ms, -3))
+            window_ms = window_ms_for(round(probed.interval_ms, -3))
             gpu_count = sum(len(node.gpus) for node in nodes.values())
             starts = windows_of(tracks, gpu_count, window_ms)
             # A short remainder of the period may have no track, because its readings are all bad.
@@ -155,6 +167,7 @@ class ServerSource:
         series.warnings |= {f"The server warned: {line}": None for line in self._api.warnings}
 
     def _clipped(self, start_ms: int, end_ms: int) -> _Period:
+        """Cut a period down to the period that the user asked for."""
         since_ms, until_ms = self._period_ms
         return max(start_ms, since_ms), min(end_ms, until_ms)
 
@@ -235,6 +248,7 @@ class ServerSource:
         related = {
             name.lower() if draw.islower() else name: quantity
             for name, quantity in metrics.GPU_METRICS.items()
+            # An exporter's metrics share their first four letters: `DCGM`, `esno`, `nvid`.
             if quantity is not Quantity.DRAW and name[:4].lower() == draw[:4].lower()
         }
         for name, quantity in {draw: Quantity.DRAW, **related}.items():
@@ -255,6 +269,9 @@ class ServerSource:
         step_ms: int,
         node_count: int,
     ) -> None:
+        """Add the nodes' meters to `series`: raw samples in the windows, and a track of
+        the period.
+        """
         gaps = []
         for labels, points in self._samples("node power", meters, windows):
             series.add_meter(labels, points)

@@ -1,4 +1,9 @@
-"""Finds the GPUs in a log that has one row per time, and one or more columns per GPU."""
+"""Finds the GPUs in a *wide* power log: one row per time, and one or more columns per GPU.
+
+The GPU's index, and possibly its node, are part of each column's name, as in `gpu0_power_w`. The
+rest of the name gives the column's *role*: what the column holds, such as `power` or `limit`.
+`renames` are the user's own pairs of role and column name, from `--columns`.
+"""
 
 import re
 from collections import defaultdict
@@ -9,6 +14,9 @@ from esnode.inputs.errors import BadDocument
 from esnode.recordings import _log_columns as columns
 from esnode.recordings.metrics import Labels, Quantity
 
+# Both patterns split a name into the text before the GPU's index, the index, and the text after it.
+# `_MARKED` needs `gpu` or `card` before the index (`n1_gpu3_power`); `_NUMBERED` takes the first
+# number of one or two digits (`power_3`).
 _MARKED = re.compile(r"(.*)(?:gpu|card)[ #_]?([0-9]{1,2})(?![0-9])(.*)", re.IGNORECASE)
 _NUMBERED = re.compile(r"(.*?\D)([0-9]{1,2})((?:\D.*)?)")
 _SEPARATORS = " _.-:/|,"
@@ -22,6 +30,7 @@ class WideColumn(NamedTuple):
     quantity: Quantity
     labels: Labels
     scale: float
+    """The factor that converts the column's values to watts."""
 
 
 class _Name(NamedTuple):
@@ -30,6 +39,7 @@ class _Name(NamedTuple):
     node: str
     gpu: str
     rest: str
+    """The name without the node and the GPU's index."""
 
 
 def named_columns(

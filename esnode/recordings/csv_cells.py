@@ -9,15 +9,18 @@ from functools import lru_cache, partial
 from esnode.inputs.errors import BadValue
 
 _DELIMITERS = ",;\t|"
+# The ways in which tools write a missing value, including an empty cell and `[N/A]`.
 _MISSING = re.compile(
     r"|-+|null|undefined|nan|none|#?n/?a|no data|\[.*\]|err!|not supported|[+-]?inf", re.IGNORECASE
 )
+# A number with a decimal point or comma, then an optional `k` and an optional unit.
 _WATTS = re.compile(r"(-?[0-9]+(?:[.,][0-9]+)?(?:[eE][+-]?[0-9]+)?)\s*(k?)(?:w|watts?)?", re.I)
 _THOUSANDS = re.compile(r"[1-3],[0-9]{3}\b")
-"""No GPU draws less than 4 W, so this comma is no decimal separator."""
+"""Matches `1,200`. No GPU draws less than 4 W, so this comma separates thousands, not decimals."""
 _DAY_FIRST = re.compile(r"(\d\d?)\.(\d\d?)\.(\d{4})")
 _YEAR_FIRST = re.compile(r"(\d{4})[/.-](\d\d?)[/.-](\d\d?)")
 _CLOCK = re.compile(r"(?<=[ T])(\d\d?)(:\d\d(?::\d\d(?:[.,]\d+)?)?) ?([AP]M)?", re.IGNORECASE)
+# A number counts as Unix seconds if it lies between the years 2001 and 2286.
 _SECONDS_MIN = 1e9
 _SECONDS_MAX = 1e10
 _reader = partial(csv.reader, skipinitialspace=True)

@@ -1,4 +1,8 @@
-"""The metric and label names of the supported exporters."""
+"""The metric and label names of the exporters whose recorded GPU power esnode can read.
+
+These are dcgm-exporter, nvidia_gpu_exporter, AMD's device-metrics-exporter and esnode itself. The
+functions read a series' node, GPU and job from its labels, whichever exporter wrote them.
+"""
 
 import re
 from collections.abc import Mapping, Sequence
@@ -44,6 +48,7 @@ GPU_METRICS = {
     "nvidia_smi_power_max_limit_watts": Quantity.HIGHEST_LIMIT,
     "nvidia_smi_gpu_info": Quantity.INFO,
 }
+# Selectors for the draw of a whole node. Each inner tuple is one selector.
 NODE_POWER_METRICS = (
     (Matcher("__name__", "=", "ipmi_dcmi_power_consumption_watts"),),
     (

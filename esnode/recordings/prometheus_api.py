@@ -22,8 +22,11 @@ _TIMEOUT = httpx.Timeout(130.0, connect=10.0)
 """Prometheus ends a query after two minutes."""
 _RETRY_SECONDS = (1.0, 3.0, 9.0)
 _BUSY_STATUSES = (429, 502, 503, 504)
+# A period of this length is not split any further.
 _SPLIT_MS_MIN = 1000
+# The end of a URL that was copied from a browser or an API call: `/graph`, `/api/v1/query`.
 _PASTED_SUFFIX = re.compile(r"/(graph|query|api/v1(/\w+)?)?/*$")
+# Words in a server's error which suggest that a smaller query could succeed.
 _LIMIT_ERROR = re.compile(r"too many|exceed|limit|timed out", re.IGNORECASE)
 
 
@@ -70,6 +73,7 @@ class PrometheusApi:
         base = f"{parsed.scheme}://{parsed.netloc.decode()}"
         self.url = base + _PASTED_SUFFIX.sub("", parsed.path)
         """Without credentials."""
+        # The keys are the server's warnings; the dictionary serves as an ordered set.
         self.warnings: dict[str, None] = {}
         request_headers = dict(headers or {})
         if token:
@@ -144,6 +148,7 @@ class PrometheusApi:
         else:
             yield from self._read_matrix(data)
             return
+        # Split at a whole number of steps, so that both halves stay on the original grid.
         middle_ms = start_ms + (end_ms - start_ms) // step_ms // 2 * step_ms
         yield from self.matrix(expression, start_ms, middle_ms, step_ms)
         yield from self.matrix(expression, middle_ms + step_ms, end_ms, step_ms)

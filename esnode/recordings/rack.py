@@ -1,4 +1,18 @@
-"""Turns recorded GPUs into the capacity model's input, and lists what had to be assumed."""
+"""Turns recorded GPU power into the capacity model's input, and lists what had to be assumed.
+
+The capacity model estimates how a rack's recorded work would run under a power budget. It needs
+each node's *demand*: the power that its GPUs would draw without a power limit. A recording shows
+only part of that, so the rest comes from options or from assumptions. The terms:
+
+- *Rest* watts, also called the node's *reserve*, are the power set aside for everything but GPUs.
+- *Inlet* watts are measured at the wall, so they include the losses of the power supplies.
+- A node's *floor* is the inlet power that a budget always reserves for that node.
+- A *meter* measures a whole node. Its *line* is a linear fit: inlet watts = base + slope * GPU
+  watts.
+- A *flat top* is a draw that stays at one high value, which reveals a limit that was not recorded.
+- *Instants* are the common times at which all GPUs are resampled.
+- A *superchip* is a module with GPUs and a CPU under one power limit, such as the GB200.
+"""
 
 import math
 from collections import Counter
@@ -24,6 +38,8 @@ from esnode.recordings.series import GPU_WATTS_MAX, RecordedGpu, RecordedNode, S
 
 JobSize = Literal["gpu", "node", "all"]
 
+# A flat top needs this many readings, and this fraction of the busy readings, within `_FLAT_RATIO`
+# of the top.
 _FLAT_SAMPLES_MIN = 10
 _FLAT_SHARE_MIN = 0.25
 _FLAT_RATIO = 0.015
@@ -37,11 +53,17 @@ class RackOptions:
     """Figures that replace the assumptions; None keeps an assumption."""
 
     gpu_lowest_watts: int | None = None
+    """The lowest power limit that a GPU accepts (`--gpu-min`)."""
     gpu_highest_watts: int | None = None
+    """The highest power limit that a GPU accepts (`--gpu-max`)."""
     recorded_limit_watts: int | None = None
+    """The GPU power limit that was in force during the recording (`--recorded-limit`)."""
     rest_watts: int | None = None
+    """Each node's non-GPU power (`--rest`)."""
     efficiency_ratio: float | None = None
+    """The efficiency of the power supplies (`--efficiency`)."""
     job_size: JobSize | None = None
+    """Whether one job spans a GPU, a node or all nodes (`--job-size`)."""
 
 
 class Assumption(NamedTuple):
@@ -57,7 +79,9 @@ class NodeHistory(NamedTuple):
 
     demand: NodeDemand
     period_ms: tuple[int, int]
+    """The Unix times of the node's first and last sample."""
     capped_ratio: float
+    """The fraction of the samples in which a power limit held the GPU back."""
     instants_ms: Sequence[int]
 
 
@@ -65,6 +89,7 @@ class _Range(NamedTuple):
     lowest_watts: int
     highest_watts: int
     basis: str
+    """Where the limits come from, as shown to the user: `recorded`, `given`, `guessed` ..."""
 
 
 class RecordedRack:
@@ -105,10 +130,11 @@ class RecordedRack:
         )
         if not busy:
             return None
+        # The top is the 98th percentile, which ignores brief overshoots.
         top = busy[len(busy) * 98 // 100]
         flat = [watts for watts in busy if abs(watts / top - 1) <= _FLAT_RATIO]
-        below = sum(_FLAT_RATIO < 1 - watts / top <= 3 * _FLAT_RATIO for watts in busy)
-        if len(flat) < max(_FLAT_SAMPLES_MIN, _FLAT_SHARE_MIN * len(busy), 2 * below):
+        just_below_count = sum(_FLAT_RATIO < 1 - watts / top <= 3 * _FLAT_RATIO for watts in busy)
+        if len(flat) < max(_FLAT_SAMPLES_MIN, _FLAT_SHARE_MIN * len(busy), 2 * just_below_count):
             return None  # a cap piles readings up at the top; noise does not
         limits = (step * round(top / step) for step in (50, 25, 10))  # sites choose round limits
         limit = next(
@@ -223,7 +249,10 @@ class RecordedRack:
         return max(0, math.ceil(inlet_watts * self._efficiency_ratio - gpu_watts))
 
     def _rest_watts(self, name: str) -> int:
-        """Follow the agent, whose meter can raise the default reserve but not lower it."""
+        """Return a node's non-GPU power: the option, or else what an agent would reserve.
+
+        As in the agent, a meter can raise the default reserve but cannot lower it.
+        """
         if self._options.rest_watts is not None:
             return self._options.rest_watts
         gpus = self._nodes[name].gpus
@@ -244,7 +273,7 @@ class RecordedRack:
         return math.ceil((self._rest_watts(name) + devices_watts) / self._efficiency_ratio)
 
     def _floor_watts(self, name: str) -> int:
-        """Allow for GPUs that idle above their lowest limit."""
+        """Return a node's floor, allowing for GPUs whose idle draw is above their lowest limit."""
         watts = 0
         for gpu in self._nodes[name].gpus.values():
             model = find_model(gpu.model)
@@ -261,6 +290,9 @@ class RecordedRack:
         return self._inlet_watts(name, sum(modules) / GPUS_PER_MODULE - cpus)
 
     def _history(self, name: str, node: RecordedNode, limit_watts: int = 0) -> NodeHistory:
+        """Resample a node's GPUs into its demand. `limit_watts`, if set, is the assumed
+        past limit.
+        """
         gpus = []
         capped = 0
         for gpu in node.gpus.values():

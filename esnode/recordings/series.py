@@ -1,4 +1,8 @@
-"""Collects labelled series and resolves them into nodes and GPUs.
+"""Collects recorded, labelled power series and resolves them into nodes and GPUs.
+
+The series come from a Prometheus server or from log files, and feed the estimate of a rack's
+capacity. Individual samples are kept only for a few short *windows* of the recording. A *track* is
+a coarse summary of the draw over the whole period. A *meter* is a series of a whole node's draw.
 
 One GPU can have many series: one per MIG instance, per scrape job, per exporter and per value of a
 label that changes. They are merged, never added.
@@ -31,6 +35,7 @@ GPU_WATTS_MAX = 3000
 """Exporters report a missing value as 0, NaN or a huge constant."""
 _NODE_WATTS_MAX = 100_000
 _BMC_WORDS = "(bmc|ipmi|idrac|drac|ilo|xcc|imm|oob|mgmt)"
+# The prefix or suffix by which a BMC's host name differs from its node's: `gpu-01-bmc`.
 _BMC_AFFIX = re.compile(f"^{_BMC_WORDS}[-_]?|[-_]?{_BMC_WORDS}$")
 
 
@@ -40,9 +45,11 @@ class RecordedGpu:
 
     model: str = ""
     draws: dict[int, float] = field(default_factory=dict)
+    """Watts, by Unix time in milliseconds. `limits` and `jobs` have the same kind of key."""
     limits: dict[int, float] = field(default_factory=dict)
     jobs: dict[int, str] = field(default_factory=dict)
     lowest_watts: float | None = None
+    """The lowest power limit that the GPU accepts; `highest_watts` is the highest."""
     highest_watts: float | None = None
 
     def merge(self, other: "RecordedGpu") -> None:
@@ -73,6 +80,7 @@ class _Source:
     gpu: RecordedGpu = field(default_factory=RecordedGpu)
     index: str = ""
     names: set[str] = field(default_factory=set)
+    """The node's host names without port and domain, by which its meter is found."""
     check: DrawCheck | None = None
 
 
@@ -240,6 +248,8 @@ class SeriesSet:
 
     def _names(self) -> dict[Origin, str]:
         """Name each node by its best label that puts no two GPUs in one position."""
+        # Group the origins by their best label. `_separate` splits a group that is several nodes,
+        # and `_current_names` joins the names of a node that was renamed.
         groups: defaultdict[str, dict[Origin, list[tuple[str, _Source]]]] = defaultdict(dict)
         for origin, key in self._sources.keys() | self._tracks.keys():
             if not origin:
@@ -304,6 +314,7 @@ def _are_two_gpus(
     if len(pairs) < min(3, max(len(draws), len(others))):
         return False
     low, high = sorted(map(fmean, zip(*pairs, strict=True)))
+    # Two scrapes of one GPU have similar means, so only a clear difference proves two GPUs.
     return has_uuids or high > 1.25 * low
 
 
