@@ -1,4 +1,10 @@
-"""Reads the hook's status and reports. A job writes those files, so nothing in them is trusted."""
+"""Reads what the training hook reports about a job: its step, and its saved checkpoints.
+
+The hook runs inside the job's Python processes. Each process writes a *report* on the node's own
+disk, and the first rank also writes a *status* file in the checkpoint folder. Both have the same
+fields. An *attempt* is one start of the job, and a *request* asks the hook to save. A job writes
+these files, so nothing in them is trusted.
+"""
 
 import contextlib
 import json
@@ -34,7 +40,7 @@ class HookStatus:
     framework: str | None = None
     """Name and version."""
     reason: str | None = None
-    """Why the hook stands aside, or why its last save failed."""
+    """Why the hook has switched itself off, or why its last save failed."""
     step: int | None = None
     """Completed steps. Lags by about a second during training, and is exact after a save."""
     saved_step: int | None = None

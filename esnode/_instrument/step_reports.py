@@ -1,4 +1,7 @@
-"""Receives the step reports of training processes. No call blocks, and no report is trusted.
+"""Receives the step counts that the training hook sends from a job's processes.
+
+Each training process listens on an abstract Unix socket that is named after its pid. No call here
+blocks, and no report is trusted.
 
 The agent chooses the pids, and the kernel confirms which process answers. A report names no job,
 so a job can report only for itself.
@@ -24,7 +27,11 @@ _Count = Annotated[int, msgspec.Meta(ge=0, le=2**63 - 1)]
 
 
 class StepReport(msgspec.Struct, frozen=True, kw_only=True):
-    """The `StepTotals` of one process, and its present state."""
+    """One process's sums since its first step, and its present state.
+
+    The *steady* sums leave out warm-up and *pauses*, such as evaluations and checkpoints. An
+    interval between two steps is a pause if it is longer than `pause_from_seconds`.
+    """
 
     schema: str = ""
     steps: _Amount = 0

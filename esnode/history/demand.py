@@ -1,6 +1,12 @@
 """The demand record: the few series from which `power capacity` and `report` predict.
 
-It is a second history in the state directory, so it has that format, its limits and its recovery.
+*Demand* is the power that a node's work draws or would draw. Each GPU's draw, power limit and job
+are recorded, so that those commands can estimate the effect of a power budget. In *shadow mode*
+(`power_control = "observe"`) the agent sets no limits, and the record shows what the budget would
+have cost.
+
+The record is a second metrics history, kept in the state directory. It shares the format, the size
+and age limits, and the recovery of `Recorder`.
 """
 
 from collections.abc import Callable, Iterator
@@ -33,7 +39,10 @@ class DemandRecorder(Recorder):
         latest: Callable[[], tuple[float, Snapshot]],
         verdict: Callable[[], RackVerdict | None] = lambda: None,
     ) -> None:
-        """`latest` returns the Unix time and snapshot of the newest tick."""
+        """`latest` returns the Unix time and snapshot of the newest tick.
+
+        `verdict` returns the rack's present draw, caps and peak limit, if they are known.
+        """
         limits = replace(
             config,
             scrape_interval=max(_INTERVAL_SECONDS_MIN, config.scrape_interval),

@@ -1,4 +1,7 @@
-"""Renders query results as an export stream or as JSON series."""
+"""Renders the results of a metrics history query as an export stream or as JSON series.
+
+The *legacy* format is the export of esnode-core, this project's predecessor.
+"""
 
 import math
 from collections.abc import Iterable, Iterator

@@ -1,4 +1,7 @@
-"""Reads esnode-core's history blocks, `START-END/samples.jsonl`."""
+"""Reads the metrics history of esnode-core, this project's predecessor, so it can be imported.
+
+That history is a folder of *blocks*, `START-END/samples.jsonl`, with one JSON sample per line.
+"""
 
 import hashlib
 from array import array
@@ -31,6 +34,7 @@ class LegacyBlock:
     """The samples of one file."""
 
     digest: str
+    """A hash of the file, by which a repeated import is recognized."""
     series: dict[str, tuple[Sequence[float], Sequence[float]]]
     """Ascending timestamps and their values, by series key."""
     invalid_count: int

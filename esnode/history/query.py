@@ -1,4 +1,7 @@
-"""Reads the metrics history. Every method blocks.
+"""Reads the node's metrics history from SQLite. Every method blocks.
+
+Recent samples are in the *head*, a table with one row per time, in which each series has a fixed
+position. Older samples are in *blocks*, which have one compressed *chunk* of values per series.
 
 A query holds no transaction while its results are consumed, so a slow client cannot make the
 write-ahead log grow.

@@ -1,4 +1,8 @@
-"""Records what `/metrics` serves. All disk work runs in a thread, and ticks never wait for it."""
+"""Records what `/metrics` serves in the node's local metrics history.
+
+A *tick* is one pass of the agent's telemetry loop. All disk work runs in a thread, so a tick never
+waits for the disk.
+"""
 
 import math
 import sqlite3
@@ -46,7 +50,9 @@ class Recorder:
         self._latest = latest
         self._due = trio.Event()
         self._tick_seconds = -math.inf
+        """The monotonic time of the latest tick that was due to be recorded."""
         self._writing_since = math.inf
+        """The monotonic time of the tick that is being written; infinite between writes."""
         self._expiry: StoredExpiryClock | None = None
         self._store: HistoryStore | None = None
         self._resources = ExitStack()

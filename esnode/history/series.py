@@ -11,7 +11,9 @@ SELECTOR_CHARACTERS_MAX = 4096
 METRIC_NAME = r"[a-zA-Z_:][a-zA-Z0-9_:]*"
 LABEL_NAME = r"[a-zA-Z_][a-zA-Z0-9_]*"
 _QUOTED = r'(?:[^"\\]|\\.)*'
+# One label of a selector, with or without quotes, up to the next comma: `gpu="0",` or `gpu=0`.
 _LABEL = re.compile(rf'\s*({LABEL_NAME})\s*=\s*(?:"({_QUOTED})"|([\w./:-]+))\s*(?:,\s*|\Z)')
+# One selector, up to the next comma: `name`, `prefix*` or `*`, optionally with `{labels}`.
 _SELECTOR = re.compile(
     rf'\s*({METRIC_NAME}\*?|\*)\s*(?:\{{((?:[^"}}]|"{_QUOTED}")*)\}}\s*)?(?:,\s*|\Z)'
 )

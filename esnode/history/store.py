@@ -1,4 +1,9 @@
-"""Writes the metrics history and enforces its limits. Every method blocks."""
+"""Writes the node's metrics history to SQLite, and enforces its limits. Every method blocks.
+
+A *tick* is one sample of every series. New ticks go into the *head*, a table with one row per tick,
+in which each series has a fixed *position*. A full head is *sealed*: transposed into an immutable
+*block*, which has one compressed *chunk* of values per series.
+"""
 
 import math
 import shutil
@@ -133,7 +138,9 @@ class HistoryStore:
         self._times: list[int] = list(sizes)
         self._head_bytes: int = sum(sizes.values())
         self._width: int = self._db.execute("SELECT count(position) FROM series").fetchone()[0]
+        """The number of series in the head, and so the length of a new row."""
         self._positions: dict[str, int] = {}
+        """A cache of each series' position, by its text in the exposition."""
 
     def _fits_head(self, at_ms: int) -> bool:
         """Whether a tick can join the head. A clock that has stepped back starts a new head."""

@@ -1,4 +1,9 @@
-"""Timeline events, their filter, and the merge of several nodes' timelines."""
+"""Timeline events, their filter, and the merge of several nodes' timelines.
+
+Each node records the events that it observes, such as a job's start or a peer's failure. Many nodes
+observe the same change, so `merge` shows that change once, and lists the *reporters* (the nodes
+that recorded it) in `seen_by`.
+"""
 
 import math
 from collections.abc import Mapping, Sequence
@@ -12,7 +17,9 @@ from esnode.runtime.documents import Document
 from esnode.workloads._model.references import refers_to
 
 EVENTS_MAX = 2000
+# Equal events from different nodes within this time are taken to be one change.
 SAME_CHANGE_SECONDS = 30.0
+# The kinds of event that a node records about another node, and not about itself.
 _ABOUT_PEERS = ("member", "equivocation")
 
 
@@ -25,9 +32,11 @@ class Event(msgspec.Struct, frozen=True, kw_only=True):
     unix_seconds: float
     kind: str
     subject: str
+    """What the event is about, such as a node, a job or a rack."""
     subject_id: str | None = None
     node: str | None = None
     before: str | None = None
+    """The subject's previous state, if the event is a change of state; `after` is the new one."""
     after: str | None = None
     step: str | None = None
     """What happened to the job; None for other events, and in those of older agents."""
@@ -92,6 +101,7 @@ def merge(timelines: Mapping[str, Sequence[Event]]) -> list[Document]:
     for event, reporter in reports:
         if _follows_clean_stop(event, stopped_at):
             continue
+        # Reports with the same key describe the same change, if they are close enough in time.
         key = (event.kind, event.node, event.subject, event.record or event.after or event.reason)
         if event.kind == "power" and event.rack_change:
             key = (event.code, None, event.subject, event.rack_change)
@@ -129,7 +139,12 @@ def _describe(event: Event, seen_by: Sequence[str]) -> Document:
 
 
 def _follows_clean_stop(event: Event, stopped_at: dict[str, float]) -> bool:
-    """Track clean stops; return whether a node that missed the notice saw one as a failure."""
+    """Return whether an event mistakes a node's clean stop for a failure. Updates `stopped_at`.
+
+    An agent that stops announces that to its peers. A peer that misses the announcement reports the
+    node as suspect and then failed. `stopped_at` has the Unix time of each node's latest clean
+    stop.
+    """
     if event.kind not in ("member", "self"):
         return False
     if event.after == "stopped":

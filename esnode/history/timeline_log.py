@@ -1,4 +1,8 @@
-"""Persists this node's events in two rotating files, and queries the cluster's."""
+"""Persists this node's timeline events in two rotating files, and queries the cluster's.
+
+The timeline is the list of notable changes, such as a job's start or a peer's failure.
+`ClusterEvents` holds this node's recent events in memory, each with an increasing `id`.
+"""
 
 import json
 from collections import deque

@@ -26,6 +26,7 @@ def expand_names(texts: Iterable[str]) -> list[str]:
     """Split at commas and expand the ranges, or raise `Malformed`."""
     names: list[str] = []
     for text in texts:
+        # Split at the commas that are outside brackets.
         for pattern in re.findall(r",((?:\[[^][]*\]|[^,])*)", f",{text}"):
             expanded = [""]
             # The split alternates between literal text and the ranges between brackets.

@@ -19,9 +19,12 @@ _ENCODINGS = (
     ((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE), "UTF-16"),
 )
 _INTEGER_DIGITS_MAX = 18
+# The position that tomllib appends to its messages: ` (at line 3, column 7)`.
 _TOML_PLACE = re.compile(r" \(at (?:line (\d+), column \d+|end of document)\)$")
+# One part of a dotted TOML key with its dot, bare or quoted: `a.` or `"a b".`.
 _KEY_PART = r"""[ \t]*(?:[\w-]+|"(?:[^"\\\n]|\\.)*"|'[^'\n]*')[ \t]*\."""
 _DOTTED_KEY = rf"(?m)(?:^|[\[{{,])((?:{_KEY_PART}){{1,{DEPTH_MAX + 1}}})"
+# Common mistakes: a pattern for the start of the faulty line, and the advice. The first applies.
 _TOML_HINTS = (
     (r"[\w.-]+\s*:", "write KEY = VALUE, not KEY: VALUE"),
     (r"[\w.-]+\s*=\s*(True|False|TRUE|FALSE)\b", "write true or false in lower case"),

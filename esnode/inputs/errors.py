@@ -7,6 +7,7 @@ from itertools import islice
 from esnode.inputs._ranges import range_list
 
 ERRORS_MAX = 20
+# Common copy-and-paste artifacts: a pattern for the text, and the advice. The first applies.
 _PASTE_HINTS = (
     (r"\A\s*\Z", "it is empty"),
     (r"(?m)^```", "remove the Markdown code fence (```)"),

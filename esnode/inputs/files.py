@@ -61,6 +61,7 @@ def parse_document(text: str, path: str | Path, *, verbatim: Collection[str] = (
 
 
 def _looks_like_yaml(text: str) -> bool:
+    """Whether the first line that is no comment starts with `---`, `{` or `key:`."""
     first = re.search(r"(?m)^[ \t]*([^#\s].*)", text)
     return bool(first and re.match(r"""---|\{|[\w"'.-]+ *:""", first[1]))
 

@@ -12,11 +12,16 @@ from esnode.inputs.scalars import scalar_text
 
 _CHARACTERS_MAX = 400
 """Enough for any float without an exponent, which is how job records store durations."""
+# Digits with any separators. `_decimal` decides later whether the separators are valid.
 _NUMBER = r"\.?[0-9]+(?:[.,_' ][0-9]+)*\.?(?:[eE][+-]?[0-9]{1,3})?"
+# A number and its optional unit: `5.2 kW`, `3%`.
 _TERM = re.compile(rf"\+?({_NUMBER}) ?([A-Za-z%]*) ?")
 _PLAIN = re.compile(r"[0-9]*\.?[0-9]*(?:[eE].+)?")
+# Thousands that are grouped with one kind of separator: `1,200,000` or `1 200.5`.
 _GROUPED = re.compile(r"[1-9][0-9]{0,2}([,_' ])[0-9]{3}(?:\1[0-9]{3})*(?:\.[0-9]+)?")
+# `1,500` or `1.500`, which is either 1500 or 1.5, depending on the writer's locale.
 _GROUPED_OR_DECIMAL = re.compile(r"([1-9][0-9]{0,2})([.,])([0-9]{3})")
+# Slurm's `[D-]HH:MM:SS`.
 _CLOCK = re.compile(r"(?:([0-9]+)-)?([0-9]+):([0-5][0-9]):([0-5][0-9])")
 
 _WATTS = {

@@ -30,6 +30,7 @@ def read_table(path: Path, kind: type[Row]) -> list[Row]:
 def parse_table(path: Path, parse: Callable[[Iterator[list[str]]], _Parsed]) -> _Parsed:
     """Pass the cells of each non-empty line to `parse`, and add the line number to its errors."""
     text = _read_text(path)
+    # The delimiter is the candidate that occurs most often in the first line.
     delimiter = max(",;\t", key=text.lstrip().partition("\n")[0].count)
     reader = csv.reader(io.StringIO(text), delimiter=delimiter, skipinitialspace=True)
     lines = ([cell.strip() for cell in line] for line in reader)

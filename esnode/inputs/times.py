@@ -12,12 +12,15 @@ from esnode.inputs.quantities import parse_seconds
 _HOST_ZONES = "/usr/share/zoneinfo"
 """A bundled or conda Python does not search here. The host's zones get updates, so they come
 before those of the `tzdata` package."""
+# An optional date, a time of day, and an optional zone: `2027-01-15T17:00Z`, `5pm Asia/Tokyo`. An
+# hour without minutes needs `am` or `pm`.
 _TIME = re.compile(
     r"(?:(?P<date>\d{4}-\d\d-\d\d)[T ]\s*)?"
     r"(?P<hour>\d\d?)(?::(?P<minute>\d\d)(?::(?P<second>\d\d)(?:\.\d+)?)?|(?=\s*[ap]m\b))"
     r"\s*(?:(?P<half>[ap])m\b)?\s*\[?(?P<zone>[^\s\]]*)\]?",
     re.IGNORECASE | re.ASCII,
 )
+# An offset from UTC: `+01:00`, `-0530`, `UTC+2`.
 _OFFSET = re.compile(r"(?:UTC|GMT)?([+-])(0?\d|1[0-4])(?::?([0-5]\d))?", re.IGNORECASE | re.ASCII)
 _CHARACTERS_MAX = 80
 _AHEAD_SECONDS_MAX = 3650 * 86_400
@@ -35,6 +38,7 @@ class ZonedTime(NamedTuple):
     def on(self, day: date, *, strict: bool = True) -> int:
         """Return the Unix time on a day. Unless `strict`, a clock change does not raise."""
         moment = datetime.combine(day, self.clock, self.zone)
+        # The two folds differ only for a time that a clock change repeats or skips.
         first = moment.timestamp()
         second = moment.replace(fold=1).timestamp()
         if strict and first != second:

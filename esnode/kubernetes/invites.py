@@ -1,4 +1,9 @@
-"""Selects a node's invite from a mounted Secret, and finds members to join through."""
+"""Selects a node's invite from a mounted Secret, and finds members to join through.
+
+An *invite* is a signed token that lets a node join the esnode cluster in certain racks. Under
+Kubernetes, all agents mount one Secret, whose keys are named `rack.RACK` or `node.NODE`. A
+*founding* invite lets its node start a new cluster. `fold_name` normalizes a name for comparison.
+"""
 
 import random
 from pathlib import Path
@@ -63,7 +68,7 @@ def select_invite(
 
 
 def expiring_invite(path: Path, now_unix_seconds: float) -> Condition | None:
-    """Warn in the last week of an invite, and of one that cannot be used at all."""
+    """Return a warning if the invite is invalid, has expired, or expires within a week."""
     try:
         token = parse_token(read_file(str(path), 2 * TOKEN_CHARACTERS_MAX).strip())
         until = open_invite(token).rights.terms.admit_until_unix_seconds or 0

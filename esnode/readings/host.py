@@ -31,7 +31,7 @@ CpuTimes = tuple[float, ...]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Absence:
-    """A value that a collector cannot provide, and why: an entry of the capability map."""
+    """A value that a collector cannot provide, and why."""
 
     what: str
     """What is missing, e.g. ``pressure`` or ``rapl:intel-rapl:0``."""

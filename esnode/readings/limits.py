@@ -12,7 +12,9 @@ from esnode.readings.older_agents import is_write_result_unknown
 Kind = Literal["gpu", "cpu"]
 
 RESULT_UNKNOWN = "write result unknown"
-"""Starts the reason of such a write. Agents and setters before 0.3.0 rely on this prefix."""
+"""Starts `LimitRefused.reason` if the device may have accepted the write. Agents before 0.3.0, and
+their privileged helpers that set the limits, rely on this prefix.
+"""
 UNLISTED = "unlisted:"
 """With a PCI address, names an accelerator that a driver should list, but does not."""
 UNSUPPORTED = "unsupported:"
@@ -99,7 +101,9 @@ class LimitRefused:
     is_postponed: bool = False
     """The write was not attempted because another step must complete first."""
     may_have_applied: bool = False
-    """The call failed without a rejection. An older setter sends only `RESULT_UNKNOWN`."""
+    """The call failed without a rejection. An older privileged helper does not set this field, and
+    only starts the reason with `RESULT_UNKNOWN`.
+    """
 
     @property
     def is_result_unknown(self) -> bool:

@@ -1,4 +1,8 @@
-"""Derives codes from the text of older releases, and of the data that they stored.
+"""Derives stable codes from the message text of older releases, and of the data that they stored.
+
+Present agents send a code with each message, so that programs need not parse its wording. During an
+upgrade, peers and stored files still supply messages without a code. An event's `rack_change`
+identifies a change that every node of a rack reports, so that the timeline shows it once.
 
 This is the only module that may match esnode's own wording. The phrases are those of the old
 releases: never change them along with a message. Each function prefers a code that is present.
@@ -28,7 +32,10 @@ _EVENTS = {
         (EventCode.THERMAL_CHANGED, r"GPU \S+ is [\w ]+, was "),
     ),
 }
-"""By kind. The groups make up the event's `rack_change`."""
+"""For each kind of event, its codes and the patterns of their messages. A pattern's groups make up
+the event's `rack_change`.
+"""
+# The code for each phrase with which the description of a slowdown's cause can end.
 _CAUSES = {
     "by the rack's power budget": ReasonCode.LIMITED_BY_BUDGET,
     "by the rack's emergency throttle": ReasonCode.LIMITED_BY_THROTTLE,
@@ -129,6 +136,7 @@ def parse_release(version: str) -> tuple[int, int] | None:
     return None if match is None else (int(match[1]), int(match[2]))
 
 
+# Matches `needs 2 GPUs, and 0 of 8 are free: 6 are allocated to X, 2 are allocated to Y`.
 _ALL_ALLOCATED = re.compile(
     r"needs \d+ GPUs?, and 0 of (\d+) are free: \d+ (?:is|are) allocated to [^;,]+"
     r"(?:, \d+ (?:is|are) allocated to [^;,]+)*"

@@ -113,9 +113,11 @@ class IpmiReading:
     total_sensors: tuple[str, ...] = ()
     """The sensors named by `ipmi_power_sensor`, whose sum is the node's draw."""
     total_age_seconds: float | None = None
-    """If the total is polled alone: its age when this read began, negative if it came later."""
+    """Set if `total_sensors` are polled separately from the other sensors: the age of their reading
+    when this read began, or negative if that reading came later.
+    """
     total_call_seconds: float | None = None
-    """How long the BMC took, if this read polled the total alone."""
+    """How long the BMC took to answer, if this read polled only `total_sensors`."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

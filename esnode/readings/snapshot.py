@@ -114,6 +114,7 @@ class PowerState:
     energy_cost_currency: str = ""
     carbon_grams_total: float | None = None
     envelope_watts: float | None = None
+    """The configured power above which the node reports `is_envelope_exceeded`."""
     is_envelope_exceeded: bool | None = None
     """``None`` when there is no envelope or no power to compare."""
     absent: tuple[Absence, ...] = ()

@@ -109,6 +109,7 @@ class SensorTemperature:
     """``margin``, ``core``, ``memory`` or ``inlet``."""
     celsius: float
     scale: ThermalThresholds
+    """The thresholds that apply to this sensor."""
 
     @property
     def level(self) -> ThermalLevel:
@@ -140,11 +141,14 @@ class ThermalSample:
     at_seconds: float
     """Start time of the read, on the caller's clock."""
     minimum_watts: int | None = None
+    """The lowest power limit that the GPU accepts; `maximum_watts` is the highest."""
     maximum_watts: int | None = None
     draw_watts: float | None = None
     margin_celsius: float | None = None
+    """The degrees left until the maximum operating temperature, as the driver reports them."""
     core_celsius: float | None = None
     slowdown_celsius: float | None = None
+    """The temperature at which the GPU throttles itself; at `shutdown_celsius` it turns off."""
     shutdown_celsius: float | None = None
     memory_celsius: float | None = None
     memory_limit_celsius: float = DEFAULT_MEMORY_LIMIT_CELSIUS

@@ -1,5 +1,9 @@
 """Long computations as generators that yield wherever other tasks may run.
 
+Encoding a large response in one go would stall the agent's event loop. A function that returns
+`Steps[R]` is a generator whose return value is `R`; its caller may let other tasks run at each
+`yield`.
+
 A thread would not do: it holds the interpreter lock for 5 ms after each system call of the loop.
 """
 
@@ -34,7 +38,7 @@ def mapped(function: Callable[[_T], _R], items: Iterable[_T]) -> Steps[list[_R]]
 
 
 def json_pieces(value: object) -> Steps[list[bytes]]:
-    """Encode a long list, or a document that holds some."""
+    """Encode a long list, or a document that holds some, as pieces that join to compact JSON."""
     pieces = []
     if isinstance(value, dict) and value:
         for position, (key, item) in enumerate(value.items()):

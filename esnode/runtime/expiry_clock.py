@@ -1,11 +1,17 @@
 """Decides when stored data is old, without trusting the wall clock.
 
+Stored data has wall-clock timestamps, so a clock that jumps ahead would make all of it look
+expired. This clock therefore counts *running time*: the seconds for which the agent has run. A
+*period* is a stretch in which the *offset* (wall time minus running time) stays the same. A clock
+step or downtime starts a new period.
+
 Data ages only while the agent runs, as measured by the monotonic clock. A wrong wall clock, a step
 or downtime can therefore delay expiry, but never hasten it.
 """
 
 import msgspec
 
+# A larger change of the offset starts a new period.
 _STEP_SECONDS = 2.0
 _PERIODS_MAX = 64
 

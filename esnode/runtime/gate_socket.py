@@ -1,5 +1,9 @@
 """An abstract Unix socket that says why the power gate is closed.
 
+The *power gate* says whether the node's power limits are in place, so that work may start. A
+command that cannot reach the agent's control socket asks here, to learn whether the agent is
+running and what is wrong.
+
 The control socket needs a writable state directory; this one needs no file. It has no access
 control, so its text only ever explains an error and never opens the gate.
 """
@@ -41,4 +45,5 @@ def read_gate_reason(state_folder: Path) -> str | None:
 
 
 def _address(state_folder: Path) -> bytes:
+    # The leading NUL makes the name abstract. The checksum separates the agents of one host.
     return b"\0esnode-gate-%08x" % zlib.crc32(os.fsencode(os.path.realpath(state_folder)))

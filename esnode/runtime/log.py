@@ -23,6 +23,7 @@ _LEVELS = {
     "warning": logging.WARNING,
     "error": logging.ERROR,
 }
+# The syslog priority of each level. Any other level gets 6 (info).
 _PRIORITIES = {"critical": 2, "error": 3, "exception": 3, "warning": 4, "warn": 4, "debug": 7}
 
 
@@ -39,6 +40,7 @@ class LossyStream:
             self._handle = None if file is None else file.fileno()
         except OSError:  # a stream without a file, in tests
             self._handle = None
+        # Whether the last write stopped in the middle of its text.
         self._is_torn = False
         self.is_gone = False
         """Whether the output is a terminal that has hung up."""

@@ -1,4 +1,8 @@
-"""State directory locking (flock, released on any exit) and agent address discovery."""
+"""Locks the agent's state directory, and publishes the agent's address in it.
+
+The lock keeps two agents from using one directory. It is an flock, which the kernel releases on any
+exit. Commands read the address file to find the agent that runs on this node.
+"""
 
 import contextlib
 import json

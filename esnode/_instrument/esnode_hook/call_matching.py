@@ -1,4 +1,12 @@
-"""Finds the record of a `train()` or `fit()` call among those of earlier attempts.
+"""Finds the record of a `train()` or `fit()` call among those of a job's earlier attempts.
+
+This is part of the training hook, which runs in the user's Python process and resumes training
+after the job was stopped. An *attempt* is one start of the job. Each training call has a *record*:
+a folder that lists the call's checkpoints and its *evidence*, which are hashes of its code, data
+and settings. A difference in *required* evidence proves another training; a difference in
+*advisory* evidence only causes a warning. To *claim* a record is to create a file in it, which only
+one of several competing processes can do. A *series* is the calls that one loop of the script
+makes, such as the folds of a cross-validation.
 
 An attempt may skip, reorder or change the calls of the previous attempt. A call therefore takes a
 record only if the evidence fits, and fits no other record. Otherwise it trains from its start.
@@ -37,27 +45,36 @@ class Match(NamedTuple):
     caveats: tuple[str, ...] = ()
     """Differences from the attempt that saved, which do not rule out a resume."""
     older_identity: tuple[str, str] | None = None
-    """Set if 0.6.0 could resume this call too."""
+    """The two hashes by which esnode 0.6.0 identifies the call, if 0.6.0 could resume it too."""
 
 
 def claim_record(settings: Settings, evidence: Evidence, older_identity: tuple[str, str]) -> Match:
     """Return the record that the call continues, or a new record."""
     is_first_call = not _used_folders and not evidence.is_repeated
     match = _match(settings, evidence)
-    older, why_not = older_records.read(settings, older_identity, is_first_call=is_first_call)
+    older_checkpoints, older_refusal = older_records.read(
+        settings, older_identity, is_first_call=is_first_call
+    )
     match = match._replace(older_identity=older_identity if is_first_call else None)
     call = match.record.call
     saved_at = max((entry.saved_at_unix_seconds for entry in call.checkpoints), default=0.0)
-    if older and older[0].saved_at_unix_seconds > saved_at and not match.refusal:
-        call.checkpoints = older
+    # A newer checkpoint from esnode 0.6.0 means that the job has last run under that version.
+    if (
+        older_checkpoints
+        and older_checkpoints[0].saved_at_unix_seconds > saved_at
+        and not match.refusal
+    ):
+        call.checkpoints = older_checkpoints
         call.is_finished = False
         return match._replace(has_run_before=True, caveats=(older_records.CAVEAT, *match.caveats))
-    return match._replace(refusal=match.refusal or why_not)
+    return match._replace(refusal=match.refusal or older_refusal)
 
 
 def _match(settings: Settings, evidence: Evidence) -> Match:
+    """Take the one record that fits the evidence, or create a new record and say why."""
     records = [record for record in load_records(settings) if not _is_in_use(settings, record)]
     fitting = [record for record in records if not evidence.differences(record.call.evidence)]
+    # Among several fitting records, prefer those that also agree in the weaker evidence.
     for name in ("folder", "advisory", "start"):
         wanted = getattr(evidence, name)
         equal = [record for record in fitting if getattr(record.call.evidence, name) == wanted]
@@ -80,9 +97,10 @@ def _match(settings: Settings, evidence: Evidence) -> Match:
 
 
 def claim_seed(settings: Settings, process_name: str) -> int | None:
-    """Return the seed that this process had when its one training was interrupted.
+    """Return the random seed that this process had when its only training call was interrupted.
 
-    A loop gets no seed: it would draw the settings of its finished iterations again.
+    None if there is no such call. A call in a loop gets no seed: a script that draws each
+    iteration's settings at random would then repeat the iterations that it has finished.
     """
     records = [
         record
@@ -124,6 +142,7 @@ def is_known_only_by_counter(
 
 
 def _without_counters(call: Call) -> dict[str, str]:
+    """Return a call's required evidence and that of its set-up, without integer loop variables."""
     hashes = call.evidence.required
     kept = {name: found for name, found in hashes.items() if not found.startswith(COUNTER)}
     later = call.later_evidence.get("setup", {})
@@ -152,6 +171,7 @@ def _series(settings: Settings, record: ResumeRecord) -> list[ResumeRecord]:
 
 
 def _is_in_use(settings: Settings, record: ResumeRecord) -> bool:
+    """Return whether a call of the present attempt has taken the record."""
     call = record.call
     if record.folder in _used_folders:
         return True
@@ -159,6 +179,7 @@ def _is_in_use(settings: Settings, record: ResumeRecord) -> bool:
         return False
     if call.returned_in == settings.run or call.launcher != settings.launcher:
         return True
+    # Signal 0 only checks whether the process that took the record still exists.
     try:
         os.kill(call.pid, 0)
     except ProcessLookupError:
@@ -169,7 +190,7 @@ def _is_in_use(settings: Settings, record: ResumeRecord) -> bool:
 
 
 def _why_ambiguous(evidence: Evidence, fitting: list[ResumeRecord]) -> str:
-    """Return why none of the records with equal evidence is known to be this call's."""
+    """Return why none of the fitting records is known to be this call's; empty if one is."""
     if len(fitting) > 1:
         return f"the checkpoints of {len(fitting)} earlier calls fit it equally well"
     call = fitting[0].call
@@ -203,6 +224,7 @@ def _claim(settings: Settings, record: ResumeRecord, purpose: str = "call") -> b
 
 
 def _take(settings: Settings, record: ResumeRecord) -> ResumeRecord:
+    """Mark a record as used by this process, in memory, and return it."""
     call = record.call
     call.started_in, call.launcher, call.pid = settings.run, settings.launcher, os.getpid()
     _used_folders.add(record.folder)
@@ -238,6 +260,10 @@ def _mismatch(evidence: Evidence, records: list[ResumeRecord]) -> str:
 
 
 def _remove_abandoned(evidence: Evidence, records: list[ResumeRecord]) -> None:
+    """Delete the records of this call that were interrupted and never matched again.
+
+    Those of the newest `_ABANDONED_ATTEMPTS_MAX` attempts are kept.
+    """
     abandoned = [
         record
         for record in records

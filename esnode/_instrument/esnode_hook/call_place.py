@@ -1,4 +1,9 @@
-"""Finds where in the script a training call is made, and in which iteration of a loop."""
+"""Finds where in the user's script a training call is made, and in which iteration of a loop.
+
+The training hook resumes a `train()` or `fit()` call from its checkpoint after a job restarts. A
+script may make several such calls, for example one per fold, and must not get one call's checkpoint
+for another. The call stack and the loop variables help to tell the calls apart.
+"""
 
 from __future__ import annotations
 
@@ -63,6 +68,7 @@ def current_place() -> Place:
 
 
 def _frames() -> Iterator[FrameType]:
+    """Yield the stack from the innermost frame up to the script's top level, without the hook's."""
     frame = inspect.currentframe()
     while frame is not None:
         if frame.f_globals.get("__package__") not in _IGNORED_PACKAGES:

@@ -1,4 +1,9 @@
-"""Finds when the GPU finished a step. `optimizer.step()` returns as soon as the work is queued."""
+"""Finds when the GPU finished a training step, for the training hook's step timing.
+
+`optimizer.step()` returns as soon as the work is queued, so the host's clock would time the
+queueing and not the work. A CUDA event is therefore queued after each step, and is read later, once
+the GPU has passed it.
+"""
 
 from __future__ import annotations
 
@@ -11,7 +16,7 @@ _PENDING_MAX = 10_000
 
 
 class DeviceTime:
-    """Never waits for the GPU.
+    """Times the ends of steps with CUDA events, and never waits for the GPU.
 
     Only the training thread calls CUDA: a query from another thread would break a graph capture.
     """
@@ -35,6 +40,7 @@ class DeviceTime:
         return [time.monotonic()]
 
     def _follow(self, cuda: Any) -> list[float]:
+        """Queue an event for this step, and return the times of the events that have completed."""
         if cuda.is_current_stream_capturing():
             return []
         if len(self._pending) >= _PENDING_MAX:
@@ -45,6 +51,8 @@ class DeviceTime:
         times = []
         while self._pending and self._pending[0].query():
             event = self._pending.popleft()
+            # CUDA gives only the milliseconds between two events, so the first event is anchored to
+            # the host's clock.
             if self._last_event is None:
                 self._last_seconds = time.monotonic()
             else:
@@ -55,7 +63,10 @@ class DeviceTime:
 
 
 def _cuda_device(optimizer: Any) -> Any:
-    """Return the GPU of the optimizer's first parameter. Another GPU might get a new context."""
+    """Return the GPU of the optimizer's first parameter; None if that is not on a GPU.
+
+    Recording an event on any other GPU might create a new CUDA context there.
+    """
     for group in getattr(optimizer, "param_groups", ()):
         for parameter in group["params"]:
             return parameter.device if parameter.device.type == "cuda" else None

@@ -1,5 +1,10 @@
 """Hashes the objects of a training, so that they can be compared with those of another attempt.
 
+The training hook may resume from a checkpoint only if the restarted job (the new *attempt*) runs
+the same training as the attempt that saved. So it hashes the model, the data sets, the settings and
+the user's own code. *Volatile* values, such as timestamps and output folders, differ between
+attempts without changing the training, and are masked.
+
 Objects are inspected, never called or iterated: no stream advances, and no generator moves.
 Large collections are sampled.
 """
@@ -29,7 +34,9 @@ if TYPE_CHECKING:
     from .volatile import Volatile
 
 _ELEMENTS = 1 << 20
-"""The sample size of one attribute. The items of a collection share it."""
+"""How many elements are hashed, at most, for one value. The items of a collection divide this
+budget among them; the parameter `elements` is the part that is left.
+"""
 _ELEMENTS_PER_ITEM = 256
 _SMALL_COLLECTION = 32
 _DEPTH_MAX = 40
@@ -51,6 +58,8 @@ _BOOKKEEPING = {
     "warnings_issued", "hf_device_map", "pin_memory", "prefetch_factor",
 }  # fmt: skip
 """Attributes of libraries that depend on the node, or on whether the model has been saved."""
+# The name of an environment variable that may hold a hyperparameter: upper case, and neither a
+# scheduler's variable nor a likely secret.
 _SETTING_VARIABLE = re.compile(
     r"(?!ESNODE_|SLURM|TORCHELASTIC_|MASTER_|.*(VISIBLE_DEVICES|PASS|PWD|SECRET|TOKEN|KEY))"
     r"[A-Z][A-Z0-9_]+"
@@ -88,6 +97,7 @@ class Digester:
         self._is_code = False
         self._has_hooks = False
         self._known: dict[int, tuple[Any, str]] = {}
+        """Each visited object and its hash, by `id`. Serves as a cache, and ends cycles."""
         self._depth = 0
         self._visits = 0
 
@@ -119,6 +129,7 @@ class Digester:
             own = dict(object.__getattribute__(value, "__dict__"))
         except AttributeError:
             own = {}
+        # Attributes in `__slots__` are not in `__dict__`.
         for base in kind.__mro__:
             for name, slot in vars(base).items() if "__slots__" in vars(base) else ():
                 if isinstance(slot, types.MemberDescriptorType) and hasattr(value, name):
@@ -140,6 +151,9 @@ class Digester:
         return found
 
     def _weights(self, module: Any) -> list[Any]:
+        """Describe a layer's own tensors. Of weights drawn without a seed, only the
+        shapes count.
+        """
         tensors = {**module._parameters, **module._buffers}
         tensors = {name: tensor for name, tensor in tensors.items() if tensor is not None}
         trainable = [(name, tensor.requires_grad) for name, tensor in tensors.items()]
@@ -183,7 +197,11 @@ class Digester:
         return repr(masked)
 
     def _add_folder(self, path: str) -> None:
-        """A script may stage each fold's data in the same directory."""
+        """Fingerprint a few files of a directory that the data names, if `path` is one.
+
+        The path alone is not enough, because a script may stage each fold's data in the same
+        directory.
+        """
         # The bound spares a network file system a lookup for each row of a text data set.
         if path in self._tried_folders or len(self._tried_folders) >= _FOLDER_LOOKUPS_MAX:
             return
@@ -230,22 +248,27 @@ class Digester:
             type(item) in (int, float) for item in base.__iter__(value)
         ):
             return repr(list(base.__iter__(value)))  # such as the indexes of a fold
-        chosen, share = _share(length, elements)
+        chosen, item_elements = _choose_items(length, elements)
         items = [base.__getitem__(value, position) for position in chosen]
-        return f"{length} {[self._hash(item, share) for item in items]}"
+        return f"{length} {[self._hash(item, item_elements) for item in items]}"
 
     def _mapping(self, value: Any, elements: int) -> str:
         length = dict.__len__(value)
-        chosen, share = _share(length, elements)
+        chosen, item_elements = _choose_items(length, elements)
         stride = max(1, length // max(1, len(chosen)))
         pairs = list(itertools.islice(dict.items(value), 0, None, stride))
         if all(type(key) is str for key, _ in pairs):
             pairs = [pair for pair in pairs if not is_volatile_name(pair[0])]
             pairs.sort(key=lambda pair: pair[0])
-        hashes = [(self._hash(key, share), self._hash(item, share)) for key, item in pairs]
+        hashes = [
+            (self._hash(key, item_elements), self._hash(item, item_elements)) for key, item in pairs
+        ]
         return f"{length if stride > 1 else ''} {hashes}"
 
     def _function(self, function: types.FunctionType, elements: int) -> str:
+        """Hash the user's function by its code and what it refers to, and a library's
+        by its name.
+        """
         if not user_code.is_user_file(function.__code__.co_filename):
             cells = function.__closure__ or ()
             values = [cell.cell_contents for cell in cells]
@@ -262,6 +285,7 @@ class Digester:
         return code_hash + self._hash(user_code.references(function), elements)
 
     def _note_variables(self, constants: list[Any]) -> None:
+        """Record the environment variables whose names appear as strings in the user's code."""
         for name in constants:
             if isinstance(name, str) and _SETTING_VARIABLE.fullmatch(name):
                 value = os.environ.get(name, "")
@@ -329,7 +353,7 @@ def optimizer_settings(optimizer: Any) -> list[dict[str, Any]]:
     return [{**group, "params": len(group["params"])} for group in optimizer.param_groups]
 
 
-def _share(length: int, elements: int) -> tuple[list[int], int]:
+def _choose_items(length: int, elements: int) -> tuple[list[int], int]:
     """Return the positions to hash in a collection, and the sample size of each item."""
     if length <= _SMALL_COLLECTION:
         return list(range(length)), elements

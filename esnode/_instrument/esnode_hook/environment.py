@@ -1,4 +1,9 @@
-"""The environment variables that load and configure the hook."""
+"""The environment variables that load and configure the training hook.
+
+The hook is a package that esnode puts on a job's `PYTHONPATH`. Inside the user's Python process, it
+counts training steps, saves a checkpoint when a request file asks for one, and resumes from that
+checkpoint in the job's next *attempt* (its next start).
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,11 @@
-"""The evidence that tells one `train()` or `fit()` call from all others."""
+"""The evidence that tells one `train()` or `fit()` call from all others.
+
+The training hook resumes a call from its checkpoint after the job restarts. Loading another call's
+checkpoint would silently give a wrong model, so the hook stores *evidence* with each checkpoint:
+hashes of the call's code, data, settings and place in the script. The next *attempt* (start of the
+job) gathers the evidence again and compares. `began_unix_seconds` is the time of the job's first
+training call; dates from then on are masked before hashing, because they change between attempts.
+"""
 
 from __future__ import annotations
 
@@ -25,6 +32,7 @@ LOOP_VARIABLE = "loop variable "
 COUNTER = "#"
 """Marks the hash of an integer loop variable, which may count from 0 again in the next attempt."""
 _NAMES_SHOWN = 3
+# The names of a call's data objects that supply no training batches, such as `eval_dataset`.
 _NOT_TRAINING_DATA = re.compile(r"(datamodule\.)?_?(eval|val|test|data_collator)")
 
 
@@ -43,7 +51,9 @@ class Evidence:
     folder: str = ""
     """The output folder, without its date."""
     is_repeated: bool = False
+    """The call is made in a loop."""
     has_index: bool = False
+    """That loop names its iteration, with a `for` target or a counter."""
 
     def differences(self, other: Evidence) -> list[str]:
         """Return the names of the differences that rule out a resume."""
@@ -64,6 +74,7 @@ class Origin(NamedTuple):
     is_repeated: bool
     has_index: bool
     process_seed: tuple[str, int]
+    """A name that the process has in every attempt, and the seed of its random generators."""
 
 
 class Subject(NamedTuple):
@@ -180,6 +191,7 @@ def script_state(began_unix_seconds: float, subject: Subject) -> dict[str, str]:
 
 
 def _by_class(values: Iterable[Any]) -> dict[str, Any]:
+    """Name each object by its class. A repeated class gets a number: `Callback#2`."""
     found: dict[str, Any] = {}
     for value in values:
         name = type(value).__name__

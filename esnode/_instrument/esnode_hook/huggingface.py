@@ -1,4 +1,15 @@
-"""Attaches the hook to `transformers.Trainer.train`."""
+"""Attaches the training hook to `transformers.Trainer.train`.
+
+The hook runs in the user's Python process. It saves a checkpoint when esnode asks for one, and
+resumes from that checkpoint in the job's next *attempt* (its next start). `TrainingCall` has the
+logic that all frameworks share, and `_Run` is its adapter for Trainer. The terms:
+
+- `call.plan` says how this call starts: from which checkpoint, and whether it had already finished.
+- The *responder* polls for save requests. Its `guard()` catches any error of the hook, and switches
+  the hook off so that training continues.
+- *Evidence* is hashes of the call's code, data and settings, by which its checkpoint is recognized.
+- `call.inexact` warns the user that the resumed training may differ from an undisturbed one.
+"""
 
 from __future__ import annotations
 
@@ -26,6 +37,7 @@ if TYPE_CHECKING:
 
 _OLDEST_VERSION = (4, 49)
 _NEWEST_MAJOR_VERSION = 5
+# The parts of transformers that the hook relies on. It stays off if one is missing.
 _REQUIRED = (
     "TrainerCallback",
     "Trainer._get_output_dir",
@@ -70,6 +82,7 @@ def _attach(
     arguments: tuple[Any, ...],
     keywords: dict[str, Any],
 ) -> _Run | None:
+    """Return the adapter for one call; None, after reporting why, if the call is unsupported."""
     version = str(getattr(sys.modules.get("transformers"), "__version__", "unknown"))
     framework = f"transformers {version}"
     try:
@@ -84,6 +97,7 @@ def _attach(
 
 
 def _problem(module: Any, version: str, bound: inspect.BoundArguments) -> str | None:
+    """Return why the hook cannot handle this call; None if it can."""
     problem = version_problem("transformers", version, _OLDEST_VERSION, _NEWEST_MAJOR_VERSION)
     if problem is not None:
         return problem
@@ -148,11 +162,12 @@ class _Run:
             field.name: getattr(args, field.name, None) for field in dataclasses.fields(args)
         }
         for name, value in own.items():
-            is_method = inspect.ismethod(value) and value.__self__ is self
+            # Leave out the hook's own replacements of methods, and Trainer's private attributes.
+            is_hook_method = inspect.ismethod(value) and value.__self__ is self
             is_internal = name.startswith("_") and (
                 name not in mentioned or hasattr(type(trainer), name)
             )
-            if name not in _NOT_SETTINGS and not is_internal and not is_method:
+            if name not in _NOT_SETTINGS and not is_internal and not is_hook_method:
                 settings[f"trainer.{name}"] = value
         if not own.get("_created_lr_scheduler"):
             settings["trainer.lr_scheduler"] = own.get("lr_scheduler")
@@ -200,6 +215,9 @@ class _Run:
         return best
 
     def _choose_checkpoint(self) -> None:
+        """Set `resume_from_checkpoint` to the hook's checkpoint, or repair the script's
+        own choice.
+        """
         arguments = self._bound.arguments
         if self._call.resume_path is not None:
             arguments[_RESUME] = str(self._call.resume_path)
@@ -208,7 +226,11 @@ class _Run:
             arguments[_RESUME] = huggingface_state.avoid_partial(arguments[_RESUME], output_dir)
 
     def _attach(self, stack: contextlib.ExitStack) -> None:
+        """Install the hook's callback and replacements in the trainer. `stack` removes
+        them again.
+        """
         call, trainer = self._call, self._trainer
+        # If the script names a new output folder in each attempt, return to the first one.
         if earlier := (call.plan.folders or {}).get("output"):
             is_moved = earlier != call.stored_path(self._output_dir)
             if is_moved and os.path.isdir(call.present_path(earlier)):
@@ -234,11 +256,13 @@ class _Run:
             stack.enter_context(huggingface_state.only_loading(trainer))
 
     def _keep_batches(self, *arguments: Any, **keywords: Any) -> Any:
+        """Wrap `get_batch_samples`, to remember the batches of the coming step."""
         result = self._get_batch_samples(*arguments, **keywords)
         self._batches = result[0]
         return result
 
     def _finish(self, output: Any) -> Any:
+        """Record the end of the call. A call that had finished before returns its stored result."""
         call, trainer = self._call, self._trainer
         if call.plan.is_finished:
             trainer._load_rng_state(str(call.resume_path))
@@ -263,6 +287,7 @@ class _Run:
         huggingface_state.flush_logs(self._trainer)
 
     def _check_batch(self) -> None:
+        """Hand the coming batches to the call, which checks that a resume sees the same data."""
         if self._call.wants_batch and self._batches:
             is_known = (self._call.plan.details or {}).get("is_epoch_start", False)
             has_old_workers = self._trainer.args.dataloader_persistent_workers
@@ -318,7 +343,10 @@ class _Run:
         self._batches = None
 
     def _require_own_checkpoint(self) -> None:
-        """The script's checkpoint of this step lacks what the data loader has drawn since."""
+        """Make the next request save, even if the script has just saved this step itself.
+
+        The script's checkpoint lacks the random numbers that the data loader has drawn since.
+        """
         self._call.has_unsaved_work = self._trainer.state.global_step > self._first_step
 
     def _on_step_end(self) -> None:

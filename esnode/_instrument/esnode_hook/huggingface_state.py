@@ -1,4 +1,10 @@
-"""Reads and repairs the state of a `transformers.Trainer` around a save or a resume."""
+"""Reads and repairs the state of a `transformers.Trainer` around a save or a resume.
+
+The training hook stops a job and resumes it later, and the result should equal that of an
+undisturbed run. Trainer's own checkpoint and resume fall short of that in several ways, which this
+module corrects by wrapping Trainer's private methods. A *stream* is a data set without a length,
+and a *pass* is one epoch over it. An *attempt* is one start of the job.
+"""
 
 from __future__ import annotations
 
@@ -32,6 +38,7 @@ class Progress:
         self._loss: Any = None
         """The tensor in which Trainer sums the loss between two logs."""
         self._missing_loss = 0.0
+        """The saved loss sum, until `_log` can add it, in versions without `_tr_loss`."""
         self._began = time.monotonic()
         self._epoch = -1
         self._epoch_first_step = 0
@@ -95,7 +102,7 @@ class Progress:
         }
 
     def restore(self) -> None:
-        """Call this when training begins."""
+        """Put the saved loss sums back into the trainer. Call this when training begins."""
         trainer, saved = self._trainer, self._saved
         if not saved:
             return
@@ -118,6 +125,7 @@ class Progress:
             self._epoch_first_step = self._trainer.state.global_step
 
     def _log(self, original: Any, loss: Any, *arguments: Any, **keywords: Any) -> Any:
+        """Wrap `_maybe_log_save_evaluate`, which is passed the tensor with the loss sum."""
         if self._missing_loss:
             loss += self._missing_loss
             self._missing_loss = 0.0
@@ -125,7 +133,11 @@ class Progress:
         return original(loss, *arguments, **keywords)
 
     def _position(self, original: Any, *arguments: Any, **keywords: Any) -> Any:
-        """Trainer would skip all trained batches in the first pass over a stream."""
+        """Wrap `_init_training_state`, which returns the epoch and the number of batches to skip.
+
+        For a stream, Trainer would skip all trained batches within the first pass. Return the saved
+        pass, and only the batches that were trained in that pass.
+        """
         position = original(*arguments, **keywords)
         trainer = self._trainer
         if hasattr(trainer.train_dataset, "__len__") or trainer.args.ignore_data_skip:
@@ -134,7 +146,11 @@ class Progress:
         return self._saved["epoch"], steps * trainer.args.gradient_accumulation_steps
 
     def _finalize(self, original: Any, trial: Any, samples_count: int, start_time: float) -> Any:
-        """The reported speed counts the steps of all attempts, so it must count their time."""
+        """Wrap `_finalize_training`, to move its start time back by the earlier attempts' duration.
+
+        The speed that Trainer reports counts the steps of all attempts, so it must count their time
+        too.
+        """
         return original(trial, samples_count, start_time - self._saved["seconds"])
 
 
@@ -215,6 +231,7 @@ def avoid_partial(chosen: Any, output_dir: str) -> Any:
     folders.sort(key=lambda folder: int(folder.name.partition("-")[2]), reverse=True)
     if not folders or (folders[0] / _LAST_FILE).is_file():
         return chosen
+    # `True` tells Trainer to take the newest checkpoint.
     if chosen is not True and os.path.realpath(chosen) != os.path.realpath(folders[0]):
         return chosen
     return next((str(folder) for folder in folders if (folder / _LAST_FILE).is_file()), None)

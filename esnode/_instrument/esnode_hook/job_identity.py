@@ -1,4 +1,8 @@
-"""Derives a job's identity from its scheduler's environment variables."""
+"""Derives a job's identity from its scheduler's environment variables.
+
+`esnode instrument` resumes training when Slurm or Kubernetes restarts a job. It finds the job's
+checkpoints by an ID, which must therefore be the same in every *attempt* (start of the job).
+"""
 
 from __future__ import annotations
 
@@ -21,6 +25,7 @@ class JobIdentity(NamedTuple):
     """The same in every attempt of a job, and different for a new job."""
     attempt: int | None = None
     run: str | None = None
+    """Identifies this attempt of this job; None if the scheduler does not count attempts."""
 
 
 def job_identity(option: str | None, variables: Mapping[str, str]) -> JobIdentity:

@@ -1,4 +1,8 @@
-"""What the hook remembers of a job across its attempts, apart from the calls' records."""
+"""What the training hook remembers of a whole job across its attempts (its starts).
+
+Two small files in the job's folder hold the time of the job's first training call, and the warnings
+for the user. The time lets the hook recognize dates that the job itself has generated.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,10 @@
-"""Starts a command with the hook, under a scheduler other than esnode's."""
+"""Starts a command with the training hook, for `esnode instrument`.
+
+The hook is a package that Python loads from `PYTHONPATH`. It saves a checkpoint when the job is
+stopped, and resumes from it in the job's next *attempt* (its next start). esnode's own scheduler
+sets the hook up by itself; this module does so under another scheduler, such as Slurm or
+Kubernetes.
+"""
 
 from __future__ import annotations
 
@@ -51,6 +57,7 @@ def run_command(
     with temporary:
         variables = _variables(identity, checkpoint_folder, hook_folder, folder)
         supervisor = Supervisor(folder)
+        # Python ignores these signals, and the command must not inherit that.
         ignored_by_python = (signal.SIGPIPE, signal.SIGXFSZ)
         try:
             child = os.posix_spawnp(command[0], command, variables, setsigdef=ignored_by_python)
@@ -92,7 +99,8 @@ def _variables(
             request_file=None,
             python_path=os.environ.get("PYTHONPATH"),
         )
-    # Kubernetes signals only a container's first process.
+    # Slurm signals every process of a job, so each needs the shield that keeps it alive during the
+    # save. Kubernetes signals only a container's first process.
     is_pod = "KUBERNETES_SERVICE_HOST" in os.environ and "SLURM_JOB_ID" not in os.environ
     return {
         **os.environ,

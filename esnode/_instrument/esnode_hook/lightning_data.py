@@ -2,6 +2,11 @@
 
 Lightning restores the number of completed batches. It restores no random number generator, and
 starts an ordinary DataLoader at its beginning.
+
+After a resume, the training hook must deliver the batches that an undisturbed run would have seen.
+So it saves the states of the random number generators at three moments: when the loader's iterator
+is created, before the epoch's first batch, and at the save. A resume restores each state in turn,
+and skips the batches that were already trained.
 """
 
 from __future__ import annotations
@@ -68,6 +73,9 @@ class DataPosition:
         return [] if combined is None else list(combined.flattened)
 
     def _restores_itself(self) -> bool:
+        """Return whether the script or its loaders restore the position in the data by
+        themselves.
+        """
         trainer = self._trainer
         return (
             not hasattr(trainer.fit_loop._data_fetcher, "batches")  # the script fetches by itself

@@ -1,4 +1,18 @@
-"""Attaches the hook to Lightning's `Trainer.fit`.
+"""Attaches the training hook to Lightning's `Trainer.fit`.
+
+The hook runs in the user's Python process. It saves a checkpoint when esnode asks for one, and
+resumes from that checkpoint in the job's next *attempt* (its next start). `TrainingCall` has the
+logic that all frameworks share, and `_Fit` is its adapter for Lightning. The terms:
+
+- `call.plan` says how this call starts: from which checkpoint, and whether it had already finished.
+- The *responder* polls for save requests. Its `guard()` catches any error of the hook, and switches
+  the hook off so that training continues.
+- *Evidence* is hashes of the call's code, data and settings, by which its checkpoint is recognized.
+  The *origin* is the part of it that only the process which called `fit()` knows.
+- `call.inexact` warns the user that the resumed training may differ from an undisturbed one.
+
+Each module-level wrapper receives the original method, its `self`, and its arguments; `patch` lists
+which method each one wraps.
 
 The hook wraps methods that run inside each rank, because the `ddp_spawn` strategy starts its
 ranks within `fit()`. It adds no callback, so nothing of it is pickled or checkpointed.
@@ -50,7 +64,9 @@ _SETTINGS = (
     "reload_dataloaders_every_n_epochs",
 )  # fmt: skip
 _ORIGIN = "_esnode_origin"
-"""An attribute of the trainer, which takes it along into spawned ranks."""
+"""The trainer's attribute that holds the call's origin, or the error that prevented finding it. The
+trainer is pickled into spawned ranks, so the attribute reaches them.
+"""
 
 _fits: dict[int, _Fit] = {}
 """The running calls of `fit()`, by the id of their trainer."""
@@ -102,6 +118,7 @@ def _wrap(owner: Any, name: str, wrapper: Callable[..., Any]) -> None:
 def _fit(
     framework: str, problem: str | None, original: Any, trainer: Any, arguments: Any, keywords: Any
 ) -> Any:
+    """Record the call's origin, and exit if the spawned ranks have saved and exited on request."""
     settings = read_settings()
     if settings is not None and problem is not None:
         report_unsupported(settings, framework, problem)
@@ -125,6 +142,7 @@ def _fit(
 
 
 def _run(original: Any, trainer: Any, arguments: Any, keywords: Any) -> Any:
+    """Close the call's responder when Lightning's run ends, for whatever reason."""
     is_nested = id(trainer) in _fits  # a callback validates or tests during `fit()`
     try:
         return original(trainer, *arguments, **keywords)
@@ -151,11 +169,13 @@ def _set_up(framework: str, original: Any, trainer: Any, arguments: Any, keyword
 
 
 def _starting_fit(trainer: Any) -> _Fit | None:
+    """Return the trainer's call of `fit()` if Lightning has not yet restored its training state."""
     fit = _fits.get(id(trainer))
     return fit if fit is not None and not fit.is_set_up else None
 
 
 def _restore(original: Any, connector: Any, arguments: Any, keywords: Any) -> Any:
+    """Make Lightning load the hook's checkpoint in place of the script's choice."""
     if fit := _starting_fit(connector.trainer):
         with fit.call.responder.guard():
             bound = inspect.signature(original).bind(connector, *arguments, **keywords)
@@ -175,6 +195,7 @@ def _restore_callbacks(original: Any, connector: Any, arguments: Any, keywords: 
 
 
 def _restore_training_state(original: Any, connector: Any, arguments: Any, keywords: Any) -> Any:
+    """Check that the new optimizers have the settings of the attempt that saved."""
     if fit := _starting_fit(connector.trainer):
         fit.is_set_up = True
         with fit.call.responder.guard():
@@ -197,6 +218,7 @@ def _start_pass(original: Any, fetcher: Any, arguments: Any, keywords: Any) -> A
 
 
 def _fetch(original: Any, fetcher: Any, arguments: Any, keywords: Any) -> Any:
+    """Hand the first batch after a save or resume to the call, which checks the data's order."""
     batch = original(fetcher, *arguments, **keywords)
     fit = _fit_of(fetcher)
     if fit is not None and fit.call.wants_batch and not fit.is_replaying:
@@ -218,6 +240,7 @@ def _run_stage(original: Any, trainer: Any, arguments: Any, keywords: Any) -> An
 
 
 def _advance(original: Any, loop: Any, arguments: Any, keywords: Any) -> Any:
+    """Answer a save request before each training batch."""
     fit = _fits.get(id(loop.trainer))
     if fit is not None and fit.is_training:
         with fit.call.responder.guard():
@@ -226,6 +249,7 @@ def _advance(original: Any, loop: Any, arguments: Any, keywords: Any) -> Any:
 
 
 def _save_checkpoint(original: Any, trainer: Any, arguments: Any, keywords: Any) -> Any:
+    """Record a full checkpoint that the script has saved, so that a resume can use it."""
     result = original(trainer, *arguments, **keywords)
     fit = _fits.get(id(trainer))
     if fit is not None and fit.is_training and not fit.is_saving:
@@ -248,10 +272,13 @@ class _Fit:
         self._saved: dict[str, Any] | None = None
         """This rank's state in the hook's checkpoint; None for a checkpoint of the script."""
         self.is_set_up = False
+        """Lightning has begun to restore the training state, so the checkpoint is settled."""
         self.is_training = False
         """False while a tuner runs the training loop, before the real training."""
         self.is_saving = False
+        """The hook itself is calling `save_checkpoint`."""
         self.is_replaying = False
+        """The hook itself is fetching batches, which are not trained."""
         self.position = DataPosition(trainer)
         responder = Responder(settings, framework, trainer.world_size)
         responder.before_exit = self._before_exit
@@ -364,7 +391,10 @@ class _Fit:
             call.inexact(f"for one epoch, {evidence.listed(names)} missed the batches before it")
 
     def before_batch(self) -> None:
-        """Answer a request, unless gradients have accumulated, which no checkpoint holds."""
+        """Answer a save request, but only before the first batch of an optimizer step.
+
+        Before later batches, gradients have accumulated, which no checkpoint holds.
+        """
         loop = self._trainer.fit_loop.epoch_loop
         if self._polled_step is None and loop.restarting and self.call.resume_path is not None:
             self._continue_epoch()

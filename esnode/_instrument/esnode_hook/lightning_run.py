@@ -1,4 +1,11 @@
-"""Keeps a resumed `fit()` in the same run: its log folders, its best scores and its metrics."""
+"""Keeps a resumed Lightning `fit()` in the same run: its log folders, best scores and metrics.
+
+When a job restarts, Lightning would log into a new `version_N` folder, forget its best checkpoints,
+and lose the metrics of the interrupted epoch. The training hook uses these functions to prevent
+that. A job may restart on another node, where its checkpoint folder has another path. So
+`call.stored_path` makes a path relative to that folder, and `call.present_path` reverses that. An
+*attempt* is one start of the job.
+"""
 
 from __future__ import annotations
 
@@ -114,11 +121,12 @@ def _csv_files(trainer: Any, *, flush: bool) -> Iterator[Path]:
 
 def keep_best_scores(trainer: Any, call: TrainingCall, checkpoint: dict[str, Any]) -> None:
     """Give each `ModelCheckpoint` its earlier folder: in any other it would drop its scores."""
-    earlier_top = call.plan.details.get("top")
+    # `top` is the path that the job's checkpoint folder had in the attempt that saved.
+    earlier_checkpoint_folder = call.plan.details.get("top")
 
     def moved(path: Any) -> Any:
-        if earlier_top and isinstance(path, str) and "://" not in path:
-            inside = os.path.relpath(path or os.sep, earlier_top)
+        if earlier_checkpoint_folder and isinstance(path, str) and "://" not in path:
+            inside = os.path.relpath(path or os.sep, earlier_checkpoint_folder)
             if path and not inside.startswith(os.pardir):
                 return os.path.realpath(call.present_path(inside))
         return path

@@ -1,6 +1,10 @@
-"""Reads and writes the records of esnode 0.6.0, for a job that moves between the versions.
+"""Reads and writes the resume records of esnode 0.6.0, for a job that moves between versions.
 
-Those records identify a call by two hashes, which leave out the data and most settings. They
+The training hook keeps a *record* of each `train()` or `fit()` call, which lists the call's
+checkpoints. Its format changed after 0.6.0. So the hook reads the old format after an upgrade, and
+writes a *copy* in the old format in case the job returns to a node with 0.6.0.
+
+The old records identify a call by two hashes, which leave out the data and most settings. They
 suffice only for a script's first call outside a loop, while that call is unfinished.
 """
 
@@ -27,7 +31,9 @@ if TYPE_CHECKING:
 CAVEAT = "esnode 0.6.0 saved the checkpoint, without a record of the data or of logged averages"
 _SCHEMA = "esnode.hook_resume/1"
 _IS_COPY = "is_copy"
-"""0.6.0 drops this key when it uses the record."""
+"""Marks a record as this version's copy, which `read` ignores. 0.6.0 drops the key when it uses the
+record, so the record then counts as that version's own.
+"""
 _GUESS = "esnode 0.6.0 saved the job's checkpoint, and did not record which call it belongs to"
 
 

@@ -1,4 +1,9 @@
-"""Answers requests in a training loop that saves and loads its own checkpoints."""
+"""Answers save requests in a hand-written training loop, which has no framework to attach to.
+
+The script calls `checkpoint_if_requested` before each step, passes its own save function, and loads
+its own checkpoint when it restarts. The *responder* polls for esnode's requests; its `guard()`
+catches any error of the hook, so that training continues.
+"""
 
 from __future__ import annotations
 

@@ -1,5 +1,10 @@
 """One report per training process, in a folder on the node's own disk.
 
+To stop a job without losing work, esnode writes a save *request*, which has an ID. Each training
+process *answers* in its report: a JSON file with the ID of the last request that it saved for
+(`answered_request`) or failed on (`failed_request`). The report's `state` is `training`, `between`
+(outside a training call), `exited` (saved and left on request) or `unsupported`.
+
 A report has a fixed size and is overwritten in place, so a full disk cannot prevent an answer.
 Its process holds a POSIX lock on it, which the kernel releases at exit and no child inherits.
 """
@@ -31,7 +36,9 @@ class Report(NamedTuple):
 
     @property
     def state(self) -> str:
-        """A report that was read while it was written belongs to a process that trains."""
+        """The process's state. A report that was unreadable, because it was being written, counts
+        as `training`.
+        """
         return str(self.fields.get("state", "training"))
 
 

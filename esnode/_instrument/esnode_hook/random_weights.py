@@ -1,4 +1,9 @@
-"""Tells weights that were drawn without a seed from those that are evidence of a training."""
+"""Tracks which of a model's weights were initialized at random, without a chosen seed.
+
+Before it resumes from a checkpoint, the training hook compares the model's initial weights with
+those of the run that saved. Weights that were drawn without a seed may differ in every run, so the
+comparison must leave them out.
+"""
 
 from __future__ import annotations
 
@@ -7,7 +12,9 @@ import time
 import weakref
 from typing import Any
 
+# Seeds that people choose are below this value. The seeds that the hook draws are above it.
 CHOSEN_SEED_MAX = 2**32
+# A seed that equals a Unix time within the last day is taken to be `int(time.time())`.
 _CLOCK_SEED_AGE_SECONDS = 86_400
 
 _unseeded_modules: weakref.WeakValueDictionary[int, Any] = weakref.WeakValueDictionary()

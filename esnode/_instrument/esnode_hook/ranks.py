@@ -1,4 +1,9 @@
-"""Agreement between the ranks of a distributed job.
+"""Agreement between the ranks (the processes) of a distributed training job.
+
+When esnode requests a checkpoint, the ranks may notice the request at different steps, but all must
+save at the same step. So every few steps they *vote*: the first rank to reach a vote decides
+whether all save there. `gather` exchanges values between all ranks. A rank is *hooked* if it runs
+esnode's training hook.
 
 The ranks talk through the key-value store with which `torch.distributed` started, so the hook opens
 no connection and synchronizes no GPU. A vote waits for no other rank. A rank waits only at the
@@ -35,7 +40,7 @@ class RanksLost(Exception):
 
 
 class Ranks:
-    """A single process. Every method is a collective call in the subclass."""
+    """The ranks of a job with a single process. `_StoreRanks` overrides this for several."""
 
     rank = 0
     count = 1
@@ -64,6 +69,11 @@ class Ranks:
 
 
 class _StoreRanks(Ranks):
+    """The ranks of a distributed job. Every rank must call the same methods in the same order.
+
+    The store's `add(key, 0)` reads a counter without changing it.
+    """
+
     def __init__(self) -> None:
         distributed = sys.modules["torch.distributed"]
         self.rank = distributed.get_rank()
@@ -86,6 +96,7 @@ class _StoreRanks(Ranks):
         if self._steps_count < self._steps_per_vote:
             return False
         now = time.monotonic()
+        # Propose as many steps as fit into `VOTE_INTERVAL_SECONDS` at the recent speed.
         steps = int(VOTE_INTERVAL_SECONDS * self._steps_count / max(now - self._voted_at, 1e-6))
         self._voted_at = now
         self._steps_count = 0
@@ -98,7 +109,9 @@ class _StoreRanks(Ranks):
         if decision == _SAVE:
             return True
         self._steps_per_vote = int(decision)
-        while has_request and decision != _SAVE:  # claim the first vote that no rank has reached
+        # Another rank has decided this vote without knowing of the request. Put the save on the
+        # first later vote that no rank has reached.
+        while has_request and decision != _SAVE:
             number += 1
             decision = self._decide(f"vote/{number}", _SAVE)
         return False

@@ -1,4 +1,10 @@
-"""Answers checkpoint requests between the steps of one training run, on all ranks together."""
+"""Answers checkpoint requests between the steps of one training run, on all ranks together.
+
+This is part of the training hook, which runs in the user's Python process. esnode asks for a
+checkpoint by writing a *request* file, which may also tell the process to exit afterwards. The hook
+*answers* by saving, and by writing the request's ID into its status. If the hook fails, it *stands
+aside*: it stops answering, and training continues as it would without the hook.
+"""
 
 from __future__ import annotations
 
@@ -27,7 +33,7 @@ class SaveFailed(Exception):
 
 
 def report_unsupported(settings: Settings, framework: str, reason: str) -> None:
-    """Say that the hook stands aside, where the ranks are not connected."""
+    """Report that the hook stands aside, for a failure before the ranks were connected."""
     decline()
     ranks = (os.environ.get(name, "0") for name in ("RANK", "LOCAL_RANK", "SLURM_PROCID"))
     if all(rank == "0" for rank in ranks):
@@ -170,6 +176,9 @@ class Responder:
         return all(self.ranks.gather(may_exit))
 
     def _is_job_stopping(self) -> bool:
+        """Return whether another process of the job has already saved and exited for
+        this request.
+        """
         request = self._request()
         reports = process_reports.read_reports(self.settings.report_folder)
         return request is not None and any(
@@ -192,6 +201,7 @@ class Responder:
         return None if path is None else read_request(path)
 
     def _new_request(self) -> Request | None:
+        """Return the present request, unless this process has already answered it."""
         request = self._request()
         handled = map(self.status.fields.get, ("answered_request", "failed_request"))
         return None if request is None or request.id in handled else request

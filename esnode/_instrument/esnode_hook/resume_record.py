@@ -1,4 +1,11 @@
-"""The record of the checkpoints from which one `train()` or `fit()` call can resume."""
+"""The record of the checkpoints from which one `train()` or `fit()` call can resume.
+
+The training hook keeps one folder per call, below the job's checkpoint folder. A checkpoint is
+written either by the hook, on request, or by the script's own settings. The record also holds the
+call's *evidence*: hashes of its code, data and settings, by which a restarted job recognizes the
+call. A *run* identifies one start of the job. A *claim* is an empty file by which one process
+reserves the record.
+"""
 
 from __future__ import annotations
 
@@ -31,11 +38,13 @@ class Checkpoint:
     saved_at_unix_seconds: float
     files: list[str]
     fingerprint: str | None
+    """A hash of samples of `files`, which shows whether the checkpoint was overwritten."""
     is_own: bool
     """Written by the hook, which may therefore remove it."""
     details: dict[str, Any] = field(default_factory=dict)
     """What the framework's adapter needs for an exact resume, beyond the checkpoint."""
     script_state: dict[str, str] | None = None
+    """Hashes of the script's own objects at the save, to detect state that a resume loses."""
     next_batch: str | None = None
     """A hash of the batch that followed, if the attempt got that far."""
     best: dict[str, Any] | None = None
@@ -52,6 +61,7 @@ class Call:
     folders: dict[str, Any] = field(default_factory=dict)
     """Where the run keeps its checkpoints and logs, as the framework's adapter describes it."""
     seeds: dict[str, int] = field(default_factory=dict)
+    """The random seed of each of the call's processes, by a name that survives a restart."""
     started_in: str = ""
     """The run that last made this call, from the process `pid` below `launcher`."""
     launcher: str = ""
@@ -59,9 +69,11 @@ class Call:
     returned_in: str | None = None
     """The run in which this call last returned to the script."""
     has_script_ended: bool = False
+    """The script exited without an exception after this call had returned."""
     is_finished: bool = False
     """The newest checkpoint is the end of training."""
     result: Any = None
+    """The call's return value, which is returned again if the finished call is repeated."""
     checkpoints: list[Checkpoint] = field(default_factory=list)
     """Newest first: at most one of the hook and one of the script."""
 

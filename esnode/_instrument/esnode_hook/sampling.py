@@ -1,4 +1,8 @@
-"""Reads bounded samples of tensors, tables and directories. No transform of a data set runs."""
+"""Reads bounded samples of tensors, tables and directories, for hashing.
+
+The training hook compares a restarted job's model and data with those of the run that saved. Those
+objects can be huge, so only evenly spaced samples are read. No transform of a data set runs.
+"""
 
 from __future__ import annotations
 

@@ -34,6 +34,7 @@ def process_seed() -> tuple[str, int]:
 
 def seed_numpy(module: Any) -> None:
     """Seed the global generator of the module `numpy.random`, which has just been imported."""
+    # NumPy takes only 32-bit words, so the seed is split into two.
     module.seed(divmod(process_seed()[1], CHOSEN_SEED_MAX))
 
 

@@ -1,4 +1,8 @@
-"""The hook's settings, read from the environment."""
+"""The training hook's settings, read from the environment variables that esnode gives a job.
+
+An *attempt* is one start of the job. esnode asks for a checkpoint by writing the *request file*,
+and each training process writes its state into the *report folder*.
+"""
 
 from __future__ import annotations
 

@@ -1,9 +1,12 @@
-"""Keeps the scheduler's signal from ending a Python process while the job saves.
+"""Keeps the scheduler's signal from ending a Python process while the job saves a checkpoint.
 
 Slurm signals every process of a step: launchers such as torchrun, the ranks and their DataLoader
 workers. A handler cannot see who sent a signal. It therefore waits a moment for `esnode
 instrument`, which gets the scheduler's signal too, to say whether the job is saving. Any other
 signal then has its usual effect.
+
+The *shield* is a signal handler in front of the program's own. The *launcher* is the `esnode
+instrument` process that started the job; it tells the shield its decision by creating a file.
 """
 
 from __future__ import annotations

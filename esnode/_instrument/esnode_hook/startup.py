@@ -1,4 +1,9 @@
-"""Arms the hook when Python starts. Nothing else loads until the script imports a framework."""
+"""Sets up the training hook when a job's Python starts.
+
+The hook counts training steps and, if the job has a checkpoint folder, saves and resumes training.
+This module only registers functions that run after the script imports PyTorch, NumPy, Transformers
+or Lightning, so other Python programs of the job load almost nothing.
+"""
 
 from __future__ import annotations
 
@@ -8,6 +13,7 @@ import os
 from . import environment
 from .import_watcher import after_import
 
+# For each framework's module, the hook's module that adds saving and resuming to it.
 _ADAPTERS = {
     "transformers.trainer": ".huggingface",
     "lightning.pytorch.trainer.trainer": ".lightning_fit",

@@ -1,4 +1,8 @@
-"""Writes this process's report, and on the first rank the status file in the job's folder."""
+"""Writes the training hook's status, from which esnode learns a job's step and its saves.
+
+The same fields go to two places. Every process writes a *report* on the node's own disk. The first
+rank also writes the *status file* in the job's folder, beside the checkpoints.
+"""
 
 from __future__ import annotations
 
@@ -44,7 +48,8 @@ class StatusFile:
             reason=None,
             is_first_rank=is_first_rank,
         )
-        # Another rank would teach its NFS client that the job's folder does not exist.
+        # Only the first rank reads the job's folder here. The folder may not exist yet, and another
+        # rank's NFS client would cache that it is missing.
         self.fields.setdefault("warnings", job_notes.warnings(settings) if is_first_rank else [])
         self.step: int | None = self.fields["step"]
         """Written in the background, so that slow storage never delays a step."""

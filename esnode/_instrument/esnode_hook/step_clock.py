@@ -1,4 +1,9 @@
-"""Times steps, and tells them from warm-up and from pauses such as evaluations and checkpoints."""
+"""Times training steps, and tells them from warm-up and from pauses.
+
+The job's speed is derived from the *steady* steps only. The first few intervals between steps are
+warm-up. A later interval is a *pause*, such as an evaluation or a checkpoint, if it is much longer
+than the usual interval.
+"""
 
 from __future__ import annotations
 
@@ -26,7 +31,10 @@ class StepTotals(NamedTuple):
 
 
 class StepClock:
-    """Another thread may read `totals` and `stepped_at_seconds` at any time."""
+    """Sums up the steps of one process.
+
+    Another thread may read `totals` and `stepped_at_seconds` (a monotonic time) at any moment.
+    """
 
     def __init__(self, pause_ratio: float = PAUSE_RATIO) -> None:
         self.totals = StepTotals()
@@ -58,7 +66,8 @@ class StepClock:
         is_pause = seconds > totals.pause_from_seconds
         self._intervals.append(seconds)
         count = len(self._intervals)
-        # Never the longest of several intervals, which is often the compilation of the model.
+        # The usual interval is the longest one that recurs: the `place`-th longest of the recent
+        # ones. It is never the very longest of several, which is often the model's compilation.
         place = min(count, max(2, count // _RECURRING_EVERY))
         usual_seconds = sorted(self._intervals)[-place]
         threshold = self._pause_ratio * usual_seconds + _JITTER_SECONDS

@@ -54,7 +54,11 @@ def _patch_deepspeed(counter: _StepCounter, module: Any) -> None:
 
 
 class _StepCounter:
-    """Optimizers that take turns share a step: a new step begins when one of them repeats."""
+    """Counts training steps from the calls of `optimizer.step()`.
+
+    A training step may call several optimizers, as a GAN does. So a new step is counted only when
+    an optimizer is called that was already called in the present step.
+    """
 
     def __init__(self) -> None:
         self._socket: StepSocket | None = None
@@ -68,7 +72,9 @@ class _StepCounter:
         self._clock = StepClock()
         self._device_time = DeviceTime()
         self.is_in_engine = False
+        """DeepSpeed is taking a step, so its own calls of the optimizer are ignored."""
         self._stepped: set[int] = set()
+        """The ids of the optimizers that were called in the present step."""
         self._is_in_step = False
 
     def before_step(self) -> None:

@@ -13,7 +13,7 @@ if TYPE_CHECKING:
 _calls: list[Callable[[], tuple[float, float]]] = []
 """For each running training call, a function that returns its step and its last step."""
 _ended: list[tuple[float, dict[str, int]]] = []
-"""The time and the progress at which the latest call returned."""
+"""At most one entry: the monotonic time at which the latest call returned, and its progress."""
 
 
 def patch(module: Any) -> None:

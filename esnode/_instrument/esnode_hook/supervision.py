@@ -1,4 +1,11 @@
-"""Waits for the command of `esnode instrument`, and turns SIGTERM and SIGUSR1 into a request."""
+"""Waits for the command of `esnode instrument`, and turns a stop signal into a checkpoint.
+
+A scheduler stops a job with SIGTERM or SIGUSR1. The training hook inside the command's Python
+processes can save first, if it gets a *request*: a file in the supervisor's folder. Each training
+process writes its state to a *report* in the same folder. Two marker files tell those processes
+what to do with a signal that they got directly: ignore it (`SAVING_FILE`), or let it have its usual
+effect (`PASSING_FILE`). If no process can save, the signal is passed on to the command.
+"""
 
 from __future__ import annotations
 
@@ -37,6 +44,7 @@ class Supervisor:
         self._exit_code: int | None = None
         self._code_of_passed_signal: int | None = None
         self._has_children = True
+        # Python writes the number of each signal to this pipe, so the handlers need do nothing.
         self._signals, wakeup = os.pipe()
         os.set_blocking(wakeup, False)
         signal.set_wakeup_fd(wakeup)
@@ -72,6 +80,8 @@ class Supervisor:
             self._handle(self._next_signals(_POLL_SECONDS))
 
     def _stop(self, number: int) -> None:
+        """Have the job save and exit. If it cannot, pass the signal on to the command."""
+        # Shells report a process that a signal ended as 128 plus the signal's number.
         self._code_of_passed_signal = 128 + number
         if not self._request_save():
             self._pass_signals()
@@ -88,7 +98,10 @@ class Supervisor:
         self._end_leftovers()
 
     def _request_save(self) -> bool:
-        """Return whether a process will answer. One that starts training later exits at once."""
+        """Write the request, and return whether a process is training and will answer it.
+
+        A process that starts training later finds the request, and exits too.
+        """
         request = self._folder / REQUEST_FILE
         self._request_id = os.urandom(8).hex()
         try:

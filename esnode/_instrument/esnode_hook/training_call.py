@@ -1,4 +1,17 @@
-"""Saves and resumes one `train()` or `fit()` call, independently of the framework."""
+"""Saves and resumes one `train()` or `fit()` call, independently of the framework.
+
+This is the core of the training hook, which runs in the user's Python process. An *adapter* for
+Transformers or Lightning calls `prepare`, `start`, `between_steps` and `finish` as training
+proceeds. The terms:
+
+- An *attempt* is one start of the job. A later attempt resumes what an earlier one saved.
+- The call's *record* lists its checkpoints. Only the first rank has it: `_record` is None on the
+  others, which learn each decision through `ranks.gather(...)[0]`.
+- *Evidence* is hashes of the call's code, data and settings, by which its record is recognized.
+- The *responder* polls for esnode's save requests. If the hook fails, the responder *stands aside*:
+  it switches the hook off, and training continues. `guard()` does that for any exception.
+- A *caveat* is a reason why the resumed training may differ from an undisturbed one.
+"""
 
 from __future__ import annotations
 
@@ -54,13 +67,15 @@ class Plan(NamedTuple):
     is_finished: bool = False
     """The checkpoint is the end of training, so the call only has to load it."""
     result: Any = None
+    """The return value of the call that had finished."""
     details: Any = None
+    """What `Adapter.details` returned when the checkpoint was saved."""
     folders: Any = None
     """Those of the run that this call continues; None for a new run."""
 
 
 class TrainingCall:
-    """Every method is called on all ranks, and none raises an error into the script."""
+    """One training call. Every method runs on all ranks, and none raises into the script."""
 
     def __init__(self, responder: Responder, adapter: Adapter) -> None:
         self.responder = responder
@@ -70,6 +85,7 @@ class TrainingCall:
         """Whether to pass the next batch to `check_batch`. Only the first rank does."""
         self._adapter = adapter
         self._top = responder.settings.checkpoint_folder
+        """The job's checkpoint folder, to which the paths in a record are relative."""
         self._began_unix_seconds = time.time()
         self._record: ResumeRecord | None = None
         self._resumed: Checkpoint | None = None
@@ -77,6 +93,7 @@ class TrainingCall:
         self._caveats: list[str] = []
         self._is_state_checked = False
         self._is_identity_doubtful = False
+        """Only a loop's counter says that the checkpoint belongs to this call."""
         self.has_saved = False
 
     @property
@@ -154,6 +171,7 @@ class TrainingCall:
             self.plan = Plan(self.plan.folder, has_run_before=True)
 
     def _is_known_only_by_index(self) -> bool:
+        """Return whether only a loop's counter ties the resumed checkpoint to this call."""
         if self._record is None or self._resumed is None:
             return False
         call = self._record.call
@@ -342,6 +360,7 @@ class TrainingCall:
         return checkpoint, ""
 
     def _start_over(self, reason: str) -> None:
+        """Forget the call's checkpoints, and warn the user unless `reason` is empty."""
         self._resumed = None
         self._caveats = []
         self.wants_batch = False
@@ -374,6 +393,7 @@ class TrainingCall:
         self.has_unsaved_work = False
 
     def _add(self, path: Path, step: int, *, is_own: bool) -> None:
+        """Add a complete checkpoint to the record. `is_own` says that the hook wrote it."""
         details = {**self._adapter.details(), "top": os.path.realpath(self._top)}
 
         def add(record: ResumeRecord) -> None:
@@ -399,7 +419,7 @@ class TrainingCall:
         return Digester(Volatile(self._began_unix_seconds, [self._adapter.subject().folder]))
 
     def _store_if_possible(self) -> None:
-        """A full disk is reported by the next save."""
+        """Persist the record, and ignore a failure: the next save reports a full disk."""
         with contextlib.suppress(OSError):
             if self._record is not None:
                 self._record.store()
@@ -410,7 +430,11 @@ class TrainingCall:
 
 
 def _mark_script_end(record: ResumeRecord, pid: int) -> None:
-    """A script that ran to its end may be started again for the next member of a series."""
+    """Record at exit that the script ended without an exception.
+
+    The job may start such a script again for the next member of a series, such as the next fold.
+    Python sets `sys.last_value` when an exception ends the program.
+    """
     has_crashed = hasattr(sys, "last_value")
     with contextlib.suppress(OSError):
         if os.getpid() == pid and not has_crashed and record.folder.is_dir():

@@ -1,4 +1,8 @@
-"""Tells the job's own code from libraries, and lists what that code refers to."""
+"""Tells the job's own code from libraries, and lists what that code refers to.
+
+Before it resumes from a checkpoint, the training hook checks that the job still runs the same
+training. For that it hashes the user's own classes and functions, and the variables that they read.
+"""
 
 from __future__ import annotations
 

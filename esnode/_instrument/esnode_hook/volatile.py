@@ -1,4 +1,9 @@
-"""Recognizes values that change between attempts without changing the training."""
+"""Recognizes *volatile* values, which change when a job restarts without changing its training.
+
+Before it resumes from a checkpoint, the training hook compares hashes of the job's settings with
+those of the *attempt* (start of the job) that saved. Timestamps, output folders, host names and the
+like would make every attempt look different, so they are masked or left out first.
+"""
 
 from __future__ import annotations
 
@@ -17,6 +22,7 @@ _JOB_DAYS_MAX = 400
 _IMPORTED_AT = time.monotonic()
 _START_UP_SECONDS_MAX = 600
 
+# Words in a setting's name that mark it as volatile: `output_dir`, `run_name`, `num_workers`.
 _NAME = re.compile(
     r"""(^|_)(
         (output|out|log|logs|logging|save|run|exp|experiment|results?|tmp|temp|work)
@@ -28,10 +34,12 @@ _NAME = re.compile(
     )($|_)""",
     re.IGNORECASE | re.VERBOSE,
 )
+# A date with an optional time of day: `20261130`, `2026-11-30_12-00-00`.
 _DATE = re.compile(
     r"(?<!\d)(20\d\d)[-_./]?(\d\d)[-_./]?(\d\d)"
     r"([T_ /.-]?\d\d[-_:.h]?\d\d([-_:.m]?\d\d([-_.]?\d+)?)?)?"
 )
+# Unix time in seconds, milliseconds, microseconds or nanoseconds. The first group is the seconds.
 _UNIX_TIME = re.compile(r"(?<![\d.])(\d{10})(\d{3}|\d{6}|\d{9}|\.\d+)?(?!\d)")
 
 
@@ -61,10 +69,12 @@ class Volatile:
 
     def is_time(self, number: float) -> bool:
         """Return whether a number is a reading of a clock."""
+        # A fraction between the process's start-up and now may come from `time.monotonic()`.
         if type(number) is float and not number.is_integer():
             earliest = max(_START_UP_SECONDS_MAX, _IMPORTED_AT - _START_UP_SECONDS_MAX)
             if min(earliest, _IMPORTED_AT) <= number <= time.monotonic():
                 return True
+        # Otherwise it may be a Unix time in seconds, milliseconds or nanoseconds.
         return any(self._earliest * unit <= number <= self._latest * unit for unit in (1, 1e3, 1e9))
 
     def text(self, text: str) -> str:
