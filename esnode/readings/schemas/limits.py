@@ -1,4 +1,9 @@
-"""Temporary power limits: `GET /v1/power/limits`, and their part of the power status."""
+"""Temporary power limits: `GET /v1/power/limits`, and their part of the power status.
+
+A temporary limit lowers the power of some racks for a period, and may repeat; each such period is
+an *occurrence*. During a *ramp*, the allowed power moves gradually between the budget and the
+limit. A node's *cap* is the power that it may draw.
+"""
 
 from typing import Literal, NotRequired, TypedDict
 

@@ -1,4 +1,17 @@
-"""`GET /v1/power` (`esnode.power/1`). Watts are at the node's inlet, except those of devices."""
+"""`GET /v1/power` (`esnode.power/1`). Watts are at the node's inlet, except those of devices.
+
+A *power domain* is anything with a budget: a rack, row or feed. Each position in it is a *slot*,
+and each slot has a *floor*: the power that is always reserved for it. A *static* slot is a load
+that is never capped. The budget minus the floors and a safety *margin* is the *shared* watts, which
+the nodes trade. A node's *cap* is at most its floor plus its *share* of those. *Stranded* watts are
+the shares of nodes that do not report. A *peak* is a higher bound on the caps, under which the
+budget bounds each minute's mean draw. The *gate* decides whether work may start on the node.
+
+Some keys are older than the plain terms, and cannot be renamed. `currency` is a domain's ID, and
+`currencies` is the list of domains. `cover_watts` is power that is withheld until it is confirmed,
+and `bound_watts` is the highest possible cap. `is_given_up` means that a device's limit is
+contested, `is_unanimous` that the budget is uncontested, and `closing` describes a decommissioning.
+"""
 
 from typing import NotRequired, TypedDict
 
