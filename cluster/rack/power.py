@@ -5,8 +5,10 @@ Each node records its shares in a *ledger* on its own disk, and its *actuator* s
 that is at most its fixed floor plus what the shares are worth. The actuator's *bound* is the most
 that the hardware may be allowing now.
 A budget with a *peak* has two levels: the shares divide the peak, and the lower *continuous budget*
-bounds the mean draw. The *gate* says whether jobs may start on the node. A `row` is an *account
-report*: the summary of its ledger and its demand that a node sends to its peers.
+bounds the mean draw. The *gate* says whether jobs may start on the node.
+
+An *account report* is the summary of its ledger and its demand that a node sends to its peers.
+Released names such as `row_of` call it a `row`, which has nothing to do with a row of racks.
 
 Terms:
 
@@ -18,6 +20,10 @@ Terms:
   draw, floor included, within its *allowance*.
 - A node is *parked* at its floor, with its gate closed, while a domain that must contain it does
   not.
+- A *loan* is allowance that an idle node leaves to its peers for a short time (`loans`).
+- After a restart, a ledger *checks for a rollback*: it asks its peers whether it is an old copy.
+  Its cap cannot rise meanwhile, and a copy that proves old is *quarantined* at the floor.
+- A domain's *genesis* is its first budget record, which fixes the initial shares.
 
 Invariant: the target cap is at most the lowest ceiling, and each ledger learns the actuator's bound
 before it gives any share away.
@@ -108,6 +114,7 @@ class RackPower:
         `awaits_configs`, no cap is chosen until `apply_configs`: the ledgers alone do not show a
         domain that has yet to admit this node. `confirmations` were persisted before this start.
         """
+        # Identity and collaborators
         self._own = own_id
         self._rack_domain_id = rack_domain_id
         self._may_open = may_open
@@ -116,6 +123,8 @@ class RackPower:
         self._verifier = verifier
         self._public_key_of = public_key_of
         self._rng = rng
+
+        # Domains, and this node's demand in them
         self._stored_ledgers = dict(ledgers)
         self._domains: dict[PowerDomainId, PowerDomain] = {}
         self._demand = NO_DEMAND
@@ -125,6 +134,8 @@ class RackPower:
         self._circuits: Collection[PowerDomainId] = ()
         """The phases and banks that this node is plugged into, member or not."""
         self._retired_from: PowerDomainId | None = None
+
+        # The cap, and the timers of trading
         self._reason = ""
         self._tick_seconds: float | None = None
         self._trade_due_seconds: float | None = None
@@ -135,6 +146,8 @@ class RackPower:
         """The demand in each domain's last urgent announcement."""
         self._effects: list[Effect] = []
         self._trade_delay_seconds = decide_seconds
+
+        # Regulation of the mean draw, and loans
         self._regulator = MeanRegulator()
         self._draw_bound_watts: float | None = None
         self._loan_seconds = float("-inf")
@@ -147,6 +160,8 @@ class RackPower:
         """When the allowance last covered the floor, or did not need to."""
         self._reported_demands: dict[PowerDomainId, PowerDemand] = {}
         """The demand as peers see it; under a peak it includes the allowance that it needs."""
+
+        # What the caller knows about the cluster
         self.older_peers: Collection[NodeId] = ()
         """Members whose agents ignore a peak. The driver keeps this current."""
         self._racks: Mapping[NodeId, str] = {}
@@ -181,6 +196,8 @@ class RackPower:
             self._trade_soon(now)
         if isinstance(message, RollbackQuery):
             domain.repeat_metered_cut(now)
+        # A rack report or a ledger message can end the rollback check. The cap may then rise, so
+        # the temporary limits must be applied first.
         if isinstance(message, OverloadReport):
             domain.handle_overload(sender, message, now)
         elif isinstance(message, AllowanceLoan):
@@ -195,7 +212,7 @@ class RackPower:
         else:
             was_checking = domain.ledger.is_checking_rollback
             domain.queue_ledger_effects(domain.ledger.receive(sender, message, now))
-            if was_checking:  # the cap may rise from now on
+            if was_checking:
                 domain.enforce_limits(now)
         return self._settle(now)
 
@@ -204,7 +221,7 @@ class RackPower:
         for domain in self._domains.values():
             was_checking = domain.ledger.is_checking_rollback
             domain.advance(now)
-            if was_checking:
+            if was_checking:  # as in `receive`: the check may have timed out
                 domain.enforce_limits(now)
         if self._trade_due_seconds is not None and now >= self._trade_due_seconds:
             self._trade_due_seconds = None
@@ -299,14 +316,20 @@ class RackPower:
         return min(caps, default=None)
 
     def budget_control(self, now: float) -> BudgetControl:
-        """Return what keeps this node within its part of the rack's budget."""
+        """Return what keeps this node within its part of the rack's budget.
+
+        That is the cap alone, or feedback from a meter. The result is `EXCEEDED` if the draw stays
+        above the allowance, or if the allowance has not even covered the floor for a while.
+        """
         if (domain := self._regulated_domain) is None:
             return BudgetControl.CAP
         control = self._regulator.control(now)
         is_floor_uncovered = now - self._floor_covered_seconds > _UNCOVERED_SECONDS_MAX
         if not is_floor_uncovered and control is not BudgetControl.EXCEEDED:
             return control
-        if domain.limits.mean_watts is not None:  # a missed limit is not a missed budget
+        # Under a limit on the mean, the allowance is a part of that limit. Missing the limit is not
+        # missing the budget, so compare the draw with this node's part of the budget instead.
+        if domain.limits.mean_watts is not None:
             is_metered = control is not BudgetControl.CAP
             draw_watts = self._regulator.mean_watts if is_metered else self._floor_watts
             shared_watts = domain.ledger.allowance_watts

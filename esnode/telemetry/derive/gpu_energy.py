@@ -59,7 +59,9 @@ class CheckedEnergy:
 
     def __init__(self, counter_joules: float, draw_watts: float | None, at_seconds: float) -> None:
         self.is_trusted = True
+        """Whether the total follows the counter, rather than the draw."""
         self.is_known = True
+        """Whether the source that the total follows gave a value in the last reading."""
         self._offset_joules = 0.0
         self._counter_joules = counter_joules
         self._draw_watts = draw_watts
@@ -93,49 +95,61 @@ class CheckedEnergy:
         seconds = at_seconds - self._at_seconds
         if seconds <= 0:
             return
+        # What each source says about this interval. A missing counter reads as an unchanged one.
         drawn = None
         if draw_watts and self._draw_watts and seconds <= gap_seconds:
             drawn = (draw_watts + self._draw_watts) / 2 * seconds
-        counter = self._counter_joules if counter_joules is None else counter_joules
-        counted = counter - self._counter_joules
+        reading_joules = self._counter_joules if counter_joules is None else counter_joules
+        counted = reading_joules - self._counter_joules
         still_seconds = at_seconds - self._moved_at_seconds
-        self._counter_joules = counter
+        self._counter_joules = reading_joules
         self._draw_watts = draw_watts
         self._at_seconds = at_seconds
-        joules_max = (1 + _ERROR_RATIO) * highest_watts * (still_seconds + _LAG_SECONDS)
-        is_possible = 0 <= counted <= joules_max
-        is_stalled = not counted and still_seconds >= _STALL_SECONDS
         if counted:
             self._moved_at_seconds = at_seconds
             self._stalled_joules = 0.0
+
+        # Rule 2. A counter that updates in bursts may report everything since it last changed.
+        joules_max = (1 + _ERROR_RATIO) * highest_watts * (still_seconds + _LAG_SECONDS)
+        is_jump = not 0 <= counted <= joules_max
         self._readings_since_jump += 1
-        if is_possible:
-            gained = counted
-        else:
-            # Without a draw, a counter that has started again from zero is the only evidence.
-            is_reset = drawn is None and counted < 0 and counter <= joules_max
-            gained = counter if is_reset else drawn or 0.0
-            if drawn is not None and self._readings_since_jump <= _RECURRENCE_READINGS:
-                self._distrust(0.0)
-            self._readings_since_jump = 0
-        was_trusted = self.is_trusted
-        if drawn is None or not (is_possible or was_trusted):
-            self._history.clear()
+        gained = self._handle_jump(counted, drawn, joules_max) if is_jump else counted
+
+        # Rules 3 and 4. A verdict of `_compare` applies from the next interval on.
+        is_stalled = not counted and still_seconds >= _STALL_SECONDS
+        follows_draw = not self.is_trusted
+        if drawn is None or (is_jump and follows_draw):
+            self._history.clear()  # no window may span an interval without a comparison
         elif is_stalled:
             self._distrust(self._stalled_joules)
-            was_trusted = False
+            follows_draw = True
         else:
             if not counted:
                 self._stalled_joules += drawn
             self._compare(gained, drawn, highest_watts)
-        if not was_trusted:
+
+        if follows_draw:
             # Repay no faster than the GPU can draw, so that the total's rate has no jump.
             repaid = min(self._owed_joules, highest_watts * min(seconds, gap_seconds))
-            gained = (drawn or 0.0) + repaid
             self._owed_joules -= repaid
+            gained = (drawn or 0.0) + repaid
+
+        # The counter has moved the total by `counted`, and the offset makes up the difference.
         self._offset_joules += gained - counted
-        has_counted = counter_joules is not None and not is_stalled
-        self.is_known = has_counted if self.is_trusted else bool(draw_watts)
+        is_counter_working = counter_joules is not None and not is_stalled
+        self.is_known = is_counter_working if self.is_trusted else bool(draw_watts)
+
+    def _handle_jump(self, counted: float, drawn: float | None, joules_max: float) -> float:
+        """Return the energy of an interval in which the counter's change is impossible."""
+        is_recurring = self._readings_since_jump <= _RECURRENCE_READINGS
+        self._readings_since_jump = 0
+        if drawn is not None:
+            if is_recurring:
+                self._distrust(0.0)
+            return drawn
+        # Without a draw, a counter that has started again from zero is the only evidence.
+        is_reset = counted < 0 and self._counter_joules <= joules_max
+        return self._counter_joules if is_reset else 0.0
 
     def _compare(self, counted: float, drawn: float, highest_watts: float) -> None:
         """Add an interval, then distrust or trust the counter if a window calls for that."""
