@@ -56,11 +56,13 @@ def split(content: bytes, begin: int) -> ParsedRecords:
     while True:
         body_offset = begin + _HEAD.size
         if body_offset > len(content):
-            break
+            break  # no complete header is left
         length, checksum = _HEAD.unpack_from(content, begin)
         record = content[body_offset : body_offset + length]
+        # The record is torn or damaged.
         if length > RECORD_BYTES_MAX or len(record) < length or zlib.crc32(record) != checksum:
             break
+        # The second empty record in a row.
         if not record and records and not records[-1]:
             break
         records.append(record)

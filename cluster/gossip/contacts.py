@@ -100,21 +100,26 @@ class Reconnector:
         may_be_cut_off = len(failed) > self._members.live_count or self._is_hurried
         is_urgent = is_alone or may_be_cut_off
         self._is_hurried = False
+
+        # The factor adds up to 25% of jitter either way, so that nodes do not retry in step.
         wait_seconds = (
             settings.join_interval_seconds if is_urgent else settings.reconnect_interval_seconds
         )
         self.due_seconds = now + wait_seconds * (0.75 + 0.5 * self._rng.random())
-        count = min(len(failed), _TRIES_MAX if may_be_cut_off else 1)
-        for member in self._rng.sample(failed, count):
+        ping_count = min(len(failed), _TRIES_MAX if may_be_cut_off else 1)
+        for member in self._rng.sample(failed, ping_count):
             self._detector.send_ping(member, [self._own.member], now)
-        missing = [
+
+        # A seed at whose address no member is live may belong to a part of the cluster that this
+        # node has lost.
+        missing_seeds = [
             address
             for address in self._seeds
             if address != self._own.address and not self.is_live_at(address)
         ]
-        if missing and not is_alone:
-            missing = [self._rng.choice(missing)]
-        for seed in missing:
+        if missing_seeds and not is_alone:
+            missing_seeds = [self._rng.choice(missing_seeds)]
+        for seed in missing_seeds:
             self._outbox.emit(FetchCertificates(address=seed))
 
     def request_certificates(self, claimed: NodeId, source: Address, now: float) -> None:

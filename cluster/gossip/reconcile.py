@@ -98,24 +98,28 @@ class Reconciler:
         """Send records that the peer lacks, and a reply page if the peer has newer ones."""
         bucket = bucket_of(NodeId(page.begin))
         peer_entries = {entry.node_id: entry for entry in page.entries}
-        entries = [
+        own_entries = [
             (node_id, entry)
             for node_id, entry in self._records.bucket(bucket)
             if page.begin <= node_id <= page.end
         ]
+
+        # At equal versions, neither side can tell whose content is complete, so it is sent.
         newer: list[Statement] = []
-        for node_id, entry in entries:
+        for node_id, entry in own_entries:
             peer_entry = peer_entries.get(node_id)
             peer_version = NEVER if peer_entry is None else peer_entry.version
             is_different = peer_entry is None or peer_entry.content_hash != entry.content_hash
             if entry.version > peer_version or (entry.version == peer_version and is_different):
                 newer.extend([*entry.statements, *self._suspicions.failure_claims(node_id)])
         self._outbox.send_all(to, newer, _DATAGRAMS_MAX)
+
+        # A reply is never answered with another page, which ends the exchange.
         if not page.is_reply and any(self._is_behind(entry) for entry in page.entries):
             reply = DigestPage(
                 begin=page.begin,
                 end=page.end,
-                entries=tuple(_digest_entry(*pair) for pair in entries[:_ENTRIES_MAX]),
+                entries=tuple(_digest_entry(*pair) for pair in own_entries[:_ENTRIES_MAX]),
                 is_reply=True,
             )
             self._outbox.send(to, [reply])

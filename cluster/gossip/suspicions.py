@@ -71,6 +71,8 @@ class SuspicionTracker:
             if is_current and self.accused_by is None and is_genuine():
                 self.accused_by = statement.signer
             return
+
+        # A claim can arrive before this node has heard of its subject or its signer.
         member = self.members.get(claim.subject)
         accuser = self.members.get(statement.signer)
         if member is None or accuser is None:
@@ -82,6 +84,8 @@ class SuspicionTracker:
             self._collect_failure_claim(statement, claim, member, is_genuine)
         if not member.is_live:
             return
+
+        # Ignore a claim about another version of the member, and one that is counted already.
         if claim.subject_version != member.version or _is_counted(statement, claim, member):
             return
         if self._accuses_most(accuser) or not is_genuine():
@@ -97,6 +101,8 @@ class SuspicionTracker:
         if statement.kind is StatementKind.FAILED:
             suspicion.declared_failed[statement.signer] = None
         self._outbox.broadcast(statement, BroadcastPriority.CLAIM, claim.subject)
+
+        # Enough peers must have declared the failure, and this node must have had no contact.
         quorum = min(self._settings.quorum_count, self.members.live_count)
         if len(suspicion.declared_failed) >= quorum and not self._had_contact(member, now):
             self._declare_failed(member, now)

@@ -105,6 +105,9 @@ class History:
         merges = [merged_heads(signed.record.statement) for signed in ordered]
         merged = {head for heads in merges for head in heads}
         self.tips = tuple(tip for tip in self.tips if tip.hash not in merged)
+
+        # A record continues its predecessor's segment, unless the log forks or is merged there, or
+        # the record merges a head that is not yet a parent of that segment.
         parents: list[set[bytes]] = []
         for signed, heads in zip(ordered, merges, strict=True):
             previous = signed.record.previous
@@ -116,6 +119,9 @@ class History:
                 self._segments.append([])
             self._segment_of[signed.hash] = segment
             self._segments[segment].append(signed)
+
+        # A segment's ancestors are a bit mask, in which bit N stands for segment N. The mask
+        # includes the segment itself. Parents are visited first.
         graph = {
             segment: [self._segment_of[key] for key in hashes if key in self._segment_of]
             for segment, hashes in enumerate(parents)

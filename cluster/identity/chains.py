@@ -245,23 +245,27 @@ def validate_node(
     known: IssuerCache | None = None,
 ) -> NodeIdentity | ValidationFailure:
     """Validate a (node, issuer) chain. The `known` cache must belong to the same CA."""
+    # The issuer's rights are cached only once its part of the chain has been validated.
     rights = None
     if known is not None and len(chain) == 2 and known.authority is authority:
         _, issuer = chain
         rights = known.get(issuer)
-    is_known = rights is not None
-    if refused := check_path(chain, authority.certificate, verifier, is_rest_known=is_known):
+    is_issuer_cached = rights is not None
+    if refused := check_path(
+        chain, authority.certificate, verifier, is_rest_known=is_issuer_cached
+    ):
         return refused
     if len(chain) != 2:
-        line = f"expected a node and an invite certificate, got a chain of {len(chain)}"
-        return ValidationFailure(rule=ValidationRule.CHAIN_LENGTH, line=line)
+        message = f"expected a node and an invite certificate, got a chain of {len(chain)}"
+        return ValidationFailure(rule=ValidationRule.CHAIN_LENGTH, line=message)
+
     certificate, issuer = chain
-    result = rights or _issuing_rights(issuer, authority)
-    if isinstance(result, ValidationFailure):
-        return result
-    if known is not None and not is_known and known.authority is authority:
-        known.add(issuer, result)
-    return _validate_leaf(certificate, issuer, result, authority)
+    rights_or_failure = rights or _issuing_rights(issuer, authority)
+    if isinstance(rights_or_failure, ValidationFailure):
+        return rights_or_failure
+    if known is not None and not is_issuer_cached and known.authority is authority:
+        known.add(issuer, rights_or_failure)
+    return _validate_leaf(certificate, issuer, rights_or_failure, authority)
 
 
 def _validate_leaf(

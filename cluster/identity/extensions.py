@@ -134,6 +134,7 @@ def read_terms(private: Mapping[str, PrivateExtension]) -> CertificateTerms:
 
 @lru_cache(maxsize=256)  # nodes of a rack share their terms
 def _read_terms(extensions: tuple[tuple[str, PrivateExtension], ...]) -> CertificateTerms:
+    """Decode terms from the private extensions, by OID. Raises `Malformed` if they are invalid."""
     private = dict(extensions)
     kind = _kind(private)
     for oid in _MISPLACED[kind]:
@@ -141,6 +142,8 @@ def _read_terms(extensions: tuple[tuple[str, PrivateExtension], ...]) -> Certifi
             raise Malformed(f"extension {_short(oid)} is not allowed for certificate kind {kind}")
     if kind is CertificateKind.OPERATOR and private.keys() & {_OPERATOR_ROLE_OID, _RACKS_OID}:
         raise Malformed("a role or racks need the certificate kind restricted-operator")
+
+    # Each value has one valid encoding: roles are sorted, and a default is omitted.
     roles_text = _read(private, ROLES_OID, der.decode_text)
     roles = parse_roles(roles_text) if roles_text is not None else ()
     if roles_text is not None and (not roles or ",".join(roles) != roles_text):

@@ -192,6 +192,8 @@ def _extend_log(
     evaluation._operators.update(log.operators)
     for signed in new:
         record = signed.record
+        # The record must directly follow the last one, be a valid command, and leave the set of
+        # merged heads as it is. `_check` returns a failure, or None.
         if (
             (record.previous, record.sequence) != (last.hash, last.record.sequence + 1)
             or not isinstance(record.statement, OpaqueCommand)
@@ -288,18 +290,26 @@ class _LogEvaluation:
             for operator_id, operator in self._operators.items():
                 if operator.serial == statement.serial:
                     self._revoked_operators.setdefault(operator_id, []).append(signed)
+
+        # If an operator was revoked more than once, a record must precede every revocation.
         for operator_id, revocations in self._revoked_operators.items():
             preceding = self._ancestors_of(revocations[0])
             for revocation in revocations[1:]:
                 preceding &= self._ancestors_of(revocation)
             for signed in tuple(self._signed.values()):
                 if signed.record.signed_by == operator_id and signed.hash not in preceding:
-                    line = f"operator record {signed.record.sequence} is by a revoked operator"
+                    message = f"operator record {signed.record.sequence} is by a revoked operator"
                     self._refuse(
-                        signed, ValidationFailure(rule=ValidationRule.REVOKED_OPERATOR, line=line)
+                        signed,
+                        ValidationFailure(rule=ValidationRule.REVOKED_OPERATOR, line=message),
                     )
 
     def result(self) -> OperatorLog:
+        """Return the evaluated log.
+
+        A record is *effective* if it is linked to the log's root and not refused. It is *waiting*
+        if it is neither linked nor refused. A *head* is an effective record without a successor.
+        """
         effective = [signed for signed in self._linked.values() if signed.hash not in self._refused]
         waiting = [
             signed
@@ -412,6 +422,7 @@ class _LogEvaluation:
             key = to_visit.pop()
             ancestor = self._signed.get(key)
             if ancestor is None and key != log_root(self._authority.cluster_id):
+                # An ancestor is missing: assume that every record with a lower number is one.
                 return {
                     other.hash
                     for other in self._signed.values()

@@ -38,8 +38,10 @@ def check_path(
         return _refused(
             ValidationRule.CHAIN_LENGTH, f"invalid chain length: {len(chain)} certificates"
         )
+
     path = (*chain, authority)
     to_validate = path[:1] if is_rest_known else path
+    # Each certificate to validate, paired with its issuer.
     links = list(zip(to_validate, path[1:], strict=False))
     for depth, certificate in enumerate(to_validate):
         if refused := _check_form(certificate) or _check_issuer(certificate, depth):
@@ -47,10 +49,14 @@ def check_path(
     for child, issuer in links:
         if refused := _check_link(child, issuer, is_top=issuer is authority):
             return refused
+
+    # An issuer's name constraints bind every certificate below it, not just the next one.
     for depth, issuer in enumerate(path):
         for index, below in enumerate(to_validate[:depth]):
             if refused := _check_names(below, issuer, is_leaf=index == 0):
                 return refused
+
+    # Signatures come last, because they cost the most.
     for child, issuer in links:
         if refused := check_signature(child, issuer, verifier):
             return refused
@@ -132,15 +138,15 @@ def _check_names(
     excluded = issuer.excluded_names
     for constraint in (*(permitted or ()), *(excluded or ())):
         if constraint.form != DNS:
-            line = f"has an unsupported name constraint of type {constraint.form}"
-            return _refused(ValidationRule.UNSUPPORTED_CONSTRAINT, line, issuer)
+            message = f"has an unsupported name constraint of type {constraint.form}"
+            return _refused(ValidationRule.UNSUPPORTED_CONSTRAINT, message, issuer)
     for name in _dns_names(certificate, is_leaf=is_leaf):
         if permitted is not None and not _is_among(name, permitted):
-            line = f"name {name!r} is not permitted by the issuer's name constraints"
-            return _refused(ValidationRule.NAME_CONSTRAINT, line, certificate)
+            message = f"name {name!r} is not permitted by the issuer's name constraints"
+            return _refused(ValidationRule.NAME_CONSTRAINT, message, certificate)
         if excluded is not None and _is_among(name, excluded):
-            line = f"name {name!r} is excluded by the issuer's name constraints"
-            return _refused(ValidationRule.NAME_CONSTRAINT, line, certificate)
+            message = f"name {name!r} is excluded by the issuer's name constraints"
+            return _refused(ValidationRule.NAME_CONSTRAINT, message, certificate)
     return None
 
 

@@ -476,20 +476,25 @@ class Roster:
         introduced: list[MemberIdentity] = []
         readmitted: list[MemberIdentity] = []
         excluded: list[tuple[NodeId, str]] = []
+
         for node_id in self._chains:
             if node_id in old_members and node_id not in changed:
                 self._members[node_id] = old_members[node_id]
                 continue
-            valid, reason = self._valid_chains_of(node_id)
+
+            # A former member that is left without a valid chain is excluded, even if no rule gives
+            # a reason. Otherwise it would silently disappear.
+            valid_chains, reason = self._valid_chains_of(node_id)
             was_member = node_id in old_members or old_excluded.get(node_id) == _ADMISSION_LOST
-            if not valid and reason is None and was_member and node_id != self._own.node_id:
+            if not valid_chains and reason is None and was_member and node_id != self._own.node_id:
                 reason = _ADMISSION_LOST
-            if valid:
-                self._members[node_id] = valid
-                identity = _newest_identity(valid)
+            if valid_chains:
+                self._members[node_id] = valid_chains
+                identity = _newest_identity(valid_chains)
                 if node_id in old_excluded:
                     readmitted.append(to_member_identity(identity))
                 elif (
+                    # A new member, or one whose newest certificate states another identity.
                     node_id not in old_members or _newest_identity(old_members[node_id]) != identity
                 ):
                     introduced.append(to_member_identity(identity))
@@ -497,6 +502,8 @@ class Roster:
                 self._excluded[node_id] = reason
                 if node_id not in old_excluded:
                     excluded.append((node_id, reason))
+
+        # A node can be revoked although no certificate of it is known here.
         for node_id in sorted(self.log.revocations.node_ids - self._chains.keys()):
             self._excluded[node_id] = "revoked by an operator"
             if node_id not in old_excluded:

@@ -80,12 +80,16 @@ def pop_next_sync(
 
     `prefers_full_sync` defers partial pulls while a full sync runs; see `PATIENCE_SECONDS`.
     """
+    # Drop from each request what is no longer needed.
     for address, request in list(wanted.items()):
         remaining = narrow(request)
         if remaining is None:
             del wanted[address]
         else:
             wanted[address] = remaining
+
+    # A request with `offered` is a push. One with `node_ids` is a partial pull, and one without
+    # them is a full sync.
     prefers_full_sync = prefers_full_sync and any(
         is_full_sync(request) for request in running.values()
     )
@@ -95,6 +99,7 @@ def pop_next_sync(
         if request.address not in running
         and not (prefers_full_sync and request.node_ids and not request.offered)
     ]
+
     if not runnable:
         return None
     chosen = max(

@@ -382,6 +382,7 @@ class ClusterHost:
         """Authorize the caller and dispatch its request."""
         hello = caller.hello
         chain = Chain(node_der=hello.certificate, issuer_der=hello.issuer_certificate)
+        # `request` is None for every kind of RPC but a sync. A full sync has no `node_ids`.
         request = decode_request(body) if kind == SYNC_RPC else None
         offered = () if request is None else request.offered
         client = Caller(chain=chain, address=hello.advertised or None, offered=offered)
@@ -391,10 +392,13 @@ class ClusterHost:
             refused = await self._join_batcher.receive(client)
         else:
             refused = self._admit([client]).get(chain)
+
         if refused is not None:
+            # The operator records let the caller learn that it has been excluded.
             if request is not None and refused.rule in WITHDRAWN:
                 return self.peer.operator_records_response(request)
             raise PeerFault(refused.line)
+
         if request is not None:
             if is_joining and self.peer.roster.identity_by(chain) is None:  # excluded meanwhile
                 return self.peer.operator_records_response(request)

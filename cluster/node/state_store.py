@@ -110,6 +110,7 @@ class ClusterStateStore:
         if self._epoch.is_damaged():
             notes.append(f"{self._epoch.path}: is damaged; recovering the incarnation from peers")
 
+        # The node's own mark is a second copy of its incarnation number. The higher copy counts.
         own_mark = marks.pop(own_id, None)
         addresses.pop(own_id, None)
         epoch = max(self._epoch.read(), 0 if own_mark is None else own_mark.member.epoch) + 1

@@ -175,8 +175,11 @@ class FeedWatch:
         if None not in watts.values() or now - self._first_seconds >= START_SECONDS:
             self.is_starting = False
         problem = feed_problem(watts)
+
         if self.is_starting:
             return problem
+
+        # Check the feeds' balance first, and then that no meter is stuck.
         if problem:
             self._unbalanced_seconds = now
             if now - self._balanced_seconds < _SKEW_SECONDS:
@@ -186,7 +189,10 @@ class FeedWatch:
             problem = f"the meter of feed {', '.join(stuck)} is stuck"
         else:
             self._balanced_seconds = now
+            # The balance is proven only as of the oldest reading.
             self.proven_seconds = now - max(readings[name].age_seconds for name in watts)
+
+        # After a problem, the fallback stays for `HOLD_SECONDS`, so that it does not flap.
         if problem:
             self._failed_seconds = now
             self._failure = problem

@@ -52,28 +52,32 @@ class ConservationMonitor:
 
     def excess_shares(self, members: Sequence[NodeId], epoch: Epoch, now: float) -> int:
         """Return the sustained excess over `SHARES_TOTAL`, or 0."""
-        fresh = {
+        recent_balances = {
             member: balances
             for member in members
             if (balances := self._balances.get(member))
             and now - balances[-1].last_seconds <= ROW_ALIVE_SECONDS
         }
-        newest_rows = (balances[-1].row for balances in fresh.values())
+        newest_rows = (balances[-1].row for balances in recent_balances.values())
         if sum(map(_with_all_transfers, newest_rows)) <= SHARES_TOTAL:
             self._over_since_seconds = None
             return 0  # a shortcut: the minima cannot sum to more
+
+        # The members report at different times, so shares in transfer could be counted twice. Each
+        # member therefore counts with its lowest recent balance.
         total = sum(
-            min(_with_stranded_transfers(balance.row, fresh) for balance in balances)
-            for balances in fresh.values()
+            min(_with_stranded_transfers(balance.row, recent_balances) for balance in balances)
+            for balances in recent_balances.values()
             if all(balance.row.epoch == epoch for balance in balances)
         )
         if total <= SHARES_TOTAL:
             self._over_since_seconds = None
             return 0
+
         if self._over_since_seconds is None:
             self._over_since_seconds = now
-        is_sure = now - self._over_since_seconds >= SUSTAINED_SECONDS
-        return total - SHARES_TOTAL if is_sure else 0
+        is_sustained = now - self._over_since_seconds >= SUSTAINED_SECONDS
+        return total - SHARES_TOTAL if is_sustained else 0
 
 
 def _with_all_transfers(row: AccountReport) -> int:

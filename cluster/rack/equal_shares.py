@@ -41,6 +41,7 @@ def imbalance(
     def surpluses(nodes: list[NodeId], level: int) -> dict[NodeId, int]:
         return {node: balances[node] - level for node in nodes if balances[node] > level}
 
+    # The level is the equal share, or the group's mean if the group holds less than that.
     for group in (frozen, holders):
         mean_balance = sum(balances[node] for node in group) // max(1, len(group))
         level = min(equal, mean_balance)
@@ -48,6 +49,7 @@ def imbalance(
         if deficits:
             return surpluses(group, level), deficits
 
+    # No frozen node is short. Another node needs its demand, but at most the equal share.
     needs = {
         node: min(equal, shares_of(rows[node].demand.demand_watts, config.version.watts))
         for node in holders

@@ -115,6 +115,7 @@ def active_freezes(log: OperatorLog) -> tuple[Freeze, ...]:
                 lifted_from[record_hash].add(command.rack)
 
     freezes = []
+    # A cluster-wide freeze that was lifted only from some racks stays, with those as exceptions.
     for signed, command in commands:
         lifted = lifted_from[signed.hash]
         signer = log.operators.get(signed.record.signed_by)

@@ -134,24 +134,26 @@ class Meter(Protocol):
 
 def sum_of_nodes(draws: Iterable[NodeDraw], static_watts: int) -> MeterReading:
     """Sum fresh node readings and static loads. With missing nodes, this is a lower bound."""
-    known: list[NodeDraw] = []
+    fresh_draws: list[NodeDraw] = []
     missing_count = 0
     for draw in draws:
         is_fresh = draw.age_seconds is not None and draw.age_seconds <= AGE_SECONDS_MAX
         if draw.watts is None or not is_fresh:
             missing_count += 1
         else:
-            known.append(draw)
-    total = sum(draw.watts or 0.0 for draw in known)
+            fresh_draws.append(draw)
+
+    # `or 0.0` only narrows the type: a fresh draw has both watts and an age.
+    total_watts = sum(draw.watts or 0.0 for draw in fresh_draws)
     error_watts = sum(
         (draw.watts or 0.0)
         * (ESTIMATED_ACCURACY_RATIO if draw.is_estimated else METERED_ACCURACY_RATIO)
-        for draw in known
+        for draw in fresh_draws
     )
     return MeterReading(
-        watts=total + static_watts if known else None,
-        age_seconds=max((draw.age_seconds or 0.0 for draw in known), default=0.0),
-        accuracy_ratio=error_watts / total if total > 0 else METERED_ACCURACY_RATIO,
+        watts=total_watts + static_watts if fresh_draws else None,
+        age_seconds=max((draw.age_seconds or 0.0 for draw in fresh_draws), default=0.0),
+        accuracy_ratio=error_watts / total_watts if total_watts > 0 else METERED_ACCURACY_RATIO,
         source="sum of nodes",
         missing_count=missing_count,
     )

@@ -423,6 +423,7 @@ class PowerDomain:
         """Handle the result of the rack's independent meters. Only witnesses broadcast a cut."""
         if self.config is None:
             return
+        # An excess is judged as of the time when the meter last showed a new value.
         age_seconds = draw.age_seconds + draw.repeated_seconds if draw else 0.0
         if draw and self._is_planned_excess(self.config, draw.watts, now - age_seconds):
             draw = MeteredDraw(watts=None, is_lost=True)  # neither deepen nor release a cut
@@ -433,6 +434,7 @@ class PowerDomain:
         if draw and draw.assumed_watts is not None:  # it must fit the budget, not only a peak
             above_budget_watts = limit_watts - self.config.budget_watts
             draw = replace(draw, assumed_watts=draw.assumed_watts + above_budget_watts)
+
         effects = self.emergency.handle_metered_draw(
             draw,
             limit_watts,
@@ -535,17 +537,23 @@ class PowerDomain:
         return tuple(held[priority] for priority in range(len(PRIORITY_WEIGHTS)))
 
     def trade(self, now: float, *, settle_seconds: float, is_leaving: bool = False) -> None:
-        """Start the transfers that rebalancing proposes, given the hardware's settle time."""
+        """Start the transfers that rebalancing proposes, given the hardware's settle time.
+
+        Before that, cancel reservations that this node needs itself, and update the level and the
+        target. `is_leaving` prefers transfers that hand this node's shares over to its peers.
+        """
         ledger = self.ledger
         state = self.ledger.state
         if now < self._trade_due_seconds:
             return
+        # A round costs more with more members, so a large domain trades less often.
         self._trade_due_seconds = now + len(state.members) // _TRADED_MEMBERS_PER_SECOND
         row = ledger.row(now)
         if row is not None:
             self._check_conservation(row, now)
         if row is None or not ledger.may_trade:
             return
+
         shared_watts = self._shared_watts
         members = self._trading_members
         if ledger.view().reserved_shares and self.rebalancer.is_below_target(
@@ -563,8 +571,11 @@ class PowerDomain:
             self._target_watts = self.rebalancer.target_watts(
                 row, members, shared_watts, now, last_in=state.last_in
             )
+
+        # While it refuses transfers, the node goes on only in a random fraction of the rounds.
         if row.is_refusing and self._rng.random() > PROBE_RATIO:
             return
+        # A transfer that began only a moment ago may still grow.
         growing_since = now - GROWING_RATIO * settle_seconds
         growing = {
             to
@@ -584,6 +595,9 @@ class PowerDomain:
             transfers = self._handover_transfers(row, now) or transfers
         if row.is_refusing and not transfers:
             ledger.clear_refusal()
+
+        # More reservations lower the cap again, which restarts the wait for the hardware to settle.
+        # That is not worth it for an amount that is small beside the shares that are waiting.
         settling_shares = 0 if growing else ledger.view().reserved_shares
         if sum(transfer.shares for transfer in transfers) < _RESTART_RATIO * settling_shares:
             return
@@ -719,6 +733,7 @@ class PowerDomain:
             self.allowance_ratio = 1.0
             self._minimum_watts = None
             return
+
         rows = self.rebalancer.partners(own_row, state.members, now)
         regulating = holdings(rows, own_row.node_id, state.last_in)
         minima = sum(row.demand.minimum_watts for row in rows.values())

@@ -109,6 +109,9 @@ class ConnectionLimiter:
         if len(pool) < self._limits.waiting_max:
             return True
         counts = Counter(other.network for other in pool.values())
+
+        # The pool is full. Evict the first handshake that has stalled, or that belongs to a network
+        # which takes more than its part of the pool.
         [(busiest_network, busiest_count)] = counts.most_common(1)
         # The margin of one keeps two networks from evicting each other in turn.
         is_crowding = busiest_count > counts[caller.network] + 1

@@ -121,15 +121,19 @@ class AdvertisedAddress:
             address = own_address(self._bound, None, seeds)
             self.error = _ipv6_only_error(self._bound) if is_loopback(address) else None
             return address
+
         resolved = await self._resolver((self._configured,))
         addresses = tuple(address for address in resolved if is_served(address, self._bound))
         self.error = None
         host, _ = split_address(self._configured)
+        # A host name can resolve to a loopback address, which no peer could reach. Accept such an
+        # address only if the configuration asks for loopback explicitly.
         if addresses and host not in _LOOPBACK_NAMES and not _is_loopback_ip(host):
             reachable = tuple(address for address in addresses if not is_loopback(address))
             addresses = reachable or self._detect(seeds)
         if addresses and self._latest not in addresses:
             self._latest = addresses[0]
+
         if not resolved:
             self.error = f"cluster_advertise: {self._configured} is not found; check the name"
         elif not addresses:

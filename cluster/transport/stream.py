@@ -332,7 +332,11 @@ class StreamClient:
     async def _exchange(
         self, address: Address, connection: PeerConnection, peer: PeerHello, request: Request
     ) -> RpcResponse:
-        """Run one request, then pool the connection or close it on error."""
+        """Run one request, then pool the connection or close it on error.
+
+        The response is any number of `Part` frames, followed by `End` or `Fault`.
+        `_ClosedMeanwhile` means that the connection failed before the first frame of the response.
+        """
         parts: list[bytes] = []
         is_complete = False
         try:
@@ -352,6 +356,8 @@ class StreamClient:
         finally:
             if not is_complete:
                 await connection.abort()
+
+        # A fault is a complete response, so the connection stays usable. None means it has closed.
         if isinstance(frame, Fault):
             await self._return_to_pool(address, connection, peer)
             raise StreamRefused(frame.line)

@@ -27,7 +27,10 @@ class Address(NamedTuple):
 
     @classmethod
     def parse(cls, query: Mapping[str, str]) -> "Address":
-        """Read a query string."""
+        """Read a query string. An unknown period or measure is replaced by the default.
+
+        The page is chosen by the first parameter that is present: `view`, `job`, `node`, `rack`.
+        """
         texts = {name: text[:_TEXT_CHARACTERS_MAX] for name, text in query.items()}
         rack = fold_name(texts.get("rack", ""))
         measure = texts["map"] if texts.get("map") in MAP_MEASURES else MAP_MEASURES[0]

@@ -52,6 +52,7 @@ def time_chart(
 ) -> Chart:
     """Chart the lines that have a value, from zero up to at least `top`."""
     lines = [line for line in lines if any(value is not None for _, value in line.points)]
+    # The legend shows each line's latest value.
     legend = [(line.label, line.style, format_value(line.points[-1][1])) for line in lines]
     times = [at for line in lines for at, _ in line.points]
     if not times or max(times) - min(times) < _SECONDS_MIN:

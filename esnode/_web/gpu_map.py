@@ -56,7 +56,11 @@ class GpuMap(NamedTuple):
 
 
 def gpu_map(scene: Scene, rack: str = "") -> GpuMap:
-    """Map the cluster or one rack, as finely as its documents allow."""
+    """Map the cluster or one rack, as finely as its documents allow.
+
+    A cell is a GPU if the GPUs were listed. Otherwise it is a node if all nodes are known and fit,
+    and failing that a rack.
+    """
     measure = scene.address.measure
     cluster = scene.cluster
     nodes = [
@@ -67,6 +71,7 @@ def gpu_map(scene: Scene, rack: str = "") -> GpuMap:
     if cluster is None or "gpus" in scene.answers:
         meaning = {"draw": "Power draw", "heat": "Temperature", "use": "Utilization"}
         return GpuMap("GPU", _gpu_groups(scene, nodes), meaning[measure])
+
     if "summarized_racks" not in cluster and len(nodes) <= _cells_max(nodes, "name"):
         groups: dict[str, list[Cell]] = {}
         for node in nodes:
@@ -78,6 +83,7 @@ def gpu_map(scene: Scene, rack: str = "") -> GpuMap:
         }
         by_rack = [Group(name, link(rack=name), cells) for name, cells in groups.items()]
         return GpuMap("node", by_rack, meaning[measure])
+
     racks = cluster["racks"][: _cells_max(cluster["racks"], "id")]
     meaning = {
         "draw": "Draw in percent of the budget",
@@ -94,6 +100,7 @@ def _cells_max(rows: Sequence[Row], name_key: str) -> int:
 
 
 def _gpu_groups(scene: Scene, nodes: Sequence[Row]) -> list[Group]:
+    """Return one group of GPU cells per node. A node without cells gets a note that says why."""
     by_node: dict[str, list[Row]] = {node["name"]: [] for node in nodes}
     for gpu in scene.gpus:
         if gpu["node_name"] in by_node or scene.cluster is None:

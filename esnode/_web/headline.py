@@ -35,25 +35,29 @@ def rack_headline(verdicts: Mapping[str, RackVerdict]) -> Headline:
     """Say in one sentence whether the racks are protected. The worst verdict decides."""
     protections = [verdict["protection"] for verdict in verdicts.values()]
     worst = next((protection for protection in _PROBLEMS if protection in protections), "enforced")
-    names = [name for name, verdict in verdicts.items() if verdict["protection"] == worst]
-    first = verdicts[names[0]]
-    if len(names) == 1:
-        subject = f"Rack {names[0]} is"
-    elif len(names) == len(verdicts):
-        subject = "Both racks are" if len(names) == 2 else f"All {len(names):,} racks are"
+    worst_racks = [name for name, verdict in verdicts.items() if verdict["protection"] == worst]
+    first_worst_verdict = verdicts[worst_racks[0]]
+
+    if len(worst_racks) == 1:
+        subject = f"Rack {worst_racks[0]} is"
+    elif len(worst_racks) == len(verdicts):
+        subject = (
+            "Both racks are" if len(worst_racks) == 2 else f"All {len(worst_racks):,} racks are"
+        )
     else:
-        subject = f"{len(names):,} of {len(verdicts):,} racks are"
+        subject = f"{len(worst_racks):,} of {len(verdicts):,} racks are"
     if len(verdicts) == 1:
-        detail = _meaning(names[0], first)
+        detail = _meaning(worst_racks[0], first_worst_verdict)
     else:
         detail = f"{protection_counts(verdicts.values())}."
+
     if worst == "no_budget":
         subject_without_verb = subject.rpartition(" ")[0]
-        verb = "has" if len(names) == 1 else "have"
+        verb = "has" if len(worst_racks) == 1 else "have"
         text = f"{subject_without_verb} {verb} no power budget"
     else:
         text = f"{subject} {_PROBLEMS.get(worst, 'protected')}"
-    return Headline(protection_level(first), text, detail)
+    return Headline(protection_level(first_worst_verdict), text, detail)
 
 
 def _meaning(rack: str, verdict: RackVerdict) -> str:

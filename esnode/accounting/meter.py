@@ -143,6 +143,7 @@ class UsageMeter:
         self._draws.observe(snapshot)
         self._unused.observe(snapshot, workloads)
         self._keys = {consumer: workload.key for workload, consumer in consumers}
+        # Forget the pauses of GPUs that are in use again.
         self._pauses = {
             key: hours for key, hours in self._pauses.items() if self._unused.quiet_seconds(*key)
         }
@@ -150,6 +151,8 @@ class UsageMeter:
         for workload, latency in self._latency.observe(snapshot, workloads):
             hour = int(context.unix_seconds // HOUR_SECONDS)
             self._usage(hour, self._identify(workload), context).add(latency)
+
+        # A GPU's mark holds its previous reading, and its consumers at that time.
         for gpu in snapshot.gpus:
             if gpu.reading is None:
                 continue
@@ -213,21 +216,30 @@ class UsageMeter:
         saved_watts = {}
         self.measured = set()
         for workload, consumer in consumers:
-            gpus = [readings[uuid] for uuid in workload.gpus if uuid in readings]
-            draw_ratio = self._draws.ratio(gpus[0].identity.uuid) if gpus else None
+            gpu_readings = [readings[uuid] for uuid in workload.gpus if uuid in readings]
+            draw_ratio = self._draws.ratio(gpu_readings[0].identity.uuid) if gpu_readings else None
             job = workload.job
+            # A curve learned for this workload overrides the job's curve, which overrides the
+            # estimate from the readings.
             curve = (context.curve_of(job) if job else None) or running_curve(
-                job, gpus, draw_ratio, context.site_curve
+                job, gpu_readings, draw_ratio, context.site_curve
             )
-            if context.own_curve_of and (learned := context.own_curve_of(workload, gpus)):
+            if context.own_curve_of and (learned := context.own_curve_of(workload, gpu_readings)):
                 curve = learned.curve
                 if learned.is_measured:
                     self.measured.add(consumer)
-            expected = job and job.spec and job.spec.expected_watts
-            if not draw_ratio and expected and gpus and gpus[0].power_limit_max_watts:
-                draw_ratio = expected / gpus[0].power_limit_max_watts
+
+            # Without an observed uncapped draw, use the draw that the job declares.
+            expected_watts = job and job.spec and job.spec.expected_watts
+            if (
+                not draw_ratio
+                and expected_watts
+                and gpu_readings
+                and gpu_readings[0].power_limit_max_watts
+            ):
+                draw_ratio = expected_watts / gpu_readings[0].power_limit_max_watts
             speed = estimate_speed(
-                gpus,
+                gpu_readings,
                 curve,
                 context.static_position,
                 context.limit_source,
@@ -236,12 +248,16 @@ class UsageMeter:
             )
             if speed is not None:
                 self.speeds[consumer] = speed
-            if (total := context.optimizer_joules.get(workload.key)) is not None:
-                saved = total - self._optimizer_joules.get(workload.key, 0.0)
+
+            # The optimizer reports a running total of its savings, so add only the increase.
+            if (optimizer_total_joules := context.optimizer_joules.get(workload.key)) is not None:
+                new_saved_joules = optimizer_total_joules - self._optimizer_joules.get(
+                    workload.key, 0.0
+                )
                 hour = int(context.unix_seconds // HOUR_SECONDS)
-                self._usage(hour, consumer, context).saved_joules += saved
+                self._usage(hour, consumer, context).saved_joules += new_saved_joules
             elif draw_ratio and speed and speed.is_capped:
-                gpu = gpus[0]
+                gpu = gpu_readings[0]
                 if context.limit_source(gpu.identity.uuid) == "policy":
                     # The saving is the uncapped power needed for the same work, minus the draw.
                     uncapped_watts = draw_ratio * (gpu.power_limit_max_watts or 0.0)
@@ -263,23 +279,25 @@ class UsageMeter:
         seconds = max(0.0, now - mark.at_seconds)
         is_gap = seconds > context.gap_seconds
         joules, is_measured = _energy(gpu, mark, seconds, is_gap=is_gap)
-        before = dict(mark.shares)
+        previous_shares = dict(mark.shares)
         idle_joules = _IDLE_DRAW_RATIO * (gpu.reading.power_watts or 0.0) * seconds
         # A gap is charged to the present consumers only if nothing shows that others ran in it.
         if is_gap and (
-            set(map(_kind_and_id, before)) != set(map(_kind_and_id, shares))
+            set(map(_kind_and_id, previous_shares)) != set(map(_kind_and_id, shares))
             or (shares == _IDLE and (joules or 0.0) > idle_joules)
         ):
             shares = _UNOBSERVED
         elif shares == _IDLE:
-            shares = before or _IDLE  # a job that ended since the last reading
+            shares = previous_shares or _IDLE  # a job that ended since the last reading
+
+        # The interval may span several hours, each of which gets its fraction.
         busy_share = sum(share for consumer, share in shares.items() if consumer.kind != IDLE)
         is_exact = is_measured and len(shares) == 1 and not gpu.reading.is_mig_enabled
         is_use_known = gpu.reading.utilization_ratio is not None
-        for hour, part in _hours(context.unix_seconds, seconds):
+        for hour, hour_fraction in _hours(context.unix_seconds, seconds):
             for consumer, share in shares.items():
                 usage = self._usage(hour, consumer, context)
-                held_seconds = seconds * part * share
+                held_seconds = seconds * hour_fraction * share
                 usage.gpu_seconds += held_seconds
                 # Idle MIG instances get no energy while a workload uses the GPU.
                 if not busy_share:
@@ -288,7 +306,7 @@ class UsageMeter:
                     weight = 0.0
                 else:
                     weight = share / busy_share
-                held_joules = (joules or 0.0) * part * weight
+                held_joules = (joules or 0.0) * hour_fraction * weight
                 if joules is not None:
                     _add_energy(usage, held_joules, held_seconds, is_exact=is_exact)
                     context.rates.apply(usage)
@@ -363,13 +381,19 @@ def _add_work(usage: Usage, speed: Speed, seconds: float, utilization: float | N
 def _energy(
     gpu: GpuState, mark: GpuMark, seconds: float, *, is_gap: bool
 ) -> tuple[float | None, bool]:
-    """Return the energy since the mark, and whether the hardware counted it."""
+    """Return the joules since the mark, or None if unknown, and whether the hardware counted them.
+
+    The increase of the energy total is used if it is plausible. Otherwise the present draw stands
+    for the whole interval, unless that is a gap in the readings.
+    """
     assert gpu.reading is not None
     total = gpu.energy_joules_total
     is_counter = gpu.energy_source == "counter"
     joules_max = gpu.reading.plausible_watts_max * (seconds + _STALE_SECONDS)
     draw = gpu.reading.power_watts
     is_measured = is_counter and mark.is_counter
+
+    # Across a gap, only a hardware counter has kept counting.
     if total is not None and mark.joules is not None and (is_measured or not is_gap):
         joules_min = _GAP_DRAW_RATIO_MIN * (draw or 0.0) * seconds if is_gap else 0.0
         if joules_min <= total - mark.joules <= joules_max:
@@ -378,6 +402,8 @@ def _energy(
             is_gap and total < mark.joules and total <= joules_max
         ):  # the counter was reset during the gap
             return total, False
+
+    # The primary die reports the energy of the whole package.
     if gpu.reading.is_secondary_die:
         return 0.0, True
     if is_gap or draw is None:
@@ -424,7 +450,9 @@ def _shares(gpu: GpuState, consumers: Sequence[tuple[Workload, Consumer]]) -> _S
     users = jobs or users
     if not users:
         return _IDLE
-    sizes = {
+
+    # The size of each MIG instance, in multiprocessors.
+    instance_sizes = {
         compute.uuid: compute.multiprocessor_count or 1
         for instance in (gpu.detail and gpu.detail.instances) or ()
         for compute in instance.compute_instances
@@ -432,15 +460,19 @@ def _shares(gpu: GpuState, consumers: Sequence[tuple[Workload, Consumer]]) -> _S
     holders: dict[str, set[Consumer]] = {}
     for workload, consumer in users:
         for use in workload.uses:
-            if use.mig_uuid in sizes:
+            if use.mig_uuid in instance_sizes:
                 holders.setdefault(use.mig_uuid, set()).add(consumer)
-    everyone = dict.fromkeys(consumer for _, consumer in users)
-    if set().union(*holders.values()) != everyone.keys():
+    all_consumers = dict.fromkeys(consumer for _, consumer in users)
+    if set().union(*holders.values()) != all_consumers.keys():
         # Not every consumer is known to hold a MIG instance.
-        return dict.fromkeys(everyone, 1 / len(everyone))
+        return dict.fromkeys(all_consumers, 1 / len(all_consumers))
+
+    # Each instance counts by its size, divided equally among its holders.
     shares: _Shares = {}
-    for uuid, size in sizes.items():
-        sharing = holders.get(uuid) or _IDLE
-        for consumer in sharing:
-            shares[consumer] = shares.get(consumer, 0) + size / sum(sizes.values()) / len(sharing)
+    for uuid, size in instance_sizes.items():
+        instance_holders = holders.get(uuid) or _IDLE
+        for consumer in instance_holders:
+            shares[consumer] = shares.get(consumer, 0) + size / sum(instance_sizes.values()) / len(
+                instance_holders
+            )
     return shares

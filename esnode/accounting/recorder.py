@@ -184,6 +184,7 @@ class UsageRecorder:
 
     async def page(self, query: UsageQuery) -> UsagePage:
         """Return a page of this node's usage, including what is not written yet."""
+        # Just after a start, wait briefly until the agent's downtime has been accounted.
         if self._downtime is not None:
             with trio.move_on_after(_START_SECONDS):
                 await self._downtime.wait()
@@ -204,6 +205,7 @@ class UsageRecorder:
                     page.node_energy.estimated_joules += energy.estimated_joules
             hours = [bucket.hour for bucket in meter.pending]
             page.rows += self._pending_rows(meter, query, page.last, rates.currency)
+
         for row in page.rows:
             rates.apply(row.usage)
         page.currency = rates.currency
@@ -214,13 +216,20 @@ class UsageRecorder:
     def _pending_rows(
         self, meter: UsageMeter, query: UsageQuery, last: tuple[str, str] | None, currency: str
     ) -> list[UsageRow]:
-        """Return the unwritten usage and present speeds of the groups on one page."""
+        """Return the unwritten usage and present speeds of the groups on one page.
+
+        The page covers the groups after `query.after`, up to and including `last`. If `last` is
+        None, it covers all the remaining groups.
+        """
         rows = [
             UsageRow(consumer, Usage(), speed.ratio, consumer in meter.measured)
             for consumer, speed in meter.speeds.items()
         ]
+        # Present speeds belong only in a report by job whose period includes the present.
         if query.by != "job" or not query.since <= unix_seconds() < query.until:
             rows = []
+
+        # Costs in different currencies cannot be added, so those in another count as unpriced.
         sums: dict[tuple[Consumer, str], Usage] = {}
         hours = query.hours
         for bucket, usage in meter.pending.items():
@@ -231,6 +240,7 @@ class UsageRecorder:
                 usage.cost = 0.0
                 usage.unpriced_joules = usage.joules
             rows.append(UsageRow(consumer, usage))
+
         rows = [row for row in rows if query.job in ("", row.consumer.id, row.consumer.name)]
         for row in rows:
             row.consumer = self._named(row.consumer)
@@ -269,8 +279,10 @@ class UsageRecorder:
         return position.marks
 
     async def _write(self, meter: UsageMeter) -> None:
-        """Store the pending usage and the position together. On failure, the usage stays
-        pending.
+        """Store the pending usage and the position together.
+
+        On failure, the usage stays pending. The meter keeps running during the write, so the batch
+        is taken out of it first.
         """
         await self._look_up_users(meter)
         async with self._lock:
@@ -307,6 +319,7 @@ class UsageRecorder:
                 except UsageLost:
                     await add()  # starts a new file, with the loss
                 self._write_error = ""
+                # Forget what has been written, but not what the meter has added meanwhile.
                 meter.renamed = dict(meter.renamed.items() - renamed.items())
                 recent = {
                     (bucket.consumer.kind, bucket.consumer.id)

@@ -155,7 +155,10 @@ def build_report(
     unreachable: Mapping[str, str],
     now: float,
 ) -> Report:
-    """Merge each (node, rack, all its rows), with the highest energy first."""
+    """Merge the nodes' usage into one report, with the highest energy first.
+
+    Each of `answers` is a node's name, its rack, and a page with all rows of that node.
+    """
     sums: dict[tuple[str, str], _Sum] = {}
     total = _Sum(Consumer(""))
     nodes = []
@@ -170,7 +173,9 @@ def build_report(
                 entry.consumer = group
             entry.add(row, node, page.currency)
             total.add(row, node, page.currency)
-        first = optional_utc_text(page.first_hour and page.first_hour * HOUR_SECONDS)
+
+        # A node's whole energy cannot be attributed to one job.
+        recorded_since = optional_utc_text(page.first_hour and page.first_hour * HOUR_SECONDS)
         energy = None if query.job else page.node_energy
         kilowatt_hours = None
         is_estimated = False
@@ -180,12 +185,13 @@ def build_report(
         nodes.append(
             ReportNode(
                 name=node,
-                recorded_since=first,
+                recorded_since=recorded_since,
                 error=page.error or None,
                 node_kilowatt_hours=kilowatt_hours,
                 is_node_estimated=is_estimated,
             )
         )
+
     ordered = sorted(sums.values(), key=lambda entry: (-entry.usage.joules, entry.consumer))
     return {
         "schema": _SCHEMA,

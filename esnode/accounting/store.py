@@ -205,6 +205,7 @@ class UsageStore:
         """Yield None if nothing is stored yet. A damaged file is set aside."""
         try:
             is_empty = not (self._path.exists() and self._path.stat().st_size)
+            # The file had tables at the last access, so usage has been lost since.
             if self._has_tables and is_empty and self._path.parent.exists():
                 self._has_tables = False
                 raise UsageLost(f"{FILE_NAME} was deleted or emptied")
@@ -213,6 +214,8 @@ class UsageStore:
             if not self._path.exists():
                 yield None
                 return
+
+            # `mode=rw` keeps SQLite from creating the file. `user_version` is 0 without tables.
             uri = f"{self._path.as_uri()}?mode=rw"
             with closing(sqlite3.connect(uri, uri=True, isolation_level=None)) as db:
                 (version,) = db.execute("PRAGMA user_version").fetchone()

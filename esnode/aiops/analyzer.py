@@ -46,7 +46,10 @@ _SUCCESSORS: dict[str, tuple[str, ...]] = {
 
 
 class OpenDip(msgspec.Struct, frozen=True):
-    """What decides when one GPU's part in an incident is over. Field names are stored."""
+    """One GPU's part in an ongoing incident, with the values needed to tell when it is over.
+
+    Open dips are persisted, so the field names are part of a stored format.
+    """
 
     uuid: str
     baseline: GpuSample
@@ -62,7 +65,9 @@ class _Track:
     """The state of one GPU."""
 
     since_seconds: float
-    """Earlier samples belong to another workload or performance level."""
+    """Only samples from this time on count towards the baseline. Earlier ones belong to another
+    workload or performance level.
+    """
     pending: Dip | None = None
     """Detected, but neither reported nor dismissed yet."""
     reported: list[OpenDip] = field(default_factory=list)
@@ -93,26 +98,32 @@ class Analyzer:
 
     def observe(self, now: Observation) -> list[Incident]:
         """Process the next observation and return the incidents that it starts."""
+        # After a gap in the observations, the old ones are no baseline for the new.
         history = self._history
         if history and now.at_seconds - history[-1].at_seconds > HISTORY_SECONDS:
             history.clear()
         history.append(now)
         while len(history) > _HISTORY_COUNT_MIN and self._age(history[0]) > HISTORY_SECONDS:
             del history[0]
+
         self._new = []
         older_count = sum(self._age(past) >= SUSTAIN_SECONDS for past in history)
         if not older_count:
             return []
+
+        # Forget the GPUs that are gone, and start tracking new ones.
         self._tracks = {uuid: self._tracks.get(uuid) or _Track(-math.inf) for uuid in now.gpus}
         # The recent observations start here. They span `SUSTAIN_SECONDS` and `SAMPLES_MIN` samples.
         split = max(0, min(older_count - 1, len(history) - SAMPLES_MIN))
         for uuid, track in self._tracks.items():
             if all(uuid in past.gpus for past in history[split:]):
                 self._update(uuid, track, split)
-        ongoing = {(dip.uuid, dip.incident_ms) for dip in self.open_dips}
+
+        # An incident ends when none of its GPUs has an open dip for it.
+        open_dip_keys = {(dip.uuid, dip.incident_ms) for dip in self.open_dips}
         for incident in self.incidents:
-            parts = ((uuid, incident.timestamp_ms) for uuid in incident.gpus)
-            if incident.ended_ms is None and ongoing.isdisjoint(parts):
+            dip_keys = ((uuid, incident.timestamp_ms) for uuid in incident.gpus)
+            if incident.ended_ms is None and open_dip_keys.isdisjoint(dip_keys):
                 incident.ended_ms = max(
                     incident.timestamp_ms, int(history[split].unix_seconds * 1000)
                 )
@@ -125,17 +136,20 @@ class Analyzer:
         """Compare the observations from `split` on with those before."""
         start = self._history[split]
         recent = [past.gpus[uuid] for past in self._history[split:]]
+
+        # Close the dips that are over. The level after a dip starts a new baseline.
         ongoing = [
             dip
             for dip in track.reported
-            if not (_is_over(dip, recent) or _has_new_limit_source(dip, recent))
+            if not (_is_dip_over(dip, recent) or _has_new_limit_source(dip, recent))
         ]
         if len(ongoing) < len(track.reported):
             track.reported = ongoing
             track.since_seconds = start.at_seconds
+
         if track.pending is None:
             track.pending = self._detect(uuid, track, split, recent)
-        if track.pending is not None and self._resolve(track, track.pending, recent):
+        if track.pending is not None and self._try_to_classify(track, track.pending, recent):
             track.pending = None
             track.since_seconds = start.at_seconds
 
@@ -157,24 +171,32 @@ class Analyzer:
             if detected := dips.sustained(baseline, recent):
                 level = dips.typical(recent)
                 dip = Dip(uuid=uuid, start=start, baseline=baseline, level=level, symptoms=detected)
+
+        # The baseline restarts only now, so that this call still compared with the old one.
         was_idle = all(dips.is_idle(past.gpus[uuid]) for past in earlier[-SAMPLES_MIN:])
         if was_idle or not dips.is_same_work(previous, recent[0]):
             track.since_seconds = start.at_seconds
         return dip
 
-    def _resolve(self, track: _Track, dip: Dip, recent: list[GpuSample]) -> bool:
-        """Report or dismiss a dip and return True, or return False to wait for more evidence."""
-        has_ended = _has_ended(dip, recent[-1])
-        causes = rank(dip, self._history, events_only=has_ended)
+    def _try_to_classify(self, track: _Track, dip: Dip, recent: list[GpuSample]) -> bool:
+        """Report or dismiss a dip and return True, or return False to wait for more evidence.
+
+        A dip with a known cause is reported at once. An unexplained dip is dismissed if the
+        workload has ended or changed its load, or if another one began within `REPEAT_SECONDS`.
+        Otherwise it is reported when it is over, or after `EVIDENCE_SECONDS`.
+        """
+        has_workload_ended = _has_workload_ended(dip, recent[-1])
+        causes = rank(dip, self._history, events_only=has_workload_ended)
         if causes[0].cause is Cause.UNKNOWN:
-            if has_ended or _is_load_change(dip):
+            if has_workload_ended or _is_load_change(dip):
                 return True
-            if self._age(dip.start) < EVIDENCE_SECONDS and not _is_over(dip, recent):
+            if self._age(dip.start) < EVIDENCE_SECONDS and not _is_dip_over(dip, recent):
                 return False
-            previous = track.unexplained_at_seconds
+            last_unexplained_at_seconds = track.unexplained_at_seconds
             track.unexplained_at_seconds = dip.start.at_seconds
-            if dip.start.at_seconds - previous < REPEAT_SECONDS:
+            if dip.start.at_seconds - last_unexplained_at_seconds < REPEAT_SECONDS:
                 return True
+
         incident = self._report(dip, causes)
         source = _blamed_source(dip, causes)
         track.reported.append(
@@ -247,7 +269,7 @@ def _has_new_limit_source(dip: OpenDip, recent: list[GpuSample]) -> bool:
     return all(sample.limit_source in _SUCCESSORS.get(dip.limit_source, ()) for sample in recent)
 
 
-def _has_ended(dip: Dip | OpenDip, now: GpuSample) -> bool:
+def _has_workload_ended(dip: Dip | OpenDip, now: GpuSample) -> bool:
     """Whether the workload is gone, or is idle without a sign that it has work to do."""
     if now.is_lost:
         return False
@@ -256,7 +278,12 @@ def _has_ended(dip: Dip | OpenDip, now: GpuSample) -> bool:
 
 
 def _is_load_change(dip: Dip) -> bool:
-    """Whether an unexplained dip is what heavier kernels or unreported demand look like."""
+    """Whether an unexplained dip is probably a change of the workload, and not a fault.
+
+    Heavier kernels lower the clock of a GPU at its power limit. A server that does not report its
+    requests may produce fewer tokens because it gets fewer requests. Fewer training steps per
+    second never count as a change of load.
+    """
     if dips.fell(dip.baseline.steps_per_second, dip.level.steps_per_second, dips.SPEED_DROP):
         return False
     if dip.symptoms == {Symptom.CLOCK}:
@@ -264,10 +291,10 @@ def _is_load_change(dip: Dip) -> bool:
     return Symptom.TOKENS in dip.symptoms and dip.level.requests is None
 
 
-def _is_over(dip: Dip | OpenDip, recent: list[GpuSample]) -> bool:
+def _is_dip_over(dip: Dip | OpenDip, recent: list[GpuSample]) -> bool:
     """Whether, in every recent sample, the workload has ended or the GPU has recovered."""
     return all(
-        _has_ended(dip, sample)
+        _has_workload_ended(dip, sample)
         or not dip.symptoms & dips.symptoms(dip.baseline, sample, _RECOVERED_SCALE)
         for sample in recent
     )

@@ -82,18 +82,23 @@ def symptoms(baseline: GpuSample, sample: GpuSample, scale: float = 1.0) -> set[
     if sample.is_lost:
         return {Symptom.LOST}
     detected = set()
-    before = baseline.utilization_ratio
-    now = sample.utilization_ratio
-    if before is not None and now is not None and before >= BUSY_RATIO:
-        if before - now > UTILIZATION_DROP * scale:
+    baseline_utilization = baseline.utilization_ratio
+    utilization = sample.utilization_ratio
+    if (
+        baseline_utilization is not None
+        and utilization is not None
+        and baseline_utilization >= BUSY_RATIO
+    ):
+        if baseline_utilization - utilization > UTILIZATION_DROP * scale:
             detected.add(Symptom.UTILIZATION)
         # A lightly loaded GPU lowers its clock by design.
         is_throttled = not HARMFUL_THROTTLE_REASONS.isdisjoint(sample.throttle_reasons or ())
-        is_loaded = now >= BUSY_RATIO or is_throttled
+        is_loaded = utilization >= BUSY_RATIO or is_throttled
         if is_loaded and fell(baseline.clock_hertz, sample.clock_hertz, SPEED_DROP * scale):
             detected.add(Symptom.CLOCK)
     if fell(baseline.tokens_per_second, sample.tokens_per_second, SPEED_DROP * scale):
         detected.add(Symptom.TOKENS)
+    # `TOKENS` stands for any throughput, including training steps.
     if fell(baseline.steps_per_second, sample.steps_per_second, SPEED_DROP * scale):
         detected.add(Symptom.TOKENS)
     return detected

@@ -63,6 +63,7 @@ def rank(dip: Dip, history: Sequence[Observation], *, events_only: bool = False)
 
     `events_only` leaves out ongoing conditions, which slow a workload but do not end it.
     """
+    # Evidence on the job's other GPUs counts too, with less weight.
     weights = {dip.uuid: 1.0}
     for uuid, sample in dip.start.gpus.items():
         if uuid != dip.uuid and set(sample.jobs) & set(dip.baseline.jobs):
@@ -71,6 +72,8 @@ def rank(dip: Dip, history: Sequence[Observation], *, events_only: bool = False)
         () if events_only else _throttling(dip, history, weights),
         _signals(dip, history, weights | {_WHOLE_NODE: 1.0}, events_only),
     )
+
+    # A lost GPU can be explained only by a GPU fault.
     best: dict[Cause, Finding] = {}
     for finding in sorted(findings, key=lambda finding: -finding.confidence):
         is_possible = Symptom.LOST not in dip.symptoms or finding.cause is Cause.GPU_FAULT
@@ -91,6 +94,7 @@ def _throttling(
         if now is None or not samples:
             continue
         before = dip.baseline if uuid == dip.uuid else typical(samples)
+        # Throttling explains little if the clock has not fallen. An unknown clock may have fallen.
         is_slower = now.clock_hertz is None or fell(
             before.clock_hertz, now.clock_hertz, _CLOCK_DROP_MIN
         )

@@ -133,6 +133,7 @@ def _count_xid(record: GpuRecord, event: HardwareEvent) -> None:
 
 
 def _verdicts(gpu: GpuState, faults: Sequence[GpuFault]) -> Iterator[Verdict]:
+    """Yield the actions that a GPU's hardware state calls for, each with its reason."""
     reading = gpu.reading
     detail = gpu.detail
     if detail and detail.is_sram_threshold_exceeded:

@@ -34,6 +34,9 @@ def sample_gpus(
             if gpu.is_up is False and not gpu.is_driver_busy:
                 samples[gpu.uuid] = GpuSample(index=gpu.index, is_lost=True)
             continue
+
+        # Name the GPU's work by its esnode jobs if it has any, and otherwise by its other
+        # workloads.
         holders = [workload for workload in workloads if gpu.uuid in workload.gpus]
         own_jobs = [workload.job for workload in holders if workload.job]
         names = [name for job in own_jobs for name in (job.name, job.id)]

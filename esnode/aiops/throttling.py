@@ -85,6 +85,7 @@ def clock_findings(
     now = history[-1].gpus[uuid]
     gpu = f"GPU {uuid if now.index is None else now.index}"
     reasons = now.throttle_reasons or ()
+    # The limit has fallen by about 2% or more, and the GPU draws up to the new limit.
     is_lowered = fell(before.limit_watts, now.limit_watts, 0.02) and is_at_limit(now)
     is_thermal_cap = is_lowered and now.limit_source == "thermal"
     if is_thermal_cap or is_thermally_throttled(now):
@@ -97,6 +98,7 @@ def clock_findings(
             "" if now.temperature_celsius is None else f" at {now.temperature_celsius:.0f} °C"
         )
         extent, next_step = _extent_of_heat(uuid, history)
+        # Without throttle reasons from the driver, heat is only inferred, and so less certain.
         is_reported = is_thermal_cap or now.throttle_reasons is not None
         yield Finding(
             cause=Cause.THERMAL,

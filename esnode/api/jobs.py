@@ -96,6 +96,8 @@ def add_job_controls(app: App, workloads: WorkloadManager) -> None:
         body = await json_body(request)
         spec = _spec_of(body.get("spec"))
         key = request.headers.get(IDEMPOTENCY_KEY)
+        # A client that chooses the id, or sends an idempotency key, can retry without creating a
+        # second job. The key is combined with the uid, so that users' keys cannot collide.
         job_id: JobId | None = None
         if body.get("job") is not None:
             job_id = id_of(required_string(body, "job"))

@@ -12,6 +12,7 @@ def translate_fields(class_name: str, namespace: dict[str, Any]) -> dict[str, An
     declared = {
         name: value for name, value in namespace.items() if isinstance(value, dataclasses.Field)
     }
+    # A field without a default must have no class attribute, so only the defaults are put back.
     namespace = {name: value for name, value in namespace.items() if name not in declared}
     for name, field in declared.items():
         if not field.init or field.compare is False:
@@ -22,6 +23,7 @@ def translate_fields(class_name: str, namespace: dict[str, Any]) -> dict[str, An
             namespace[name] = field.default
         elif field.default_factory is not dataclasses.MISSING:
             namespace[name] = msgspec.field(default_factory=field.default_factory)
+
     if not all(field.repr for field in declared.values()):
         namespace.setdefault("__repr__", _repr_without_hidden_fields)
     namespace["__dataclass_fields__"] = _LazyFields(declared)

@@ -357,17 +357,20 @@ class EpochCloser:
         is_frozen_signer = account.state.frozen is not None and own_id in record.signers
         if not (is_frozen_signer and account.is_idle) or self._statements.is_contradicted(record):
             return
+
         statements: dict[NodeId, ClosingStatement] = {}
         for node_id in record.signers:
             signed = self._statements.statement_of(record, node_id)
             if signed is None or not _is_well_formed(record, signed.statement):
                 return
             statements[node_id] = signed.statement
+
         try:
             outcome = settle_epoch(record, statements)
         except Malformed as error:
             account.alarm(f"epoch {record.epoch.number} cannot be closed: {error}")
             return
+
         own_statement = self._statements.statement_of(record, own_id)
         if own_statement is not None:
             account.persist(

@@ -257,6 +257,8 @@ def _check_genesis(command: GenesisCommand) -> None:
             raise Malformed(f"slot {name} is named twice")
     for slot in command.slots:
         _check_watts(slot.floor_watts, f"the floor of slot {slot.name}")
+
+    # The holders must own all shares between them, and each holder needs a slot.
     total = sum(shares for _, shares in command.shares)
     if total != SHARES_TOTAL or any(shares < 0 for _, shares in command.shares):
         raise Malformed(f"shares add up to {total}, not to {SHARES_TOTAL}")
@@ -266,6 +268,7 @@ def _check_genesis(command: GenesisCommand) -> None:
     placed = {slot.node_id for slot in command.slots if not slot.is_static}
     if unplaced := [node_id.short for node_id in holders if node_id not in placed]:
         raise Malformed(f"shares are assigned to nodes with no slot: {', '.join(unplaced)}")
+
     usable = command.budget_watts * (MILLION - command.margin_ppm) // MILLION
     floors = sum(slot.floor_watts for slot in command.slots)
     if floors > usable:
@@ -375,6 +378,7 @@ def _decode_once(kind: str, body: bytes) -> PowerCommand | None:
 
 
 def _decode(kind: str, document: Document) -> PowerCommand:
+    """Build the command of a record's kind from its positional fields. Raises `Malformed`."""
     match kind, document:
         case "power-genesis", (str() as name, int() as budget, int() as margin, slots, shares):
             return GenesisCommand(
@@ -388,6 +392,7 @@ def _decode(kind: str, document: Document) -> PowerCommand:
             hashes = tuple(_read_hash(item) for item in read_array(settles))
             return BudgetSet(domain_id=read_domain_id(name), budget_watts=budget, settles=hashes)
         case "power-peak", (name, budget, settles, int() as peak):
+            # A budget record with the peak as a further field.
             command = _decode(BUDGET, (name, budget, settles))
             assert isinstance(command, BudgetSet)
             return replace(command, peak_watts=peak)
@@ -409,6 +414,7 @@ def _decode(kind: str, document: Document) -> PowerCommand:
                 evidence=read_printable(evidence, TEXT_CHARACTERS_MAX),
             )
         case "power-reset", (*fields, tokens):
+            # A retirement record with the tokens as a further field.
             command = _decode(RETIRE, tuple(fields))
             assert isinstance(command, RetireCommand)
             texts = (read_printable(item, NAME_CHARACTERS_MAX) for item in read_array(tokens))

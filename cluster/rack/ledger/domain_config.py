@@ -391,6 +391,7 @@ def _read_domain_config(
             "but the first are void"
         )
 
+    # Replay the slot changes in log order, and note the layout as of each record.
     assignments = _SlotAssignments(genesis, alarms)
     layouts: dict[bytes, Layout] = {}
     for signed, command in commands:
@@ -506,6 +507,9 @@ class _SlotAssignments:
             self._place(sequence, join.slot, join.node_id)
 
     def _retire(self, sequence: int, retirement: RetireCommand) -> None:
+        """Free the slots of the nodes that a retirement removes, and place the nodes that
+        it adds.
+        """
         added = [node_id for node_id, _ in retirement.added]
         # Nodes that an earlier retirement of this epoch added, and this one does not.
         dropped = [
@@ -515,11 +519,13 @@ class _SlotAssignments:
             for node_id, _ in earlier.added
             if node_id not in added
         ]
-        leaving = () if is_rack_domain(retirement.domain_id) else self.layout.pending_removals
+        slots_being_removed = (
+            () if is_rack_domain(retirement.domain_id) else self.layout.pending_removals
+        )
         for slot in self.layout.slots:
             holder = self.placed.get(slot.name, slot.node_id)
             if holder is not None and holder in (*retirement.retired, *dropped):
-                if slot.name in leaving and slot.name not in self._free:
+                if slot.name in slots_being_removed and slot.name not in self._free:
                     self._release(slot, holder)
                 self._free[slot.name] = None
         for node_id, name in retirement.added:

@@ -433,6 +433,8 @@ class Ledger:
             self._open(config)
         if not account.pending_state.is_open:
             return
+
+        # A reset ends every ledger of its own epoch or an earlier one.
         self._check_genesis(config)
         reset = config.last_reset
         epoch = account.pending_state.epoch
@@ -446,6 +448,8 @@ class Ledger:
             account.persist(BudgetTaken(version=config.version))
         self._rollback_detector.retire(sorted(config.retired_nodes))
         self._epoch_closer.apply_config(config, is_kept=self._is_config_persisted)
+
+        # Members are added only to the epoch that they joined, and not while it is closing.
         if account.pending_state.frozen is None and not self._epoch_closer.is_closing:
             for joined in config.joined:
                 is_due = joined.epoch == account.pending_state.epoch

@@ -74,6 +74,8 @@ class Transfers:
         is_rack_sized = len(account.state.members) <= SLOTS_MAX
         outbox_max = OUTBOX_MAX if is_rack_sized else _LARGE_OUTBOX_MAX
         open_count = len(account.reserved) + len(account.pending_state.outbox)
+        # Only one transfer per recipient may be unacknowledged. Adding to a reservation takes no
+        # further place in the outbox.
         can_give = (
             account.state.is_open
             and to in account.state.members

@@ -244,6 +244,9 @@ class MigrationDestination:
             self._drop(record.job)
 
     def _reserve(self, request: Reserve, source: NodeId, now: float) -> InboundResponse:
+        """Grant or renew a reservation for a job, or refuse it with the first reason that
+        applies.
+        """
         ownership = self._ownership.known(request.job)
         reservation = self._places.get(request.job)
         if ownership is not None and ownership.epoch > request.epoch:
@@ -288,12 +291,14 @@ class MigrationDestination:
 
     def _commit(self, request: Commit, source: NodeId) -> InboundResponse:
         """Accept or decline an ownership token. A refusal decides nothing, and is retried."""
+        # The token must hand this job from the caller to this node, for the job's next epoch.
         token = request.signed_token.token
         terms = (token.job, token.epoch, token.source, token.destination)
         if terms != (request.job, request.epoch + 1, source, self._own_id()):
             return _refuse(request, "the ownership token does not match this migration")
         if token.work_digest != digest_of(request.work):
             return _refuse(request, "the ownership token is for a different job specification")
+
         ownership = self._ownership.known(request.job)
         if ownership is not None and ownership.epoch >= token.epoch:
             # A retry must get the same answer as before, or both nodes could own the job.
@@ -313,6 +318,7 @@ class MigrationDestination:
                 request, f"the destination already owns the job at epoch {ownership.epoch}"
             )
 
+        # From here on the answer is final, so it comes with a record to persist.
         reason = self._admission.why_never(source, request.work)
         if not reason and token.data_digest:
             progress = self._progress_of(token.data_digest)

@@ -282,6 +282,8 @@ def _why_rate_limited(
         return f"the job was moved {moves_today} times within a day, which is the limit"
     if cause in (causes.Cause.HEAT, causes.Cause.FAULT, causes.Cause.GATE):
         return ""
+
+    # The cooldown is per job. The hourly limit is per node, and grows with its number of jobs.
     last_move = max(job.moved_at_seconds, default=None)
     if last_move is not None and now - last_move < COOL_DOWN_SECONDS:
         elapsed = now - last_move

@@ -212,6 +212,7 @@ class MigrationSource:
         return (reply.job, reply.epoch) == (self.plan.job, self.plan.epoch)
 
     def _transition(self, event: Event, now: float) -> None:
+        """Take the step that `TABLE` gives for the event; ignore an event that it does not list."""
         next_step = TABLE.get((self.step, event))
         if next_step is None:
             return
@@ -226,6 +227,7 @@ class MigrationSource:
         elif next_step is MigrationStep.RELEASED:
             next_step = self._ends_as
         self.step = next_step
+        # A destination that refused the reservation has nothing to cancel.
         if self.step is MigrationStep.ABORTED and not is_reservation_refused:
             self._send(Cancel(job=self.plan.job, epoch=self.plan.epoch))
         self._enter(now)

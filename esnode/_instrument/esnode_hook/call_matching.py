@@ -79,6 +79,7 @@ def _match(settings: Settings, evidence: Evidence) -> Match:
         wanted = getattr(evidence, name)
         equal = [record for record in fitting if getattr(record.call.evidence, name) == wanted]
         fitting = equal or fitting
+
     if fitting:
         refusal = _why_ambiguous(evidence, fitting)
         if not refusal and _claim(settings, fitting[0]):
@@ -91,6 +92,7 @@ def _match(settings: Settings, evidence: Evidence) -> Match:
     else:
         refusal = _mismatch(evidence, records)
         _remove_abandoned(evidence, records)
+
     folder = settings.job_folder / f"training-{os.urandom(6).hex()}"
     record = ResumeRecord(settings.checkpoint_folder, folder, Call(evidence))
     return Match(_take(settings, record), bool(fitting), refusal)
@@ -194,6 +196,7 @@ def _why_ambiguous(evidence: Evidence, fitting: list[ResumeRecord]) -> str:
     if len(fitting) > 1:
         return f"the checkpoints of {len(fitting)} earlier calls fit it equally well"
     call = fitting[0].call
+    # A call that never returned was interrupted, so this call continues it.
     if call.returned_in is None:
         return ""
     # The script may have skipped the call that returned, and this may be the next call.

@@ -42,6 +42,7 @@ def current_place() -> Place:
     place = Place([], {}, {}, is_repeated=False)
     for frame in _frames():
         code = frame.f_code
+        # The loops of this frame's function that enclose the line being executed.
         loops = [
             loop
             for loop in _loops(code.co_filename)
@@ -50,19 +51,22 @@ def current_place() -> Place:
         place = place._replace(is_repeated=place.is_repeated or bool(loops))
         if not is_user_file(code.co_filename):
             continue
+
         # Not the innermost line: a script may call `train()` on another line when it resumes.
-        line = linecache.getline(code.co_filename, frame.f_lineno) if place.callers else ""
-        place.callers.append(f"{code.co_name}: {line.strip()}")
-        values = frame.f_locals
-        given = inspect.getargs(code)
-        for name in filter(None, (*given.args, given.varargs, given.varkw)):
-            if name in values and name != "self" and name.isidentifier():
-                place.arguments[f"{name} of {code.co_name}()"] = values[name]
+        source_line = linecache.getline(code.co_filename, frame.f_lineno) if place.callers else ""
+        place.callers.append(f"{code.co_name}: {source_line.strip()}")
+
+        # Collect the function's arguments, and the variables of the enclosing loops.
+        frame_locals = frame.f_locals
+        parameters = inspect.getargs(code)
+        for name in filter(None, (*parameters.args, parameters.varargs, parameters.varkw)):
+            if name in frame_locals and name != "self" and name.isidentifier():
+                place.arguments[f"{name} of {code.co_name}()"] = frame_locals[name]
         for name in (name for loop in loops for name in _loop_names(loop)):
-            if name in values:
-                place.loop_variables.setdefault(name, values[name])
+            if name in frame_locals:
+                place.loop_variables.setdefault(name, frame_locals[name])
         indexes = (name for loop in loops for name in _loop_names(loop, with_condition=False))
-        if any(name in values for name in indexes):
+        if any(name in frame_locals for name in indexes):
             place = place._replace(has_index=True)
     return place
 

@@ -20,16 +20,19 @@ def after_success(settings: Settings, *, is_whole_job: bool) -> None:
     """
     with contextlib.suppress(OSError):
         records = load_records(settings)
-        own = [record for record in records if record.call.launcher == settings.launcher]
-        commands = {record.call.evidence.required.get(COMMAND_LINE) for record in own}
+        own_records = [record for record in records if record.call.launcher == settings.launcher]
+        own_command_lines = {
+            record.call.evidence.required.get(COMMAND_LINE) for record in own_records
+        }
         for record in records:
             evidence = record.call.evidence
+            # A loop's record from an earlier run of the same command, which this run has skipped.
             is_skipped_iteration = (
                 evidence.is_repeated
-                and evidence.required.get(COMMAND_LINE) in commands
+                and evidence.required.get(COMMAND_LINE) in own_command_lines
                 and record.call.started_in != settings.run
             )
-            if is_whole_job or record in own or is_skipped_iteration:
+            if is_whole_job or record in own_records or is_skipped_iteration:
                 record.delete()
         if is_whole_job or not any(settings.job_folder.glob(f"*/{RECORD_FILE}")):
             checkpoint_files.remove(settings.job_folder)

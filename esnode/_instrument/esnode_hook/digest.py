@@ -218,10 +218,12 @@ class Digester:
             self.files[f"file {self._volatile.text(path)}"] = str(fingerprint)[:16]
 
     def _content(self, value: Any, elements: int) -> str:
+        """Return text that stands for a value's content. `elements` bounds how much is sampled."""
         kind = type(value)
         if issubclass(kind, (bytes, bytearray)):
             return f"{len(value)} {hashlib.sha256(value[:elements]).hexdigest()}"
         if issubclass(kind, (set, frozenset)):
+            # A set has no stable order to sample by, so a large one counts only by its size.
             items = value if len(value) <= elements // _SMALL_COLLECTION else ()
             return f"{len(value)} {sorted(self._hash(item, _ELEMENTS_PER_ITEM) for item in items)}"
         if issubclass(kind, dict):

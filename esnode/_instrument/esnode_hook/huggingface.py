@@ -155,33 +155,38 @@ class _Run:
     def subject(self) -> evidence.Subject:
         """Return the objects that define the training."""
         trainer, args = self._trainer, self._trainer.args
-        own = vars(trainer)
+        attributes = vars(trainer)
         kind: Any = type(trainer)
-        mentioned = user_code.mentioned_names(kind)
+        names_in_trainer_code = user_code.mentioned_names(kind)
         settings = {
             field.name: getattr(args, field.name, None) for field in dataclasses.fields(args)
         }
-        for name, value in own.items():
+        for name, value in attributes.items():
             # Leave out the hook's own replacements of methods, and Trainer's private attributes.
             is_hook_method = inspect.ismethod(value) and value.__self__ is self
             is_internal = name.startswith("_") and (
-                name not in mentioned or hasattr(type(trainer), name)
+                name not in names_in_trainer_code or hasattr(type(trainer), name)
             )
             if name not in _NOT_SETTINGS and not is_internal and not is_hook_method:
                 settings[f"trainer.{name}"] = value
-        if not own.get("_created_lr_scheduler"):
-            settings["trainer.lr_scheduler"] = own.get("lr_scheduler")
+        # A scheduler that Trainer has created follows from the arguments. Only the script's own
+        # scheduler is a setting.
+        if not attributes.get("_created_lr_scheduler"):
+            settings["trainer.lr_scheduler"] = attributes.get("lr_scheduler")
         settings["the trainer's code"] = type(trainer)
         settings["the number of ranks"] = args.world_size
+
         callbacks = [
             callback
             for callback in trainer.callback_handler.callbacks
             # The integrations hold the sessions of their services.
             if callback is not self._callback and ".integrations." not in type(callback).__module__
         ]
-        data = {name: own.get(name) for name in _DATA}
+        data = {name: attributes.get(name) for name in _DATA}
         state = {
-            name: own[name] for name in mentioned if f"trainer.{name}" in settings and name in own
+            name: attributes[name]
+            for name in names_in_trainer_code
+            if f"trainer.{name}" in settings and name in attributes
         }
         return evidence.Subject(trainer.model, settings, data, callbacks, args.output_dir, state)
 

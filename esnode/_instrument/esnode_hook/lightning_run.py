@@ -55,14 +55,16 @@ def describe_loggers(trainer: Any, call: TrainingCall) -> list[Any]:
 
 def continue_loggers(trainer: Any, call: TrainingCall) -> None:
     """Point the loggers to the earlier attempt's folders. Call this before their first use."""
-    earlier = (call.plan.folders or {}).get("loggers", [])
-    for logger, (stored_root, name, version) in zip(folder_loggers(trainer), earlier):
+    earlier_loggers = (call.plan.folders or {}).get("loggers", [])
+    for logger, (stored_root, name, version) in zip(folder_loggers(trainer), earlier_loggers):
         root = _unless_remote(call.present_path, stored_root)
-        before = logger.log_dir if logger._experiment is not None else None
+        # `_experiment` is the logger's open writer. If it writes to another folder than the
+        # restored one, it is dropped below, so that Lightning creates it again.
+        open_log_dir = logger.log_dir if logger._experiment is not None else None
         if call.stored_path(logger._root_dir) != stored_root and os.path.isdir(root):
             vars(logger).update({key: root for key in _LOGGER_ROOTS if key in vars(logger)})
         logger._name, logger._version = name, version
-        if before != logger.log_dir:
+        if open_log_dir != logger.log_dir:
             logger._experiment = None
         if "CSVLogger" in base_names(logger) and trainer.is_global_zero:
             _keep_rows(logger)
@@ -125,6 +127,7 @@ def keep_best_scores(trainer: Any, call: TrainingCall, checkpoint: dict[str, Any
     earlier_checkpoint_folder = call.plan.details.get("top")
 
     def moved(path: Any) -> Any:
+        """Translate a local path in the earlier checkpoint folder; return others unchanged."""
         if earlier_checkpoint_folder and isinstance(path, str) and "://" not in path:
             inside = os.path.relpath(path or os.sep, earlier_checkpoint_folder)
             if path and not inside.startswith(os.pardir):

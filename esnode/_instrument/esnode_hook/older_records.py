@@ -48,12 +48,16 @@ def identify(model: Any, stable: Iterable[object], variable: Iterable[object]) -
 def read(
     settings: Settings, identity: tuple[str, str], *, is_first_call: bool
 ) -> tuple[list[Checkpoint], str]:
-    """Return the checkpoints that 0.6.0 recorded for a call, or why they are not used."""
+    """Return the checkpoints that 0.6.0 recorded for a call, and why they are not used.
+
+    The reason is empty if checkpoints are returned, and also if there are none to use.
+    """
     signature, arguments = identity
     paths = settings.job_folder.glob(f"call-{signature}-*/{RECORD_FILE}")
     documents = (read_document(path, _SCHEMA) for path in paths)
     records = [fields for fields in documents if fields and not fields.get(_IS_COPY)]
     equal = [fields for fields in records if fields["arguments"] == arguments]
+    # Only a script's first call, with exactly one interrupted record, is identified for certain.
     if is_first_call and len(equal) == 1 and equal[0]["returned_in"] is None:
         return [build(Checkpoint, entry) for entry in equal[0]["checkpoints"]], ""
     return [], _GUESS if any(fields["checkpoints"] for fields in records) else ""

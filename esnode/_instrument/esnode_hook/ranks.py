@@ -129,7 +129,12 @@ class _StoreRanks(Ranks):
                 left_count = self._store.add("left", 0)
 
     def _exchange(self, value: Any, seconds: float, *, waits_for_hooked: bool = False) -> list[Any]:
-        """The last rank to arrive publishes all values, unless a rank has given up before."""
+        """Return every rank's value, in rank order; raise `RanksLost` if a rank does not arrive.
+
+        The last rank to arrive publishes all values, unless a rank has given up before. A rank
+        gives up after `seconds`. With `waits_for_hooked`, it waits up to `_WAIT_SECONDS` if every
+        rank has the hook. In the store, `add(key, 0)` reads a counter without blocking.
+        """
         self._gathers_count += 1
         name = f"gather/{self._gathers_count}"
         self._store.set(f"{name}/{self.rank}", json.dumps(value))
@@ -137,6 +142,7 @@ class _StoreRanks(Ranks):
             keys = [f"{name}/{rank}" for rank in range(self.count)]
             self._decide(name, "[" + ",".join(self._store.get(key).decode() for key in keys) + "]")
             self._delete(*keys, f"{name}/arrived", f"gather/{self._gathers_count - 1}")
+
         began = time.monotonic()
         # Polled, because a blocking read would hold the connection that NCCL's watchdog uses too.
         while not self._store.check([name]) and not self._store.add("left", 0):
@@ -145,7 +151,10 @@ class _StoreRanks(Ranks):
                 is_coming = waits_for_hooked and self._shared.add("hooked", 0) >= self.count
                 if not is_coming or waited_seconds > _WAIT_SECONDS:
                     break
+            # Poll quickly at first, and more slowly as the wait grows.
             time.sleep(min(_POLL_SECONDS_MAX, 0.001 + waited_seconds / 10))
+
+        # The first decision stands, so this returns the values if they have been published.
         result = self._decide(name, _ABANDONED)
         if result == _ABANDONED:
             raise RanksLost(

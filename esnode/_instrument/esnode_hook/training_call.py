@@ -236,12 +236,12 @@ class TrainingCall:
         self.wants_batch = False
         if self._record is None or not self._record.call.checkpoints:
             return
-        found = self._digester().of(batch)
+        batch_digest = self._digester().of(batch)
         newest = self._record.call.checkpoints[0]
         if self._resumed is None or self.has_saved:
-            newest.next_batch = found
+            newest.next_batch = batch_digest
             self._store_if_possible()
-        elif self._resumed.next_batch not in (None, found):
+        elif self._resumed.next_batch not in (None, batch_digest):
             self.inexact(
                 "the next batch differs from that of an undisturbed run: the data has changed, or "
                 "the data loader draws random numbers or cannot return to its position"

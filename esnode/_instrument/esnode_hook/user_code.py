@@ -73,18 +73,28 @@ def nested_code(code: types.CodeType) -> Iterator[types.CodeType]:
 def references(function: types.FunctionType) -> dict[str, Any]:
     """Return the globals and closure variables that a function can read."""
     names = _names(function.__code__)
-    found = {name: function.__globals__[name] for name in names if name in function.__globals__}
+    referenced = {
+        name: function.__globals__[name] for name in names if name in function.__globals__
+    }
     for index, cell in enumerate(function.__closure__ or ()):
         try:
-            found[function.__code__.co_freevars[index]] = cell.cell_contents
+            referenced[function.__code__.co_freevars[index]] = cell.cell_contents
         except ValueError:  # not assigned yet
             continue
-    for owner, value in list(found.items()):
+
+    # Of a module that is the user's own, add the attributes that the function mentions.
+    for owner, value in list(referenced.items()):
         if isinstance(value, types.ModuleType):
-            own = vars(value)
-            if own.get("__file__") and is_user_file(own["__file__"]):
-                found.update({f"{owner}.{name}": own[name] for name in names if name in own})
-    return {name: value for name, value in found.items() if not name.startswith("__")}
+            module_attributes = vars(value)
+            if module_attributes.get("__file__") and is_user_file(module_attributes["__file__"]):
+                referenced.update(
+                    {
+                        f"{owner}.{name}": module_attributes[name]
+                        for name in names
+                        if name in module_attributes
+                    }
+                )
+    return {name: value for name, value in referenced.items() if not name.startswith("__")}
 
 
 def _names(code: types.CodeType) -> set[str]:

@@ -36,6 +36,7 @@ async def read(scene: Scene) -> None:
 def describe(scene: Scene, trends: Trends) -> dict[str, Any]:
     """Return the values of `cluster.html`."""
     cluster = scene.cluster
+    # Racks and domains that need attention come first, because long lists are cut.
     racks = sorted(cluster["racks"], key=_attention) if cluster else []
     verdicts = {rack["id"]: rack["verdict"] for rack in racks}
     domains = [

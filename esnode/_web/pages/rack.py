@@ -53,6 +53,7 @@ def describe(scene: Scene, trends: Trends) -> dict[str, Any]:
     if cluster is None or (rack := _find(scene)) is None:
         raise NotFound(f"There is no rack named {name} in this cluster.")
     verdict = rack["verdict"]
+    # `currencies` is the JSON key of the list of power domains.
     domain = next(iter(scene.document("power").get("currencies", ())), None)
     jobs = [job for job in scene.jobs if scene.racks_of_nodes.get(job["node_name"]) == name]
     domains = cluster.get("domains", ())

@@ -136,13 +136,17 @@ def status(
 
     with usage_errors():
         conditions = parse_conditions(fail_on)
+        # `looks` holds the options of `with_table_options`: columns, sort order, filter and units.
         options = parse_status_options(ctx, part, **looks)
+
     path = "/v1/cluster" if view == "local" else "/v1/cluster?view=all"
     if view == "local" and not as_json:
         # A large cluster is faster to read if the nodes that will not be shown are left out.
         if node or options.may_fold or part in ("racks", "summary"):
+            # Only the racks with problems are needed, and the node of --node if there is one.
             path = _problems_path(*filter(None, [node]))
         elif rack := _ONE_RACK.fullmatch(looks["expression"] or ""):
+            # The filter is `rack=NAME`, so that rack's nodes are needed even if they are healthy.
             path = _problems_path(rack[1])
     read = _reader(ctx, path, seconds_of("--timeout", timeout), options)
 
@@ -240,9 +244,10 @@ def _read(
 
     document = request_document(endpoint, path, schema=SCHEMA, timeout_seconds=seconds)
     with parsing_response(endpoint.shown):
-        # Validate the fields that rendering relies on.
+        # The assignments to `_` only look up the fields that rendering relies on. A missing field
+        # thus fails here, where `parsing_response` reports it, and not later with a traceback.
         _ = document["cluster"]["state"], document["cluster"]["nodes"], document["warnings"]
-        name = "racks" if options.parts == ("racks",) else "nodes"
-        rows = selected_rows(document[name], options)
+        table_key = "racks" if options.parts == ("racks",) else "nodes"
+        rows = selected_rows(document[table_key], options)
         _ = document["racks"], [row["state"] for row in (*rows, *document["nodes"])]
-        return document | {name: rows}
+        return document | {table_key: rows}

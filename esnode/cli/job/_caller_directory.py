@@ -66,10 +66,18 @@ def local_references(command: Sequence[str], *, own_folder: str | None = None) -
 
 
 def absent_script(command: Sequence[str], folder: str) -> str | None:
-    """Return the script that a command would certainly fail to find in `folder`."""
+    """Return the script that a command would certainly fail to find in `folder`.
+
+    This is stricter than `missing_script`, which returns any word that looks like a script and does
+    not exist, even an output path. Here the word must be the program itself, or the file that a
+    known interpreter is to run.
+    """
     script = missing_script(command, folder)
     if script is None or script == command[0]:
         return script
+
+    # In `python train.py out/model` or `python -m tool out/model`, the interpreter already has a
+    # program, and the missing path is merely an argument of that program.
     before = command[: list(command).index(script)]
     is_interpreter = _INTERPRETER.fullmatch(os.path.basename(command[0]))
     has_program = any(
@@ -90,32 +98,41 @@ def _names(command: Sequence[str]) -> Iterator[str]:
     """Yield everything in a command that could be a relative path."""
     scripts = shell_scripts(command)
     programs = {os.path.basename(word) for word in command}
-    for before, word in pairwise(("", *command)):
+    for previous_word, word in pairwise(("", *command)):
         if word in ("cd", "pushd"):
             # Later paths are relative to the new directory, so only that one is a reference.
             yield from command[list(command).index(word) + 1 :][:1]
             return
+
+        # `make` reads the Makefile without naming it.
         yield from _PROJECT_FILES.get(os.path.basename(word), ())
         if word in scripts:
-            yield from _script_names(word)
-        elif before == "-c" and any(name.startswith("python") for name in programs):
-            for module, text in _PYTHON_NAMES.findall(word):
-                yield from _module_files(module) if module else (text,)
-        elif before == "-m" and not os.path.exists(word):
+            # `sh -c "SCRIPT"`: the script's words are examined in the same way.
+            yield from _names_in_script(word)
+        elif previous_word == "-c" and any(name.startswith("python") for name in programs):
+            # `python -c "CODE"`: an import may be a local module, and a string may be a path.
+            for module, quoted_string in _PYTHON_NAMES.findall(word):
+                yield from _module_files(module) if module else (quoted_string,)
+        elif previous_word == "-m" and not os.path.exists(word):
+            # `python -m package.module`
             yield from _module_files(word)
-        elif before and before not in _WRITES_TO:
+        elif previous_word and previous_word not in _WRITES_TO:
+            # Any other argument, whole and in parts, as in `--config=a.yaml` or `@args.txt`.
             yield word
             yield from re.split("[=,@]", word)
             if programs.intersection(_MODULE_LOADERS) and ":" in word:
+                # `uvicorn app.main:api`
                 yield from _module_files(word.partition(":")[0])
 
 
-def _script_names(script: str) -> Iterator[str]:
+def _names_in_script(script: str) -> Iterator[str]:
+    """Yield every word of a shell script that could be a relative path."""
     yield from _BELOW_CURRENT_DIRECTORY.findall(script)
     lexer = shlex.shlex(script, posix=True, punctuation_chars=True)
     lexer.whitespace_split = True
     with contextlib.suppress(ValueError):  # unbalanced quotes: the shell will report them
         for name in _names(list(lexer)):
+            # One match of a pattern is enough; "" stands for none.
             is_pattern = "*" in name and name != "*" and not name.startswith("/")
             yield next(glob.iglob(name), "") if is_pattern else name
 

@@ -41,7 +41,10 @@ def locate_job(
 def search_jobs(
     ctx: click.Context, socket_path: str | None, text: str, *, with_history: bool = False
 ) -> tuple[list[LocatedJob], str]:
-    """Return the jobs that a name or id refers to, and the nodes that could not be searched."""
+    """Return the jobs that a name or id refers to, and the nodes that could not be searched.
+
+    The second item is text for a message; it is empty if every node answered.
+    """
     session = forwarding_session(ctx, control_endpoint(ctx, socket_path))
     jobs, unreachable = _job_search.search_jobs(session, text, with_history=with_history)
     return [_with_lost_nodes(job) for job in jobs], unreachable
@@ -55,21 +58,34 @@ def job_operator(ctx: click.Context, socket_path: str | None) -> "Operator":
 
 
 def _with_lost_nodes(job: LocatedJob) -> LocatedJob:
+    """Return the job with `lost_nodes` filled in, so that gaps in its history can be shown."""
     if not job.owner.name:  # only the local agent was queried
         return job
     return replace(job, lost_nodes=_lost_nodes([node.record for node in job.nodes], job.node_names))
 
 
 def _lost_nodes(history: Sequence[Mapping[str, Any]], names: Mapping[str, str]) -> tuple[str, ...]:
-    """Return the nodes that a job moved to or from, but that have no record of it."""
-    recorded = {record["node"] for record in history}
-    visited = {record["to_node"]: record["to_name"] for record in history if record["to_node"]}
+    """Return the names of the nodes that a job moved to or from, but that have no record of it.
+
+    `history` has one record of the job from each node that reported it, and `names` maps node ids
+    to names. A node without a known name is shown by the first 8 characters of its id.
+    """
+    nodes_with_record = {record["node"] for record in history}
+
+    # A record names the node that the job left for, and the node that it came from.
+    visited_names = {
+        record["to_node"]: record["to_name"] for record in history if record["to_node"]
+    }
     for record in history:
         if (source := record.get("from_node")) and record["earlier_attempts"]:
-            visited.setdefault(source, names.get(source, source[:8]))
-    missing = tuple(name or node[:8] for node, name in visited.items() if node not in recorded)
-    if missing:
-        return missing
+            visited_names.setdefault(source, names.get(source, source[:8]))
+    lost_names = tuple(
+        name or node[:8] for node, name in visited_names.items() if node not in nodes_with_record
+    )
+    if lost_names:
+        return lost_names
+
+    # A recovered job has lost its earlier node, even if no record names that node.
     if any(record.get("is_recovered") for record in history):
         return ("the node that the job was recovered from",)
     return ()

@@ -40,15 +40,16 @@ def preview_limit(
     """Show each rack's limit and the schedule.
 
     With `predicts`, also read the nodes' demand and predict the slowdown, which takes time.
+    `remarks` are the notes of an existing plan. With None, `limit_notes` is called to get them.
     """
-    head = ["RACK", "BUDGET", "DRAWS NOW", "LIMIT", "CUT"]
+    headings = ["RACK", "BUDGET", "DRAWS NOW", "LIMIT", "CUT"]
     draws = [_draw_watts(context, target) for target in targets]
     rows = [
         _cells(target.rack, target.config.budget_watts, draw, target.watts)
         for target, draw in zip(targets, draws, strict=True)
     ]
     if predicts:
-        head += ["WATTS PER GPU", "SLOWDOWN", "PARKED"]
+        headings += ["WATTS PER GPU", "SLOWDOWN", "PARKED"]
         for row, target in zip(rows, targets, strict=True):
             row += limit_slowdown(
                 session.endpoint,
@@ -58,15 +59,22 @@ def preview_limit(
                 is_mean=terms.is_mean,
             )
             row.append("none" if terms.is_mean else _parked(session, context, target))
-    budget = sum(target.config.budget_watts for target in targets)
-    total = total_watts(targets)
+
+    # The total draw is unknown if that of any rack is. The filter only narrows the type.
+    total_budget_watts = sum(target.config.budget_watts for target in targets)
+    total_limit_watts = total_watts(targets)
     draw = None if None in draws else sum(filter(None, draws))
     if len(rows) > 1:
-        rows.append(_cells("total", budget, draw, total) + [""] * (len(head) - 5))
+        # `_cells` fills the first five columns. The prediction's columns have no total.
+        rows.append(
+            _cells("total", total_budget_watts, draw, total_limit_watts)
+            + [""] * (len(headings) - 5)
+        )
+
     notes = []
-    if total >= budget:
+    if total_limit_watts >= total_budget_watts:
         notes.append("the limit is not below the budget")
-    elif draw is not None and draw <= total:
+    elif draw is not None and draw <= total_limit_watts:
         risk = (
             "work slows if the draw rises"
             if terms.is_mean
@@ -76,11 +84,16 @@ def preview_limit(
     if not predicts:
         notes.append("--yes cuts without waiting to predict the slowdown; --dry-run shows it")
     notes += limit_notes(session, context, targets, terms) if remarks is None else remarks
-    blocks = [f"TEMPORARY LIMIT: {terms.reason}", table(head, rows, right=(1, 2, 3, 4))]
+
+    # The paragraphs are the title, the table, the schedule and the notes.
+    paragraphs = [f"TEMPORARY LIMIT: {terms.reason}", table(headings, rows, right=(1, 2, 3, 4))]
     if predicts:
-        blocks[-1] = with_other_bounds(blocks[-1], context, [target.config for target in targets])
-    blocks += [_schedule(session, terms), "\n".join(f"note: {line}" for line in notes)]
-    return "\n\n".join(filter(None, blocks))
+        # The prediction in the table considers this limit alone, so name what else applies.
+        paragraphs[-1] = with_other_bounds(
+            paragraphs[-1], context, [target.config for target in targets]
+        )
+    paragraphs += [_schedule(session, terms), "\n".join(f"note: {note}" for note in notes)]
+    return "\n\n".join(filter(None, paragraphs))
 
 
 def _cells(name: str, budget: int, draw: float | None, watts: int) -> list[str]:
