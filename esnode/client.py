@@ -275,7 +275,10 @@ def _client(endpoint: AgentEndpoint, remaining_seconds: Callable[[], float]) -> 
 
 
 def _probe_socket(endpoint: AgentEndpoint, path: Path, timeout_seconds: float) -> str:
-    """Probe the Unix socket first, because httpcore leaks its socket if the connect fails."""
+    """Return the socket's path if a connection succeeds, or raise an error that says why not.
+
+    The probe is needed because httpcore leaks its socket if the connect fails.
+    """
     if system.IS_WINDOWS or not (system.IS_LINUX or os.path.exists(path)):
         raise AgentStopped(
             f"{system.needs_linux('a local control socket')}; select a node with --socket "

@@ -572,7 +572,7 @@ class PowerDomain:
                 row, members, shared_watts, now, last_in=state.last_in
             )
 
-        # While it refuses transfers, the node goes on only in a random fraction of the rounds.
+        # After the hardware has refused a lower cap, try again only in some rounds.
         if row.is_refusing and self._rng.random() > PROBE_RATIO:
             return
         # A transfer that began only a moment ago may still grow.

@@ -83,6 +83,8 @@ def parse_selection(query: bytes) -> Selection:
             raise BadQuery(
                 f"unknown parameter {name!r}; use collect[]=NAME, exclude[]=NAME or profile=NAME"
             )
+
+    # The collectors that the query names can only narrow the profile.
     wanted = named["collect[]"]
     unwanted = named["exclude[]"]
     if wanted and unwanted:

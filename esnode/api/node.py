@@ -117,6 +117,10 @@ def add_status_routes(app: App, snapshots: SnapshotCache, power: PowerController
 
 
 def _add_health(app: App, snapshots: SnapshotCache, power: PowerController | None) -> None:
+    """Add `/healthz`, which checks that the agent still ticks, and `/readyz`, which checks that its
+    readings are fresh.
+    """
+
     @app.get("/healthz")
     async def healthz(request: Request) -> Response:
         age_seconds = _tick_age(snapshots)

@@ -225,15 +225,17 @@ class RootGroup(LazyCommands):
 
     def _own_options_first(self, ctx: click.Context, args: list[str]) -> list[str]:
         """Move global options before the command, unless it has an option of the same name."""
+        # Maps each option's name to whether it takes a value.
         global_options = _options_of(self)
         moved: list[str] = []
-        rest: list[str] = []
+        other_words: list[str] = []
         command: click.Command | None = self
         words = iter(args)
         for word in words:
             name, equals, _ = word.partition("=")
             if word == "--":
-                rest += [word, *words]
+                # Nothing after `--` is an option. Taking the remaining words ends the loop.
+                other_words += [word, *words]
             elif name in global_options:
                 moved.append(word)
                 if global_options[name] and not equals:
@@ -244,12 +246,13 @@ class RootGroup(LazyCommands):
                         raise click.BadOptionUsage(name, f"Option '{name}' requires an argument.")
                     moved.append(value)
             else:
-                rest.append(word)
+                other_words.append(word)
+                # Follow the subcommands. From here on, their options hide global ones.
                 if isinstance(command, click.Group) and not word.startswith("-"):
                     command = command.get_command(ctx, word)
                     for taken in _options_of(command):
                         global_options.pop(taken, None)
-        return moved + rest
+        return moved + other_words
 
 
 def _options_of(command: click.Command | None) -> dict[str, bool]:

@@ -35,7 +35,10 @@ class Place(NamedTuple):
 
 
 def explain_place(ctx: click.Context, endpoint: AgentEndpoint, text: str) -> Place | None:
-    """Explain the node or rack with this name; None if there is none."""
+    """Explain the node or rack with this name; None if there is none. A node takes precedence.
+
+    The explanation lists the place's alerts, then its state, then advice if it is short of power.
+    """
     name = fold_name(text)
     if (cluster := _read_cluster(endpoint, name)) is None:
         return None
@@ -49,17 +52,19 @@ def explain_place(ctx: click.Context, endpoint: AgentEndpoint, text: str) -> Pla
         kind = "rack"
         sentences = [f"See `esnode power status {name}`."]  # an older agent has no verdict
         if "verdict" in rack:
-            first, *details = verdict_lines(rack["verdict"])
+            verdict, *details = verdict_lines(rack["verdict"])
             sentences = [
-                f"Rack {name}: {first}.",
+                f"Rack {name}: {verdict}.",
                 *(f"{detail[:1].upper()}{detail[1:]}." for detail in details),
             ]
     else:
         return None
-    capped = (
+
+    # Advise on the first live node that is short of power.
+    capped_nodes = (
         node for node in nodes if node["state"] in _LIVE_STATES and "power_shortage" in _kinds(node)
     )
-    if node := next(capped, None):
+    if node := next(capped_nodes, None):
         # A node's explanation names the holders already.
         sentences += filter(None, [_advice(endpoint, node, with_holders=kind == "rack")])
     problems = [

@@ -69,24 +69,25 @@ def tail(
     """
     folder = audit_folder(ctx)
     is_limited = since is None or ctx.get_parameter_source("count") is not ParameterSource.DEFAULT
-    last: deque[AuditEntry] = deque(maxlen=count if is_limited else None)
-    newest = 0
+    latest_entries: deque[AuditEntry] = deque(maxlen=count if is_limited else None)
+    newest_number = 0
     with exit_if_unreadable(folder):
         for entry in _entries(folder, what, since):
-            newest = _number(entry)
-            last.append(entry)
-    for entry in last:
+            newest_number = _number(entry)
+            latest_entries.append(entry)
+    for entry in latest_entries:
         echo(format_entry(entry, as_json=as_json))
-    if not last and not is_following:
+    if not latest_entries and not is_following:
         scope = (f" about {what}" if what else "") + (" in that period" if since else "")
         echo(f"no audit entries in {folder}{scope}", err=True)
+
     with until_interrupted():
         while is_following:
             time.sleep(FOLLOW_SECONDS)
             with exit_if_unreadable(folder):
                 for entry in _entries(folder, what, since):
-                    if _number(entry) > newest:
-                        newest = _number(entry)
+                    if _number(entry) > newest_number:
+                        newest_number = _number(entry)
                         echo(format_entry(entry, as_json=as_json))
 
 

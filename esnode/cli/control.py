@@ -186,6 +186,10 @@ def _fetch(ctx: click.Context, socket_path: str | None) -> dict[str, Any]:
 def _pause_or_resume(
     ctx: click.Context, socket_path: str | None, verb: str, feature: str | None, reason: str
 ) -> None:
+    """Ask the agent to `verb`, which is "pause" or "resume", one feature or all of them.
+
+    If the local agent is down, edit its pause files, which it reads when it starts.
+    """
     from esnode.client import AgentUnreachable, request_document
 
     order = {key: value for key, value in (("feature", feature), ("reason", reason)) if value}
@@ -203,6 +207,7 @@ def _pause_or_resume(
         echo(f"{result}: takes effect when the agent starts")
     else:
         echo(result)
+
     if verb == "pause" and not feature:
         echo(
             "Not paused: other nodes, running jobs, and rack power, which still changes this "
@@ -241,6 +246,7 @@ def _files(feature: str) -> tuple[str, ...]:
 def status_lines(document: dict[str, Any]) -> list[str]:
     """The text of `esnode control status`."""
     document = sanitize_document(document)
+    # `trouble` is the JSON key of the reason why no automatic action may run.
     lines = []
     if document["trouble"]:
         lines.append(f"automatic actions are disabled: {document['trouble']}")

@@ -253,6 +253,7 @@ def source_checks(reading: Reading) -> Iterator[Check]:
                 yield Check(subject=f"source {status.name}", state="broken", detail=status.reason)
         for absence in absent.get(status.name, ()):
             yield Check(subject=f"  {absence.what}", state="missing", detail=absence.reason)
+
     for uuid, gpu in reading.gpus.items():
         fields = ", ".join(absence.what for absence in gpu.value.absent)
         if fields:

@@ -194,7 +194,10 @@ def _follow(
     is_colored: bool,
     as_json: bool,
 ) -> None:
-    """Stream events across agent restarts; event ids are persistent."""
+    """Stream events across agent restarts; event ids are persistent.
+
+    An unreachable agent is an error only if it has never answered.
+    """
     from esnode import client
 
     last_id = ""

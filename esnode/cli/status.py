@@ -110,17 +110,19 @@ def _rack(document: NodeStatus, *, is_colored: bool) -> str:
 
 
 def _machine(document: NodeStatus) -> str:
+    """Render the host's CPU, memory, disk, network and power, one labelled line each."""
     averages = document["load_avg_1m"], document["load_avg_5m"], document["load_avg_15m"]
     loads = " ".join(number(load, digits=2) for load in averages)
-    node = document["node_power"]
+    node_power = document["node_power"]
     power = UNKNOWN
-    if node:
-        mark = "estimated, " if node["estimated"] else ""
-        power = f"{node['watts']:,.0f} W ({mark}{node['source']})"
+    if node_power:
+        mark = "estimated, " if node_power["estimated"] else ""
+        power = f"{node_power['watts']:,.0f} W ({mark}{node_power['source']})"
     envelope = document["node_power_envelope_watts"]
     if envelope:
-        word = "EXCEEDED" if document["node_power_envelope_exceeded"] else "ok"
-        power += f"  envelope {envelope:,.0f} W {word}"
+        envelope_state = "EXCEEDED" if document["node_power_envelope_exceeded"] else "ok"
+        power += f"  envelope {envelope:,.0f} W {envelope_state}"
+
     app = document["app"]
     used = size(document["mem_used_bytes"])
     total = size(document["mem_total_bytes"])
@@ -146,11 +148,13 @@ def _machine(document: NodeStatus) -> str:
 
 
 def _gpus(document: NodeStatus, paint: Any) -> str:
+    """Render the table of GPUs. A GPU that is down is red, and a degraded one is yellow."""
     rows = []
     for gpu in document["gpus"]:
         if not gpu["up"]:
             # The reason is printed below the table.
             state = "not read yet" if gpu["up"] is None else "DOWN"
+            # The six remaining columns are unknown.
             rows.append([gpu["gpu"] or UNKNOWN, state, *[UNKNOWN] * 6])
             continue
         is_partitioned = gpu.get("mig_tree") and gpu["util_percent"] is None
@@ -166,9 +170,11 @@ def _gpus(document: NodeStatus, paint: Any) -> str:
                 _throttle(gpu["health"]["throttle_reasons"]),
             ]
         )
+
     header = ["GPU", "Name", "Util", "Memory", "Temp", "Draw", "Cap", "Throttle"]
     lines = table(header, rows, right=(2, 3, 4, 5, 6)).splitlines()
     flagged = {flag["subject"] for flag in document["degradation_flags"]}
+    # Colours are added after the layout, so that they take no width. Line 0 is the header.
     for line_number, gpu in enumerate(document["gpus"], start=1):
         if gpu["up"] is False:
             lines[line_number] = paint(lines[line_number], "red")

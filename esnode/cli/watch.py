@@ -46,6 +46,7 @@ def refresh(
                     screen.draw(f"{command}   Ctrl-C to exit", last_output)
                 else:
                     echo_colored(last_output if as_json else f"{last_output}\n")
+            # Keep a fixed rate, but do not catch up after a slow refresh.
             next_at = max(next_at + interval_seconds, monotonic_seconds())
             time.sleep(max(0.0, next_at - monotonic_seconds()))
     except KeyboardInterrupt:

@@ -201,7 +201,10 @@ def _print_job_state(what: str, now: _CurrentDecisions) -> None:
 
 
 def _print_speed(now: _CurrentDecisions, before: "list[AuditEntry]", advice: str) -> None:
-    """Print what power limits cost the subject, and the cap that applies now."""
+    """Print what power limits cost the subject, and the cap that applies now.
+
+    `before` holds the subject's past audit entries.
+    """
     is_self_limited = any(map(has_own_limit, now.listed_jobs)) or any(
         entry.fields.get("own_limit_watts") for entry in before
     )
@@ -216,6 +219,7 @@ def _print_speed(now: _CurrentDecisions, before: "list[AuditEntry]", advice: str
         echo(fitted(_slowest_line(now.slowest_gpu)))
     if now.power_cap:
         echo(power_cap_line(now.power_cap))
+        # If the subject loses less than 1%, its node's shortage needs no remedy for its sake.
         present = (row["present_slowdown_ratio"] for row in now.usage)
         if any(ratio is not None and ratio < 0.01 for ratio in present):
             echo(fitted(_NODE_SHORTFALL))
@@ -236,7 +240,11 @@ def _print_decisions(what: str, now: _CurrentDecisions, before: "list[AuditEntry
 
 
 def _document(what: str, now: _CurrentDecisions, before: "list[AuditEntry]") -> dict[str, Any]:
-    """Build the JSON result; `now` is null if the agent did not respond."""
+    """Build the JSON result; `now` is null if the agent did not respond.
+
+    `means` lists the names and ids that the subject stands for, and `trouble` is the error of the
+    request. The keys that are spread with `**` appear only if they have content.
+    """
     return {
         "schema": "esnode.why/1",
         "about": what,
@@ -283,6 +291,7 @@ def _with_listing(
     """Add what `esnode jobs` knows about the subject."""
     from esnode.client import AgentRefused, AgentUnreachable, request_document
 
+    # The list of jobs says nothing about a GPU.
     if what.upper().startswith(("GPU-", "GPU ")):
         return now
     try:
@@ -294,10 +303,12 @@ def _with_listing(
         )
     except (AgentRefused, AgentUnreachable):  # an older agent, or one that runs no jobs
         return now
+
     jobs = [job for job in listing["jobs"] if job["id"] in (now.job_ids or (what,))]
     slowest_gpus = (
         job["slowest_gpu"] | {"node": job["node_name"]} for job in jobs if "slowest_gpu" in job
     )
+    # A job of Slurm has a row for each of its nodes. An unknown speed counts as full speed.
     slowest_job: Mapping[str, Any] = min(
         jobs, key=lambda job: job.get("speed_ratio") or 1.0, default={}
     )
@@ -453,6 +464,9 @@ def _decision_lines(now: _CurrentDecisions, before: "list[AuditEntry]") -> Itera
         for decision in now.decisions
         if not decision.get("is_over")
     }
+
+    # The phase "before" is the audit entry at an action's start. Skip it for an action that is
+    # shown above as ongoing, unless the user asked about that very action.
     for past in before:
         phase = past.text("phase")
         action_id = past.text("id")
@@ -460,6 +474,7 @@ def _decision_lines(now: _CurrentDecisions, before: "list[AuditEntry]") -> Itera
         if phase == "before" and (action_id, target) in ongoing and action_id not in now.meanings:
             continue
         line = format_entry(past)
+        # Shorten an entry whose rule has been explained already.
         if phase in ("before", "would") and is_repeat(
             phase, past.text("feature"), past.text("rule")
         ):
@@ -517,6 +532,7 @@ def _with_job(
                     node.endpoint, f"/v1/jobs/{job.id}/audit", schema="esnode.job_audit/"
                 )
             except (AgentRefused, AgentUnreachable) as error:
+                # The job's present node is essential. An earlier node may be left out.
                 if node.is_remote and node is job.owner:
                     raise
                 if node.is_remote:
@@ -527,6 +543,7 @@ def _with_job(
                 now = replace(now, job_problems=(*now.job_problems, problem))
             if refusal := audit.get("move_refusal"):
                 now = replace(now, move_refusals=(*now.move_refusals, refusal))
+            # The local node's decisions and audit log are read elsewhere.
             if node.is_remote:
                 rules = request_document(node.endpoint, PATH, schema=SCHEMA)
                 current = [
@@ -563,13 +580,15 @@ def _fetch_current(ctx: click.Context, what: str, socket_path: str | None) -> _C
         if is_remote(ctx):  # there is no local audit log to fall back on
             raise
         return _CurrentDecisions(error=str(error), meanings=(what,))
+
+    # The subject may be a job's name, or a GPU's index such as "gpu 3". Find the ids.
     indices = document.get("gpu_indices", {})
-    number = what.lower().removeprefix("gpu").strip()
-    resolved = [str(job["id"]) for job in jobs if job["name"] == what]
-    is_job = bool(resolved) or any(job["id"] == what for job in jobs)
+    index_text = what.lower().removeprefix("gpu").strip()
+    resolved_ids = [str(job["id"]) for job in jobs if job["name"] == what]
+    is_job = bool(resolved_ids) or any(job["id"] == what for job in jobs)
     if not runs:  # a bare number is a Slurm job id before it is a GPU index
-        resolved += [uuid for uuid, index in indices.items() if str(index) == number]
-    meanings = (what, *resolved)
+        resolved_ids += [uuid for uuid, index in indices.items() if str(index) == index_text]
+    meanings = (what, *resolved_ids)
     return _CurrentDecisions(
         decisions=tuple(
             decision
@@ -588,5 +607,7 @@ def _fetch_current(ctx: click.Context, what: str, socket_path: str | None) -> _C
             if uuid in meanings or (what.startswith("GPU-") and uuid.startswith(what))
         },
         scheduler_runs=tuple(runs),
-        freeze=document.get("freeze") if resolved or is_job or what.startswith("GPU-") else None,
+        freeze=document.get("freeze")
+        if resolved_ids or is_job or what.startswith("GPU-")
+        else None,
     )

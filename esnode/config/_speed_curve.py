@@ -18,6 +18,8 @@ def curve_points(text: str | None) -> tuple[tuple[float, float], ...]:
         raise BadValue("must be POWER:SPEED pairs, such as 0.4:0.5,0.7:0.9") from None
     if len(pairs) > POINTS_MAX:
         raise BadValue(f"has more than {POINTS_MAX} points")
+
+    # Add the end points, unless the text has them already.
     points = tuple(dict.fromkeys(((0.0, 0.0), *pairs, (1.0, 1.0))))
     is_rising = all(
         power < next_power and speed <= next_speed

@@ -68,6 +68,8 @@ def _set(document: tomlkit.TOMLDocument, name: str, text: str) -> None:
     except BadValue as error:
         shown = "the value" if key.is_secret else without_credentials(repr(text))
         raise ConfigError([f"{name}: {shown} {error}"]) from None
+
+    # A dotted name, `TABLE.KEY`, is stored in that table.
     table_name, _, key_in_table = name.rpartition(".")
     target: tomlkit.TOMLDocument | Table = document
     if table_name:

@@ -263,7 +263,12 @@ _UNSET_IF_EMPTY = ("gpu_visible_devices", "mig_config_devices")
 def _file_entries(
     document: Mapping[str, object], lines: Mapping[str, str], file: Path, problems: list[str]
 ) -> Iterator[tuple[str, str, Parser, object]]:
-    """Yield each setting's written name, standard name, parser and value."""
+    """Yield each setting's written name, standard name, parser and value.
+
+    Errors are appended to `problems`. `lines` maps a name to the text that gives its line number in
+    an error.
+    """
+    # Turn the keys of the known tables into dotted names.
     flat: list[tuple[str, object]] = []
     for name, value in document.items():
         if name not in TABLES:
@@ -273,14 +278,15 @@ def _file_entries(
         else:
             line = lines.get(name, "")
             problems.append(f"{file}{line}: {name}: is not a table; write [{name}]")
-    known = _file_names()
-    seen: dict[str, str] = {}
+
+    accepted_names = _file_names()
+    written_as: dict[str, str] = {}
     for written, value in flat:
-        if written not in known:
+        if written not in accepted_names:
             if len(problems) > ERRORS_MAX:
                 continue
             line = lines.get(written, "")
-            problem = unknown_key(written, known)
+            problem = unknown_key(written, accepted_names)
             if isinstance(value, dict) and not line:
                 line = lines.get(f"[{written}]", "")
                 problem = (
@@ -288,13 +294,13 @@ def _file_entries(
                 )
             problems.append(f"{file}{line}: {problem}")
             continue
-        name, parse = known[written]
-        if name in seen:
+        name, parse = accepted_names[written]
+        if name in written_as:
             problems.append(
-                f"{file}: {written} and {seen[name]} are the same setting; keep one of them"
+                f"{file}: {written} and {written_as[name]} are the same setting; keep one of them"
             )
             continue
-        seen[name] = written
+        written_as[name] = written
         if value == "" and name in _UNSET_IF_EMPTY:
             continue
         yield written, name, parse, value

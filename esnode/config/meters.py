@@ -150,8 +150,11 @@ def _meter(table: _Table) -> MeterSpec:
         "target", lambda value: _target(value, protocol), '; write target = "HOST:PORT"'
     )
     tls = _tls(table, protocol, scheme) if protocol in TLS_PORTS else None
+
+    # Meters that power control depends on are polled more often, except over Redfish.
     is_fast = role in (*GOSSIPED_ROLES, "node") and protocol != "redfish"
     interval = table.get("interval", parse_interval_seconds, 2.0 if is_fast else 5.0)
+    # An MQTT value arrives only when its source publishes, so it stays valid for longer.
     if protocol != "mqtt":
         max_age = 10.0
     elif role == "sensor":
@@ -174,6 +177,7 @@ def _meter(table: _Table) -> MeterSpec:
         rack=table.get("rack", lambda value: parse_name(value, parse_rack), ""),
         nodes=table.get("nodes", _names, ()),
     )
+
     table.refuse_unknown_keys()
     if not (meter.options.points or "preset" in table.given or protocol == "redfish"):
         keys = {"snmp": "preset or oids", "modbus": "registers", "mqtt": "mappings"}
@@ -188,6 +192,7 @@ def _meter(table: _Table) -> MeterSpec:
 
 def _check_conflicts(meter: MeterSpec, earlier: Sequence[MeterSpec]) -> None:
     """Raise `BadValue` if a meter clashes with an earlier one that may be in its rack."""
+    # A meter without a rack applies to every rack.
     in_rack = [
         spec for spec in earlier if not (spec.rack and meter.rack) or spec.rack == meter.rack
     ]
@@ -294,6 +299,11 @@ def _login(table: _Table) -> tuple[str, Secret | None]:
 
 
 def _tls(table: _Table, protocol: str, scheme: str) -> specs.TlsOptions | None:
+    """Return the TLS options, or None without TLS.
+
+    TLS is on by default if the scheme is secure, if a certificate is configured, or for Redfish
+    without a scheme. A scheme and `use_tls` must agree.
+    """
     options = specs.TlsOptions(
         ca_cert_path=table.get("ca_cert_path", values.parse_optional_text, None),
         client_cert_path=table.get("client_cert_path", values.parse_optional_text, None),
@@ -313,7 +323,7 @@ def _tls(table: _Table, protocol: str, scheme: str) -> specs.TlsOptions | None:
 
 
 def _target(value: object, protocol: str) -> tuple[str, str, int | None]:
-    """Return the scheme, the host and the port of a target."""
+    """Return the scheme, the host and the port of a target; "" and None for those left out."""
     text = parse_text(value)
     if "@" in text:
         raise BadValue("contains credentials; move them to their own keys")

@@ -227,6 +227,7 @@ def parse_address(value: object) -> Address:
         raise BadValue("is an IPv6 address without brackets; write [::1]:9100")
     if not re.fullmatch(r"[A-Za-z0-9._:%-]*", host):
         raise BadValue("has invalid characters in the host name; write e.g. 127.0.0.1:9100")
+    # The length is checked first, because `int` refuses a very long string of digits.
     port_digits = port_text.lstrip("0") or "0"
     if len(port_digits) > 5 or int(port_digits) > 65535:
         raise BadValue("has a port above 65535")

@@ -160,6 +160,7 @@ class AgentLocator:
             return (named if "://" in named else f"http://{named}").rstrip("/")
         loaded = self._load_config()
         config = loaded.config
+        # With its own state directory or a dynamic port, only the agent knows its address.
         if loaded.origins["state_dir"].source != "default" or config.listen_address.port == 0:
             from esnode.runtime.state_dir import announced_address
 
@@ -169,6 +170,7 @@ class AgentLocator:
             if _may_be_another_agent(loaded):
                 raise _not_announced(state_directory(config, self._environment))
         host, port = config.listen_address
+        # An agent that listens on all interfaces is reached through loopback.
         host = {"0.0.0.0": "127.0.0.1", "::": "::1"}.get(host, host)
         scheme = "https" if config.tls_certificate_path else "http"
         return f"{scheme}://[{host}]:{port}" if ":" in host else f"{scheme}://{host}:{port}"

@@ -42,10 +42,13 @@ def _login_options(target: SshTarget) -> list[str]:
 
 
 def _explain(target: SshTarget, status: int | None, lines: list[str]) -> Exception:
-    """Return the error for an `ssh` that exited, or timed out, before the relay started."""
+    """Return the error for an `ssh` that exited, or timed out, before the relay started.
+
+    `status` is the exit status, or None after a timeout. `lines` are ssh's error output.
+    """
     host = target.host
     login = " ".join(["ssh", *_login_options(target), target.host])
-    last = lines[-1].removeprefix("ssh: ").rstrip(".") if lines else f"exit status {status}"
+    last_line = lines[-1].removeprefix("ssh: ").rstrip(".") if lines else f"exit status {status}"
     if status is None:
         return ConnectionFailed(
             f"ssh to {host} timed out; check that `{login} esnode version` works without input"
@@ -58,7 +61,7 @@ def _explain(target: SshTarget, status: int | None, lines: list[str]) -> Excepti
                 status=403,
             )
         causes = [line for line in lines if line.startswith(("ssh: ", "channel "))]
-        cause = causes[0].removeprefix("ssh: ") if causes else last
+        cause = causes[0].removeprefix("ssh: ") if causes else last_line
         return ConnectionFailed(f"cannot connect to {host}: {cause}; check that `{login}` works")
     if status == _EXIT_NOT_FOUND:
         return ConnectionFailed(
@@ -68,5 +71,5 @@ def _explain(target: SshTarget, status: int | None, lines: list[str]) -> Excepti
     if status == _EXIT_USAGE and any(line.startswith("Usage: esnode") for line in lines):
         return ConnectionFailed(f"esnode on {host} is too old for --socket ssh://; upgrade it")
     return ConnectionFailed(
-        f"esnode did not start on {host}: {last}; check that `{login} esnode version` works"
+        f"esnode did not start on {host}: {last_line}; check that `{login} esnode version` works"
     )

@@ -221,6 +221,9 @@ class Console(App[None]):
                     self._table_key(navigation.table, key)
 
     def _table_key(self, table: Table, key: str) -> None:
+        """Handle a key on a table. The selected row's own keys take precedence over the general
+        ones.
+        """
         row = table.selected
         navigation = self.navigation
         row_key = next(
@@ -229,6 +232,7 @@ class Console(App[None]):
         if row and row_key and (intent := row_key.intent(row)):
             self._carry_out(intent)
         elif row and key in ("enter", "i") and table is navigation.panel:
+            # In the focused table, show all cells of the row, even those that do not fit.
             cells = [(column.name, column.write(row, Units.AUTO)) for column in table.columns]
             self.push_screen(Dialog(table.title, labelled(cells)))
         elif key == "slash":

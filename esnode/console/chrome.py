@@ -53,14 +53,16 @@ def header(store: Store, navigation: Navigation, width: int) -> Line:
         state = span("● ONLINE ", theme.MUTED)
     else:
         state = span("○ CONNECTING ", theme.AMBER)
+
+    # The connected node's name, from whichever document has arrived.
     route = navigation.route
-    own = (
+    own_name = (
         find(store.entries[CLUSTER].document, "asked", "name")
         or find(store.entries[POWER].document, "node")
         or find(status.document, "hostname")
     )
     crumbs = (
-        f"{route.node.name} (via {own})" if route.node else own,
+        f"{route.node.name} (via {own_name})" if route.node else own_name,
         SCREENS[route.screen].title,
         route.subject and route.subject.name,
     )
@@ -69,6 +71,7 @@ def header(store: Store, navigation: Navigation, width: int) -> Line:
         span("Power-Aware AI Infrastructure   " if width >= _SLOGAN_CELLS else "", theme.MUTED),
         span(" / ".join(str(crumb) for crumb in crumbs if crumb), theme.STRONG),
     ]
+
     try:
         cluster = [] if status.error else _cluster_state(store, is_wide=width >= WIDE_CELLS)
     except MALFORMED:
@@ -78,12 +81,15 @@ def header(store: Store, navigation: Navigation, width: int) -> Line:
 
 
 def _cluster_state(store: Store, *, is_wide: bool) -> Line:
+    """Show the cluster's state, its freezes and its draw. A wide header adds further figures."""
     status = store.cluster
     entry = store.entries[CLUSTER]
     if entry.error or not status:
         state = "standalone" if entry.error_code == "no-cluster" else "cluster unknown"
         return [span(f" {state}  " if entry.error else "", theme.MUTED)]
     cluster = status["cluster"]
+
+    # The alerts are sorted worst first. They can make the shown state worse, but never better.
     worst = next((alert["severity"] for alert in store.alerts), "info")
     state = cluster["state"]
     if worst == "critical" and state != "isolated":
@@ -102,6 +108,8 @@ def _cluster_state(store: Store, *, is_wide: bool) -> Line:
         nodes = cluster["nodes"]
         up = nodes["alive"] + nodes["degraded"]
         line.append(span(f"  {up}/{up + nodes['suspect'] + nodes['failed']} nodes"))
+
+    # An estimated budget covers only some racks, so a percentage of it would mislead.
     draw = watts_of(cluster, "draw")
     budget = watts_of(cluster, "budget")
     style = theme.RED if overloaded_racks(store) else theme.TEXT
@@ -143,8 +151,11 @@ def alert_banner(store: Store, width: int) -> list[Line]:
 def warning(store: Store, navigation: Navigation, now: float) -> str:
     """Return why the page is out of date, and by how much; empty if it is current."""
     status = store.entries[STATUS]
+    # The node overview is read without the agent, so its data is not out of date.
     if status.error and MACHINE in navigation.used:
         return f"Agent unreachable, retrying: {status.error}"
+
+    # A document is stale if its last refresh failed, or if the present one is late.
     entries = [store.entries[query] for query in navigation.used]
     stale = [
         entry
@@ -155,6 +166,7 @@ def warning(store: Store, navigation: Navigation, now: float) -> str:
     oldest = min(stale, key=lambda entry: entry.received_at, default=None)
     age = duration(now - oldest.received_at) if oldest else ""
     age_text = f"Data is {age} old. " if age else ""
+
     if status.error and status.error_code == DISCONNECTED:
         return f"Reconnecting. {age_text}{status.error}"
     if status.error:

@@ -66,10 +66,12 @@ def gauge(
     else:
         level = "ok"
     caption = span(text, STRONG) if level == "ok" else marked(text, level)
+
     if value is None or not scale:
         return lambda _: [span(UNKNOWN if value is None else text)]
     draw = bar(value, None, scale, LEVELS[level] if warns or is_critical else ACCENT)
     cells = max(_CAPTION_CELLS, caption.cell_length + 1)
+    # The bar gets the width that the caption leaves, but at least 4 cells.
     return lambda width: [*draw(max(4, width - cells)), span(" "), caption]
 
 
@@ -120,6 +122,8 @@ def plot(
             else:
                 column[limit_cell] = ("─", limit_on_fill if limit_cell < full else STRONG)
         columns.append(column[::-1])
+
+    # Transpose the columns into rows, and merge runs of equal cells into one span.
     return [
         [span(text * len(list(run)), color) for (text, color), run in groupby(row)]
         for row in zip(*columns, strict=True)

@@ -141,23 +141,30 @@ class Chart(Panel):
 
     def draw(self, width: int, height: int, *, is_focused: bool) -> list[Line]:
         """Draw the series beside its axis."""
-        known = [value for value in self.values if value is not None]
-        if not known:
+        known_values = [value for value in self.values if value is not None]
+        if not known_values:
             return [[span(f"{UNKNOWN} no data", MUTED)]]
         limits = _last(self.limits, len(self.values))
-        highest = max([*known, *filter(None, limits)])
-        top = max(self.top or 1.25 * highest, highest) or 1
+        highest = max([*known_values, *filter(None, limits)])
+        # Without a fixed top, leave a quarter of headroom. `or 1` avoids a scale of zero.
+        axis_top = max(self.top or 1.25 * highest, highest) or 1
         if self.step_seconds:
             height -= 1  # for the time axis
-        labels = [span(text, MUTED) for text in (self.write(top), *[""] * (height - 2), "0")]
+
+        # The axis is labelled at the top, at zero, and at the present limit.
+        labels = [span(text, MUTED) for text in (self.write(axis_top), *[""] * (height - 2), "0")]
         if limits[-1]:
-            labels[limit_row(limits[-1], top, height)] = span(self.write(limits[-1]), STRONG)
-        indent = max(len(self.write(top)), *(label.cell_length for label in labels))
+            labels[limit_row(limits[-1], axis_top, height)] = span(self.write(limits[-1]), STRONG)
+        indent = max(len(self.write(axis_top)), *(label.cell_length for label in labels))
+
+        # A stretched chart spreads all values over the width. Another shows one value per cell.
         cells = max(1, width - indent - 1)
         count = len(self.values) if self.is_stretched else cells
         values = resampled(_last(self.values, count), cells)
         limits = resampled(_last(limits, count), cells)
-        rows = plot(values, limits, top, height, style=self.style, marks_excess=self.marks_excess)
+        rows = plot(
+            values, limits, axis_top, height, style=self.style, marks_excess=self.marks_excess
+        )
         lines = [
             [Segment(f"{label.text:>{indent}} ", label.style), *row]
             for label, row in zip(labels, rows, strict=False)

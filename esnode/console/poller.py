@@ -75,8 +75,11 @@ class Poller:
                 if tasks or not self._is_drawn:
                     self._on_change()
                 self._is_drawn = self._wake.is_set()
+
                 entries = (store.entries[query] for query in self._used)
                 self.is_loaded = all(entry.document or entry.error for entry in entries)
+
+                # Sleep until the next query is due, or until woken.
                 store.prune(now, self._used)
                 next_at = min(now + store.interval_seconds, *map(store.due_at, self._used))
                 with suppress(TimeoutError):

@@ -70,6 +70,7 @@ class Table(Panel):
     def attach(self, state: PanelState) -> None:
         """Apply the filter and the order, and find the selected row again."""
         self.state = state
+        # The cached cells belong to one list of rows.
         if state.source is not self.rows:
             state.source = self.rows
             state.cache = {}
@@ -82,6 +83,8 @@ class Table(Panel):
         if column := next((column for column in self.columns if column.name == state.sort), None):
             order = SortOrder(column=column, is_descending=state.is_descending)
             self.rows = sort_rows(self.rows, order)
+
+        # The cursor stays on the selected row. Without one, a table that follows shows its end.
         if state.selected_id is not None:
             ids = [row.get(self.identity) for row in self.rows]
             if state.selected_id in ids:

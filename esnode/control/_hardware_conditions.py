@@ -53,6 +53,7 @@ def _host_faults(snapshot: Snapshot) -> Iterator[tuple[str, str]]:
         if faults and not _is_only_worn(drive):
             yield drive.device, f"Drive {drive.device} reports: {', '.join(faults)}"
     for memory in hardware.memory_errors if hardware else ():
+        # An entry without a place holds the totals of a whole controller.
         if memory.uncorrected_errors_total and not memory.place:
             name = f"mc{memory.controller}"
             yield name, f"Memory controller {name} has had uncorrected errors since the boot"

@@ -256,6 +256,7 @@ class ConditionMonitor:
                 )
                 message = f"GPU {name} is {level}: {'; '.join(state.details[:1])}"
                 yield Condition.of(ConditionKind.GPU_TOO_HOT, message, state.gpu)
+
         shortfall = self.power_shortfall()
         self._short_since = _since(self._short_since, now, holds=shortfall is not None)
         if shortfall is not None:

@@ -96,6 +96,7 @@ class FreezeMonitor:
         if cap.in_force_watts is None or cap.in_force_watts > min(static_caps):
             self._is_reached = False
         elif not self._is_reached and now - self._goal_seconds >= GRACE_SECONDS:
+            # The limits are reached once no raise and no transfer between nodes is outstanding.
             is_raise_waiting = isinstance(writer, CapWriter) and writer.devices.is_raise_waiting
             is_moving = cap.in_force_watts < (cap.wanted_watts or 0) or is_raise_waiting
             self._is_reached = not is_moving and all(
@@ -105,6 +106,8 @@ class FreezeMonitor:
 
     def _has_finished_transfers(self, config: DomainConfig, now: float) -> bool:
         """Whether the frozen nodes of a domain have finished their transfers."""
+        # The fresh reports of the nodes under an operator's freeze (`is_fixed`) that can trade.
+        # `row.is_frozen` is something else: an account that is closing its epoch, or is untrusted.
         rows = {
             node_id: fact.row
             for (domain_id, node_id), fact in self._power.rack_state.rows(now).items()

@@ -70,23 +70,26 @@ class LastingConditions:
             return
         if governor is not None and governor.power.is_throttled:
             yield Condition.of(ConditionKind.EMERGENCY_THROTTLE)
+
+        # Take the higher of the nodes' reports and the rack meter, as either may miss some load.
         draw = power.rack_state.reported_draw_watts(power.now() - FRESH_SECONDS)
         if power.meters.rack is not None:
             draw = max(draw, power.meters.rack.watts or 0.0)
 
         bound = "budget"
-        limit = config.budget_watts
+        bound_watts = config.budget_watts
         if config.peak_watts:
             bound = "peak"
-            limit = config.peak_watts
+            bound_watts = config.peak_watts
         means = self._means(draw, config.budget_watts if config.peak_watts else None)
-        text = f"The rack draws {draw:,.0f} W of a {bound} of {limit:,} W"
+        text = f"The rack draws {draw:,.0f} W of a {bound} of {bound_watts:,} W"
         is_ongoing = True
-        if draw <= limit:
+        if draw <= bound_watts:
             # Under a peak, the budget still bounds the mean draw of a minute.
             if means is None or means.minute_watts <= config.budget_watts:
                 return
             bound = "budget"
+            # The minute's mean can still be high after the excess itself has ended.
             is_ongoing = means.recent_watts > config.budget_watts
             text = (
                 f"The rack drew {means.minute_watts:,.0f} W over the last minute, of a budget of "

@@ -70,13 +70,15 @@ class PreemptionAuthorizer:
         waiting_job = job_table.get(request.for_job)
         owners = sorted({victim.owner for victim in request.victims if victim.gpus})
         gpus = [gpu for victim in request.victims for gpu in victim.gpus]
-        promises = [victim for victim in request.victims if victim.promised_by_unix_seconds]
-        promise = ""
-        if promises:
+        # `promised_by_unix_seconds` is the time by which a victim is due to restart.
+        requeued_victims = [victim for victim in request.victims if victim.promised_by_unix_seconds]
+        restart_text = ""
+        if requeued_victims:
             remaining_seconds = (
-                max(victim.promised_by_unix_seconds for victim in promises) - self._unix_clock()
+                max(victim.promised_by_unix_seconds for victim in requeued_victims)
+                - self._unix_clock()
             )
-            promise = f"; requeued, to restart within {remaining_seconds / 3600:.1f} h"
+            restart_text = f"; requeued, to restart within {remaining_seconds / 3600:.1f} h"
         details = "; ".join(victim.line for victim in request.victims)
         job_ids = (request.for_job, *(victim.job for victim in request.victims))
         names = [job.name for job in map(job_table.get, job_ids) if job is not None]
@@ -88,7 +90,7 @@ class PreemptionAuthorizer:
             evidence=self._evidence(request, waiting_job),
             expects=(
                 f"frees {len(gpus)} GPUs for {shown(waiting_job, request.for_job)}"
-                f"{promise}; {details}"
+                f"{restart_text}; {details}"
             ),
             about=(*(victim.job for victim in request.victims), *gpus, *names),
             gpu_owners=tuple(owners),

@@ -54,7 +54,11 @@ def telemetry_conditions(snapshot: Snapshot) -> Iterator[Condition]:
 
 
 def _source_conditions(snapshot: Snapshot) -> Iterator[Condition]:
-    """Failing collectors. Only a GPU's error and name are given: others may hold secrets."""
+    """Yield one condition for each collector that has failed or stalled.
+
+    The message names a target, and quotes an error, only for GPUs. Other targets and their errors
+    may hold secrets.
+    """
     kinds = {"failed": ConditionKind.FAILED_SOURCE, "stalled": ConditionKind.STALLED_SOURCE}
     failing: dict[tuple[str, str], list[str]] = {}
     for source in snapshot.sources:
@@ -90,6 +94,7 @@ def gpu_conditions(
         if not sample.is_slowed_by_heat and (worst is None or worst.level is ThermalLevel.OK):
             continue
         readings = [] if worst is None else [worst.line]
+        # A margin is only the distance to a limit, so show the temperature itself too.
         if worst is not None and worst.sensor == "margin" and sample.core_celsius is not None:
             readings.insert(0, f"{sample.core_celsius:g} C")
         if sample.is_slowed_by_heat:

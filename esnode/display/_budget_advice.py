@@ -101,6 +101,8 @@ def _reserves(
         f"`esnode power join`, or release it with `esnode power slot remove {name} SLOT`.",
     )
     yield _reserve_of_absent_nodes(domain)
+
+    # The nodes that are held back by their caps are considered apart from the others.
     reporting = [
         slot
         for slot in slots
@@ -112,6 +114,7 @@ def _reserves(
     ]
     others = [slot for slot in reporting if slot not in held_back]
     yield _reserve_of_busy_nodes(domain, held_back, node, is_calibrated=is_calibrated)
+
     below_floor = [slot for slot in others if slot["draw_watts"] < slot["floor_watts"]]
     watts = sum(slot["floor_watts"] - slot["draw_watts"] for slot in below_floor)
     remedy = _CALIBRATE if is_calibrated is False else "A floor is never lent to other nodes."
@@ -120,6 +123,7 @@ def _reserves(
         f"{watts:,} W of the budget are in the floors of nodes that draw less: "
         f"{_names(below_floor)}. {remedy}",
     )
+
     over_demanding = [slot for slot in others if _undrawn_demand_watts(slot) > _SHORTFALL_WATTS]
     watts = sum(map(_undrawn_demand_watts, over_demanding))
     yield _Reserve(

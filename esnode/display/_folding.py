@@ -29,14 +29,20 @@ def folded_warnings(
     warnings: Iterable[ClusterWarning], runs_max: int = RUNS_MAX
 ) -> Iterator[ClusterWarning]:
     """Merge the warnings that differ only in their subject, and cut each code to a few lines."""
-    codes: dict[tuple[str, str], dict[str, list[ClusterWarning]]] = {}
+    # Group by severity and code, and then by the text without its subject.
+    wordings_by_code: dict[tuple[str, str], dict[str, list[ClusterWarning]]] = {}
     for warning in warnings:
-        wordings = codes.setdefault((warning["severity"], warning["code"]), {})
+        wordings = wordings_by_code.setdefault((warning["severity"], warning["code"]), {})
         wordings.setdefault(generic(warning["text"], warning["subject"]), []).append(warning)
-    for (_, code), wordings in codes.items():
+    for (_, code), wordings in wordings_by_code.items():
         groups = list(wordings.items())
-        if rest := [warning for _, group in groups[_WORDINGS_MAX:] for warning in group]:
-            groups[_WORDINGS_MAX:] = [(f"also {code}; see `esnode cluster alerts`", rest)]
+        # The wordings beyond `_WORDINGS_MAX` become one line.
+        if further_warnings := [
+            warning for _, group in groups[_WORDINGS_MAX:] for warning in group
+        ]:
+            groups[_WORDINGS_MAX:] = [
+                (f"also {code}; see `esnode cluster alerts`", further_warnings)
+            ]
         for text, group in groups:
             subject = range_list((warning["subject"] for warning in group), runs_max)
             oldest = max(group, key=lambda warning: warning["since_seconds"] or 0)

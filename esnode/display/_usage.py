@@ -112,14 +112,15 @@ def usage_notes(document: _Row) -> Iterator[str]:
     """Yield the period, and what the table's marks and gaps mean."""
     total = document["total"]
     nodes = document["nodes"]
-    first = min(filter(None, (node["recorded_since"] for node in nodes)), default="")
+    # The times are UTC text in ISO 8601, which sorts chronologically.
+    oldest_record = min(filter(None, (node["recorded_since"] for node in nodes)), default="")
     node_count = len(nodes) + len(document["unreachable"])
-    count = f"{len(nodes)}/{node_count}"
-    start = max(first, document["since"])
+    reporting = f"{len(nodes)}/{node_count}"
+    start = max(oldest_record, document["since"])
     origin = " (the hour of the oldest record)" if start != document["since"] else ""
-    yield f"GPU usage from {start}{origin} to {document['until']}; {count} nodes reporting."
-    if late := [node["name"] for node in nodes if (node["recorded_since"] or "") > start]:
-        yield f"The records of {shortened_list(late, _NAMES_SHOWN)} begin later."
+    yield f"GPU usage from {start}{origin} to {document['until']}; {reporting} nodes reporting."
+    if late_nodes := [node["name"] for node in nodes if (node["recorded_since"] or "") > start]:
+        yield f"The records of {shortened_list(late_nodes, _NAMES_SHOWN)} begin later."
     if total["idle_kilowatt_hours"] and document["by"] in ("node", "rack"):
         idle_hours = amount_text(total["idle_gpu_hours"])
         idle_energy = amount_text(total["idle_kilowatt_hours"])
@@ -127,10 +128,11 @@ def usage_notes(document: _Row) -> Iterator[str]:
     if energies := [node for node in nodes if node.get("node_kilowatt_hours") is not None]:
         mark = "~" if any(node["is_node_estimated"] for node in energies) else ""
         amount = amount_text(sum(node["node_kilowatt_hours"] for node in energies))
-        who = "the node" if count == "1/1" else f"{len(energies)}/{node_count} nodes"
+        who = "the node" if reporting == "1/1" else f"{len(energies)}/{node_count} nodes"
         yield f"The table covers only GPUs. With CPUs and the rest, {who} drew {mark}{amount} kWh."
     else:
         yield "The table covers only GPUs, without CPUs and the rest of each node."
+
     if total.get("unused_gpu_hours"):
         yield "UNUSED H is time in which a job held a GPU at under 1% utilization for 60 s or more."
     if any(map(_is_use_partly_known, (total, *document["rows"]))):

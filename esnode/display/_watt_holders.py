@@ -29,12 +29,17 @@ def binding_domain(power: Mapping[str, Any]) -> Mapping[str, Any] | None:
 
 
 def watt_holders(power: Mapping[str, Any]) -> str:
-    """Describe a node's own power document; empty if it has one budget, or gets its demand."""
+    """Say which budget limits a node most, and which nodes hold that budget's other watts.
+
+    `power` is the node's own power document. The result is empty if the node has only one budget,
+    or gets its demand.
+    """
     domains = power.get("currencies") or ()
     node = power["node"]
     domain = binding_domain(power)
     if domain is None or len(domains) < 2:
         return ""
+
     slots = [slot for slot in domain["slots"] if slot["node"] and slot["share_watts"] is not None]
     own = next((slot for slot in slots if slot["node"] == node), None)
     if own is None or (own["demand_watts"] or 0) <= own["share_watts"]:

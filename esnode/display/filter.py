@@ -82,6 +82,7 @@ def parse_filter(text: str, columns: Sequence[Column]) -> Condition:
     """
     # The filter holds if all conditions of any one alternative do.
     alternatives: list[list[Condition]] = [[]]
+    # Conditions must alternate with `and` or `or`. Only a condition may follow `not`.
     is_negated = False
     wants_condition = True
     position = 0
@@ -140,6 +141,9 @@ def _condition(column: Column, sign: str, operand: str) -> Condition:
 
 
 def _figure_condition(column: Column, measure: Measure, sign: str, operand: str) -> Condition:
+    """Return the predicate for `COLUMN SIGN OPERAND` on a numeric column. No unknown
+    value matches.
+    """
     number = measure.read(operand)
     is_printed = measure.is_of_total and bool(_PART.fullmatch(operand)) and sign in ("=", "!=")
     if sign == "~" or (number is None and not is_printed):

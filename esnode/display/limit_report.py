@@ -159,23 +159,27 @@ def _chart(records: Sequence[LimitRecord], width: int) -> str:
     times = [time for record in records for time, _, _ in record["points"]]
     if not times:
         return ""
-    first = min(times)
+    start_seconds = min(times)
     seconds = max(times) - min(times) + 1
-    by_rack = [_columns(record, first, seconds, width) for record in records]
+    by_rack = [_columns(record, start_seconds, seconds, width) for record in records]
+    # Each column is a pair of the draw and the target, or None if it is unknown.
     sums = [_column_sum(column) for column in zip(*by_rack, strict=True)]
     top = max((max(pair) for pair in sums if pair), default=0)
     if not top:
         return ""
     lines = []
     for row in reversed(range(_ROWS)):
+        # Label every third row.
         label = long_watts(top * (row + 1) / _ROWS) if row % 3 == 0 else ""
         cells = "".join(_cell(pair, row, top) for pair in sums)
         lines.append(f"{label:>{_LABEL_WIDTH}} │{cells}".rstrip())
-    left = utc_text(first)[11:]
-    right = utc_text(first + seconds)[11:]
+
+    # Keep the time of day: the ISO 8601 date and the `T` are 11 characters, and each time has 9.
+    start_text = utc_text(start_seconds)[11:]
+    end_text = utc_text(start_seconds + seconds)[11:]
     legend = "█ draw  ─ target  ▒ above target  · unknown"
     lines.append(f"{'0 W':>{_LABEL_WIDTH}} └{'─' * width}")
-    lines.append(f"{'':{_LABEL_WIDTH + 2}}{left}{legend:^{max(0, width - 18)}}{right}")
+    lines.append(f"{'':{_LABEL_WIDTH + 2}}{start_text}{legend:^{max(0, width - 18)}}{end_text}")
     return "\n".join(lines)
 
 

@@ -60,6 +60,7 @@ def limit_facts(domain: Mapping[str, Any]) -> list[tuple[str, int, str]]:
             "ramping-down": ("limit", f"ramping down to {long_watts(watts)} by {start}"),
             "recovering": ("limit", f"ended at {end}; recovering from {long_watts(watts)}"),
         }.get(state, ("limit", f"until {end}"))
+        # The limit in force shows whether it is met, and its present level during a ramp.
         if limit["id"] == in_force.get("id"):
             verdict = _VERDICTS[in_force["is_met"]]
             cause = f" ({in_force['cause']})" if in_force["cause"] else ""
@@ -69,6 +70,7 @@ def limit_facts(domain: Mapping[str, Any]) -> list[tuple[str, int, str]]:
             bound = "the caps, beside a strict limit" if has_strict else "each minute's mean"
             when = f"bounds {bound}; {when}"
         facts.append((label, watts, cell_text(f"{when}: {limit['reason']} [{limit['id']}]")))
+
     if fallback := domain.get("fallback"):
         state = f"lifted while {', '.join(fallback['feeds'])} work"
         if fallback["is_active"]:

@@ -41,24 +41,27 @@ def site_rows(cluster: Mapping[str, Any], top: str | None = None) -> list[SiteRo
     parts = _parts(cluster, domains)
     racks_in_domains = {rack for domain in domains.values() for rack in domain["racks"]}
     # Later entries win, so only a rack that the status does not list stays without nodes.
-    known: dict[str, Any] = {
+    rows_by_id: dict[str, Any] = {
         **{rack_domain_id(rack): _rack_without_nodes(rack) for rack in racks_in_domains},
         **domains,
         **{rack_domain_id(rack["id"]): _rack(rack) for rack in cluster["racks"]},
     }
     children = {part for domain_parts in parts.values() for part in domain_parts}
-    roots = sorted(known.keys() - children, key=lambda key: (-len(known[key]["racks"]), key))
+    # The roots that cover the most racks come first.
+    roots = sorted(
+        rows_by_id.keys() - children, key=lambda key: (-len(rows_by_id[key]["racks"]), key)
+    )
     if top is not None:
-        roots = [_find(top, known)]
+        roots = [_find(top, rows_by_id)]
     shown: set[str] = set()
 
     def rows(key: str, depth: int) -> Iterator[SiteRow]:
         shown.add(key)
-        yield known[key] | {"depth": depth}
+        yield rows_by_id[key] | {"depth": depth}
         if depth >= _DEPTH_MAX:
             return
         for part in parts.get(key, ()):
-            if part in known and part not in shown:
+            if part in rows_by_id and part not in shown:
                 yield from rows(part, depth + 1)
 
     return [row for key in roots for row in rows(key, 0)]
@@ -207,15 +210,20 @@ def overview_rows(cluster: Mapping[str, Any]) -> list[SiteRow]:
         if rack_tag_in(row["id"]) and not row.get("is_shadow")
         if row["is_binding"] or needs_attention(row)
     }
-    parents = set(map(rack_tag_in, circuits))
-    has_rows = any(not (is_rack_domain(row["id"]) or rack_tag_in(row["id"])) for row in rows)
+    parent_rack_tags = set(map(rack_tag_in, circuits))
+    # Whether any domain lies above the racks, such as a row. `rack_tag_in` marks a circuit.
+    has_higher_domains = any(
+        not (is_rack_domain(row["id"]) or rack_tag_in(row["id"])) for row in rows
+    )
 
     def is_shown(row: SiteRow) -> bool:
         if rack_tag_in(row["id"]):
             return row["id"] in circuits
         if not is_rack_domain(row["id"]):
             return True
-        return (has_rows and row["is_binding"]) or rack_tag(domain_argument(row["id"])) in parents
+        return (has_higher_domains and row["is_binding"]) or rack_tag(
+            domain_argument(row["id"])
+        ) in parent_rack_tags
 
     return list(filter(is_shown, rows))
 

@@ -60,12 +60,15 @@ def table(
     `paint` colours the cells of some columns.
     """
     rows = [[one_line(cell) for cell in row] for row in rows]
+
     widths = []
     for index, name in enumerate(header):
         width_max = (widest or {}).get(index, sys.maxsize)
         widths.append(
             max(len(name), *(len(row[index]) for row in rows if len(row[index]) <= width_max), 0)
         )
+
+    # Paint after measuring, because colour codes take no width.
     rows = [[(paint or {}).get(index, str)(cell) for index, cell in enumerate(row)] for row in rows]
     return "\n".join(table_row(row, widths, right) for row in (header, *rows))
 

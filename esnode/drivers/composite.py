@@ -68,6 +68,7 @@ class CompositeGpuDriver:
         """
         inventories: list[GpuInventory] = []
         refusals: list[tuple[_BackEnd, int, DriverUnavailable]] = []
+        # The GPUs are numbered across drivers. A failed driver keeps its range of indices.
         first_index = 0
         for back_end in self._back_ends:
             answer = back_end.discover(first_index)
@@ -78,6 +79,7 @@ class CompositeGpuDriver:
                 refusals.append((back_end, first_index, answer))
             first_index += back_end.count
         if not inventories:
+            # A driver that is broken says more than one that is merely absent from this machine.
             errors = [error for _, _, error in refusals]
             broken = [error for error in errors if not error.is_absent]
             code = next((error.code for error in broken or errors if error.code), "")
@@ -169,25 +171,29 @@ def _moved(loss: Absence, first_index: int) -> Absence:
 def _joined(
     inventories: Sequence[GpuInventory], refusals: Sequence[tuple[_BackEnd, int, DriverUnavailable]]
 ) -> GpuInventory:
-    """Merge inventories, reporting the devices of a failed driver as lost."""
-    missed = [
+    """Merge inventories, reporting the devices of a failed driver as lost.
+
+    Each refusal is a driver, the index of its first GPU, and its error. A broken driver that has
+    never listed a GPU is reported as an absence.
+    """
+    lost_gpus = [
         Absence(what=f"gpu:{first_index + gpu.index}", reason=str(error))
         for back_end, first_index, error in refusals
         for gpu in back_end.seen.values()
     ]
-    unused = tuple(
+    broken_drivers = tuple(
         Absence(what=f"driver:{back_end.driver.name}", reason=str(error))
         for back_end, _, error in refusals
         if not back_end.seen and not error.is_absent
     )
-    if len(inventories) == 1 and not missed:
-        return replace(inventories[0], absent=(*inventories[0].absent, *unused))
+    if len(inventories) == 1 and not lost_gpus:
+        return replace(inventories[0], absent=(*inventories[0].absent, *broken_drivers))
     return replace(
         inventories[0],
         driver="+".join(part.driver for part in inventories),
         gpus=tuple(gpu for part in inventories for gpu in part.gpus),
-        lost=(*(loss for part in inventories for loss in part.lost), *missed),
-        found_count=sum(part.found_count for part in inventories) + len(missed),
-        absent=(*(absence for part in inventories for absence in part.absent), *unused),
+        lost=(*(loss for part in inventories for loss in part.lost), *lost_gpus),
+        found_count=sum(part.found_count for part in inventories) + len(lost_gpus),
+        absent=(*(absence for part in inventories for absence in part.absent), *broken_drivers),
         parts=tuple(inventories),
     )

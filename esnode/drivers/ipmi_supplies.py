@@ -41,11 +41,13 @@ def parse_supply_states(text: str) -> Iterator[SupplyReading | Absence]:
     for sensor, number, status, entity, shown in _rows(text):
         state = f"{shown}, critical".lstrip(", ") if status in _FAULT_STATUSES else shown
         states = _asserted_states(state)
+        # Sensors can share a name, so add the entity and the number until the name is unique.
         spellings = (sensor, f"{sensor} {entity}", f"{sensor} {entity} {number}")
         name = next((spelling for spelling in spellings if spelling not in names), None)
         if name is None or states <= _NO_HEALTH:
             continue
         names.add(name)
+        # A sensor whose name denotes a fault reports it as a bare "state asserted".
         has_fault = any(fault in state for state in states for fault in _FAULTS)
         has_fault |= "state asserted" in states and bool(_FAULT_SENSOR.search(sensor))
         if has_fault or _PRESENT in states:

@@ -106,6 +106,7 @@ def cleared(
     must_query = {
         member.rack for member in members if member.status not in ("alive", *DEPARTED_STATES)
     }
+    # The 1 stands for the local rack.
     age_seconds_max = summary_age_seconds_max(len({*alive_counts, *must_query}) + 1)
     fresh = {}
     ages = {}
@@ -141,6 +142,7 @@ def cleared(
         if len(confirmations) < len(racks) or config.alarms:
             return None
         latest = confirmations[min(confirmations, key=lambda rack: ages[rack])]
+        # Grades are letters, so the highest is the worst.
         worst_grade = max(clear.grade for clear in confirmations.values())
         is_phase = rack_tag_in(domain_id)
         before_cut_watts = snapshot.cuts.get(domain_id, 0)
@@ -161,6 +163,7 @@ def cleared(
         }
 
     summaries = yield from mapped(confirmed_summary, configs.values())
+    # Every rack of a domain that is not confirmed must be queried.
     confirmed = {}
     for domain_id, summary in zip(configs, summaries, strict=True):
         if summary:

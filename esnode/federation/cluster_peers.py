@@ -111,7 +111,10 @@ class ClusterPeers:
         return self._peers(only_workers=False)
 
     def _peers(self, *, only_workers: bool) -> tuple[PeerNode, ...]:
-        """Controllers ask every second, so a large cluster's other racks come from a cache."""
+        """Return the other members, sorted by id; with `only_workers`, those that run jobs.
+
+        Controllers ask every second, so in a large cluster the other racks come from a cache.
+        """
         host = self._host()
         if host is None:
             return ()

@@ -56,6 +56,7 @@ class ScrapeTargets:
                 continue
             report = snapshot.reported.get(member.node_id)
             reported = None if report is None else report.state.metrics_endpoint
+            # A failed member reports nothing, so its last known endpoint is remembered.
             endpoint = reported or previous.get(member.node_id)
             if endpoint is not None:
                 self._endpoints[member.node_id] = endpoint

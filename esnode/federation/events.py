@@ -111,13 +111,17 @@ class ClusterEvents:
         now = self._unix_clock()
         before = None if change.before is None else str(change.before)
         if change.after is MemberStatus.ALIVE:
+            # A first sighting just after the agent's start is only this agent catching up.
             if before is None and now - self._started_unix_seconds < _CATCH_UP_SECONDS:
                 self._first_seen_unix_seconds[node_id] = now
+            # If the member's stop was not recorded as a failure, show its return as one from
+            # "stopped".
             stop = self._stops.pop(node_id, None)
             if stop is not None and change.reason == "restarted" and node_id in self._unreported:
                 before = "stopped"
             self._unreported.discard(node_id)
         else:
+            # A change that arrives together with the first sighting happened before this agent ran.
             first_seen = self._first_seen_unix_seconds.pop(node_id, -math.inf)
             is_old = now - first_seen < _SAME_SYNC_SECONDS
             is_down = change.after in (MemberStatus.SUSPECT, MemberStatus.FAILED)

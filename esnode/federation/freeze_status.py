@@ -55,6 +55,8 @@ def freeze_warnings(
         exceptions = f", except {', '.join(active.except_racks)}" if active.except_racks else ""
         text = f"frozen by operator {active.operator} ({active.reason}){exceptions}"
         yield warning(code, "info", active.rack or "cluster", text, active)
+
+    # A node confirms a freeze with a flag, which gets `_SPREAD_SECONDS` to arrive.
     for row in rows:
         freeze = freeze_of(freezes, row.rack)
         if freeze is None or row.state is None or row.status not in LIVE_STATES:

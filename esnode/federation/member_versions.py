@@ -97,6 +97,7 @@ class MemberVersions:
         view = host.view().gossip
         identities = host.peer.roster.identities()
         seen = {member.node_id: member for member in view.members}
+        # A node's own report overrides its rack's summary. Without either, the last release stays.
         reported = _from_summaries(view, self._releases)
         for member in view.members:
             if (state := state_of(member)) and (release := parse_release(state.agent_version)):
@@ -117,7 +118,10 @@ class MemberVersions:
 
 
 def _from_summaries(view: GossipView, previous: Mapping[str, Release]) -> dict[str, Release]:
-    """Return the oldest release in their summary for the live nodes of the other racks."""
+    """Return a release for each live node of the other racks, by node id.
+
+    A rack's summary only counts versions, so every node gets the oldest one in its rack.
+    """
     live: dict[str, list[MemberView]] = {}
     for member in view.members:
         if member.is_live:

@@ -74,6 +74,7 @@ def _describe_limit_record(signed: SignedRecord, signer: str) -> str:
         return f"limit {limit_id(command.limit_hash)} cancelled by operator {signer}"
     racks = command.rack_watts
     start, seconds, days = command.periods[0]
+    # A domain other than a rack has its kind in its name, such as "row:a".
     names = [name if ":" in name else f"rack {name}" for name, _ in racks]
     noun = "domains" if any(":" in name for name in names) else "racks"
     where = names[0] if len(names) == 1 else f"{len(names)} {noun}"
@@ -138,6 +139,7 @@ def _describe_power_command(kind: str, body: bytes, name_of: NodeNameLookup) -> 
             return f"the budget of {domain_id} is {watts:,} W{peak}{fork_note}"
         case JoinCommand(domain_id=domain_id, node_id=node_id, slot=slot):
             return f"node {name_of(node_id)} was assigned to slot {slot} of {domain_id}"
+        # A reset has a tuple of tokens, which is empty in the record that begins it.
         case RetireCommand(domain_id=domain_id, reset_tokens=tuple() as tokens, retired=retired):
             nodes = f"; powered off: {', '.join(map(name_of, retired))}" if retired else ""
             return (

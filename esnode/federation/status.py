@@ -159,6 +159,7 @@ def _cluster_steps(
     """Build the document. Each `yield` lets other tasks run, as a large cluster takes long."""
     rows = yield from _node_row_steps(snapshot)
     racks = yield from _rack_row_steps(snapshot, rows)
+    # In a large cluster, healthy racks are known only by their summaries, and list no nodes.
     listed = (row for row in rows if row.rack not in snapshot.unread_racks)
     nodes = yield from mapped(
         partial(describe_node, now_unix_seconds=snapshot.now_unix_seconds), listed
@@ -167,6 +168,7 @@ def _cluster_steps(
     for node in nodes:
         if node["id"] in udp_blocked:
             node["is_udp_blocked"] = True
+
     rack_summaries, upper_domains = _domain_summaries(snapshot)
     yield
     divided = divided_summaries(snapshot.divided, [*upper_domains, *rack_summaries.values()])
@@ -180,6 +182,7 @@ def _cluster_steps(
         rack_summaries=rack_summaries,
     )
     yield
+
     counts = tuple(sorted(Counter(row.status for row in rows).items()))
     document: ClusterStatus = {
         "schema": SCHEMA,
@@ -218,6 +221,8 @@ def _cluster_steps(
         ],
         "warnings": warnings,
     }
+
+    # Add the fields that appear only where they apply.
     for rack in document["racks"]:
         if rack["id"] in rack_summaries:
             rack["domain"] = rack_summaries[rack["id"]]
@@ -315,6 +320,9 @@ def cluster_state(
 
 
 def _node_row_steps(snapshot: ClusterSnapshot) -> Steps[list[NodeRow]]:
+    """Build a row for this node and for each member that is not forgotten, sorted by rack
+    and name.
+    """
     gossip = snapshot.view.gossip
     names = {member.node_id: str(member.name) for member in gossip.members}
     names[snapshot.own.node_id] = snapshot.own.name
@@ -336,6 +344,7 @@ def _node_row_steps(snapshot: ClusterSnapshot) -> Steps[list[NodeRow]]:
         )
     ]
     for count, member in enumerate(gossip.members, 1):
+        # Let other tasks run now and then.
         if count % 512 == 0:
             yield
         if not member.is_live and (member.name, member.node_id) in snapshot.view.forgotten:
@@ -372,6 +381,7 @@ def rack_rows(snapshot: ClusterSnapshot, rows: Sequence[NodeRow]) -> list[RackRo
 
 
 def _rack_row_steps(snapshot: ClusterSnapshot, rows: Sequence[NodeRow]) -> Steps[list[RackRow]]:
+    """Build a row for each rack. Newer or more direct sources override the rack's summary."""
     present = {row.node_id for row in rows if row.status not in DEPARTED_STATES}
     forgotten_jobs = _forgotten_jobs(snapshot)
     by_rack: dict[RackId, list[NodeRow]] = {}
@@ -382,6 +392,7 @@ def _rack_row_steps(snapshot: ClusterSnapshot, rows: Sequence[NodeRow]) -> Steps
 
     def rack_row(rack: RackId) -> RackRow:
         rack_nodes = by_rack[rack]
+        # A rack's speaker is the node that publishes its summary: the live one with the lowest id.
         speaker, summary, age = snapshot.summaries.get(rack, (None, None, None))
         is_own = rack == snapshot.own.rack
         live_nodes = [row for row in rack_nodes if row.status in LIVE_STATES]
@@ -396,7 +407,7 @@ def _rack_row_steps(snapshot: ClusterSnapshot, rows: Sequence[NodeRow]) -> Steps
                 grade=domain["grade"],
                 peak_watts=domain["peak_watts"],
             )
-        result = build_rack_row(
+        rack_result = build_rack_row(
             rack,
             rack_nodes,
             summary=summary,
@@ -405,20 +416,25 @@ def _rack_row_steps(snapshot: ClusterSnapshot, rows: Sequence[NodeRow]) -> Steps
             is_own=is_own,
             power=power,
         )
+
         if rack in snapshot.caps_watts:
             caps = Total(
                 value=float(snapshot.caps_watts[rack]),
                 known_count=len(live_nodes),
-                age_seconds=result.age_seconds,
+                age_seconds=rack_result.age_seconds,
             )
-            result = replace(result, state=replace(result.state, power_cap_watts=caps))
-        if result.source != "summary" and (held := forgotten_jobs.get(rack)):
-            jobs = add_jobs([result.state.jobs, *held])
-            result = replace(result, state=replace(result.state, jobs=jobs))
+            rack_result = replace(
+                rack_result, state=replace(rack_result.state, power_cap_watts=caps)
+            )
+        # A summary has its own job counts. Otherwise add the jobs of forgotten nodes, which have no
+        # row.
+        if rack_result.source != "summary" and (held_job_counts := forgotten_jobs.get(rack)):
+            jobs = add_jobs([rack_result.state.jobs, *held_job_counts])
+            rack_result = replace(rack_result, state=replace(rack_result.state, jobs=jobs))
         slots = snapshot.slots.get(rack, BudgetConsumers())
-        verdict = _verdict(snapshot, result, rack_nodes)
+        verdict = _verdict(snapshot, rack_result, rack_nodes)
         return replace(
-            result,
+            rack_result,
             away_count=len(slots.holders - present),  # includes forgotten nodes, which have no row
             unmetered_watts=slots.unmetered_watts,
             unclaimed_watts=verdict["usable_watts"],
@@ -441,6 +457,8 @@ def _verdict(snapshot: ClusterSnapshot, row: RackRow, nodes: Sequence[NodeRow]) 
         usable = usable_watts(rack, domain["verdict"]["usable_watts"], snapshot.domains)
         is_known = rack not in snapshot.unknown_headroom
         return {**domain["verdict"], "usable_watts": usable if is_known else None}
+
+    # Without a verdict from the rack, derive one from its totals and its work.
     if row.source == "summary":
         is_complete = all(node.status != "failed" for node in nodes)
         is_live = any(node.status in LIVE_STATES for node in nodes)

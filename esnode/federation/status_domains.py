@@ -59,6 +59,7 @@ def divided_summaries(
     by_id = {summary["id"]: summary for summary in summaries}
 
     def summarize(whole: Declaration) -> DomainSummary:
+        # The parts may be divided too, so take the undivided domains at the bottom.
         leaves = leaves_of(whole.domain_id, divided)
         parts = [by_id[leaf] for leaf in leaves if leaf in by_id]
         has_all_parts = len(parts) == len(leaves)
@@ -68,6 +69,7 @@ def divided_summaries(
         peaks_watts = sum(part["peak_watts"] or part["budget_watts"] for part in parts)
         parts_fit = budgets_watts <= whole.budget_watts and peaks_watts <= whole.limit_watts
         is_bounded = has_all_parts and parts_fit
+        # Grades are letters, so the highest is the worst.
         worst_grade = max((part["grade"] for part in parts), default="C")
         unprotected = [part for part in parts if part["grade"] == "C"]
         is_only_shadow = bool(unprotected) and all(part["is_shadow"] for part in unprotected)
@@ -110,10 +112,12 @@ def binding_budget_watts(
     Domains may overlap, so this is the lowest of several covers of the racks: those that start
     with each domain, and then add disjoint domains of its size or smaller.
     """
+    # A rack without a budget may draw any amount.
     rack_budgets = {rack: inf if watts is None else watts for rack, watts in racks.items()}
     largest_first = sorted(
         (domain for domain in domains if domain["racks"]), key=lambda domain: -len(domain["racks"])
     )
+
     totals = []
     for first in largest_first:
         uncovered = dict(rack_budgets)
@@ -124,6 +128,7 @@ def binding_budget_watts(
         for domain in (first, *not_larger):
             inside = [rack for rack in domain["racks"] if rack in rack_budgets]
             if inside and all(rack in uncovered for rack in inside):
+                # The racks of a domain may draw the lower of its budget and the sum of their own.
                 racks_watts = sum(uncovered.pop(rack) for rack in inside)
                 covered_watts += min(domain["budget_watts"], racks_watts)
         totals.append(covered_watts + sum(uncovered.values()))

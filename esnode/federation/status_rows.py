@@ -231,7 +231,12 @@ def build_rack_row(
     is_own: bool,
     power: RackBudgetSummary | None = None,
 ) -> RackRow:
-    """Build a rack row from recent node states, falling back to the speaker's summary."""
+    """Build a rack row from recent node states, falling back to the speaker's summary.
+
+    The row's `source` is "gossip" for the local rack, "detail" for another rack's node states,
+    "summary", or "none". The summary is preferred only if there are no node states, or if it is
+    newer than all of them by more than `STALE_SECONDS`.
+    """
     reporting = [
         ObservedNode(status=row.status, state=row.state, age_seconds=row.state_age_seconds)
         for row in rows
@@ -239,6 +244,7 @@ def build_rack_row(
     if power is None:
         power = RackBudgetSummary() if summary is None else summary.power
     computed = summarise(rack, reporting, power=power)
+
     ages = [
         row.state_age_seconds
         for row in rows

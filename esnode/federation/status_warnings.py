@@ -141,6 +141,7 @@ def _outage_severity(rows: Iterable[NodeRow]) -> str:
 def _local_warnings(
     faults: ClusterFaults, own: NodeIdentity, rows: Sequence[NodeRow]
 ) -> Iterator[ClusterWarning]:
+    """Yield the warnings about this node's own faults, pending approvals and identity alarms."""
     if faults.is_contested:
         yield _warning(WarningCode.KEY_CONTESTED, "critical", own.name, KEY_CONTESTED)
     if faults.admission_line is not None:
@@ -177,6 +178,10 @@ def _rack_warnings(
     now_unix_seconds: float,
     summaries: Mapping[str, DomainSummary],
 ) -> Iterator[ClusterWarning]:
+    """Yield each rack's warnings: unreachable, over budget, caps too high, and not enforced.
+
+    A warning's age is that of the oldest matching condition on the rack's live nodes.
+    """
     ages: dict[tuple[str, str], float] = {}  # of the oldest condition, by rack and kind
     overloads: dict[str, str] = {}
     for row in rows:
@@ -190,6 +195,7 @@ def _rack_warnings(
                 age = now_unix_seconds - condition.since_unix_seconds
                 ages[key] = max(age, ages.get(key, 0.0))
     observing = Counter(row.rack for row in rows if row.state and is_observing(row.state))
+
     for rack in racks:
         over_age = ages.get((rack.rack, ConditionKind.RACK_OVER_BUDGET))
         uncapped_age = ages.get((rack.rack, ConditionKind.POWER_GATE_CLOSED))
@@ -201,19 +207,20 @@ def _rack_warnings(
         draw_watts = rack.state.power_draw_watts.value
         # Under a peak, nodes report a lasting overdraw as a condition.
         bound = "peak" if power.peak_watts else "budget"
-        limit = power.peak_watts or power.budget_watts
-        if limit is not None and (draw_watts or 0.0) > limit:
-            text = f"draws {draw_watts:,.0f} W of a {bound} of {limit:,.0f} W"
-            text += f" ({(draw_watts or 0.0) / limit:.0%})" if limit else ""
+        bound_watts = power.peak_watts or power.budget_watts
+        if bound_watts is not None and (draw_watts or 0.0) > bound_watts:
+            text = f"draws {draw_watts:,.0f} W of a {bound} of {bound_watts:,.0f} W"
+            text += f" ({(draw_watts or 0.0) / bound_watts:.0%})" if bound_watts else ""
             yield _warning(WarningCode.RACK_OVER_BUDGET, "critical", rack.rack, text, over_age)
         elif over_age is not None and power.budget_watts is not None:
             text = f"was over its {bound} in the last report of a node or rack meter"
             if power.peak_watts:  # only the nodes know the mean of the last minute
                 text = overloads[rack.rack].removeprefix("The rack ") or "is over its budget"
             yield _warning(WarningCode.RACK_OVER_BUDGET, "critical", rack.rack, text, over_age)
+
         caps_watts = rack.state.power_cap_watts.value
-        if limit is not None and (caps_watts or 0.0) > limit:
-            text = f"caps total {caps_watts:,.0f} W, above the {bound} of {limit:,.0f} W"
+        if bound_watts is not None and (caps_watts or 0.0) > bound_watts:
+            text = f"caps total {caps_watts:,.0f} W, above the {bound} of {bound_watts:,.0f} W"
             yield _warning(
                 WarningCode.RACK_CAPS_OVER_BUDGET, "critical", rack.rack, text, uncapped_age
             )
@@ -221,6 +228,7 @@ def _rack_warnings(
             severity = severity_of(is_fault=unmet.is_fault)
             text = summary_text(unmet, rack.rack)
             yield _warning(WarningCode.RACK_CONDITION_UNMET, severity, rack.rack, text)
+
         if power.is_shadow:
             text = _shadow_text(power.predicted_cap_min_watts, power.predicted_cap_max_watts)
             yield _warning(WarningCode.RACK_SHADOW_MODE, "info", rack.rack, text)
@@ -245,6 +253,7 @@ def _shadow_text(cap_min_watts: float | None, cap_max_watts: float | None) -> st
 
 
 def _domain_warnings(domains: Sequence[DomainStatus]) -> Iterator[ClusterWarning]:
+    """Yield a warning for each domain that is over its budget, or does not enforce it."""
     for domain in domains:
         name = domain["currency"]
         peak = domain.get("peak_watts")
@@ -263,6 +272,7 @@ def _domain_warnings(domains: Sequence[DomainStatus]) -> Iterator[ClusterWarning
 
 
 def _node_warnings(rows: Sequence[NodeRow], faults: ClusterFaults) -> Iterator[ClusterWarning]:
+    """Yield at most one warning per node, according to its membership status."""
     for row in rows:
         since = row.status_age_seconds
         match row.status:
@@ -271,9 +281,12 @@ def _node_warnings(rows: Sequence[NodeRow], faults: ClusterFaults) -> Iterator[C
                 text = f"answers on TCP but not on UDP port {port}: it runs, but gossip is blocked"
                 yield _warning(WarningCode.UDP_BLOCKED, "critical", row.name, text, since)
             case "failed":
+                # A node that has only just failed may be restarting, which deserves no more than a
+                # warning.
                 is_past_restart = since is None or since >= RESTART_SECONDS
                 severity = _outage_severity([row]) if is_past_restart else "warning"
                 text = _why_failed(row, is_past_restart)
+                # This node has network trouble of its own, so its view of the other may be wrong.
                 if (
                     is_past_restart
                     and (faults.is_unanswered or faults.tcp_only)

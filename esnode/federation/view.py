@@ -167,15 +167,16 @@ class ClusterView:
         # The name is that of a rack, unless a domain of another kind has it.
         domain_ids = [key for key in configs if key.lower() == rack and not is_rack_domain(key)]
         domain_racks = {name for key in domain_ids for name in _racks_of(host, configs[key])}
-        names = domain_racks or {RackId(rack)}
-        racks = _by_rack(host.peer.gossip.queries.members_in(names, host.now))
+        rack_ids = domain_racks or {RackId(rack)}
+        racks = _by_rack(host.peer.gossip.queries.members_in(rack_ids, host.now))
         reports = self._reports(host, racks, await self._reader.read(host, racks))
         limits = roster.limit_log.limits
         now = unix_seconds()
         wiring = partial(signed_wiring, roster.log)
+
         if domain_ids:
             domains = [
-                _describe_nested(key, names, configs, reports, limits, now, wiring)
+                _describe_nested(key, rack_ids, configs, reports, limits, now, wiring)
                 for key in domain_ids
             ]
             return {
@@ -186,6 +187,7 @@ class ClusterView:
                 "is_governed": True,
                 "currencies": domains,
             }
+
         if (nodes := reports.get(RackId(rack))) is None:
             return None
         document = describe_remote_rack_power(
@@ -202,7 +204,11 @@ class ClusterView:
     async def _read_cluster(
         self, detailed: Collection[str] | None = None, only: RackId | None = None
     ) -> ClusterSnapshot:
-        """Read all racks or, in a large cluster, those that the arguments require."""
+        """Read all racks or, in a large cluster, those that the arguments require.
+
+        With `only`, just that rack is read. With `detailed`, the racks that it names (directly or
+        by a node) are read, and every rack whose summary does not show that all is well.
+        """
         host = self._cluster.running()
         snapshot = self._snapshot(host)
         roster = host.peer.roster
@@ -321,6 +327,7 @@ class ClusterView:
         gossip = host.view().gossip
         statuses = {member.node_id: str(member.status) for member in gossip.members}
         statuses[gossip.node_id] = str(MemberStatus.ALIVE)
+        # Each of N members reports on N members, so a round costs N squared reports.
         refresh_seconds = max(CACHE_SECONDS, len(statuses) ** 2 / REPORTS_PER_SECOND_MAX)
         oldest = host.now - max(VIEW_EXPIRY_SECONDS, 2 * refresh_seconds)
         self._views = {
@@ -351,6 +358,7 @@ class ClusterView:
             self._views[member.node_id] = _CachedView(host.now, view)
 
         async def ask_in_turn() -> None:
+            """Work through the queue. Several of these tasks run at once."""
             while waiting:
                 await ask_one(waiting.popleft())
 

@@ -59,6 +59,7 @@ def read_block(path: Path) -> LegacyBlock:
     with path.open("rb") as file:
         for number, raw in enumerate(iter(partial(file.readline, LINE_BYTES_MAX), b""), 1):
             digest.update(raw)
+            # The prefix is a UTF-8 byte order mark.
             if not (line := raw.removeprefix(b"\xef\xbb\xbf").strip()):
                 continue
             try:

@@ -111,6 +111,7 @@ def merge(timelines: Mapping[str, Sequence[Event]]) -> list[Document]:
             event.kind == "operator"
             or event.unix_seconds - first.unix_seconds <= SAME_CHANGE_SECONDS
         )
+        # A second report from the same node is a new change.
         if is_same and reporter not in seen_by:
             seen_by.append(reporter)
         else:

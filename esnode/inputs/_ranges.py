@@ -71,6 +71,7 @@ def range_list(names: Iterable[str], runs_max: int = 8) -> str:
         )
         numbers_by_frame.setdefault(best.frame, []).append(best.digits)
 
+    # Write each frame, the text around the number, with its runs. `runs_max` is shared by all.
     parts = []
     unlisted_count = len(splits_by_name)
     for (before, after), numbers in numbers_by_frame.items():

@@ -28,6 +28,7 @@ def read_file(path: str | Path, bytes_max: int = FILE_BYTES_MAX, *, streams: boo
     try:
         if streams and str(path) == "-":
             return _read_stream(sys.stdin.buffer, bytes_max)
+        # Opened without blocking, because a pipe without a writer would block the open forever.
         with open(os.path.expanduser(path), "rb", opener=_open_nonblocking) as file:
             mode = os.fstat(file.fileno()).st_mode
             if not streams and not stat.S_ISREG(mode):

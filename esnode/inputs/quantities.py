@@ -104,6 +104,7 @@ def parse_seconds(value: object, *, bare_unit: str = "") -> float:
     """
     text = _normalized(value)
     if clock := _CLOCK.fullmatch(text):
+        # The default "0" fills in the days if they are left out.
         text = "{}d{}h{}m{}s".format(*clock.groups("0"))
     elif re.fullmatch(r"[0-9]+:[0-9]+", text):
         raise BadValue("is ambiguous (HH:MM or MM:SS); write e.g. 1h30m or 01:30:00")
@@ -123,6 +124,7 @@ def parse_seconds(value: object, *, bare_unit: str = "") -> float:
         scale = _MILLISECONDS.get(term[2].lower()) if term else None
         if term is None or scale is None or scale >= previous_scale:
             raise NotADuration("is not a duration; write e.g. 5s, 250ms, 2m, 1h")
+        # `scale` is the unit in milliseconds; the two groups are the number and the unit.
         total += _decimal(term[1], term[2], ambiguous="." if scale == 1 else ",") * scale
         position = term.end()
         previous_scale = scale

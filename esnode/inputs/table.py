@@ -42,11 +42,14 @@ def parse_table(path: Path, parse: Callable[[Iterator[list[str]]], _Parsed]) -> 
 
 
 def _convert(lines: Iterator[list[str]], kind: type[Row]) -> list[Row]:
+    """Convert a header and its rows to `kind`. Raises `BadDocument` if the columns do not match."""
     header = [name.lower().replace(" ", "_") for name in next(lines, [])]
     for field in msgspec.structs.fields(kind):
         count = header.count(field.encode_name)
         if count > 1 or (field.required and not count):
             raise BadDocument(f"the header needs one column named {field.encode_name}")
+
+    # A word such as those in `_UNKNOWN` means no value, except in a column of text.
     text_columns = {
         field.encode_name for field in msgspec.structs.fields(kind) if field.type is str
     }

@@ -58,6 +58,7 @@ def parse_time(text: str, now_unix_seconds: int, zone: tzinfo | None = None) -> 
     text = " ".join(text.split())
     match = _TIME.fullmatch(text) if len(text) <= _CHARACTERS_MAX else None
     if match is None:
+        # Not a time of day, so it must be `now` or a delay.
         moment = datetime.fromtimestamp(now_unix_seconds + _delay_seconds(text), UTC)
         return ZonedTime(moment.time(), UTC, moment.date())
     hour = int(match["hour"])
@@ -92,6 +93,9 @@ def _delay_seconds(text: str) -> int:
 
 
 def _parse_zone(text: str) -> tzinfo:
+    """Parse UTC, an offset, or an IANA name in any case. Abbreviations are ambiguous, and
+    refused.
+    """
     if text.upper() in ("Z", "UTC", "GMT"):
         return UTC
     if match := _OFFSET.fullmatch(text):

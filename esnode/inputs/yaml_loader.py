@@ -110,6 +110,11 @@ class _Builder:
         self._limit = ShapeLimit()
 
     def build(self, node: yaml.Node, path: str, depth: int, *, is_text: bool) -> object:
+        """Convert a YAML node to plain data, within the limits of size and depth.
+
+        `path` is the node's dotted key. With `is_text`, and below a verbatim path, scalars stay
+        text.
+        """
         self._limit.add(depth)
         tag = node.tag.removeprefix(_TAG)
         if isinstance(node, yaml.ScalarNode) and tag == "null" and not is_text:
@@ -131,10 +136,12 @@ class _Builder:
         for key, value in node.value:
             if not isinstance(key, yaml.ScalarNode):
                 raise _error(key, "a key must be text; quote values that contain { or [")
+            # A long key counts once per 100 characters, as a long value does.
             self._limit.add(depth, len(key.value) // 100)
             if key.value in own:
                 raise _error(key, f"duplicate key {shortened(key.value)!r}; keep one")
             if key.tag == f"{_TAG}merge":
+                # Among several merged mappings, the first wins.
                 sources = self.build(value, path, depth, is_text=is_text)
                 for source in sources if isinstance(sources, list) else [sources]:
                     if not isinstance(source, dict):

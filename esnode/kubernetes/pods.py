@@ -75,12 +75,16 @@ class PodWatch:
         return events
 
     def _on_pod(self, change: str, pod: Object) -> None:
+        """Record a pod's change, and report the disruptions that are new."""
         uid = pod["metadata"]["uid"]
+        # This field is large, and never read.
         pod["metadata"].pop("managedFields", None)
+        # A pod that is seen for the first time is compared with itself, so it has nothing new.
         previous = self.pods.pop(uid, pod)
         for reason, timestamp in sorted(_disruptions(pod) - _disruptions(previous)):
             if self._is_recent(timestamp) or (change != "LISTED" and not timestamp):
                 self._report(pod, reason)
+        # An event can arrive before its pod is known.
         for event in self._unmatched:
             if _concerns(event, pod) and self._is_recent(_last_seen(event)):
                 self._report_event(pod, event)

@@ -90,6 +90,7 @@ def _errors(snapshot: Snapshot, unix_seconds: float) -> list[Document]:
 
 
 def _host(snapshot: Snapshot) -> HostFields:
+    """Return the host's fields of the status. The primary NIC is the one with the most traffic."""
     cpu = snapshot.cpu
     memory = snapshot.memory
     usage = snapshot.cpu_usage.utilization_ratio
@@ -336,6 +337,8 @@ def _absences(snapshot: Snapshot) -> dict[str, list[AbsentValue]]:
     absences = {
         name: [describe_absence(absence) for absence in part.absent] for name, part in parts if part
     }
+
+    # A collector that is unavailable as a whole has no reading that could list absences.
     for status in snapshot.sources:
         if status.state == "unavailable" and not status.target:
             absences.setdefault(status.collector, []).append(

@@ -88,19 +88,21 @@ def _render(listed: Sequence[Alert], incomplete: Sequence[str], paint: Painter) 
     places = {key: _place_cell(group) for key, group in groups.items()}
     width = max(map(len, ("WHERE", *places.values())))
     head = f"{'SEVERITY':<8}  {'WHERE':<{width}}  {'AGE':>4}  "
+    # Without a terminal, the width is large enough that nothing wraps.
     text_width = max(30, (terminal_width() or 10_000) - len(head))
     wrap = partial(textwrap.wrap, width=text_width, break_on_hyphens=False)
     lines = [f"{head}ALERT"] if listed else []
     for key, group in groups.items():
         severity, _, text = key
         paragraphs = _paragraphs(group, text, is_long=is_long)
-        top, *rest = [line for paragraph in paragraphs for line in wrap(paragraph)]
+        first_line, *further_lines = [line for paragraph in paragraphs for line in wrap(paragraph)]
         label = paint(f"{cell_text(severity):<8}", severity)
         age = group[0]["age_seconds"]
-        lines.append(f"{label}  {places[key]:<{width}}  {short_duration(age):>4}  {top}")
-        lines += [" " * len(head) + line for line in rest]
+        lines.append(f"{label}  {places[key]:<{width}}  {short_duration(age):>4}  {first_line}")
+        lines += [" " * len(head) + line for line in further_lines]
 
     if is_long:
+        # A long list has its totals first, and counts alerts. A short one counts its rows.
         lines = [_totals(alert["severity"] for alert in listed), "", *lines]
     elif listed:
         lines += ["", _totals(severity for severity, _, _ in groups)]
@@ -124,9 +126,12 @@ def _paragraphs(group: Sequence[Alert], shared_text: str, *, is_long: bool) -> l
     first, *others = group
     paragraphs = [shared_text if others else alert_text(first)]
     names = _names([alert_place(alert) for alert in group])
+    # The cell shows a count if the names do not fit into it.
     are_places_counted = names != _place_cell(group)
     if are_places_counted:
         paragraphs.append(f"On {names}")
+
+    # The next step names the first alert's place. Make it generic, or list the other places.
     advice = first["next_step"]
     if are_places_counted or (is_long and others):
         advice = advice and generic(advice, _name(first))

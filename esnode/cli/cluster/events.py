@@ -271,22 +271,26 @@ def _follow(
     rows: EventLines | None,
     is_shown: Callable[[Mapping[str, Any]], bool],
 ) -> None:
-    """Stream events across agent restarts; as JSON if `rows` is None."""
+    """Stream events across agent restarts; as JSON if `rows` is None.
+
+    The stream resumes after the event with the id `after`. An error is fatal if the agent has never
+    answered. After that, an unreachable agent or a server error causes a reconnect.
+    """
     from esnode import client
 
     last_id = "" if after is None else str(after)
     has_answered = False
     header = None if rows is None else rows.header
-    tries = 0
+    reconnect_count = 0
     while True:
         reason = "the agent ended the stream"
         try:
             path = f"{PATH}?follow=1"
             for message in client.follow(current_endpoint(), path, last_event_id=last_id):
-                if tries:
+                if reconnect_count:
                     note("reconnected to the agent")
                 has_answered = True
-                tries = 0
+                reconnect_count = 0
                 last_id = message.event_id or last_id
                 if (line := _line(message, start, rows, is_shown)) is not None:
                     echo_colored(line if header is None else f"{header}\n{line}")
@@ -300,10 +304,10 @@ def _follow(
             if not has_answered or error.status not in (0, 500, 502, 503, 504):
                 raise
             reason = str(error)
-        if not tries:
+        if not reconnect_count:
             note(f"{reason}; reconnecting")
-        time.sleep(RECONNECT_SECONDS[min(tries, len(RECONNECT_SECONDS) - 1)])
-        tries += 1
+        time.sleep(RECONNECT_SECONDS[min(reconnect_count, len(RECONNECT_SECONDS) - 1)])
+        reconnect_count += 1
 
 
 def _line(

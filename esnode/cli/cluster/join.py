@@ -158,6 +158,8 @@ def _read_token(token: str | None, token_file: str | None) -> str | None:
         fail("pass either TOKEN or --token-file, not both", code=EXIT_USAGE)
     if token not in (None, "-"):
         return token
+
+    # Without any argument, a token may still be piped in, but its absence is no error.
     is_optional = token is None and token_file is None
     if is_optional and sys.stdin.isatty():
         return None

@@ -81,10 +81,16 @@ class StatusOptions:
 
 
 def render(document: ClusterStatus, options: StatusOptions) -> str:
-    """Render the status screen."""
+    """Render the status screen: the summary, the domains, the racks, the nodes, the views and the
+    warnings.
+
+    `options.parts` selects among them. A large cluster gets the folded screen, if the options allow
+    it.
+    """
     is_large = len(document["nodes"]) > ROWS_MAX or "summarized_racks" in document
     if is_large and options.may_fold:
         return _folded_screen(document, options)
+
     blocks = []
     if "summary" in options.parts:
         blocks.append(summary(document, options.style))
@@ -93,6 +99,7 @@ def render(document: ClusterStatus, options: StatusOptions) -> str:
     is_filtered = options.condition is not None  # an empty result is then reported
     if "racks" in options.parts and not is_filtered and (domains := overview_rows(document)):
         blocks.append(_domains(domains, options.style))
+    # An empty table of racks is shown only if the user has filtered that table alone.
     if "racks" in options.parts and (
         document["racks"] or (is_filtered and len(options.parts) == 1)
     ):
@@ -225,15 +232,19 @@ def summary(document: ClusterStatus, style: TableStyle) -> str:
         f"{style.paint(state.upper() if state == 'isolated' else state, state)}"
     )
     asked = document.get("asked") or {}
+    # Keep the time of day: the ISO 8601 date and the `T` are 11 characters.
     time = cell_text(document.get("generated_at"))[11:]
     title = f"{head}{_slowed(document)}{_view(cluster)}"
     origin = f"as seen by {cell_text(asked.get('name'))}  {time}".rstrip()
+    # Colour codes take no columns. The 3 is the separator's width.
     color_length = len(style.paint(state, state)) - len(state)
     plain_length = len(title) - color_length + len(origin) + 3
     is_narrow = style.width is not None and plain_length > style.width
     separator = "\n " if is_narrow else "   "
+
     lines = [title + separator + origin, f" nodes  {_nodes(cluster)}"]
     if versions := _versions(cluster):
+        # The versions stand beside the node counts if they fit, and otherwise below them.
         beside = f"{lines[-1]:<52}versions {versions}"
         fits = style.width is None or len(beside) <= style.width
         lines[-1:] = [beside] if fits else [lines[-1], f" agents {versions}"]
@@ -293,9 +304,15 @@ def _versions(cluster: ClusterSummary) -> str:
 
 
 def _power(document: ClusterStatus, style: TableStyle) -> str:
+    """Render the cluster's power line: the draw, the caps, the usable watts and the age of the
+    data.
+
+    `whole_figure` is None for a sum that some nodes are missing from, so no percentage is computed
+    from a partial budget.
+    """
     power = document["cluster"].get("power") or {}
 
-    def shown(name: str) -> str:
+    def formatted(name: str) -> str:
         return quantity(power.get(name), lambda value: long_watts(value, style.units))
 
     def is_known(name: str) -> bool:
@@ -303,29 +320,32 @@ def _power(document: ClusterStatus, style: TableStyle) -> str:
 
     draw = figure(find(power, "draw_watts", "value"))
     reporting = _partial_count(power.get("draw_watts"))
-    parts = [("at least " if reporting else "") + shown("draw_watts")]
+    parts = [("at least " if reporting else "") + formatted("draw_watts")]
     if is_known("budget_watts"):
         budget = whole_figure(power.get("budget_watts"))
-        share = f" ({percent(draw / budget)}%)" if draw is not None and budget else ""
-        parts[0] += f" of {shown('budget_watts')} budget{share}"
+        percent_of_budget = f" ({percent(draw / budget)}%)" if draw is not None and budget else ""
+        parts[0] += f" of {formatted('budget_watts')} budget{percent_of_budget}"
         if draw is not None and budget and draw > budget:
             parts[0] = style.paint(parts[0], "critical")
     elif budgeted := _budgeted_racks(document, style):
         parts.append(budgeted)
     if reporting:
         parts.insert(1, f"{reporting} nodes reporting")
+
     if is_known("cap_watts"):
         is_whole = whole_figure(power.get("cap_watts")) is not None
-        parts.append(f"caps {shown('cap_watts')}{'' if is_whole else ' (some nodes only)'}")
+        parts.append(f"caps {formatted('cap_watts')}{'' if is_whole else ' (some nodes only)'}")
         if any(find(rack, "verdict", "peak_watts") for rack in document["racks"]):
             parts[-1] += " (racks have peaks)"
     if is_known("usable_watts") and is_known("budget_watts"):
-        reserved = f", {shown('reserved_watts')} reserved" if is_known("reserved_watts") else ""
-        parts.append(f"{shown('usable_watts')} usable{reserved}")
+        reserved = f", {formatted('reserved_watts')} reserved" if is_known("reserved_watts") else ""
+        parts.append(f"{formatted('usable_watts')} usable{reserved}")
     elif is_known("headroom_watts") and is_known("budget_watts"):
-        parts.append(f"{shown('headroom_watts')} left")
+        parts.append(f"{formatted('headroom_watts')} left")
     if figure(find(power, "stranded_watts", "value")):  # omit zero
-        parts.append(f"unreachable nodes may draw {shown('stranded_watts')} above their floors")
+        parts.append(f"unreachable nodes may draw {formatted('stranded_watts')} above their floors")
+
+    # With summarized racks, not all nodes are listed, so the oldest reading is unknown.
     ages = [
         age
         for node in document["nodes"]
@@ -418,6 +438,8 @@ def views(document: ClusterStatus, style: TableStyle) -> str:
     ]
     if not_asked:
         lines[0] += f"; {len(not_asked)} not queried yet: run the command again"
+
+    # List only the members that did not answer, or that see something different.
     for view in all_views:
         if view in not_asked:
             continue

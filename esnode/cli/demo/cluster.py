@@ -219,6 +219,7 @@ class DemoCluster:
 
     def settled(self, *, has_budget: bool = False) -> dict[str, Any]:
         """Wait until every node is a member and reports power; return the cluster status.
+        With `has_budget`, also wait until every rack has a budget, and its caps are within it.
 
         Raises:
             DemoFailed: an agent exited, or the wait timed out.

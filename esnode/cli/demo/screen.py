@@ -142,6 +142,10 @@ def _show_live(
     options: ClusterDemoOptions,
     folder: Path,
 ) -> int:
+    """Play the demo and refresh the screen each second, until it ends; return the exit code.
+
+    `screen` is either the demo's own full screen, or a function that shows a one-line caption.
+    """
     chaos = Chaos(demo.machines, random.Random(secrets.randbits(64)))
     scenario = MigrationScenario(demo.machines, folder)
     events: list[str] = []
@@ -157,17 +161,18 @@ def _show_live(
             chaos.events.clear()
             scenario.events.clear()
             del events[:-EVENTS_SHOWN]
+
             if isinstance(screen, Screen):
                 _draw(demo, racks, screen, style, events)
             else:
                 checks = [] if racks is None else racks.states()
-                over = "".join(
+                violations_text = "".join(
                     f"{rack.rack} exceeded its budget. "
                     for rack in checks
                     if rack.verdict.violation_count
                 )
                 latest = events[-1].rstrip(".") if events else "q exits"
-                screen(f"Demo: {over}{latest}. Web view: {demo.machines[0].web_address}")
+                screen(f"Demo: {violations_text}{latest}. Web view: {demo.machines[0].web_address}")
             time.sleep(1.0)
     except KeyboardInterrupt:
         pass

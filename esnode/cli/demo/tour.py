@@ -156,6 +156,10 @@ class _Tour:
         self._demo.settled(has_budget=True)
 
     def run(self, caption: Caption | None) -> None:
+        """Run the tour: submit two jobs, overheat a GPU, and check the migration and the budget.
+
+        Raises `DemoFailed` if the job does not migrate, or if the limits exceeded the budget.
+        """
         self._caption = caption
         machines = self._demo.machines
         (rack,) = self._racks.states()
@@ -191,6 +195,7 @@ class _Tour:
         step = resumed_step(self._progress("train"))
         verdict = self._racks.conclude()[rack.rack]
         peak = number(verdict.worst_watts, " W")
+        # Without any checked instant, nothing has been shown, so that is a failure too.
         if verdict.violation_count or not verdict.instants:
             raise DemoFailed(f"power limits allowed {peak}, not within the budget less its margin")
         echo("Demo passed.")

@@ -21,6 +21,7 @@ def render_charts(
     step_ms = document["step_ms"]
     from_ms = document["from_ms"]
     steps = range(from_ms, document["to_ms"] + 1, step_ms)
+    # With fewer steps than columns, each step's bar is repeated to fill the width.
     repeat = max(1, plot_width // len(steps))
     columns = [at_ms for at_ms in steps for _ in range(repeat)]
     lines = []
@@ -33,8 +34,10 @@ def render_charts(
         figures = (f"{name} {_short(series[name])}" for name in ("min", "mean", "max", "last"))
         lines.append(f"{title} per second" if is_rate else title)
         lines.append(" " * AXIS_WIDTH + "  ".join(figures))
+        # The charts share about 10 rows.
         height = max(2, 10 // len(shown))
         lines += _bars([values.get(at_ms) for at_ms in columns], low, high, height)
+
     start = utc_text(from_ms / 1000)
     end = utc_text(document["to_ms"] / 1000)
     lines += [

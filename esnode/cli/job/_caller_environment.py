@@ -65,22 +65,30 @@ class CallerEnvironment(NamedTuple):
 
 
 def caller_environment(command: Sequence[str]) -> CallerEnvironment:
-    """Select the variables for a command."""
+    """Select the caller's environment variables that a command gets.
+
+    A variable is passed if it is on the built-in list, if the command's shell script mentions it,
+    or if a container option asks for it. A secret is withheld and only named in the result, unless
+    a container option asks for it.
+    """
     container = container_command(command)
     asked_for = {"XDG_RUNTIME_DIR", *container.values("-e", "--env")} if container else set()
-    used = _names_in_scripts(command)
+    names_in_scripts = _names_in_scripts(command)
     selected = CallerEnvironment({"PATH": _absolute(os.environ.get("PATH") or PATH)}, [], [])
     for name, value in sorted(os.environ.items()):
         if name in (*_SET_BY_AGENT, *_INTERACTIVE_ONLY, "PATH") or name.startswith(RESERVED_PREFIX):
             continue
         is_listed = is_client_variable(name) if container else _is_listed(name)
-        if not (is_listed or name in used or name in asked_for) or not name.isidentifier():
+        if (
+            not (is_listed or name in names_in_scripts or name in asked_for)
+            or not name.isidentifier()
+        ):
             continue
         if name not in asked_for and is_secret(name, value):
             selected.secrets.append(name)
         else:
             selected.passed[name] = _absolute(value) if name in _SEARCH_PATHS else value
-            if name in used and name not in asked_for:
+            if name in names_in_scripts and name not in asked_for:
                 selected.named_by_script.append(name)
     return selected
 

@@ -60,10 +60,14 @@ def job_table(listed_jobs: list[dict[str, Any]], *, is_wide: bool = False) -> st
         del columns[NODE_COLUMN]
     if all(job.get("scheduler") == "kubernetes" for job in listed_jobs):  # a pod's id has its name
         columns = [column for column in columns if column.name != "NAME"]
+
+    # The last column holds the reason. On a terminal, it is left out if no job has one.
     if width is not None and not is_wide:
         style = TableStyle(width=width)
         shown = columns if any(job["why"] for job in listed_jobs) else columns[:-1]
         return with_left_out(lay_out(listed_jobs, shown, style), style)
+
+    # Piped or wide output is never shortened.
     rows = [
         [*(column.write(job, Units.AUTO) for column in columns[:-1]), job["why"]]
         for job in listed_jobs

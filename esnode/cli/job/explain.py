@@ -168,6 +168,7 @@ def _decisions(
 
 
 def _state_lines(document: dict[str, Any]) -> list[str]:
+    """Describe a job's state, why it waits, its last transition and its present problem."""
     document = sanitize_document(document)
     name = f"{document['name']} ({document['id']})"
     if document["phase"] == "gone" and document["to_node"]:
@@ -192,18 +193,20 @@ def _state_lines(document: dict[str, Any]) -> list[str]:
 
 def _placement_lines(document: dict[str, Any], explained: dict[str, Any]) -> list[str]:
     """Format the failed placement filters, GPU availability and score terms."""
-    reasons = " ".join(document["waits"])
-    filters = [check for check in explained["filters"] if check["line"] not in reasons]
+    # A failed filter is not repeated if it is already shown as a reason for waiting.
+    wait_reasons = " ".join(document["waits"])
+    failed_filters = [check for check in explained["filters"] if check["line"] not in wait_reasons]
     is_live = document["phase"] in LIVE
     if not is_live and any(check["rule"] in ("node", "rack") for check in explained["filters"]):
         return []  # the job may not run on this node, so its GPUs and score are irrelevant
     lines = [
         f"  {'queued now, it would wait' if is_live else check['rule']}: {check['line']}"
-        for check in filters
+        for check in failed_filters
     ]
     if document["gpu_count"]:
         lines += _gpus(explained)
         lines += (f"  {one_line(_model_line(model))}" for model in explained.get("models", ()))
+
     rows = [
         (
             term_name(term),
@@ -215,7 +218,9 @@ def _placement_lines(document: dict[str, Any], explained: dict[str, Any]) -> lis
     if not rows:
         return lines
     total = sum(term["contribution"] for term in explained["terms"])
-    as_if = f" if the job were scheduled now{_elsewhere(explained)}" if is_live or reasons else ""
+    as_if = (
+        f" if the job were scheduled now{_elsewhere(explained)}" if is_live or wait_reasons else ""
+    )
     text = table(("TERM", "VALUE", "RATIO", "WEIGHT", "POINTS"), rows, right=(1, 2, 3, 4))
     head = f"  this node scores {total:.2f} points{as_if}:"
     return [*lines, head, *(f"    {line}" for line in (*text.split("\n"), *_SCORE_LEGEND))]

@@ -144,7 +144,10 @@ def migrations(
     endpoint = control_endpoint(ctx, socket_path)
     document = request_document(endpoint, MOVES_PATH, schema=MOVES_SCHEMA)
     scheduled = document.get("scheduler_migrations", [])
+    # In the document, `places` are the reservations for incoming jobs, and `held` are the jobs that
+    # should leave but cannot.
     if job is not None:
+        # The slice assignment also changes the document, which --json prints.
         scheduled[:] = [entry for entry in scheduled if entry["job"] == job]
         job_id = job if scheduled else find_job(endpoint, job)
         document["migrations"] = [
@@ -160,6 +163,7 @@ def migrations(
     if as_json:
         echo(json.dumps(document))
         return
+
     replacements = document.get("replacements", ())
     if scheduled:
         echo(migration_table(scheduled))

@@ -53,10 +53,12 @@ def apply_options(document: dict[str, Any], options: Mapping[str, Any]) -> None:
         document["instrument"] = True
     if options["preemptible"]:
         document["preemptible"] = True
-        saves = document["checkpoint"].get("class") == "app"
-        if not saves and not document.get("idempotent"):
+        # A job can be preempted only if it saves checkpoints, or may start over.
+        has_app_checkpoint = document["checkpoint"].get("class") == "app"
+        if not has_app_checkpoint and not document.get("idempotent"):
             document["idempotent"] = True
             note("note: without --checkpoint, the job starts over when preempted or migrated.")
+
     if not options.get("is_forced"):
         _refuse_certain_failures(document, is_local=is_local)
     if is_local:
@@ -68,18 +70,23 @@ def apply_options(document: dict[str, Any], options: Mapping[str, Any]) -> None:
 def _apply_directories(
     document: dict[str, Any], options: Mapping[str, Any], *, is_local: bool
 ) -> None:
-    """Set the working directory and the checkpoint, whose path is relative to it."""
+    """Set the working directory and the checkpoint, whose path is relative to it.
+
+    Without a working directory from the option or the spec, the job runs in the current directory
+    if its command uses files there, and otherwise in a private one.
+    """
     workdir = options.get("workdir")
     saves_to = options.get("checkpoint")
     checkpoint = document.setdefault("checkpoint", {})
     if workdir is None and "workdir" not in document:
+        # The checkpoint directory: from the option, else from the spec; false if there is none.
         own_folder = saves_to or (checkpoint.get("class") == "app" and checkpoint.get("path", "."))
-        used = local_references(document["command"], own_folder=own_folder or None)
-        if used and is_local:
+        local_paths = local_references(document["command"], own_folder=own_folder or None)
+        if local_paths and is_local:
             workdir = os.curdir
-        elif used and not options.get("is_forced"):
+        elif local_paths and not options.get("is_forced"):
             advice = "copy it to the node and add `--workdir DIR`, or submit anyway with --force"
-            fail(f"the remote job would not see {used[0]!r}; {advice}", code=EXIT_USAGE)
+            fail(f"the remote job would not see {local_paths[0]!r}; {advice}", code=EXIT_USAGE)
     if workdir is not None:
         document["workdir"] = _workdir(workdir, is_local=is_local)
 
@@ -89,9 +96,11 @@ def _apply_directories(
         checkpoint.setdefault("ready", os.path.join(saves_to, "checkpoint_ready"))
     if options.get("resume_args") is not None:
         checkpoint["resume_args"] = options["resume_args"]
-    saves = checkpoint.get("class") == "app"
+
+    # If the options put the checkpoint outside the job's private directory, it is marked as shared.
+    has_app_checkpoint = checkpoint.get("class") == "app"
     is_private = "workdir" not in document and not os.path.isabs(saves_to or "")
-    if saves and not is_private and (workdir or saves_to):
+    if has_app_checkpoint and not is_private and (workdir or saves_to):
         checkpoint["shared"] = True
 
 
@@ -153,6 +162,7 @@ def _workdir(path: str, *, is_local: bool) -> str:
 
 
 def _refuse_certain_failures(document: dict[str, Any], *, is_local: bool) -> None:
+    """Exit with a usage error if the job could only fail."""
     command = document["command"]
     folder = document.get("workdir", os.curdir)
     container = container_command(command)
@@ -162,6 +172,8 @@ def _refuse_certain_failures(document: dict[str, Any], *, is_local: bool) -> Non
     gpus_count = document.get("devices", {}).get("gpu", 0)
     if not container and (problem := uncorrectable_choice(command, gpus_count)):
         fail(f"{problem}.", code=EXIT_USAGE)
+
+    # The remaining checks look at this machine, which says nothing about a remote node.
     if not is_local:
         return
     if reason := _why_not_a_program(command[0], folder):

@@ -87,7 +87,11 @@ def migrate_run(
     waits: bool,
     as_json: bool,
 ) -> None:
-    """Migrate a job. A multi-node job leaves the local node if it runs there."""
+    """Migrate a job of Slurm or Kubernetes. `runs` has one row for each node that it runs on.
+
+    The request goes to one of those nodes: the local one if the job runs there, or else the first.
+    A dry run's result has no `migration`.
+    """
     from esnode.client import request_document
 
     job = runs[0]["id"]
@@ -105,6 +109,7 @@ def migrate_run(
         endpoint = endpoint_for_node(
             ctx, endpoint, via=local_id, to=local_id if local_id in nodes else nodes[0]
         )
+
     result = request_document(
         endpoint,
         f"{PATH}/migrate",

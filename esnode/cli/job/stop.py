@@ -148,21 +148,30 @@ def _apply_all(
 
     code = 0
     accepted = []
+    # Send all requests without waiting first, so that the jobs stop in parallel.
     for plan in plans:
         try:
             accepted.append((plan, apply(plan, 0)))
         except EsnodeError as error:
             note(f"esnode: {error}")
             code = EXIT_DEGRADED if isinstance(error, InvalidRequest) else exit_code(error)
+
     for plan, accepted_state in accepted:
-        saves = (accepted_state.get("spec") or {}).get("checkpoint", {}).get("class") == "app"
+        has_app_checkpoint = (accepted_state.get("spec") or {}).get("checkpoint", {}).get(
+            "class"
+        ) == "app"
         job = plan.job
-        final_state = apply(plan, math.inf) if wait or (wait is None and saves) else accepted_state
+        final_state = (
+            apply(plan, math.inf)
+            if wait or (wait is None and has_app_checkpoint)
+            else accepted_state
+        )
         line = f"job {job.id} ({final_state['name']}) is {job_state(final_state)}"
         if job.owner.is_remote:
             line += f" on {job.owner.name}"
         if final_state.get("trouble"):
             line += f": {final_state['trouble']}"
+        # Mention lost progress only if it was lost while this command waited.
         if final_state.get("progress_lost_at") != accepted_state.get("progress_lost_at"):
             line += f"; {final_state['progress_lost']}"
         echo(json.dumps(without_values(final_state)) if as_json else one_line(line))

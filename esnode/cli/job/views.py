@@ -261,6 +261,7 @@ def _facts(job: dict[str, Any]) -> list[tuple[str, str]]:
         ("restarts", UNKNOWN if job["restarts"] is None else str(job["restarts"])),
         ("output", size(job["output_bytes"])),
     ]
+
     if job.get("training"):
         facts += [("progress", progress_text(job)), ("speed", rate_text(job))]
     elif job["state"] == "running" and (job.get("spec") or {}).get("instrument"):
@@ -296,6 +297,8 @@ def _facts(job: dict[str, Any]) -> list[tuple[str, str]]:
         facts.append(("problem", job["trouble"]))
     if spec and (names := ", ".join(spec.get("environment", ()))):
         facts.append(("variables", f"{names} (--json shows their values)"))
+
+    # The spec is shown without its environment, whose values may be secret.
     shown = spec and {key: value for key, value in spec.items() if key != "environment"}
     facts.append(("spec", json.dumps(shown)))
     return facts

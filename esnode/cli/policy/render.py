@@ -26,8 +26,11 @@ def show(document: Json, sections: Callable[[Json], Iterator[str]], *, as_json: 
 
 
 def plan_sections(plan: Json) -> Iterator[str]:
-    """Render a plan."""
+    """Yield the sections of a plan: the selection, the changes, the rules, the backtest, the
+    warnings and the totals. A section may be empty.
+    """
     is_cluster = "nodes" in plan
+    # A local plan has the fields of one node at its top level.
     nodes = plan.get("nodes", [plan])
     selected = sum(node["selected_count"] for node in nodes)
     total = sum(node["gpu_count"] for node in nodes)
@@ -37,6 +40,7 @@ def plan_sections(plan: Json) -> Iterator[str]:
     yield f"Profile {plan['name']} selects {selected} of {total} GPUs on {where}."
     changes = [_change(change) for change in plan["changes"]]
     yield "\n".join(f"  {sign} {text}" for sign, text in changes)
+
     rows = [
         [
             node["name"],
@@ -58,6 +62,7 @@ def plan_sections(plan: Json) -> Iterator[str]:
     if backtests := [_backtest(row) for row in plan.get("backtest", ())]:
         yield "Backtest on recorded readings (the effects of actions are not simulated):"
         yield _table("POLICY GPU HISTORY FIRED ACTIVE FLAPPING", backtests, right=range(1, 6))
+
     warnings = _cluster_warnings(plan) if is_cluster else plan["warnings"]
     yield "\n".join(f"Warning: {line}" for line in warnings)
     modes = _by_nodes(nodes, lambda node: [_mode(node)]) if is_cluster else [_mode(plan)]
@@ -110,16 +115,19 @@ def status_sections(status: Json) -> Iterator[str]:
     ]
     empty_text = "No profile is in force. Add one with `esnode policy apply FILE`."
     yield _table("PROFILE VERSION SOURCE REVISION GPUS", profiles, right=(3, 4)) or empty_text
+
     rules = []
     shared_keys = ("profile", "policy", "condition", "state", "detail")
     groups = groupby(status["rules"], lambda row: [row.get(key) for key in shared_keys])
     for (profile, policy, *cells), group in groups:
         rows = list(group)
         values = sorted(row["value"] for row in rows if row["value"] is not None) or [None]
+        # "LOW to HIGH", or one value if both read the same.
         spread = " to ".join(dict.fromkeys(map(_value, (values[0], values[-1]))))
         gpus = ",".join(number(row["index"]) for row in rows)
         rules.append([f"{profile}/{policy}", gpus, spread, *cells])
     yield _table("POLICY GPUS VALUE CONDITION STATE DETAIL", rules)
+
     limits = [
         [
             number(row["index"]),
@@ -131,6 +139,7 @@ def status_sections(status: Json) -> Iterator[str]:
         for row in status["limits"]
     ]
     yield _table("GPU POWER_LIMIT CLOCK_LIMIT IN_FORCE SET_BY", limits, right=range(4))
+
     nodes = [
         [
             node["name"],

@@ -94,6 +94,7 @@ def _name(rack: Document) -> str:
 
 
 def _conclusion(document: Document) -> Iterator[str]:
+    """Yield what was read, and then the first rack with a recommendation, or why there is none."""
     racks = document["racks"]
     times = [
         rack["recording"][key] for rack in racks if rack["recording"] for key in ("from", "to")
@@ -102,6 +103,8 @@ def _conclusion(document: Document) -> Iterator[str]:
     yield f"Read {sum(len(rack['demand']) for rack in racks):,} nodes by {document['by']}{period}."
     if times:
         yield from verdict.short_record_warning(min(times), max(times))
+
+    # A recommendation has a `method` if esnode would gain, and a `command` if it is also feasible.
     if best := next(
         (rack for rack in racks if _recommendation(rack)["command"] and rack["rack"]), None
     ):

@@ -124,6 +124,7 @@ def _growth(outlook: Document) -> Iterator[str]:
         return
     speed = percent(outlook["growth_speed_ratio"])
     if not any(added.values()):
+        # The first row is for the present number of nodes.
         present = (outlook["rows"][0][f"{method}_speed_ratio"] for method in NAMES)
         best = max((ratio for ratio in present if ratio is not None), default=None)
         if best is not None and round(best, 2) < outlook["growth_speed_ratio"]:
@@ -134,13 +135,15 @@ def _growth(outlook: Document) -> Iterator[str]:
         else:
             yield f"No more nodes fit at {speed} speed, with esnode or with tuned static caps."
         return
-    strict = added["strict"]
-    most = max(strict, added["peak"] or 0)
-    setup = "a strict budget" if most else "esnode"
-    if most > strict:
+
+    # Name the peak only if it fits more nodes than the strict budget does.
+    strict_count = added["strict"]
+    best_count = max(strict_count, added["peak"] or 0)
+    setup = "a strict budget" if best_count else "esnode"
+    if best_count > strict_count:
         setup = f"a peak of {kilowatts(outlook['peak_watts'])}"
-        setup += f" ({strict or 'none'} with a strict budget)"
-    nodes = "1 more node fits" if most == 1 else f"{most or 'No'} more nodes fit"
+        setup += f" ({strict_count or 'none'} with a strict budget)"
+    nodes = "1 more node fits" if best_count == 1 else f"{best_count or 'No'} more nodes fit"
     yield (
         f"{nodes} at {speed} speed with {setup}; tuned static caps fit "
         f"{added['tuned_static'] or 'no'} more at that speed."
@@ -150,10 +153,14 @@ def _growth(outlook: Document) -> Iterator[str]:
 def recommendation(document: Document) -> Iterator[str]:
     """Yield the nodes that can be added, and the set-up to choose or why there is none."""
     outlook = document["outlook"]
+    # The first row is for the present number of nodes.
     row = outlook["rows"][0]
-    chosen = outlook.get("recommendation")
+    advice = outlook.get("recommendation")
     if not (row["missing_watts"] or document.get("is_part_assumed")):
         yield from _growth(outlook)
+
+    # The first case that applies decides. A recommendation has a `method` if esnode would gain, and
+    # a `command` if that set-up is also feasible.
     if row["missing_watts"]:
         yield (
             f"With {_counted(row['nodes'], 'node')}, the budget is {row['missing_watts']:,} W too "
@@ -165,25 +172,25 @@ def recommendation(document: Document) -> Iterator[str]:
             yield "Check that reserve under the assumptions; --rest changes it."
     elif document.get("is_part_assumed"):
         yield "No set-up is recommended for this rack alone: a budget above it binds first."
-    elif chosen and chosen["method"] and not chosen["command"]:
+    elif advice and advice["method"] and not advice["command"]:
         yield (
             "No set-up is recommended: the fallback must be at least "
             f"{document['fallback']['lowest_watts']:,} W. Use fewer nodes or larger feeds."
         )
-    elif chosen and chosen["method"]:
+    elif advice and advice["method"]:
         setup = "a strict budget"
-        if chosen["method"] == "peak":
+        if advice["method"] == "peak":
             setup = f"a peak of {kilowatts(outlook['peak_watts'])}"
         benefit = "It pays off once you add nodes."
-        if round(chosen["gain"]["points"]) >= GAIN_POINTS_MIN:
+        if round(advice["gain"]["points"]) >= GAIN_POINTS_MIN:
             benefit = (
-                f"The gain over tuned static caps is {round(chosen['gain']['points'])} points of "
-                f"speed (range: {gain_range(chosen['gain'])})."
+                f"The gain over tuned static caps is {round(advice['gain']['points'])} points of "
+                f"speed (range: {gain_range(advice['gain'])})."
             )
         yield f"Recommended: esnode with {setup}. {benefit}"
-        for number, step in enumerate(chosen["steps"], 1):
-            yield f"{number}. {step}" if len(chosen["steps"]) > 1 else step
-    elif chosen:
+        for number, step in enumerate(advice["steps"], 1):
+            yield f"{number}. {step}" if len(advice["steps"]) > 1 else step
+    elif advice:
         yield from _no_gain(document)
         if _was_overloaded(document):
             yield "The rack does need caps of either kind to keep this budget."

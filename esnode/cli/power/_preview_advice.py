@@ -51,15 +51,18 @@ def breaker_note(setting: Setting, demands: Demands, rating_watts: int | None) -
     """Give the speed with the breaker's rating as the peak, or a usual one, if that is faster."""
     options = "`--peak breaker`"
     if not rating_watts and not setting.peak_watts:
+        # The rating is unknown, so assume the usual one for this budget.
         rating_watts = round(BREAKER_RATIO * setting.budget_watts)
         options = f"`--breaker` and `--peak breaker`, if that is rated for {rating_watts:,} W"
     if not rating_watts or rating_watts <= (setting.peak_watts or setting.budget_watts):
         return
+
     peaked = setting._replace(peak_watts=rating_watts)
     effects = []
     for load, is_full in (("at the present load", False), ("at full load", True)):
         planned = slowdown_ratio(setting, demands, is_full)
         possible = slowdown_ratio(peaked, demands, is_full)
+        # Compare the slowdowns as they are printed, in whole percent.
         if planned is not None and possible is not None and round(possible, 2) < round(planned, 2):
             effects.append(f"{max(0.0, possible):.0%} {load}")
     if effects:

@@ -27,24 +27,26 @@ class SiteSlowdowns:
     """The budgets that a plan changes, and those that compete with them for the same nodes."""
 
     def __init__(self, plan: "SitePlan") -> None:
+        """Compute each domain's setting before and after the plan."""
         self._before: dict[str, Setting] = {
             domain_id: setting_of(config)
             for domain_id, config in plan.context.domain_configs.items()
             if not config.is_removed
         }
         self._after = dict(self._before)
-        changed: set[NodeId] = set()
+        changed_node_ids: set[NodeId] = set()
         for change in plan.changes:
             step = change.wiring_step
             if change.action is Action.REMOVE or (step and step.kind is StepKind.REMOVE):
                 self._after.pop(change.domain_id, None)
             elif change.layout is not None and change.after is not None:
                 self._after[change.domain_id] = Setting(change.layout, *change.after)
-                changed |= _node_ids(change.layout)
+                changed_node_ids |= _node_ids(change.layout)
             elif change.layout is not None and (setting := self._after.get(change.domain_id)):
                 self._after[change.domain_id] = setting._replace(layout=change.layout)
+
         layouts = (setting.layout for setting in (*self._before.values(), *self._after.values()))
-        self.node_ids = _connected(changed, list(map(_node_ids, layouts)))
+        self.node_ids = _connected(changed_node_ids, list(map(_node_ids, layouts)))
         """The nodes whose demand the predictions need."""
         self.readings: dict[NodeId, NodeReading] = {}
         """The caller fills this before it asks for a slowdown."""

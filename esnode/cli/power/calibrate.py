@@ -368,9 +368,13 @@ def _supervise(
 
 
 def _follow(renew: Callable[[], dict[str, Any]], exit_code: Callable[[], int | None]) -> str:
-    """Print progress until the run ends. Return the error, or "" on success."""
+    """Print progress until the run ends. Return the error, or "" on success.
+
+    `renew` keeps the run alive and returns its state. `exit_code` returns None while the load
+    command runs, and a negative number if a signal ended it.
+    """
     shown_progress = ""
-    loaded_seconds = monotonic_seconds()
+    last_loaded_at_seconds = monotonic_seconds()
     while True:
         run = renew()
         if run["result"] or run["error"]:
@@ -383,8 +387,8 @@ def _follow(renew: Callable[[], dict[str, Any]], exit_code: Callable[[], int | N
             return f"the load command failed with {cause}"
         # A command that exits with 0 may have left its load running in the background.
         if code is None or not run["is_waiting_for_load"]:
-            loaded_seconds = monotonic_seconds()
-        elif monotonic_seconds() - loaded_seconds > DETACHED_SECONDS:
+            last_loaded_at_seconds = monotonic_seconds()
+        elif monotonic_seconds() - last_loaded_at_seconds > DETACHED_SECONDS:
             return "the load command ended early; use one that runs until it is stopped"
         time.sleep(POLL_SECONDS)
     if exit_code() == 0:
@@ -393,6 +397,7 @@ def _follow(renew: Callable[[], dict[str, Any]], exit_code: Callable[[], int | N
 
 
 def _render(result: dict[str, Any], margin_ratio: float) -> Iterator[str]:
+    """Yield the table of GPUs, the table of the node's figures, and the notes and warnings."""
     rows = [
         [
             gpu["uuid"][:12],
@@ -408,8 +413,9 @@ def _render(result: dict[str, Any], margin_ratio: float) -> Iterator[str]:
     yield table(
         ["GPU", "LIMITS", "HIGH DRAW", "LOW LIMIT", "LOW DRAW", "SETTLE", "OVERSHOOT"], rows
     )
+
     watts_form = "at most {:,} W" if result.get("is_upper_bound") else "{:,} W"
-    figures = [
+    figure_rows = [
         [name, *(_formatted(result[column][key], form) for column in ("measured", "recommended"))]
         for name, key, form in (
             ("floor", "floor_watts", watts_form),
@@ -417,7 +423,7 @@ def _render(result: dict[str, Any], margin_ratio: float) -> Iterator[str]:
             ("non-GPU draw", "rest_watts", watts_form),
         )
     ]
-    yield "\n" + table(["FIGURE", "MEASURED", f"WITH {margin_ratio * 100:g}% MARGIN"], figures)
+    yield "\n" + table(["FIGURE", "MEASURED", f"WITH {margin_ratio * 100:g}% MARGIN"], figure_rows)
     if result["measured"]["floor_watts"] is not None:
         yield "In the floor, the margin applies only to the non-GPU draw."
     if meter := result.get("node_meter"):
@@ -425,6 +431,7 @@ def _render(result: dict[str, Any], margin_ratio: float) -> Iterator[str]:
         if not meter["problem"] and meter["unused_reserve_watts"] is None:
             gain = "a longer --hold shows whether a peak would gain"
         yield f"\nNode meter {describe_timing(meter)};\n{gain}."
+
     for gpu in result["gpus"]:
         if gpu["verdict"] in ADVICE:
             yield f"! {gpu['uuid']} {ADVICE[gpu['verdict']]}"

@@ -87,6 +87,7 @@ def _remember(ctx: click.Context, option: click.Parameter, value: object) -> Non
 
 def recording_options(ctx: click.Context) -> dict[str, Any] | None:
     """Return the options if they name a recording. Exits if one of them would be ignored."""
+    # The options' callbacks have stored their values under this module's name.
     options: dict[str, Any] = ctx.meta.get(__name__, {})
     given = [f"--{key}".replace("_", "-") for key, value in options.items() if value]
     if not given:
@@ -116,7 +117,12 @@ def describe_recording(
     by: str | None = None,
     fallback_watts: int | None = None,
 ) -> dict[str, Any]:
-    """Read the recording and return the capacity document; with only `by`, that of all racks."""
+    """Read the recording and return the capacity document; with only `by`, that of all racks.
+
+    Racks are told apart by the label that `by` names, or else by `rack`. A named rack is described
+    if the label has that value. Without a name, all values of the label are ranked. Otherwise all
+    selected series count as one rack.
+    """
     from cluster.rack.ledger.commands import MARGIN_PPM_MAX, MILLION
     from esnode.cli.power._capacity_ranking import rank_racks
     from esnode.power.admin.genesis_file import MARGIN_PPM_DEFAULT
@@ -130,12 +136,13 @@ def describe_recording(
     label = by or "rack"
     margin = _ratio("--margin", options["margin"], 0, MARGIN_PPM_MAX / MILLION)
     margin_ppm = MARGIN_PPM_DEFAULT if margin is None else round(margin * MILLION)
-    codes = {SourceForbids: EXIT_NOT_ALLOWED, SourceUnreachable: EXIT_UNREACHABLE}
+    exit_codes_by_error = {SourceForbids: EXIT_NOT_ALLOWED, SourceUnreachable: EXIT_UNREACHABLE}
     for option, name in (("--by", by), ("--node-label", options["node_label"])):
         if name and not re.fullmatch(r"[A-Za-z_][A-Za-z0-9_]*", name):
             fail(f"{option} must be the name of one label, such as rack", code=EXIT_USAGE)
 
     def describe(name: str, *, is_group: bool = True) -> dict[str, Any]:
+        """Describe the series whose label has this value; all series unless `is_group`."""
         series = SeriesSet(options["node_label"])
         if name and not (is_group or options["select"] or options["files"]):
             series.warnings[f"No series has a rack label, so all nodes count as {name}."] = None
@@ -158,7 +165,7 @@ def describe_recording(
         try:
             return describe(name)
         except RecordingError as error:
-            if type(error) in codes:
+            if type(error) in exit_codes_by_error:
                 raise
             raise InvalidRequest(str(error)) from error
 
@@ -168,14 +175,16 @@ def describe_recording(
             label_sets = source.label_sets() if rack or by else []
             # The label's name and its values are matched without regard to case.
             names = (value_of(labels, label) for labels in label_sets)
-            values = {name.lower(): name for name in names}
+            racks_by_lower_name = {name.lower(): name for name in names}
             keys = (key for labels in label_sets for key in labels)
             label = next((key for key in keys if key.lower() == label.lower()), label)
-            if rack and rack.lower() in values:
-                return describe(values[rack.lower()])
-            if not rack and any(values):
-                return rank_racks(label, sorted(values.values()), describe_group)
-            if by or (any(values) and not options["select"]):
+            if rack and rack.lower() in racks_by_lower_name:
+                return describe(racks_by_lower_name[rack.lower()])
+            if not rack and any(racks_by_lower_name):
+                return rank_racks(label, sorted(racks_by_lower_name.values()), describe_group)
+            # Counting all series as one rack would be wrong if the user named the label, or if the
+            # series belong to other racks.
+            if by or (any(racks_by_lower_name) and not options["select"]):
                 raise RecordingError(
                     f"no GPU has the label {label}{f'={rack}' if rack else ''}. The labels are: "
                     f"{describe_labels(label_sets)}"
@@ -183,7 +192,7 @@ def describe_recording(
             return describe(rack or "", is_group=False)
     except RecordingError as error:
         on_progress("")
-        fail(str(error), code=codes.get(type(error), EXIT_USAGE))
+        fail(str(error), code=exit_codes_by_error.get(type(error), EXIT_USAGE))
 
 
 def _describe(
@@ -307,6 +316,7 @@ def _headers(values: tuple[str, ...]) -> dict[str, str]:
 
 
 def _log_options(options: dict[str, Any], label: str) -> "LogOptions":
+    """Validate the options that describe a log file, and exit if one is invalid."""
     from esnode.inputs.errors import BadValue
     from esnode.inputs.quantities import parse_seconds
     from esnode.recordings._log_columns import parse_columns
@@ -317,6 +327,7 @@ def _log_options(options: dict[str, Any], label: str) -> "LogOptions":
     time_format = options.get("time_format") or ""
     interval = options.get("interval") or ""
     gpus = options.get("gpus") or ""
+
     try:
         parse_columns(columns)
     except BadValue as error:
@@ -329,6 +340,8 @@ def _log_options(options: dict[str, Any], label: str) -> "LogOptions":
         fail("--interval must be between 1ms and 1h", code=EXIT_USAGE)
     if gpus and not re.fullmatch("[1-9][0-9]?", gpus):
         fail("--gpus must be a number from 1 to 99", code=EXIT_USAGE)
+
+    # The start of the present day in UTC; a day has 86,400 seconds.
     midnight_ms = int(unix_seconds()) // 86400 * 86_400_000
     return LogOptions(
         columns, time_format, round(1000 * seconds), int(gpus or 0), label, midnight_ms

@@ -79,10 +79,12 @@ def capacity_page(document: Mapping[str, Any]) -> "Page":
     speeds = [(name, round(100 * speed)) for name, speed in _present_speeds(document)]
     page.add(_speed_heading(document), html._speed_bars(speeds))
     page.add("What to do", html.paragraphs(advice))
+    # Notes that start with "! " are cautions, and go here. The others go under Assumptions.
     cautions = (f"Caution: {line[2:]}" for line in notes if line.startswith("! "))
     basis = (*verdict.what_was_read(document), *verdict.recorded_draw(document), *cautions)
     page.add("What this rests on", html.paragraphs(basis))
     page.add("With a feed lost", html.paragraphs(_fallback_lines(document)))
+
     methods = _methods(document)
     legend = _legend(document)
     rows = document["outlook"]["rows"]
@@ -98,6 +100,8 @@ def capacity_page(document: Mapping[str, Any]) -> "Page":
         ),
     )
     page.add("Demand against the budget", *_draw_chart(document))
+
+    # Node counts without a speed cannot be charted.
     rows = [row for row in rows if row["speed_ratio"] is not None]
     colours = (html.PALE_GREY, html.PALE_BLUE, html.GREY, html.BLUE)
     work = {
@@ -124,6 +128,7 @@ def capacity_page(document: Mapping[str, Any]) -> "Page":
         ),
         html.paragraphs([f"Total work: {total_work_meaning}."]),
     )
+
     assumed = [
         [item["subject"], item["text"], item["option"]] for item in document.get("assumptions", ())
     ]
@@ -185,10 +190,13 @@ def _draw_chart(document: Mapping[str, Any]) -> tuple[str, str]:
         )
     if recording:
         draws = recording["highest_draws"]
+        # The last value is repeated at the end of the recording, so that its interval is drawn.
         series["Highest draw"] = html.BLUE, points([*draws, {**draws[-1], "at": recording["to"]}])
         step = verdict.duration(recording["step_seconds"])
         notes.append(f"Each interval shows its highest mean over {step}. A gap has no readings.")
-    times = sorted(at for _, line in series.values() for at, _ in line)
+
+    # The budget and the peak are horizontal lines from the first time to the last.
+    times = sorted(at for _, line_points in series.values() for at, _ in line_points)
     for name, colour in (("Budget", html.RED), ("Peak", html.PALE_GREY)):
         if watts := document[f"{name.lower()}_watts"]:
             series[name] = colour, [(at, watts) for at in times[:1] + times[-1:]]
@@ -297,6 +305,8 @@ def _demand_lines(document: Mapping[str, Any]) -> list[str]:
     if origin := document.get("origin"):
         lines.append(f"Source: {origin}.")
     lines += (f"! {warning}" for warning in document.get("warnings", ()))
+
+    # Nodes without a recording share a line if they have the same source and reason.
     groups: dict[tuple[str, str], list[str]] = {}
     for node in nodes:
         if node["source"] != "history":
@@ -320,6 +330,8 @@ def _demand_lines(document: Mapping[str, Any]) -> list[str]:
         lines.append("! The peak is ignored, because not every node has a power meter.")
     elif document.get("has_meters") is False:
         lines.append("Under a peak, nodes without a node or rack meter count their whole reserve.")
+
+    # A fraction below 1% is shown as 1%, because 0% would deny the estimate.
     capped = [
         f"{node['node']} ({percent(max(0.01, node['estimated_ratio']))} of samples)"
         for node in nodes

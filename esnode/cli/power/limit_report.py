@@ -173,8 +173,11 @@ def _read_rack(
         nodes = [
             node for node in machines if any(domain.slot_of(node.node_id) for domain in domains)
         ]
+
+    # Ask the nodes that are reporting first.
     for node in sorted(nodes, key=lambda node: (not node.is_reporting, node.name))[:_WITNESSES_MAX]:
         try:
+            # The node's time must lie within the request's duration, give or take the error.
             earliest = unix_seconds() - _CLOCK_ERROR_SECONDS_MAX
             answer = node_reader(endpoint, endpoint, node)(path, schema="esnode.power_limit/")
             latest = unix_seconds() + _CLOCK_ERROR_SECONDS_MAX

@@ -71,10 +71,12 @@ def _select(ctx: click.Context, ids: Sequence[str]) -> list[MeterSpec]:
     if not specs:
         file = loaded.file or "esnode.toml"
         fail(f"no meter is configured; add a [[drivers]] table to {file}", code=EXIT_USAGE)
-    known = dict.fromkeys(spec.id for spec in specs)
+    configured_ids = dict.fromkeys(spec.id for spec in specs)
     for name in ids:
-        if name not in known:
-            fail(f"unknown meter {name!r}; configured: {', '.join(known)}", code=EXIT_USAGE)
+        if name not in configured_ids:
+            fail(
+                f"unknown meter {name!r}; configured: {', '.join(configured_ids)}", code=EXIT_USAGE
+            )
     return [spec for spec in specs if not ids or spec.id in ids]
 
 
@@ -111,7 +113,9 @@ async def _read(device: NetworkMeter) -> MeterStatus:
 
 
 def _render(spec: MeterSpec, status: MeterStatus) -> str:
+    """Render a meter's state, and one line for each value that it has read."""
     result = "" if status.watts is None else f"{status.watts:,.0f} W"
+    # The meter's reason is left out if it only repeats that of one of its points.
     is_shown_below = status.reason in (f"{point.name}: {point.reason}" for point in status.points)
     reason = "" if is_shown_below else status.reason
     result = ": ".join(filter(None, (status.state, result or reason)))

@@ -20,16 +20,19 @@ def render_meters(document: Document, style: TableStyle) -> str:
     """Render the rack total, PUE and each meter; empty without meters."""
     rack = document.get("rack_meter")
     pue = document.get("pue")
-    local = document.get("meters") or ()
+    local_meters = document.get("meters") or ()
+
+    # List the rack's meters, then those of other domains (`currencies`), and then the meters of
+    # this node that are not listed yet.
     rows = [{**meter, "role": "rack"} for meter in rack["meters"]] if rack else []
     for domain in document.get("currencies", ()):
         meters = (domain.get("meter") or {}).get("meters", ())
         rows += [{**meter, "role": domain["currency"]} for meter in meters]
-    shown = {row["id"] for row in rows}
+    listed_ids = {row["id"] for row in rows}
     rows += [
         {**meter, "readers": ["this node"]}
-        for meter in local
-        if meter["role"] != "rack" and meter["id"] not in shown
+        for meter in local_meters
+        if meter["role"] != "rack" and meter["id"] not in listed_ids
     ]
     if not rows:
         return ""
@@ -37,7 +40,7 @@ def render_meters(document: Document, style: TableStyle) -> str:
     lines = [table(header, [_row(row, style) for row in rows], right=(2, 4))]
     lines += [
         f" {cell_text(meter['id'])}: {cell_text(meter['reason'])}"
-        for meter in local
+        for meter in local_meters
         if meter["reason"] and meter["state"] != "standby"
     ]
     facts = _rack_facts(rack, style) if rack else []

@@ -121,8 +121,10 @@ def _preview(
     jobs: Sequence[dict[str, Any]],
     lost: Mapping[str, str],
 ) -> str:
-    """Describe what happens to each dead node. `lost` says, by node id, why its jobs
-    are unknown.
+    """Describe what happens to each dead node, which is a key of `power`.
+
+    `known` lists all nodes, so that a replacement with the same name can be pointed out. `lost`
+    gives, by node id, the reason why a node's jobs are unknown.
     """
     lines = []
     for node, steps in power.items():

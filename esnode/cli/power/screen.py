@@ -56,7 +56,9 @@ EMPTY_WORDS = {"static": "static load", "empty": "empty"}
 
 
 def render(document: NodePowerStatus, style: TableStyle, *, has_gpus: bool = False) -> str:
-    """Render the power status screen."""
+    """Render the power status screen: the node, each of its domains (`currencies`), the meters and
+    the alarms.
+    """
     blocks = [_node_line(document, style), freeze_line(document.get("freeze"))]
     for domain in document["currencies"]:
         is_rack = is_rack_domain(domain["currency"])
@@ -81,7 +83,11 @@ def _no_budget(rack: str) -> str:
 
 
 def _node_line(document: NodePowerStatus, style: TableStyle) -> str:
-    """Render the state of the queried node."""
+    """Render the queried node's state, its draw against its cap, and whether jobs may start.
+
+    Further lines show an emergency throttle, and the state's detail unless it repeats the cap's
+    reason.
+    """
     cap: Row = document.get("cap") or {}
     state = str(document["state"])
     gate = document["gate"]
@@ -94,16 +100,17 @@ def _node_line(document: NodePowerStatus, style: TableStyle) -> str:
     parts = [
         f"NODE {cell_text(document['node'])}  {style.paint(label, STATE_WORDS.get(state, state))}",
     ]
+
     if is_governed:
         draw = long_watts(cap.get("draw_watts"), style.units)
         in_force = long_watts(cap.get("in_force_watts"), style.units)
         reason = f" ({cell_text(cap['reason'])})" if cap.get("reason") else ""
-        bound = "at most " if cap.get("draw_source") == "bound" else ""
+        bound_prefix = "at most " if cap.get("draw_source") == "bound" else ""
         is_uncapped = in_force == UNKNOWN and state != "enforcing"
-        against = ", no confirmed cap" if is_uncapped else f" of {in_force}"
+        cap_text = ", no confirmed cap" if is_uncapped else f" of {in_force}"
         if state == "observing" and gate["is_open"]:
-            against = ", not capped by esnode"
-        parts.append(f"draws {bound}{draw}{against}{reason}")
+            cap_text = ", not capped by esnode"
+        parts.append(f"draws {bound_prefix}{draw}{cap_text}{reason}")
         parts.append(
             "jobs may start"
             if gate["is_open"]
@@ -112,6 +119,7 @@ def _node_line(document: NodePowerStatus, style: TableStyle) -> str:
     detail = document.get("detail")
     if state == "unavailable" and not gate["is_open"] and gate["reason"] != detail:
         parts.append(f"no job starts, gate closed: {cell_text(gate['reason'])}")
+
     line = "   ".join(parts)
     if style.width is not None and len(line) > style.width:
         line = "\n ".join(parts)
@@ -119,8 +127,8 @@ def _node_line(document: NodePowerStatus, style: TableStyle) -> str:
         throttle = style.paint("emergency throttle", "warning")
         amount = long_watts(withheld, style.units)
         line += f"\n {throttle}: cap lowered by {amount} after a rack overload"
-    is_new = detail and detail != cap.get("reason")
-    return f"{line}\n {cell_text(detail)}" if is_new else line
+    has_further_detail = detail and detail != cap.get("reason")
+    return f"{line}\n {cell_text(detail)}" if has_further_detail else line
 
 
 def _summary(domain: DomainStatus, style: TableStyle, meter: Mapping[str, Any] | None) -> str:
@@ -150,6 +158,7 @@ def _totals(
     draw = figure(domain["draw_watts"])
     slots = domain["slots"]
     limit = domain.get("limit")
+    # The draw is compared with the temporary limit if there is one, and otherwise with the budget.
     bound = budget if limit is None else limit["watts"]
     bound_name = "budget" if limit is None else "limit"
 
@@ -200,6 +209,7 @@ def _domain_notes(domain: DomainStatus) -> list[str]:
     slots = domain["slots"]
     observed = {slot["slot"] for slot in slots if slot.get("is_observing")}
     lines = []
+    # An observing slot has no cap on purpose, so it is not listed as missing.
     missing = [
         cell_text(name) for name in domain.get("missing_slots") or () if name not in observed
     ]
@@ -217,9 +227,9 @@ def _domain_notes(domain: DomainStatus) -> list[str]:
             f" note      the blocked watts are held by {cell_text(shortened_list(away))}; start "
             "the agent, or run `esnode cluster recover NODE --powered-off` for a node that is gone"
         )
-    if held := [cell_text(slot["node"]) for slot in slots if slot.get("is_site_limited")]:
+    if limited := [cell_text(slot["node"]) for slot in slots if slot.get("is_site_limited")]:
         lines.append(
-            f" note      only the site's own GPU limits hold back {shortened_list(held)}; set "
+            f" note      only the site's own GPU limits hold back {shortened_list(limited)}; set "
             "power_raise_limits = true there, and restart the agent. If it is set, run "
             "`esnode release`, then `esnode release --resume`"
         )

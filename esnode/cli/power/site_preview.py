@@ -27,9 +27,10 @@ _BATCH = 64
 def plan_document(
     socket: AgentEndpoint, plan: "SitePlan", *, is_reviewed: bool = True
 ) -> SitePlanDocument:
-    """Describe each step, with its effect on the present load.
+    """Describe each step of the plan, with its predicted slowdown at the present load.
 
-    That takes a request for each node, which a large plan is spared unless it `is_reviewed`.
+    The prediction takes one request for each node. A plan that concerns more than `_BATCH` nodes
+    therefore gets none, unless `is_reviewed` is set.
     """
     machines = {node.node_id: node for node in plan.context.machines}
     slowdowns = SiteSlowdowns(plan)
@@ -43,6 +44,7 @@ def plan_document(
             readings |= read_demand(socket, socket, nodes_to_read[start : start + _BATCH])
 
     def step(line: str, change: SiteChange) -> SiteStep:
+        """Describe one change. Only a change that sets a budget gets a slowdown."""
         slots = () if change.layout is None else change.layout.slots
         nodes = [machines[slot.node_id] for slot in slots if slot.node_id in machines]
         before = after = None

@@ -168,14 +168,15 @@ def _describe(
     `before` is None if the rack has no budget now.
     """
     readings = read_slots(socket, machines, after.layout)
-    present = known_demands(readings)
+    present_demands = known_demands(readings)
     unmet = planned_conditions(slot_floors(after.layout), power_documents(readings))
     warnings = [f"! {line}" for line in preview_lines(unmet)]
     if any(condition.blocks_work for condition in unmet):
         return "\n".join((_BLOCKED, *floor_lines(readings, config), *warnings))
-    if not any(node.gpus for node in present.values()):
+    if not any(node.gpus for node in present_demands.values()):
         unknown = "GPU watts and slowdown are unknown: no node reports GPUs with a power limit."
         return "\n".join((unknown, *warnings))
+
     is_first_budget = before is None
     # Without a budget, compare with the site's own GPU limits.
     if before is None and any(reading.limited for reading in readings.values()):
@@ -184,30 +185,32 @@ def _describe(
         ", empty slots filled" if empty_slot_count(after.layout) else ""
     )
     rows = [
-        [label, *_compared(before or after, after, present, is_full=is_full)]
+        [label, *_compared(before or after, after, present_demands, is_full=is_full)]
         for label, is_full in ((_PRESENT_LOAD, False), (full_label, True))
     ]
     lines = [table(["EXPECTED", "WATTS PER GPU", "SLOWDOWN"], rows)]
-    lines += compute_bound_note(after, present)
+    lines += compute_bound_note(after, present_demands)
     lines.append(_FULL_LOAD_NOTE)
-    lines += breaker_note(after, present, rating_watts)
+    lines += breaker_note(after, present_demands, rating_watts)
+
+    # Name every assumption that the figures rest on.
     if capped := [reading.name for reading in readings.values() if reading.capped_ratio]:
         lines.append(f"Present demand is estimated for the capped GPUs of {sentence_list(capped)}.")
     if without_draw := [reading.name for reading in readings.values() if reading.has_unknown_draw]:
         lines.append(
             f"A GPU of {sentence_list(without_draw)} reports no draw, and counts at its limit."
         )
-    if fixed := [reading.name for reading in readings.values() if reading.has_firmware_limit]:
+    if fixed_nodes := [reading.name for reading in readings.values() if reading.has_firmware_limit]:
         lines.append(
-            f"The power limit of a GPU of {sentence_list(fixed)} cannot be set, because its "
+            f"The power limit of a GPU of {sentence_list(fixed_nodes)} cannot be set, because its "
             "firmware controls it. That GPU counts as a fixed load, at its maximum."
         )
-    if after.peak_watts and not is_metered(present):
+    if after.peak_watts and not is_metered(present_demands):
         lines.append("Nodes without a node or rack meter count their whole reserve.")
     elif after.peak_watts:
         lines.append("With a peak, these figures rest on one meter reading; use a steady load.")
     slot_node_ids = {slot.node_id for slot in node_slots(after.layout)}
-    if unread := len(slot_node_ids) - len(present):
+    if unread := len(slot_node_ids) - len(present_demands):
         lines.append(
             f"Average demand is assumed for {unread} unreadable of {len(slot_node_ids)} nodes."
         )
@@ -228,7 +231,7 @@ def _describe(
             "restart the agents."
         )
     lines += site_limit_warnings(after, readings, rating_watts)
-    return _answer(after, present, full_label) + "\n".join((*lines, *warnings))
+    return _answer(after, present_demands, full_label) + "\n".join((*lines, *warnings))
 
 
 def _answer(setting: Setting, demands: Demands, full_label: str) -> str:

@@ -124,6 +124,7 @@ def status(
 
 def exit_code(document: dict[str, Any]) -> int:
     """Return 1 if the budget is not enforced, an alarm is active or this node is faulty."""
+    # A document about another rack, whose nodes' states and alarms it does not include.
     if "asked_rack" in document:
         power = document["rack"].get("power") or {}
         domains = power.get("currencies") or ()
@@ -157,6 +158,8 @@ def _read_rack(endpoint: "AgentEndpoint", rack: str | None) -> dict[str, Any]:
         rack_ids = [entry["id"] for entry in document["racks"]]
         domain_ids = [entry["id"] for entry in domains]
         rack = resolve_name(rack, rack_ids, domain_ids)
+
+        # A domain other than a rack, such as a row.
         if any(entry["id"] == rack and entry.get("parts") for entry in domains):
             fail(f"{rack} is divided; see `esnode power site status {rack}`", code=EXIT_USAGE)
         if domain_row := next((entry for entry in domains if entry["id"] == rack), None):
@@ -167,6 +170,7 @@ def _read_rack(endpoint: "AgentEndpoint", rack: str | None) -> dict[str, Any]:
                 "asked_rack": agent_rack,
                 "rack": domain_row | {"power": power},
             }
+
         rack_row = next((entry for entry in document["racks"] if entry["id"] == rack), None)
         if rack_row is None and any(rack in entry["racks"] for entry in domains):
             fail(f"rack {rack} has no node in the cluster", code=EXIT_DEGRADED)
@@ -180,6 +184,7 @@ def _read_rack(endpoint: "AgentEndpoint", rack: str | None) -> dict[str, Any]:
             "asked_rack": agent_rack,
             "rack": rack_row,
         }
+
     try:
         detail = request_document(
             endpoint, f"/v1/racks/{quote(rack)}/power", schema="esnode.power_rack/"
@@ -228,6 +233,7 @@ def _watch(
                     screen.draw(f"AGENT UNREACHABLE, showing stale data: {error}", last_output)
                 else:
                     note(f"esnode: {error}")
+            # The time that the refresh took counts towards the interval.
             time.sleep(max(0.0, started_at + interval_seconds - monotonic_seconds()))
     except KeyboardInterrupt:
         if is_terminal:

@@ -79,6 +79,7 @@ def _entry(command: click.Command, path: tuple[str, ...]) -> Entry:
     ]
     help_text = "" if isinstance(command, click.Group) else command.help or ""
     flags = () if name == "agent" else options.values()  # it has a flag for every setting
+    # In ascending order of weight, so that a later entry overwrites an earlier one.
     texts = (
         (HELP, [help_text, *(option.help or "" for option in visible)]),
         (SUMMARY, [summary, *choices]),

@@ -91,18 +91,20 @@ _ADVICE = {
 
 def with_advice(error: click.UsageError, words: Sequence[str]) -> click.UsageError:
     """Return the error with the right command in place of a guess at a typo, if one is known."""
-    names = list[str]()
+    # The command's path, without the program's name.
+    command_path = list[str]()
     ctx = error.ctx
     while ctx is not None and ctx.parent is not None:
-        names.insert(0, ctx.command.name or "")
+        command_path.insert(0, ctx.command.name or "")
         ctx = ctx.parent
-    advice = _ADVICE.get(" ".join(names), {})
+    advice = _ADVICE.get(" ".join(command_path), {})
     message = error.format_message()
     # Click quotes a rejected word, and puts extra arguments in parentheses.
     has_extra = type(error) is click.UsageError and any(f"({word}" in message for word in words)
-    if names in (["cluster", "drain"], ["cluster", "undrain"]) and has_extra:
+    if command_path in (["cluster", "drain"], ["cluster", "undrain"]) and has_extra:
         hint = "name several nodes as one host list, such as n2,n3 or 'gpu-[01-04]'"
         return click.UsageError(f"{message}; {hint}", error.ctx)
+
     first_clause, _, _ = message.partition(";")
     for argument in words:
         word, _, _ = argument.partition("=")

@@ -43,7 +43,11 @@ class ProgressPrinter:
         """The kinds of the reports so far."""
 
     def __call__(self, progress: Progress) -> None:
-        """Print a report. On a terminal, a ``waiting`` line is overwritten by the next."""
+        """Print a report. On a terminal, a ``waiting`` line is overwritten by the next.
+
+        ``accepted`` is a result. It is printed only if records are, and ``signed`` only if steps
+        are too. Every other report is printed as a note.
+        """
         self.kinds.add(progress.kind)
         if progress.kind == "waiting" and sys.stderr.isatty():
             echo_progress(progress.message)
@@ -52,6 +56,7 @@ class ProgressPrinter:
         if self._is_line_open:
             echo_progress("")
             self._is_line_open = False
+
         if progress.kind in ("signed", "accepted") and not self._prints_records:
             return
         if progress.kind == "signed" and not self._prints_steps:

@@ -73,6 +73,8 @@ def _membership(view: View) -> list[Fact]:
         return [("Mode", "STANDALONE" if is_alone else "-"), ("Cluster", view.why_missing(CLUSTER))]
     node_id = view.route.node.id if view.route.node else cluster["asked"]["id"]
     node = {node["id"]: node for node in cluster["nodes"]}[node_id]
+    # For an opened node, show when it was last heard. For the connected one, show when it last
+    # heard any peer.
     others = [node] if view.route.node else [row for row in cluster["nodes"] if row is not node]
     contact_ages = [
         row["last_heard_seconds"] for row in others if row["last_heard_seconds"] is not None

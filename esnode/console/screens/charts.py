@@ -137,6 +137,8 @@ def _caps(view: View, signal: Signal, seconds: int) -> list[float | None]:
         live = []
         if nodes:
             _, live = sample_power(view.store, nodes[0], "cap")
+
+    # Without a history of the cap, its latest value stands in.
     if not seconds:
         return live
     return history(view, cap, seconds) or live[-1:]
@@ -164,7 +166,10 @@ def live_chart(
 
 
 def charts(view: View, *signals: Signal) -> list[Chart]:
-    """Return a chart for each signal that has data."""
+    """Return a chart for each signal that has data.
+
+    A chart shows the stored history if there is enough of it, and otherwise this session's samples.
+    """
     status = view.status
     seconds = view.history_seconds
     result = []

@@ -105,6 +105,7 @@ def page(view: View) -> Page:
     node_keys = [RowKey("enter", "Open", open_node), *_DRAIN_KEYS]
     warning_rows = cluster["warnings"]
     is_large = not opened and (len(nodes) > ROWS_MAX or "summarized_racks" in cluster)
+    # In a large cluster, list only the nodes with warnings, and the troubled racks first.
     if is_large:
         subjects = {warning["subject"] for warning in warning_rows}
         nodes = [node for node in nodes if node["name"] in subjects]
@@ -119,6 +120,8 @@ def page(view: View) -> Page:
         graphics={_BAR: lambda rack: _power_bar(rack, is_over=rack["id"] in overloaded)},
         keys=rack_keys,
     )
+
+    # A large cluster has its warnings above the tables, and a small one below them.
     title = "Nodes with warnings" if is_large else "Nodes"
     return [
         [_summary(cluster["cluster"], is_over=bool(overloaded))],
@@ -132,6 +135,9 @@ def page(view: View) -> Page:
 
 def _summary(cluster: ClusterSummary, *, is_over: bool) -> Facts:
     def counts(part: Mapping[str, int | None] | None) -> str:
+        """Format the counts that are not zero; "none" if all are zero, and "-" if all are
+        unknown.
+        """
         known = {name: amount for name, amount in (part or {}).items() if amount is not None}
         shown = [
             f"{count(amount)} {name}"

@@ -68,6 +68,7 @@ def degradation(status: NodeStatus) -> Segment:
     conditions = status.get("conditions") or ()
     problems = [condition for condition in conditions if condition["severity"] != "info"]
     kinds = [flag["kind"] for flag in status["degradation_flags"]]
+    # Each flag once, in order. The conditions' flags come first.
     flags = dict.fromkeys([*(condition["flag"] for condition in problems), *kinds])
     summaries = (KIND_TRAITS[flag].summary if flag in KIND_TRAITS else flag for flag in flags)
     text = f"{'. '.join(summaries) or 'no flags'} (score {number(status['degradation_score'])})"

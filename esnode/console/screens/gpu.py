@@ -143,21 +143,25 @@ def node_power(view: View) -> list[Fact]:
     is_over = "power_cap_ignored" in kinds
     cap = find(power, "cap", "in_force_watts")
     highest = find(power, "cap", "highest_watts")
+    # If the GPUs ignore their cap, compare the draw with the cap that they should keep.
     if is_over:
         cap = find(power, "cap", "wanted_watts") or cap
     envelope = status["node_power_envelope_watts"]
-    limit = cap or envelope or highest
-    text = f"{node_draw(status)}/{limit:,.0f} W" if limit else node_draw(status)
+    # The gauge's scale: the cap, else the alert threshold, else the highest possible draw.
+    gauge_scale = cap or envelope or highest
+    text = f"{node_draw(status)}/{gauge_scale:,.0f} W" if gauge_scale else node_draw(status)
+
     if cap:
-        limits = f"cap {number(cap, ' W')}"
+        limits_text = f"cap {number(cap, ' W')}"
     elif power:
-        limits = "no cap"
+        limits_text = "no cap"
     else:
-        limits = "cap -"
+        limits_text = "cap -"
     if envelope:
-        limits += f", alert above {number(envelope, ' W')}"
+        limits_text += f", alert above {number(envelope, ' W')}"
     if status["node_power_envelope_exceeded"]:
-        limits += " (EXCEEDED)"
+        limits_text += " (EXCEEDED)"
+
     source = cell_text(find(status, "node_power", "source"))
     state = cell_text(power.get("state"))
     control = span(f"{_CONTROL_STATES.get(state, state)}, meter: {source}")
@@ -166,9 +170,9 @@ def node_power(view: View) -> list[Fact]:
     return [
         (
             "Node draw",
-            gauge(status["node_power_watts"], limit, text, warns=False, is_critical=is_over),
+            gauge(status["node_power_watts"], gauge_scale, text, warns=False, is_critical=is_over),
         ),
-        ("Limit", limits),
+        ("Limit", limits_text),
         ("Control", control),
     ]
 

@@ -340,16 +340,20 @@ def _summary(view: View, rack: str) -> Facts:
         advice = f"none; create one with `esnode power budget set {rack} WATTS`"
         missing = view.why_missing(_rack_query(rack))
         return Facts(title, [("Budget", missing or advice), *_meter_facts(view)])
+
+    # Describe the budget by the rack's verdict if there is one, and otherwise by its grade.
     is_observed = is_only_observed(budget)
-    word = "warning" if budget.get("is_shadow") else GRADE_WORDS.get(budget["grade"])
+    level_name = "warning" if budget.get("is_shadow") else GRADE_WORDS.get(budget["grade"])
     text = f"{budget['budget_watts']:,} W, {budget['grade_reason']}"
     if (verdict := _verdict(view, rack)) and not is_observed:
-        word = protection_level(verdict)
+        level_name = protection_level(verdict)
         text = power_text(verdict)
         if verdict["reason"]:
             text += f": {verdict['reason']}"
         elif verdict["protection"] == "enforced" and budget["grade"] == "A":
             text += " and metered"
+
+    # A rack that is only observed has no caps, so its bar shows predicted caps, or the floors.
     if is_observed:
         budget = _with_predictions(view, budget)
         is_predicted = any(slot.get("predicted_cap_watts") for slot in budget["slots"])
@@ -358,7 +362,7 @@ def _summary(view: View, rack: str) -> Facts:
         budget = _with_table_figures(view, rack, budget)
         bar_label = "Caps"
     facts: list[Fact] = [
-        ("Budget", text if is_observed else marked(text, theme.level_of(word))),
+        ("Budget", text if is_observed else marked(text, theme.level_of(level_name))),
         ("Draw", _draw_gauge(view, rack, budget)),
     ]
     if verdict and (work := work_lines(verdict)):
@@ -372,6 +376,8 @@ def _summary(view: View, rack: str) -> Facts:
         facts += _headroom_facts(budget)
     facts += _meter_facts(view)
     facts += [("Alarm", marked(alarm, "critical")) for alarm in budget["alarms"][:2]]
+
+    # A narrow screen has no room for the headroom's parts; its first part goes into the caption.
     caption = f"caps {number(budget['caps_watts'], ' W')}, margin {budget['margin_ratio']:.0%}"
     if view.is_narrow:
         for _, watts, _ in headroom_parts(budget)[:1]:
@@ -459,6 +465,7 @@ def _shares(budget: DomainStatus, width: int, *, is_legend: bool) -> Line:
     "█" is a slot's draw, "░" the rest of its cap, "?" an unknown draw, and "·" the budget that no
     slot has. With `is_legend`, return the labels that go below the sections instead.
     """
+    # A slot's width is the first of these figures that it has.
     caps = [
         slot["cap_watts"]
         or slot.get("predicted_cap_watts")
@@ -470,12 +477,14 @@ def _shares(budget: DomainStatus, width: int, *, is_legend: bool) -> Line:
     line = []
     start = 0
     total = 0
+    # Round the running total instead of each section, so that rounding errors do not add up.
     for index, (slot, cap) in enumerate(zip(budget["slots"], caps, strict=True)):
         total += cap
         cells = round(total * scale) - start
         start += cells
         name = slot["node"] or slot["slot"]
         if is_legend:
+            # The longest label that fits.
             labels = (f"▏{name} {cap:,} W", f"▏{name}", "▏", "")
             text = next(label for label in labels if len(label) <= cells).ljust(cells)
         elif slot["draw_watts"] is None:

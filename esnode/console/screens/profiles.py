@@ -47,6 +47,7 @@ def page(view: View) -> Page:
     for name, purpose, keys in PROFILES:
         sources = (row for row in view.status["sources"] if f"enable_{row['collector']}" in keys)
         states = {source["state"] for source in sources} - {"disabled"}
+        # Without the settings, a profile counts as on if any of its collectors is not disabled.
         is_on = any(switches[key]["value"] for key in keys) if switches else bool(states)
         worst = next(
             (state for state in ("failed", "stalled", "ok", "unavailable") if state in states), None

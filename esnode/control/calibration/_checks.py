@@ -114,11 +114,16 @@ def _check_stalls(readings: Readings, result: Result | None) -> Finding:
 
 
 def _check_overhead(readings: Readings, result: Result | None) -> Finding:
-    """Compare the step times of rounds without polls, with polls, and with writes."""
+    """Compare the step times of rounds without polls, with polls, and with writes.
+
+    A cost is the relative increase in step time. The check is inconclusive if the noise exceeds
+    both the tolerance and the cost, or if the cost is clearly negative.
+    """
     step_times = [
         [phase.step for phase in readings.named(name)] for name in ("silent", "polling", "writing")
     ]
     rounds = [times for times in zip(*step_times, strict=False) if all(times)]
+    # Fewer rounds give no usable standard error.
     if len(rounds) < 3:
         return NO_STEPS if result else STOPPED
     poll_costs = [polling / silent - 1 for silent, polling, _ in rounds]
@@ -134,6 +139,7 @@ def _check_overhead(readings: Readings, result: Result | None) -> Finding:
         f"step time {fmean(poll_costs):+.1%} with polls, "
         f"{fmean(write_costs):+.1%} with {write_count} writes"
     )
+
     if error > max(COST_RATIO_MAX, fmean(worse_costs)):
         return None, f"{text}, but it varies by {error:.1%}; use a steadier load"
     if min(fmean(poll_costs), fmean(write_costs)) < -max(COST_RATIO_MAX, error):
@@ -156,6 +162,9 @@ def _check_settling(readings: Readings, result: Result | None) -> Finding:
     down_seconds = result.measured.settle_seconds
     if down_seconds is None:
         return None, "the GPUs did not take their lowest limit"
+
+    # In the phases of the curve, time the drop to the lowest limit under memory-bound load, and
+    # each raise.
     up_seconds = []
     for before, phase in pairwise(readings.named("curve")):
         for gpu, samples in enumerate(phase.gpus):
@@ -198,8 +207,10 @@ def _highest_ratio(gpus: Sequence[Sequence[Reading]], seconds: float) -> float:
 
 
 def _check_pulses(readings: Readings, result: Result | None) -> Finding:
+    """Check that no GPU exceeds its limit under a pulsed load, and report the highest draws."""
     if not (phases := readings.named("pulse")):
         return (None, "the load has no pulsed mode") if result else STOPPED
+    # The averaging windows in seconds; 0 stands for a single reading.
     windows = (0, 1, 10)
     per_gpu = [
         max(_highest_ratio([gpu], seconds) for phase in phases for gpu in phase.gpus)
@@ -290,6 +301,8 @@ def _check_speed(readings: Readings, result: Result | None) -> Finding:
         return NO_STEPS
     if not (points := measured_curve(readings, result)):
         return None, "needs an uncapped run, and step times that follow the limit"
+
+    # Only limits that a budget is likely to set, and that throttle, are judged.
     model = readings.speed_curve or DEFAULT
     points += _speed_points(readings.named("curve", "memory"))
     relevant = [(power, speed) for power, speed in points if BUDGET_RATIO_MIN <= power < 1]
@@ -323,14 +336,21 @@ def _check_clocks(readings: Readings, result: Result | None) -> Finding:
         points = _clocks_by_limit(curve[1:], gpu, demand)
         if not (points and fastest):
             return None, "a GPU reported no clock at a limit well below its draw"
+        # The lowest and the highest limit in watts, each with its clock in MHz.
         low, slow = points[0]
         high, fast = points[-1]
+        # A limit that is 20% higher must give a higher clock.
         if high > 1.2 * low and fast <= slow:
-            return False, f"a GPU ran at {slow:,.0f} MHz at {low} W, and {fast:,.0f} at {high} W"
+            return (
+                False,
+                f"a GPU ran at {slow:,.0f} MHz at {low} W, and {fast:,.0f} at {high} W",
+            )
         for watts, clock in points:
+            # By the model, the draw is the demand times the relative clock to the exponent.
             ratios.append(watts / min(1, clock / fastest) ** CLOCK_EXPONENT / demand)
             if watts >= BUDGET_RATIO_MIN * demand:
                 relevant_ratios.append(ratios[-1])
+
     if not ratios:
         return None, "the agent recorded no maximum clock"
     if min(ratios) < CLOCK_DEMAND_RATIO_MIN:
@@ -365,10 +385,13 @@ def _check_module(readings: Readings, result: Result | None) -> Finding:
     if len(phases := readings.named("module")) < 2:
         return STOPPED
     high, low = phases
+
+    # For each GPU, by how many watts the module's draw and the GPU's draw fell.
     falls = []
     for gpu in range(len(high.gpus)):
         top = high.gpus[gpu][-1]
         bottom = low.gpus[gpu][-1]
+        # A reading that never changed during the phase may date from before it.
         is_fresh = len({sample.module_draw_watts for sample in low.gpus[gpu]}) > 1
         if not (top.module_draw_watts and bottom.module_draw_watts and is_fresh):
             return None, "a module gave no new reading; gpu_detail_interval must be at most 10 s"
@@ -376,9 +399,12 @@ def _check_module(readings: Readings, result: Result | None) -> Finding:
             return False, f"a module drew {top.module_draw_watts:,.0f} W at a limit of {limit:,} W"
         if top.module_draw_watts < high.draw_watts(gpu) * (1 - ERROR_RATIO):
             return False, f"a module drew {top.module_draw_watts:,.0f} W, less than its GPU"
+        # A fall below a tenth is too small to compare.
         if (gpu_fall := high.draw_watts(gpu) - low.draw_watts(gpu)) < 0.1 * high.draw_watts(gpu):
             return None, "a GPU's draw did not fall at its lowest limit"
         falls.append((top.module_draw_watts - bottom.module_draw_watts, gpu_fall))
+
+    # Judge the module that followed its GPU least.
     module_fall, gpu_fall = min(falls, key=lambda pair: pair[0] / pair[1])
     text = f"a module's draw fell by {module_fall:,.0f} W when its GPU's fell by {gpu_fall:,.0f} W"
     if module_fall > MODULE_FALL_RATIO_MAX * gpu_fall:
@@ -401,6 +427,7 @@ def _check_meter(readings: Readings, result: Result | None) -> Finding:
         if meter[-1].at_seconds - meter[0].at_seconds < METER_DELAY_SECONDS_MAX:
             return None, f"{text}, in under a minute; use a longer --hold"
         return False, text
+    # The whole node cannot draw less than its GPUs.
     if fmean(meter_watts) < fmean(gpu_watts):
         return (
             False,

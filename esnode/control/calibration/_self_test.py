@@ -89,6 +89,8 @@ class SelfTest(Experiment):
         """Run the phases that the load supports, each long enough for the measured settle time."""
         seconds = max(self._phase_seconds, 5 * (settle_seconds or 0))
         has_modes = bool(self._load_mode)
+
+        # Step through the limits under each kind of load, to measure the speed curve.
         self.mode = "steady"
         for mode in ("steady", "memory") if has_modes else ("steady",):
             if not has_modes or await self._switch_mode(mode):
@@ -109,6 +111,7 @@ class SelfTest(Experiment):
         if has_modes:
             for mode in (*PULSES, "pin"):
                 if await self._switch_mode(mode):
+                    # A mode such as "pulse-50" belongs to the phase "pulse".
                     name, _, _ = mode.partition("-")
                     await self._run_phase(name, 0.3, seconds)
         for mode in (EXIT, DISK):
@@ -160,7 +163,10 @@ class SelfTest(Experiment):
         return self._load_mode == mode
 
     async def _run_phase(self, name: str, level: float, seconds: float) -> None:
-        """Set the limits to a level, and record every GPU for this many seconds."""
+        """Set the limits to a level, and record every GPU for this many seconds.
+
+        `level` runs from 0, the lowest limit, to 1, the highest.
+        """
         self.progress = f"self-test: {name} phase, limits at {level:.0%} of their range"
         limits = self._highest
         if level < 1:
@@ -169,6 +175,8 @@ class SelfTest(Experiment):
                 for gpu, low in self._lowest.items()
             }
         await self._set_limits(limits)
+
+        # Wait until the limits have been written.
         deadline = self._clock() + WRITE_SECONDS
         while self._clock() < deadline:
             if all(
@@ -176,23 +184,26 @@ class SelfTest(Experiment):
             ):
                 break
             await trio.sleep(SAMPLE_SECONDS)
+
         gpus: dict[str, list[Reading]] = {gpu: [] for gpu in limits}
         phase = Phase(name=name, mode=self.mode, level_ratio=level, gpus=list(gpus.values()))
         self._step_seconds = phase.step_seconds
         started = self._clock()
-        count = 0
+        poll_count = 0
         while (now := self._clock()) < started + seconds:
             if name == DISK:
                 await self._sync()
                 phase.sync_seconds.append(round(self._clock() - now, 4))
-            if name == "writing" and count % 2 == 0:
-                offset_watts = count // 2 % 2  # alternate by one watt, so that each write is real
+            if name == "writing" and poll_count % 2 == 0:
+                offset_watts = (
+                    poll_count // 2 % 2
+                )  # alternate by one watt, so that each write is real
                 await self._set_limits({gpu: watts - offset_watts for gpu, watts in limits.items()})
             await self._record(gpus, started, is_writing=name == "writing")
             # The pause between polls of a pulsed load divides none of the pulses' periods.
             pauses = {"silent": seconds, "pulse": 1.3 * SAMPLE_SECONDS}
             await trio.sleep(pauses.get(name, POLL_SECONDS))
-            count += 1
+            poll_count += 1
         self._step_seconds = []
         self.readings.phases.append(phase)
 
@@ -230,17 +241,24 @@ class SelfTest(Experiment):
         """Poll the GPUs and time that. After a timeout, the time runs until all answer again."""
         since = self._clock() if self._unanswered_since is None else self._unanswered_since
         limits = await super()._read()
-        known = {limit.device: limit.enforced_watts for limit in limits if limit.enforced_watts}
-        self._unanswered_since = None if len(known) == len(self._lowest) else since
-        self._highest_seen_watts |= {
-            gpu: max(watts, self._highest_seen_watts.get(gpu, 0)) for gpu, watts in known.items()
+        enforced_watts = {
+            limit.device: limit.enforced_watts for limit in limits if limit.enforced_watts
         }
-        polls = self.readings.polls.setdefault(self.mode, [])
+        self._unanswered_since = None if len(enforced_watts) == len(self._lowest) else since
+        self._highest_seen_watts |= {
+            gpu: max(watts, self._highest_seen_watts.get(gpu, 0))
+            for gpu, watts in enforced_watts.items()
+        }
+
+        # Once the list is full, only slow polls are still recorded.
+        poll_seconds = self.readings.polls.setdefault(self.mode, [])
         seconds = self._clock() - since
-        if len(polls) < SAMPLES_MAX or seconds > POLL_SECONDS:
-            polls.append(round(seconds, 4))
+        if len(poll_seconds) < SAMPLES_MAX or seconds > POLL_SECONDS:
+            poll_seconds.append(round(seconds, 4))
         self.readings.has_modules |= any(limit.module for limit in limits)
         self._record_meter(limits)
+
+        # A new BMC reading is a new object, so each is timed once.
         if (
             (snapshot := self._snapshot())
             and (bmc := snapshot.ipmi)
@@ -256,6 +274,7 @@ class SelfTest(Experiment):
         snapshot = self._snapshot()
         meter = snapshot and (snapshot.power.lagging or snapshot.power.node)
         draws = [draw for limit in limits if (draw := self._draw(limit)) is not None]
+        # The meter can be compared with the GPUs only if every GPU has reported its draw.
         if not meter or meter.is_estimated or len(draws) < len(self._lowest):
             return
         readings = self.readings.meter

@@ -62,24 +62,27 @@ class Load:
             self._loads_cpus.set()
         else:
             self._loads_cpus.clear()
+        # Pin at most a quarter of the free memory, once.
         if mode == "pin" and self._gpus and self._pinned is None:
-            free = os.sysconf("SC_AVPHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
-            count = min(PINNED_BYTES_MAX, free // 4)
-            self._pinned = self._torch.empty(count, dtype=self._torch.uint8, pin_memory=True)
+            free_bytes = os.sysconf("SC_AVPHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
+            pinned_bytes = min(PINNED_BYTES_MAX, free_bytes // 4)
+            self._pinned = self._torch.empty(pinned_bytes, dtype=self._torch.uint8, pin_memory=True)
+
+        # The mode "pulse-N" alternates work and pauses of about N ms each.
         pulse_seconds = (
             int(mode.removeprefix("pulse-")) / 1000 if mode.startswith("pulse-") else 0.0
         )
-        steps = list[float]()
+        step_seconds = list[float]()
         end = time.perf_counter() + REPORT_SECONDS
-        while not steps or time.perf_counter() < end:
+        while not step_seconds or time.perf_counter() < end:
             # A fixed period would alias with the GPU's sensor, which samples every 100 ms.
             pause_at = time.perf_counter() + pulse_seconds * random.uniform(0.5, 1.5)
-            steps.append(self._step(mode))
+            step_seconds.append(self._step(mode))
             while time.perf_counter() < pause_at:
-                steps.append(self._step(mode))
+                step_seconds.append(self._step(mode))
             if pulse_seconds:
                 time.sleep(pulse_seconds * random.uniform(0.5, 1.5))
-        return sum(steps) / len(steps)
+        return sum(step_seconds) / len(step_seconds)
 
 
 def main() -> None:

@@ -142,12 +142,16 @@ def analyze(
     margin_ratio: float,
     full_load: FullLoad | None = None,
 ) -> Result:
-    """Return the result for the devices in `parts`."""
+    """Return the result for the devices in `parts`.
+
+    `rest` in a name means the node's non-GPU draw: the meter's reading minus the GPUs' draw.
+    """
     gpus = [_analyze_gpu(steps, gpu, watts) for gpu, watts in lowest_limits(parts).items()]
     highest_rest_watts, _ = _rest_watts(steps)
     meter_problem = _meter_problem(steps)
     if full_load and full_load.rest_watts:
         highest_rest_watts = max(highest_rest_watts, full_load.rest_watts)
+    # A non-GPU draw that is implausibly small means that the meter misses part of the node.
     gpus_watts = sum(gpu.high_draw_watts or 0 for gpu in gpus)
     if not meter_problem and highest_rest_watts < _REST_RATIO_MIN * gpus_watts:
         meter_problem = _PARTIAL_METER
@@ -173,6 +177,7 @@ def analyze(
         load_problem = full_load.problem if full_load else _QUICK_RUN
         if load_problem:
             warnings.append(load_problem)
+
     is_fitted = any(step.is_rest_fitted for step in steps)
     metered_rest = None
     if is_fitted and full_load and full_load.rest_watts:
@@ -219,34 +224,43 @@ def lowest_limits(parts: Sequence[NodePart]) -> Mapping[str, int]:
 
 
 def _analyze_gpu(steps: Sequence[Step], gpu: str, lowest_watts: int) -> GpuResult:
-    """Decide whether a GPU obeyed its limits, and how fast."""
+    """Decide whether a GPU obeyed its limits, and how fast.
+
+    The verdict is "unknown" without readings, "rejected" if the lowest limit was not written,
+    "exceeded" if a step's mean draw was above its limit, and otherwise "obeyed".
+    """
     if not all(step.steady_watts(gpu) for step in steps):
         return GpuResult(uuid=gpu, verdict="unknown", lowest_limit_watts=lowest_watts)
-    low = [step for step in steps if step.is_low]
-    high = [step for step in steps if not step.is_low]
-    low_watts = max(fmean(_settled_watts(step, gpu)) for step in low)
-    high_watts = max(fmean(step.steady_watts(gpu)) for step in high)
-    reachable = float(lowest_watts)
+    low_steps = [step for step in steps if step.is_low]
+    high_steps = [step for step in steps if not step.is_low]
+    low_watts = max(fmean(_settled_watts(step, gpu)) for step in low_steps)
+    high_watts = max(fmean(step.steady_watts(gpu)) for step in high_steps)
+    reachable_watts = float(lowest_watts)
     responds = high_watts >= _RESPONSE_RATIO_MIN * low_watts
     misses_limit = not _allows(lowest_watts, low_watts)
     if misses_limit and responds and _is_near_minimum(lowest_watts, low_watts):
         # Some GPUs cannot quite reach their lowest limit. If the draw does respond to the limit,
         # the GPU is measured against the draw that it reaches.
-        reachable = low_watts
+        reachable_watts = low_watts
+
+    # For each step, every settled draw as a fraction of the limit.
     ratios = []
     for step in steps:
         limit = (
-            reachable if step.is_low else max(sample.limit_watts for sample in step.samples[gpu])
+            reachable_watts
+            if step.is_low
+            else max(sample.limit_watts for sample in step.samples[gpu])
         )
         ratios.append([watts / limit for watts in _settled_watts(step, gpu)])
+
     verdict: Verdict = "obeyed"
-    if not all(gpu in step.written_seconds for step in low):
+    if not all(gpu in step.written_seconds for step in low_steps):
         verdict = "rejected"
     elif max(map(fmean, ratios)) > 1.0 + ERROR_RATIO:
         verdict = "exceeded"
     settle_seconds = None
     if verdict == "obeyed":
-        settle_seconds = _worst([_settle_seconds(step, gpu, reachable) for step in low])
+        settle_seconds = _worst([_settle_seconds(step, gpu, reachable_watts) for step in low_steps])
     overshoot_ratio = None
     if verdict != "rejected":
         overshoot_ratio = round(max(0.0, max(map(max, ratios)) - 1.0), 3)
@@ -303,6 +317,7 @@ def _cap_warnings(steps: Sequence[Step], parts: Sequence[NodePart]) -> Iterator[
             continue
         limit = max(step.samples[gpu][-1].limit_watts for step in high)
         draw = max(fmean(step.steady_watts(gpu)) for step in high)
+        # The limit was clearly below the default, and the draw came close to it.
         if limit < 0.95 * default and draw >= 0.9 * limit:
             yield (
                 f"The run was capped at {limit} W of {default} W per GPU, so the fans ran slower "

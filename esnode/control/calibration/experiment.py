@@ -127,6 +127,9 @@ class Experiment:
             if meter and not meter.is_estimated and meter.age_seconds <= METER_AGE_SECONDS_MAX:
                 meter_loads.append(self._without_cpus(meter.power_watts))
             await trio.sleep(_FULL_LOAD_POLL_SECONDS)
+
+        # The load was full if every GPU drew nearly its default limit. One without readings counts
+        # as 0 W.
         means = {gpu: fmean(watts or [0.0]) for gpu, watts in draws.items()}
         ranges = (part.range for part in self.parts if part.range.device in means)
         is_full = all(

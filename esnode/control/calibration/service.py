@@ -262,6 +262,7 @@ class Calibrator:
         """Yield the reasons why a calibration may neither start nor continue."""
         power = self._power
         local_node = self._peers.own()
+        # Without a way to write limits, none of the other reasons matters.
         if (reason := self._limits.node_error()) or not isinstance(power.hardware, CapWriter):
             if power.settings.is_observing:
                 reason += '; set power_control = "enforce" and restart the agent'
@@ -273,6 +274,7 @@ class Calibrator:
             yield PAUSED
         if not power.gate.is_open:
             yield f"the power gate is closed: {power.gate.reason}"
+        # `why_closed` is empty while the node accepts jobs.
         if local_node is not None and not why_closed(self._peers):
             yield f"this node is not drained; run `esnode cluster drain {local_node.name}`"
         for job in self._work.job_table.held(*LIVE):

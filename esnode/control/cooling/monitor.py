@@ -72,12 +72,15 @@ class ThermalMonitor:
             if gpu.is_up and gpu.reading is not None
         ]
         self.decisions = self._policy.update(samples, now)
+        # A GPU counts as evacuated from its drain until it accepts jobs again.
         self._evacuated = {
             decision.gpu
             for decision in self.decisions
             if decision.must_drain
             or (decision.gpu in self._evacuated and not decision.accepts_jobs)
         }
+
+        # Report each change of a GPU's state.
         reason = self._why_cannot_act("thermal")
         for decision in self.decisions:
             before = self._reported_states.get(decision.gpu, "ok")

@@ -268,6 +268,8 @@ class ThermalPolicy:
         """Move down to the highest level that has not been clear for `reset_seconds`."""
         if sample.is_slowed_by_heat or gpu.level is ThermalLevel.OK:
             return
+
+        # `RISING` goes from the lowest level to the highest, so the last level that holds wins.
         new_level = ThermalLevel.OK
         for level in RISING:
             is_clear = all(
@@ -284,10 +286,12 @@ class ThermalPolicy:
                 new_level = level
         if new_level >= gpu.level:
             return
+
         gpu.level = new_level
         if new_level < ThermalLevel.SEVERE:
             gpu.severe_since = None
         if new_level is ThermalLevel.OK:
+            # Start the probation, whose length depends on how often the GPU has overheated.
             gpu.is_degraded = False
             until = at_seconds + self._penalty_seconds(gpu.flap_count)
             gpu.penalty_until_seconds = max(gpu.penalty_until_seconds, until)
@@ -352,6 +356,11 @@ class ThermalPolicy:
         gpu.ceiling_watts = None if higher >= sample.maximum_watts else higher
 
     def _describe(self, uuid: str, gpu: _GpuState, now: float) -> ThermalDecision:
+        """Return the decision about a GPU.
+
+        `gpu.level` is the confirmed level, and `gpu.newest` that of the latest sample. Work is
+        stopped only if both are critical.
+        """
         was_ever_known = gpu.core_at_seconds > NEVER or gpu.flap_count > 0
         is_known = now - gpu.core_at_seconds <= self._settings.stale_seconds
         has_penalty = now < gpu.penalty_until_seconds
@@ -392,6 +401,7 @@ class ThermalPolicy:
         return is_fresh and is_at_minimum and now - since >= self._settings.leave_seconds
 
     def _detail_lines(self, gpu: _GpuState, now: float, *, is_known: bool) -> list[str]:
+        """Return the temperatures, and each measure that is in force, as lines for the status."""
         sample = gpu.sample
         lines: list[str] = []
         if sample is not None and is_known:

@@ -87,21 +87,24 @@ def decode_guardrail_state(
     if not isinstance(document, Mapping) or document.get("schema") != SCHEMA:
         raise InvalidGuardrailState(f"schema: expected {SCHEMA}")
     stored = convert(document, _StoredState, InvalidGuardrailState)
+
+    # Times are stored as ages, because the monotonic clock does not outlast a reboot.
+    # `saved_seconds` is the time of the save on the present clock.
     saved_seconds = now - max(0.0, elapsed_seconds)
-    memory = GuardrailState(
+    state = GuardrailState(
         last_number=stored.last_number, tripped=stored.tripped, owner=stored.owner
     )
     for name, pause in stored.pauses.items():
-        memory.pauses[name] = Pause(**msgspec.structs.asdict(pause))
+        state.pauses[name] = Pause(**msgspec.structs.asdict(pause))
     for name, ages in stored.spent_ages_seconds.items():
-        memory.action_times[name] = [
+        state.action_times[name] = [
             saved_seconds - age for age in ages if now - (saved_seconds - age) < HOUR_SECONDS
         ]
     if stored.owner_age_seconds is not None:
         owner_seconds = saved_seconds - stored.owner_age_seconds
-        memory.owner_at_seconds = owner_seconds if now - owner_seconds < OWNER_SECONDS else None
+        state.owner_at_seconds = owner_seconds if now - owner_seconds < OWNER_SECONDS else None
     for condition in stored.conditions:
-        memory.rule_states[condition.feature, condition.rule, condition.target] = RuleState(
+        state.rule_states[condition.feature, condition.rule, condition.target] = RuleState(
             since_seconds=now,
             seen_at_seconds=now,
             acted_at_seconds=saved_seconds - condition.acted_age_seconds,
@@ -113,7 +116,7 @@ def decode_guardrail_state(
         fields = msgspec.structs.asdict(lease)
         until_seconds = saved_seconds + fields.pop("left_seconds")
         leases.append(Lease(until_seconds=until_seconds, **fields))
-    return memory, tuple(leases)
+    return state, tuple(leases)
 
 
 class _StoredPause(msgspec.Struct):

@@ -170,6 +170,9 @@ class AlertSender:
         return False
 
     async def _send(self) -> None:
+        """Deliver the alerts that have changed, and for Alertmanager also the repeats
+        that are due.
+        """
         if (observation := await self._observe()) is None:
             return
         now = trio.current_time()
@@ -178,6 +181,7 @@ class AlertSender:
         is_resend_due = self.receiver.is_alertmanager and now >= self._resend_at
         if is_resend_due:  # Alertmanager forgets an alert that is not repeated
             changed = {change.alert.key for change in changes}
+            # The first three fields of an alert's key are its code, node and rack.
             next_steps = {
                 (active["code"], active["node"] or "", active["rack"] or ""): active["next_step"]
                 for active in observation.alerts
@@ -189,6 +193,7 @@ class AlertSender:
             ]
         if not batch:
             return
+
         previous_error = self.receiver.error
         if await self.receiver.deliver(list(map(self._notification, batch))):
             self._tracker.confirm(changes)

@@ -122,7 +122,11 @@ class AlertTracker:
         self._absent_since: dict[AlertKey, float] = {}
 
     def changes(self, observation: Observation, now: float, unix_seconds: float) -> list[Change]:
-        """Return what is due. It stays due until `confirm`, so a failed delivery is repeated."""
+        """Return the notifications that are due, for alerts that fire and for those that resolved.
+
+        A change stays due until `confirm`, so a failed delivery is repeated. An alert fires once it
+        has lasted for its hold time, and resolves once it has been absent for `CLEAR_SECONDS`.
+        """
         active: dict[AlertKey, Alert] = {}
         for alert in observation.alerts:
             if alert["severity"] in HOLD_SECONDS and alert["code"] not in _NOT_SENT:
@@ -130,12 +134,16 @@ class AlertTracker:
         self._present_since = {key: self._present_since.get(key, now) for key in active}
         lasting = {key: alert for key, alert in active.items() if self._has_lasted(key, alert, now)}
         lasting = self._bounded(lasting)
+
+        # An alert counts as absent only while this node could see it. Otherwise a loss of contact
+        # would resolve it.
         gone = (key for key in self.announced if key not in active and key not in lasting)
         self._absent_since = {
             key: self._absent_since.get(key, now)
             for key in gone
             if observation.is_visible(key) or key.code == TOO_MANY
         }
+
         firing = [
             Change(
                 self._announcement(key, alert, now, unix_seconds),

@@ -81,6 +81,8 @@ class DrmDriver:
             if card.driver in self._vendor.drivers and not self._vendor.is_integrated(card)
         }
         with self._lock:
+            # A card keeps its index, and is reported as lost if it vanishes or cannot be
+            # identified.
             lost = {
                 address: _gone(gpu) for address, gpu in self._known.items() if address not in cards
             }

@@ -191,6 +191,7 @@ class Intel:
     def _with_sensors(
         self, card: Card, reading: GpuReading, fields: SysfsFieldReader
     ) -> GpuReading:
+        """Add the energy, the draw, the power limits and the temperatures from hwmon."""
         joules, watts = self._draw(card, fields)
         if joules is not None and watts is None:
             fields.mark_absent("power_average_watts", "requires two readings", is_passing=True)
@@ -201,6 +202,7 @@ class Intel:
         folder = hwmon_folder(card.device, self._read, card.driver)
         sensors = {} if folder is None else labelled(folder, "temp", self._read)
         core = sensors.get("pkg") or (folder and f"{folder}/temp1")
+        # A reader of its own, so that these optional files are not reported as absent.
         quiet = SysfsFieldReader(self._read)
         return replace(
             reading,
@@ -231,26 +233,32 @@ class Intel:
                 fields.mark_absent(what, clients.reason)
             return reading
         with self._lock:
-            before = self._users.get(card.address)
+            previous_clients = self._users.get(card.address)
             self._users[card.address] = clients
-        if before is None:
+        if previous_clients is None:
             fields.mark_absent("utilization_ratio", "requires two readings")
-        used: dict[int, int] = {}
+        memory_bytes_by_pid: dict[int, int] = {}
         for client in clients:
-            used[client.pid] = used.get(client.pid, 0) + client.memory_used_bytes
-        computing = {client.pid for client in clients if _is_computing(client)}
+            memory_bytes_by_pid[client.pid] = (
+                memory_bytes_by_pid.get(client.pid, 0) + client.memory_used_bytes
+            )
+        computing_pids = {client.pid for client in clients if _is_computing(client)}
         return replace(
             reading,
-            utilization_ratio=None if before is None else busiest_ratio(before, clients),
-            memory_used_bytes=None if reading.memory_total_bytes is None else sum(used.values()),
+            utilization_ratio=None
+            if previous_clients is None
+            else busiest_ratio(previous_clients, clients),
+            memory_used_bytes=None
+            if reading.memory_total_bytes is None
+            else sum(memory_bytes_by_pid.values()),
             processes=tuple(
                 GpuProcess(
                     pid=pid,
-                    kind="compute" if pid in computing else "graphics",
+                    kind="compute" if pid in computing_pids else "graphics",
                     name=self._process(pid),
-                    memory_used_bytes=used[pid],
+                    memory_used_bytes=memory_bytes_by_pid[pid],
                 )
-                for pid in sorted(used)
+                for pid in sorted(memory_bytes_by_pid)
             ),
         )
 
@@ -280,6 +288,7 @@ class Intel:
 
     def _throttle(self, folders: list[str], fields: SysfsFieldReader) -> tuple[str, ...] | None:
         """Return the active throttle reasons of all GTs. i915 and xe name the files differently."""
+        # A reader of its own, because most of the files that are tried do not exist.
         quiet = SysfsFieldReader(self._read)
         active: set[str] = set()
         is_reported = False

@@ -98,6 +98,7 @@ def rocm_ids(node: KfdNode | None, board_id: str) -> tuple[str, ...]:
     ids = [part.unique_id for part in parts]
     if ids and all(ids) and len(set(ids)) == len(ids):
         return tuple(f"GPU-{unique_id:016x}" for unique_id in ids)
+    # The board's ID can stand in only for a card that is not partitioned.
     if board_id and len(parts) < 2:
         return (f"GPU-{board_id.zfill(16)}",)
     return tuple(str(part.ordinal) for part in parts)

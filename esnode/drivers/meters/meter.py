@@ -189,23 +189,29 @@ def _checked(spec: specs.MeterSpec, point: Point, elapsed_seconds: float) -> Poi
 
 
 def _summarize(spec: specs.MeterSpec, points: Sequence[Point]) -> MeterStatus:
-    """Sum the power values if all are known. A sensor needs only one known value."""
+    """Turn a meter's points into its status.
+
+    A power meter needs all of its power points, and reports their sum. A sensor needs only one
+    known value. If a needed value is unknown, the status is partial, invalid or stale, with that
+    value's reason.
+    """
     status = replace(empty_status(spec, MeterState.OK), points=tuple(points))
     is_sensor = spec.role == "sensor"
     needed = [point for point in points if is_sensor or point.sensor_type == "power"]
-    known = [point for point in needed if point.value is not None]
-    unknown = next((point for point in needed if point.value is None), None)
+    known_points = [point for point in needed if point.value is not None]
+    first_unknown = next((point for point in needed if point.value is None), None)
     if not needed:
         return replace(status, state=MeterState.INVALID, reason="the device returned no values")
-    if unknown is not None and not (is_sensor and known):
-        state = MeterState.PARTIAL if known else MeterState.INVALID
-        if unknown.age_seconds > spec.max_age_seconds:
+    if first_unknown is not None and not (is_sensor and known_points):
+        state = MeterState.PARTIAL if known_points else MeterState.INVALID
+        if first_unknown.age_seconds > spec.max_age_seconds:
             state = MeterState.STALE
-        return replace(status, state=state, reason=f"{unknown.name}: {unknown.reason}")
-    status = replace(status, age_seconds=max(point.age_seconds for point in known))
+        return replace(status, state=state, reason=f"{first_unknown.name}: {first_unknown.reason}")
+
+    status = replace(status, age_seconds=max(point.age_seconds for point in known_points))
     if is_sensor:
         return status
-    watts = sum(point.value or 0.0 for point in known)
+    watts = sum(point.value or 0.0 for point in known_points)
     if watts > spec.max_watts:
         reason = f"the value is above max_watts ({spec.max_watts:,.0f} W); check its scale and type"
         return replace(status, state=MeterState.INVALID, reason=reason)

@@ -59,7 +59,11 @@ class MqttClient:
         """The value and its time, by mapping and topic."""
 
     def read(self) -> list[Point]:
-        """Return the latest values."""
+        """Return the latest values, and an unknown point for each mapping that has had no message.
+
+        Raises `MeterError` as pending while needed values are missing and the connection is younger
+        than `max_age`.
+        """
         if self._client is None:
             self._connect()
         if self._error is not None:
@@ -77,6 +81,7 @@ class MqttClient:
             for spec in self._options.points
             if spec not in received
         ]
+
         is_ready = bool(points) and (
             self._spec.role == "sensor" or all(point.sensor_type != "power" for point in waiting)
         )
@@ -145,11 +150,13 @@ class MqttClient:
         self._fail(MeterState.UNREACHABLE, f"the broker closed the connection; {advice}")
 
     def _on_message(self, _client: Client, _data: Any, message: MQTTMessage) -> None:
+        """Store the values of a message for each mapping whose topic it matches."""
         topic = message.topic
         document = _decode(message.payload)
         if len(topic) > TOPIC_CHARACTERS_MAX or not topic.isprintable():
             return
         sent_at = _timestamp(lookup(document, *self._options.timestamp_path.split(".")))
+        # A retained message without a timestamp may be of any age, so no power may rest on it.
         if sent_at is None and message.retain and self._spec.role != "sensor":
             self._has_ignored_retained = True
             return

@@ -54,7 +54,7 @@ def _whole_control(resource: object) -> object:
 
 
 def _readings(resource: object) -> Iterator[float | None]:
-    """Yield each form that a reading can take."""
+    """Yield the watts from each Redfish property that can hold them; None where there are none."""
     yield _number(resource, "PowerConsumedWatts")
     is_power = lookup(resource, "ReadingType") == "Power"
     unit = lookup(resource, "ReadingUnits") or ("W" if is_power else "")
@@ -69,6 +69,7 @@ def _readings(resource: object) -> Iterator[float | None]:
     yield None if watts and rating and watts >= rating else watts
     if isinstance(phases := lookup(resource, "PolyPhasePowerWatts"), dict):
         lines = [_number(phases, name, "Reading") for name in phases if name.endswith("ToNeutral")]
+        # A sum over the phases counts only if every phase has a reading.
         yield sum(filter(None, lines)) if lines and None not in lines else None
 
 
@@ -101,10 +102,13 @@ def _sources(fetch: Fetch, resource: object) -> Iterator[list[str]]:
     for name in ("EnvironmentMetrics", "Power", "Metrics"):
         if link := _link(resource, name):
             yield [link]
+    # A resource with `Mains` is a PDU, to which the ways below do not apply.
     if lookup(resource, "Mains") is not None:
         return
     for link in _total_sensors(fetch, resource):
         yield [link]
+
+    # Last come the power supplies: those of `PowerSubsystem`, then those of the older `Power`.
     if link := _link(resource, "PowerSubsystem"):
         supplies = map(fetch, _members(fetch, fetch(link), "PowerSupplies"))
         links = [_link(supply, "Metrics") for supply in supplies if not _is_absent(supply)]
@@ -135,25 +139,39 @@ def _total_sensors(fetch: Fetch, resource: object) -> Iterator[str]:
 
 
 def find_server(fetch: Fetch) -> str:
-    """Return the only chassis that is a whole server and reports power."""
+    """Return the path of the only chassis that is a whole server and reports power.
+
+    Raises `MeterError` if there is none, or more than one.
+    """
     paths = [path for path in _members(fetch, fetch(ROOT), "Chassis") if GPU_BASEBOARD not in path]
-    kinds = {}
-    hosts = {}
+    chassis_types = {}
+    host_counts = {}
     for path in paths:
         chassis = fetch(path)
-        kinds[path], hosts[path] = lookup(chassis, "ChassisType"), _host_count(chassis)
-    candidates = [path for path in paths if kinds[path] in SERVER_TYPES]
+        chassis_types[path], host_counts[path] = (
+            lookup(chassis, "ChassisType"),
+            _host_count(chassis),
+        )
+    candidates = [path for path in paths if chassis_types[path] in SERVER_TYPES]
     servers = [path for path in candidates if power_paths(fetch, path)]
-    if not servers and not any(kinds[path] in ("Blade", "Sled") for path in candidates):
+
+    # Without a server type that reports power, accept an ambiguous type that holds at most one
+    # host. Not if there are blades or sleds, whose enclosure would include their neighbours.
+    if not servers and not any(chassis_types[path] in ("Blade", "Sled") for path in candidates):
         servers = [
             path
             for path in paths
-            if kinds[path] in _AMBIGUOUS_TYPES
-            and hosts[path] <= 1
-            and (hosts[path] or kinds[path] == "Shelf" or any(_total_sensors(fetch, fetch(path))))
+            if chassis_types[path] in _AMBIGUOUS_TYPES
+            and host_counts[path] <= 1
+            and (
+                host_counts[path]
+                or chassis_types[path] == "Shelf"
+                or any(_total_sensors(fetch, fetch(path)))
+            )
             and power_paths(fetch, path)
         ]
-    servers = [path for path in servers if hosts[path] == 1] or servers
+    # Prefer a chassis with exactly one host.
+    servers = [path for path in servers if host_counts[path] == 1] or servers
     if len(servers) == 1:
         return servers[0]
     problem = "no server chassis reports power"

@@ -233,6 +233,7 @@ def _limit_at_once(gpu: Gpu, watts: int) -> Gpu:
 
 
 def _inject_fault(machine: Machine, gpu: Gpu, event: FaultInjected) -> Gpu:
+    """Return the GPU with a fault injected or cleared. Raises `ChangeRefused` if it is invalid."""
     if event.kind not in FAULT_KINDS:
         raise ChangeRefused(f"unknown fault {event.kind!r} (faults: {', '.join(FAULT_KINDS)})")
     if event.kind in COUNTED_FAULTS:

@@ -69,7 +69,9 @@ def write_demand_trace(path: Path, like: DemandTrace, rows: Iterable[Sequence[fl
 
 
 def _parse(lines: Iterator[list[str]]) -> DemandTrace:
+    """Parse the cells of a trace file: a header, then one row per time. Raises `BadDocument`."""
     first, *names = next(lines, [""])
+    # Trailing commas leave empty cells, which are ignored.
     while names and not names[-1]:
         names.pop()
     if first.lower() != "seconds" or not 1 <= len(names) <= _COLUMNS_MAX:
@@ -77,8 +79,10 @@ def _parse(lines: Iterator[list[str]]) -> DemandTrace:
             f"the header must be `seconds`, then 1 to {_COLUMNS_MAX} columns such as n1:0:job1"
         )
     columns = tuple(map(_column, names))
+    # The first two fields of a column are its node and its GPU.
     if len({column[:2] for column in columns}) < len(columns):
         raise BadDocument("the header names a GPU twice")
+
     seconds: list[float] = []
     rows = []
     for at, *cells in lines:

@@ -54,6 +54,7 @@ def read_detail(gpu: Gpu, machine: Machine, *, has_instances: bool) -> GpuDetail
     """Return a GPU's detailed metrics. `machine` supplies inlet temperature and topology."""
     model = PARTS[gpu.part]
     operation = operate(gpu, machine.inlet_celsius)
+    # The part of its full throughput that the GPU achieves, which scales the activity and PCIe.
     done_ratio = gpu.load.ratio * (performance_ratio(gpu, operation) or 0.0)
     traffic = link_bytes_per_second(gpu, operation) * model.links
     is_joined = model.links > 0 and model.has_activity

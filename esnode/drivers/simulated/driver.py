@@ -82,12 +82,12 @@ def _between(before: Gpu, after: Gpu) -> Iterator[GpuEvent]:
     if (before.is_lost and not after.is_lost) or (before.xids and not after.xids):
         yield GpuEvent(gpu=uuid, kind=RECOVERY_ACTION, code=0)
     # Only the latest Xids are kept, so find the longest overlap of the two lists.
-    known = next(
+    overlap_count = next(
         count
         for count in range(min(len(before.xids), len(after.xids)), -1, -1)
         if before.xids[len(before.xids) - count :] == after.xids[:count]
     )
-    codes = [xid.code for xid in after.xids[known:]]
+    codes = [xid.code for xid in after.xids[overlap_count:]]
     if after.is_lost and not before.is_lost and XID_FELL_OFF_BUS not in codes:
         codes.append(XID_FELL_OFF_BUS)
     for code in codes:

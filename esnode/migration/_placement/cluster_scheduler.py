@@ -225,6 +225,9 @@ class ClusterScheduler:
             return search_state.feasibility.reason
         if any(option.score is not None for option in search.options):
             return ""
+
+        # Collect a reason for each node: from the search, from this node, and from the check of
+        # what the nodes can ever run, which overrides the others.
         reasons = {option.name: option.reason for option in search.options}
         own = self.local_scheduler.node()
         reasons[own.name] = local_reason
@@ -233,6 +236,8 @@ class ClusterScheduler:
         reasons |= dict.fromkeys(search.silent, "no answer") | search_state.feasibility.unable
         all_full = _describe_full_nodes(reasons)
         reasons = {name: _brief_reason(name, reason) for name, reason in reasons.items()}
+
+        # Add the live peers that were not queried for a known reason.
         skipped = {
             peer.name: reason
             for peer in self.peers.others()
@@ -242,6 +247,7 @@ class ClusterScheduler:
             and (not job.spec or is_selected(job.spec, peer.node_id.hex(), peer.name, peer.rack))
         }
         reasons |= skipped
+
         is_restricted = job.spec is not None and (job.spec.nodes or job.spec.racks)
         unasked_count = 0 if is_restricted else max(0, search.not_asked_count - len(skipped))
         unasked = f"{unasked_count} more full or not queried" if unasked_count else ""
@@ -383,7 +389,11 @@ class ClusterScheduler:
             self._awaiting_first_search[job.id] = SEARCHING
 
     def _awaits_first_query(self, job: Job) -> bool:
-        """Return whether a job with patience still awaits its first search."""
+        """Return whether a job should wait for its first search before it starts here.
+
+        That applies to a patient job, which may wait for a faster node, if it can migrate. The wait
+        ends after `FIRST_LOOK_SECONDS`.
+        """
         assert job.spec is not None
         search_state = self._sought.get(job.id)
         now = self.unix_clock()
@@ -399,16 +409,25 @@ class ClusterScheduler:
             is_ready and has_joined and self.outbound.refusal_reason(job)
         ):
             return False
+
+        # The wait counts from the job's submission or from this node's readiness to migrate,
+        # whichever is later.
         if self._ready_at is None and is_ready:
             self._ready_at = self.clock()
         ready_seconds = 0.0 if self._ready_at is None else self.clock() - self._ready_at
-        since = min(ready_seconds, now - job.waits_since_unix_seconds)
-        return since < FIRST_LOOK_SECONDS and self.peers.has_others()
+        waited_seconds = min(ready_seconds, now - job.waits_since_unix_seconds)
+        return waited_seconds < FIRST_LOOK_SECONDS and self.peers.has_others()
 
     async def _search(self, job_id: JobId, limiter: trio.CapacityLimiter) -> None:
+        """Look for a better node for a queued job, and send the job there.
+
+        The steps are: query the nodes, rank them, record the result for `job explain`, and send the
+        job to a node that is better and fast enough. On a retry that finds no room, try to preempt.
+        """
         search_state = self._sought.setdefault(job_id, _SearchState())
         retry_seconds = RETRY_SECONDS[min(search_state.tries, len(RETRY_SECONDS) - 1)]
         search_state.tries += 1
+        # Jitter keeps the searches of many jobs from running in step.
         search_state.next_at = self.clock() + retry_seconds * self.rng.uniform(0.8, 1.2)
         try:
             async with limiter:
@@ -429,11 +448,15 @@ class ClusterScheduler:
                     fastest_elsewhere=search_state.pace.name,
                 )
                 options = tuple(rank(request, reports.own, reports.others, now))
+
+                # An option without a score cannot start the job now.
                 must_wait = not any(
                     option.is_own and option.score is not None for option in options
                 )
                 if must_wait:
                     options = await self._without_unable(job, search_state, options)
+
+                # Removing the entry first moves it to the end of the dictionary.
                 self._looked.pop(job_id, None)
                 self._looked[job_id] = PlacementSearch(
                     options=options,
@@ -441,6 +464,7 @@ class ClusterScheduler:
                     not_asked_count=reports.not_asked_count,
                     at_seconds=self.clock(),
                 )
+
                 too_slow_nodes, _ = why_patient(request, reports.own, reports.others, now)
                 if too_slow_nodes:
                     search_state.next_at = min(search_state.next_at, self.clock() + PATIENT_SECONDS)

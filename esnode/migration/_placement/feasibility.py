@@ -126,6 +126,7 @@ class FeasibilityChecker:
             return result
         if self._peers.own() is None and self._peers.has_others():
             result.unknown["other nodes"] = self._peers.why_not_now()
+
         unasked = [
             peer for peer in members if is_selected(spec, peer.node_id.hex(), peer.name, peer.rack)
         ]
@@ -198,6 +199,11 @@ class FeasibilityChecker:
             _record(result, peer.name, verdicts[peer.node_id])
 
     async def _own_verdict(self, spec: JobSpec, paths: tuple[str, ...]) -> _Verdict:
+        """Return why this node can never run a job; the reason is empty if it can.
+
+        The verdict is uncertain if telemetry is missing or incomplete, or if the file check times
+        out.
+        """
         work = self._admission.work
         if (snapshot := work.snapshot) is None:
             return _Verdict("the node has no telemetry yet", is_certain=False)

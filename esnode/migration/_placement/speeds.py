@@ -40,15 +40,16 @@ def speed_of(
         reading = readings.get(uuid)
         if reading is None:
             return None
-        limit = reading.power_limit_enforced_watts
-        highest = reading.power_limit_max_watts
+        limit_watts = reading.power_limit_enforced_watts
+        highest_watts = reading.power_limit_max_watts
         model = reading.identity.name
+        # A speed that was measured on this model overrides its rating.
         rated = rated_work(model, unlisted_peak(reading), job.spec.load)
-        peak = measured_work(speeds, model) or rated
-        if peak is None or limit is None or not highest:
+        uncapped_speed = measured_work(speeds, model) or rated
+        if uncapped_speed is None or limit_watts is None or not highest_watts:
             return None
         curve = learned or running_curve(job, [reading], None)
-        speed = peak * curve.work_ratio(limit / highest)
+        speed = uncapped_speed * curve.work_ratio(limit_watts / highest_watts)
         slowest = speed if slowest is None else min(slowest, speed)
     return None if slowest is None else slowest * len(job.gpus)
 

@@ -58,6 +58,7 @@ class GpuLister:
             return self._cache[rack][1]
 
     async def _query(self, rack: str) -> ClusterGpus:
+        """List the GPUs of all members, or of one rack's. A row without a UUID is only counted."""
         members = [peer for peer in self._peers.members() if not peer.has_left]
         members = [peer for peer in members if rack in ("", peer.rack)]
         replies, unreachable = await ask_all(self._peers, members, GPU_LIST_RPC, b"", list[GpuRow])

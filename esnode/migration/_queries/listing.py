@@ -164,15 +164,19 @@ class JobLister:
         job = self.work.job_table.get(JobId(row.job))
         workloads = self.work.inventory.workloads(self.work.snapshot)
         workload = next((workload for workload in workloads if _is_row_of(row, workload)), None)
-        measured = workload and self.curves.own_curve_of(workload, readings)
+
+        # A curve that was learned for this workload overrides the estimate from the readings.
+        own_curve = workload and self.curves.own_curve_of(workload, readings)
         draw_ratio = self.uncapped_ratio(row.gpu_uuids[0])
         curve = (
-            measured.curve
-            if measured
+            own_curve.curve
+            if own_curve
             else running_curve(job, readings, draw_ratio, self.curves.site)
         )
-        is_measured = bool(measured and measured.is_measured)
-        is_known = is_measured or draw_ratio or (job and job.spec and job.spec.expected_watts)
+        is_measured = bool(own_curve and own_curve.is_measured)
+        is_demand_known = (
+            is_measured or draw_ratio or (job and job.spec and job.spec.expected_watts)
+        )
         watts = sum_if_complete([reading.power_watts for reading in readings])
         speed = estimate_speed(
             readings, curve, None, lambda uuid: "rack", self.own_limit, is_measured=is_measured
@@ -180,18 +184,24 @@ class JobLister:
         if any(clock_cause(reading) in HARDWARE_CAUSES for reading in readings):
             speed = None  # the estimate covers only power limits
         training = workload.pace.training if workload and workload.pace else None
+        # A stalled training makes no progress, whatever its limits are.
         if training and training.stalled_seconds is not None:
             speed = None
+
         unused = self.work.inventory.unused.of(workload) if workload else None
-        lowest = min(readings, key=lambda reading: reading.power_limit_enforced_watts or 0.0)
+        lowest_limit_reading = min(
+            readings, key=lambda reading: reading.power_limit_enforced_watts or 0.0
+        )
         return replace(
             row,
-            limited_by=self.limit_source(lowest.identity.uuid) if speed and speed.is_capped else "",
+            limited_by=self.limit_source(lowest_limit_reading.identity.uuid)
+            if speed and speed.is_capped
+            else "",
             unused_gpu_count=None if unused is None else unused.gpu_count,
             unused_seconds=None if unused is None else int(unused.seconds),
             power_watts=None if watts is None else round(watts),
             speed_percent=None if speed is None else round(100 * speed.ratio),
-            is_demand_assumed=bool(speed and speed.is_capped and not is_known),
+            is_demand_assumed=bool(speed and speed.is_capped and not is_demand_known),
             is_speed_measured=is_measured and speed is not None,
             training=training,
             slowest_gpu=slowest_gpu(readings),
@@ -218,6 +228,9 @@ class JobLister:
             return listing
 
     async def _query_nodes(self, local_node: PeerNode, rack: str, *, is_all: bool) -> ClusterJobs:
+        """List the jobs of all nodes, or of one rack. Backups stand in for nodes that do not
+        answer.
+        """
         jobs_by_node = {}
         if rack in ("", local_node.rack):
             jobs, more_count = self.own_jobs(is_all=is_all)
@@ -243,15 +256,18 @@ class JobLister:
                 jobs_by_node[peer.node_id] = NodeJobs(
                     node=peer, jobs=tuple(peer_jobs), more_count=omitted_count
                 )
-        down = [node_id for node_id, node in jobs_by_node.items() if node.error]
-        backups = await self.held_jobs(down) if self.held_jobs else ()
+
+        # A node that counts as failed may still answer. If it does, its own list replaces the
+        # backups.
+        silent_node_ids = [node_id for node_id, node in jobs_by_node.items() if node.error]
+        backups = await self.held_jobs(silent_node_ids) if self.held_jobs else ()
         owners = {held.backup.node for held in backups}
-        running = await self._query_failed_nodes(
+        answering_after_all = await self._query_failed_nodes(
             [peer for peer in others if peer.node_id.hex() in owners], is_all
         )
-        jobs_by_node |= running
+        jobs_by_node |= answering_after_all
         for held in backups:
-            if (node_id := NodeId.parse(held.backup.node)) in running:
+            if (node_id := NodeId.parse(held.backup.node)) in answering_after_all:
                 continue
             if rack and node_id not in jobs_by_node:  # a removed node belongs to no rack
                 continue
@@ -259,6 +275,8 @@ class JobLister:
             node = jobs_by_node.get(node_id) or NodeJobs(node=removed, error=_REMOVED)
             if held.has_spec or is_all or node.error != _REMOVED:
                 jobs_by_node[node_id] = replace(node, jobs=(*node.jobs, _held_job(held)))
+
+        # A replaced or removed node is listed only while it has jobs.
         merged = merge_job_lists({node_id: node.jobs for node_id, node in jobs_by_node.items()})
         with_jobs = {node_id for node_id, _ in merged}
         return ClusterJobs(

@@ -122,6 +122,8 @@ def select(
             waiting.append(view)
         elif phase is Phase.ENDED and (is_all or view.job.result is Result.INTERRUPTED):
             ended.append(view)
+
+    # `scheduled` holds the jobs of Slurm or Kubernetes.
     current = [job for job in scheduled if job.phase != Phase.ENDED]
     past = [job for job in scheduled if job.phase == Phase.ENDED]
     candidates: list[JobView | ListedJob] = [*live, *current, *waiting, *past, *reversed(ended)]

@@ -186,6 +186,8 @@ class BackupSender:
                 self._closing[job_id] = _Closing(
                     record=sent.backup.closed(), holders=set(sent.informed), needs_witness=has_ended
                 )
+
+        # A node that has left needs no notice. Keep only the newest unfinished closings.
         members = {peer.node_id for peer in self.peers.others() if not peer.has_left}
         for closing in self._closing.values():
             closing.holders &= members
@@ -195,6 +197,8 @@ class BackupSender:
             if closing.holders or closing.needs_witness
         ]
         self._closing = dict(pending[-_CLOSING_MAX:])
+
+        # A closing is due only if a node that needs it is present. Any node can be the witness.
         return [
             closing
             for closing in self._closing.values()
@@ -203,6 +207,10 @@ class BackupSender:
         ][:_BATCH]
 
     async def _close(self, closing: _Closing, peers: Sequence[PeerNode]) -> None:
+        """Tell a job's holders that it is over, and one more peer as a witness if that is needed.
+
+        Each attempt picks the next peer as the witness. `_request` returns "" on success.
+        """
         own = self.peers.own()
         witness = peers[closing.attempts % len(peers)].node_id
         closing.attempts += 1
@@ -301,6 +309,7 @@ class BackupSender:
         own = self.peers.own()
         previous = self._sent.get(job.id)
         encoded_job, reason = await self._encode(job)
+
         node, name = ("", "") if own is None else (own.node_id.hex(), own.name)
         backup = backup_of(job, node, name, encoded_job)
         informed = set(previous.informed if previous else ())
@@ -309,6 +318,8 @@ class BackupSender:
         failures = previous.failures if previous else 0
         holder = None
         searches = previous.searches if previous else 0
+
+        # Try the peers of other racks first, and then those of this rack.
         if encoded_job:
             groups = [
                 _candidates(
@@ -326,6 +337,8 @@ class BackupSender:
                 reason = "the job's placement.nodes or placement.racks allows no reachable peer"
         if holder is not None:
             informed.add(holder)
+
+        # The witness gets the record without the spec, and the reason why the job is unprotected.
         remote = [peer.node_id for peer in peers if self._is_remote(peer)]
         if (peers and holder is None) or (remote and holder not in remote):
             witnesses = remote or [peer.node_id for peer in peers]
@@ -343,6 +356,8 @@ class BackupSender:
             ):
                 reason = OUTDATED_JOURNAL
             informed.add(witness)
+
+        # After a failure, retry with exponential backoff.
         interval = _RUNNING_SECONDS if job.is_live else _QUEUED_SECONDS
         if holder is None and encoded_job:
             interval = min(_QUEUED_SECONDS, _POLL_SECONDS * 2.0 ** min(failures, 10))
@@ -371,6 +386,8 @@ class BackupSender:
             paths = await trio.to_thread.run_sync(named_paths, job.spec, abandon_on_cancel=True)
         if paths is None:
             return b"", "checking the paths in the job's command timed out"
+
+        # The stored totals lack the running attempt, so add its usage.
         usage = self.work.meter.use_of(job)
         if job.is_live and usage.energy_joules is not None:
             job = replace(job, energy_joules=(job.energy_joules or 0.0) + usage.energy_joules)

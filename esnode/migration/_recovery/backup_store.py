@@ -111,18 +111,22 @@ class BackupStore:
             raise PeerFault("a node can back up only its own jobs")
         if not self.loaded.is_set():
             return b"its agent is starting"
+
         stored = self._backups.get(backup.job, {}).get(backup.node)
         if stored and stored.is_closed and not backup.is_closed and stored.version > backup.version:
             return ALREADY_ENDED.encode()
+        # A probe only asks whether this node could run the owner's jobs. Nothing is stored.
         if is_probe:
             await self.admission.resolve_user(backup.uid)
             return self.admission.why_not_as(
                 Owner(uid=backup.uid, gid=0, user=backup.user)
             ).encode()
+        # Hold a spec only if this node could run the job.
         if backup.work:
             await self.admission.check_files(backup.work)
             if refusal := self.admission.why_never(sender, backup.work):
                 return public_refusal(refusal).encode()
+
         if (
             backup.job not in self._backups
             and self._open_counts()[backup.node] >= _OPEN_PER_NODE_MAX
@@ -187,7 +191,11 @@ class BackupStore:
                 await self._reconcile(due)
 
     async def _reconcile(self, held: Sequence[JobBackup]) -> set[tuple[str, str]]:
-        """Close the backups whose end this node missed; return those that no node knows."""
+        """Close the backups whose end this node missed.
+
+        Return the job and the node of each backup whose node is no longer a member, or no longer
+        knows the job.
+        """
         if all(backup.is_closed for backup in held):
             return set()
         peers = {peer.node_id.hex(): peer for peer in self.roster()}
@@ -219,6 +227,7 @@ class BackupStore:
                     await self._put(backup.closed())
                 elif backup.node not in peers or backup.node in answers.keys() - records.keys():
                     orphans.add((backup.job, backup.node))
+            # Note that this owner has answered.
             self._reconciled |= answers.keys() & {node}
         return orphans
 

@@ -159,6 +159,8 @@ def recovery_records(
         return []
     if job is not None and job.phase not in (Phase.GONE, Phase.HANDED, Phase.DECLINED):
         return []
+
+    # Take the spec from the backup if it has one, and otherwise from this node's own record.
     taken: Submitted | Reclaimed
     if backup is not None and backup.work:
         try:
@@ -167,6 +169,8 @@ def recovery_records(
             return []
         spec = work.spec
         history = work.history or JobHistory()
+        # A job that has run loses work. A checkpoint in its private directory stayed on the old
+        # node.
         if history.attempts and spec.adapter != "engine":
             lost = "all work since the last checkpoint"
             is_private = spec.workdir is None and not spec.checkpoint_path.startswith("/")
@@ -195,6 +199,7 @@ def recovery_records(
         taken = Reclaimed(job=job.id, epoch=epoch, at_unix_seconds=now_unix_seconds, reason=reason)
     else:
         return []
+
     if restarts_by_itself(spec):
         return [taken]
     interrupted = Ended(
