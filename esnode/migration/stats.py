@@ -42,15 +42,19 @@ def count_for_rack(workloads: WorkloadManager, moves: MigrationService) -> JobCo
 def count_jobs(workloads: WorkloadManager, moves: MigrationService) -> JobStats:
     """Collect job and migration metrics."""
     counts = Counter(job.phase for job in workloads.job_table)
+
+    # After an error of the workload manager, the counts are reported as unknown and not as zero.
     is_known = not workloads.error
+
+    # The GPUs and the draw of workloads that are not esnode jobs, by the kind of their owner.
     other_gpus: dict[str, set[str]] = {}
     other_watts: dict[str, float] = {}
     for workload in workloads.others.now:
         other_gpus.setdefault(workload.owner.kind, set()).update(workload.gpus)
         if workload.power_watts is not None:
-            known = other_watts.get(workload.owner.kind, 0.0)
-            other_watts[workload.owner.kind] = known + workload.power_watts
-    moved = moves.outbound.counts
+            watts_so_far = other_watts.get(workload.owner.kind, 0.0)
+            other_watts[workload.owner.kind] = watts_so_far + workload.power_watts
+    migration_counts = moves.outbound.counts
     return JobStats(
         states=tuple(((str(phase),), counts[phase] if is_known else None) for phase in STATES),
         turns_total=tuple(
@@ -62,12 +66,12 @@ def count_jobs(workloads: WorkloadManager, moves: MigrationService) -> JobStats:
         other_power_watts=tuple(((kind,), watts) for kind, watts in sorted(other_watts.items())),
         moves_under_way=len(moves.outbound.why_held_back()),
         places_kept=len(moves.places()),
-        moves_total=tuple(sorted(moved.ends.items())),
+        moves_total=tuple(sorted(migration_counts.ends.items())),
         move_seconds_total=tuple(
-            ((step,), sum_) for step, sum_ in sorted(moved.step_seconds.items())
+            ((step,), sum_) for step, sum_ in sorted(migration_counts.step_seconds.items())
         ),
-        move_bytes_total=moved.checkpoint_bytes,
-        move_downtime_seconds_total=moved.downtime_seconds,
+        move_bytes_total=migration_counts.checkpoint_bytes,
+        move_downtime_seconds_total=migration_counts.downtime_seconds,
         training=tuple(_training_figures(workloads)),
         unused_seconds=tuple(_unused_seconds(workloads)),
     )

@@ -81,6 +81,8 @@ class BindingTable:
         """Evaluate all rules, and return the effects that ended."""
         before = self.bindings
         self.bindings = {}
+
+        # Include GPUs that have vanished but still have an effect. The dict is an ordered set.
         uuids = dict.fromkeys((*gpus, *(uuid for _, _, uuid in self.effects)))
         for profile in profiles:
             selected = {uuid for uuid, gpu in gpus.items() if not gpu.mismatch(profile)}

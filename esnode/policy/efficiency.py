@@ -68,8 +68,8 @@ class EfficiencyReport:
         usage = self._usage(workload)
         is_running = workload in running
         gpus = set(workload.gpus)
-        users = [other for other in running if not gpus.isdisjoint(other.gpus)]
-        is_alone = not is_running or len(users) == 1
+        gpu_users = [other for other in running if not gpus.isdisjoint(other.gpus)]
+        is_alone = not is_running or len(gpu_users) == 1
         draws = [
             gpu.reading.power_watts
             for gpu in snapshot.gpus
@@ -78,6 +78,8 @@ class EfficiencyReport:
         tokens = usage.tokens
         joules = usage.energy_joules
         tracked = workload.tracked  # its usage also covers the time before this report began
+
+        # A sum over only some of the workload's GPUs would understate the draw.
         has_draw = is_running and len(draws) == len(gpus)
         return {
             "id": workload.id,

@@ -83,15 +83,19 @@ class Enforcer:
     async def evaluate(
         self, profiles: Iterable[Profile], gpus: Mapping[str, GpuFacts], now: float
     ) -> None:
-        """Run one enforcement cycle."""
+        """Run one enforcement cycle.
+
+        The cycle updates the rules, reports the alerts that ended and the rules that began to flap,
+        acts on the violated rules, and persists the effects.
+        """
         were_flapping = self._flapping()
         for ended in self.table.update(profiles, gpus, now):
             if ended.alert is not None:
                 self._notify(replace(ended.alert, ended_unix_seconds=unix_seconds()))
         for profile, policy, uuid in self._flapping() - were_flapping:
-            line = f"{profile}/{policy} is flapping on {uuid}; add a duration or more hysteresis"
-            self._deps.emit(line)
-            await self._deps.executor.audit_event(line, target=uuid)
+            message = f"{profile}/{policy} is flapping on {uuid}; add a duration or more hysteresis"
+            self._deps.emit(message)
+            await self._deps.executor.audit_event(message, target=uuid)
         for binding in self.table.bindings.values():
             if not binding.trigger.is_active:
                 binding.detail = ""

@@ -42,7 +42,11 @@ class JobActions:
         self._authorizer = authorizer
 
     async def act(self, rule: Rule, gpu: GpuFacts, workload: Workload) -> str:
-        """Carry out the rule's action and describe the outcome, or raise `NotDone`."""
+        """Carry out the rule's action and describe the outcome, or raise `NotDone`.
+
+        The method depends on who runs the workload: an external scheduler whose job this agent
+        tracks (`workload.tracked`), esnode itself (`workload.job`), or neither.
+        """
         if not isinstance(rule.action, KillProcess):
             if workload.tracked is not None and (scheduler := self._deps.scheduler):
                 job_id = workload.tracked.job.id
@@ -51,12 +55,16 @@ class JobActions:
                 return await self._act_on_external(rule, gpu, workload)
             backend = self._deps.migration.evacuator
             return await self._migrate(rule, gpu, backend, workload.job.id, workload.job.name)
+
+        # The action is `kill_process`.
         if not self._deps.config.policy_allow_kill:
             raise NotDone(KILL_DISABLED)
         if workload.job is not None:
             return await self._stop(rule, gpu, workload.job)
         if workload.kind in SCHEDULED_KINDS:
             return await self._act_on_external(rule, gpu, workload)
+
+        # `_kill` acts on the whole GPU, so it must not run where a scheduled job shares the GPU.
         if any(other.job or other.kind in SCHEDULED_KINDS for other in gpu.workloads):
             raise NotDone(f"{workload.name} shares the GPU with a scheduled job")
         return await self._kill(rule, gpu, rule.action.grace_seconds)

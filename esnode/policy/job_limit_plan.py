@@ -42,14 +42,15 @@ def plan_limits(snapshot: Snapshot, workloads: Sequence[Workload]) -> list[Limit
         elif workload.job and workload.job.spec:
             watts = workload.job.spec.power_limit_watts
         if error:
+            # The error concerns the whole request, so its key names no GPU.
             requests.append(LimitRequest(workload, None, (), {"": error}))
         elif watts:
             reasons = {
                 gpu: _why_shared(gpu, workload, snapshot, workloads) for gpu in workload.gpus
             }
-            alone = tuple(gpu for gpu, reason in reasons.items() if not reason)
+            exclusive_gpus = tuple(gpu for gpu, reason in reasons.items() if not reason)
             refusals = {gpu: reason for gpu, reason in reasons.items() if reason}
-            requests.append(LimitRequest(workload, watts, alone, refusals))
+            requests.append(LimitRequest(workload, watts, exclusive_gpus, refusals))
     return requests
 
 

@@ -191,6 +191,7 @@ class JobLimits:
         wanted = {gpu: request for request in requests for gpu in request.gpus}
         for gpu in before - wanted.keys():
             kind, _ = self._owners[gpu]
+            # A missing request proves that the job has ended only if jobs of its kind are listed.
             if self._is_listed(kind):
                 claims.update_target(gpu, None)
         readable = {gpu.uuid for gpu in self._snapshot.gpus if gpu.reading}
@@ -266,9 +267,7 @@ class JobLimits:
         return watts is not None and in_force is not None and in_force <= watts
 
     def _problems(self, request: LimitRequest) -> list[str]:
-        """Return one line for each reason why the request is not applied, with the GPUs
-        concerned.
-        """
+        """Return one line for each reason why the request is not applied, naming the GPUs."""
         claims = self._claims
         reasons = dict(request.refusals)
         for gpu in request.gpus:
@@ -279,6 +278,8 @@ class JobLimits:
                 reasons[gpu] = (
                     claims.gpu_error(gpu) or claims.refusal(gpu) or paused or self._file.error
                 )
+
+        # Group the GPUs by reason. A GPU whose index is unknown is named by its UUID.
         indices = {gpu.uuid: gpu.index for gpu in self._snapshot.gpus if gpu.index is not None}
         by_reason: dict[str, list[str]] = {}
         for gpu, reason in reasons.items():

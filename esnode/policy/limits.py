@@ -116,7 +116,11 @@ class PolicyLimits:
                 self.power.forget(gpu)
 
     async def _sync_clock(self, gpu: str, megahertz: int | None) -> None:
-        """Set a GPU's clock limit, or lift it if `megahertz` is None."""
+        """Set a GPU's clock limit, or lift it if `megahertz` is None.
+
+        The same request is repeated at most every `CLOCK_REFRESH_SECONDS`. `_to_release` lists the
+        GPUs that may have a limit from this agent, and is persisted before a limit is written.
+        """
         now = self._deps.executor.now
         attempt = self._attempts.get(gpu)
         is_recent = attempt is not None and now - attempt.at_seconds < CLOCK_REFRESH_SECONDS
@@ -132,6 +136,7 @@ class PolicyLimits:
             result = await self._write_clock(gpu, megahertz)
             if result.error:
                 self.clock_errors[gpu] = f"cannot change the clock limit of {gpu}: {result.error}"
+                # Neither this write nor an earlier one can have left a limit to lift.
                 if not (result.may_have_changed or may_be_locked):
                     del self._to_release[gpu]
                 return

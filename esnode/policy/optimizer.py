@@ -150,11 +150,11 @@ class PowerOptimizer:
             session.is_authorized = True
             self._nursery.start_soon(self._confirm, ticket, rule, gpu, tuner.limit_watts)
         if session.is_authorized and session.phase != phase_before:
-            line = f"{session.rule.id} on {workload.name}: {session.detail}"
-            self._deps.emit(line)
+            message = f"{session.rule.id} on {workload.name}: {session.detail}"
+            self._deps.emit(message)
             if workload.job and (curve := tuner.curve()):
                 self._deps.curves.learn(workload.job, curve)
-            await self._deps.executor.audit_event(line, target=f"job {workload.id}")
+            await self._deps.executor.audit_event(message, target=f"job {workload.id}")
 
     def _add_saving(self, workload: Workload, joules_per_gpu: float) -> None:
         joules = joules_per_gpu * len(workload.gpus)

@@ -127,7 +127,12 @@ class _ProfileBuilder:
         )
 
     def _normalize(self, value: object, path: str) -> object:
-        """Turn scalars into text, so that quantities keep their spelling, and check key names."""
+        """Turn scalars into text, so that quantities keep their spelling, and check key names.
+
+        `path` locates `value`, for example ``policies[0].action``. In a known section, keys that
+        are unknown or have a null value are dropped.
+        """
+        # The section is the path without its list indices.
         section = re.sub(r"\[\d+\]", "", path)
         if isinstance(value, list):
             return [self._normalize(item, f"{path}[{index}]") for index, item in enumerate(value)]
@@ -142,6 +147,8 @@ class _ProfileBuilder:
         text = scalar_text(value)
         if text is not None and section in _CHOICES:
             return _parse(path, text, partial(_choice, _CHOICES[section]))
+
+        # None and the empty text are returned unchanged.
         return text and _unicode(text, path)
 
     def _is_known(self, section: str, key: str, value: object, path: str) -> bool:

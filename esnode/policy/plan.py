@@ -82,6 +82,8 @@ def _verdict(rule: Rule, gpu: GpuFacts) -> Document:
         verdict = "unknown"
     else:
         verdict = "violated" if condition.is_met(value) else "ok"
+
+    # Make the action's text concrete: the new limit, or the workloads that would be affected.
     intended = str(action)
     limit = None if gpu.reading is None else gpu.reading.power_limit_enforced_watts
     if isinstance(action, ThrottlePower) and limit is not None:
@@ -101,6 +103,7 @@ def _verdict(rule: Rule, gpu: GpuFacts) -> Document:
 
 
 def _warnings(engine: PolicyEngine, rule: Rule, gpus: Sequence[GpuFacts]) -> Iterator[str]:
+    """Yield what may surprise the user about a rule on these GPUs. Warnings can repeat."""
     action = rule.action
     if rule.condition and gpus and all(gpu.value_for(rule) is None for gpu in gpus):
         yield f"{rule.condition.target} is unknown on this node, so the policy cannot fire now"
@@ -117,6 +120,7 @@ def _warnings(engine: PolicyEngine, rule: Rule, gpus: Sequence[GpuFacts]) -> Ite
             yield from _range_warnings(action.floor_watts, gpu)
         for workload in gpu.workloads:
             spec = workload.job and workload.job.spec
+            # `optimize_power` measures throughput from training steps or from a scraped counter.
             has_steps = workload.pace or (spec and spec.is_instrumented)
             has_signal = has_steps or work_total(workload.app) is not None
             if isinstance(action, OptimizePower) and not has_signal:

@@ -46,10 +46,16 @@ def server_gpus(snapshot: Snapshot, workloads: Sequence[Workload]) -> dict[str, 
 def plan_reserves(
     snapshot: Snapshot, workloads: Sequence[Workload], setting: Reserve = AUTO
 ) -> dict[str, ReserveRequest]:
-    """Return the reserves by GPU. A job's choice precedes the node's, unless that is ``off``."""
+    """Return the reserves by GPU. A job's choice precedes the node's, unless that is ``off``.
+
+    Each step overrides the one before: the GPUs of detected inference servers, the node's setting,
+    the jobs' own choices, and last the removal of the GPUs that opted out.
+    """
     if setting == OFF:
         return {}
     servers = server_gpus(snapshot, workloads)
+
+    # A GPU is decode-only only if every server that uses it is.
     prefilling = {
         gpu
         for app in snapshot.app.endpoints
@@ -117,7 +123,13 @@ def _choice_of(workload: Workload) -> Reserve:
 
 
 def _gpus_of(app: AppReading, snapshot: Snapshot, workloads: Sequence[Workload]) -> tuple[str, ...]:
-    """Return the owner's GPUs if the owner is declared. Otherwise look for the server's name."""
+    """Return the GPUs that an inference server uses.
+
+    In order of precedence, these are the GPUs of a workload that is declared as the server's owner,
+    the GPUs with a process that is named like the server's engine, and the GPUs of the presumed
+    owner. The last applies only to a server on this host whose engine may run under another process
+    name.
+    """
     owners = [workload for workload in workloads if workload.app == app]
     owned = tuple(gpu for workload in owners for gpu in workload.gpus)
     if app.of or any(workload.job for workload in owners):

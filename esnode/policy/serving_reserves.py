@@ -72,6 +72,9 @@ class ServingReserves:
         if isinstance(hardware, NoPowerHardware):
             return
         scraped = {source.target for source in snapshot.sources if source.collector == "app"}
+
+        # Remember a server for `_SILENT_SECONDS`, so that one failed scrape does not end its
+        # reserve.
         self._servers = {
             endpoint: (app, seen)
             for endpoint, (app, seen) in self._servers.items()
@@ -80,6 +83,9 @@ class ServingReserves:
         has_jobs = self._jobs.is_any_held or (scheduler and scheduler.jobs.running)
         requests = {}
         short_holds = set[str]()
+
+        # Without servers, jobs or a node setting there is nothing to plan, and the reserves are
+        # cleared.
         if self._servers or has_jobs or self._setting() != AUTO:
             app = AppState(endpoints=tuple(app for app, _ in self._servers.values()))
             workloads = self._workloads(snapshot, app.endpoints)

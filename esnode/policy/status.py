@@ -128,6 +128,8 @@ def _rule(engine: PolicyEngine, binding: Binding) -> Document:
     trigger = binding.trigger
     _, _, uuid = binding.key
     detail = binding.detail
+
+    # A flapping rule says how long its state is held, and an optimizer rule how its search stands.
     if trigger.state is RuleState.FLAPPING:
         left = max(0.0, trigger.held_until - engine.deps.executor.now)
         held = f"held {'active' if trigger.is_active else 'inactive'} for another {left:.0f} s"

@@ -207,7 +207,11 @@ class ProfileStore:
         return revision
 
     def _adopt(self, revisions: list[Revision]) -> None:
-        """Select the revisions in force and drop old history."""
+        """Select the revisions in force and drop old history.
+
+        Of two sources with the same profile name, the later one in `Source` wins. Each source keeps
+        its last `REVISIONS_MAX` revisions, and also older ones that still decide a name.
+        """
         self.revisions = []
         self.in_force = {}
         for source in Source:

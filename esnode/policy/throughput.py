@@ -68,15 +68,17 @@ def sample_of(workload: Workload, snapshot: Snapshot) -> Sample:
     app = workload.app
     total = work_total(app)
     at_seconds = scraped_at_seconds(app, snapshot) if app else None
-    timed = workload.pace if workload.pace and workload.pace.is_timed else None
-    if timed:
-        total = timed.steady_total
+    timed_pace = workload.pace if workload.pace and workload.pace.is_timed else None
+    if timed_pace:
+        total = timed_pace.steady_total
         at_seconds = snapshot.taken_at_seconds
     if total is None or at_seconds is None:
         spec = workload.job and workload.job.spec
         raise Unmeasurable(_NO_STEP if spec and spec.is_instrumented else NO_SIGNAL)
     readings = [gpu.reading for gpu in snapshot.gpus if gpu.uuid in workload.gpus and gpu.reading]
     draw = _mean(reading.power_watts for reading in readings)
+
+    # An unknown limit becomes 0, which the check below rejects.
     limits = [round(reading.power_limit_enforced_watts or 0) for reading in readings]
     maxima = {round(reading.power_limit_max_watts or 0) for reading in readings}
     if len(readings) < len(workload.gpus) or not (draw and all(limits) and all(maxima)):
@@ -95,12 +97,14 @@ def sample_of(workload: Workload, snapshot: Snapshot) -> Sample:
         ),
         maximum_watts=min(maxima),
         is_throttled=bool(reasons & HARMFUL_THROTTLE_REASONS),
-        requests_running=app.requests_running if app and not timed else None,
-        timed_seconds=timed.steady_seconds if timed else None,
-        is_training=bool(timed and timed.training and timed.training.steps_per_second),
-        steps_total=timed.total if timed else None,
-        longest_pause_seconds=timed.longest_pause_seconds if timed else 0.0,
-        is_paused=bool(timed and timed.is_paused),
+        requests_running=app.requests_running if app and not timed_pace else None,
+        timed_seconds=timed_pace.steady_seconds if timed_pace else None,
+        is_training=bool(
+            timed_pace and timed_pace.training and timed_pace.training.steps_per_second
+        ),
+        steps_total=timed_pace.total if timed_pace else None,
+        longest_pause_seconds=timed_pace.longest_pause_seconds if timed_pace else 0.0,
+        is_paused=bool(timed_pace and timed_pace.is_paused),
         utilization_ratio=_mean(reading.utilization_ratio for reading in readings),
     )
 
@@ -112,11 +116,17 @@ def measure(samples: Sequence[Sample], window_seconds: float) -> Measurement | N
     seconds = last.at_seconds - first.at_seconds
     work = last.work_total - first.work_total
     units_min = UNITS_MIN
+
+    # If the training hook times the steps, use that time instead of the time between samples.
     if first.timed_seconds is not None and last.timed_seconds is not None:
         seconds = last.timed_seconds - first.timed_seconds
         units_min = _TIMED_STEPS_MIN
+
+    # A window with too few units of work is imprecise, so it must be `EXTENSION_MAX` times as long.
     if seconds < window_seconds * (1 if work >= units_min else EXTENSION_MAX):
         return None
+
+    # Leave pauses out of the means, unless the whole window was a pause.
     samples = [sample for sample in samples if not sample.is_paused] or samples
     return Measurement(
         work_per_second=work / seconds,

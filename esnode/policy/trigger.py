@@ -49,7 +49,12 @@ class Trigger:
         """The length of the last hold; 0 if the rule has been calm since."""
 
     def update(self, value: float | None, now: float) -> None:
-        """Process a reading; None is unknown."""
+        """Process a reading; None is unknown.
+
+        An inactive rule becomes active once it has been violated for its duration. An active rule
+        becomes inactive once its condition has cleared, or the value has been unknown for
+        `UNKNOWN_SECONDS`. Neither happens before `held_until`.
+        """
         condition = self.rule.condition
         self.is_violated = condition is None or condition.is_met(value)
         if value is not None or self._known_at is None:

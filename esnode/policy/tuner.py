@@ -78,10 +78,15 @@ class Tuner:
         is_in_effect = self._is_in_effect(sample)
         if self._is_too_slow(sample, is_in_effect=is_in_effect):
             return
+
+        # `_usable_at` is when the job last worked under the tuner's limit. Reset if that is long
+        # ago.
         if self._usable_at is None or ((has_progress or sample.is_training) and is_in_effect):
             self._usable_at = now
-        patience = max(STALL_SECONDS_MIN, STALL_WINDOWS * self.action.window_seconds)
-        if now - self._usable_at > patience:
+        stall_seconds = max(STALL_SECONDS_MIN, STALL_WINDOWS * self.action.window_seconds)
+
+        # Measure only after the limit has been in effect for `SETTLE_SECONDS` without a break.
+        if now - self._usable_at > stall_seconds:
             self.reset("no progress" if is_in_effect else "another power limit is in effect")
         elif not is_in_effect:
             self._window = []

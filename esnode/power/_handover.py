@@ -73,6 +73,9 @@ class Handover:
         if observers or any(report.is_observing for report in received):
             self._is_done = False
             return True
+
+        # The handover is complete once every reporting member has a cap. Silent members are waited
+        # for only during the first `SILENT_SECONDS`.
         if not self._is_done:
             have_all_reported = bool(configs) and len(received) == len(others)
             has_waited = now - self._started_seconds > SILENT_SECONDS

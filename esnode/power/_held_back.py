@@ -92,6 +92,7 @@ def is_site_limited(power: PowerController, snapshot: Snapshot) -> bool:
         return False
     status = power_status_of(power)
     for domain in (describe_domain(status, domain_id) for domain_id in status.domain_configs):
+        # A slot that reports no demand counts at its floor.
         demand_watts = sum(slot["demand_watts"] or slot["floor_watts"] for slot in domain["slots"])
         spare_watts = domain["floors_watts"] + domain["shared_watts"] - demand_watts
         # Grade C means that the budget is not enforced.
@@ -120,6 +121,7 @@ def withheld_power(power: PowerController) -> Iterator[Condition]:
         domain = describe_domain(status, domain_id)
         names = shortened_list(domain["absent_nodes"])
         watts = domain["stranded_watts"] or 0
+        # An absent member's watts matter only if the other nodes could use them.
         is_short = domain["is_binding"] or (status.view is not None and status.view.cover_watts)
         if is_uncovered:
             text = (

@@ -101,7 +101,12 @@ class NodeMode:
 
 
 def node_mode(facts: NodeFacts) -> NodeMode:
-    """Return the mode for these facts."""
+    """Return the mode for these facts.
+
+    In order of precedence, the node only observes, cannot set limits (`static_reason`), is held at
+    its lowest limits, or runs normally with or without a budget. An empty reason means that the
+    problem does not exist.
+    """
     hold_reason = facts.ledger_error or facts.hold_reason
     alarm = hold_reason
     fault = governed_fault(facts)

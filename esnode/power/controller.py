@@ -398,6 +398,8 @@ class PowerController:
         deps = self.deps
         writer = self.limits.writer
         is_contested = self.host is not None and self.host.local_status().is_contested
+
+        # `static_reason` says why the node sets no limits; it is empty if the node sets them.
         static_reason = self.static_reason
         if isinstance(self.hardware, NoPowerHardware):
             static_reason = static_reason or self.hardware.reason
@@ -623,7 +625,11 @@ class PowerController:
             await self._govern(host, domain_id, ledger_states, is_lost=is_lost)
 
     async def _run_static(self, host: ClusterHost | OfflineHost, domain_id: PowerDomainId) -> None:
-        """Follow the operator log on a node that sets no limits, until cancelled."""
+        """Follow the operator log on a node that sets no limits, until cancelled.
+
+        Each round records whether a budget relies on this node: the node may hold shares in a
+        ledger, or has a slot that expects a cap.
+        """
         deps = self.deps
         rack_state = deps.rack_state
         while True:
@@ -633,6 +639,7 @@ class PowerController:
             has_ledger = await deps.ledger_store.in_thread(
                 deps.ledger_store.may_hold_shares, removals
             )
+            # No budget is known although one is required, or the budget was removed.
             is_required = not has_ledger and self._hold.why_budget_required(host)
             if not rack_state.domain_configs and (rack_state.removed or is_required):
                 await self._wait_for_budget(host)

@@ -212,7 +212,10 @@ class LimitManager:
             writer.devices.claim(source, by_gpu)
 
     def _unknown_originals(self) -> list[str]:
-        """After a file was lost, an original below the default may be this agent's own limit."""
+        """Return the GPUs whose original limit is in doubt because a state file was damaged.
+
+        Without the file, a limit below the default may be the site's choice or this agent's own.
+        """
         if not (self.damaged_files and self.writer and self.is_uncapped):
             return []
         unknown = []

@@ -38,13 +38,17 @@ def count_power(
     domains = {
         domain_id: describe_domain(status, domain_id) for domain_id in sorted(status.domain_configs)
     }
-    limits = {name: limit for name, domain in domains.items() if (limit := domain.get("limit"))}
-    coming = {name: due for name, domain in domains.items() if (due := _next_limit(domain))}
+    limits_in_force = {
+        name: limit for name, domain in domains.items() if (limit := domain.get("limit"))
+    }
+    next_limits = {name: due for name, domain in domains.items() if (due := _next_limit(domain))}
     governor = controller.governor
     binding_domain = governor and governor.power.binding_domain(controller.deps.clock())
     shadow = status.shadow_rack()
     effects = shadow.effects() if shadow else {}
     ledgers = () if view is None else view.ledgers
+
+    # A labelled metric is a tuple of (label values, value) pairs. None means unknown.
     return RackPowerStats(
         work_seconds=work_seconds,
         shadows=tuple(((name,), is_only_observed(domain)) for name, domain in domains.items()),
@@ -67,13 +71,14 @@ def count_power(
         counts=tuple(sorted(status.counts.items())),
         budgets_watts=_per_domain(status, lambda config: config.budget_watts),
         peaks_watts=_per_domain(status, lambda config: config.peak_watts),
-        limits_watts=tuple(((name,), limit["watts"]) for name, limit in limits.items()),
-        limits_met=tuple(((name,), limit["is_met"]) for name, limit in limits.items()),
+        limits_watts=tuple(((name,), limit["watts"]) for name, limit in limits_in_force.items()),
+        limits_met=tuple(((name,), limit["is_met"]) for name, limit in limits_in_force.items()),
         next_limits_watts=tuple(
-            ((name,), limit["rack_watts"][domain_argument(name)]) for name, limit in coming.items()
+            ((name,), limit["rack_watts"][domain_argument(name)])
+            for name, limit in next_limits.items()
         ),
         next_limits_start=tuple(
-            ((name,), limit["start_unix_seconds"]) for name, limit in coming.items()
+            ((name,), limit["start_unix_seconds"]) for name, limit in next_limits.items()
         ),
         guarantees=tuple(
             ((name, guarantee.value), guarantee == domain["guarantee"])

@@ -71,11 +71,13 @@ def power_status_of(controller: PowerController) -> PowerStatus:
     identity = None if host is None else host.keys.identity
     if identity is None and governor is not None:
         identity = governor.identity
+
+    # `devices` is None on a node without power hardware.
     devices = None
     if not isinstance(controller.hardware, NoPowerHardware):
         devices = controller.hardware.devices
     # None until discovery has found a device.
-    found = devices if devices is not None and devices.names else None
+    discovered_devices = devices if devices is not None and devices.names else None
 
     error = deps.ledger_store.error
     draw = deps.demand_estimator.draw
@@ -98,8 +100,8 @@ def power_status_of(controller: PowerController) -> PowerStatus:
         is_gate_open=deps.gate.is_open,
         gate_reason=deps.gate.reason,
         floor_watts=None if governor is None else governor.floor_watts,
-        lowest_watts=None if found is None else found.lowest_watts,
-        highest_watts=None if found is None else found.highest_watts,
+        lowest_watts=None if discovered_devices is None else discovered_devices.lowest_watts,
+        highest_watts=None if discovered_devices is None else discovered_devices.highest_watts,
         shadow_rack=partial(_shadow_rack, controller),
         may_raise_limits=deps.settings.may_raise_limits and not deps.settings.is_observing,
         is_raise_waiting=devices is not None and devices.policy.keeps_originals,
@@ -107,7 +109,7 @@ def power_status_of(controller: PowerController) -> PowerStatus:
         speed_curve=deps.settings.speed_curve,
         is_calibrated=None if devices is None else devices.is_rest_configured,
         needed_floor_watts=None if devices is None else devices.needed_floor_watts,
-        floor_parts=None if found is None else found.floor_parts,
+        floor_parts=None if discovered_devices is None else discovered_devices.floor_parts,
         highest_without_modules_watts=(
             None if devices is None else devices.highest_without_modules_watts
         ),
@@ -151,7 +153,9 @@ def power_status_of(controller: PowerController) -> PowerStatus:
         limit_compliances={} if governor is None else governor.power.limit_compliances,
         unix_seconds=unix_seconds(),
         reset_tokens=controller.reset_tokens.issue(deps.rack_state.domain_configs, view),
-        node_meter=None if found is None else tracker.describe_meter(found, now),
+        node_meter=None
+        if discovered_devices is None
+        else tracker.describe_meter(discovered_devices, now),
     )
 
 
@@ -182,6 +186,8 @@ def _shadow_rack(controller: PowerController) -> ShadowRack | None:
     now = unix_seconds()
     watts = config.budget_watts
     peak = config.peak_watts
+
+    # A temporary limit lowers the budget, and suspends the peak.
     if limits := levels(deps.rack_state.limits, watts, now, now):
         watts = min(watts, *limits.values())
         peak = None
@@ -258,7 +264,11 @@ def rack_power_of(controller: PowerController) -> RackBudgetSummary:
 
 
 def _state(controller: PowerController, view: PowerView | None) -> tuple[str, str]:
-    """Return the node's power state and an explanation."""
+    """Return the node's power state and an explanation.
+
+    The first match wins: a special mode, no running budget, a quarantined ledger, a parked node, a
+    cap that has not settled yet, and last ``enforcing``. A *parked* node is held at its lowest cap.
+    """
     mode = controller.deps.mode
     if mode.mode in _STATE_NAMES:
         return _STATE_NAMES[mode.mode], mode.reason

@@ -52,7 +52,11 @@ def limit_control(
     *,
     is_read_only: bool,
 ) -> LimitControl:
-    """Classify a range of limits. `why` is the driver's reason if the range is missing."""
+    """Classify a range of limits. `why` is the driver's reason if the range is missing.
+
+    `absent` lists the GPU's missing readings. An absence that `is_passing` is temporary, so it
+    makes the result unknown and not unsupported.
+    """
     if low_watts is None or high_watts is None:
         is_unsupported = why is not None and not why.is_passing
         return LimitControl.NONE if is_unsupported else LimitControl.UNKNOWN

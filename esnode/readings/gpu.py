@@ -304,7 +304,11 @@ class GpuReading:
 
     @property
     def desktop_memory_bytes(self) -> int:
-        """The memory of the processes that are not work, and what is probably theirs."""
+        """The memory that desktop processes use, as opposed to work.
+
+        On a GPU without work, memory that no process is listed for counts too: if it is small
+        enough to be a display's overhead, or if the driver cannot attribute memory to processes.
+        """
         work = self.work_processes
         processes = self.processes or ()
         desktop = [process for process in processes if process not in work]

@@ -65,6 +65,7 @@ def decode_event(event: Mapping[str, Any]) -> tuple[EventCode, str | None]:
     reason = str(event.get("reason") or "")
     for code, pattern in _EVENTS.get(kind, ()):
         if match := re.match(pattern, reason):
+            # A pattern's groups, if it has any, form the `rack_change`.
             return code, " ".join(match.groups()) or None
     if kind == "rca" and is_intended_capping(reason):
         return EventCode.GPU_CAPPED, None

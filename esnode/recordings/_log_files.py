@@ -97,6 +97,7 @@ class LogFile(NamedTuple):
 
 def find_logs(paths: Sequence[str], stack: ExitStack) -> list[LogFile]:
     """Return each log once. `stack` closes the archives."""
+    # The keys are resolved paths, so a file that is named twice is read once.
     logs: dict[Path, list[LogFile]] = {}
     for name in paths:
         try:

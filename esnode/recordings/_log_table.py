@@ -137,11 +137,15 @@ class LogTable:
                 except csv.Error:  # a wide header is one huge cell under the wrong delimiter
                     continue
                 is_data = any(re.fullmatch(r"[0-9.,]+( ?W)?", cell) for cell in cells)
+                # A line with numbers is data. Its header is the one given with --columns, or else a
+                # guess.
                 header = given or (is_data and columns.guess_header(cells)) or cells
                 names = columns.column_names(header, renames)
                 roles = {"time", "date", "power", "gpu"} & {*names}
                 is_prose = delimiter == _SPACES and (len(roles) < 2 or "," in line)
                 if len(cells) == len(header) and roles and not is_prose and (is_data or not given):
+                    # A header line is skipped. A first line of data, or of JSON, is read again as a
+                    # row.
                     is_header_line = header is cells and delimiter != _JSON
                     skipped = number + 1 if is_header_line else number
                     is_delimited = delimiter != _SPACES and len(cells) > 1
@@ -163,18 +167,26 @@ class LogTable:
         return _split(lines, self._delimiter, self._header)
 
     def _wide_columns(self) -> list[tuple[int, SeriesKey]]:
-        """Return the position and series of each GPU column of a wide log; empty for a long log."""
+        """Return the position and series of each GPU column of a wide log; empty for a long log.
+
+        A *wide* log has a column for each GPU, and a *long* log a row for each GPU.
+        """
         rows = list(islice(self._cells(), _PREAMBLE_LINES))
         first_full_row = next((row for row in rows if len(row) == len(self._header)), [])
         _, renames = columns.parse_columns(self._options.columns)
         found = named_columns(self._header, first_full_row, renames)
         found = self._without_other_loads(found)
         draws = {column.at for column in found if column.quantity is Quantity.DRAW}
+
+        # A draw column that names no GPU makes the log long if the user chose it, if no other
+        # column has a draw, or if a column identifies each row's GPU.
         if "power" in self._names and self._names.index("power") not in draws:
             is_chosen = any(role == "power" for role, _ in renames)
             if is_chosen or not draws or _GPU_ROLES & {*self._names}:
                 self._check_draw_column(is_chosen=is_chosen)
                 return []
+
+        # No column is named like `gpu0_power_w`, so try Grafana's series names.
         if not draws:
             found += self._legend_columns(rows, {column.at for column in found})
         counts = Counter(self._header)
@@ -226,22 +238,24 @@ class LogTable:
         found, errors = legend_columns(
             {at: name for at, name in enumerate(self._header) if name and at not in taken}
         )
-        unread = [at for at in errors if any(_is_number(row[at]) for row in rows if len(row) > at)]
+
+        # A column that could not be interpreted is worth mentioning only if it holds numbers.
+        ignored = [at for at in errors if any(_is_number(row[at]) for row in rows if len(row) > at)]
         # `PSU 1` and `node 2` have the form of `HOST GPU`, but a host's name has a number.
-        others = [
+        other_loads = [
             column.at
             for column in found
             if (host := column.labels.get("host", "")).isalpha() and names_other_load(host)
         ]
-        found = [column for column in found if column.at not in others]
-        unread = sorted((*unread, *others))
-        if not found and (others or any(names_other_load(self._header[at]) for at in unread)):
-            raise other_loads_error([self._header[at] for at in unread])
+        found = [column for column in found if column.at not in other_loads]
+        ignored = sorted((*ignored, *other_loads))
+        if not found and (other_loads or any(names_other_load(self._header[at]) for at in ignored)):
+            raise other_loads_error([self._header[at] for at in ignored])
         if not found:
             missing = columns.missing_column("power.draw", "power", self._header)
-            raise errors[unread[0]] if unread else missing
-        if unread:
-            names = shortened_list([shortened(self._header[at], 30) for at in unread])
+            raise errors[ignored[0]] if ignored else missing
+        if ignored:
+            names = shortened_list([shortened(self._header[at], 30) for at in ignored])
             self.warnings[f"Columns that name no GPU's draw were ignored: {names}."] = None
         return found
 
@@ -277,7 +291,11 @@ class LogTable:
         raise self._torn[self._line]
 
     def _find_rounds(self) -> None:
-        """Learn the GPUs per node from the pauses between rounds of rows."""
+        """Learn the GPUs per node from the pauses between rounds of rows.
+
+        A log without a GPU column writes one row per GPU in quick succession, a *round*, and then
+        pauses. A node's number of GPUs is the most common size of its rounds.
+        """
         times: defaultdict[str, list[int]] = defaultdict(list)
         for at_ms, node, _ in islice(self._rows(), _PROBED_ROWS if self._times else 0):
             times[node].append(at_ms)
@@ -303,7 +321,10 @@ class LogTable:
             )
 
     def _rows(self) -> Iterator[tuple[int, str, list[str]]]:
-        """Yield each row's time, node and cells. The node is empty if the row names none."""
+        """Yield each row's time, node and cells. The node is empty if the row names none.
+
+        Repeated headers are skipped. A row that cannot be parsed is recorded with `_skip`.
+        """
         width = len(self._header)
         is_after_header = False
         row_count = 0
@@ -341,6 +362,7 @@ class LogTable:
                     self._skip(error)
                     continue
             else:
+                # Without a time column, the time follows from the row's number within its series.
                 key = node, *(cells[column] for column in self._labels)
                 at_ms = self._counted_time(rows_by_series[key])
                 rows_by_series[key] = rows_by_series[key] + 1
@@ -409,6 +431,7 @@ class LogTable:
         position = ""
         with self._located():
             for at_ms, node, cells in self._rows():
+                # Without a GPU column, the GPU's index is the row's position within its round.
                 if self._is_ordered:
                     before_ms, count = latest.get(node, (at_ms, 0))
                     if abs(at_ms - before_ms) > self._round_gap_ms:
@@ -433,6 +456,9 @@ class LogTable:
                 (at, _key(column_quantity, labels | dict(column_labels)))
                 for at, (column_quantity, column_labels) in self._wide
             ]
+
+        # In a long log, a column with the metric's name or a series legend can set the quantity.
+        # Without either, the readings are draws.
         quantity = columns.METRICS.get(named.get("__name__", metrics.DRAW_METRICS[0]).lower())
         if legend := labels.pop("series", ""):
             if legend.lower() in columns.METRICS or (labels["gpu"] and legend.isidentifier()):

@@ -133,7 +133,11 @@ class LogSource:
         return [self._labels(table, key) for table, scan in self._scans.items() for key in scan]
 
     def read(self, series: SeriesSet, group: tuple[str, str] | None = None) -> None:
-        """Add all GPUs, or those that have a label with a value."""
+        """Add all GPUs to `series`, or only those that match `group`, a label and its value.
+
+        The first pass has scanned each log. This call chooses the windows to replay from those
+        scans, and reads the logs again for the samples in these windows.
+        """
 
         def is_selected(labels: Labels) -> bool:
             if group is None:
@@ -142,6 +146,8 @@ class LogSource:
             return value_of(labels, label).lower() == value.lower()
 
         series.origin = self._origin
+
+        # Register each selected GPU, without samples so far. `tables` serves as an ordered set.
         tables = {}
         tracks = []
         gaps = []
@@ -171,6 +177,8 @@ class LogSource:
                     gpus.add((metrics.node_of(labels, series.node_labels), gpu))
         if not tracks:
             return
+
+        # The sampling interval is the median gap, rounded to whole seconds.
         window_ms = window_ms_for(round(median_low(gaps or [0]), -3))
         starts = windows_of(tracks, len(gpus), window_ms)
 
@@ -180,6 +188,7 @@ class LogSource:
                 return False
             return at_ms < starts[started_count - 1] + window_ms and at_ms in self._period
 
+        # The second pass keeps at most one sample per `STEP_MS_MIN` of each series.
         for table in tables:
             self._on_progress(f"sampling {table.path}")
             points_by_key: defaultdict[SeriesKey, list[tuple[int, float]]] = defaultdict(list)

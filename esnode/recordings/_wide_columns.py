@@ -49,7 +49,10 @@ def named_columns(
 
     Without its index, such a name is read as in any other log.
     """
+    # A rename that names one GPU's column applies to the same column of every GPU.
     renames = [(role, name.rest if (name := _split(text)) else text) for role, text in renames]
+
+    # Group the columns by node and GPU, and then find the roles within each group.
     gpus: defaultdict[tuple[str, str], dict[int, str]] = defaultdict(dict)
     for position, cell in enumerate(header):
         if "{" not in cell and (name := _split(cell, renames)):
@@ -98,16 +101,22 @@ def _split(cell: str, renames: Sequence[tuple[str, str]] = ()) -> _Name | None:
     marked = _MARKED.fullmatch(cell)
     if not (found := marked or _NUMBERED.fullmatch(cell)):
         return None
+
+    # The pattern's groups are the text before the index, the index, and the text after it.
     before = found[1].strip(_SEPARATORS)
     after = found[3].strip(_SEPARATORS)
     gpu = str(int(found[2]))
+
+    # A name with only a unit after the index, such as `gpu0_w`, is a draw.
     if after.lower() in ("w", "mw", "kw") and not before:
         before = "power"
     unindexed = "_".join(filter(None, (before, after)))
     unindexed_role, after_role = (
         columns.column_names([text], renames)[0] for text in (unindexed, after)
     )
-    known = (*columns.QUANTITIES, "model")
-    if marked and before and unindexed_role not in known and after_role in known:
+    known_roles = (*columns.QUANTITIES, "model")
+
+    # The text before the index is a node's name if the column has a role only without it.
+    if marked and before and unindexed_role not in known_roles and after_role in known_roles:
         return _Name(before, gpu, after)
     return _Name("", gpu, unindexed)

@@ -78,6 +78,9 @@ class PrometheusApi:
         request_headers = dict(headers or {})
         if token:
             request_headers["Authorization"] = f"Bearer {token}"
+
+        # Remember the secrets so that quoted server errors can omit them. A header's secret is its
+        # last word, as in `Bearer TOKEN`.
         header_secrets = (value.rpartition(" ")[2] for value in request_headers.values())
         self._secrets = {password, parsed.password, *header_secrets}
         self._client = httpx.Client(
@@ -168,6 +171,8 @@ class PrometheusApi:
     def _request(self, method: str, path: str, query: Mapping[str, Any]) -> Any:
         """Return the `data` of a successful response, or raise the error that fits."""
         status, location, document = self._send(method, path, query)
+
+        # Retry while the server is busy, but do not repeat a query that has timed out.
         for seconds in _RETRY_SECONDS:
             if status not in _BUSY_STATUSES or document.get("errorType") == "timeout":
                 break
@@ -185,6 +190,9 @@ class PrometheusApi:
                 advice = "--header 'X-Scope-OrgID: TENANT'"
             detail = f": {reply}" if reply else ""
             raise SourceForbids(f"{self.url} denied access (HTTP {status}{detail}); pass {advice}")
+
+        # `bad_data` usually means a malformed query, but a server may also use it for an exceeded
+        # limit.
         is_malformed = document.get("errorType") == "bad_data" and "exceed" not in reason
         if _LIMIT_ERROR.search(reason) and not is_malformed:
             raise _QueryTooLarge(f"{self.url} refused even a small query: {reason}; use --select")
@@ -225,6 +233,8 @@ class PrometheusApi:
         except (RecursionError, ValueError):
             # Keep a plain-text error, but not an HTML page.
             document = {} if b"<" in body else {"message": body[:65536].decode(errors="replace")}
+
+        # Drop the redirect's query string, which is long and may hold secrets.
         location = shortened(response.headers.get("location", "").partition("?")[0], 200)
         return response.status_code, location, document if isinstance(document, dict) else {}
 

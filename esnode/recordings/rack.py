@@ -108,6 +108,8 @@ class RecordedRack:
             raise RecordingError(f"{series.origin} has no GPU reading between 2 W and 3,000 W")
         self._gpus = [gpu for node in self._nodes.values() for gpu in node.gpus.values()]
         self._interval_ms = series.interval_ms
+
+        # `choose_instants` expects each node's series by name. Here each GPU stands alone.
         draws = ({"": gpu.draws} for gpu in self._gpus)
         self._instants = choose_instants(draws, self._interval_ms)
         self._ranges = {model: self._range_of(model) for model in {gpu.model for gpu in self._gpus}}
@@ -187,6 +189,8 @@ class RecordedRack:
         gpus = [gpu for gpu in self._gpus if gpu.model == model]
         options = self._options
         known_model = find_model(model)
+
+        # 0 stands for a limit that was not recorded.
         highest = max(gpu.highest_watts or 0 for gpu in gpus)
         lowest = max(gpu.lowest_watts or 0 for gpu in gpus)
         if highest and lowest:
@@ -198,13 +202,13 @@ class RecordedRack:
         if known_model:
             highest = highest or known_model.default_watts
             lowest = lowest or known_model.lowest_watts
-        seen = (
+        recorded_watts = (
             watts
             for gpu in gpus
             for samples in (gpu.limits, gpu.draws)
             for watts in samples.values()
         )
-        highest = options.gpu_highest_watts or highest or max(seen)
+        highest = options.gpu_highest_watts or highest or max(recorded_watts)
         lowest = options.gpu_lowest_watts or lowest or LOWEST_LIMIT_RATIO * highest
         if options.gpu_lowest_watts and options.gpu_highest_watts:
             basis = "given"
@@ -340,29 +344,38 @@ class RecordedRack:
             f"{counts[model]} x {model or 'unknown model'}: {lowest:,} to {highest:,} W ({basis})"
             for model, (lowest, highest, basis) in sorted(self._ranges.items())
         )
-        rest = f"{_span([self._rest_watts(name) for name in names])} W per node"
-        metered = [self._metered_rest_watts(name) for name in names if self._meters[name]]
+
+        # Build the text of each assumption. The list at the end pairs it with the options that
+        # change it.
+        non_gpu_text = f"{_span([self._rest_watts(name) for name in names])} W per node"
+        metered_non_gpu_watts = [
+            self._metered_rest_watts(name) for name in names if self._meters[name]
+        ]
         if options.rest_watts is None:
-            rest += ", as an uncalibrated agent reserves"
-        if metered:
-            rest += f"; the meters suggest {_span(metered)} W"
-        meters = f"recorded for {len(metered)}/{len(names)} nodes"
-        if len(metered) < len(names):
-            meters += "; otherwise that of a typical 8 x H100 server"
-        limits = "none recorded, so the draw counts as uncapped demand"
+            non_gpu_text += ", as an uncalibrated agent reserves"
+        if metered_non_gpu_watts:
+            non_gpu_text += f"; the meters suggest {_span(metered_non_gpu_watts)} W"
+        meters_text = f"recorded for {len(metered_non_gpu_watts)}/{len(names)} nodes"
+        if len(metered_non_gpu_watts) < len(names):
+            meters_text += "; otherwise that of a typical 8 x H100 server"
+        limits_text = "none recorded, so the draw counts as uncapped demand"
         if options.recorded_limit_watts:
-            limits = f"{options.recorded_limit_watts:,} W, to be lifted"
+            limits_text = f"{options.recorded_limit_watts:,} W, to be lifted"
         elif recorded := [round(watts) for gpu in self._gpus for watts in gpu.limits.values()]:
             is_capped = any(node.capped_ratio for node in self.nodes.values())
-            limits = f"{_span(recorded)} W (recorded)"
+            limits_text = f"{_span(recorded)} W (recorded)"
             if is_capped:
-                limits += ", to be lifted"
+                limits_text += ", to be lifted"
         elif self.flat_tops:
-            limits = f"{_span(list(self.flat_tops.values()))} W (from the flat draw), to be lifted"
+            limits_text = (
+                f"{_span(list(self.flat_tops.values()))} W (from the flat draw), to be lifted"
+            )
         sizes = list(self._series.round_sizes)
-        ordered = [f"{_span(sizes)} GPU(s) per node, from the order of the rows"] if sizes else []
+        gpu_count_texts = (
+            [f"{_span(sizes)} GPU(s) per node, from the order of the rows"] if sizes else []
+        )
         has_job_labels = any(gpu.jobs for gpu in self._gpus)
-        jobs = {
+        jobs_text = {
             None: "from labels" if has_job_labels else "no labels, so one per GPU",
             "gpu": "one per GPU",
             "node": "one per node",
@@ -375,13 +388,13 @@ class RecordedRack:
                 f"{'share' if len(names) > 1 else 'is the only node under'} the budget",
                 "--select, --node-label",
             ),
-            *(Assumption("GPUs", text, "--gpus") for text in ordered),
+            *(Assumption("GPUs", text, "--gpus") for text in gpu_count_texts),
             *(Assumption("GPU limits", text, "--gpu-min, --gpu-max") for text in ranges),
-            Assumption("past limits", limits, "--recorded-limit"),
-            Assumption("non-GPU draw", rest, "--rest"),
+            Assumption("past limits", limits_text, "--recorded-limit"),
+            Assumption("non-GPU draw", non_gpu_text, "--rest"),
             Assumption("supplies", f"{100 * self._efficiency_ratio:g}% efficient", "--efficiency"),
-            Assumption("node power", meters, "--node-power"),
-            Assumption("jobs", jobs, "--job-size"),
+            Assumption("node power", meters_text, "--node-power"),
+            Assumption("jobs", jobs_text, "--job-size"),
         ]
 
     def warnings(self) -> Iterator[str]:

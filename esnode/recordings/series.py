@@ -144,7 +144,11 @@ class SeriesSet:
             self._meter_tracks[name].append(track)
 
     def add(self, quantity: Quantity, labels: Labels, points: Points) -> None:
-        """Add part of one GPU's series."""
+        """Add part of one GPU's series.
+
+        Readings outside the plausible range for a GPU are dropped. A series without a node or a GPU
+        label is an error if it holds draws, and is ignored otherwise.
+        """
         if metrics.is_secondary_partition(labels):
             return
         node, key = self._identity(labels)
@@ -202,6 +206,8 @@ class SeriesSet:
     def nodes(self) -> dict[str, RecordedNode]:
         """Return the nodes that have a recorded GPU draw, by name."""
         names = self._names()
+
+        # A GPU's position in its node is its index if any series gives one, and otherwise its key.
         indexes = {key: source.index for (_, key), source in self._sources.items() if source.index}
         owners = {
             (short_name, names[origin])
@@ -283,6 +289,8 @@ def _separate(
         for form in (metrics.host_of, str)
         for position in range(max(map(len, group)))
     ]
+
+    # Take the first naming under which no position of a node holds two different GPUs.
     for names in choices:
         positions = defaultdict(list)
         for origin, members in group.items():

@@ -44,6 +44,7 @@ def json_pieces(value: object) -> Steps[list[bytes]]:
         for position, (key, item) in enumerate(value.items()):
             opening = "," if position else "{"
             pieces.append(f"{opening}{_encode(key)}:".encode())
+            # Only lists are split. Any other value is encoded in one piece.
             if isinstance(item, list):
                 pieces += yield from json_pieces(item)
             else:

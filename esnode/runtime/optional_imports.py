@@ -10,6 +10,7 @@ from typing import Any
 
 _MODULES = ("rich", "httpx._main")
 _loaded: dict[str, Any] = sys.modules
+"""`sys.modules`, with a type that allows None, which marks a module as blocked."""
 
 
 def block_optional_imports() -> None:
@@ -28,10 +29,14 @@ def allow_rich() -> None:
 def _synchronous_httpcore() -> Iterator[None]:
     """Import httpcore without trio and HTTP/2, which take a third of a short command's time.
 
-    The caller gets a private copy, so that a later asynchronous client imports a complete one.
+    The caller imports httpcore inside the `with` block, where those packages look uninstalled. On
+    exit, httpcore is removed from `sys.modules`. The caller keeps its reduced copy, and a later
+    asynchronous client imports a complete one.
     """
-    # Only the command line calls `block_optional_imports`.
+    # Only the command line calls `block_optional_imports`, which leaves None in this entry. The
+    # default "" tells a missing entry from that None.
     is_command = _loaded.get("httpx._main", "") is None
+    # Once trio or httpcore is loaded, blocking would save little or nothing.
     if not is_command or "trio" in _loaded or "httpcore" in _loaded:
         yield
         return

@@ -10,7 +10,11 @@ from esnode.readings.snapshot import GpuState
 
 
 def numberings(gpus: Sequence[GpuState]) -> dict[str, dict[int, str]]:
-    """Return the GPU UUID of each number, for each possible order. Order names are stored."""
+    """Return the GPU UUID of each number, for each order in which a scheduler may number GPUs.
+
+    The orders are by the driver's index, by the device file's minor number, and by the rank of that
+    minor number. The orders' names are persisted, so they must not change.
+    """
     minors = {}
     for gpu in gpus:
         identity = gpu.reading.identity if gpu.reading else gpu.last_identity

@@ -71,6 +71,8 @@ class NodeHealth:
         """Return the drains that GPU problems call for.
 
         A restarted agent keeps its drain until a reading shows that the cause has gone.
+
+        `drain` is the cause of the node's present drain; empty if the node is not drained.
         """
         drains: dict[Cause, str] = {}
         for problem in self._deps.monitor.gpu_problems():

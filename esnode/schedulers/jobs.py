@@ -62,16 +62,19 @@ class JobTable(Struct):
             self.numbering = best
         for entry in self.running.values():
             job = entry.job
-            own = allocated(entry.job, best)
+            allocation = allocated(entry.job, best)
             # Another job's process on a GPU that it was not given shows that the number is wrong.
-            taken = {gpu for other in jobs for gpu in used[other.id] - allocated(other, best)}
-            idle_count = max(0, len(own) - len(used[job.id]))
-            idle = sorted(own - used[job.id] - taken)[:idle_count]
+            used_by_mistake = {
+                gpu for other in jobs for gpu in used[other.id] - allocated(other, best)
+            }
+            # Add unused GPUs of the allocation, but only up to the size of the allocation.
+            idle_count = max(0, len(allocation) - len(used[job.id]))
+            idle = sorted(allocation - used[job.id] - used_by_mistake)[:idle_count]
             held = (*used[job.id], *idle)
             if held:
                 entry.gpus = tuple(sorted(held))
             else:
-                entry.gpus = tuple(gpu for gpu in entry.gpus if gpu not in taken)
+                entry.gpus = tuple(gpu for gpu in entry.gpus if gpu not in used_by_mistake)
 
     def meter(
         self,
@@ -80,6 +83,7 @@ class JobTable(Struct):
         is_own_limit: Callable[[str], bool] = lambda gpu: False,
     ) -> None:
         """Add the usage between two snapshots. A job at its own limit does not count as capped."""
+        # Limit the interval, so that a long gap between snapshots is not counted in full.
         seconds = min(GAP_SECONDS_MAX, snapshot.taken_at_seconds - previous.taken_at_seconds)
         counters = {gpu.uuid: gpu.energy_joules_total for gpu in previous.gpus}
         users = Counter(uuid for entry in self.running.values() for uuid in entry.gpus)

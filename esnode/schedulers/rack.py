@@ -51,6 +51,7 @@ class RackCoordinator:
             self.is_claiming = False
 
     async def _check_limit(self) -> None:
+        """Raise `SchedulerError` unless the rack's drain limit allows this node to drain too."""
         peers = self._peers
         local_node = self._peers.own()
         if peers.has_others() and (reason := peers.why_not_now()):
@@ -65,6 +66,8 @@ class RackCoordinator:
                     drained.append(f"{peer.name} (no reply)")
             elif result.counts_as_drained:
                 drained.append(peer.name)
+
+        # `rack` lists only the peers, so add 1 for this node.
         limit = drain_limit(len(rack) + 1, self._ratio)
         if len(drained) >= limit:
             raise SchedulerError(

@@ -153,6 +153,8 @@ class SchedulerService:
             explanation = reason if reason and reason.cause == cause else cause
             text = f"Drained in {name}: {explanation}"
             yield Condition.of(ConditionKind.SCHEDULER_DRAINED, printable(text))
+
+        # The keys are the conditions' subjects. An empty text means that there is no problem.
         problems = {
             "drain": publisher.drain_problem,
             "headroom": publisher.headroom_problem,

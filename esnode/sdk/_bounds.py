@@ -231,12 +231,17 @@ def minority_refusals(context: PowerContext) -> dict[PowerDomainId, str]:
 
 
 def check_division_holds(session: Session, context: PowerContext, config: DomainConfig) -> None:
-    """Refuse to raise a part of a divided domain while another may still use a higher budget."""
+    """Refuse to raise a part of a divided domain while another may still use a higher budget.
+
+    A *divided* domain has no ledger of its own. It holds only because its parts' budgets add up to
+    no more than its budget.
+    """
     divided = context.divided_domains
     configs = context.domain_configs
     for whole in divided:
         leaves = leaves_of(whole, divided)
         others = (configs[key] for key in leaves if key in configs and key != config.domain_id)
+        # A part counts as lowered if any of its recorded budgets is above its present one.
         lowered = [
             other.domain_id
             for other in others

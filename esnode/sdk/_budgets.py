@@ -261,9 +261,9 @@ def next_budget(
         if (watts, peak_watts) != requested:
             on_cut(cut_advice(config, *requested))
     is_same = (config.budget_watts, config.peak_watts) == (watts, peak_watts)
-    ends = context.unsettled_ends(config.domain_id)
+    unsettled_ends = context.unsettled_ends(config.domain_id)
     # Signing the same value again still settles a disputed budget or a fork of the log.
-    is_settled = config.version.is_unanimous and not ends
+    is_settled = config.version.is_unanimous and not unsettled_ends
     if is_same and (on_cut is not None or (if_changed and is_settled)):
         return None
     _check_divisions(context, config, watts, peak_watts)
@@ -276,7 +276,7 @@ def next_budget(
             watts,
             domain=find_domain(read_domains(power), config.domain_id),
             machines=context.machines,
-            settles=ends if on_cut is None or config.version.is_unanimous else (),
+            settles=unsettled_ends if on_cut is None or config.version.is_unanimous else (),
             peak_watts=peak_watts,
         )
     return replace(effect, notes=(*effect.notes, *peak_notes))

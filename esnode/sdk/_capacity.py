@@ -131,6 +131,8 @@ def read_capacity(
     )
     recommendation = document["outlook"]["recommendation"]
     others = [name for name in _other_budgets(rack, domains) if name not in inner]
+
+    # `note` is set if the rack was predicted at an assumed part of a domain's budget.
     if note:  # as a budget, the assumed part would be a cut, and gain nothing
         recommendation |= {"method": None, "gain": None, "command": None, "steps": []}
     elif others and recommendation["steps"]:
@@ -324,6 +326,8 @@ def part_of_domains(
     """Return a rack's part of the domains above it when their demand is unknown, with a note.
 
     Its part is in proportion to the racks' budgets, which is about what it gets if all are busy.
+
+    The result is the budget, the peak and the note. The note is empty if no domain lowers the rack.
     """
     budgets = {
         row["id"]: number_of(row, "power", "budget_watts", "value") for row in cluster["racks"]
@@ -331,6 +335,8 @@ def part_of_domains(
     watts = budget_watts
     caps_watts = peak_watts or budget_watts
     binding = ""
+
+    # Take the lowest part over all domains, separately for the budget and for the sum of the caps.
     for domain in cluster.get("domains", ()):
         if rack not in domain["racks"]:
             continue

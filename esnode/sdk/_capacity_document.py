@@ -88,6 +88,8 @@ def describe_capacity(
     instants_ms = max((reading.instants_ms for reading in readings.values()), key=len)
     draws = list(zip(instants_ms, uncapped_watts(layout, demands), strict=False))
     demands = dict(thinned(demands))
+
+    # An idle rack shows nothing about its demand, so assume that every GPU is busy.
     is_idle = predict_rack(layout, budget_watts, demands).speed_ratio is None
     if is_idle:
         demands = dict(at_full_load(demands))
@@ -96,6 +98,8 @@ def describe_capacity(
         for slot in node_slots(layout)
         if slot.node_id is not None
     ]
+
+    # Predict the rack as it is configured, under its demand and under full load.
     expected = Comparison(
         layout,
         budget_watts,
@@ -104,6 +108,8 @@ def describe_capacity(
         lambda count: on_progress(f"predicting {count} nodes"),
     )
     busy = Comparison(layout, budget_watts, peak_watts, at_full_load(demands))
+
+    # Predict the best set-up that the site could reach.
     best, outlook = _describe_outlook(
         rack,
         layout,
@@ -118,8 +124,8 @@ def describe_capacity(
     )
     fallback: object = fallback_watts
     if fallback_watts:
-        lost_watts = min(fallback_watts, budget_watts)
-        fallback = _describe_fallback(best.layout, lost_watts, best.demands, added or 0)
+        feed_lost_watts = min(fallback_watts, budget_watts)
+        fallback = _describe_fallback(best.layout, feed_lost_watts, best.demands, added or 0)
     return {
         "schema": "esnode.power_capacity/1",
         "rack": rack,
@@ -209,6 +215,8 @@ def _describe_outlook(
     """Predict the rack with the site's limits lifted, and then under other premises.
 
     Calibration is a premise only if the floors need it: the meters merely suggest its result.
+
+    Return the main prediction and the `outlook` section of the document.
     """
     prepare = at_full_load if is_idle else thinned
     as_recorded = {key: reading.demand for key, reading in readings.items() if reading.demand}
@@ -232,46 +240,54 @@ def _describe_outlook(
             slots, budget_watts, peak, nodes, lambda count: on_progress(f"predicting {count} nodes")
         )
 
+    # Each alternative changes one premise of the main prediction.
     best = outlook(lifted(demands), peak_watts)
-    others = {}
+    alternatives = {}
     if must_calibrate:
-        others["uncalibrated"] = outlook(lifted(demands), best.peak_watts, is_calibrated=False)
+        alternatives["uncalibrated"] = outlook(
+            lifted(demands), best.peak_watts, is_calibrated=False
+        )
     elif can_calibrate:
-        others["calibrated"] = outlook(lifted(demands), best.peak_watts, is_calibrated=True)
+        alternatives["calibrated"] = outlook(lifted(demands), best.peak_watts, is_calibrated=True)
     if any(map(_is_held_by_site_limits, demands.values())):
-        others["limits_kept"] = outlook(demands, best.peak_watts)
+        alternatives["limits_kept"] = outlook(demands, best.peak_watts)
     if any(reading.is_limit_guessed for reading in readings.values()):
-        others["never_capped"] = outlook(prepare(as_recorded), best.peak_watts)
+        alternatives["never_capped"] = outlook(prepare(as_recorded), best.peak_watts)
     if not is_metered(demands):
-        others["metered"] = outlook(with_meters(lifted(demands)), peak_watts)
+        alternatives["metered"] = outlook(with_meters(lifted(demands)), peak_watts)
     unmetered = {
         key: replace(node, meter=None)
         for key, node in demands.items()
         if readings[key].is_meter_assumed
     }
     if unmetered:
-        others["unmetered"] = outlook(lifted({**demands, **unmetered}), best.peak_watts)
+        alternatives["unmetered"] = outlook(lifted({**demands, **unmetered}), best.peak_watts)
 
-    chosen = best.best_method()
-    shown: Method = "peak" if peak_watts or chosen == "peak" else "strict"
+    # Build the command that sets the recommended budget.
+    chosen_method = best.best_method()
+    shown_method: Method = "peak" if peak_watts or chosen_method == "peak" else "strict"
     busy = Comparison(best.layout, budget_watts, best.peak_watts, at_full_load(best.demands))
     command = f"esnode power budget set {shlex.quote(rack or 'RACK')} {budget_watts}W"
     breaker_command = f"{command} --breaker AMPS --volts V --phases N --peak breaker"
-    if chosen == "peak":
+    if chosen_method == "peak":
         command += f" --peak {best.peak_watts}W"
-    limit_watts = (chosen == "peak" and best.peak_watts) or budget_watts
+
+    # `limit_watts` is the most that the caps may total: the peak if one is chosen, or else the
+    # budget.
+    limit_watts = (chosen_method == "peak" and best.peak_watts) or budget_watts
     lost_watts = min(fallback_watts or limit_watts, limit_watts)  # allowed with a feed lost
     has_fallback = lost_watts < limit_watts
     if has_fallback:
         fallback = f" --fallback {lost_watts}W --feeds {shlex.quote(','.join(feeds) or 'A,B')}"
         command += fallback
         breaker_command += fallback
-    is_feasible = chosen and lost_watts >= best.layout.lowest_budget_watts
+    is_feasible = chosen_method and lost_watts >= best.layout.lowest_budget_watts
 
+    # List the operator's steps, in order.
     steps = []
     if must_calibrate:
         steps.append(f"Run {_CALIBRATION}")
-    if chosen == "peak" and unmetered:
+    if chosen_method == "peak" and unmetered:
         steps.append(
             "Unless every node has a power meter, configure the rack's PDU as a meter with "
             '`role = "rack"`. The prediction assumes one or the other.'
@@ -283,7 +299,7 @@ def _describe_outlook(
             f"Check that the breakers and UPSs can carry {limit_watts:,} W with a feed lost, until "
             "the fallback applies."
         )
-    if chosen == "peak":
+    if chosen_method == "peak":
         steps.append(
             f"Run `{breaker_command}`, with the figures of the circuit. The prediction needs a "
             f"rating of {best.peak_watts:,} W or more; `--peak {best.peak_watts}W` in place of "
@@ -291,7 +307,7 @@ def _describe_outlook(
         )
     else:
         steps.append(f"Run `{command}`.")
-    if "limits_kept" in others:
+    if "limits_kept" in alternatives:
         steps.append(
             'On every node, set `power_raise_limits = true` along with `power_control = "enforce"`.'
         )
@@ -300,16 +316,16 @@ def _describe_outlook(
 
     return best, {
         "is_after_calibration": must_calibrate,
-        "are_limits_lifted": "limits_kept" in others,
+        "are_limits_lifted": "limits_kept" in alternatives,
         "peak_watts": best.peak_watts,
-        "method": shown,
-        **_describe_sizes(best.layout, budget_watts, best, busy, added, shown),
+        "method": shown_method,
+        **_describe_sizes(best.layout, budget_watts, best, busy, added, shown_method),
         "growth_speed_ratio": GROWTH_SPEED_RATIO,
         "added_nodes": _added_nodes(best, lost_watts),
         "gains": [gain for pair in _PAIRS if (gain := _describe_gain(best, *pair))],
         "recommendation": {
-            "method": chosen,
-            "gain": _describe_gain(best, chosen or "peak", "tuned_static"),
+            "method": chosen_method,
+            "gain": _describe_gain(best, chosen_method or "peak", "tuned_static"),
             "command": command if is_feasible else None,
             "steps": steps if is_feasible else [],
         },
@@ -320,7 +336,7 @@ def _describe_outlook(
                 **_speeds(other, 0),
                 "added_nodes": _added_nodes(other, lost_watts),
             }
-            for case, other in others.items()
+            for case, other in alternatives.items()
         ],
     }
 

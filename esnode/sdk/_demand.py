@@ -135,7 +135,11 @@ def read_demand(
     machines: Iterable[InventoryNode],
     period_ms: tuple[int, int] | None = None,
 ) -> dict[NodeId, NodeReading]:
-    """Read the nodes' demand. The control socket relays requests to other nodes."""
+    """Read the nodes' demand. The control socket relays requests to other nodes.
+
+    With `period_ms`, each node first reports the times that its history covers. The same windows
+    are then read from all nodes, so that their samples are simultaneous.
+    """
     nodes = [
         _Node(machine=machine, get=node_reader(endpoint, socket, machine)) for machine in machines
     ]
@@ -175,7 +179,10 @@ def read_draw(
     machines: Sequence[InventoryNode],
     readings: Mapping[NodeId, NodeReading],
 ) -> RackDraw | None:
-    """Read the nodes' whole draw over the period of their recorded demand."""
+    """Read the nodes' whole draw over the period of their recorded demand.
+
+    The result is None if no node has recorded demand.
+    """
     times = [time_ms for reading in readings.values() for time_ms in reading.period_ms or ()]
     if not times:
         return None
@@ -213,6 +220,8 @@ def read_draw(
                 for time_ms, watts in series["points"]:
                     if watts > 0:
                         track.add(time_ms, watts)
+
+        # The estimate already covers the whole node, so the line leaves it unchanged.
         return NodeTracks([metered], [[estimated]], MeterLine(0, 1))
 
     with ThreadPoolExecutor(_THREADS) as pool:
@@ -239,6 +248,7 @@ def node_reader(
 
 
 def _read_present(node: _Node) -> None:
+    """Fill in a node's present power range and GPUs, or else its `error`."""
     try:
         power = node.get("/v1/power", schema="esnode.power/")
         with parsing_response(node.machine.name):
@@ -250,13 +260,16 @@ def _read_present(node: _Node) -> None:
             node.highest_without_modules_watts = power["cap"].get("highest_without_modules_watts")
             node.speed_curve = tuple((x, y) for x, y in power["cap"].get("speed_curve", ()))
             gpus = [device for device in power["devices"] if device["kind"] == "gpu"]
+            # A node that may raise its limits is not bound by the limits that the site had set.
             if power["cap"].get("may_raise_limits") and not power["cap"].get("is_raise_waiting"):
                 gpus = [gpu | {"original_watts": gpu["maximum_watts"]} for gpu in gpus]
             node.has_unknown_draw = any(gpu["draw_watts"] is None for gpu in gpus)
             gpus = list(map(_with_draw, gpus))
-            figures = [*node.cap.values(), *(gpu["draw_watts"] for gpu in gpus)]
-            figures += [gpu[f"{key}_watts"] for gpu in gpus for key in ("minimum", "maximum")]
-        if None in figures:
+            required_watts = [*node.cap.values(), *(gpu["draw_watts"] for gpu in gpus)]
+            required_watts += [
+                gpu[f"{key}_watts"] for gpu in gpus for key in ("minimum", "maximum")
+            ]
+        if None in required_watts:
             node.error = "its power range or GPU draw is unknown"
         else:
             node.gpus = gpus
@@ -327,6 +340,8 @@ def _recorded_times(node: _Node, from_ms: int, to_ms: int) -> list[int]:
 
 
 def _read_windows(node: _Node, windows: Sequence[int], to_ms: int) -> None:
+    """Fill in a node's recorded samples for these windows. If a request fails, none are kept."""
+    # The points by metric and GPU, and the job by GPU and time. A node's own series has no UUID.
     values: dict[tuple[str, str], dict[int, float]] = {}
     jobs: dict[tuple[str, int], str] = {}
     with suppress(AgentRefused, AgentUnreachable):  # a part of the history would be biased
@@ -365,6 +380,8 @@ def _meter_line(node: _Node) -> MeterLine | None:
     if node.machine.draw_watts is None or not node.machine.has_meter or node.has_unknown_draw:
         return None
     present_watts = node.draw_watts or node.machine.draw_watts
+
+    # A node that follows the rack's meter reports a slope. Draw the line through its present draw.
     if slope := ((node.document or {}).get("node_meter") or {}).get("rack_meter_slope"):
         gpu_watts = sum(gpu["draw_watts"] for gpu in node.gpus)
         # The node never counts more than its devices' draw plus the whole reserve.
@@ -372,6 +389,8 @@ def _meter_line(node: _Node) -> MeterLine | None:
         if (rise_watts := sum(gpu["maximum_watts"] for gpu in node.gpus) - gpu_watts) > 0:
             slope = max(1.0, min(slope, room_watts / rise_watts))
         return MeterLine(present_watts - slope * gpu_watts, slope)
+
+    # Otherwise fit a line to the recorded (GPU draw, node draw) pairs, or to the present pair.
     gpus = node.recording.values()
     pairs = [
         (sum(samples[time_ms].draw_watts for samples in gpus), watts)
@@ -431,16 +450,19 @@ def _node_demand(node: _Node, gpus: Sequence[GpuDemand]) -> NodeDemand:
 
 
 def _reading(node: _Node, instants: Sequence[int]) -> NodeReading:
+    """Convert what was read from a node into the model's input, at these instants."""
     if node.error:
         return NodeReading(name=node.machine.name, reason=node.error, document=node.document)
     gpus = []
     limited = []
-    capped = 0
+    capped_count = 0
     for gpu in node.gpus:
         reachable = _reachable_watts(gpu)
         demand, count = _gpu_demand(node, gpu, reachable, instants)
         gpus.append(demand)
-        capped += count
+        capped_count += count
+        # If the site's limit holds a GPU below its maximum, also estimate the demand up to that
+        # maximum, with the limit as a ceiling.
         if reachable < gpu["maximum_watts"] and gpu["held_by"] not in ("bmc", "module", "vendor"):
             demand, _ = _gpu_demand(node, gpu, gpu["maximum_watts"], instants)
             demand = replace(demand, ceiling_watts=reachable)
@@ -459,7 +481,7 @@ def _reading(node: _Node, instants: Sequence[int]) -> NodeReading:
         floor_parts=node.floor_parts,
         source="history" if times else "present",
         reason="" if times else node.history_error,
-        capped_ratio=capped / (len(instants) * len(gpus)) if gpus else None,
+        capped_ratio=capped_count / (len(instants) * len(gpus)) if gpus else None,
         period_ms=(min(times), max(times)) if times else None,
         instants_ms=instants if times else (),
     )

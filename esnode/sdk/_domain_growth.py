@@ -128,12 +128,16 @@ def plan_growth(
     config = budget.config
     present = racks_in(config, context.machines)
     machines = context.machines
+
+    # A fixed rack is one static load. A rack that stops being fixed loses that load.
     slots = [
         fixed_slot(domain_argument(rack.domain_id), rack.limit_watts)
         for rack in fixed
         if config.layout.slot(rack.domain_id) is None
     ]
     unfixed = tuple(rack.domain_id for rack in racks if config.layout.slot(rack.domain_id))
+
+    # A new rack adds its slots, and every rack adds those of its nodes that the domain lacks.
     joins = []
     for rack in racks:
         is_new = domain_argument(rack.domain_id) not in present
@@ -170,6 +174,7 @@ def plan_growth(
         check_ledgers_run(session, context, config, None)
     layout = None
     if slots:
+        # Plan the slots against the new budget, which is signed first.
         changed = replace(config, budget_watts=budget.watts, peak_watts=budget.peak_watts)
         assumed = replace(
             context, domain_configs={**context.domain_configs, config.domain_id: changed}

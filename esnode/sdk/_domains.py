@@ -75,8 +75,12 @@ def plan_domain(
     if fixed is None:
         fixed = older_racks(context).intersection(names) - members
     check_any_member(names, fixed)
-    static = [config for config in configs if domain_argument(config.domain_id) in fixed]
-    shared = [config for config in configs if domain_argument(config.domain_id) not in fixed]
+    fixed_configs = [config for config in configs if domain_argument(config.domain_id) in fixed]
+    member_configs = [
+        config for config in configs if domain_argument(config.domain_id) not in fixed
+    ]
+
+    # An existing domain gets a new budget, and grows by the racks that it lacks.
     if existing is not None:
         present = racks_under(existing, context.machines)
         if not present:
@@ -96,12 +100,14 @@ def plan_domain(
             min_nodes=0,
         )
         assert isinstance(budget, BudgetChangePlan)
-        return plan_growth(session, budget, shared, static)
-    spec = nested_spec(domain, watts, shared, static)
+        return plan_growth(session, budget, member_configs, fixed_configs)
+
+    # The domain is new.
+    spec = nested_spec(domain, watts, member_configs, fixed_configs)
     notes = [
         f"{domain_argument(config.domain_id)} has agents older than 0.4.0, so it counts as a "
         f"static load of {watts_text(config.limit_watts)}"
-        for config in static
+        for config in fixed_configs
     ]
     if peak_watts is not None:
         check_peak_margin(names[0], spec.margin_ppm)

@@ -101,13 +101,14 @@ def _follow(run: Run, node: dict[str, Any], deadline: float) -> bool:
     """Wait until the node reports that it is drained; return False on timeout."""
     session = run.session
     report = partial(session.report, "status")
-    reported = ""
+    reported_progress = ""
     reported_by_job: dict[str, str] = {}
     has_named_other_work = False
     while True:
         row = find_node(session.status(), node["id"])
         name = row["name"]
         flags = row["flags"] or []
+        # Once no esnode job is left, name the other work on the node, one time.
         is_rest_external = DRAINED in flags or (
             DRAINING in flags and not any(row["jobs"][key] for key, _ in COUNTED)
         )
@@ -119,14 +120,14 @@ def _follow(run: Run, node: dict[str, Any], deadline: float) -> bool:
             report(f"{name} is drained: no jobs or migrations remain")
             return True
         is_acknowledged = DRAINING in flags
-        line = (
+        progress = (
             f"{name} has {_job_counts(row)}"
             if is_acknowledged
             else f"{name} has not acknowledged the drain yet"
         )
-        if line != reported:
-            report(line)
-            reported = line
+        if progress != reported_progress:
+            report(progress)
+            reported_progress = progress
         if is_acknowledged:
             _report_obstacles(session, row, reported_by_job)
         if monotonic_seconds() >= deadline:

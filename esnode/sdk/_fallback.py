@@ -94,7 +94,10 @@ def with_fallback(
     limit_watts: int,
     keep_cut: bool,
 ) -> _Plan:
-    """Add a fallback to a plan whose caps may total `limit_watts`. None keeps the present one."""
+    """Add a fallback to a plan whose caps may total `limit_watts`. None keeps the present one.
+
+    The text ``none`` removes the fallback. With `keep_cut`, a fallback is never raised.
+    """
     try:
         wanted = read_fallback(None if watts == "none" else watts, feeds, limit_watts)
     except BadValue as error:
@@ -125,6 +128,8 @@ def with_fallback(
         domain_id, before, after, notes, occupied_layout(config, layout) if config else layout
     )
     own_steps = () if before == after else (str(step),)
+
+    # Set a fallback before the budget changes, and remove one afterwards.
     steps = (*own_steps, *plan.steps) if after else (*plan.steps, *own_steps)
     return replace(plan, fallback=step, steps=steps, warnings=(*plan.warnings, *notes))
 
@@ -160,6 +165,8 @@ def check_feeds(
             f"{queried[0]} is too old for a fallback; run this command on an upgraded node"
         )
     role = "rack" if is_rack_domain(domain_id) else "domain"
+
+    # Ask one upgraded node of each rack for its feed meters, and add up each meter's readers.
     meters = dict[str, FeedMeter]()
     for rack in sorted(racks):
         nodes = (node for node in context.machines if node.rack == rack and node not in older)

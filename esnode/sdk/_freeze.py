@@ -98,6 +98,8 @@ def plan_freeze(session: Session, rack: str | None, reason: str) -> FreezePlan:
         if freeze
     )
     gaps = _gaps(context, members)
+
+    # Only the scopes that are not frozen yet need a record.
     commands = tuple(
         FreezeCommand(rack=scope, reason=reason) for scope, freeze in existing.items() if not freeze
     )

@@ -111,6 +111,8 @@ def search_jobs(
 
     An active job of the local node takes precedence, and needs no other node unless `with_history`
     asks for the nodes that had it before.
+
+    The second result is a text that names those nodes with the reasons; empty if there are none.
     """
     from esnode.client import AgentRefused, request_document
 
@@ -121,6 +123,7 @@ def search_jobs(
         for record in records
     ]
     if records and all(record["phase"] in OWNED_PHASES for record in records):
+        # A job in epoch 1 has never migrated, so no other node has any history of it.
         if len(records) > 1 or not with_history or records[0]["epoch"] == 1:
             return local, ""
         text = records[0]["id"]
@@ -140,6 +143,7 @@ def search_jobs(
         routed = session.endpoint_for(via=response["node"], to=record["node"])
         return JobNode(name=record["node_name"], endpoint=routed, record=record)
 
+    # The last record of a job's history is that of its latest owner.
     jobs = [
         LocatedJob(
             id=owner["id"],

@@ -171,10 +171,11 @@ def wait_until_ended(
         pause_seconds = WATCH_SECONDS
         try:
             document = fetch(endpoint, job_id)
+            # The job has migrated away. Follow it, and report its state on the other node.
             if document["phase"] == "gone":
                 pause_seconds = elsewhere_seconds
                 trace = fetch_trace(endpoint, job_id)
-                line = trace_line(trace)
+                status_text = trace_line(trace)
                 document |= {
                     "phase": trace["phase"],
                     "state": trace["result"] or "lost",
@@ -183,15 +184,15 @@ def wait_until_ended(
                     "to_node": trace["node_name"],
                 }
             else:
-                line = str(document["state"])
+                status_text = str(document["state"])
         except AgentUnreachable:  # jobs survive an agent restart
-            line = "the agent does not answer"
+            status_text = "the agent does not answer"
         else:
             if document["phase"] in TERMINAL_PHASES:
                 return document
-        if on_progress and line != reported:
-            on_progress(Progress(kind="waiting", message=line))
-            reported = line
-        if (left := deadline - monotonic_seconds()) <= 0:
-            raise TimedOut(f"job {job_id} has not ended within {seconds:g} s: {line}")
-        time.sleep(min(pause_seconds, left))
+        if on_progress and status_text != reported:
+            on_progress(Progress(kind="waiting", message=status_text))
+            reported = status_text
+        if (remaining_seconds := deadline - monotonic_seconds()) <= 0:
+            raise TimedOut(f"job {job_id} has not ended within {seconds:g} s: {status_text}")
+        time.sleep(min(pause_seconds, remaining_seconds))

@@ -72,6 +72,8 @@ def shortfalls(
     Floors overstate the draw, so feedback can take `regulated` racks somewhat below them.
     """
     lines = []
+
+    # A limit on the total is judged for all racks together, and any other limit rack by rack.
     groups = [targets] if is_total else [[target] for target in targets]
     for group in groups:
         reachable = sum(_reachable_watts(target, regulated) for target in group)

@@ -163,7 +163,10 @@ def plan_limit(
     is_mean: bool,
     reason: str,
 ) -> LimitPlan:
-    """Plan a limit on each of `racks`, or with None on the total of all racks of the key."""
+    """Plan a limit on each of `racks`, or with None on the total of all racks of the key.
+
+    `target` is the limit in watts, or the fraction of the budget to shed.
+    """
     if racks is not None and not racks:
         raise InvalidRequest("no rack is named; name one, or pass None to limit all racks")
     if not 0 <= ramp_seconds <= RAMP_SECONDS_MAX:
@@ -231,12 +234,12 @@ def plan_limit_cancellation(session: Session, ids: Sequence[str] | None) -> Limi
     log = session.read_log()
     now = int(unix_seconds())
     keys = session.keys.operator_keys
-    known = {limit.id: limit for limit in log.limit_log.limits}
+    limits_by_id = {limit.id: limit for limit in log.limit_log.limits}
     signer = session.keys.authority.cluster_id if keys is None else keys.operator.operator_id
-    named = {find_limit(known, text) for text in ids or ()}
+    named = {find_limit(limits_by_id, text) for text in ids or ()}
     limits = tuple(
         limit
-        for limit in known.values()
+        for limit in limits_by_id.values()
         if (limit.id in named or (ids is None and bytes(limit.signed_by) == bytes(signer)))
         and limit.is_pending(now)
     )
@@ -262,6 +265,8 @@ def _targets(
     if len(names) > 1 and (other := next((name for name in names if ":" in name), None)):
         raise InvalidRequest(f"{other} is not a rack, and needs a limit of its own; add it alone")
     divided = context.divided_domains
+
+    # A divided domain has no ledger of its own, so its limit is spread over its parts.
     if whole := next((domain for key, domain in divided.items() if key in names), None):
         parts = leaf_budgets(whole.domain_id, context.domain_configs, divided)
         return divide_limit(parts, target_watts(whole.budget_watts, target)), []
@@ -285,6 +290,8 @@ def _targets(
             "no rack of this key has a power budget; create one with `esnode power budget set`"
         )
     configs = [config for config in budgeted.values() if config]
+
+    # An unrestricted key limits the topmost budgets, which may be those of rows or feeds.
     if keys is None or not keys.operator.permissions.racks:
         configs = top_budgets(context.domain_configs, context.machines)
     targets = divide_limit(configs, target)

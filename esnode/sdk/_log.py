@@ -214,6 +214,8 @@ def limit_records(
 
     Raises:
         CannotSign, AgentForbids: as `next_records`.
+
+    A *detached* record is outside the log's chain: it has no sequence number and no predecessor.
     """
     authority = credentials.authority
     operator_keys = credentials.operator_keys
@@ -242,6 +244,8 @@ def limit_records(
         written_unix_seconds=now_unix_seconds,
     )
     signed = sign_record(record, keys.signer)
+
+    # Read the log as every agent will, to see whether this record is refused or displaces another.
     records = (*verified.limit_log.records, signed)
     result = read_limit_log(records, authority, operators, Ed25519Verifier())
     if signed.hash in result.refused:

@@ -149,6 +149,7 @@ def plan_join(
     ]
     places = places_above + places
 
+    # Before planning, wait for the node to report in the domains whose slots change.
     waiting = [
         config for config, name in places if config.changed_layout or not config.layout.slot(name)
     ]
@@ -192,6 +193,8 @@ def plan_one_join(
     existing = config.layout.slot(slot)
     layout = None
     notes = []
+
+    # A missing slot, or another floor, needs a change of the layout before the join.
     if existing is None or floor_watts not in (None, existing.floor_watts):
         new = Slot(name=slot, floor_watts=floor_for(machine, floor_watts))
         layout = plan_layout(

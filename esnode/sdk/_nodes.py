@@ -22,7 +22,10 @@ def named_nodes(status: dict[str, Any], name: str) -> list[dict[str, Any]]:
 def find_node(
     status: dict[str, Any], text: str, *, allows_unknown: bool = False, hint: str = ""
 ) -> dict[str, Any]:
-    """Return the matching node; there must be exactly one."""
+    """Return the matching node; there must be exactly one.
+
+    With `allows_unknown`, a full ID that matches no node yields a placeholder.
+    """
     matches = named_nodes(status, text)
     written = text.strip().lower()
     is_id = re.fullmatch(r"[0-9a-f]+", written) is not None

@@ -108,28 +108,40 @@ def plan_reclaim(session: Session, text: str, off: tuple[str, ...], evidence: st
 
 
 def _check_owners_off(document: dict[str, Any], off: tuple[str, ...]) -> set[str]:
-    """Raise unless every possible owner of the job is confirmed to be off; return their IDs."""
+    """Raise unless every possible owner of the job is confirmed to be off; return their IDs.
+
+    `off` has the names or IDs that the user declared powered off. A node's `trouble` says why it
+    did not answer, and is empty if it did.
+    """
     if document["phase"] not in ("handed", "gone"):
         raise Rejected(f"this node has the job: it is {document['phase']} here")
     if not document["is_spec_known"]:
         raise Rejected("cannot reclaim the job: this node does not have its spec")
     others = document["others"]
+
+    # The job's destination counts as removed, unless `others` lists it.
     nodes = {document["to_node"]: {"name": document["to_name"], "trouble": "removed"}}
     nodes |= {other["node"]: other for other in others}
     off_ids = {node for text in off for node in _find_nodes(nodes, text)}
     for other in others:
         if other["phase"] in OWNING_PHASES:
-            line = f"{other['name']} owns the job ({other['phase']})"
-            raise Rejected(f"{line}; nothing to reclaim")
+            owner_text = f"{other['name']} owns the job ({other['phase']})"
+            raise Rejected(f"{owner_text}; nothing to reclaim")
         if other["phase"] == "ended":
             raise Rejected(f"the job ended on {other['name']}; nothing to reclaim")
-    to = next((other for other in others if other["node"] == document["to_node"]), None)
-    if to is not None and not to["trouble"] and document["to_node"] not in off_ids:
-        there = {"gone": "passed it on to another node", "": "has no record of it"}
-        state = there.get(to["phase"] or "", f"lists it as {to['phase']}")
+
+    # A destination that answers knows more about the job than this node does.
+    destination = next((other for other in others if other["node"] == document["to_node"]), None)
+    if (
+        destination is not None
+        and not destination["trouble"]
+        and document["to_node"] not in off_ids
+    ):
+        phase_texts = {"gone": "passed it on to another node", "": "has no record of it"}
+        state = phase_texts.get(destination["phase"] or "", f"lists it as {destination['phase']}")
         raise Rejected(
-            f"the job migrated to {to['name']}, which {state}: run "
-            f"`esnode job where` on {to['name']}"
+            f"the job migrated to {destination['name']}, which {state}: run "
+            f"`esnode job where` on {destination['name']}"
         )
     alive = [other["name"] for other in others if not other["trouble"] and other["node"] in off_ids]
     if alive:

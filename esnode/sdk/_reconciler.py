@@ -90,6 +90,11 @@ class Reconciler:
         return is_signed
 
     def _step(self, context: PowerContext) -> bool:
+        """Make one round of changes; return whether anything was signed.
+
+        Each rack gets at most one record. The domains above the racks change only in a round in
+        which no rack needed a record, and the floors only after that.
+        """
         log = context.log.log
         keys = self._session.keys.operator_keys
         previous_heads = self._heads
@@ -144,7 +149,10 @@ class Reconciler:
         return bool(run.records)
 
     def _step_domains(self, context: PowerContext) -> bool:
-        """Apply the wiring and the domains above racks, once every rack has a budget."""
+        """Apply the wiring and the domains above racks, once every rack has a budget.
+
+        Return whether anything was signed.
+        """
         site = self._site
         if site is None:
             return False
@@ -176,6 +184,12 @@ class Reconciler:
     def _next_command(
         self, context: PowerContext, rack: DeclaredRack, problems: list[str]
     ) -> PowerCommand | None:
+        """Return the next record that a rack needs; None if it needs none.
+
+        The order is the first budget, a change of the budget, and then the slots. As a side effect,
+        the rack's fallback is signed first. A problem that does not stop the other steps is
+        appended to `problems`.
+        """
         keys = self._session.keys.operator_keys
         if keys is not None and not keys.operator.permissions.covers([rack.rack]):
             raise PowerCommandError(

@@ -134,7 +134,11 @@ def plan_recovery(
     evidence: str,
     timeout_seconds: float,
 ) -> RecoveryPlan:
-    """Plan a recovery, after waiting until the nodes are declared failed."""
+    """Plan a recovery, after waiting until the nodes are declared failed.
+
+    The jobs and the power of `nodes` are recovered. `also_off` names further nodes that the
+    operator declares powered off, but that are not recovered.
+    """
     if not nodes:
         raise InvalidRequest("no node is named; name the nodes that are powered off")
     if replace_with is not None and len(nodes) > 1:
@@ -144,9 +148,9 @@ def plan_recovery(
             f"--evidence must be one line of at most {TEXT_CHARACTERS_MAX} characters"
         )
     context = fetch_context(session)
-    known = _known_nodes(_fetch_plan(session, ()), context)
-    dead = list(dict.fromkeys(_find_dead(known, text) for text in nodes))
-    off = {node.id for node in (*dead, *(_find_dead(known, text) for text in also_off))}
+    known_nodes = _known_nodes(_fetch_plan(session, ()), context)
+    dead = list(dict.fromkeys(_find_dead(known_nodes, text) for text in nodes))
+    off = {node.id for node in (*dead, *(_find_dead(known_nodes, text) for text in also_off))}
     context = _wait_until_failed(session, off, timeout_seconds)
     plan = _fetch_plan(session, dead)
     _check_silent(plan, off)
@@ -180,7 +184,7 @@ def plan_recovery(
         ),
         log_heads=log_heads(context.log),
         context=context,
-        known=tuple(known),
+        known=tuple(known_nodes),
         power=power,
         off=off,
         jobs=tuple(plan["jobs"]),
@@ -230,6 +234,7 @@ def _known_nodes(plan: dict[str, Any], context: PowerContext) -> list[KnownNode]
 
 
 def _find_dead(known: Sequence[KnownNode], text: str) -> KnownNode:
+    """Return the unresponsive node that a name or an ID prefix refers to, or raise."""
     text = fold_name(text)
     matches = [node for node in known if node.name == text]
     is_name = bool(matches)
@@ -240,6 +245,9 @@ def _find_dead(known: Sequence[KnownNode], text: str) -> KnownNode:
     silent = [node for node in matches if not node.is_responding]
     if not silent:
         raise Rejected(f"{matches[0].label} is responding, so it is not powered off")
+
+    # Several identities can have had one name. Prefer those that are still members, which have a
+    # `serial`, and otherwise take the last.
     if is_name:
         silent = [node for node in silent if node.serial] or silent[-1:]
     if len(silent) > 1:
@@ -284,6 +292,11 @@ def _check_silent(plan: dict[str, Any], off: set[str]) -> None:
 
 
 def _replacement(context: PowerContext, dead: KnownNode, text: str | None) -> InventoryNode | None:
+    """Return the node that takes the dead node's slot; None if no node does.
+
+    That is the node named by `text`. Without `text`, it is a reinstalled machine: the only
+    reporting node of the same name and rack that has no slot yet.
+    """
     others = [node for node in context.machines if node.node_id.hex() != dead.id]
     if text is not None:
         if fold_name(text) == dead.name and all(node.name != dead.name for node in others):
@@ -375,6 +388,7 @@ def _wait_for_jobs(session: Session, jobs: list[dict[str, Any]], seconds: float)
             timeout_seconds=_REQUEST_SECONDS,
         )
         for row in listing["jobs"]:
+            # A job that is listed only as a backup, or as being sent, has not been taken yet.
             if row["id"] in pending and row["phase"] not in ("held", "handed"):
                 taken = {"to_node": row["node"], "to_name": row["node_name"], "epoch": row["epoch"]}
                 queued = {"is_queued": row["phase"] == "queued", "wait_reason": row["why"]}

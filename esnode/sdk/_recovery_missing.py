@@ -31,6 +31,7 @@ def missing_jobs(
     has_all_records = len(off) == 1 or (len(off_racks) == 1 and racks - off_racks)
     warnings: dict[str, str] = {}
     for node_id in node_ids:
+        # Without the node's last job counts, there is nothing to compare.
         row = rows.get(node_id)
         if row is None or not _has_final_state(row):
             if not has_all_records:

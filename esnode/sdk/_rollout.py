@@ -195,6 +195,7 @@ def _counted(nodes: Mapping[str, NodeProgress], verb: str) -> Rollout:
 
 
 def _budget(goal: BudgetGoal, domain: DomainStatus) -> Rollout:
+    """Judge a budget change. The change holds once no node is pending and the grade is not C."""
     if (domain["version"] or 0) < goal.sequence:
         return Rollout(reason="waiting for the agent to load the budget")
 
@@ -325,6 +326,8 @@ def _freeze(goal: FreezeGoal, status: Mapping[str, Any]) -> Rollout:
     members = sorted(members_in(status, goal.racks), key=lambda node: node["state"] in LIVE_STATES)
     verb = "are frozen" if goal.is_frozen else "are unfrozen"
     result = _counted({node["name"]: progress(node) for node in members}, verb)
+
+    # The live nodes come last in `members`, so a rack's value is true if any of its nodes is live.
     is_reached = {node["rack"]: node["state"] in LIVE_STATES for node in members}
     if result.names(NodeProgress.PENDING) or (goal.is_frozen and not all(is_reached.values())):
         return result
@@ -333,16 +336,17 @@ def _freeze(goal: FreezeGoal, status: Mapping[str, Any]) -> Rollout:
 
 
 def _site(goal: SiteGoal, status: Mapping[str, Any]) -> Rollout:
-    known = {domain["id"]: domain for domain in status.get("domains", ())}
+    """Judge a site. The site holds once each of its budgets has grade A or B."""
+    state_by_id = {domain["id"]: domain for domain in status.get("domains", ())}
     for rack in status["racks"]:
-        known[rack_domain_id(rack["id"])] = rack.get("domain") or rack["power"]
-    keys = (key for key in goal.domain_ids if key in known or not is_rack_domain(key))
-    states = [(name_in_file(key), known.get(key, {})) for key in keys]
-    observed = [name for name, state in states if state.get("is_shadow")]
-    names = [name for name, state in states if state.get("grade") not in ("A", "B")]
-    line = f"{len(states) - len(names)} of {len(states)} budgets are enforced"
-    if waiting := [name for name in names if name not in observed]:
-        return Rollout(reason=f"{line}; waiting for {shortened_list(waiting)}")
-    if observed:
-        line += f"; in shadow mode, and so not enforced: {shortened_list(observed, 8)}"
-    return Rollout(holds=not observed, is_shadow=bool(observed), reason=line)
+        state_by_id[rack_domain_id(rack["id"])] = rack.get("domain") or rack["power"]
+    keys = (key for key in goal.domain_ids if key in state_by_id or not is_rack_domain(key))
+    states = [(name_in_file(key), state_by_id.get(key, {})) for key in keys]
+    in_shadow_mode = [name for name, state in states if state.get("is_shadow")]
+    unenforced = [name for name, state in states if state.get("grade") not in ("A", "B")]
+    summary = f"{len(states) - len(unenforced)} of {len(states)} budgets are enforced"
+    if waiting := [name for name in unenforced if name not in in_shadow_mode]:
+        return Rollout(reason=f"{summary}; waiting for {shortened_list(waiting)}")
+    if in_shadow_mode:
+        summary += f"; in shadow mode, and so not enforced: {shortened_list(in_shadow_mode, 8)}"
+    return Rollout(holds=not in_shadow_mode, is_shadow=bool(in_shadow_mode), reason=summary)

@@ -153,6 +153,9 @@ class SitePlan(Plan):
             elif change.action is Action.FIXED_RACK:
                 rack_domain, _ = change.load
                 yield PowerDomainId(rack_domain)
+
+        # A divided domain holds only if all its parts do, so a change to any of them involves them
+        # all.
         divided = dict(self.context.divided_domains)
         for change in self.changes:
             if change.parts:
@@ -345,6 +348,8 @@ def plan_site(
         fallback_ceiling=partial(_fallback_ceiling, log=context.log.log),
         undo_cuts=undo_cuts,
     )
+
+    # Compare the file with the log: first the racks' wiring, then the domains.
     wiring = plan_site_wiring(
         session, context, site, state, prune=prune, is_unattended=not has_racks
     )
@@ -352,6 +357,8 @@ def plan_site(
     with _budgets.explaining_floors(session, context):
         changes, warnings = compare_site(site, state, prune=prune)
     changes = [change for change in changes if has_racks or not is_rack_domain(change.domain_id)]
+
+    # Check the whole plan now, so that it does not fail after some records are signed.
     plans = _planned_domains(context, site, state, changes)
     warnings += _compare_all_bounds(session, context, site, plans.values())
     raise_if_any(first_errors(_refusals(session, context, site, changes)))
@@ -424,6 +431,11 @@ def _planned_domains(
 def _planned(
     context: PowerContext, site: Site, state: SiteState, steps: Sequence[SiteChange]
 ) -> Planned:
+    """Combine the steps of one domain into its planned state, for the comparison of bounds.
+
+    `lifts` are the kinds of bound that the steps remove, and `action` describes the step that does
+    so. `cuts` are the bounds that someone has lowered outside the file.
+    """
     key = steps[0].domain_id
     config = context.domain_configs.get(key)
     layout = next((step.layout for step in steps if step.layout), config.layout if config else None)
@@ -582,6 +594,8 @@ def _refusals(
             reshaped.add(change.domain_id)
         if is_resumed:
             continue
+        # A budget can be tried now only if the domains that it builds on exist, and no earlier step
+        # has to lower a budget first.
         needed = [rack_domain_id(rack) for rack in change.racks]
         if change.action is Action.CHANGE_RACKS:
             needed.append(change.domain_id)

@@ -95,6 +95,11 @@ def _plan_rack(
     *,
     prune: bool,
 ) -> None:
+    """Plan the wiring of the rack in `table`, and add the changes and warnings to `result`.
+
+    The file's keys override the signed wiring. A key that the file omits keeps its signed value,
+    unless `prune` is set.
+    """
     name = table.racks[0]
     signed = wiring_of(context.log.log, name)
     wiring, kept_keys = table.wiring.over(Wiring() if prune else signed)
@@ -103,6 +108,8 @@ def _plan_rack(
     check_wiring(wiring)  # a kept key may contradict the file's
     layout = final_layout(table, state.rack_layouts[table.domain_id])
     rack = planned_rack(session, context, name, wiring, layout, is_strict=table.peak_watts is None)
+
+    # Check each circuit, that is each phase or bank, and try the steps before anything is signed.
     plans = plan_circuits(rack)
     for plan in plans:
         wanted = Budget(*plan.budget)
@@ -123,11 +130,16 @@ def _plan_rack(
     if wiring.circuits:
         warnings += older_agent_warnings(context.machines, name)
     result.warnings += (f"{table.name}: {line}" for line in warnings)
+
+    # If a circuit's new floors exceed its present budget, the steps must wait until the raises are
+    # done.
     needs_raise = any(
         plan.existing is not None and plan.layout.lowest_budget_watts > plan.existing.budget_watts
         for plan in plans
     )
     result.changes += (_site_change(step, is_late=needs_raise) for step in steps)
+
+    # Each circuit with nodes is a power domain of the site.
     for plan in plans:
         if plan.has_nodes:
             domains = result.existing if plan.existing else result.created

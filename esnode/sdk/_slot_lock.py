@@ -46,12 +46,16 @@ def lock_slot(run: Run, context: PowerContext, join: JoinCommand) -> PowerContex
     config = find_domain_config(join.domain_id, context.domain_configs, context.racks)
     claim = claim_slot(join.domain_id, find_slot(config, join.slot), join.node_id)
     absent = absent_holders(context, config)
+
+    # The claim need not wait for absent members. Name each by its short ID and by its name.
     names = [
         name
         for node_id in absent
         for name in (node_id.short, context.names.get(node_id, node_id.short))
     ]
     prepare_change(run, context, claim, names)
+
+    # With the claim signed, read the state again and look for a competing claim.
     holders = (node for node in context.machines if node.node_id in config.holders)
     domains = read_first_power(run.session.endpoint, holders)["currencies"]
     context = fetch_context(run.session)

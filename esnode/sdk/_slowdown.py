@@ -45,6 +45,7 @@ def read_slots(
 ) -> dict[NodeId, NodeReading]:
     """Read the present demand of the nodes that have slots."""
     slot_node_ids = {slot.node_id for slot in node_slots(layout)}
+    # The socket has both roles: it answers for the local node, and relays requests to the others.
     return read_demand(socket, socket, (node for node in machines if node.node_id in slot_node_ids))
 
 
@@ -88,26 +89,32 @@ def is_idle(layout: Layout, demands: Demands) -> bool:
 def other_slowdowns(
     socket: AgentEndpoint, context: PowerContext, config: DomainConfig, rack: Setting | None
 ) -> tuple[list[float | None], bool]:
-    """Return the slowdowns of the present and the full load, and whether all GPUs are idle.
+    """Predict how much the budget of the domain `config`, such as a row, slows the work.
 
-    They are those of a planned `rack` at its part of `config`, or else of all nodes of `config`.
+    With a planned `rack`, the prediction is for that rack's nodes, at the part of the domain's
+    budget that the other racks leave them. Otherwise it is for all nodes of the domain.
+
+    Return the slowdown ratios as ``[present load, full load]``, each None if it cannot be
+    predicted, and whether all GPUs are idle.
     """
     if rack_tag_in(config.domain_id):  # a phase or bank is a part of the rack, not above it
         rack = None
-    whole = setting_of(config)
-    present = known_demands(read_slots(socket, context.machines, whole.layout))
-    node_ids = {slot.node_id for slot in node_slots((rack or whole).layout)}
-    others = [
+    whole_domain = setting_of(config)
+    present = known_demands(read_slots(socket, context.machines, whole_domain.layout))
+    node_ids = {slot.node_id for slot in node_slots((rack or whole_domain).layout)}
+    # The other racks in the domain compete for its budget.
+    other_racks = [
         setting_of(other)
         for other in overlapping_domains(context.domain_configs.values(), [config])
         if is_rack_domain(other.domain_id) and node_ids.isdisjoint(other.holders)
     ]
+
     ratios = []
     for demands, is_full in ((present, False), (at_full_load(present), True)):
-        setting = rack_part(rack, whole, others, demands) if rack else whole
+        setting = rack_part(rack, whole_domain, other_racks, demands) if rack else whole_domain
         members = {node_id: node for node_id, node in demands.items() if node_id in node_ids}
         ratios.append(slowdown_ratio(setting, members, is_full))
-    return ratios, is_idle((rack or whole).layout, present)
+    return ratios, is_idle((rack or whole_domain).layout, present)
 
 
 def floor_lines(

@@ -65,6 +65,8 @@ class Watch:
             racks = () if isinstance(goal, SiteGoal) else goal.racks
             path = "/v1/cluster" if racks is None else _problems_path(*racks)
             return request_document(self._endpoint, path, schema="esnode.cluster_status/")
+
+        # `read("")` returns the local agent's power document, and `read(name)` that of a domain.
         local = read("")
         name = domain_argument(goal.domain_id)
         is_local = name == local["rack"] or isinstance(goal, RetirementGoal)
@@ -75,5 +77,5 @@ class Watch:
                     return read(name)
         if is_local or is_complete_view(local, goal.domain_id):
             return local
-        whole = read(name)
-        return whole if whole["currencies"] else local
+        domain_document = read(name)
+        return domain_document if domain_document["currencies"] else local

@@ -116,6 +116,7 @@ def _unready_fabric(snapshot: Snapshot) -> Iterator[GpuProblem]:
         fabric = gpu.unready_fabric
         if fabric is None or (gpu.reading and gpu.reading.is_mig_enabled):  # MIG uses no NVLink
             continue
+        # A registration that completed and still left the fabric unready has failed.
         has_failed = fabric.state == "completed"
         is_confirmed = has_failed or gpu.unready_fabric_seconds >= FABRIC_GRACE_SECONDS
         groups.setdefault(is_confirmed, []).append(gpu)

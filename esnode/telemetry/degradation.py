@@ -83,11 +83,13 @@ def _disk_flags(rates: RatesState, thresholds: Thresholds) -> list[DegradationFl
     for disk in rates.disks:
         busy = disk.busy_ratio
         latency = disk.latency_seconds
+        # A few requests say nothing about a disk, unless it is busy enough to look stuck.
         if (
             _is_below(disk.requests_per_second, _REQUESTS_PER_SECOND_MIN)
             and (busy or 0.0) < _STUCK_RATIO
         ):
             continue
+        # A disk that is busy but answers quickly is not overloaded.
         is_quick = _is_below(latency, min(_QUEUED_SECONDS, thresholds.disk_latency_seconds))
         if busy is not None and busy >= thresholds.disk_busy_ratio and not is_quick:
             detail = f"busy {busy:.0%} of the time"

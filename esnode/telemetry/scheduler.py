@@ -306,7 +306,7 @@ class CollectorScheduler:
         now = self._clock()
         collector = discoverer.collector
         for target, selection in found.targets.items():
-
+            # The default argument binds this iteration's `selection`.
             def read(wanted: Any = selection) -> object:
                 return collector.read(wanted)
 

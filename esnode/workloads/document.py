@@ -80,6 +80,9 @@ def state_word(view: JobView) -> str:
         return "starting"
     if status.is_running:
         return "running"
+
+    # A supervised job that is not running has exited before only if it has an exit code or a
+    # signal.
     return "starting" if status.exit_code is None and status.exit_signal is None else "restarting"
 
 

@@ -49,25 +49,31 @@ class EngineHealth:
             return ""
         main = () if status.main_pid is None else (status.main_pid,)
         now = self.clock()
+
+        # Some engines answer a health check by generating text, and so get a longer timeout.
         cached = self._answers.get(job.id)
-        seconds = _GENERATING_HEALTH_SECONDS.get(job.spec.engine or "", HEALTH_SECONDS)
+        timeout_seconds = _GENERATING_HEALTH_SECONDS.get(job.spec.engine or "", HEALTH_SECONDS)
         # While a slow probe is in flight, other callers get the previous result.
-        lifetime = seconds if job.id in self._probing else FRESH_SECONDS
+        cache_seconds = timeout_seconds if job.id in self._probing else FRESH_SECONDS
         if cached is not None:
             probed_at, reason = cached
-            if now - probed_at < lifetime:
+            if now - probed_at < cache_seconds:
                 return reason
-        result = f"health check of {job.spec.name} timed out after {seconds:g} s"
+
+        # This result stands unless the probe returns in time.
+        result = f"health check of {job.spec.name} timed out after {timeout_seconds:g} s"
         self._probing.add(job.id)
         try:
-            with trio.move_on_after(seconds + HEALTH_SECONDS):
+            with trio.move_on_after(timeout_seconds + HEALTH_SECONDS):
                 result = await trio.to_thread.run_sync(
-                    partial(self._ask, job.spec.engine_url, (*status.pids, *main), seconds),
+                    partial(self._ask, job.spec.engine_url, (*status.pids, *main), timeout_seconds),
                     abandon_on_cancel=True,
                     limiter=self._limiter,
                 )
         finally:
             self._probing.discard(job.id)
+
+        # Drop the answers older than a minute, so that ended jobs do not accumulate.
         self._answers = {
             job_id: answer for job_id, answer in self._answers.items() if now - answer[0] < 60.0
         }

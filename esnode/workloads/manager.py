@@ -550,6 +550,8 @@ class WorkloadManager:
             runner = self.runners.get(job.id)
             status = None if runner is None else runner.seen
             has_saved_before = job.checkpoint is not None and job.checkpoint.has_saved_on_request
+            # A job that saves on request loses nothing. None means not yet known, and counts as
+            # saving.
             if has_saved_before or (status is not None and status.saves_on_request is not False):
                 return 0.0
             since = max(since, self.saved_at(job.id) or 0.0)

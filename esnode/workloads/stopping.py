@@ -43,6 +43,8 @@ def stop_record(job: Job, order: StopRequest, now_unix_seconds: float) -> Ended 
             reason=f"{order.reason} ({order.by})",
             is_final=order.purpose is StopPurpose.CANCEL,
         )
+
+    # A requeue or a move must not override a stop that ends the job.
     if (
         order.purpose in (StopPurpose.MOVE, StopPurpose.REQUEUE)
         and job.stop is not None

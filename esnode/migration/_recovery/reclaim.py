@@ -272,7 +272,11 @@ class OwnershipMonitor:
         return True
 
     async def _is_confirmed_by_peer(self, jobs: Sequence[Job]) -> bool:
-        """Return whether a peer confirmed ownership; always True in a single-node cluster."""
+        """Return whether a peer confirmed ownership; always True in a single-node cluster.
+
+        One answer suffices, unless a trusted peer reports that one of the jobs was reclaimed. Peers
+        that do not answer are skipped.
+        """
         if not self.peers.has_others():
             return True
         live_peers = [peer for peer in self.peers.others() if peer.is_live]
@@ -315,6 +319,11 @@ class OwnershipMonitor:
             await self._give_up(job, command)
 
     async def _take_reclaimed(self) -> None:
+        """Take over the jobs that an operator has reclaimed to this node.
+
+        The peers are asked for their records first. `waiting` receives the reason for each job that
+        cannot be taken yet.
+        """
         local_node = self.peers.own()
         operator_commands = self.peers.decrees()
         commands = [
@@ -334,6 +343,7 @@ class OwnershipMonitor:
         del found[local_node.node_id]
         waiting = {}
         for command in commands:
+            # A reclaim itself declares that the job's previous node is off.
             powered_off = operator_commands.powered_off.get(command.job, frozenset()) | {
                 command.from_node
             }
@@ -375,7 +385,11 @@ class OwnershipMonitor:
         records_by_node: Mapping[NodeId, Mapping[str, PeerJobRecord] | PeerRequestFailed],
         powered_off: frozenset[NodeId],
     ) -> str:
-        """Take a reclaimed job if the peers' records allow it; return why it must wait."""
+        """Take a reclaimed job if the peers' records allow it; return why it must wait.
+
+        The result is empty if there is nothing to wait for: the job was taken, or the reclaim is
+        obsolete.
+        """
         job_id = JobId(command.job)
         blocking = []
         for node, records in records_by_node.items():

@@ -86,6 +86,8 @@ def plan_recovery(
     """
     latest = _latest(copy for _, copy in held)
     backup = latest.backup
+
+    # A backup of the reclaim's epoch or a later one shows that the reclaim is complete.
     if reclaim is not None and reclaim.epoch <= backup.epoch:
         reclaim = None
     if reclaim is not None and reclaim.to_node.hex() in off:  # it died before making a backup
@@ -97,6 +99,8 @@ def plan_recovery(
     if not latest.is_confirmed:
         reason = f"it may have ended; if not, run `esnode job reclaim {backup.job}` on its source"
         return JobRecovery(backup=backup, reason=reason)
+
+    # A reclaim that is already signed keeps its destination.
     holders = [(node, copy) for node, copy in held if copy.has_spec]
     for node, copy in holders:
         if reclaim is not None and reclaim.to_node == node:
@@ -108,8 +112,10 @@ def plan_recovery(
                 is_signed=True,
                 reason=copy.waiting,
             )
-    able = [(node, copy) for node, copy in holders if not copy.refusal]
-    if not able:
+
+    # Otherwise choose a holder that can run the job: first by checkpoint, then by newest backup.
+    capable_holders = [(node, copy) for node, copy in holders if not copy.refusal]
+    if not capable_holders:
         reason = backup.unprotected_reason or "no responding node holds its spec"
         if holders:
             reason = f"the node that holds its spec cannot run it: {holders[0][1].refusal}"
@@ -119,7 +125,9 @@ def plan_recovery(
         holder, copy = pair
         return copy.resumes_from == "checkpoint", copy.backup.version, holder
 
-    node, copy = max(able, key=preference)
+    node, copy = max(capable_holders, key=preference)
+
+    # The new epoch must exceed every epoch that any node knows for this job.
     epochs = [max(record.epoch, record.reclaimed_epoch) for record in records.values()]
     epoch = max(backup.epoch, reclaim.epoch if reclaim else 0, *epochs) + _EPOCHS_AHEAD
     return JobRecovery(backup=backup, to_node=node, epoch=epoch, resumes_from=copy.resumes_from)
@@ -172,6 +180,8 @@ class RecoveryPlanner:
         local_node = self.store.ownership.peers.own()
         skipped = {peer.node_id.hex() for peer in (*up, local_node) if peer}
         by_job, _ = await self._collect(up, _Query(nodes=[node.hex() for node in down][:1000]))
+
+        # Several nodes hold copies of a backup. The spec is available if any copy has it.
         latest = [
             msgspec.structs.replace(
                 _latest(copy for _, copy in held), has_spec=any(copy.has_spec for _, copy in held)
@@ -223,12 +233,16 @@ class RecoveryPlanner:
             asked, _Query(nodes=powered_off, is_checked=bool(powered_off))
         )
         latest = {job: _latest(backup for _, backup in held).backup for job, held in by_job.items()}
+
+        # Without `nodes`, the document describes only the members.
         by_job = {
             job: held for job, held in by_job.items() if powered_off and not latest[job].is_closed
         }
         found = await ownership.records_of(
             [peer for peer in asked if peer.node_id not in errors], list(by_job)
         )
+
+        # For each node, `records_of` returns either the node's job records or the request's error.
         answers = {node: rows for node, rows in found.items() if isinstance(rows, dict)}
         errors |= {node: str(error) for node, error in found.items() if node not in answers}
         reclaims = ownership.peers.decrees().reclaimed
@@ -282,11 +296,17 @@ class RecoveryPlanner:
         return uncancelled, errors
 
     async def _held(self, query: _Query) -> list[HeldBackup]:
+        """Return this node's backups of jobs whose node is down or is named in the query."""
         with trio.move_on_after(FILES_SECONDS):
             await self.store.loaded.wait()
         ownership = self.store.ownership
         up = {peer.node_id.hex() for peer in self.store.roster() if peer.is_live} - {*query.nodes}
+
+        # Each backup is paired with its value of `HeldBackup.is_confirmed`.
         backups = [(backup, True) for backup in self.store if backup.node not in up]
+
+        # A job that this node sent to such a node may have no backup from there yet. This node's
+        # own record of the job then stands in.
         for job in ownership.work.job_table.held(Phase.HANDED, Phase.GONE):
             stored = self.store.latest(job.id)
             is_known = stored is not None and stored.epoch >= job.epoch

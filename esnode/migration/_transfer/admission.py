@@ -190,6 +190,7 @@ class JobAdmission:
         self.scheduler.drop_place(JobId(job))
 
     def _why_node_is_unsuitable(self, work: MigratingJob) -> str:
+        """Return why this node could not run the job even if it were idle; empty if it could."""
         spec = work.spec
         snapshot = self.work.snapshot
         own_node = self.scheduler.node()
@@ -203,9 +204,11 @@ class JobAdmission:
             return "the node has no telemetry yet"
         if not spec.gpu_count:
             return ""
-        stored_job = Job(id=JobId("0"), epoch=1, phase=Phase.RUNNING, spec=spec)
+
+        # The scheduler derives its request from a `Job`, so wrap the spec in a temporary one.
+        temporary_job = Job(id=JobId("0"), epoch=1, phase=Phase.RUNNING, spec=spec)
         machine = self.scheduler.machine(self.work.job_table, snapshot, self.unix_clock())
-        request = resource_request_of(stored_job)
+        request = resource_request_of(temporary_job)
         count = len(usable_gpus(request, with_healthy_gpus(machine, request)))
         if count < spec.gpu_count:
             return f"the job needs {spec.gpu_count} GPUs; suitable GPUs on the destination: {count}"

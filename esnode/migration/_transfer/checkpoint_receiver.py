@@ -345,7 +345,11 @@ class CheckpointReceiver:
         return self._expiry
 
     def _expire_unused(self, restored_at: Mapping[JobId, float | None], oldest_unix: float) -> None:
-        """Drop unused checkpoints from memory, before they are deleted from disk."""
+        """Drop unused checkpoints from memory, before they are deleted from disk.
+
+        A checkpoint stays if it was used recently, if its transfer has not failed, or if a job
+        needs it. A job needs its checkpoint until the restore is older than `oldest_unix`.
+        """
         oldest = self.clock() - RETENTION_SECONDS
         self._last_used_at = {
             digest: at
@@ -360,6 +364,8 @@ class CheckpointReceiver:
             for job in self.work.job_table
             if (job.is_held or job.is_unfinished) and _has_copied_checkpoint(job)
         ]
+
+        # `inf` stands for a checkpoint that has not been restored yet, and so never expires.
         unrestored = (
             job.data_digest for job in held if (restored_at.get(job.id) or inf) > oldest_unix
         )

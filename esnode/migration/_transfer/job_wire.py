@@ -203,14 +203,18 @@ def decode_owner(data: bytes) -> Owner:
 
 
 def _history(value: object) -> JobHistory:
+    """Validate a peer's job history, and shorten its texts and make them printable."""
     history = convert(value, JobHistory, ValueError)
     amounts = (history.energy_joules or 0.0, history.tokens or 0.0, history.limit_used_seconds)
     counts = (history.attempts, history.requeues)
     are_counts_valid = all(0 <= count <= _ID_MAX for count in counts)
     if not are_counts_valid or not all(map(math.isfinite, amounts)):
         raise Malformed("invalid job history")
+
+    # The call only validates the time.
     _time(history.progress_lost_unix_seconds or 0.0)
     if evidence := history.checkpoint:
+        # 2**53 is the bound up to which a float holds every integer exactly.
         if not 0 <= (evidence.saved_step or 0) <= 2**53:
             raise Malformed("invalid job history")
         summary = printable(evidence.summary[:REASON_CHARACTERS_MAX])

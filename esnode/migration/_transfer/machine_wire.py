@@ -43,6 +43,7 @@ def decode_machine(data: bytes) -> NodeCapacity:
 
 
 def _check_range(name: str, value: object) -> None:
+    """Raise `Malformed` if the value of the field `name`, or one nested in it, is out of range."""
     is_valid = True
     if isinstance(value, dict):
         for field, item in value.items():

@@ -124,6 +124,7 @@ class OutboundMigration:
     """``operator``, ``placement``, ``resumed`` (after a restart) or an evacuation cause."""
     by: str = BY
     """Who requested the migration."""
+    # Progress, for the status and the metrics.
     began_unix_seconds: float = 0.0
     ended_unix_seconds: float | None = None
     step_seconds: dict[str, float] = field(default_factory=dict)
@@ -134,23 +135,36 @@ class OutboundMigration:
     """Time from job stop to the destination's acknowledgement."""
     last_error: str = ""
     """The last RPC or journal error."""
+
+    # Milestones that other tasks wait for or check.
     reserved: trio.Event = field(default_factory=trio.Event)
     """Set once the reservation has succeeded or failed."""
     decided: trio.Event = field(default_factory=trio.Event)
     """Set once the job's final ownership is persisted."""
     is_reported: bool = False
     """The outcome event has been emitted."""
+
+    # The state of `run`.
     _step: MigrationStep | None = None
+    """The step that `_note_step` saw last."""
     _step_at: float = 0.0
+    """The `clock` time at which `_step` began."""
     _inputs: list[Input] = field(default_factory=list)
+    """Results that the state machine has yet to receive, oldest first."""
     _woken: trio.Event = field(default_factory=trio.Event)
+    """Ends the wait in `_next_effects` early."""
     _requests_in_flight: set[type[Question]] = field(default_factory=set)
     """The kinds of request that are in flight; a retry is skipped meanwhile."""
     _nursery: trio.Nursery | None = None
+
+    # The stop of the job. `_stop` requests it, and `_check_stopped` sees it complete.
     _stopping: bool = False
     """The stop was requested, and the journal has not confirmed the exit yet."""
     has_stopped: bool = False
-    """The job was running and was stopped for this migration."""
+    """The job was running when this migration stopped it; False for a job that was only queued.
+
+    It is set with the request, so the job may still be exiting while `_stopping` is true.
+    """
     is_unsaved: bool = False
     """The checkpoint request timed out."""
     loss: str = ""
@@ -267,11 +281,14 @@ class OutboundMigration:
     async def _stop(self, reason: str) -> None:
         """Checkpoint and stop the job; runs concurrently so the reservation is renewed."""
         plan = self.departure.plan
+
+        # Each check returns a reason, or an empty string to go on. A queued job can start while
+        # `_prepare` awaits, so `_why_obsolete` is checked again afterwards.
         refusal = self._why_obsolete() or await self._prepare() or self._why_obsolete()
         if refusal:
             self._queue_input(MigrationCancelled(reason=refusal))
             return
-        before = self.deps.work.job_table.get(self.job)
+        job_before_save = self.deps.work.job_table.get(self.job)
         if not await save_before_move(self.deps.work, self.job):
             self.is_unsaved = True
             self._queue_input(MigrationCancelled(reason=why_unsaved(self.deps.work, self.job)))
@@ -287,13 +304,16 @@ class OutboundMigration:
             )
             self.has_stopped = True
         except JobRefused as refused:
+            # The refusal is harmless if the job is not running, or is already stopping for a move.
             job = self.deps.work.job_table.get(self.job)
             is_queued = job is not None and job.phase is Phase.QUEUED
             is_stopping = job is not None and job.stop and job.stop.purpose is StopPurpose.MOVE
             if not is_queued and not is_stopping:
                 self._queue_input(MigrationCancelled(reason=str(refused)))
                 return
-            self.has_stopped = before is not None and before.is_live  # it saved and exited
+            self.has_stopped = (
+                job_before_save is not None and job_before_save.is_live
+            )  # it saved and exited
         self._stopping = True
 
     def _why_obsolete(self) -> str:
@@ -325,6 +345,8 @@ class OutboundMigration:
         if not self._stopping:
             return
         job = self.deps.work.job_table.get(self.job)
+
+        # While the job is still exiting, wait, unless another stop has replaced this one.
         if job is not None and job.is_live:
             if job.stop is None or job.stop.purpose is not StopPurpose.MOVE:
                 self._stopping = False
@@ -332,6 +354,9 @@ class OutboundMigration:
                     MigrationCancelled(reason="the job was stopped for another reason")
                 )
             return
+
+        # A job that was stopped for a move returns to the queue. Any other phase means that it
+        # ended.
         self._stopping = False
         if job is None or job.phase is not Phase.QUEUED:
             self._queue_input(MigrationCancelled(reason="the job has ended"))

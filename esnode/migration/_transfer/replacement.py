@@ -173,6 +173,13 @@ class Replacer:
         return encode_document((_FORMAT, str(job.phase), line, to_node, name))
 
     async def _follow(self, replacement: Replacement) -> None:
+        """Poll until the replacement is over, and act on the phase of the copy's record.
+
+        - QUEUED: the copy is still on this node. Give up if no other node takes it.
+        - HANDED: the copy was sent, and the destination has not confirmed it yet.
+        - GONE: the destination has the copy. Ask that node whether the copy is ready.
+        - Any other phase: give up, with the reason that the record states.
+        """
         unplaced_count = 0
         node_to_poll: NodeId | None = None
         while replacement.stage not in OVER:
@@ -258,6 +265,7 @@ class Replacer:
             runner.stage = "draining"
             is_drained = await self._drain_original(replacement, original, node)
             if not is_drained or not await self._is_serving(replacement, node):
+                # The original must go on serving, so undo its draining stage.
                 if self.work.runners.get(original.id) is runner and runner.job.stop is None:
                     runner.stage = ""
                 self._enter(
@@ -333,6 +341,9 @@ class Replacer:
                 f"job {replacement.heir or replacement.copy} is serving on {replacement.to_name}",
             )
             return
+
+        # The original ended by other means. Cancel a copy that is still queued and no longer
+        # needed; any other copy goes on as an independent job.
         is_wanted = original is not None and copy and not is_superfluous(copy, self.work.job_table)
         if copy is not None and copy.phase is Phase.QUEUED and not is_wanted:
             await self._give_up(replacement, "the original job was stopped")

@@ -37,11 +37,14 @@ def nearest_directory(path: str) -> str:
 def walk(top: str) -> Iterator[tuple[str, os.stat_result]]:
     """Yield regular files, from the most recently changed directories first, within the limits."""
     deadline = time.perf_counter() + SCAN_SECONDS
+
+    # A min-heap of (negated modification time, directory), so the newest directory comes first.
     pending = [(0.0, top)]
     visited = set()
     count = 0
     while pending:
         _, directory = heapq.heappop(pending)
+        # Symbolic links can lead to one directory twice, or form a loop.
         real_path = os.path.realpath(directory)
         if real_path in visited:
             continue

@@ -62,6 +62,8 @@ def check_node(node: NodeEvidence) -> Iterator[Finding]:
     yield from (Finding(UnmetKind.PERSISTENCE_OFF, detail) for detail in node.persistence_warnings)
     if node.ledger_error:
         yield Finding(UnmetKind.LEDGER_UNUSABLE, node.ledger_error)
+
+    # These two findings apply only if the setting `budget_racks` does not list the node's rack.
     if node.rack not in node.budget_racks:
         if node.marker_problem and not (node.is_diskless or static_reason):
             yield Finding(UnmetKind.FORGETS_BUDGET, node.marker_problem)

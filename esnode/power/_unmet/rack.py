@@ -139,6 +139,7 @@ def _node_conditions(rack: RackFacts) -> Iterator[UnmetCondition]:
             is_risk = TRAITS[kind].effect is Effect.RISK
             # A silent node's fault may have ended, but its risks matter most when it boots.
             if is_risk or node.is_reporting:
+                # Shadow mode excuses every finding except a missing slot.
                 is_fault = not is_risk and (kind is UnmetKind.NO_SLOT or not node.is_observing)
                 node_details = groups[kind, is_fault].setdefault(node.name, [])
                 if detail:

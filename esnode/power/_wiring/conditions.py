@@ -81,19 +81,23 @@ def _unstated_phases(facts: WiringFacts) -> Iterator[UnmetCondition]:
     layout = facts.layout
     slots = [slot for slot in layout.slots if slot.node_id is not None and not slot.is_static]
     nodes = [facts.nodes.get(slot.node_id) for slot in slots if slot.node_id is not None]
-    phase_count = math.ceil(len(slots) / 3)
+    nodes_per_phase = math.ceil(len(slots) / 3)
+
+    # A node whose maximum draw is unknown counts as unlimited.
     highest = sorted((node and node.highest_watts) or math.inf for node in nodes)
     floors = sorted(slot.floor_watts for slot in slots)
     # The other nodes keep their floors. Under a peak, the budget still bounds the mean.
     shared_watts = layout.shared_watts(facts.peak_watts or facts.budget_watts)
     phase_watts = min(
-        sum(highest[-phase_count:]), sum(floors[-phase_count:]) + shared_watts, facts.budget_watts
+        sum(highest[-nodes_per_phase:]),
+        sum(floors[-nodes_per_phase:]) + shared_watts,
+        facts.budget_watts,
     )
     rating_watts = phase_rating(wiring.breaker).continuous_watts
     if slots and phase_watts > rating_watts:
         detail = (
             f"one phase carries {watts_text(rating_watts)} continuously, but a third of the nodes "
-            f"({phase_count} of {len(slots)}) could draw {watts_text(round(phase_watts))}"
+            f"({nodes_per_phase} of {len(slots)}) could draw {watts_text(round(phase_watts))}"
         )
         names = [node.name for node in nodes if node is not None]
         yield _condition(facts, UnmetKind.PHASES_UNSTATED, names, [detail])

@@ -46,7 +46,11 @@ def phase_rating(breaker: Breaker) -> Rating:
 def resolve_budget(
     stated: Allowance, rating: Rating | None, *, is_strict: bool = False
 ) -> tuple[int, int | None]:
-    """Return the budget and the peak, or raise `BadValue`. `is_strict` omits a default peak."""
+    """Return the budget and the peak, or raise `BadValue`. `is_strict` omits a default peak.
+
+    With a breaker, the budget defaults to the continuous rating and the peak to the full rating,
+    and neither may exceed that default. The peak is None for a strict budget.
+    """
     budget_watts = stated.budget_watts
     if rating is None:
         if budget_watts is None:

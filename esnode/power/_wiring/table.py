@@ -114,19 +114,22 @@ def check_wiring(wiring: Wiring) -> None:
 
 
 def read_allowance(values: Mapping[str, object], *, has_breaker: bool) -> Allowance:
-    """Parse the optional `budget` and `peak` of a table, or raise `BadValue`."""
+    """Parse the optional `budget` and `peak` of a table, or raise `BadValue`.
+
+    In the result, a peak of None selects the default, and `NO_PEAK` means a strict budget.
+    """
     budget_watts = None
     if "budget" in values:
         budget_watts, _ = read_budget("budget", values["budget"], None)
     peak = values.get("peak")
-    word = fold_name(peak) if isinstance(peak, str) else ""
-    if word == "breaker" and not has_breaker:
+    peak_keyword = fold_name(peak) if isinstance(peak, str) else ""
+    if peak_keyword == "breaker" and not has_breaker:
         raise BadValue(f'peak = "breaker" needs a breaker, such as {_BREAKER_EXAMPLE}')
     if has_breaker and "peak" in values and peak is None:
         raise BadValue('peak is empty; write "none" for a strict budget, or remove the key')
-    if peak is None or word == "breaker":
+    if peak is None or peak_keyword == "breaker":
         return Allowance(budget_watts, None)
-    if word == "none":
+    if peak_keyword == "none":
         return Allowance(budget_watts, NO_PEAK)
     peak_watts, _ = read_budget("peak", peak, None)
     if not peak_watts:
@@ -291,6 +294,8 @@ def _read_circuit(named: Circuit, value: object) -> Circuit:
 def _read_loads(value: object) -> tuple[str, ...]:
     """Expand a name, a range or a list of them into sorted names in lower case."""
     items = [value] if isinstance(value, str) else value
+
+    # None marks a value that is not a list, or an item that is not a scalar.
     texts = [scalar_text(item) for item in items] if isinstance(items, list) else [None]
     if None in texts:
         raise BadValue('needs a list of its nodes, such as ["n1", "n2"] or "gpu-[01-04]"')

@@ -109,7 +109,11 @@ def _read_factor(option: str, text: str | None) -> Decimal | None:
 
 
 def _voltage_problem(volts: Decimal, reference: str, phases: int) -> str:
-    """Return why a voltage is implausible or ambiguous; empty if it is neither."""
+    """Return why a voltage is implausible or ambiguous; empty if it is neither.
+
+    `reference` is the suffix that says how the voltage is measured: ``N`` for line to neutral,
+    ``L`` for line to line, or empty if the user gave none.
+    """
     is_high = volts > _LINE_TO_NEUTRAL_VOLTS_MAX
     if is_high and reference == "N":
         return f"is too high for line to neutral; for line to line, write {volts:f}LL"

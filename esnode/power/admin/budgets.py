@@ -253,7 +253,11 @@ def _notes(
     settles: Sequence[bytes],
     peak_watts: int | None,
 ) -> list[str]:
-    """Return the warnings for a budget's preview."""
+    """Return the warnings for a budget's preview.
+
+    `watts` and `peak_watts` are the new values. `settles` is non-empty if the change supersedes
+    conflicting budget records.
+    """
     notes = oversized_notes(watts, config.slots, machines, domain_kind(config.domain_id))
     if not config.version.is_unanimous and settles:
         notes.append(
@@ -267,6 +271,8 @@ def _notes(
     if (watts, peak_watts) == (config.budget_watts, config.peak_watts) and not settles:
         notes.append("the budget already has this value")
     silent = [node for node in machines if _is_silent(node, changes)]
+
+    # A silent node matters only if the limit on the sum of the caps is lowered.
     if silent and (peak_watts or watts) < config.limit_watts:
         names = ", ".join(node.name for node in silent)
         notes.append(

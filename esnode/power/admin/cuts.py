@@ -150,7 +150,11 @@ def _cut(history: Iterable[tuple[int, Origin]], previous: int = 0, before_cut: i
 def _histories(
     records: Iterable[SignedRecord], own_key_ids: Container[bytes], declared: _Declared
 ) -> dict[PowerDomainId, list[_Record]]:
-    """List each domain's budgets, and update `declared`. The signer's keys count as a file."""
+    """List each domain's budgets in log order, with their origin, and update `declared`.
+
+    A budget has the origin `FILE` if a declaration announced exactly its values, or if one of
+    `own_key_ids` signed it. Any other budget has the origin `HAND`.
+    """
     histories: dict[PowerDomainId, list[_Record]] = defaultdict(list)
     for signed in records:
         declaration = declaration_of(signed)

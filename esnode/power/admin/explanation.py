@@ -71,12 +71,16 @@ def explain(document: Document, text: str) -> list[str]:
 
     Raises:
         PowerCommandError: the node is unknown.
+
+    `text` is the user's name for the node.
     """
     queried_node = str(document["node"])
     rack = str(document["rack"])
     is_own = text == queried_node
     is_frozen = bool(document.get("freeze"))
     sentences: list[str] = []
+
+    # The JSON key `currencies` lists the power domains.
     for domain in document["currencies"]:
         slot = _find_slot(domain, text)
         if slot is not None:
@@ -86,8 +90,12 @@ def explain(document: Document, text: str) -> list[str]:
             sentences += _explain_domain(domain, slot, name, is_frozen, is_paused=is_paused)
     if not sentences and not is_own:
         slots = [slot for domain in document["currencies"] for slot in domain["slots"]]
-        known = sorted({str(slot["node"]) for slot in slots if slot.get("node")})
-        hint = f"known nodes: {', '.join(known)}" if known else "no node of this rack has a budget"
+        node_names = sorted({str(slot["node"]) for slot in slots if slot.get("node")})
+        hint = (
+            f"known nodes: {', '.join(node_names)}"
+            if node_names
+            else "no node of this rack has a budget"
+        )
         raise PowerCommandError(f"{text} has no slot in rack {rack}; {hint}", is_usage=True)
     if not sentences:
         template = OUT_OF_SLOTS if document["currencies"] else UNGOVERNED
@@ -136,6 +144,8 @@ def _explain_domain(
     if state in STATE_SENTENCES:
         reason = None if state == "silent" else slot.get("why")  # it would repeat the sentence
         sentences.append(STATE_SENTENCES[state] + (f" ({reason})" if reason else ""))
+
+    # Compare the node's demand with its allocation, if both are known.
     demand = integer_of(slot, "demand_watts")
     priority = integer_of(slot, "priority")
     if share is not None and demand is not None and state != "missing":
@@ -237,6 +247,7 @@ def _explain_cap(document: Document, cap: Document) -> list[str]:
             settled += " (based on the settle time, not on measured draw)"
         sentences.append(f"The hardware enforces {watts_text(in_force)}; the cap {settled}.")
     if target_watts is not None and cap.get("reason"):
+        # A device without `held_by` is limited by the budget.
         holders = {device.get("held_by") or "budget" for device in document.get("devices") or ()}
         subject = "Limiting factor"
         if holders and "budget" not in holders:

@@ -41,6 +41,8 @@ def _decide_gate(facts: _GateFacts) -> tuple[bool, str]:
             f"{facts.node} is not included in the rack's power budget; add it with `esnode "
             f"power join {facts.node} --slot SLOT`"
         )
+
+    # The agent's gate is open from here on. The remaining checks are the stricter ones.
     if facts.state in UNSURE_STATES:
         return False, detail
     if facts.state == "static" and "missing" in facts.own_slot_states():

@@ -225,6 +225,7 @@ def _allocate_shares(
     """Divide exactly `SHARES_TOTAL` among the nodes."""
     if any(slot.share_ratio is not None for slot in holders):
         ratios = [slot.share_ratio or Fraction(0) for slot in holders]
+        # `split` takes integer weights, so scale the fractions to a common denominator.
         denominator = math.lcm(*(ratio.denominator for ratio in ratios))
         counts = split(SHARES_TOTAL, [int(ratio * denominator) for ratio in ratios])
     else:

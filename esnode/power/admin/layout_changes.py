@@ -130,6 +130,8 @@ def _coverable(
     reporting = {
         node_id for node_id in config.holders if node_id in by_id and by_id[node_id].is_reporting
     }
+
+    # Every reporting member must be able to make up for the others, and there must be one.
     if not reporting or not all(map(support.get, reporting)):
         return {}
     changed = {slot.name for slot in change.slots}
@@ -268,6 +270,8 @@ def _node_problems(
     listed = {node.node_id for node in machines}
     problems = [_not_reporting(node_id.short) for node_id in holders if node_id not in listed]
     for machine in machines:
+        # Besides the members, check older agents in the rack, and a local agent too old to report
+        # which agents support the change.
         is_in_rack = machine.rack == rack_of(config.domain_id) and machine.is_reporting
         is_old = (domain.layout_support or {}).get(machine.node_id) is False
         is_old_local = machine.is_queried and domain.layout_support is None

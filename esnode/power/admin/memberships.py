@@ -102,6 +102,9 @@ def plan_retire(
 
     Raises:
         PowerCommandError: the node is alive, or a required signer is not reporting.
+
+    An *epoch* is a period with one set of members. `is_insisting` proceeds although a required
+    signer is not reporting.
     """
     epoch = _epoch_of(config, domain)
     _check_retirable(config, machine, epoch)
@@ -189,7 +192,7 @@ def _epoch_of(config: DomainConfig, domain: InventoryDomain) -> Epoch:
             "run the command on a member. If none has a ledger, see `esnode power reset --help`"
         )
     members = config.members_of(domain.epoch)
-    others = {
+    other_epochs = {
         slot.slot: slot.epoch
         for slot in domain.slots
         if slot.epoch is not None
@@ -199,8 +202,10 @@ def _epoch_of(config: DomainConfig, domain: InventoryDomain) -> Epoch:
         and slot.age_seconds <= FRESH_SECONDS  # silent nodes may lag behind
     }
     later = [record for record in config.retired if record.epoch > domain.epoch]
-    if others:
-        details = ", ".join(f"{slot} is in {_epoch_text(epoch)}" for slot, epoch in others.items())
+    if other_epochs:
+        details = ", ".join(
+            f"{slot} is in {_epoch_text(epoch)}" for slot, epoch in other_epochs.items()
+        )
         raise PowerCommandError(
             f"ledgers differ: the local agent is in {_epoch_text(domain.epoch)}, and {details}; a "
             "membership change is in progress, retry in a few seconds"
@@ -287,6 +292,7 @@ def _absent_signers(
         if machine is not None and machine.is_queried:
             continue
         name = node_id.short if machine is None else machine.name
+        # Use the more recent of two signs of life: cluster membership and the slot's power report.
         ages = [
             None if machine is None else machine.last_contact_seconds,
             None if slot is None else slot.age_seconds,
@@ -309,7 +315,11 @@ def _newcomer_problems(
     leaving: tuple[NodeId, ...],
     creates_slot: bool = False,
 ) -> list[str]:
-    """Return the reasons why the node cannot take the slot."""
+    """Return the reasons why the node cannot take the slot.
+
+    The node is checked first, and then the slot. `leaving` are the nodes that the same command
+    retires, whose slots count as free. With `creates_slot`, the slot need not exist yet.
+    """
     machine = newcomer.machine
     node_id = newcomer.machine.node_id
     racks = tuple(dict.fromkeys(node.rack for node in machines))

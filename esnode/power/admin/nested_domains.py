@@ -137,6 +137,8 @@ def nested_change(
     slots = []
     for slot in change.slots:
         nested = above.layout.slot(nested_slot_name(name, slot.name))
+        # The domain above gains the slots that are new to the rack, and follows changed floors. An
+        # existing rack slot that the domain above lacks stays out.
         is_new = nested is None and rack.layout.slot(slot.name) is None
         if is_new or (nested is not None and nested.floor_watts != slot.floor_watts):
             slots.append(replace(slot, name=slot_name_above(name, slot.name)))

@@ -68,6 +68,8 @@ def check_peak(
             f"cannot verify that {', '.join(unknown)} can hold a peak: run this command on an "
             f"upgraded node of {place}, while all its nodes are reporting"
         )
+
+    # The peak must suit the present margin and every margin that a pending change would set.
     if config is not None:
         pending = (change.margin_ppm for change in config.layout.pending.values())
         margins = [config.layout.margin_ppm, *(ppm for ppm in pending if ppm is not None)]

@@ -117,13 +117,18 @@ def propose(
 def _propose_slot(
     number: int, machine: InventoryNode, machines: Sequence[InventoryNode], own: LocalPowerBounds
 ) -> ProposedSlot:
+    """Propose a node's slot. `own` are the power bounds of the node that was queried."""
     queried = next((node for node in machines if node.is_queried), None)
+
+    # A node with the same GPU count and limits is assumed to have the queried node's GPUs.
     is_alike = (
         queried is not None
         and own.gpu_count > 0
         and (machine.gpu_count, machine.gpu_limit_watts)
         == (queried.gpu_count, queried.gpu_limit_watts)
     )
+
+    # The node's maximum draw is the reported one, or else an estimate from its GPUs' limits.
     rest = _rest_watts(machine)
     highest = round_up(machine.gpu_limit_watts)
     if (machine.is_queried or is_alike) and own.gpu_maximum_watts is not None:
@@ -148,7 +153,11 @@ def _floor(
     is_alike: bool,
     highest: int | None,
 ) -> tuple[int, str]:
-    """Return a proposed floor and the reason for it."""
+    """Return a proposed floor and the reason for it.
+
+    `asked` is the queried node, and `is_alike` says that `machine` has the same GPUs. `rest` is the
+    estimated non-GPU load in watts, and `highest` the GPUs' total maximum limit.
+    """
     reported_watts = own.lowest_watts if machine.is_queried else machine.lowest_watts
     if reported_watts is not None:
         reason = "reported by the node: minimum device limits plus uncapped load"
@@ -164,13 +173,15 @@ def _floor(
             and node_watts <= queried_watts * ALIKE_RATIO
         ):
             return _round_up(own.lowest_watts), f"copied from {asked.name}, which has the same GPUs"
-    lowest = own.gpu_minimum_watts if machine.is_queried or is_alike else None
+    gpu_minimum_watts = own.gpu_minimum_watts if machine.is_queried or is_alike else None
     rest_text = f"{rest} W non-GPU load (estimate)"
-    if lowest is not None:
+    if gpu_minimum_watts is not None:
         source = "from the queried node, which has the same GPUs"
         if machine.is_queried:
             source = "reported by the node"
-        return _round_up(rest + lowest), f"GPUs at {lowest} W ({source}), {rest_text}"
+        return _round_up(
+            rest + gpu_minimum_watts
+        ), f"GPUs at {gpu_minimum_watts} W ({source}), {rest_text}"
     if highest is not None:
         guessed = math.ceil(highest * LOWEST_LIMIT_RATIO)
         return _round_up(rest + guessed), f"GPUs at {guessed} W (estimate), {rest_text}"

@@ -194,15 +194,22 @@ def _layout_change(
 ) -> ChangePrepared | None:
     """Return the change that reserves the declared slots, at a floor that fits the next node."""
     floors = [slot.floor_watts for slot in config.slots if not slot.is_static]
+
+    # `missing` is negative if the rack has too many slots. That many free slots are then removed,
+    # from the end.
     missing = declared.nodes - len(floors)
     free = _free_slots(config)
     names = _unused_names([*(slot.name for slot in config.slots), *declared.static_watts])
     slots = [Slot(name=next(names), floor_watts=max(floors)) for _ in range(missing)]
     removed = tuple(slot.name for slot in free[missing:]) if missing < 0 else ()
+
+    # With the right number of slots, raise a free slot's floor if none fits the next node.
     if not missing and free and newcomers:
         needed = floor_for(newcomers[0], None)
         if needed > max(slot.floor_watts for slot in free):
             slots.append(Slot(name=free[0].name, floor_watts=needed))
+
+    # Static loads are added or raised, but never lowered.
     for name, watts in declared.static_watts.items():
         slot = config.layout.slot(slot_name(config, name))
         if slot is not None and not slot.is_static:

@@ -76,6 +76,7 @@ def _successors(
         is_new = not config.has_slot(node.node_id) and node.node_id not in retired
         if is_new and node.is_reporting:
             is_own = config.domain_id == rack_domain_id(node.rack)
+            # In a domain above the racks, a node may take only a slot of its own rack.
             in_rack = (slot for slot in free if is_own or rack_of_slot(slot.name) == node.rack)
             fitting = (slot for slot in in_rack if (node.lowest_watts or 0) <= slot.floor_watts)
             if slot := next(fitting, None):

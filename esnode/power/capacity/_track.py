@@ -26,8 +26,10 @@ _GPU_WINDOWS_MAX = 192 * 64
 
 
 def step_ms_for(least_ms: float) -> int:
-    """Return 15 s, doubled until it is about this long. Such steps nest in each other."""
+    """Return 15 s, doubled until it is about `least_ms`. Such steps nest in each other."""
     step_ms = _STEP_MS_MIN
+
+    # The 2% tolerance avoids a doubling when `least_ms` is only just above a step length.
     while step_ms < 0.98 * least_ms:
         step_ms *= 2
     return step_ms
@@ -58,6 +60,9 @@ class Track:
             self._chunks[number] = chunk
         chunk[2 * index] += watts
         chunk[2 * index + 1] += count
+
+        # Halve the resolution when the track is full. The 5% allowance covers a period of
+        # `STEPS_MAX` steps whose first and last chunks are only partly used.
         if len(self._chunks) * _CHUNK_STEPS > 1.05 * STEPS_MAX:
             coarser = Track(2 * self.step_ms)
             for step in self._steps(sorted(self._chunks)):
@@ -107,7 +112,8 @@ def windows_of(tracks: Sequence[Track], gpu_count: int, window_ms: int) -> list[
         # Besides the first and the last window, take evenly spaced ranks by draw.
         ranks = (int((index + 0.5) * len(inner) / (count - 2)) for index in range(count - 2))
         starts = [starts[0], starts[-1], *(inner[rank] for rank in ranks)]
-    # Give a node with a short record a window of its own.
+    # Give a node with a short record a window of its own. Such windows may exceed `count` by a
+    # quarter at most, which bounds the memory of the replay.
     for first, last in sorted(track.period_ms for track in tracks):
         is_covered = any(first - window_ms < start_ms <= last for start_ms in starts)
         if len(starts) < 1.25 * count and not is_covered:
@@ -121,8 +127,12 @@ class NodeTracks(NamedTuple):
     meters: Sequence[Track]
     """The readings of the node's own power meter."""
     parts: Sequence[Sequence[Track]]
-    """Their sum, through `line`, stands in where no meter has a reading."""
+    """One list of tracks for each part of the node, such as a GPU.
+
+    Where no meter has a reading, the node's draw is estimated from the sum of the parts.
+    """
     line: MeterLine
+    """The linear function that converts the sum of `parts` into the draw of the whole node."""
 
 
 class RackDraw(NamedTuple):
@@ -139,7 +149,11 @@ class RackDraw(NamedTuple):
 
 
 def rack_draw(nodes: Mapping[str, NodeTracks], interval_ms: int = 0) -> RackDraw | None:
-    """Add up the nodes; None if none has a record."""
+    """Add up the nodes' draw in each time step; None if no node has a record.
+
+    `interval_ms` is a lower bound on the length of a step. In each step, a node counts with its
+    meter's reading, or else with the estimate from its parts.
+    """
     tracks = [
         track
         for node in nodes.values()
@@ -148,6 +162,9 @@ def rack_draw(nodes: Mapping[str, NodeTracks], interval_ms: int = 0) -> RackDraw
     ]
     if not tracks:
         return None
+
+    # Choose a common step: no finer than any track, and long enough for about `STEPS_MAX` steps to
+    # cover the period.
     times = [time_ms for track in tracks for time_ms in track.period_ms]
     shortest_ms = max(interval_ms, *(track.step_ms for track in tracks))
     step_ms = step_ms_for(max(shortest_ms, (max(times) - min(times)) / STEPS_MAX))
@@ -156,18 +173,22 @@ def rack_draw(nodes: Mapping[str, NodeTracks], interval_ms: int = 0) -> RackDraw
     coverage = {}
     metered_count = 0
     for name, node in nodes.items():
-        meter = _merged(node.meters, steps, step_ms)
-        read_count = 0.0
-        parts = [_merged(part, steps, step_ms) for part in node.parts]
-        for index, (metered, *draws) in enumerate(zip(meter, *parts, strict=True)):
+        meter_series = _merged(node.meters, steps, step_ms)
+        covered_steps = 0.0
+        part_series = [_merged(part, steps, step_ms) for part in node.parts]
+        # In a merged series, 0 means that the step has no reading.
+        for index, (metered, *part_draws) in enumerate(
+            zip(meter_series, *part_series, strict=True)
+        ):
             if metered:
                 total[index] += metered
                 metered_count += 1
-                read_count += 1
-            elif watts := sum(draws):
+                covered_steps += 1
+            elif watts := sum(part_draws):
                 total[index] += node.line.base_watts + node.line.slope * watts
-                read_count += 1 - draws.count(0) / len(draws)
-        coverage[name] = read_count / len(steps)
+                # The step counts as covered in proportion to the parts that have a reading.
+                covered_steps += 1 - part_draws.count(0) / len(part_draws)
+        coverage[name] = covered_steps / len(steps)
     metered_ratio = metered_count / len(steps) / sum(coverage.values())
     return RackDraw(steps[0] * step_ms, step_ms, total, coverage, metered_ratio)
 

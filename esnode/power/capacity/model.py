@@ -166,6 +166,9 @@ class _Budget:
         """The positions of this budget's GPUs among all GPUs."""
         gpus = [gpu for node in nodes for gpu in node.gpus]
         self._gpus = gpus
+
+        # `_bases` are the GPUs' limits at their nodes' floors, and `_pool` the watts to add to
+        # them.
         self._bases = [_limit_at_floor(node, gpu) for node in nodes for gpu in node.gpus]
         self._pool = 0.0 if _is_stuck(nodes) else shared_watts * _gpu_watts_ratio(nodes)
         needed_watts = sum(node.unthrottled_watts - node.floor_watts for node in nodes if node.gpus)
@@ -239,14 +242,21 @@ def _limits_by_step(
 
 
 def _score(nodes: Sequence[NodeDemand], limits_by_step: Iterable[Sequence[float]]) -> Prediction:
-    """Return the speed of the nodes' work under these limits."""
+    """Return the speed of the nodes' work under these limits.
+
+    `limits_by_step` has one limit per GPU for each step. A GPU's *work* in a step is its demand
+    above the idle draw, and weights the GPU in the results.
+    """
     gpus = [gpu for node in nodes for gpu in node.gpus]
     curves = {node.speed_curve for node in nodes if node.gpus}
+
+    # The site's own speed curve applies only if all nodes have the same one.
     site_curve = curves.pop() if len(curves) == 1 else ()
     tally = WorkTally(site_curve or SPEED_CURVE)
-    drawn = 0.0
+    weighted_draw = 0.0
     all_steps = zip(*(gpu.steps for gpu in gpus), strict=True)
     for steps, limits in zip(all_steps, limits_by_step, strict=True):
+        # By job: its work, and the smallest fraction of demand that any of its GPUs may draw.
         jobs: dict[str | int, tuple[float, float]] = {}
         for index, (gpu, step) in enumerate(zip(gpus, steps, strict=True)):
             work = step.watts - _IDLE_RATIO * gpu.highest_watts
@@ -256,13 +266,13 @@ def _score(nodes: Sequence[NodeDemand], limits_by_step: Iterable[Sequence[float]
                 job = step.job or index
                 total, served = jobs.get(job, (0.0, 1.0))
                 jobs[job] = total + work, min(served, draw / step.watts)
-                drawn += work * draw
+                weighted_draw += work * draw
         tally.add_step(jobs)
     if not tally.work:
         return Prediction(speed_ratio=None, gpu_watts=None)
     return Prediction(
         speed_ratio=tally.speed_ratio(site_curve or SPEED_CURVE),
-        gpu_watts=drawn / tally.work,
+        gpu_watts=weighted_draw / tally.work,
         curve_speed_ratios=tuple(
             tally.speed_ratio(site_curve or curve) for curve in MEASURED.values()
         ),
@@ -282,6 +292,8 @@ def predict_caps(
     nodes, shared_watts = _with_reachable_floors(nodes, shared_watts)
     gpus = [gpu for node in nodes for gpu in node.gpus]
     bases = [_limit_at_floor(node, gpu) for node in nodes for gpu in node.gpus]
+
+    # `ratio` converts a node's watts into watts of GPU limits; the last line converts them back.
     if not (ratio := _gpu_watts_ratio(nodes)):
         return [node.floor_watts for node in nodes]
     pool = shared_watts * ratio
@@ -340,6 +352,9 @@ def _allocate(
     """Return limits that meet the expected demand fairly, and then share what is left.
 
     Under a peak, a GPU with a process asks for at least its `tuned` equal limit.
+
+    `bases` are the limits to start from, `pool` the watts to distribute, and `steps` each GPU's
+    present demand.
     """
     limits = list(bases)
     ceilings = ceilings or [gpu.ceiling_watts for gpu in gpus]
@@ -353,6 +368,9 @@ def _allocate(
     expected = [
         max(step.expected_watts, watts) for step, watts in zip(steps, minimums, strict=True)
     ]
+
+    # The first round fills up to the expected demand, and the second up to the GPUs' maximum. In
+    # each, a GPU gets its need or the common `level`, whichever is lower.
     for targets in (expected, [gpu.highest_watts for gpu in gpus]):
         needs = [
             max(0.0, min(target, ceiling) - limit)

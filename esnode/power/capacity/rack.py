@@ -126,7 +126,7 @@ def predict_rack(
 
 
 def _predict_scaled(
-    known: Sequence[NodeDemand],
+    known_nodes: Sequence[NodeDemand],
     count: int,
     shared_watts: float,
     metered_watts: float,
@@ -134,27 +134,34 @@ def _predict_scaled(
     is_static: bool,
 ) -> Prediction:
     """Predict `count` nodes. Fewer nodes have fewer peers to trade with, so groups are averaged."""
-    known_ratio = len(known) / count
+    known_ratio = len(known_nodes) / count
     if known_ratio != 1:
-        known = [_with_scaled_parts(node, known_ratio) for node in known]
+        known_nodes = [_with_scaled_parts(node, known_ratio) for node in known_nodes]
+
+    # With at most `count` known nodes, predict those at their proportional part of the budget.
     if known_ratio <= 1:
         return predict(
-            known, known_ratio * shared_watts, known_ratio * metered_watts, is_static=is_static
+            known_nodes,
+            known_ratio * shared_watts,
+            known_ratio * metered_watts,
+            is_static=is_static,
         )
-    groups = min(len(known), max(_GROUPS_MIN, ceil(known_ratio)))
-    rows = []
+
+    # With more, predict groups of `count` nodes, and weight each group by its work.
+    groups = min(len(known_nodes), max(_GROUPS_MIN, ceil(known_ratio)))
+    group_results = []
     weights = []
     for number in range(groups):
-        start = number * len(known) // groups
-        nodes = [*known, *known][start : start + count]  # wraps around
+        start = number * len(known_nodes) // groups
+        nodes = [*known_nodes, *known_nodes][start : start + count]  # wraps around
         group = predict(nodes, shared_watts, metered_watts, is_static=is_static)
         if group.speed_ratio is not None and group.gpu_watts is not None:
-            rows.append((group.speed_ratio, group.gpu_watts, *group.curve_speed_ratios))
+            group_results.append((group.speed_ratio, group.gpu_watts, *group.curve_speed_ratios))
             gpus = (gpu for node in nodes for gpu in node.gpus)
             weights.append(sum(_work_watts(gpu, step) for gpu in gpus for step in gpu.steps))
-    if not rows:
+    if not group_results:
         return Prediction(speed_ratio=None, gpu_watts=None)
-    speed, watts, *curves = (fmean(column, weights) for column in zip(*rows, strict=True))
+    speed, watts, *curves = (fmean(column, weights) for column in zip(*group_results, strict=True))
     return Prediction(speed_ratio=speed, gpu_watts=watts, curve_speed_ratios=tuple(curves))
 
 

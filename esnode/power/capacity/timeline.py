@@ -27,7 +27,12 @@ class RackTimeline(NamedTuple):
 def rack_timeline(
     records: Sequence[Mapping[str, Any]], node_count: int, static_watts: int
 ) -> RackTimeline:
-    """Merge the responses of `/v1/demand` to one query."""
+    """Merge the responses of `/v1/demand` to one query.
+
+    Each step yields two pairs of points, and in each pair at most one has a value: the draw is
+    complete or partial, and the budget is enforced or, if any node is in shadow mode, only
+    observed.
+    """
     step_ms = max((document["step_ms"] for document in records), default=1)
     from_ms = min((document["from_ms"] for document in records), default=0)
     # The values by step, series name and node.

@@ -108,7 +108,11 @@ class Occurrence(msgspec.Struct, kw_only=True):
             self._add_draw(draw_watts, mean_watts, seconds, after_seconds)
 
     def _add_caps(self, cause: str, seconds: float, after_seconds: float) -> None:
-        """Count the state of the caps. An immediate limit is not unmet before it was first met."""
+        """Count the state of the caps. An immediate limit is not unmet before it was first met.
+
+        An empty `cause` means that the caps were within the limit during these `seconds`.
+        `after_seconds` is the time since the occurrence began.
+        """
         if not cause and self.enforced_after_seconds is None:
             self.enforced_after_seconds = round(after_seconds, 1)
         if cause and (self.is_announced or self.enforced_after_seconds is not None):
@@ -164,7 +168,12 @@ class MinuteMean:
         self._samples: deque[_Sample] = deque()
 
     def add(self, record: Occurrence, now: float, draw_watts: int | None) -> int | None:
-        """Return the mean once it covers a minute, or the whole of a shorter occurrence."""
+        """Add a sample of the draw, and return the mean of the last minute.
+
+        The result is None until the samples cover a minute. An occurrence of under two minutes may
+        never get there, so its mean is also returned in its last two seconds.
+        """
+        # An immediate limit counts only from the moment that the rack first complied.
         is_due = record.is_announced or record.complied_after_seconds is not None
         if draw_watts is None or not is_due or now < record.start_unix_seconds:
             return None
@@ -209,16 +218,20 @@ def report_rack(
         if baseline is not None:
             report["shed_joules"] = round(baseline * metered_seconds - record.joules)
 
+    # Find the gaps: time without a known draw, and time in which nothing at all was recorded.
     until = min(now_unix_seconds, record.end_unix_seconds)
     unmetered_seconds = until - record.start_unix_seconds - metered_seconds
     unrecorded_seconds = record.unrecorded_seconds + max(0.0, until - record.sampled_unix_seconds)
     is_complete = unrecorded_seconds <= _SAMPLE_SECONDS_MAX
     is_enforced = record.enforced_after_seconds is not None and not record.unmet_seconds
+
+    # Decide the verdict. It stays None if neither the meter nor the caps prove anything.
     if record.breach_seconds or (metered_seconds and record.complied_after_seconds is None):
         report["is_met"] = False
     elif unmetered_seconds <= _SAMPLE_SECONDS_MAX or (is_enforced and is_complete):
         report["is_met"] = True
 
+    # Explain the verdict, and then the gaps.
     if record.is_mean:
         report["causes"] += [] if report["is_met"] else record.causes
     elif not is_enforced:

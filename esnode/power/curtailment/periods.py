@@ -86,6 +86,9 @@ def _daily_periods(
     usual_start, usual_end = _window(begin, daily_end, usual_day)
     if not _SECONDS_MIN <= usual_end - usual_start < DAY_SECONDS:
         raise _usage_error(f"a daily limit must last at least {_SECONDS_MIN} s and less than a day")
+
+    # If `end` has a date, that date ends the series, unless it is merely the end of the first
+    # occurrence.
     last_end = None
     first_end = _window(begin, daily_end, first_day, usual_day).end
     if isinstance(end, ZonedTime) and end.day is not None:
@@ -95,6 +98,7 @@ def _daily_periods(
         start, stop = _window(begin, daily_end, first_day + index * _DAY, usual_day)
         if last_end is not None and last_end != first_end and stop > last_end:
             break
+        # An occurrence that has begun starts now, and one that is over is skipped.
         start = max(start, now)
         if stop <= start:
             continue

@@ -97,6 +97,8 @@ class LimitRecorder:
             for recorder in (self, *self._nested.values()):
                 await recorder._sample(unix_seconds())
             after = self._all_open()
+            # Persist at once when a record opens or closes, and otherwise periodically. `before`
+            # contributes the records that have just closed.
             is_due = before.keys() != after.keys() or clock() - written_seconds >= _WRITE_SECONDS
             if is_due and (changed := before | after):
                 written_seconds = clock()
@@ -137,6 +139,8 @@ class LimitRecorder:
             config = observable_configs(self._power).get(self._domain_id)
             limits = deps.rack_state.domain_limits.get(self._domain_id, ())
         due = [] if config is None else list(_due_limits(limits, now))
+
+        # `_met_seconds` is the last time at which no limit was known to be unmet.
         if self._in_force is None or self._in_force["is_met"] is not False:
             self._met_seconds = deps.clock()
         previous = self._open
@@ -149,6 +153,8 @@ class LimitRecorder:
             for record in previous.values():
                 if record.id not in limit_ids:
                     record.end_unix_seconds = min(record.end_unix_seconds, int(now))
+
+        # Outside a limit, only the baseline is sampled, and less often.
         if config is None or not (due or int(now) % _BASELINE_STEP_SECONDS == 0):
             return
         draw, source = self._draw(config)
@@ -158,6 +164,7 @@ class LimitRecorder:
                 self._baseline.append(Point(int(now), config.budget_watts, draw))
             return
 
+        # Add the sample to the record of each limit that is due.
         status = scoped_to(power_status_of(self._power), config)
         domain = describe_domain(status, config.domain_id)
         self._in_force = domain.get("limit")
@@ -166,6 +173,7 @@ class LimitRecorder:
             name = f"{rack_limit.limit.id}-{window.start}"
             record = previous.get(name) or await self._open_record(name, rack_limit, window, config)
             record.end_unix_seconds = window.end
+            # A record names the weakest source that any of its samples had.
             record.draw_source = max(record.draw_source, source, key=_SOURCES.index)
             level = rack_limit.level_watts(config.budget_watts, now, now)
             _, cause = check_caps_within_limit(
@@ -179,6 +187,8 @@ class LimitRecorder:
             record.add(now, config.budget_watts if level is None else level, draw, cause, mean)
             current[name] = record
             self._announce(rack_limit, record, now)
+
+        # Drop the state of the occurrences that are over.
         self._open = current
         self._means = {name: mean for name, mean in self._means.items() if name in current}
         self._phases = {

@@ -35,11 +35,12 @@ def read_gate(folder: Path) -> dict[str, object]:
 def was_capped_this_boot(folder: Path, boot_id: str) -> bool:
     """Whether the previous agent left a confirmed cap, and the machine has not rebooted since."""
     gate = read_gate(folder)
+    # A *governed* node is under a budget, and its gate opens only once its cap is confirmed.
     return bool(gate.get("boot_id") == boot_id and gate.get("is_governed") and gate.get("is_open"))
 
 
 def has_gate_file(folder: Path) -> bool:
-    """Whether the directory has outlasted an earlier agent."""
+    """Whether an earlier agent left its gate file, which shows that the directory was kept."""
     return os.path.exists(folder / GATE_FILE)
 
 
@@ -49,19 +50,26 @@ def has_budget_limits(folder: Path) -> bool:
 
 
 def record_budget_limits(folder: Path, are_set: bool) -> None:
-    """Record the answer of `has_budget_limits`. A disk error is reported by the gate's writer."""
+    """Persist whether a budget has set the devices' limits, for `has_budget_limits`.
+
+    A disk error is ignored here. The task that writes the gate file in this directory reports it.
+    """
     _set_flag_file(folder / _CAPPED_FILE, are_set)
 
 
 def _has_earlier_budget(folder: Path) -> bool:
-    """Whether an agent before 0.6.0, which reserved more for a workstation, enforced a budget."""
+    """Whether this node's first budget was enforced by an agent older than 0.6.0.
+
+    Those agents reserved more power for a workstation's non-GPU load. A newer agent creates
+    `_RESERVES_FILE` before its first budget, so traces of a budget without that file are older.
+    """
     if os.path.exists(folder / _RESERVES_FILE):
         return False
     return has_budget_limits(folder) or bool(glob.glob("ledger-*.log", root_dir=folder))
 
 
 def _record_current_reserves(folder: Path) -> None:
-    """Record, before a node's first budget, that `_has_earlier_budget` is false."""
+    """Record, before a node's first budget, that the budget uses the reserves of 0.6.0 or later."""
     _set_flag_file(folder / _RESERVES_FILE, True)
 
 
@@ -71,7 +79,7 @@ def has_held_limits(folder: Path) -> bool:
 
 
 def record_held_limits(folder: Path, are_set: bool) -> None:
-    """Record the answer of `has_held_limits`."""
+    """Persist whether the devices are held at their lowest limits, for `has_held_limits`."""
     _set_flag_file(folder / _HELD_FILE, are_set)
 
 

@@ -108,7 +108,11 @@ class NoBudgetHold:
             self.reason = ""
 
     def why_budget_required(self, host: ClusterHost | OfflineHost | None) -> str:
-        """Return why a node that knows no budget must start no work; empty if it may."""
+        """Return why a node that knows no budget must start no work; empty if it may.
+
+        A budget is required by the setting `budget_racks`, or by a marker file that shows that this
+        node had a budget before.
+        """
         deps = self._deps
         marker = self._deps.budget_marker
         racks = deps.settings.budget_racks

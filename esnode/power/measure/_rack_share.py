@@ -53,12 +53,19 @@ class RackShare:
         """Completes "the rack meter ..."; empty while the meter can be used."""
 
     def update(self, sample: RackSample | None, now: float) -> NodeLine | None:
-        """Process one tick's sample, which is None if the rack has no meter."""
+        """Process one tick's sample, which is None if the rack has no meter.
+
+        Return the node's draw as a linear function of its devices' draw. The result is None if the
+        meter cannot be used, and `problem` then holds the reason, if one is known.
+        """
         if sample is None or not sample.members:
             self.problem = _NO_METER if sample is None else sample.problem
             return None
         members = sample.members
         estimate = self._estimate(sample, now)
+
+        # A total that is implausible, or below the least that the members can draw, discredits the
+        # meter for `_DISTRUST_SECONDS`.
         lowest_watts = sum(member.draw_watts(_RESERVE_RATIO_MIN) for member in members.values())
         if sample.is_implausible:
             self._distrusted_until_seconds = now + _DISTRUST_SECONDS
@@ -73,6 +80,8 @@ class RackShare:
 
         slope = self._check.estimator.fit.slope
         base_watts = _own_base_watts(members, sample.own_id, estimate.watts, slope)
+
+        # The members share the estimate's uncertainty in proportion to their reserves.
         reserves_watts = sum(member.reserve_watts for member in members.values())
         own_ratio = members[sample.own_id].reserve_watts / reserves_watts
         error_watts = own_ratio * (estimate.high_watts - estimate.watts)

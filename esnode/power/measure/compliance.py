@@ -94,6 +94,9 @@ class _DeviceState:
         ]
         self.recent.append(_TimedWatts(at_seconds, watts))
         mean = sum(reading.watts for reading in self.recent) / len(self.recent)
+
+        # The mean is settled once even its oldest reading was taken after the last reduction of the
+        # limit had time to take effect.
         is_settled = self.recent[0].at_seconds >= self.lowered_seconds + settle_seconds
         self.ratios.appendleft(watts / (self.limit_watts or inf))
         if not _allows(self.limit_watts, mean):
@@ -102,6 +105,8 @@ class _DeviceState:
                 mean = self.driver_mean_watts if is_settled else min(mean, self.driver_mean_watts)
             if self.alarm_watts is None and self._is_ripple():
                 mean = min(mean, self.limit_watts)
+
+        # Until then the mean includes draw under the old limit, so use the latest reading.
         self.draw_watts = mean if is_settled else watts
         self.read_seconds = at_seconds
         return mean

@@ -113,7 +113,12 @@ class DrawTracker:
                 self._holds[limits.device] = DemandHold(limits)
 
     def demand_watts(self, device: str) -> int | None:
-        """Return the limit that a device asks for; None while its draw is unknown."""
+        """Return the limit that a device asks for; None while its draw is unknown.
+
+        The basis is the device's held demand. A serving reserve raises the result or, for a decode
+        worker, replaces it. While power is lent, a device that holds its demand asks for at least
+        its equal limit.
+        """
         hold = self._holds.get(device)
         load = self.snapshot_loads.get(device)
         is_known = self._is_polled(device) or (load is not None and load.draw_watts is not None)
@@ -181,19 +186,24 @@ class DrawTracker:
                 hold.set_use(cpu_use)
 
     def _record_demand(self, device: str, load: DeviceLoad, now: float) -> None:
+        """Feed a reading to the device's demand, and note the clock of a throttled device."""
         hold = self._holds.get(device)
         if hold is None or load.draw_watts is None:
             return
         limit = self._limits.get(device)
         is_throttled = load.is_capped
+
+        # If the driver does not say, a draw close to the limit counts as throttled.
         if is_throttled is None:
             is_throttled = limit is not None and load.draw_watts >= _AT_LIMIT_RATIO * limit
         hold.observe(load.draw_watts, is_throttled=is_throttled, now=now)
         if not is_throttled:
             return
         self._throttled_seconds = now
-        fastest = (self.snapshot_loads.get(device) or load).clock_max_hertz
-        clock_ratio = load.clock_hertz / fastest if load.clock_hertz and fastest else None
+        clock_max_hertz = (self.snapshot_loads.get(device) or load).clock_max_hertz
+        clock_ratio = (
+            load.clock_hertz / clock_max_hertz if load.clock_hertz and clock_max_hertz else None
+        )
         if clock_ratio:
             self.gang_balance.observe(hold.range, limit or load.draw_watts, clock_ratio, now)
         is_decoding = device in self.reserves and self.reserves[device].request.is_decode_only

@@ -91,7 +91,12 @@ class NodeMeterCheck:
         highest_watts: int,
         now: float,
     ) -> DrawEstimate | None:
-        """Process one tick's readings. `names` identifies the devices that the total covers."""
+        """Process one tick's readings. `names` identifies the devices that the total covers.
+
+        Return the estimate, or None if there is none yet or the meter is unusable. In the second
+        case, `problem` says why.
+        """
+        # A modelled draw is not a meter reading.
         if meter is not None and meter.is_estimated:
             meter = None
         source = self.source if meter is None else meter.source
@@ -110,6 +115,7 @@ class NodeMeterCheck:
         elif devices is None:
             self.problem = "cannot be checked while a device's draw is unknown"
         else:
+            # Only a fault that lasts discredits the meter, and then for `_DISTRUST_SECONDS`.
             fault = self._record(meter, devices.watts, highest_watts, now)
             if not fault:
                 self._plausible_seconds = now

@@ -78,7 +78,11 @@ class DeviceViews(DeviceStates):
         return claim.source.text if claim and enforced and claim.watts <= enforced else None
 
     def _held_by(self, device: str) -> str | None:
-        """Return the bound that keeps a device at its limit; see `DeviceView.held_by`."""
+        """Return the bound that keeps a device at its limit; see `DeviceView.held_by`.
+
+        The first match wins: a fixed range, the BMC, a controller's claim, the module's limit, the
+        budget, and last the original limit, which is the vendor's or the site's.
+        """
         limit = self._limits.get(device)
         limits = self._ranges[device]
         if limit is None or limit.enforced_watts is None:

@@ -174,7 +174,11 @@ class LimitTable:
     def finish(
         self, source: ClaimSource, gpu: str, device: DeviceState | None, *, has_budget: bool
     ) -> str:
-        """End a released claim if rule 3 allows it, and describe the limit; else return ""."""
+        """End a released claim if the module's rule 3 allows it.
+
+        Return a description of the GPU's limit afterwards, or an empty string if the claim must
+        stay for now. `target` is the bound that applies once the claim is gone.
+        """
         row = self.gpus[gpu]
         claim = row.claims[source]
         target = arbitrate(self.bounds(gpu, has_budget=has_budget))

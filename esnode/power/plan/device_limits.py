@@ -184,6 +184,8 @@ class PowerDevices(DeviceViews):
     def _fit_raises(self, raises: list[Limit], room_watts: int, now: float) -> list[Limit]:
         """Scale raises to the watts that have settled, so that a job's GPUs rise together."""
         peaks = [self._peak(limit.device, now) for limit in raises]
+
+        # Only the part of a raise above the device's `_peak` takes any of `room_watts`.
         extras = [max(0, limit.watts - peak) for limit, peak in zip(raises, peaks, strict=True)]
         if sum(extras) <= room_watts or not raises:
             return raises
@@ -195,6 +197,8 @@ class PowerDevices(DeviceViews):
             replace(limit, watts=min(limit.watts, peak + extra * room_watts // sum(extras)))
             for limit, peak, extra in zip(raises, peaks, extras, strict=True)
         )
+
+        # Drop the raises that scaling has made too small to be worth a write.
         return [
             limit
             for limit, full in zip(scaled, raises, strict=True)

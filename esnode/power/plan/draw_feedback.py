@@ -83,6 +83,7 @@ class NodeDrawTracker:
             now=now,
         )
 
+        # An unread device may draw up to its limit.
         unread_watts = sum(part.enforced_watts or part.range.maximum_watts for part in unread)
         self._unread_watts = unread_watts
         gpu_watts = sum(draws.get(gpu.uuid, 0.0) for gpu in snapshot.gpus)
@@ -92,6 +93,9 @@ class NodeDrawTracker:
 
         self._correct_reserve(devices, total, unread_watts, is_settled=is_settled, now=now)
         chassis = devices.chassis
+
+        # The devices' draw plus the whole reserve for other loads is an upper bound on the node's
+        # draw.
         self.bound_watts = chassis.efficiency.wall_watts(
             total.watts + unread_watts + chassis.rest_watts
         )
@@ -196,9 +200,13 @@ class NodeDrawTracker:
         busy_watts = sum(
             part.range.maximum_watts for part in parts if part.range.device in readable
         )
+
+        # The unused reserve is the budgeted draw at full load, minus the draw that the meter's fit
+        # predicts there.
         unused_reserve_watts = None
         if not self.meter.problem and delay is not None:
             full_load_watts = sum(part.range.maximum_watts for part in parts) + chassis.rest_watts
+            # `predict` returns a level and its error, so the sum is a high estimate.
             high_watts = sum(estimator.fit.predict(busy_watts, now))
             unused_reserve_watts = max(
                 0, round(chassis.efficiency.wall_watts(full_load_watts) - high_watts)

@@ -40,7 +40,10 @@ class OriginalRecord:
 class _Device:
     original_watts: int
     known: dict[int, float] = field(default_factory=dict)
-    """Expiry time by limit, oldest first."""
+    """The limits, in watts, that are no sign of another program, oldest first.
+
+    Each maps to the time at which it expires (rule 2); `inf` while no later limit has replaced it.
+    """
     seen_watts: int | None = None
     """The limit at the last poll; None before the first."""
     pending_watts: int | None = None
@@ -59,9 +62,14 @@ class OriginalLimits:
         was_capped: bool = False,
         is_untracked: bool = False,
     ) -> None:
-        """`is_untracked` means that the devices may have limits that `records` do not list."""
+        """Start from the persisted records.
+
+        `was_capped` enables rule 4. `is_untracked` enables rule 5: the devices may have limits from
+        an earlier agent that `records` do not list.
+        """
         self._was_capped = was_capped
-        self._is_untracked = is_untracked
+        self._started_untracked = is_untracked
+        """Never changes, unlike the property `is_untracked`, which ends with the first poll."""
         self._devices = {
             device: _Device(
                 original_watts=record.original_watts, known=dict.fromkeys(record.known_watts, inf)
@@ -71,8 +79,10 @@ class OriginalLimits:
 
     @property
     def is_untracked(self) -> bool:
-        """Whether rule 5 has yet to be applied."""
-        return self._is_untracked and not any(state.seen_watts for state in self._devices.values())
+        """Whether rule 5 has yet to be applied, because no device has been polled so far."""
+        return self._started_untracked and not any(
+            state.seen_watts for state in self._devices.values()
+        )
 
     @property
     def records(self) -> dict[str, OriginalRecord]:
@@ -104,6 +114,7 @@ class OriginalLimits:
         if (state := self._devices.get(device)) is None:
             return
         state.pending_watts = watts
+        # Remove the limit first, so that it is inserted as the newest.
         state.known.pop(watts, None)
         state.known[watts] = inf
         if len(state.known) > _LIMITS_MAX:
@@ -116,7 +127,7 @@ class OriginalLimits:
         if state is None:
             default = limits.default_watts or max(limits.maximum_watts, watts)
             state = _Device(
-                original_watts=default if self._is_untracked else watts, is_assumed=True
+                original_watts=default if self._started_untracked else watts, is_assumed=True
             )
             self._devices[limits.device] = state
             state.known[watts] = inf
@@ -125,8 +136,10 @@ class OriginalLimits:
 
         # Rules 4 and 5: the first limit seen may be ours although no record lists it.
         is_held_lowest = self._was_capped and watts == limits.minimum_watts
-        if state.seen_watts is None and (self._is_untracked or is_held_lowest):
+        if state.seen_watts is None and (self._started_untracked or is_held_lowest):
             state.known[watts] = inf
+
+        # Drop the expired limits, and match the reading with the closest remaining one.
         state.known = {known: until for known, until in state.known.items() if now < until}
         nearest = min(state.known, key=lambda known: abs(known - watts), default=None)
         if nearest is None or abs(nearest - watts) > _ROUNDING_WATTS:

@@ -84,6 +84,8 @@ def split(cap_watts: int, parts: Sequence[NodePart], chassis: Chassis) -> tuple[
     available = load - chassis.rest_watts - fixed_watts
 
     lowest = [_lowest(part) for part in settable]
+
+    # Scale each weight by the device's `scale_watts`. A device without one counts as the largest.
     largest = max((part.scale_watts or 1 for part in settable), default=1)
     weights = [part.weight * (part.scale_watts or largest) / largest for part in settable]
     # First meet the demands, then hand out what is left as burst headroom.
@@ -92,6 +94,8 @@ def split(cap_watts: int, parts: Sequence[NodePart], chassis: Chassis) -> tuple[
         available, needed, [part.range.maximum_watts for part in settable], weights
     )
 
+    # The deadband suppresses small changes of a limit. Use the finer one if limits are written
+    # anyway, or if the coarse one would cost speed.
     watts = _apply_deadband(available, settable, targets, DEADBAND_RATIO)
     is_measured = any(part.scale_watts and part.demand_watts for part in settable)
     has_changes = watts != list(map(_current_watts, settable))

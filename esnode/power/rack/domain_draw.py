@@ -75,6 +75,8 @@ def _sum_draws(
         reports = {**rack_state.remote_reports(now), **reports}
     draws: dict[str, list[NodeDraw]] = defaultdict(list)
     static_watts: dict[str, int] = defaultdict(int)
+
+    # An upper bound on the domain's draw, against which the total is checked.
     highest_watts = 0
     for slot in config.slots:
         report = None if slot.node_id is None else reports.get(slot.node_id)
@@ -86,6 +88,7 @@ def _sum_draws(
         row = rows.get((config.domain_id, slot.node_id)) if slot.node_id is not None else None
         highest_watts += 0 if row is None else row.row.demand.maximum_watts
         age_seconds = report.age_seconds
+        # A draw is as old as its report, plus the age that the reading had in that report.
         if age_seconds is not None:
             age_seconds += report.reading_age_seconds
         draws[rack].append(

@@ -132,8 +132,11 @@ class MeterService:
     def _update(
         self, snapshot: Snapshot, host: ClusterHost | None, rack_state: RackStateCache, now: float
     ) -> None:
+        """Refresh this node's meter reports, and then the rack's total and the PUE."""
         identity = None if host is None else host.keys.identity
         place = (self._node_name, self._rack_name)
+
+        # Configure the meters again when the node's name or rack becomes known, or changes.
         if identity is not None and place != (identity.name, identity.rack):
             self._node_name = identity.name
             self._rack_name = identity.rack

@@ -45,6 +45,7 @@ def fit_state(state: NodeState, rows: tuple[tuple[PowerDomainId, AccountReport],
             return reported
     if (rows or state.meters or state.domain_meters) and (state.gpus or state.flags):
         # Accounts and meters protect the budget, so drop the GPUs' details, and then the flags.
+        # The first retry drops the GPUs, and each further retry drops one flag from the end.
         flags = state.flags if state.gpus else state.flags[:-1]
         return fit_state(replace(state, gpus=(), flags=flags), rows)
     return state

@@ -63,7 +63,10 @@ class ShadowRack(NamedTuple):
 def gossiped_demands(
     layout: Layout, states: Mapping[NodeId, NodeState], gpu: LimitRange, curve: Points
 ) -> Demands:
-    """Return the demand of each node that reports all its GPUs, and whose GPUs fit the range."""
+    """Return the demand of each node that reports all its GPUs, and whose GPUs fit the range.
+
+    Gossip does not carry a GPU's range of limits, so every GPU is assumed to have the range `gpu`.
+    """
     demands = {}
     members = {slot.node_id for slot in node_slots(layout)}
     for node_id, state in states.items():

@@ -112,6 +112,8 @@ def verdict_of_summary(
     """Return the verdict on a rack that has no budget, or whose nodes were not read.
 
     `domain` is the rack's all-clear. A grade alone does not show that limits and peaks hold.
+
+    `work` is the rack's digest of jobs, which is passed through.
     """
     power = rack.power
     live_count = sum(count_of(rack.counts, state) for state in ("alive", "degraded", "suspect"))
@@ -137,6 +139,8 @@ def verdict_of_summary(
             for unmet in power.unmet
         ],
     }
+
+    # The verdict above is that of a rack without a budget. Correct it if the rack has one.
     if domain is not None:
         verdict["protection"] = "enforced"
         verdict["budget_watts"] = domain["budget_watts"]

@@ -50,6 +50,8 @@ def reported_compliance(status: PowerStatus, config: DomainConfig) -> LimitCompl
         return None
     shared_watts = config.layout.shared_watts(by_id[limit.id])
     worst_watts = shared_watts
+
+    # Only a report made after `since` can confirm the limit.
     since = max(
         limit.written_unix_seconds + 1, window.start - limit.terms.ramp_seconds - _EARLY_SECONDS
     )
@@ -65,6 +67,9 @@ def reported_compliance(status: PowerStatus, config: DomainConfig) -> LimitCompl
             worst_watts = max(worst_watts, member_budget_watts(status, config, node_id))
     if not unconfirmed:
         return LimitCompliance(shared_watts, frozenset())
+
+    # Average the budgets, weighted by shares. Shares that no confirmed member holds count at the
+    # worst budget.
     shares = holdings({row.node_id: row for row in rows}, _NO_MEMBER, {})
     unaccounted = max(0, SHARES_TOTAL - sum(shares.values()))
     total = unaccounted * worst_watts + sum(shares[row.node_id] * row.version.watts for row in rows)

@@ -36,6 +36,7 @@ def rack_facts(
         if node_id in floors:
             is_enforcing = is_reporting and not report.is_observing
             wired[node_id] = WiredNode(report.name, report.highest_watts, is_enforcing)
+        # Gossip carries only the kinds of a peer's findings. This node has its own in full.
         unmet = report.checks.unmet if report.checks else frozenset()
         gossiped = [Finding(kind) for kind in UnmetKind if kind in unmet]
         nodes.append(
@@ -50,6 +51,8 @@ def rack_facts(
                 needed_floor_watts=report.needed_floor_watts,
             )
         )
+
+    # For the wiring's checks, a retired node's slot counts as empty.
     slots = (
         slot if slot.node_id in floors else replace(slot, node_id=None) for slot in config.slots
     )

@@ -54,14 +54,16 @@ def current_guarantee(
 def _sources_note(slots: Sequence[SlotStatus], noun: str) -> str:
     """Count the nodes by the source of the estimate that holds their mean."""
     counts = Counter(slot.get("feedback_source") for slot in slots)
-    parts = [
+    phrases = [
         f"{label} on {counts[source]} node{'s' if counts[source] > 1 else ''}"
         for source, label in _SOURCE_LABELS.items()
         if counts[source]
     ]
-    unknown = sum(
+    unknown_count = sum(
         bool(slot.get("budget_control")) and not slot.get("feedback_source") for slot in slots
     )
-    if parts and unknown and noun != "rack":  # reports from other racks do not name the source
-        parts.append(f"source not known here for {unknown} more")
-    return f" ({', '.join(parts)})" if parts else ""
+    if (
+        phrases and unknown_count and noun != "rack"
+    ):  # reports from other racks do not name the source
+        phrases.append(f"source not known here for {unknown_count} more")
+    return f" ({', '.join(phrases)})" if phrases else ""

@@ -4,6 +4,9 @@ A *temporary limit* lowers a power budget for a period, for example during a dem
 It bounds either the sum of the nodes' caps or, with `is_mean`, the mean draw. `compliance` is what
 the members' reports prove about their caps. Grade C means that the rack's caps are not known to be
 enforced at all.
+
+Each check returns a pair. The first part is True if the limit is met, False if it is not met or not
+confirmed, and None if a reading is missing. The second part is the cause; it is empty for True.
 """
 
 from collections.abc import Iterable, Sequence
@@ -64,25 +67,29 @@ def limit_in_force(
     now: float,
     draw_watts: int | None = None,
 ) -> LimitInForce | None:
-    """Return the lowest limit now. Without `compliance`, only the reported caps can prove it.
+    """Return the lowest limit that applies now, and whether it is met; None if none applies.
+
+    Without `compliance`, only the reported caps can prove that a limit is met.
 
     A limit on the mean is also met if the rack's `draw_watts` is within it, unless that would
     hide an unmet limit on the caps.
     """
-    by_id = levels(limits, config.budget_watts, now, now)
-    if not by_id:
+    watts_by_id = levels(limits, config.budget_watts, now, now)
+    if not watts_by_id:
         return None
-    limit_id = min(by_id, key=by_id.__getitem__)
-    is_met, cause = check_caps_within_limit(by_id[limit_id], config, domain, compliance)
+    limit_id = min(watts_by_id, key=watts_by_id.__getitem__)
+    is_met, cause = check_caps_within_limit(watts_by_id[limit_id], config, domain, compliance)
     if not is_met and any(
         rack_limit.limit.id == limit_id and rack_limit.limit.terms.is_mean for rack_limit in limits
     ):
-        is_met, cause = check_draw_within_limit(by_id[limit_id], domain, draw_watts)
-        strict = [rack_limit for rack_limit in limits if not rack_limit.limit.terms.is_mean]
-        on_caps = limit_in_force(strict, config, domain, compliance, now)
-        if on_caps and not on_caps["is_met"]:
-            return on_caps
-    return {"id": limit_id, "watts": by_id[limit_id], "is_met": is_met, "cause": cause}
+        is_met, cause = check_draw_within_limit(watts_by_id[limit_id], domain, draw_watts)
+        # A higher limit on the caps may apply too; report that one if it is not met. The call
+        # recurses only once, because it gets no limit on the mean.
+        cap_limits = [rack_limit for rack_limit in limits if not rack_limit.limit.terms.is_mean]
+        lowest_cap_limit = limit_in_force(cap_limits, config, domain, compliance, now)
+        if lowest_cap_limit and not lowest_cap_limit["is_met"]:
+            return lowest_cap_limit
+    return {"id": limit_id, "watts": watts_by_id[limit_id], "is_met": is_met, "cause": cause}
 
 
 def check_caps_within_limit(
@@ -95,10 +102,12 @@ def check_caps_within_limit(
         return False, f"floors, static loads and margin allow no less than {lowest:,} W"
     if domain["grade"] == "C":
         return False, domain["grade_reason"]
+
     if compliance is None:
         if caps is None:
             return None, "a node's cap is unknown"
         return (True, "") if caps <= watts else (False, "caps are too high")
+
     # Low caps are no proof here: a node that has not confirmed the limit may be raising its cap.
     if compliance.is_within(config.layout.shared_watts(watts)):
         return True, ""

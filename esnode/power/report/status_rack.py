@@ -141,6 +141,8 @@ def scoped_to(status: PowerStatus, config: DomainConfig) -> PowerStatus:
         if status.wiring.counts(config.domain_id, report.name)
         and (node_id not in retired or _is_fresh(report))
     }
+
+    # Keep the nodes with a slot, and the recently heard nodes that load the domain without one.
     reports = {}
     for node_id, report in {**status.remote_reports, **status.peer_reports}.items():
         loads_domain = node_id in wired or status.racks.get(node_id) in racks
@@ -171,6 +173,7 @@ def describe_domain(status: PowerStatus, domain_id: PowerDomainId) -> DomainStat
         graded.grade, slots, has_peak=bool(config.peak_watts), noun=noun
     )
 
+    # Collect the alarms of the guarantee, the configuration, the ledgers and pending changes.
     alarms = [reason] if guarantee is Guarantee.PEAK else []
     alarms += config.alarms
     if ledger is not None:
@@ -224,6 +227,8 @@ def describe_domain(status: PowerStatus, domain_id: PowerDomainId) -> DomainStat
         for node_id, report in status.peer_reports.items()
         if _is_fresh(report)
     }
+
+    # Add the optional parts. The limits and the verdict are derived from the document so far.
     document["is_binding"] = _is_binding(status, config)
     if is_own_rack:
         unmet = _unmet_conditions(status, config)
@@ -371,7 +376,11 @@ def rack_draw(
     metered_watts: float | None,
     fixed: Mapping[str, FixedRack] | None = None,
 ) -> tuple[int | None, str]:
-    """Return the whole rack's draw and its source. Unread static loads count at their maximum."""
+    """Return the whole rack's draw and its source. Unread static loads count at their maximum.
+
+    The source is ``rack meter``, ``node meters`` or ``estimate``. The result is ``(None, "")`` if
+    any load is unknown, because a partial sum would understate the draw.
+    """
     if metered_watts is not None:
         return whole(metered_watts), "rack meter"
     draws = {
@@ -390,6 +399,8 @@ def rack_draw(
     accounted.update(config.retired_nodes)
     if any(node_id not in accounted and not report.has_left for node_id, report in reports.items()):
         return None, ""  # a node without a slot also draws power
+
+    # In a domain above the racks, a static load can be a whole rack with a known draw.
     racks = [(slot, _fixed_rack(fixed, config, slot)) for slot in unread if slot.is_static]
     if any(rack and rack.draw_watts is None and rack.grade in ("", "C") for _, rack in racks):
         return None, ""  # nothing shows that this rack stays within its static load
@@ -492,7 +503,11 @@ def _domain_meter(status: PowerStatus, config: DomainConfig) -> RackTotal | None
 
 
 def grade_reason(enforcement: EnforcementStatus, noun: str = "rack") -> str:
-    """Explain the grade in one line."""
+    """Explain the grade in one line.
+
+    All reasons why the budget is not enforced are listed. Without any, only the most serious caveat
+    is named.
+    """
     reasons = []
     if enforcement.missing:
         reasons.append(f"no confirmed cap for {shortened_list(enforcement.missing, _NAMES_MAX)}")
@@ -616,15 +631,19 @@ def _nodes_outside(status: PowerStatus, config: DomainConfig) -> dict[NodeId, Pe
 
 def _observe_slot(status: PowerStatus, config: DomainConfig, slot: Slot) -> SlotObservation:
     """Collect what the grading needs to know about a slot."""
-    fact = _row(status, config, slot.node_id)
+    account = _row(status, config, slot.node_id)
     report = _peer_report(status, slot.node_id)
+
+    # `complied` is the budget version that the node has reported applying.
     complied = None
-    if fact is not None and fact.row.version.sequence != NO_VERSION.sequence:
-        complied = fact.row.version
+    if account is not None and account.row.version.sequence != NO_VERSION.sequence:
+        complied = account.row.version
     rack = _fixed_rack(status.fixed_racks, config, slot)
     cap_watts = None if report is None else report.cap_watts
-    if fact and fact.age_seconds > ROW_ALIVE_SECONDS and not _is_quarantined(fact, report):
-        cap_watts = max(cap_watts or 0, slot.floor_watts + silent_cap_watts(fact.row, config))
+
+    # A silent node counts at the cap that its last account report allows, if that is higher.
+    if account and account.age_seconds > ROW_ALIVE_SECONDS and not _is_quarantined(account, report):
+        cap_watts = max(cap_watts or 0, slot.floor_watts + silent_cap_watts(account.row, config))
     return SlotObservation(
         slot=slot.name,
         node_id=slot.node_id,
@@ -633,13 +652,13 @@ def _observe_slot(status: PowerStatus, config: DomainConfig, slot: Slot) -> Slot
         # Retired and empty slots are attested by a signed operator record.
         is_proven_off=not slot.is_static and (slot.node_id is None or _is_retired(config, slot)),
         complied=complied,
-        row_age_seconds=None if fact is None else fact.age_seconds,
+        row_age_seconds=None if account is None else account.age_seconds,
         is_metered=(
             report is not None and report.draw_watts is not None and not report.is_draw_estimated
         ),
         is_unset=report is not None and (report.is_unset or _is_outdated(config, report)),
         is_unread=report is not None and report.cap_watts is None and _is_fresh(report),
-        is_silent=fact is not None and fact.age_seconds > ROW_ALIVE_SECONDS,
+        is_silent=account is not None and account.age_seconds > ROW_ALIVE_SECONDS,
         cap_watts=cap_watts,
         rack_grade=None if rack is None else rack.grade,
     )
@@ -654,27 +673,29 @@ def _describe_slot(
     share_value: int,
 ) -> SlotStatus:
     """Return one slot as JSON. `share_value` is what all shares are worth now, in watts."""
-    fact = _row(status, config, slot.node_id)
+    account = _row(status, config, slot.node_id)
     report = _peer_report(status, slot.node_id)
     state, reason = _slot_state(status, config, slot, graded, graded_state)
     if state == "off":
-        fact = None  # its last report predates the retirement
+        account = None  # its last report predates the retirement
     is_fixed = state in ("static", "empty", "off")  # counted at its floor
-    fresh = report if report is not None and _is_fresh(report) else None
+    fresh_report = report if report is not None and _is_fresh(report) else None
     share = None
-    if fact is not None:
-        share = slot.floor_watts + watts_of(fact.row.shares, share_value)
-    control = fresh.budget_control if fresh and not is_fixed else None
+    if account is not None:
+        share = slot.floor_watts + watts_of(account.row.shares, share_value)
+    control = fresh_report.budget_control if fresh_report and not is_fixed else None
     # Under a temporary limit on the caps, no node uses its meter.
     is_limited = share_value < config.version.watts and state == "enforcing"
     if config.peak_watts and not is_fixed and not (is_limited and control is BudgetControl.CAP):
         reason = "; ".join(filter(None, (reason, _peak_note(state, control))))
 
-    cap = whole(fresh.cap_watts) if fresh else None
+    cap = whole(fresh_report.cap_watts) if fresh_report else None
     if is_fixed:
         cap = slot.floor_watts
-    draw = whole(fresh.draw_watts) if fresh else None
-    is_observing = state == "missing" and fresh is not None and fresh.is_observing
+    draw = whole(fresh_report.draw_watts) if fresh_report else None
+    is_observing = state == "missing" and fresh_report is not None and fresh_report.is_observing
+
+    # A slot that stands for a whole rack takes its figures from that rack.
     if rack := _fixed_rack(status.fixed_racks, config, slot):
         cap = rack.caps_watts or cap
         draw = rack.draw_watts
@@ -691,17 +712,21 @@ def _describe_slot(
         "share_watts": share,
         "cap_watts": cap,
         "draw_watts": draw,
-        "demand_watts": None if fact is None else slot.floor_watts + fact.row.demand.demand_watts,
-        "minimum_watts": None if fact is None else slot.floor_watts + fact.row.demand.minimum_watts,
-        "priority": None if fact is None else fact.row.demand.priority,
-        "gang": None if fact is None else gang_name(fact.row.demand) or None,
-        "version": None if fact is None else fact.row.version.sequence or None,
-        "epoch": None if fact is None else list(fact.row.epoch),
+        "demand_watts": None
+        if account is None
+        else slot.floor_watts + account.row.demand.demand_watts,
+        "minimum_watts": None
+        if account is None
+        else slot.floor_watts + account.row.demand.minimum_watts,
+        "priority": None if account is None else account.row.demand.priority,
+        "gang": None if account is None else gang_name(account.row.demand) or None,
+        "version": None if account is None else account.row.version.sequence or None,
+        "epoch": None if account is None else list(account.row.epoch),
         "is_behind": slot.name in graded.late,
-        "age_seconds": None if fact is None else round(fact.age_seconds, 1),
+        "age_seconds": None if account is None else round(account.age_seconds, 1),
         "why": OBSERVING_REASON if is_observing else reason,
         "is_observing": is_observing,
-        "is_site_limited": fresh is not None and fresh.is_site_limited,
+        "is_site_limited": fresh_report is not None and fresh_report.is_site_limited,
         "budget_control": control and control.value,
         "feedback_source": report.feedback_source if report and control else None,
     }
@@ -732,44 +757,50 @@ def _slot_state(
     graded: EnforcementStatus,
     graded_state: str,
 ) -> tuple[str, str]:
-    """Return a slot's state and the reason for it."""
+    """Return a slot's state and the reason for it.
+
+    The first match wins. ``missing`` means that no cap is confirmed, whether or not the node
+    reports. `graded_state` is the slot's state in the grading, which this function refines.
+    """
     if graded_state == "static":
         return "static", "counted at its maximum"
     if graded_state == "proven_off":
         if slot.node_id is None:
             return "empty", "declared empty by an operator"
         return "off", "declared powered off by an operator"
-    fact = _row(status, config, slot.node_id)
+    account = _row(status, config, slot.node_id)
     ledger = status.ledger(config.domain_id)
     if slot.node_id == status.node_id and ledger is not None and ledger.quarantine:
         return "quarantined", ledger.quarantine
     report = _peer_report(status, slot.node_id)
-    if slot.node_id != status.node_id and _is_quarantined(fact, report):
+    if slot.node_id != status.node_id and _is_quarantined(account, report):
         return "quarantined", "held at its floor; its allocation stays reserved"
-    closed = f"gate closed: {report.gate_reason}" if report and report.gate_reason else ""
-    if fact is None:
+    gate_closed_reason = (
+        f"gate closed: {report.gate_reason}" if report and report.gate_reason else ""
+    )
+    if account is None:
         if slot.node_id == status.node_id and status.detail:
             return "missing", status.detail
-        return "missing", closed or "the node has not reported its power state"
+        return "missing", gate_closed_reason or "the node has not reported its power state"
     if report is not None and _is_outdated(config, report):
         return "missing", f"the agent ignores changes to slots and margin; upgrade {report.name}"
     if report is not None and report.is_unset:
         if slot.node_id == status.node_id and status.unset_reason:
             return "missing", status.unset_reason
-        return "missing", closed or "the node reports that its draw is not capped"
-    if fact.age_seconds > ROW_ALIVE_SECONDS:
+        return "missing", gate_closed_reason or "the node reports that its draw is not capped"
+    if account.age_seconds > ROW_ALIVE_SECONDS:
         return "silent", "the node keeps its last cap; its allocation stays reserved"
-    if fact.row.is_frozen:
+    if account.row.is_frozen:
         return "closing", "the node awaits a decommissioning or is verifying its ledger"
     if graded_state == "missing":
-        return "missing", closed or "the cap is not set and settled yet"
+        return "missing", gate_closed_reason or "the cap is not set and settled yet"
     if slot.name in graded.unread:
         return "unread", "the cap cannot be read; the node keeps its last cap"
-    if fact.row.is_refusing:
-        if fact.row.demand.minimum_watts > watts_of(fact.row.shares, config.version.watts):
+    if account.row.is_refusing:
+        if account.row.demand.minimum_watts > watts_of(account.row.shares, config.version.watts):
             return "refusing", "the node cannot be capped this low; raise its floor or the budget"
         return "refusing", "the hardware rejects a lower cap"
-    return "enforcing", closed
+    return "enforcing", gate_closed_reason
 
 
 def _is_quarantined(fact: RowFact | None, report: PeerPowerReport | None) -> bool:

@@ -83,14 +83,16 @@ def describe_nested_domains(
     rack_statuses = [
         _rack_status(rack, configs, nodes, (), unix_seconds) for rack, nodes in racks.items()
     ]
-    fixed = {rack for domain_id in nested for rack in fixed_racks(configs[domain_id])}
-    active = {
+    fixed_rack_names = {rack for domain_id in nested for rack in fixed_racks(configs[domain_id])}
+    active_fallbacks = {
         key: fallback
         for rack_status in rack_statuses
         for key, fallback in rack_status.fallbacks.items()
     }
+
+    # Merge the racks into one status, as if a single agent had seen all their reports.
     status = PowerStatus(
-        fallbacks=active,
+        fallbacks=active_fallbacks,
         state="",
         detail="",
         unix_seconds=unix_seconds,
@@ -111,11 +113,12 @@ def describe_nested_domains(
         fixed_racks={
             key: _fixed_rack(rack_status, config)
             for rack_status in rack_statuses
-            if rack_status.rack in fixed
+            if rack_status.rack in fixed_rack_names
             for key, config in rack_status.domain_configs.items()
         },
         domain_limits={
-            key: rack_limits(limits, key) + fallback_limits(configs[key], active) for key in nested
+            key: rack_limits(limits, key) + fallback_limits(configs[key], active_fallbacks)
+            for key in nested
         },
     )
     return [describe_domain(status, domain_id) for domain_id in nested]

@@ -266,6 +266,8 @@ def _domain_changes(
 
     layout = membership.final if membership else _planned_layout(domain, state)
     is_large = not fits_genesis(domain.domain_id, [slot.name for slot in layout.slots])
+
+    # A new domain with too many slots for one ledger is divided among its parts instead.
     if not is_active and (domain.domain_id in state.divided or is_large):
         yield from _division_change(domain, site, state.divided.get(domain.domain_id))
         return
@@ -279,6 +281,7 @@ def _domain_changes(
     if membership:
         check_any_member(domain.racks, membership.fixed)
 
+    # New floors must fit both the present and the new budget.
     budget_watts = allowed.watts
     if config and is_active:
         budget_watts = min(budget_watts, config.budget_watts)
@@ -294,6 +297,7 @@ def _domain_changes(
             f"{watts_text(allowed.watts)}; --undo-cuts raises it"
         )
 
+    # Create the domain at the interim budget, or move its budget there.
     interim = _interim_budget(config, membership, allowed)
     if config is None or config.is_removed:
         is_rack = is_rack_domain(domain.domain_id)
@@ -310,6 +314,8 @@ def _domain_changes(
             yield replace(change, before=present, after=lowered)
         if interim != lowered:
             yield replace(change, action=Action.RAISE, before=lowered, after=interim)
+
+    # Change the racks, and only then set the final budget.
     if membership:
         yield from _rack_changes(change, membership, interim, state)
     if interim != allowed:
@@ -349,6 +355,9 @@ def _fallback_change(
     """Yield the change of a domain's fallback, if any. Removing one is a late change."""
     config = state.configs.get(domain.domain_id)
     wanted = domain.fallback
+
+    # `ceiling` is the value to which the fallback was cut outside the file; `WATTS_MAX` if it was
+    # not.
     ceiling = state.fallback_ceiling(config) if config and config.fallback else WATTS_MAX
     ends_cut = state.undo_cuts and ceiling < WATTS_MAX
     if wanted and wanted.watts > ceiling and not ends_cut:
@@ -401,20 +410,21 @@ def _rack_changes(
 ) -> Iterator[SiteChange]:
     """Yield the changes that add racks to a domain, resize its fixed racks, and remove racks."""
     config = state.configs.get(change.domain_id)
-    counted = fixed_racks(config) if config else {}
+    fixed_watts = fixed_racks(config) if config else {}
 
     def is_in_place(rack: str) -> bool:
         """Whether the rack already is a static load, or a member, as it should be."""
         if rack in membership.fixed:
-            return rack in counted
-        return rack not in counted and rack in state.racks[change.domain_id]
+            return rack in fixed_watts
+        return rack not in fixed_watts and rack in state.racks[change.domain_id]
 
     if config is not None and not all(map(is_in_place, change.racks)):
         yield replace(change, action=Action.CHANGE_RACKS, after=budget)
     for rack, watts in membership.fixed.items():
         rack_config = state.configs.get(rack_domain_id(rack))
+        # A rack that is not yet a static load starts at no more than its present limit.
         initial_watts = min(watts, rack_config.limit_watts) if rack_config else watts
-        if counted.get(rack, initial_watts) != watts:
+        if fixed_watts.get(rack, initial_watts) != watts:
             yield replace(change, action=Action.FIXED_RACK, load=(rack_domain_id(rack), watts))
     if membership.leaving:
         yield replace(change, action=Action.REMOVE_RACKS, racks=membership.leaving)
@@ -432,11 +442,11 @@ def _plan_racks(
     layouts = {rack: _planned_layout(declared, state) for rack, declared in racks.items()}
     present = Layout(margin_ppm=max(layout.margin_ppm for layout in layouts.values()), slots=())
     slot_names = dict[str, list[str]]()
-    counted = dict[str, int]()
+    fixed_watts = dict[str, int]()
     if config is not None:
         present = occupied_layout(config)
         slot_names = slots_by_rack(config, state.machines)
-        counted = fixed_racks(config)
+        fixed_watts = fixed_racks(config)
         for rack in sorted(slot_names):
             added = _new_static_loads(rack, site, present)
             present = replace(present, slots=(*present.slots, *added))
@@ -446,24 +456,28 @@ def _plan_racks(
         return plan_membership(
             present,
             slot_names,
-            counted,
+            fixed_watts,
             members={rack: layout for rack, layout in layouts.items() if rack not in fixed},
             fixed={rack: racks[rack].limit_watts for rack in sorted(fixed)},
         )
 
+    # Of the racks without slots in the domain, those with older agents are fixed, and those that
+    # were fixed before are now upgraded.
     outside = racks.keys() - slot_names.keys()
     older = outside & state.older_racks
-    upgraded = outside & (counted.keys() - older)
+    upgraded = outside & (fixed_watts.keys() - older)
     if domain.domain_id not in state.divided:
         warnings += (
             f"{rack} has agents older than 0.4.0, so it keeps a fixed budget and counts as a "
             "static load above it; apply the file again after the upgrade"
             for rack in sorted(older)
         )
+
+    # Try to make the upgraded racks members. If that is not possible now, they stay fixed.
     membership = planned(older)
     needed = membership.interim.lowest_budget_watts
-    down = {node.rack for node in state.machines if node.state == "failed"}
-    if upgraded and (needed > budget.watts or upgraded & down):
+    racks_with_failed_node = {node.rack for node in state.machines if node.state == "failed"}
+    if upgraded and (needed > budget.watts or upgraded & racks_with_failed_node):
         warnings += (
             f"{rack} is upgraded, but shares the power of {domain.name} only once all its nodes "
             f"are up and that budget is at least {watts_text(needed)} for one apply"
@@ -523,6 +537,8 @@ def _division_change(
         raise PowerCommandError(f"{subject}, and no agent enforces it; give its {key} to the parts")
     if len(parts) > PARTS_MAX:
         raise PowerCommandError(f"{subject}, which can be {PARTS_MAX}; group them into rows")
+
+    # The parts' rack counts exceed the domain's only if some rack is in two parts.
     if sum(len(part.racks) for part in parts) > len(domain.racks):
         raise PowerCommandError(
             f"{subject}, which must not share racks; list only rows, or only feeds"

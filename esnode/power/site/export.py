@@ -41,11 +41,14 @@ def site_text(
         for domain_id, config in configs.items()
         if not (is_rack_domain(domain_id) or rack_tag_in(domain_id))
     }
+
+    # A domain with a rack that has no budget gets no racks here, and is written as a list of nodes.
     racks_of: dict[str, frozenset[str]] = {}
     for domain_id, config in above.items():
         inside = racks_under(config, machines)
         racks_of[domain_id] = inside if inside <= racks.keys() else frozenset()
 
+    # A domain that has the same short name as a rack is written with its full ID.
     ambiguous = racks.keys() & map(name_in_file, (*above, *divided))
 
     def name(domain_id: str) -> str:

@@ -220,6 +220,8 @@ def _read_table(
         wiring=wiring,
     )
     has_parts = "contains" in values
+
+    # A domain above the racks needs exactly one of `contains` and `nodes`.
     if not is_rack and has_parts == ("nodes" in values):
         raise BadValue('needs one list of its racks or domains, such as contains = ["r01", "r02"]')
     parts = _read_names("contains", values["contains"]) if has_parts else ()
@@ -291,7 +293,10 @@ def _read_meters(value: object) -> tuple[str, ...]:
 def _link(
     domains: Mapping[PowerDomainId, SiteDomain], contents: Mapping[PowerDomainId, Iterable[str]]
 ) -> Site:
-    """Resolve each domain's parts and racks, and order the domains after their parts."""
+    """Resolve each domain's parts and racks, and order the domains after their parts.
+
+    `contents` has the names that each domain lists under `contains`.
+    """
     errors: list[str] = []
     parts: dict[PowerDomainId, list[PowerDomainId]] = {domain_id: [] for domain_id in domains}
     for domain_id, names in contents.items():
@@ -313,6 +318,8 @@ def _link(
         raise PowerCommandError(
             cycle[0].problem(f"is inside itself ({path}); remove one of these"), is_usage=True
         ) from None
+
+    # The racks come first, and each domain follows its parts, whose racks are then known.
     site: dict[PowerDomainId, SiteDomain] = {}
     for domain_id in dict.fromkeys((*filter(is_rack_domain, domains), *order)):
         racks = {rack for part in parts[domain_id] for rack in site[part].racks}

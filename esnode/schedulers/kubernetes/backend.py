@@ -169,10 +169,16 @@ class KubernetesBackend:
         return found
 
     async def advance(self, migration: Migration, now: float, blocked: str) -> Migration:
-        """Evict the pod, wait until it has stopped, and give its replacement time to be placed."""
+        """Evict the pod, wait until it has stopped, and give its replacement time to be placed.
+
+        Each call takes at most one step. `blocked` is the reason why no eviction may start; empty
+        if one may.
+        """
         pod = self._live_pods().get(migration.attempt)
         if pod is not None and objects.runs_to_completion(pod):
             self._completing.add(migration.attempt)
+
+        # The pod has stopped.
         if pod is None:
             was_completing = migration.attempt in self._completing
             self._completing.discard(migration.attempt)
@@ -187,6 +193,8 @@ class KubernetesBackend:
             if now < migration.wait_until_unix_seconds:
                 return migration
             return migration.at(Step.DONE, "evicted; its controller starts the replacement")
+
+        # The pod still exists. Evict it once, and then wait.
         if migration.step is Step.PREPARING and not objects.is_terminating(pod):
             if reason := blocked or objects.job_of(pod).obstacle:
                 return migration.at(Step.FAILED, reason)

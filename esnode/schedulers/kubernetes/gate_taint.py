@@ -62,6 +62,7 @@ class GateTaint:
                 await trio.sleep(_RETRY_SECONDS)
 
     async def _publish(self, is_open: bool, *, is_restarting: bool) -> None:
+        """Update the node's taint and its member label, if either is out of date."""
         node = self._api.node
         host = self._cluster.host
         is_member = (
@@ -72,6 +73,9 @@ class GateTaint:
         # Nothing has changed if the node is tainted exactly while the gate is closed.
         if is_tainted != is_open and is_labelled == is_member:
             return
+
+        # A member's gate is closed for a moment while its agent restarts. Do not taint the node for
+        # that.
         if is_labelled and is_restarting and not is_open:
             return
         labels = {MEMBER_LABEL: "true" if is_member else None}

@@ -75,9 +75,13 @@ def job_of(pod: Object) -> SchedulerJob:
 
 
 def _gang_of(pod: Object, tags: Object) -> str:
-    """Name the pods that wait for each other. Different roles of one workload do not.
+    """Return the name of the pod's *gang*, the pods that wait for each other; empty without one.
 
-    Volcano also groups a Deployment's independent replicas, under the name of their owner.
+    In order of precedence, the name comes from the tag `_GANG`, from a batch scheduler's tags, or
+    from the indexed Job that owns the pod. Different roles of one workload are different gangs.
+
+    Volcano also groups a Deployment's independent replicas, under the name of their owner. Such a
+    group is ignored.
     """
     owner = controller_of(pod)
     namespace = pod["metadata"]["namespace"]

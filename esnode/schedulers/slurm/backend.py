@@ -232,6 +232,8 @@ class SlurmBackend:
         unusable = set(await self._client.excluded_nodes(job.id)) - {marker and marker.excluded}
         unusable.update(expand(row.nodes))
         nodes = await self._client.rows(NodeRecord, "sinfo", "--Node", "--partition", row.partition)
+
+        # The sort is stable, so shuffling first breaks ties between equal weights at random.
         self._random.shuffle(nodes)
         for node in sorted(nodes, key=lambda node: node.weight):
             is_allowed = node.name not in unusable and (among is None or node.name in among)

@@ -161,6 +161,8 @@ class Requeuer:
         self, migration: Migration, job: JobRecord, marker: Marker, now: float
     ) -> Migration:
         """Release the requeued job, and follow it until it runs again or the time is up."""
+        # The job has left the queue: it runs again, or it has ended. A restart on this node is a
+        # failure.
         if not job.is_pending and job.state != "COMPLETING":
             await self._undo(job, marker)
             if not job.nodes or job.state == "CANCELLED":
@@ -172,8 +174,12 @@ class Requeuer:
             await self._undo(job, marker)
             detail = f"not restarted in time ({job.reason}); the job stays in Slurm's queue"
             return migration.at(Step.FAILED, detail)
+
+        # The job is still completing its previous run.
         if not job.is_pending:
             return migration
+
+        # In Slurm, a priority of 0 means that the job is held.
         was_requeued_unheld = marker.phase in (Phase.CLAIMED, Phase.SIGNALLED) and job.priority != 0
         if _has_our_hold(job, marker) or was_requeued_unheld:
             await self._steer_and_release(job, marker, migration.to)

@@ -370,12 +370,16 @@ def _count_tokens(
         if not sample.is_count:
             unusable[key] = f"{sample.name} is {sample.value}"
             continue
+        # Subtract the tokens that the other worker computed: the reported number of transferred
+        # tokens, or else all tokens of the kind that this role does not compute.
         computed_elsewhere = None
         if kind == PROMPT:
             computed_elsewhere = transferred.get(frozenset(sample.labels.items()))
         if computed_elsewhere is None:
-            is_partners = _NOT_COMPUTED.get(_role(sample) or only_role) == kind
-            computed_elsewhere = sample.value if is_partners and not dialect.is_frontend else 0.0
+            is_other_workers_kind = _NOT_COMPUTED.get(_role(sample) or only_role) == kind
+            computed_elsewhere = (
+                sample.value if is_other_workers_kind and not dialect.is_frontend else 0.0
+            )
         sums[key] = sums.get(key, 0.0) + max(0.0, sample.value - computed_elsewhere)
     if omitted:
         reason = f"limit of {SERIES_MAX} token series reached; {len(omitted)} more are omitted"

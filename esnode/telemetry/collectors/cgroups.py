@@ -66,6 +66,8 @@ class CgroupCollector:
         names = {uid: f"{namespace}/{name}" for uid, namespace, name in pods}
         groups: dict[tuple[str, str], GroupReading] = {}
         slices: list[GroupReading] = []
+
+        # Top-level slices are listed apart. Other cgroups with the same owner are added up.
         for owner, folder, is_top in self._walk(base, absent) if base else ():
             if owner.kind == "kubernetes":
                 owner = replace(owner, name=names.get(owner.name, owner.name))

@@ -73,6 +73,7 @@ def parse_stat(text: str, ticks_per_second: int) -> Stat | None:
             # Hot path: 256 of these lines on a large host, ten numbers in each.
             words = line.split()
             name = words[0]
+            # A negative number makes the line invalid.
             ticks = [] if "-" in line else words[1:_LAST_MODE]
             seconds = _parse_modes(ticks, float(ticks_per_second))
             if name == "cpu":

@@ -232,6 +232,8 @@ def _match(identities: Sequence[GpuIdentity], entry: str) -> tuple[list[str], st
     """Return (matching UUIDs, error message) for a selection entry."""
     if entry.startswith("mig-"):
         return [], "MIG instances cannot be selected individually; name the whole GPU"
+
+    # A number is an index. Any other entry is a whole UUID, or else a UUID prefix.
     if entry.isascii() and entry.isdigit():
         index = entry.lstrip("0") or "0"
         matches = [gpu.uuid for gpu in identities if str(gpu.index) == index]

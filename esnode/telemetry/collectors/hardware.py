@@ -116,6 +116,8 @@ class HardwareCollector:
         for match in controllers:
             folder = f"{base}/{match[0]}"
             number = match[1]
+            # `ce` and `ue` are corrected and uncorrected errors. The `noinfo` files count the
+            # errors whose DIMM is unknown.
             readings.append(self._count_errors(folder, number, "", ("ce_count", "ue_count")))
             unplaced = ("ce_noinfo_count", "ue_noinfo_count")
             readings.append(self._count_errors(folder, number, "unknown", unplaced))
@@ -160,6 +162,8 @@ class HardwareCollector:
         health_by_drive = self._nvme.read(
             {name: self._root.within(f"/dev/{name}") for name in names}
         )
+
+        # In place of a drive's health, the reader returns a string that says why it has none.
         errors = {
             name: result for name, result in health_by_drive.items() if isinstance(result, str)
         }

@@ -65,6 +65,7 @@ def parse_net_dev(text: str) -> Interfaces | None:
         if not colon or not name or "|" in line:
             continue
         counts = [count for count in parse_counts(rest.split()) if count is not None]
+        # The line is damaged if it has too few columns, or a column that is not a count.
         if len(counts) < _COLUMNS or len(counts) != len(rest.split()):
             damaged.append(name)
         else:

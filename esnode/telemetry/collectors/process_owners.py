@@ -49,6 +49,7 @@ def read_user(procfs: Path, pid: int | str) -> str:
 
 def parse_process_owner(text: str) -> ProcessOwner | None:
     """Parse the owner from `/proc/PID/cgroup`, preferring jobs and containers to systemd units."""
+    # Each line has the form `ID:CONTROLLERS:PATH`.
     paths = [line.split(":", 2)[2] for line in text.split("\n") if line.count(":") >= 2]
     for kind, pattern in (
         ("esnode", _ESNODE),
@@ -58,6 +59,7 @@ def parse_process_owner(text: str) -> ProcessOwner | None:
     ):
         for path in paths:
             if match := pattern.search(path):
+                # systemd writes the hyphens of a pod's UID as underscores.
                 return ProcessOwner(kind=kind, name=match[1].replace("_", "-"))
     for path in paths:
         if session := _SESSION.search(path):
@@ -68,6 +70,7 @@ def parse_process_owner(text: str) -> ProcessOwner | None:
         if unit := _USERS_UNIT.search(path):
             return ProcessOwner(kind="systemd", name=f"{_printable(unit[2])} of uid {unit[1]}")
         if units := _UNIT.findall(path):
+            # Units can be nested. The innermost one owns the process.
             return ProcessOwner(kind="systemd", name=_printable(units[-1]))
     return None
 

@@ -37,6 +37,8 @@ def find_gpu(
     """Resolve an allocated device name to (GPU UUID, MIG instance UUID).
 
     `parents` maps MIG instance UUIDs and AMD partition devices to GPU UUIDs.
+
+    The GPU UUID is None if the name matches no GPU. The MIG UUID is empty for a whole GPU.
     """
     device = device.partition("::")[0]  # strip the time-slicing replica suffix
     if old := _OLD_MIG.fullmatch(device):
@@ -78,6 +80,9 @@ def _compute_instances(device: str, gpu: GpuState | None) -> list[str]:
     match = _INSTANCE.fullmatch(device.partition("::")[0])
     if match is None or gpu is None or gpu.detail is None:
         return []
+
+    # The pattern has one group for each spelling of the GPU instance's ID, and only one of them
+    # matches.
     dcgm_id, gke_id, legacy_id, compute_id = match.groups()
     gpu_instance = int(dcgm_id or gke_id or legacy_id)
     return [

@@ -53,6 +53,9 @@ class AppDeriver:
         has_engine = any(
             sample.value.tokens and not sample.value.is_frontend for sample in reading.apps.values()
         )
+
+        # Add each new scrape's tokens. A front end repeats the tokens of its engines, so it counts
+        # only if no engine is scraped.
         is_new = False
         for url, sample in fresh:
             last = self._last.get(url)
@@ -63,6 +66,8 @@ class AppDeriver:
                     self._tokens += _tokens_since(last, sample)
         for gone in [url for url in self._last if url not in reading.apps]:
             del self._last[gone]
+
+        # Slide the window. Without any fresh scrape, the rates become unknown.
         if is_new:
             self._window.append(_Totals(now, self._tokens, node_energy_joules_total))
         while len(self._window) > 1 and now - self._window[0].at_seconds > WINDOW_SECONDS:

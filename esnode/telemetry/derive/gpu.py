@@ -91,6 +91,8 @@ class GpuDeriver:
         if sample is not None and sample is not device.last:
             _accumulate(device, sample)
         value = sample.fresh(now) if sample is not None else None
+
+        # `is_up` is None, meaning unknown, until the first query has finished.
         if sample is None or value is None or status.state != "ok":
             identity = device.identity if sample is None else sample.value.identity
             return GpuState(
@@ -102,6 +104,8 @@ class GpuDeriver:
             )
         joules = device.energy.total
         source = device.energy_source
+
+        # An energy counter that has proved untrustworthy is reported as integrated.
         if source == "counter" and (counter := device.counter):
             joules = counter.total_joules if counter.is_known else None
             source = "counter" if counter.is_trusted else "integrated"
@@ -160,6 +164,9 @@ def _accumulate(device: _Device, sample: Sample[GpuReading]) -> None:
             # `plausible_watts_max` includes a margin of a factor of two.
             highest_watts=reading.plausible_watts_max / 2,
         )
+
+    # Choose the energy source once: the driver's counter if it has one, or else the integral of the
+    # draw. A superchip's counter is not used.
     if not device.energy_source:
         if reading.energy_joules_total is not None and not reading.identity.is_superchip:
             device.energy_source = "counter"
@@ -168,6 +175,8 @@ def _accumulate(device: _Device, sample: Sample[GpuReading]) -> None:
             )
         elif device.energy.total is not None:
             device.energy_source = "integrated"
+
+    # Only an increase is a new ECC error, so the first count is just a baseline.
     errors = uncorrected_errors(reading)
     before = device.last_uncorrected
     if errors is not None:
@@ -192,6 +201,7 @@ def total_draw_watts(reading: Reading, states: tuple[GpuState, ...], *, now: flo
     Returns ``None`` instead of a partial sum if the inventory is unknown or any GPU is down,
     unmonitored or reports no draw.
     """
+    # The GPU source without a target is the one that lists the GPUs.
     listing = next(
         (source for source in reading.sources if source.collector == "gpu" and not source.target),
         None,
@@ -201,6 +211,8 @@ def total_draw_watts(reading: Reading, states: tuple[GpuState, ...], *, now: flo
     inventory = reading.gpu.fresh(now) if reading.gpu else None
     if inventory is None:
         return None
+
+    # A secondary die need not report a draw of its own.
     draws = [
         gpu.power_watts or 0.0
         for state in states

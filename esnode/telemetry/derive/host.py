@@ -63,6 +63,8 @@ class HostDeriver:
     ) -> CpuReading | None:
         """Return the reading with small decreases of CPU time suppressed."""
         current = sample.fresh(now) if sample else None
+
+        # An unchanged sample gets the reading that was already served, and a stale one gets None.
         if sample is None or current is None or sample is self._cpu_before:
             return self._served_cpu if current is not None else None
         self._cpu_before = sample
@@ -145,6 +147,8 @@ def cpu_usage(span: Span[CpuReading], numa: NumaReading | None) -> CpuUsage:
         ratio = busy_ratio(old[cpu], times) if cpu in old else None
         if ratio is not None:
             cores.append((cpu, ratio))
+
+    # A NUMA node's utilisation is the mean over its CPUs.
     by_cpu = dict(cores)
     nodes: list[tuple[int, float]] = []
     for node in numa.nodes if numa else ():

@@ -192,6 +192,9 @@ def _acpi_meter(power: PowerReading, age: float) -> Iterator[Candidate]:
             yield _draw("hwmon", sensor.power_watts, age)
     meters = [sensor for sensor in power.sensors if sensor.chip_driver in ACPI_METER_CHIPS]
     labels = [*(sensor.label for sensor in meters), *power.unread_meters]
+
+    # A single meter covers the node unless its label names a component. One of several does so only
+    # if its label says that it is the total.
     if len(labels) == 1:
         totals = [label for label in labels if not names_component(label)]
     else:

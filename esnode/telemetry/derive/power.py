@@ -193,7 +193,12 @@ def model_node_power(
 def _processor_watts(
     power: PowerReading, zones: tuple[RaplZoneState, ...], cpus: int, utilization: float | None
 ) -> float | None:
-    """Return the measured draw of CPUs and memory if every socket is read, else model it."""
+    """Return the measured draw of CPUs and memory if every socket is read, else model it.
+
+    The measured sources are tried in this order: Grace's sensors, the RAPL zones, and the hwmon
+    drivers of CPUs. `cpus` is the number of logical CPUs. The result is None if the model is needed
+    but the utilisation or that number is unknown.
+    """
     if (grace := socket_watts(power, "grace")) is not None:
         return grace
     measured = sum(zone.power_watts or 0.0 for zone in zones if zone.zone in ("package", "dram"))
@@ -207,6 +212,8 @@ def _processor_watts(
             return sum(sockets)
     if utilization is None or not cpus:
         return None
+
+    # The model is linear in the utilisation. Whatever was measured is a lower bound.
     span = MODEL_BUSY_WATTS_PER_CPU - MODEL_IDLE_WATTS_PER_CPU
     return max(measured, cpus * (MODEL_IDLE_WATTS_PER_CPU + span * utilization))
 

@@ -70,6 +70,8 @@ class CgroupDeriver:
         consumption = self._consumption(span, power, cpus)
         if consumption is not None:
             self._apportion(consumption, deltas)
+
+        # Forget the energy of the cgroups and processes that have ended.
         present = {_key(unit) for unit in _units(work)}
         self._joules = {key: joules for key, joules in self._joules.items() if key in present}
         groups = self._largest(work.groups, deltas, count_max)

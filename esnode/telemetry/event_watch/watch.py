@@ -188,10 +188,12 @@ class EventWatch:
         """
         faults = self._tracker.faults()
         present = () if self._inventory is None else self._inventory.gpus
-        known = dict.fromkeys(
+
+        # A faulty GPU may have vanished from the inventory, so the faults' GPUs can be named too.
+        known_uuids = dict.fromkeys(
             [*(identity.uuid for identity in present), *(fault.gpu for fault in faults)]
         )
-        matches = [uuid for uuid in known if uuid.lower().startswith(gpu.lower())]
+        matches = [uuid for uuid in known_uuids if uuid.lower().startswith(gpu.lower())]
         exact = [uuid for uuid in matches if uuid.lower() == gpu.lower()]
         if len(matches) > 1 and not exact:
             listed = ", ".join(matches[:4])

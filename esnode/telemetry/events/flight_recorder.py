@@ -77,6 +77,9 @@ class FlightRecorder:
             self._last[state.uuid] = state.reading
             samples = self._samples.setdefault(state.uuid, deque(maxlen=2 * SAMPLES_MAX))
             samples.append(_sample(state, snapshot.power.node, now))
+
+        # Keep the samples from `BEFORE_SECONDS` before now, or before the fault if a recording is
+        # open.
         for uuid, samples in self._samples.items():
             flight = self._open.get(uuid)
             start = now if flight is None else flight.began_at_unix_seconds

@@ -111,6 +111,7 @@ def explain_link(code: int, text: str) -> EventExplanation:
 
 
 def _remedy(report: LinkReport) -> Remedy:
+    """Return the remedy for a link error, by its reporting unit and then by its status bits."""
     unit = report.unit
     status = report.status or 0
     if _is_link_down(unit):
@@ -127,6 +128,8 @@ def _remedy(report: LinkReport) -> Remedy:
         return Remedy.RESET_GPU
     if status & _FOLLOW_BITS.get(base_unit, 0):
         return Remedy.FOLLOW_RECOVERY_ACTION
+
+    # For a fatal error of a unit without known bits, defer to the driver's recovery action.
     is_known = base_unit in _RESET_BITS or not report.is_fatal
     return Remedy.NOTHING if is_known else Remedy.FOLLOW_RECOVERY_ACTION
 

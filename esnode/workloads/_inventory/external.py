@@ -60,13 +60,18 @@ class ExternalWorkloads:
 
     def update(self, snapshot: Snapshot, workloads: Sequence[Workload]) -> None:
         """Update usage from a snapshot and its workloads."""
-        rows: list[Workload] = []
+        split_workloads: list[Workload] = []
         for workload in workloads:
-            rows += self._by_process(workload) if workload.kind == UNMANAGED else [workload]
-        users = Counter(gpu for workload in rows for gpu in workload.gpus)
+            split_workloads += (
+                self._by_process(workload) if workload.kind == UNMANAGED else [workload]
+            )
+        users = Counter(gpu for workload in split_workloads for gpu in workload.gpus)
+
+        # Energy and draw are attributed only on a GPU with a single user. `_freed` excludes a GPU
+        # for a few updates, which the next line counts down.
         exclusive = {gpu for gpu, count in users.items() if count == 1 and gpu not in self._freed}
         self._freed = {gpu: count - 1 for gpu, count in self._freed.items() if count > 1}
-        external = [workload for workload in rows if workload.job is None]
+        external = [workload for workload in split_workloads if workload.job is None]
         external.sort(key=lambda workload: (workload.manager, workload.name))
         self._usage = {
             owner: self._usage.get(owner, UsageAccumulator()) for owner in map(owner_of, external)
@@ -89,6 +94,10 @@ class ExternalWorkloads:
     def _count(
         self, workload: Workload, exclusive: Collection[str], snapshot: Snapshot
     ) -> ExternalWorkload:
+        """Add the snapshot's energy and tokens to a workload's usage, and describe the workload.
+
+        Only the GPUs in `exclusive` count. The draw is unknown if the workload has any other GPU.
+        """
         owner = owner_of(workload)
         usage = self._usage[owner]
         own = [gpu for gpu in snapshot.gpus if gpu.uuid in workload.gpus and gpu.uuid in exclusive]

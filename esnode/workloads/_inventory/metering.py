@@ -125,6 +125,7 @@ class JobMeter:
             for gpu in own:
                 usage.take_energy(gpu)
             self.joules_total += (usage.joules or 0.0) - before
+            # The job's draw is known only if all of its GPUs report one.
             draws = [
                 gpu.reading.power_average_watts
                 for gpu in own

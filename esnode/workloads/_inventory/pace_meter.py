@@ -146,6 +146,11 @@ class PaceMeter:
         marks.append(mark)
 
     def _training(self, gpus: Sequence[GpuReading], idle_seconds: float) -> Training:
+        """Describe the training's progress. `idle_seconds` is the time since its last step.
+
+        The result has no speed once the last step is reached, or while too little has been
+        measured. A stalled training has a speed of 0.
+        """
         report = self._report
         training = Training(
             step=int(report.steps) if report.step is None else report.step,
@@ -154,6 +159,8 @@ class PaceMeter:
         )
         if training.last_step and training.step >= training.last_step:
             return training
+
+        # The training has stalled if it has been idle for much longer than any pause so far.
         longest_seconds = max(report.longest_pause_seconds, report.pause_from_seconds)
         if idle_seconds > max(STALL_SECONDS_MIN, _STALL_PAUSES * longest_seconds):
             return training._replace(steps_per_second=0.0, stalled_seconds=round(idle_seconds))

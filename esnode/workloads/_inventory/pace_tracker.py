@@ -78,6 +78,11 @@ class _Run:
         reports: Mapping[int, StepReport],
         is_shared: bool,
     ) -> Pace | None:
+        """Update the workload's speed and return it; None if the workload reports no progress.
+
+        The training hook's `reports` take precedence over a counter that is scraped from the
+        workload.
+        """
         app = workload.app
         report = self._hook.merge(reports) if reports else self._sample(app, snapshot)
         if report is None:

@@ -112,6 +112,9 @@ def list_workloads(
     ]
     own = [own_workload(job, snapshot) for job in running]
     builder = _ListBuilder([*own, *scheduled], job_of_pid or {})
+
+    # Assign from the best evidence to the weakest: allocations, then processes, and last the load
+    # on a GPU that neither explains.
     for use in snapshot.gpu_jobs.jobs:
         builder.add_use(use, processes)
     for process in processes:
@@ -244,6 +247,8 @@ class _ListBuilder:
             return [workload]
         if owner and not job_id and (workload := self._find(owner.kind, owner.name)):
             return [workload]
+
+        # The process names no known workload, so choose among those that hold its GPU.
         holders = self._holders(gpu)
         scheduled = [holder for holder in holders if holder.is_scheduled]
         if job_id or owner is None or owner.kind == OWN:  # of an ended job, or of no known cgroup

@@ -99,6 +99,7 @@ def choice_in_script(text: str) -> str:
 
 
 def _choices(command: Sequence[str]) -> Iterator[Choice]:
+    """Yield each place where the command selects GPUs: in a variable, or a launcher's option."""
     for position, word in enumerate(command):
         if match := _ASSIGNMENT.fullmatch(word):
             yield Choice(position, position + 1, _count(match[3]), match[1], match[2])
@@ -110,13 +111,17 @@ def _choices(command: Sequence[str]) -> Iterator[Choice]:
         for position in range(start, len(command)):
             name, value, stop = _option_at(command, position)
             if name.endswith(".py"):
+                # The words after the script's name are the script's own options.
                 break
             if name in _ACCELERATE_IDS and value != "all":
                 yield Choice(position, stop, _count(value), f"{name}=")
 
 
 def _deepspeed_choices(command: Sequence[str], position: int) -> Iterator[Choice]:
-    """With any of these options, DeepSpeed ignores `CUDA_VISIBLE_DEVICES` or refuses to start."""
+    """Yield DeepSpeed's options that select GPUs, starting at the word at `position`.
+
+    With any of these options, DeepSpeed ignores `CUDA_VISIBLE_DEVICES` or refuses to start.
+    """
     prefix = "--include=localhost:"
     while position < len(command) and command[position].startswith("-"):
         if command[position] in _DEEPSPEED_SWITCHES:

@@ -143,7 +143,11 @@ def shutdown_record(job: Job, now_unix_seconds: float, monotonic_seconds: float)
 
 
 def _adjust_for_shutdown(job: Job, end: AttemptEnd) -> tuple[Job, AttemptEnd]:
-    """A shutdown interrupts the attempts that outlast its start, and changes no earlier exit."""
+    """Return the job and the attempt's end, corrected for a shutdown of the node.
+
+    An attempt that was still running when the shutdown began counts as interrupted, even if it then
+    exited by itself (`is_own`). An earlier exit stays the job's own.
+    """
     stop = job.stop
     if stop is None or stop.shutdown_monotonic_seconds is None:
         return job, end
@@ -161,7 +165,11 @@ def _adjust_for_shutdown(job: Job, end: AttemptEnd) -> tuple[Job, AttemptEnd]:
 
 
 def _result(job: Job, end: AttemptEnd) -> Result | None:
-    """Return the job's result; None if it is requeued."""
+    """Return the job's result; None if it is requeued.
+
+    The first match wins. `is_own` means that the job exited by itself, and `is_fenced` that a newer
+    run of the job has taken over.
+    """
     stop = job.stop
     if end.is_fenced:
         return Result.STOPPED
@@ -208,6 +216,8 @@ def _progress_lost(job: Job, end: AttemptEnd, result: Result | None) -> str:
         return ""
     outcome = end.checkpoint
     training = end.training
+
+    # The training hook's count of unsaved steps is the best evidence.
     if training and training.unsaved_steps is not None and not (outcome and outcome.is_saved):
         loss = _steps_lost(training)
         return loss and _joined(loss, training.failure)
@@ -216,6 +226,8 @@ def _progress_lost(job: Job, end: AttemptEnd, result: Result | None) -> str:
     if job.spec.checkpoint != "app":
         restarts = result is None and job.spec.adapter != "engine"
         return "progress lost: the job has no checkpoint and starts over" if restarts else ""
+
+    # The job saves checkpoints. `outcome` is None if none was requested in this attempt.
     if outcome is None:
         was_killed = job.stop is None or end.reason in _KILLED
         return "progress lost: all work since the last checkpoint" if was_killed else ""
@@ -256,6 +268,8 @@ def _evidence(job: Job, end: AttemptEnd) -> CheckpointEvidence | None:
         evidence = replace(evidence, has_saved_on_request=is_saved, summary=summary)
     if not job.spec.is_instrumented:
         return evidence
+
+    # The attempt is over, whatever the hook's last status says.
     training = end.training and replace(end.training, is_training=False)
     evidence = replace(evidence, summary=describe_training(earlier, training))
     if training is not None and training.saved_step is not None:

@@ -105,6 +105,8 @@ def spec_of(document: object) -> JobSpec:
         if path in values:  # `devices.gpu: 1` beside `devices: {gpu: 2}`
             errors.append(f"{path}: duplicate key; keep one")
         values[path] = value
+
+    # Parse each field, and collect the errors instead of stopping at the first.
     parsed: dict[str, Any] = {}
     for path, value in values.items():
         if len(errors) > ERRORS_MAX:
@@ -125,6 +127,8 @@ def spec_of(document: object) -> JobSpec:
     ]
     if errors:
         raise SpecRefused(tuple(first_errors(errors)))
+
+    # Only a spec whose fields are all valid is checked for contradictions between them.
     spec = JobSpec(**parsed)
     if contradictions := tuple(_contradictions(spec)):
         raise SpecRefused(contradictions)
@@ -163,10 +167,10 @@ def spec_notes(spec: JobSpec) -> tuple[str, ...]:
             "restart.policy: a restart reruns the job from its beginning; set "
             "idempotent: true if that is safe"
         )
-    flag = _METRICS_FLAGS.get(spec.engine or "")
-    if flag and not any(flag in word for word in spec.command):
+    metrics_flag = _METRICS_FLAGS.get(spec.engine or "")
+    if metrics_flag and not any(metrics_flag in word for word in spec.command):
         notes.append(
-            f"command: {spec.engine} serves metrics only with {flag}; without metrics, "
+            f"command: {spec.engine} serves metrics only with {metrics_flag}; without metrics, "
             "stopping the job waits for the whole engine.drain_timeout"
         )
     container = container_command(spec.command)

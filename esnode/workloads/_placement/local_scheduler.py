@@ -144,6 +144,8 @@ class LocalScheduler:
         self._preempting_nodes = {
             job: node for job, node in self._preempting_nodes.items() if job in queued_ids
         }
+
+        # A job that is held back or waits for a retry is not offered to the scheduler.
         waits: dict[JobId, tuple[str, ...]] = {}
         ready = []
         held_back = self.why_held_back()
@@ -156,8 +158,8 @@ class LocalScheduler:
                 ready.append(self._queued_request(job))
         machine = self.machine(job_table, snapshot, now)
         history = self._history()
-        reason = self.why_no_preemption()
-        may_preempt = not reason
+        no_preemption_reason = self.why_no_preemption()
+        may_preempt = not no_preemption_reason
         capacity = machine if may_preempt else _without_preemption(machine)
         decisions = decide(ready, [capacity], history, now, policy=self.policy)
         starts: list[ScheduledStart] = []
@@ -167,8 +169,10 @@ class LocalScheduler:
         priorities = {request.job: request.priority for request in ready}
         is_off = self.is_preemption_off
         if is_off is None:
-            is_off = reason == _PREEMPTION_OFF
-        why_off = reason if is_off else ""
+            is_off = no_preemption_reason == _PREEMPTION_OFF
+
+        # `why_off` is empty if preemption is allowed, or is only blocked for now.
+        why_off = no_preemption_reason if is_off else ""
         for decision in decisions:
             job_id = JobId(decision.job)
             match decision:
@@ -403,6 +407,8 @@ def explain_job(
         return document | {
             "filters": [{"rule": "machine", "line": "the node has no telemetry yet"}]
         }
+
+    # Remove the job's own reservation, so that the job does not compete with itself.
     if job.is_live:
         machine = _without(job, machine)
     fitted = fit(request, machine)
@@ -431,6 +437,8 @@ def explain_job(
         }
         for gpu in machine.gpus
     ]
+
+    # One GPU stands for each model.
     models = {gpu.model: gpu for gpu in machine.gpus if gpu.model and request.gpu_count}
     document["models"] = [_explain_model(request, gpu) for gpu in models.values()]
     packing = fitted.packing

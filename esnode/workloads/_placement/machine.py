@@ -107,7 +107,10 @@ def machine_of(
     node: NodeName,
     workloads: Sequence[Workload] | None = None,
 ) -> NodeCapacity:
-    """Build the node's capacity. `live` includes reservations, which `workloads` does not list."""
+    """Build the node's capacity. `live` includes reservations, which `workloads` does not list.
+
+    `refusals` says, by UUID, why a GPU takes no work.
+    """
     if workloads is None:
         workloads = list_workloads(snapshot, live)
     unread = _why_unread(snapshot)
@@ -157,6 +160,11 @@ def _busy_cpu_count(snapshot: Snapshot) -> float | None:
 def _gpu_capacity(
     gpu: GpuState, holder: Job | None, refusal: str, power: PowerHeadroom
 ) -> GpuCapacity:
+    """Describe a GPU for the scheduler. A GPU without a recent reading counts as down.
+
+    `holder` is the job that has the GPU, and `refusal` the reason why the GPU takes no work, if
+    any.
+    """
     holders = () if holder is None else (holder.id,)
     reading = gpu.reading
     is_old = gpu.age_seconds is not None and gpu.age_seconds > GPU_OLD_SECONDS

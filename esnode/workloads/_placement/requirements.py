@@ -50,6 +50,10 @@ def missing_files(spec: JobSpec, paths: tuple[str, ...]) -> str:
 
 
 def _mismatch(spec: JobSpec, gpu: GpuCapacity, machine: NodeCapacity) -> str:
+    """Return why a GPU can never suit the job, as the end of a sentence about the job's GPUs.
+
+    The result is empty if the GPU suits the job, or if the value to compare is unknown.
+    """
     is_model = matches_model(spec.gpu_models, gpu.model)
     if spec.gpu_models and gpu.model and not is_model:
         counts = Counter(other.model for other in machine.gpus if other.model)

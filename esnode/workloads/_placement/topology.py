@@ -32,6 +32,8 @@ def _cliques(gpus: Sequence[GpuState], is_near: Callable[[GpuNeighbour], bool]) 
     """Partition GPUs greedily into cliques.
 
     Exact for switched and pairwise-bridged systems; an eight-GPU cube mesh splits into two halves.
+
+    Return the group number of each GPU. A GPU that is alone in its group is left out.
     """
     near = {
         gpu.uuid: {link.uuid: None for link in gpu.detail.neighbours if is_near(link)}

@@ -89,6 +89,9 @@ def probe(root: Path = ROOT, own: str | None = None) -> Cgroups:
     own = _own_groups() if own is None else own
     if groups := _top_level_groups(root, own):
         return groups
+
+    # Try cgroup v2, at the root or at its place in a hybrid hierarchy. There, v1 can supply the
+    # controllers that v2 lacks.
     for mount in (root, root / "unified"):
         parent = mount / _parent_path(own, "")
         if (mount / "cgroup.controllers").exists() and _can_make(parent):
@@ -106,6 +109,8 @@ def probe(root: Path = ROOT, own: str | None = None) -> Cgroups:
                 reason=limitation,
                 why_no_memory_limit="" if has_memory else _why_no_memory(parent),
             )
+
+    # Otherwise use v1, which is usable only with its freezer controller.
     parents = _v1_parents(root, own, V1_CONTROLLERS)
     if any((parent / "freezer.state").exists() for parent in parents):
         why_not = "" if _has_v1_memory(parents) else _NO_MEMORY_CONTROLLER

@@ -115,7 +115,11 @@ class Checkpointer:
             self._signal(state)
 
     def _is_in_flight(self, state: launch.SupervisorState | None, *, keep_running: bool) -> bool:
-        """Return whether the last request also serves this caller."""
+        """Return whether the last request also serves this caller.
+
+        It does if it was delivered, has neither failed nor timed out, and is either still being
+        served or was answered a moment ago.
+        """
         request = self._request
         if request is None or not (request.signalled or request.hook_request):
             return False
@@ -172,8 +176,12 @@ class Checkpointer:
             replace_file(self._folder / REQUEST_FILE, msgspec.json.encode(request))
 
     def _signal(self, state: launch.SupervisorState | None) -> None:
+        """Persist a checkpoint request, and then send the checkpoint signal."""
         number = signal.Signals[f"SIG{self._spec.checkpoint_signal}"]
         save_or_stop = {number, signal.Signals[f"SIG{self._spec.stop_signal}"]}
+
+        # A job that has just started may not have installed its signal handler yet. Wait for one
+        # during the first `STARTUP_SECONDS`.
         while True:
             tree = self._tree(state)
             handlers_count = sum(bool(save_or_stop & process.handled) for process in flatten(tree))
@@ -234,6 +242,8 @@ class Checkpointer:
         """Return whether every training process has saved. Set `failure` if one could not."""
         assert self._hook is not None
         statuses = self._statuses()
+
+        # Wait until every process in its training loop has answered this request.
         if any(
             is_in_loop(status)
             and request_id not in (status.answered_request, status.failed_request)
@@ -268,6 +278,8 @@ class Checkpointer:
             or state.exit_signal in (signal.SIGKILL, signal.SIGSEGV, signal.SIGABRT, signal.SIGBUS)
             or (state.exit_code == 1 and request.handlers_count == 1)
         )
+
+        # Without a ready file, a new file counts as a save only if some process handles the signal.
         has_new_file = written not in (None, request.saved_before_unix_seconds)
         has_written = bool(request.handlers_count) and has_new_file
         window_seconds = self._spec.checkpoint_timeout_seconds + LATE_EXIT_SECONDS
@@ -278,6 +290,8 @@ class Checkpointer:
         kept_running = age_seconds > window_seconds or (
             is_ready and ready_seconds > max(60, self._spec.stop_grace_seconds)
         )
+
+        # A file from before this attempt says nothing about the attempt's unsaved work.
         if written is None or written < (self._job.started_unix_seconds or 0.0):
             unsaved_seconds = None
         else:
@@ -308,6 +322,8 @@ class Checkpointer:
             number = signal.Signals[f"SIG{self._spec.checkpoint_signal}"]
             self._handles_signal = bool(recipients(self._tree(state), number))
         self.saves_on_request = is_training or self._handles_signal
+
+        # While processes train, the oldest of their saves counts. Otherwise the newest one does.
         saves = [status.saved_at_unix_seconds or 0.0 for status in training or statuses]
         saved_at = min(saves, default=0.0) if training else max(saves, default=0.0)
         if not saved_at or saved_at < (self._job.started_unix_seconds or 0.0):

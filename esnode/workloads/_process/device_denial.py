@@ -46,17 +46,19 @@ _RESULT, _REQUEST, _TYPE, _MAJOR, _MINOR = range(5)
 def deny_gpus(groups: Sequence[str], minors: Sequence[int], device_folder: Path) -> bool:
     """Deny these NVIDIA GPUs in a job's new cgroups; return whether all are denied, or none."""
     devices = [_device(device_folder / f"nvidia{minor}", minor) for minor in minors]
-    known = [device for device in devices if device is not None]
-    if not devices or len(known) < len(devices):
+    found_devices = [device for device in devices if device is not None]
+    if not devices or len(found_devices) < len(devices):
         return False
+
+    # The file `devices.deny` marks a cgroup v1. In v2, a BPF program denies devices instead.
     for group in map(Path, groups):
         if (group / "devices.deny").exists():
-            for major, minor in known:  # an error fails the start, since some may be denied
+            for major, minor in found_devices:  # an error fails the start, since some may be denied
                 (group / "devices.deny").write_text(f"c {major}:{minor} rwm")
             return True
         if (group / "cgroup.controllers").exists():
             try:
-                _attach(group, _program(known))
+                _attach(group, _program(found_devices))
             except OSError as error:
                 log.info("other_gpus_not_denied", detail=error.strerror)
                 return False

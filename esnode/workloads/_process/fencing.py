@@ -89,6 +89,7 @@ def _fence(path: Path, run: Run) -> Iterator[None]:
     with os.fdopen(os.open(fence, _FENCE_FLAGS, 0o666), "r+b", buffering=0) as file:
         system.lock_file(file.fileno(), waits=True)
         text = file.read(_FENCE_BYTES_MAX).decode(errors="replace")
+        # The fence holds the job's ID and the highest epoch that has written, as groups 1 and 2.
         match = _FENCE.fullmatch(text)
         if text and match is None:
             raise Fenced(

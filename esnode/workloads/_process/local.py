@@ -224,6 +224,11 @@ class LocalProcesses:
         return reason
 
     def _look_at_processes(self, job: Job) -> AttemptStatus:
+        """Return the state of the job's attempt, from its supervisor's files and its cgroups.
+
+        The supervisor holds a file lock while it lives. If the files cannot be read, the job is
+        assumed to run unless that lock was seen to be free.
+        """
         folder = self._folder / job.id
         paths = self.groups.paths_of(group_of(job.id, job.epoch, self._folder))
         is_supervised = True
@@ -239,6 +244,8 @@ class LocalProcesses:
                 error=str(unreadable),
             )
         use = cgroups.use_of(paths)
+
+        # The supervisor has not written any state for this attempt.
         if state is None or not _is_of_attempt(state, job):
             return AttemptStatus(
                 is_supervised=is_supervised,
@@ -247,6 +254,8 @@ class LocalProcesses:
                 may_have_run=is_supervised or launch.was_launched(folder, job),
             )
         main = state.main
+
+        # Without cgroups, find the job's processes through their ancestry.
         if not paths and is_supervised and state.phase != "ended":
             pids = tuple(process.pid for process in flatten(process_tree(state.supervisor.pid)))
         saves = job.spec is not None and job.spec.checkpoint == "app"

@@ -53,6 +53,7 @@ def read_output(
         if not files:
             return LogChunk(text="", cursor=cursor, is_more=False)
         position = _resolve_cursor(files, cursor)
+        # Without a valid cursor, start near the end. `number` is an index into `files`.
         number, offset = position or _tail(files, PIECE_BYTES_MAX if cursor else tail_bytes)
         data = b""
         while True:
@@ -66,6 +67,9 @@ def read_output(
             offset = 0
         status = os.fstat(files[number])
     is_more = not is_last or offset < status.st_size
+
+    # Move the cursor back before an incomplete last character, so that the next read returns it
+    # whole.
     decoder = codecs.getincrementaldecoder("utf-8")("replace")
     text = decoder.decode(data)
     pending_bytes, _ = decoder.getstate()

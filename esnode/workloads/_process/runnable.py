@@ -55,6 +55,7 @@ def _script_names(command: Sequence[str]) -> Iterator[str]:
         if before == "-m":
             module = word.replace(".", "/")
             yield from (f"{module}.py", f"{module}/__main__.py")
+        # The word after a shell's `-c`, or a combination such as `-lc`, is a command line.
         elif re.fullmatch("-[a-z]*c", before) and os.path.basename(command[0]) in _SHELLS:
             lexer = shlex.shlex(word, posix=True, punctuation_chars=True)
             lexer.whitespace_split = True

@@ -326,6 +326,8 @@ class JobRunner:
         self.error = f"cannot kill the job: {remaining}" if remaining else ""
         if remaining:
             return None
+
+        # The supervisor did record how the job exited.
         if status.end:
             return await self._confirm_gpus_released(_end_of(status, job, is_new_boot=is_new_boot))
         if not status.may_have_run:
@@ -483,6 +485,9 @@ class JobRunner:
 
 
 def _end_of(status: AttemptStatus, job: Job, *, is_new_boot: bool = False) -> AttemptEnd:
+    """Convert the status of an ended attempt. `is_new_boot` says that the node has
+    rebooted since.
+    """
     if status.refusal:
         return AttemptEnd(reason=status.end, is_own=True, is_refused=True)
     if status.exit_signal is not None:
@@ -492,6 +497,8 @@ def _end_of(status: AttemptStatus, job: Job, *, is_new_boot: bool = False) -> At
     else:
         reason = status.end or "ended"
     assert job.spec is not None
+
+    # A known cause replaces or extends the bare exit code or signal.
     if status.is_time_up:
         reason = time_limit_reason(job.spec.time_limit_seconds)
     elif is_new_boot and status.end == "stopped":
@@ -500,6 +507,8 @@ def _end_of(status: AttemptStatus, job: Job, *, is_new_boot: bool = False) -> At
         reason += ": out of memory"
         if limit := job.spec.memory_bytes:
             reason += f" under its memory limit of {limit / 2**20:,.0f} MiB; raise --mem"
+
+    # An exit in response to the checkpoint signal is not the job's own.
     was_signalled = status.checkpoint is not None and status.checkpoint.caused_exit
     return AttemptEnd(
         reason=f"{reason} after the checkpoint signal" if was_signalled else reason,

@@ -102,6 +102,7 @@ def is_in_loop(status: HookStatus) -> bool:
 
 def progress_of(statuses: Sequence[HookStatus]) -> TrainingProgress | None:
     """Describe the job by the training that a stop would set back the most."""
+    # Only the first rank speaks for a distributed training, if any process is known as such.
     trainings = [status for status in statuses if status.is_first_rank] or statuses
     if not trainings:
         return None

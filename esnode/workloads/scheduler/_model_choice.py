@@ -53,7 +53,11 @@ def speed_source(request: ResourceRequest, gpu: GpuCapacity) -> str:
 
 
 def demand_watts(request: ResourceRequest, gpu: GpuCapacity) -> float | None:
-    """Return the job's uncapped draw on a GPU: measured, else declared, else assumed."""
+    """Return the job's uncapped draw on a GPU: measured, else declared, else assumed.
+
+    The result is in watts per GPU; None if nothing is known. An unmeasured draw is at most the
+    GPU's default limit.
+    """
     if request.speeds and (speed := measured_speed(request, gpu)):
         return speed.watts / max(1, request.gpu_count)
     watts = gpu.expected_watts if request.expected_watts is None else request.expected_watts

@@ -64,6 +64,8 @@ def fit(need: ResourceRequest, machine: NodeCapacity) -> Fit:
         refused.append(_too_few(need, len(free), [reason for _, reason in reasons if reason]))
     if refused:
         return Fit(refusals=tuple(refused))
+
+    # Take the first set of GPUs whose power fits. If none does, report the best set's refusal.
     first: Fit | None = None
     for packing in best_model_first(need, packings(need.gpu_count, free, machine.gpus), free):
         admitted = _admit(need, machine, packing)
@@ -172,10 +174,14 @@ def _unsuitable(request: ResourceRequest, gpu: GpuCapacity) -> str:
             return "does not report memory size"
         if gpu.memory_total_bytes < request.gpu_memory_bytes:
             return f"has {gpu.memory_total_bytes / GIB:.3g} GiB"
-    least = request.minimum_watts
-    most = gpu.highest_watts
-    if least is not None and most is not None and least > most:
-        return f"is limited to {most:.0f} W, less than the job's minimum"
+    job_minimum_watts = request.minimum_watts
+    gpu_maximum_watts = gpu.highest_watts
+    if (
+        job_minimum_watts is not None
+        and gpu_maximum_watts is not None
+        and job_minimum_watts > gpu_maximum_watts
+    ):
+        return f"is limited to {gpu_maximum_watts:.0f} W, less than the job's minimum"
     if not gpu.is_taking_work:
         return f"is unschedulable: {gpu.away_reason or 'excluded by thermal management'}"
     if gpu.margin_celsius is not None and gpu.margin_celsius < MARGIN_CELSIUS_MIN:
@@ -212,22 +218,26 @@ def _empty_bytes_max(gpu: GpuCapacity) -> int:
 
 
 def _too_few(request: ResourceRequest, free_count: int, reasons: Sequence[str]) -> Refusal:
+    """Explain a lack of GPUs. `reasons` has one entry for each GPU that is not free."""
     counts: dict[str, int] = {}
     for reason in reasons:
         counts[reason] = counts.get(reason, 0) + 1
-    parts = [f"{count} {_plural(reason, count)}" for reason, count in counts.items()]
+    phrases = [f"{count} {_plural(reason, count)}" for reason, count in counts.items()]
     are_all_allocated = all(reason.partition(" to ")[0] == _ALLOCATED for reason in counts)
-    if len(parts) > LINES_MAX and are_all_allocated:
-        parts = [f"{len(reasons)} are allocated to {len(counts)} jobs"]
-    elif len(parts) > LINES_MAX:
-        parts[LINES_MAX:] = [f"{sum(list(counts.values())[LINES_MAX:])} more for other reasons"]
+
+    # Shorten a long list: to one phrase if all these GPUs are allocated, or else to its first
+    # entries.
+    if len(phrases) > LINES_MAX and are_all_allocated:
+        phrases = [f"{len(reasons)} are allocated to {len(counts)} jobs"]
+    elif len(phrases) > LINES_MAX:
+        phrases[LINES_MAX:] = [f"{sum(list(counts.values())[LINES_MAX:])} more for other reasons"]
     requested = "1 GPU" if request.gpu_count == 1 else f"{request.gpu_count} GPUs"
     total_count = len(reasons) + free_count
     if request.gpu_count > total_count:
         line = f"needs {requested} on one node, but the node has {total_count}"
         return Refusal(what="gpu", line=line)
     are_free = f"{free_count} of {total_count} {'is' if free_count == 1 else 'are'} free"
-    why = f": {', '.join(parts)}" if parts else ""
+    why = f": {', '.join(phrases)}" if phrases else ""
     return Refusal(what="gpu", line=f"needs {requested}, and {are_free}{why}")
 
 
@@ -258,7 +268,10 @@ def _admit(request: ResourceRequest, machine: NodeCapacity, packing: Packing) ->
             )
             return Fit(refusals=(Refusal(what="watts", line=line),))
         minimum[gpu.uuid] = watts or 0.0
+        # Only the part of the minimum that the GPU neither draws nor has committed is new.
         added += max(0.0, minimum[gpu.uuid] - (gpu.draw_watts or 0.0) - gpu.committed_watts)
+
+    # The bound applies to the node's input power, which includes the supplies' losses.
     added /= machine.power.supply_efficiency_ratio
     if bound is not None and packing.gpus:
         committed = machine.committed_watts

@@ -81,7 +81,11 @@ def level_of(gpus: Sequence[GpuCapacity]) -> str:
 def packings(
     count: int, free: Sequence[GpuCapacity], every: Sequence[GpuCapacity]
 ) -> Iterator[Packing]:
-    """Yield candidate GPU sets, best first; none if too few GPUs are free."""
+    """Yield candidate GPU sets, best first; none if too few GPUs are free.
+
+    `every` lists all GPUs of the node. Sets without risky GPUs come first, and among those the sets
+    that are most closely connected.
+    """
     if count == 0:
         yield Packing(gpus=(), level="", stranded_change_count=0)
         return
@@ -102,6 +106,7 @@ def packings(
         for chosen in choices:
             ordered = tuple(sorted(chosen, key=_index_order))
             names = tuple(gpu.uuid for gpu in ordered)
+            # The same set can turn up at several levels. Only its first, best level counts.
             if names not in seen:
                 seen[names] = None
                 left = [gpu for gpu in free if gpu.uuid not in names]

@@ -167,14 +167,17 @@ def plan(
     units = _units(need, machine, history, policy, now)
     if not units:
         return None
-    budget = history.remaining_count(machine.node, policy, now)
+    stops_remaining = history.remaining_count(machine.node, policy, now)
     failed_filters = {refusal.what: None for refusal in refusals}
     # Mildest first: the level, its possible victims, its effect, and the limit on victims.
     options: list[tuple[str, list[_Unit], Change, int]] = []
+
+    # Level L1 throttles the victims, which helps only if power is all that is lacking. Level L6
+    # stops them.
     if list(failed_filters) == ["watts"]:
         options.append(("L1", units, throttle_jobs, sum(len(unit.jobs) for unit in units)))
-    stopped = [unit for unit in units if _may_stop(unit, policy)]
-    options.append(("L6", stopped, release, budget))
+    stoppable_units = [unit for unit in units if _may_stop(unit, policy)]
+    options.append(("L6", stoppable_units, release, stops_remaining))
     for level, candidates, change, victims_max in options:
         chosen = _fewest(need, machine, candidates, change)
         if chosen is not None and sum(len(unit.jobs) for unit in chosen) <= victims_max:
@@ -201,7 +204,11 @@ def _units(
     policy: PreemptionPolicy,
     now: float,
 ) -> list[_Unit]:
-    """Return the eligible victims in preemption order."""
+    """Return the eligible victims in preemption order.
+
+    A unit is one job, or a gang whose jobs are all on this node. The order is the lowest priority,
+    then the least work lost, then the fewest GPUs.
+    """
     aged_priority = effective_priority(request, now)
     groups: dict[tuple[str, str], list[RunningJob]] = {}
     for job in machine.running:

@@ -172,13 +172,14 @@ def _weight(request: ResourceRequest, name: str, term: Term) -> float:
 
 def _normalised(values: Sequence[float | None], term: Term) -> list[float]:
     """Scale values so the best is 1, over a range of at least `least_span`; unknown is 0."""
+    # Negate the values if less is better, so that higher is always better below.
     sign = -1.0 if term.is_less_better else 1.0
-    known = [sign * value for value in values if value is not None]
-    if not known:
+    scores = [sign * value for value in values if value is not None]
+    if not scores:
         return [0.0] * len(values)
-    highest = max(known)
-    least = term.least_span * abs(highest) if term.is_relative else term.least_span
-    span = max(highest - min(known), least)
+    highest = max(scores)
+    span_min = term.least_span * abs(highest) if term.is_relative else term.least_span
+    span = max(highest - min(scores), span_min)
     if span <= 0:
         return [0.0 if value is None else 1.0 for value in values]
     return [
@@ -193,6 +194,8 @@ def _work_and_watts(
     """Estimate throughput at the available power, and the draw that the job would add uncapped.
 
     Dividing by the capped draw instead would make the most starved node look the most efficient.
+
+    Both results are None if a GPU's speed, maximum limit or demand is unknown.
     """
     assert fit.packing is not None
     gpus = fit.packing.gpus
@@ -207,12 +210,16 @@ def _work_and_watts(
             return None, None
         limit = fit.minimum_watts[gpu.uuid] + extra
         expected = request.expected_watts or gpu.expected_watts
+        # `expected and ...` passes on an unknown draw, and otherwise gives its ratio to the
+        # maximum.
         curve = request.curve or job_curve(request.load, expected and expected / highest)
         ratio = curve.work_ratio(limit / highest)
         slowest = peak * ratio if slowest is None else min(slowest, peak * ratio)
         added += max(0.0, demand - (gpu.idle_watts or 0.0))
     if slowest is None:
         return None, None
+
+    # The job runs at the pace of its slowest GPU.
     return slowest * len(gpus), added / machine.power.supply_efficiency_ratio
 
 

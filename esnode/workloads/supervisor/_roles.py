@@ -100,6 +100,10 @@ class ProcessRoles:
             return False
         if process.name in _LAUNCHERS:
             return True
+
+        # An unknown program is recognised by its behaviour. A Python launcher handles SIGTERM and
+        # starts the first rank. Any other handles the signals that it would relay, and has Python
+        # below it.
         if process.is_python:
             return process.catches(signal.SIGTERM) and self._starts_first_rank(pid, programs)
         is_relay = process.catches(signal.SIGHUP, signal.SIGUSR1, signal.SIGUSR2, signal.SIGTERM)

@@ -208,6 +208,9 @@ class JobSupervisor:
     def run_due_timers(self) -> None:
         """Run the timers that are due."""
         now = monotonic_seconds()
+
+        # A higher epoch in the fence file means that a newer run of the job has taken over. This
+        # timer also persists the state periodically.
         if now >= self.fence_at:
             self.fence_at = now + FENCE_SECONDS
             if read_fence() > self.epoch:
@@ -218,6 +221,7 @@ class JobSupervisor:
         if self.time_up_at is not None and now >= self.time_up_at:
             self.time_up_at = None
             has_exited = self.status is not None  # its leftover processes are being stopped
+            # The time limit ends a job that still runs, or that would be restarted.
             if not has_exited or self.wants_restart(os.waitstatus_to_exitcode(self.status or 0)):
                 self.state["is_time_up"] = True
                 self.end("stopped")
@@ -227,6 +231,7 @@ class JobSupervisor:
         if self.restart_at is not None and now >= self.restart_at:
             self.restart_at = None
             self.restarts += 1
+            # Before a restart, check again that the job may still run here.
             if read_fence() > self.epoch:
                 self.stop_reason = "fenced"
                 self.record_end(None)

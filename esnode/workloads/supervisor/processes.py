@@ -314,6 +314,8 @@ def tagged_processes(
     """Find this user's processes tagged with the job id, up to this epoch.
 
     Skips `known` pids. Hung processes can be found only by ancestry or cgroup.
+
+    Return each process's start time in ticks, by pid.
     """
     processes: ProcessSet = {}
     agent = os.environ.get("ESNODE_JOB_AGENT", "")

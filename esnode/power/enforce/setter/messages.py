@@ -164,6 +164,7 @@ def decode_request(data: bytes) -> Request:
         return ListRanges()
     if tag == _TAG_READ_LIMITS:
         device_field = fields[0] if fields else None
+        # The device is optional. An empty name asks for all devices.
         return ReadLimits(
             device=_text(device_field, 0, NAME_MAX) if isinstance(device_field, tuple) else ""
         )
@@ -255,6 +256,7 @@ def decode_reply(data: bytes) -> Reply:
         fault = None if _field(fields, 1) is None else _text(fields, 1, TEXT_MAX)
         return LimitsSet(outcomes=outcomes, journal_fault=fault)
     if tag == _TAG_CLOCK_RESULT:
+        # A reply without the field counts as a possible change, which is the safe assumption.
         may_have_changed = _optional_bool(fields, 1) is not False
         return ClockLimitResult(error=_text(fields, 0, TEXT_MAX), may_have_changed=may_have_changed)
     if tag == _TAG_REFUSED:

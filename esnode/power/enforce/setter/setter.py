@@ -257,6 +257,7 @@ class PowerSetter:
             for limit in allowed:
                 before = limits_before[limit.device]
                 if before.enforced_watts == before.requested_watts == limit.watts:
+                    # The device already has this limit, so nothing is written.
                     outcomes[limit.device] = _written(limit, before, limit.watts)
                 elif _is_raise(limit, before):
                     raises.append(limit)

@@ -202,6 +202,7 @@ class RackTotalTracker:
         own_name: str = "",
     ) -> RackTotal | None:
         """Return the total, or None if no member has a meter and the domain names none."""
+        # Ignore a retired node, unless it still reports and therefore still draws power.
         retired = config.retired_nodes if config else frozenset()
         nodes = {
             node_id: node
@@ -210,6 +211,8 @@ class RackTotalTracker:
         }
         meters = merge_reports(nodes.values(), own_name)
         reported_ids = {report.id for node in nodes.values() for report in node.state.meters}
+
+        # A meter that the domain names but no node reports must show as missing.
         meters += tuple(
             RackMeter(id=name, state=MeterState.NO_READER, watts=None, age_seconds=None, readers=())
             for name in (config.meters if config else ())
@@ -229,6 +232,7 @@ class RackTotalTracker:
             self._baseline = _Baseline(self._baseline.total_watts, nodes_sum)
         self._reporters = reporters
 
+        # A slot without a report is a silent node, or a static load that counts at its floor.
         slots = config.slots if config else ()
         absent = [
             slot for slot in slots if slot.node_id not in nodes and slot.node_id not in retired
@@ -250,6 +254,8 @@ class RackTotalTracker:
         if is_divided and (total.unaccounted_watts or 0.0) < TOLERANCE_RATIO * (total.watts or 0.0):
             total = replace(total, unaccounted_watts=None)
 
+        # Learn the load besides the nodes while the meters work, and use it when one has no
+        # reading.
         if total.watts is not None and nodes_sum.watts is not None:
             self._other_load.record(total.watts - nodes_sum.watts, reporters, now)
         elif total.state is MeterState.DISABLED:
@@ -275,7 +281,11 @@ class RackTotalTracker:
     def _validate(
         self, total: RackTotal, nodes_sum: MeterReading, highest_watts: float | None, now: float
     ) -> RackTotal:
-        """Fill in the total's watts if the meters are plausible, or else its state and reason."""
+        """Fill in the total's watts if the meters are plausible, or else its state and reason.
+
+        The checks run in this order: too high, a meter without a reading, frozen, too low.
+        `highest_watts` is the most that the rack can draw; None if unknown.
+        """
         failed = [meter for meter in total.meters if meter.watts is None]
         watts = sum(meter.watts or 0.0 for meter in total.meters)
         age = max(meter.age_seconds or 0.0 for meter in total.meters)
@@ -302,6 +312,8 @@ class RackTotalTracker:
         if self._check_frozen(watts, nodes_sum, now, age):
             reason = "the total stayed the same while the nodes' draw changed; restart the meter"
             return replace(total, state=MeterState.FROZEN, reason=reason, lower_bound_watts=None)
+
+        # A meter lags behind the nodes, so a low total is not a fault just after the first update.
         if watts < minimum and now - self._first_update_seconds < LAG_SECONDS + age:
             reason = "waiting for the meter to catch up with the nodes' draw"
             return replace(total, state=MeterState.PENDING, reason=reason)

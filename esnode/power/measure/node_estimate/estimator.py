@@ -199,7 +199,11 @@ class DrawEstimator:
         return min(abs(devices_watts - watts) for watts in candidates)
 
     def _add_reading(self, watts: float, at_seconds: float, is_repeat: bool) -> None:
-        """Match a reading, and update the noise, the fit and the evidence with it."""
+        """Match a reading, and update the noise, the fit and the evidence with it.
+
+        A meter reports with a delay. To *match* a reading is to find the devices' draw at the time
+        that the reading describes. `is_repeat` marks a value that the meter has already reported.
+        """
         if not self._points and self._was_loaded_at_start():
             self._earlier_load = EarlierLoad(self.history)
         if self._earlier_load and not (is_repeat and self.timing.is_period_assumed):
@@ -218,12 +222,15 @@ class DrawEstimator:
             self._implied_watts = matched.watts if implied is None else implied[0]
             is_timed = self.timing.delay_seconds is not None
             self._changed_error_watts = _HIGH_DEVIATIONS * matched.error_watts if is_timed else 0.0
+
+        # While the meter's period is only assumed, keep a second fit that leaves out repeats.
         if self.timing.is_period_assumed:
             distinct = _without_repeats(self._points)
             self._distinct_fit = _fit_of(distinct, _noise_of(distinct))
         is_unknown = self.timing.delay_seconds is None or self.timing.is_period_assumed
         self._is_early &= len(self._points) < _EARLY_POINTS and is_unknown
 
+        # The evidence is a cautious lower estimate of the load, so it never exceeds the reading.
         level, error = self.fit.predict(self._points[-1].devices.watts, at_seconds)
         self.evidence = LoadEvidence(
             low_watts=min(watts, level - _LOW_DEVIATIONS * error),

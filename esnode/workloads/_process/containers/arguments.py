@@ -72,6 +72,8 @@ def _users_options(
     command: ContainerCommand, gpus: list[str], environment: Mapping[str, str]
 ) -> Iterator[Option]:
     """Yield the user's options, with every request for GPUs replaced by the job's."""
+    # `devices` are the device files to pass in, for a vendor whose GPUs are given to a container
+    # that way.
     devices = next((paths for name, paths in _DEVICES.items() if name in environment), ())
     replaced: set[str] = set()
     for option in command.options:
