@@ -104,7 +104,7 @@ class Reconciler:
             if page.begin <= node_id <= page.end
         ]
 
-        # At equal versions, neither side can tell whose content is complete, so it is sent.
+        # Send each record that is newer here, or has the same version but other content.
         newer: list[Statement] = []
         for node_id, entry in own_entries:
             peer_entry = peer_entries.get(node_id)

@@ -106,7 +106,7 @@ def cleared(
     must_query = {
         member.rack for member in members if member.status not in ("alive", *DEPARTED_STATES)
     }
-    # The 1 stands for the local rack.
+    # `members` excludes this node, so the 1 allows for its rack.
     age_seconds_max = summary_age_seconds_max(len({*alive_counts, *must_query}) + 1)
     fresh = {}
     ages = {}

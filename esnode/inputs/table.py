@@ -49,7 +49,7 @@ def _convert(lines: Iterator[list[str]], kind: type[Row]) -> list[Row]:
         if count > 1 or (field.required and not count):
             raise BadDocument(f"the header needs one column named {field.encode_name}")
 
-    # A word such as those in `_UNKNOWN` means no value, except in a column of text.
+    # A word in `_UNKNOWN` means no value, except in a column of text.
     text_columns = {
         field.encode_name for field in msgspec.structs.fields(kind) if field.type is str
     }

@@ -410,7 +410,7 @@ class ClusterScheduler:
         ):
             return False
 
-        # The wait counts from the job's submission or from this node's readiness to migrate,
+        # Count from the start of the job's wait or from this node's readiness to migrate,
         # whichever is later.
         if self._ready_at is None and is_ready:
             self._ready_at = self.clock()
