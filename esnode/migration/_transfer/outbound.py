@@ -311,9 +311,8 @@ class OutboundMigration:
             if not is_queued and not is_stopping:
                 self._queue_input(MigrationCancelled(reason=str(refused)))
                 return
-            self.has_stopped = (
-                job_before_save is not None and job_before_save.is_live
-            )  # it saved and exited
+            # A job that was live before the checkpoint request has saved and exited.
+            self.has_stopped = job_before_save is not None and job_before_save.is_live
         self._stopping = True
 
     def _why_obsolete(self) -> str:
