@@ -62,8 +62,7 @@ def _sources_note(slots: Sequence[SlotStatus], noun: str) -> str:
     unknown_count = sum(
         bool(slot.get("budget_control")) and not slot.get("feedback_source") for slot in slots
     )
-    if (
-        phrases and unknown_count and noun != "rack"
-    ):  # reports from other racks do not name the source
+    # Reports from other racks do not name the source.
+    if phrases and unknown_count and noun != "rack":
         phrases.append(f"source not known here for {unknown_count} more")
     return f" ({', '.join(phrases)})" if phrases else ""
