@@ -49,7 +49,8 @@ def plan_reserves(
     """Return the reserves by GPU. A job's choice precedes the node's, unless that is ``off``.
 
     Each step overrides the one before: the GPUs of detected inference servers, the node's setting,
-    the jobs' own choices, and last the removal of the GPUs that opted out.
+    the jobs' own sizes, and last the removal of the GPUs that opted out. A job's choice ``on`` only
+    adds a reserve where there is none yet.
     """
     if setting == OFF:
         return {}

@@ -210,7 +210,8 @@ class ProfileStore:
         """Select the revisions in force and drop old history.
 
         Of two sources with the same profile name, the later one in `Source` wins. Each source keeps
-        its last `REVISIONS_MAX` revisions, and also older ones that still decide a name.
+        its last `REVISIONS_MAX` revisions, and also an older one that is the newest valid revision
+        of a name that it has not deleted.
         """
         self.revisions = []
         self.in_force = {}

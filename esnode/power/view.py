@@ -267,7 +267,7 @@ def _state(controller: PowerController, view: PowerView | None) -> tuple[str, st
     """Return the node's power state and an explanation.
 
     The first match wins: a special mode, no running budget, a quarantined ledger, a parked node, a
-    cap that has not settled yet, and last ``enforcing``. A *parked* node is held at its lowest cap.
+    cap that has not settled yet, and last ``enforcing``.
     """
     mode = controller.deps.mode
     if mode.mode in _STATE_NAMES:

@@ -323,7 +323,8 @@ class LogTable:
     def _rows(self) -> Iterator[tuple[int, str, list[str]]]:
         """Yield each row's time, node and cells. The node is empty if the row names none.
 
-        Repeated headers are skipped. A row that cannot be parsed is recorded with `_skip`.
+        Repeated headers are skipped. A row of data that cannot be parsed is recorded with `_skip`,
+        but an ambiguous date is an error.
         """
         width = len(self._header)
         is_after_header = False

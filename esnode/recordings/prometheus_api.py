@@ -234,7 +234,7 @@ class PrometheusApi:
             # Keep a plain-text error, but not an HTML page.
             document = {} if b"<" in body else {"message": body[:65536].decode(errors="replace")}
 
-        # Drop the redirect's query string, which is long and may hold secrets.
+        # An error message quotes the redirect's target, without its query string.
         location = shortened(response.headers.get("location", "").partition("?")[0], 200)
         return response.status_code, location, document if isinstance(document, dict) else {}
 

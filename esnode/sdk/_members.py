@@ -149,7 +149,8 @@ def plan_join(
     ]
     places = places_above + places
 
-    # Before planning, wait for the node to report in the domains whose slots change.
+    # Before planning, wait for the node to report in each domain that lacks its slot, or whose
+    # slots or margin have ever been changed.
     waiting = [
         config for config, name in places if config.changed_layout or not config.layout.slot(name)
     ]

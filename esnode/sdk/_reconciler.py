@@ -92,8 +92,8 @@ class Reconciler:
     def _step(self, context: PowerContext) -> bool:
         """Make one round of changes; return whether anything was signed.
 
-        Each rack gets at most one record. The domains above the racks change only in a round in
-        which no rack needed a record, and the floors only after that.
+        Each rack gets at most one record, apart from its fallback. The domains above the racks
+        change only in a round in which no rack got such a record, and the floors only after that.
         """
         log = context.log.log
         keys = self._session.keys.operator_keys

@@ -190,7 +190,7 @@ class JobAdmission:
         self.scheduler.drop_place(JobId(job))
 
     def _why_node_is_unsuitable(self, work: MigratingJob) -> str:
-        """Return why this node could not run the job even if it were idle; empty if it could."""
+        """Return why the job's placement or this node's GPUs rule the node out; else empty."""
         spec = work.spec
         snapshot = self.work.snapshot
         own_node = self.scheduler.node()

@@ -153,7 +153,8 @@ def _histories(
     """List each domain's budgets in log order, with their origin, and update `declared`.
 
     A budget has the origin `FILE` if a declaration announced exactly its values, or if one of
-    `own_key_ids` signed it. Any other budget has the origin `HAND`.
+    `own_key_ids` signed it. Any other budget has the origin `HAND`. A declaration that ends a cut
+    adds an entry with the origin `UNDO`.
     """
     histories: dict[PowerDomainId, list[_Record]] = defaultdict(list)
     for signed in records:

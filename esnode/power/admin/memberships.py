@@ -3,7 +3,7 @@
 Each member has a *slot* in the budget, and records its part of the power in a durable *ledger*. To
 *retire* a node is to declare it powered off for good, so that the others may use its power.
 
-An *epoch* is a period with one set of members. A retirement ends it: every remaining node signs a
+An *epoch* is a period that loses no member. A retirement ends it: every remaining node signs a
 closing statement, and the retired node's allocation is redistributed. The budget would be exceeded
 if that node still drew power, so retirement is rejected while the node is reporting.
 """
@@ -103,8 +103,7 @@ def plan_retire(
     Raises:
         PowerCommandError: the node is alive, or a required signer is not reporting.
 
-    An *epoch* is a period with one set of members. `is_insisting` proceeds although a required
-    signer is not reporting.
+    `is_insisting` proceeds although a required signer is not reporting.
     """
     epoch = _epoch_of(config, domain)
     _check_retirable(config, machine, epoch)

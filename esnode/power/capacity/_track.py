@@ -61,8 +61,7 @@ class Track:
         chunk[2 * index] += watts
         chunk[2 * index + 1] += count
 
-        # Halve the resolution when the track is full. The 5% allowance covers a period of
-        # `STEPS_MAX` steps whose first and last chunks are only partly used.
+        # Halve the resolution when the track is full.
         if len(self._chunks) * _CHUNK_STEPS > 1.05 * STEPS_MAX:
             coarser = Track(2 * self.step_ms)
             for step in self._steps(sorted(self._chunks)):

@@ -58,10 +58,11 @@ def record_budget_limits(folder: Path, are_set: bool) -> None:
 
 
 def _has_earlier_budget(folder: Path) -> bool:
-    """Whether this node's first budget was enforced by an agent older than 0.6.0.
+    """Whether this node has enforced a budget without the smaller reserve for workstations.
 
-    Those agents reserved more power for a workstation's non-GPU load. A newer agent creates
-    `_RESERVES_FILE` before its first budget, so traces of a budget without that file are older.
+    Agents older than 0.6.0 reserved more power for a workstation's non-GPU load. A newer agent that
+    may use the smaller reserve creates `_RESERVES_FILE` before it enforces a budget, so traces of a
+    budget without that file mean that the larger reserve applied.
     """
     if os.path.exists(folder / _RESERVES_FILE):
         return False
@@ -69,7 +70,7 @@ def _has_earlier_budget(folder: Path) -> bool:
 
 
 def _record_current_reserves(folder: Path) -> None:
-    """Record, before a node's first budget, that the budget uses the reserves of 0.6.0 or later."""
+    """Record, before a node's first budget, that the node may use the smaller reserve."""
     _set_flag_file(folder / _RESERVES_FILE, True)
 
 

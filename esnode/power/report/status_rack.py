@@ -505,8 +505,8 @@ def _domain_meter(status: PowerStatus, config: DomainConfig) -> RackTotal | None
 def grade_reason(enforcement: EnforcementStatus, noun: str = "rack") -> str:
     """Explain the grade in one line.
 
-    All reasons why the budget is not enforced are listed. Without any, only the most serious caveat
-    is named.
+    All reasons why the budget is not enforced are listed. Without any, only the first caveat that
+    applies is named.
     """
     reasons = []
     if enforcement.missing:

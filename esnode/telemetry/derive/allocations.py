@@ -38,7 +38,8 @@ def find_gpu(
 
     `parents` maps MIG instance UUIDs and AMD partition devices to GPU UUIDs.
 
-    The GPU UUID is None if the name matches no GPU. The MIG UUID is empty for a whole GPU.
+    The GPU UUID is None if the name cannot be resolved; a GPU UUID in the name is returned without
+    a check. The MIG UUID is empty unless the name starts with ``MIG-``.
     """
     device = device.partition("::")[0]  # strip the time-slicing replica suffix
     if old := _OLD_MIG.fullmatch(device):

@@ -96,7 +96,8 @@ class ExternalWorkloads:
     ) -> ExternalWorkload:
         """Add the snapshot's energy and tokens to a workload's usage, and describe the workload.
 
-        Only the GPUs in `exclusive` count. The draw is unknown if the workload has any other GPU.
+        Only the energy of the GPUs in `exclusive` counts. The draw is unknown if the workload has
+        any other GPU.
         """
         owner = owner_of(workload)
         usage = self._usage[owner]

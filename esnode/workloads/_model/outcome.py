@@ -227,7 +227,7 @@ def _progress_lost(job: Job, end: AttemptEnd, result: Result | None) -> str:
         restarts = result is None and job.spec.adapter != "engine"
         return "progress lost: the job has no checkpoint and starts over" if restarts else ""
 
-    # The job saves checkpoints. `outcome` is None if none was requested in this attempt.
+    # The job saves checkpoints. `outcome` is None if no result of a checkpoint request is known.
     if outcome is None:
         was_killed = job.stop is None or end.reason in _KILLED
         return "progress lost: all work since the last checkpoint" if was_killed else ""

@@ -117,8 +117,9 @@ class Checkpointer:
     def _is_in_flight(self, state: launch.SupervisorState | None, *, keep_running: bool) -> bool:
         """Return whether the last request also serves this caller.
 
-        It does if it was delivered, has neither failed nor timed out, and is either still being
-        served or was answered a moment ago.
+        The request must have been delivered, and have neither failed nor timed out. It must still
+        be in progress, have been answered a moment ago, or have been followed by the hook's exit. A
+        request that lets the job run on does not serve a caller that stops the job.
         """
         request = self._request
         if request is None or not (request.signalled or request.hook_request):

@@ -56,7 +56,7 @@ def demand_watts(request: ResourceRequest, gpu: GpuCapacity) -> float | None:
     """Return the job's uncapped draw on a GPU: measured, else declared, else assumed.
 
     The result is in watts per GPU; None if nothing is known. An unmeasured draw is at most the
-    GPU's default limit.
+    GPU's default limit, if the GPU's maximum limit is known.
     """
     if request.speeds and (speed := measured_speed(request, gpu)):
         return speed.watts / max(1, request.gpu_count)
