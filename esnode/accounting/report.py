@@ -174,8 +174,8 @@ def build_report(
             entry.add(row, node, page.currency)
             total.add(row, node, page.currency)
 
-        # A node's whole energy cannot be attributed to one job.
         recorded_since = optional_utc_text(page.first_hour and page.first_hour * HOUR_SECONDS)
+        # A node's whole energy cannot be attributed to one job.
         energy = None if query.job else page.node_energy
         kilowatt_hours = None
         is_estimated = False

@@ -291,7 +291,7 @@ def _with_listing(
     """Add what `esnode jobs` knows about the subject."""
     from esnode.client import AgentRefused, AgentUnreachable, request_document
 
-    # The list of jobs says nothing about a GPU.
+    # A GPU has no row of its own in the list of jobs.
     if what.upper().startswith(("GPU-", "GPU ")):
         return now
     try:

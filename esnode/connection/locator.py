@@ -160,7 +160,7 @@ class AgentLocator:
             return (named if "://" in named else f"http://{named}").rstrip("/")
         loaded = self._load_config()
         config = loaded.config
-        # With its own state directory or a dynamic port, only the agent knows its address.
+        # With a custom state directory or a dynamic port, prefer the agent's announced address.
         if loaded.origins["state_dir"].source != "default" or config.listen_address.port == 0:
             from esnode.runtime.state_dir import announced_address
 

@@ -109,7 +109,6 @@ def _cluster_state(store: Store, *, is_wide: bool) -> Line:
         up = nodes["alive"] + nodes["degraded"]
         line.append(span(f"  {up}/{up + nodes['suspect'] + nodes['failed']} nodes"))
 
-    # An estimated budget covers only some racks, so a percentage of it would mislead.
     draw = watts_of(cluster, "draw")
     budget = watts_of(cluster, "budget")
     style = theme.RED if overloaded_racks(store) else theme.TEXT

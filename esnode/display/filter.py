@@ -82,7 +82,7 @@ def parse_filter(text: str, columns: Sequence[Column]) -> Condition:
     """
     # The filter holds if all conditions of any one alternative do.
     alternatives: list[list[Condition]] = [[]]
-    # Conditions must alternate with `and` or `or`. Only a condition may follow `not`.
+    # Conditions must alternate with `and` or `or`. Each `not` inverts the next condition.
     is_negated = False
     wants_condition = True
     position = 0

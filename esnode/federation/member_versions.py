@@ -118,9 +118,9 @@ class MemberVersions:
 
 
 def _from_summaries(view: GossipView, previous: Mapping[str, Release]) -> dict[str, Release]:
-    """Return a release for each live node of the other racks, by node id.
+    """Return the releases that the racks' summaries imply for their live nodes, by node id.
 
-    A rack's summary only counts versions, so every node gets the oldest one in its rack.
+    A rack's summary only counts versions, so a node gets the oldest one in its rack, or none.
     """
     live: dict[str, list[MemberView]] = {}
     for member in view.members:

@@ -159,7 +159,7 @@ def _cluster_steps(
     """Build the document. Each `yield` lets other tasks run, as a large cluster takes long."""
     rows = yield from _node_row_steps(snapshot)
     racks = yield from _rack_row_steps(snapshot, rows)
-    # In a large cluster, healthy racks are known only by their summaries, and list no nodes.
+    # A rack that was not read is known only by its summary, and lists no nodes.
     listed = (row for row in rows if row.rack not in snapshot.unread_racks)
     nodes = yield from mapped(
         partial(describe_node, now_unix_seconds=snapshot.now_unix_seconds), listed

@@ -178,7 +178,7 @@ def _rack_warnings(
     now_unix_seconds: float,
     summaries: Mapping[str, DomainSummary],
 ) -> Iterator[ClusterWarning]:
-    """Yield each rack's warnings: unreachable, over budget, caps too high, and not enforced.
+    """Yield the warnings about each rack's reachability, draw, caps and budget enforcement.
 
     A warning's age is that of the oldest matching condition on the rack's live nodes.
     """

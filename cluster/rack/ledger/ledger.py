@@ -434,8 +434,8 @@ class Ledger:
         if not account.pending_state.is_open:
             return
 
-        # A reset ends every ledger of its own epoch or an earlier one.
         self._check_genesis(config)
+        # A reset ends every ledger of its own epoch or an earlier one.
         reset = config.last_reset
         epoch = account.pending_state.epoch
         if reset and epoch and epoch.number <= reset.epoch.number:

@@ -22,8 +22,8 @@ def process_seed() -> tuple[str, int]:
     """Return a name that this process has in every attempt, and the seed of its generators.
 
     The name combines the command line with the process's ranks. The seed is the one that the
-    process of that name had when its training call was interrupted; without such a call, it is
-    drawn at random.
+    process of that name had when its training call was interrupted, if `claim_seed` finds one.
+    Otherwise it is drawn at random.
     """
     name, earlier_seed = "", None
     if settings := read_settings():

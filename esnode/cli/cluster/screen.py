@@ -84,8 +84,8 @@ def render(document: ClusterStatus, options: StatusOptions) -> str:
     """Render the status screen: the summary, the domains, the racks, the nodes, the views and the
     warnings.
 
-    `options.parts` selects among them. A large cluster gets the folded screen, if the options allow
-    it.
+    `options.parts` selects the summary and the tables. Views and warnings are shown whenever the
+    document has them. A large cluster gets the folded screen, if the options allow it.
     """
     is_large = len(document["nodes"]) > ROWS_MAX or "summarized_racks" in document
     if is_large and options.may_fold:
@@ -307,8 +307,8 @@ def _power(document: ClusterStatus, style: TableStyle) -> str:
     """Render the cluster's power line: the draw, the caps, the usable watts and the age of the
     data.
 
-    `whole_figure` is None for a sum that some nodes are missing from, so no percentage is computed
-    from a partial budget.
+    `whole_figure` is None for a value that is marked as estimated, such as a sum of caps that some
+    nodes are missing from.
     """
     power = document["cluster"].get("power") or {}
 

@@ -136,7 +136,7 @@ def status(
 
     with usage_errors():
         conditions = parse_conditions(fail_on)
-        # `looks` holds the options of `with_table_options`: columns, sort order, filter and units.
+        # `looks` holds the options of `with_table_options`, such as the columns and the sort order.
         options = parse_status_options(ctx, part, **looks)
 
     path = "/v1/cluster" if view == "local" else "/v1/cluster?view=all"

@@ -68,16 +68,16 @@ def local_references(command: Sequence[str], *, own_folder: str | None = None) -
 def absent_script(command: Sequence[str], folder: str) -> str | None:
     """Return the script that a command would certainly fail to find in `folder`.
 
-    This is stricter than `missing_script`, which returns any word that looks like a script and does
-    not exist, even an output path. Here the word must be the program itself, or the file that a
-    known interpreter is to run.
+    This is stricter than `missing_script`, which can also return a missing file that is only an
+    argument. Here the word must be the program itself, or the file that a known interpreter is to
+    run.
     """
     script = missing_script(command, folder)
     if script is None or script == command[0]:
         return script
 
-    # In `python train.py out/model` or `python -m tool out/model`, the interpreter already has a
-    # program, and the missing path is merely an argument of that program.
+    # In `python -m tool out.py`, the interpreter already has a program, and the missing path is
+    # merely an argument of that program.
     before = command[: list(command).index(script)]
     is_interpreter = _INTERPRETER.fullmatch(os.path.basename(command[0]))
     has_program = any(

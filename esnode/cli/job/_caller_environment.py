@@ -67,9 +67,9 @@ class CallerEnvironment(NamedTuple):
 def caller_environment(command: Sequence[str]) -> CallerEnvironment:
     """Select the caller's environment variables that a command gets.
 
-    A variable is passed if it is on the built-in list, if the command's shell script mentions it,
-    or if a container option asks for it. A secret is withheld and only named in the result, unless
-    a container option asks for it.
+    A variable is passed if it is on the built-in list, if the command's own scripts or Makefile
+    may read it, or if a container option asks for it. A secret is withheld and only named in the
+    result, unless a container option asks for it.
     """
     container = container_command(command)
     asked_for = {"XDG_RUNTIME_DIR", *container.values("-e", "--env")} if container else set()

@@ -53,7 +53,8 @@ def apply_options(document: dict[str, Any], options: Mapping[str, Any]) -> None:
         document["instrument"] = True
     if options["preemptible"]:
         document["preemptible"] = True
-        # A job can be preempted only if it saves checkpoints, or may start over.
+        # Unless the preemption policy allows stopping any job, a job is preempted only if it saves
+        # checkpoints or may start over.
         has_app_checkpoint = document["checkpoint"].get("class") == "app"
         if not has_app_checkpoint and not document.get("idempotent"):
             document["idempotent"] = True

@@ -121,7 +121,7 @@ def describe_recording(
 
     Racks are told apart by the label that `by` names, or else by `rack`. A named rack is described
     if the label has that value. Without a name, all values of the label are ranked. Otherwise all
-    selected series count as one rack.
+    selected series count as one rack, unless that contradicts `by` or the series' own labels.
     """
     from cluster.rack.ledger.commands import MARGIN_PPM_MAX, MILLION
     from esnode.cli.power._capacity_ranking import rank_racks

@@ -124,7 +124,7 @@ def status(
 
 def exit_code(document: dict[str, Any]) -> int:
     """Return 1 if the budget is not enforced, an alarm is active or this node is faulty."""
-    # A document about another rack, whose nodes' states and alarms it does not include.
+    # A document about another rack or domain is judged by its budgets, not by this node's state.
     if "asked_rack" in document:
         power = document["rack"].get("power") or {}
         domains = power.get("currencies") or ()
