@@ -6,7 +6,7 @@ outgoing transfers (`promises`). `budget_watts` is what all shares are worth tog
 a node's demand are *burst headroom*.
 "Frozen" has two meanings. `demand.is_fixed` says that an operator has frozen the node at a static
 cap. `row.is_frozen` says that its ledger cannot trade, because it is untrusted or is closing an
-*epoch*, a period with fixed members.
+*epoch*, a period in which no member leaves.
 
 A node's *balance* is the shares that it holds or is about to receive, and its *target* is its fair
 part. A node whose balance is above its target by more than a *deadband* is a donor. Every node

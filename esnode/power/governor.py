@@ -4,6 +4,14 @@ The *core* is `RackPower`, which decides the node's cap and does no I/O. Each ca
 *effects*: persist a ledger entry, send a message, set a cap. The core counts watts above the
 *floor*, the part of the budget that is reserved for this node's slot.
 
+Other terms:
+
+- A *power domain* is anything with a budget, such as a rack or a row. Its nodes hold *shares* of
+  that budget, and *trade* them: a node with too many transfers some to a peer.
+- A *circuit* is the domain of one phase or PDU bank.
+- An *observer* is a node in shadow mode, which predicts its cap but writes no limit.
+- The *operator log* is the replicated log of signed commands, which sets all budgets.
+
 A governor stops when its host stops, the machine reboots, its slot's floor changes, a budget is
 removed or restored, or its rack leaves a domain or returns; the next one starts from disk.
 
@@ -346,7 +354,11 @@ class PowerGovernor:
             self._input_arrived = trio.Event()
 
     def _apply_operator_log(self, *, is_durable: bool) -> None:
-        """Pass the budgets, freezes and limits to the core. `is_durable` lets it sign."""
+        """Pass the budgets, freezes and limits to the core.
+
+        `is_durable` says that these records are on this node's disk. Only then may the core sign
+        the closing statement that a node's retirement asks for.
+        """
         rack_state = self._deps.rack_state
         rack_state.read_domain_configs(self._host, self._domain_id)
         floor = floor_of(rack_state.domain_configs.values(), self._node_id)
@@ -378,6 +390,7 @@ class PowerGovernor:
     async def _apply_persisted_records(self) -> None:
         """Allow signing once the operator records are durable. Budgets apply without waiting."""
         host = self._host
+        # `wait_persisted` returns the error of a failed write, and None after a successful one.
         if not isinstance(host, OfflineHost) and await host.wait_persisted() is not None:
             await trio.sleep(REBALANCE_SECONDS)  # write failed; budgets still apply
             self.handle_operator_log_change()

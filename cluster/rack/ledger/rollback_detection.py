@@ -20,7 +20,8 @@ Terms:
 - An *account report* is the summary of its account that a node sends to its peers. Parameters and
   message fields call it `row`.
 - An *incarnation* is one run of the agent. Its number is persisted in the ledger.
-- An *epoch* is a period with fixed members. To close it, each member *freezes* its account and
+- An *epoch* is a period in which no member leaves. To close it, each member *freezes* its account
+and
   signs a *closing statement*; the *switch* then opens the next epoch.
 - A *check* queries all members, and waits for their responses. Meanwhile the node transfers no
   shares, signs no closing statement and raises no cap (`Ledger` and its caller see to that).

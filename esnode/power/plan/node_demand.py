@@ -50,7 +50,10 @@ class NodeDemandEstimator:
         self.power_class: Callable[[], tuple[int, str]] = lambda: (priority, "")
         """Returns the node's priority and gang. Must not block."""
         self.gpu_gangs: Callable[[], Mapping[str, str] | None] = lambda: None
-        """Returns the gang of each GPU in one; None if the node's gang has all. Must not block."""
+        """Returns the gang by GPU UUID, or None if all GPUs are in the node's gang.
+
+        Must not block.
+        """
         self._level: tuple[float, float] | None = None
         """The averaged fair level, and the time of its last update."""
         self._reported = (0, 1.0)
@@ -99,8 +102,12 @@ class NodeDemandEstimator:
     ) -> PowerDemand:
         """Return the demand to report to the rack, in watts above the slot's floor.
 
-        `fair_watts` is what a fully busy node would get; None if power is not scarce. The gain is
-        the part of that which this node asks for. `is_short` is no longer used.
+        `fair_watts` is what a fully busy node would get; None if power is not scarce. `is_short` is
+        ignored, and stays for callers of earlier releases.
+
+        The gain compares the watts that this node can use at the fair level with those that it
+        would use there if all its devices were busy. A node with two of eight GPUs busy thus has a
+        gain of about a quarter, and its busy GPUs get as much as those of a fully busy node.
         """
         parts = devices.parts()
         chassis = devices.chassis
@@ -110,6 +117,7 @@ class NodeDemandEstimator:
             cap_watts = chassis.efficiency.wall_watts(sum(limits) + chassis.rest_watts)
             return min(maximum, max(0.0, cap_watts - floor_watts))
 
+        # Each device can use its demand, but no more than a busy device's limit at the fair level.
         fair_ratio = 1.0 if fair_watts is None else fair_watts / (maximum or 1)
         level = self._smooth_level(fair_ratio, now)
         demands = list(map(_demand_watts, parts))
@@ -121,12 +129,13 @@ class NodeDemandEstimator:
             gain = min(1.0, usable_watts / (above_floor(busy_limits) or 1.0))
         demand, gain = self._apply_hysteresis(wanted_watts, gain, maximum)
 
-        promised = self.reserved_watts()
-        minimum = min(maximum, max(0, devices.lowest_watts + promised - floor_watts))
+        # The minimum is what the node's jobs have reserved. An empty gang means none.
+        reserved_watts = self.reserved_watts()
+        minimum = min(maximum, max(0, devices.lowest_watts + reserved_watts - floor_watts))
         priority, gang = self.power_class()
         is_balanced = gang and self._gpu_model and not devices.draws.reserves
         return PowerDemand(
-            demand_watts=max(demand, minimum) if promised else demand,
+            demand_watts=max(demand, minimum) if reserved_watts else demand,
             minimum_watts=minimum,
             maximum_watts=maximum,
             priority=priority,
@@ -137,7 +146,10 @@ class NodeDemandEstimator:
         )
 
     def _smooth_level(self, ratio: float, now: float) -> float:
-        """Average the fair allocation, as a fraction of the range: it depends on reported gains."""
+        """Average the fair level over time.
+
+        The level depends on the reported gains, and the gains on the level, so this damps a loop.
+        """
         ratio = min(1.0, max(_LEVEL_RATIO_MIN, ratio))
         previous, previous_seconds = self._level or (ratio, now)
         level = ratio + (previous - ratio) * exp((previous_seconds - now) / _LEVEL_SECONDS)

@@ -152,6 +152,8 @@ class PowerStatus:
     node_id: NodeId | None = None
     is_gate_open: bool = False
     gate_reason: str = ""
+
+    # This node's hardware and settings
     floor_watts: int | None = None
     lowest_watts: int | None = None
     """Lowest enforceable cap."""
@@ -174,6 +176,8 @@ class PowerStatus:
     """As configured."""
     settle_seen: ObservedSettleTime | None = None
     """As measured."""
+
+    # This node's draw and cap
     draw_watts: float | None = None
     draw_source: str = ""
     is_draw_measured: bool = False
@@ -181,6 +185,8 @@ class PowerStatus:
     view: PowerView | None = field(repr=False, default=None)
     """The state of the node's ledgers and cap; None while it enforces no budget."""
     devices: tuple[DeviceFact, ...] = ()
+
+    # The budgets, the peers' reports, and this node's alarms and counters
     domain_configs: Mapping[PowerDomainId, DomainConfig] = field(repr=False, default_factory=dict)
     rows: Mapping[tuple[PowerDomainId, NodeId], RowFact] = field(repr=False, default_factory=dict)
     peer_reports: Mapping[NodeId, PeerPowerReport] = field(repr=False, default_factory=dict)
@@ -188,6 +194,8 @@ class PowerStatus:
     counts: Mapping[str, int] = field(repr=False, default_factory=dict)
     """Counts of ledger entries by kind, messages, cap writes and rejections."""
     has_disk_error: bool = False
+
+    # Meters, temporary limits, fallbacks and resets
     meters: tuple[MeterStatus, ...] = ()
     """The meters that this node reads."""
     rack_meter: RackTotal | None = None
@@ -197,13 +205,15 @@ class PowerStatus:
     """The rack's temporary limits, as of `unix_seconds`."""
     limit_compliance: LimitCompliance | None = None
     fallbacks: Mapping[PowerDomainId, tuple[str, int]] = field(default_factory=dict)
-    """Those that apply: why, and since which Unix time."""
+    """For each domain whose fallback budget applies: the cause, and its Unix start time."""
     feed_readings: Mapping[str, Mapping[str, FeedReading]] = field(default_factory=dict)
-    """By role and meter ID."""
+    """The readings of the redundant feeds, by role and meter ID."""
     unix_seconds: float = 0.0
     reset_tokens: Mapping[PowerDomainId, str] = field(repr=False, default_factory=dict)
-    """For each domain whose reset this node is ready for."""
+    """The token of each domain for whose ledger reset this node is ready."""
     node_meter: NodeMeterStatus | None = None
+
+    # Domains other than the rack, and what binds this node
     remote_reports: Mapping[NodeId, PeerPowerReport] = field(repr=False, default_factory=dict)
     """The nodes in other racks of this node's domains."""
     remote_metered_watts: Mapping[str, float | None] = field(repr=False, default_factory=dict)
