@@ -3,7 +3,7 @@
 A site often has GPU power limits of its own before it installs esnode: the *originals*. The setting
 `power_raise_limits` lets the agent exceed them, because the rack's budget then protects the
 breaker. A node in *shadow mode* only observes, and may draw more than its part of that budget. So
-the originals must stay until every member of the budget enforces a cap.
+the originals must stay until every member of the budget enforces a cap, or counts as off.
 """
 
 from collections.abc import Collection

@@ -1,7 +1,7 @@
 """Finds what slows a node besides its budget: temporary limits, site limits, absent peers.
 
 The results explain to an operator why work is power-capped. A node's cap is set by the tightest of
-its *power domains*: its rack, and any row or feed with a budget. Three other things can lower it:
+its *power domains*: its rack, and any row or feed with a budget. Three other things can slow it:
 
 - A temporary limit, or the *fallback*: the lower budget that applies while a feed is lost.
 - A *site limit*: a GPU limit that another program has set, and that the agent does not exceed.

@@ -5,11 +5,11 @@ The nodes of a rack divide its power budget. A node's *shares* are its part of t
 resulting cap. The *gate* tells schedulers whether work may start. The *host* is the agent's cluster
 networking, and the *budget marker* is a record outside the state directory that a budget applies.
 
-Ledgers are loaded or created before operator commands are applied, and no limit is written before
-the rack has a budget. Without a cluster host, a node that may hold shares enforces the cap from its
-own ledger, or its lowest cap if the ledger or the state directory is unusable. Device discovery
-repeats. A node that has lost its state is recognized by its budget marker, and fails closed. When
-a budget is removed, its ledger stays on disk and the original limits are restored.
+Ledgers are loaded or created before operator commands are applied, and a node is not capped unless
+a budget applies or may apply. Without a cluster host, a node that may hold shares enforces the cap
+from its own ledger, or its lowest cap if the ledger or the state directory is unusable. Device
+discovery repeats. A node that has lost its state is recognized by its budget marker, and fails
+closed. When a budget is removed, its ledger stays on disk and the original limits are restored.
 """
 
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping

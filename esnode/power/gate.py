@@ -3,8 +3,8 @@
 Jobs and simulated loads wait on `PowerGate`. Boot-time units are other processes, so they read the
 gate file instead. `esnode.power._mode` decides the gate's state.
 
-Invariant: on a node with a budget, an open gate never carries over to another boot, because a
-reboot resets the devices' power limits.
+Invariant: on a node that enforces a budget, an open gate never carries over to another boot,
+because a reboot resets the devices' power limits.
 """
 
 import json
@@ -48,7 +48,7 @@ class PowerGate:
         self._reason = reason
         self._fault = ""
         self.is_governed = False
-        """Whether a rack budget has controlled the gate since the agent started."""
+        """Whether a budget controls the gate, which then counts as closed after a reboot."""
         self._opened = trio.Event()
         self._changed = trio.Event()
 

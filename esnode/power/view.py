@@ -2,7 +2,7 @@
 
 The *controller* runs a *governor* while a power budget applies, and the governor has a *ledger* for
 each *domain*: the rack, and any row or feed with a budget. The *binding* domain is the one that
-sets the node's cap. A *parked* node is held at its lowest limits and runs no jobs. In *shadow
+sets the node's cap. A *parked* node is held at its lowest limits and starts no jobs. In *shadow
 mode*, the node writes no limits, and the status predicts them instead.
 """
 

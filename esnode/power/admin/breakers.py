@@ -81,9 +81,8 @@ def read_breaker(
 
     Raises:
         PowerCommandError: a value is invalid, or the voltage is ambiguous.
-    # A suffix such as "LL", "L-N" or "line to neutral" says between which conductors the voltage
-    # is.
     """
+    # A suffix such as "LL", "L-N" or "line to neutral" says where the voltage is measured.
     current = _read("--breaker", amps, parse_amps, "1", "6300")
     suffix = _REFERENCE.search(volts.strip())
     number = volts.strip()[: suffix.start()] if suffix else volts

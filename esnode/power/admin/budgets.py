@@ -1,10 +1,10 @@
 """Validates a rack budget change and previews its effect on node caps.
 
 A budget has one *slot* for each load. After a safety margin and each slot's *floor*, the power that
-is always reserved for it, the rest is the *shared* pool. A node's cap is its floor plus its
+is always reserved for it, the rest is the *shared* pool. A node's cap is at most its floor plus its
 fraction of that pool, so a new budget rescales every cap. With a *peak*, the pool is computed from
 the peak, and the budget bounds only the mean draw. A *parked* node is held at its lowest limits,
-and runs no jobs.
+and starts no jobs.
 """
 
 from collections.abc import Mapping, Sequence

@@ -2,10 +2,10 @@
 
 A budget's *layout* is its safety margin and its *slots*, one for each load. Each slot has a
 *floor*, the watts that are always reserved for it. The rest of the budget is divided into *shares*,
-which nodes hold and trade, so a larger floor or margin lowers every node's cap.
+which nodes hold and trade, so a larger floor or margin leaves fewer watts for each share.
 
-A change is first *prepared*, and takes effect once every node that holds shares has acknowledged
-it. Until then it is *pending*.
+A change is first *prepared*, and is *pending* until it is committed or cancelled. The commit waits
+until every member has acknowledged the change, except those that `_coverable` exempts.
 """
 
 import math

@@ -49,7 +49,7 @@ _STATIC_POLL_SECONDS = 0.7
 _RECOVERED_POLL_SECONDS = 0.35
 """Typical poll durations at which the node falls back to equal limits, and returns."""
 _ONSET_SECONDS = 20.0
-"""A newly slow node takes nothing from its peers, whose drivers may be slowing down too."""
+"""A newly slow node takes nothing beyond an equal share: its peers may be slowing down too."""
 _SLOW_DRIVER_ALARM = (
     "the GPU driver answers too slowly to follow demand, so all GPUs get equal power limits; "
     "check for other programs that poll NVML"
@@ -99,7 +99,7 @@ class CapLink:
     _mean_poll_seconds: float = 0.0
     _is_static: bool = False
     _is_suspect: bool = False
-    """A poll was slow. Until the next shows whether that lasts, no limit is moved."""
+    """A poll was slow. Until the next shows whether that lasts, limits move only if needed."""
     _suspected_seconds: float = 0.0
     _latest_revision: int = -1
     _latest_revision_seconds: float = 0.0
@@ -224,7 +224,7 @@ class CapLink:
             watts = max(held_watts, self.power.equal_watts, demand.minimum_watts)
             demand = replace(demand, maximum_watts=min(watts, demand.maximum_watts))
         if self.writer.journal_fault or self._is_static or self._is_suspect:
-            # The node cannot raise its limits quickly, so it gives no watts away.
+            # The node cannot raise its limits quickly, so it asks for its maximum.
             demand = replace(demand, demand_watts=demand.maximum_watts, gain_ratio=1.0)
         if devices.policy.is_vacant:
             lowest = min(demand.maximum_watts, max(0, devices.lowest_watts - self.floor_watts))

@@ -1,8 +1,8 @@
 """Finds the devices that accept limits, and keeps looking for missing ones.
 
 A GPU that the agent cannot limit could draw more than the node's part of the rack's power budget,
-so the node starts no work until discovery has found every GPU. Drivers can load late or be
-reloaded, which is why discovery repeats.
+so a node that enforces a budget starts no work until discovery has found every GPU. Drivers can
+load late or be reloaded, which is why discovery repeats.
 """
 
 from collections.abc import Callable

@@ -5,10 +5,12 @@ it may: the setting `power_budget_racks`, and the *budget marker*, a file outsid
 directory that the node writes while it enforces a budget. The *gate* tells schedulers whether work
 may start.
 
-A *hold* closes the gate and keeps every device at its lowest limit. It applies while a budget may
-cover the node, according to `power_budget_racks` or to the budget marker.
+A *hold* closes the gate and keeps every device at its lowest limit; in shadow mode it writes no
+limit. It applies while a budget may cover the node, according to `power_budget_racks` or to the
+budget marker.
 
-Invariant: limits rise again only once it is known that no budget applies.
+Invariant: limits rise again only once it is known that no budget applies, or once a budget is known
+and allows it.
 """
 
 from collections.abc import Callable

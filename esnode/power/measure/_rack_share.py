@@ -55,7 +55,7 @@ class RackShare:
     def update(self, sample: RackSample | None, now: float) -> NodeLine | None:
         """Process one tick's sample, which is None if the rack has no meter.
 
-        Return the node's draw as a linear function of its devices' draw. The result is None if the
+        Return the node's draw as a linear function of its GPUs' draw. The result is None if the
         meter cannot be used, and `problem` then holds the reason, if one is known.
         """
         if sample is None or not sample.members:

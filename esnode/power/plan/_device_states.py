@@ -8,11 +8,13 @@ Terms:
 - The *settle time* is how long a device may still draw at a limit after it was replaced.
 - The *peak* is the highest limit that a device has had within the settle time.
 - A device is *contested* if another program keeps raising its limit, and *locked* if it is a CPU
-  that rejects limits. Neither is *settable*: each counts at the most that it may draw.
+  that rejects limits. Neither is *settable*: the first counts at the highest limit seen, and the
+  second at its maximum.
 
-Invariant: no device is counted below what it may draw. A raise counts from the moment it is
-requested, and a reduction only once it is read back. An unknown limit counts as the maximum, or
-makes the node's cap unknown.
+Invariant: no device that obeys its limit is counted below what it may draw, except that another
+program's raise counts only from the next poll. A raise counts from the moment it is requested, and
+a reduction only once it is read back. An unknown limit counts as the maximum, or makes the node's
+cap unknown.
 
 A *claim* is an upper bound that a controller, such as thermal control, puts on one device's limit.
 A device's *original* is the limit that it would have without this agent. The *reserve*, or `rest`,

@@ -81,8 +81,8 @@ class LimitTable:
     """All claims on this node's GPUs.
 
     A source changes a claim with `claim` or `release`, persists that, and calls `commit`. Only then
-    does `bounds` show the change, so a crash cannot leave a limit that no file explains. `finish`
-    removes a released claim once its GPU is back at the target.
+    does `bounds` show the change. `finish` removes a released claim once its GPU is back at the
+    target, or a budget applies.
     """
 
     def __init__(self) -> None:

@@ -5,10 +5,10 @@ limit for the *settle time*; its *peak* is its highest limit within that time. A
 controller's upper bound on one device, and a *contested* device is one whose limit another program
 keeps raising.
 
-Invariant: the cap reported as enforced bounds the combined draw, even while limits change. Each
-device counts at its highest limit within the last settle time, and a raise must fit under the cap
-on that basis, so it waits for other devices' reductions to settle. Limits that use only part of the
-cap are reported as the whole cap.
+Invariant: the cap reported as enforced bounds the combined draw, even while limits change, provided
+that the devices obey them and no other program raises them. Each device counts at its highest limit
+within the last settle time, and a raise must fit under the cap on that basis, so it waits for other
+devices' reductions to settle. Limits that use only part of the cap are reported as the whole cap.
 """
 
 from functools import lru_cache

@@ -7,6 +7,7 @@ that the site has chosen. A driver does not say who set a limit, so the agent tr
   default, or the site's choice. A BMC's limit is not a request, and the hardware enforces it.
 2. A limit is ours from the moment it is requested until shortly after a later one is read back.
 3. The records are persisted before each write, so the same rules apply across restarts and reboots.
+  A write proceeds without that if the disk is slow or fails.
 4. An agent that cannot use its state directory holds the minimum without a record. Under a budget,
   a device that is found at its minimum therefore keeps its recorded original.
 5. If an earlier agent capped the devices without records, their originals are their defaults.

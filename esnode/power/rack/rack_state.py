@@ -71,7 +71,7 @@ class RackStateCache:
       its reports of its account in each ledger.
     - Rack reports give the nodes of other racks that share a domain (`record_remote`).
 
-    Everything is stored with its time, and returned with its age.
+    Each report is stored with its time, and returned with its age.
     """
 
     def __init__(

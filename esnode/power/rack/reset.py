@@ -6,7 +6,7 @@ it. A reset replaces every member's ledger by way of two signed operator records
 
 1. The first record quarantines every ledger of the domain, so no old share is used again.
 2. A node reveals a token once its quarantine is durable and its cap has settled at the floor.
-3. The second record lists the token of every member, and divides all shares equally.
+3. The second record lists the token of every remaining member, and divides all shares equally.
 4. A token exists only in memory and opens one ledger. A ledger that is lost or restored later
    therefore cannot take the same shares again.
 """

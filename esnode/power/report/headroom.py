@@ -5,7 +5,7 @@ reserved for that node. The rest is divided into *shares*, which the nodes trade
 is the power above its floor that its work wants. *Unclaimed* watts are those that reachable nodes
 hold beyond their demand, so a new job can get them by trading.
 
-The *headroom* is the budget minus the present draw. Most of it is usually not free, and
+The *headroom* is the budget minus the present draw. Not all of it is free, and
 `describe_headroom` splits it into these parts:
 
 - `margin_watts`: the safety margin.

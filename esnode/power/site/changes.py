@@ -3,7 +3,7 @@
 The *site file* declares the power budgets of racks and of the *domains* above them, such as rows.
 The *operator log* holds the budgets that are signed now. These terms recur:
 
-- A *cut* is a reduction of a budget. A file does not undo a cut that was made by hand.
+- A *cut* is a reduction of a budget. Only with `--undo-cuts` does a file undo a manual cut.
 - A *fallback* is the lower budget that applies while a redundant feed is lost.
 - A *floor* is the power that is always reserved for a node, and a *static load* is a fixed charge
   for equipment that cannot be capped.

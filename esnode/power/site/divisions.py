@@ -75,7 +75,7 @@ def check_divisions(
 def top_budgets(
     configs: Mapping[PowerDomainId, DomainConfig], machines: Sequence[InventoryNode]
 ) -> list[DomainConfig]:
-    """Return budgets that together cover every rack exactly once.
+    """Return budgets that together cover every budgeted rack exactly once.
 
     A domain replaces its racks if its budget is below the sum of theirs. Domains with more racks
     are tried first, and a domain that overlaps a chosen one is skipped.

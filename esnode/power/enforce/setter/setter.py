@@ -93,9 +93,9 @@ class _WriteResult:
 class PowerSetter:
     """Sets the power limits of this node's devices. Blocking and thread-safe.
 
-    A *back end* controls one kind of device: GPUs through NVML, or CPUs through RAPL. Every call to
-    a device or to the journal runs under a deadline, in a `DeviceCalls`. A lock serializes the
-    requests, so that the writes of two of them cannot interleave.
+    A *back end* controls one kind of device: GPUs through their driver, or CPUs through RAPL. Every
+    call to a device or to the journal runs under a deadline, in a `DeviceCalls`. A lock serializes
+    the requests, so that the writes of two of them cannot interleave.
     """
 
     def __init__(

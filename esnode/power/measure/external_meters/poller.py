@@ -1,8 +1,8 @@
 """Polls this node's meters, each in its own task. Imported only if a meter is configured.
 
 A *meter* is a network device, such as a PDU, that a `[[drivers]]` table describes. Several nodes of
-a rack can have a table for the same meter. Only two of them poll it, because a PDU cannot serve a
-whole rack; the others are in *standby*.
+a rack can have a table for the same meter. Normally only two of them poll it, because a PDU cannot
+serve a whole rack; the others are in *standby*.
 """
 
 from collections.abc import Callable, Mapping, Sequence

@@ -1,9 +1,9 @@
 """Combines the gossiped readings of a rack's meters, and checks the total against the nodes.
 
 The *total* is the sum of the meters, and the *nodes' sum* that of the draws that the nodes report.
-A total is used only if it is plausible: not far above the rack's maximum, not below the nodes' sum,
-and not frozen while that sum changes. A failed meter gives a lower bound or an unknown total, never
-zero.
+A total counts as the rack's draw only if it is plausible: not far above the rack's maximum, not
+below the nodes' sum, and not frozen while that sum changes. A failed meter gives a lower bound or
+an unknown total, never zero.
 """
 
 import math
