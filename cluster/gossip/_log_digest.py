@@ -1,8 +1,8 @@
 """Notices that a peer has operator records that this node has missed.
 
-Operator and limit records are signed commands that every node stores. They are broadcast once, so a
-node can miss one. A *digest* is a hash of all that a node has, and a *sync* fetches the missing
-ones from a peer.
+Operator and limit records are signed commands that every node stores. Their broadcast can be lost,
+so a node can miss one. A *digest* is a hash of all that a node has, and a *sync* fetches the
+missing ones from a peer.
 
 Pings and acks carry a digest of the operator and limit records. A digest proves receipt only.
 """

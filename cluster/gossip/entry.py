@@ -1,10 +1,10 @@
 """Versioned gossip entries with a commutative, associative and idempotent merge.
 
-A *statement* is a message that its *origin* node signed, and that others relay unchanged. Every
-node keeps the newest statement of each origin in each `RecordSlot`. Because the merge ignores order
-and repetition, nodes that have seen the same statements agree. To *equivocate* is to sign two
-different statements with the same version. A *claim* is a statement that accuses another node, and
-is not stored here.
+A *statement* is a message that its *origin* node signed, and that others relay unchanged. A node
+keeps the newest statement that it has accepted from each origin in each `RecordSlot`. Because the
+merge ignores order and repetition, nodes that have seen the same statements agree. To *equivocate*
+is to sign two different statements with the same version. A *claim* is a statement that accuses
+another node, and is not stored here.
 
 The higher version wins. At equal versions the two contents with the lowest hashes are kept, as
 proof that the origin or a clone of it equivocated.

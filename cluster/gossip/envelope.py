@@ -34,7 +34,7 @@ _HEAD = struct.Struct(">B16s16sQQ")
 HEAD_BYTES = _HEAD.size
 PAYLOAD_BYTES_MAX = DATAGRAM_BYTES_MAX - HEAD_BYTES - SIGNATURE_BYTES
 _WINDOW = 64
-"""How far behind a sender's latest datagram another may be, and still be accepted."""
+"""A datagram that is at least this far behind its sender's latest is rejected."""
 _SOURCES_MAX = 1024
 _FAMILIAR_PER_SENDER_MAX = 4
 """Allows address changes without letting one member crowd out the sources of others."""
@@ -164,7 +164,8 @@ class DatagramAuthenticator:
 
     It keeps a replay window for each sender, and token buckets that bound the CPU time spent on bad
     signatures. A check needs a token in its source's own bucket, and one in the bucket that all
-    familiar or all unfamiliar sources share. Only a failed check spends them.
+    familiar or all unfamiliar sources share. Only a failed check spends them. If the shared bucket
+    is empty, a familiar source can still use its reserved quota.
     """
 
     def __init__(

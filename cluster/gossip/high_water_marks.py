@@ -1,7 +1,7 @@
 """Periodic persistence of peer versions, for replay protection across restarts.
 
-A node's *high-water mark* is the highest version of its signed messages that this node has seen.
-After a restart, anything below the stored mark is rejected as a replay.
+A node's *high-water mark* has the highest versions of its member record and of its state that this
+node has seen. After a restart, a record or state below the stored mark is rejected as a replay.
 """
 
 import math

@@ -3,7 +3,7 @@
 The gossip state machine does no I/O. Its components queue *effects* here, such as a datagram to
 send, and its caller performs them. A *statement* is a signed message that nodes relay. A
 *broadcast* is a statement or operator record that is added to several outgoing datagrams, so that
-it reaches every node; `has_news=False` sends a datagram without any.
+it spreads through the cluster; `has_news=False` sends a datagram without any.
 """
 
 from collections.abc import Iterable, Sequence

@@ -3,7 +3,7 @@
 In each interval, a node *probes* (pings) one member to see whether it is alive. A *suspect* is a
 member that has missed a probe, and its *accusers* are the nodes that say so. More accusers make the
 cluster declare a failure sooner. Nodes of one rack send each other their state every second, so a
-peer whose state is *overdue* has probably failed.
+peer whose state is *overdue* may have failed.
 """
 
 import random

@@ -5,9 +5,9 @@ version of this node's *member record*. A version starts with the *incarnation*,
 stored on disk and rises with each start of the agent.
 
 A node refutes a claim by signing a higher version of its member record. If it sees a record of its
-own that it did not sign in this run, its disk was rolled back or another process has its key. It
-then moves to a higher incarnation, with backoff, so that two clones do not outbid each other at
-full speed.
+own that is newer than its current one, or has the same version and other content, its disk was
+rolled back or another process has its key. It then moves to a higher incarnation, with backoff, so
+that two clones do not outbid each other at full speed.
 """
 
 import math

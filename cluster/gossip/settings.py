@@ -1,8 +1,9 @@
 """Gossip protocol parameters.
 
 Each node *probes* (pings) one member per interval. A member that does not answer becomes *suspect*,
-and its *accusers* broadcast that. It is declared failed after a timeout, unless it *refutes* the
-accusation first. *Anti-entropy* is the exchange that repairs lost broadcasts.
+and its *accusers* broadcast that. Given enough evidence, it is declared failed after a timeout,
+unless it *refutes* the accusation first. *Anti-entropy* is the exchange that repairs lost
+broadcasts.
 """
 
 from cluster.base.structs import dataclass

@@ -1,10 +1,10 @@
 """Validates gossip statements and merges them into local state.
 
 A *statement* is a message that one node signed and others relay: its *member record* (name, rack
-and addresses), its state, its rack's summary, its leave, or a *claim* that another member has
-failed. Its *version* orders it among its signer's statements. A node *equivocates* if it signs two
-different statements with one version. A node is *excluded* once an operator has removed or revoked
-it. The rules are:
+and addresses), its state, its rack's summary, its leave, or a *claim* that another member is
+suspect or has failed. Its *version* orders it among its signer's statements. A node *equivocates*
+if it signs two different statements with one version. A node is *excluded* once an operator has
+removed or revoked it. The rules are:
 
 1. The signer must have a known certificate and not be excluded. Stale and duplicate statements are
   dropped before signature verification.
@@ -56,9 +56,10 @@ class StateMerger:
     """Applies statements to the records and members of one node.
 
     It also holds the identities of trusted nodes, and which nodes are excluded. `merge_statement`
-    is the way in for every statement: one from an unknown signer waits for its certificate, a claim
-    goes to `SuspicionTracker`, and any other is checked by `_handle_record`, stored in `records`,
-    and applied to `members`.
+    is the way in for received statements. A member record or leave from an unknown signer waits for
+    its certificate, and that signer's other statements are dropped. Of a known signer's statements,
+    a claim goes to `SuspicionTracker`, and any other is checked by `_handle_record`, stored in
+    `records`, and applied to `members`.
     """
 
     def __init__(
@@ -77,7 +78,7 @@ class StateMerger:
         self._outbox = outbox
         self._verifier = verifier
         self.stored_marks = dict(marks)
-        """The versions that were seen before this start. Anything lower is a replay."""
+        """The versions seen before this start or of reaped members. Lower ones are replays."""
         self.records = StatementTable(baseline)
         self.members = suspicions.members
         self._suspicions = suspicions
@@ -287,7 +288,7 @@ class StateMerger:
         return refusal is None
 
     def _merge_about_self(self, statement: Statement, source: Address, now: float) -> None:
-        """Notice a record that was signed with the local key, but not by this process."""
+        """Notice a record under the local key that supersedes or contradicts the stored one."""
         if statement.kind not in (StatementKind.MEMBER, StatementKind.LEFT):
             return
         if self.records.compare(statement) not in (MergeOutcome.NEWER, MergeOutcome.EQUIVOCATION):

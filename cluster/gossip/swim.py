@@ -14,9 +14,9 @@ Terms:
 - A member is *live* while it is alive or suspect.
 - *High-water marks* are the versions that this node has seen, persisted to reject replays.
 
-Invariant: no node speaks for another. Only a node's own signature changes its record or its
-version, and a claim about it holds only until it refutes. Nodes that exchange datagrams converge on
-the same member records, in any order of delivery.
+Invariant: no node speaks for another. Until an operator removes a node, only its own signature
+changes its record or its version, and a claim about it holds only until it refutes. Nodes that
+exchange datagrams converge on the same member records, in any order of delivery.
 
 1. Each node stores every member's latest signed record (`records`). Updates are gossiped to random
    members and piggybacked on other datagrams (`broadcast_queue`).
@@ -234,7 +234,7 @@ class Swim:
         for identity in identities:
             if not self._merger.is_excluded(identity.node_id):
                 self._merger.trust(identity, now, are_news=are_news)
-        # Statements that were stored or synced have no datagram's address to answer to.
+        # Identities from disk have no source address.
         self._merger.merge_statements(words, source or Address(""), now, are_news=are_news)
         if was_alone and self._members.live_count:
             # This node has just joined, perhaps with many others, so peers may be slow to answer.

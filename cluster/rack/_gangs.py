@@ -1,8 +1,8 @@
 """Shifts watts between the nodes of a multi-node job, towards those with the lowest clocks.
 
-When power is short, a rack divides it among its nodes in proportion to the *gain* that each
-reports. A node's *need* is how many watts its GPUs take to reach a given clock, so a node with a
-higher need is slower at the same cap.
+When power is short, a rack divides it among its nodes by weight: the weight of a node's priority,
+times the *gain* that it reports. A node's *need* is how many watts its GPUs take to reach a given
+clock, so a node with a higher need is slower at the same cap.
 
 A *gang* is the nodes of one job, which runs at the pace of the slowest. Each node reports
 ``NAME/MODEL/NEED/NODE`` as its gang, and scales its own gain by its need relative to the others'.

@@ -17,7 +17,8 @@ Terms:
 - The *gate* says whether jobs may start.
 
 Invariant: the bound is either unknown, or at least as high as every cap that may still affect the
-draw. Only the bound decides whether the ledger may give power away.
+draw. A raise by another program shows only in the next poll. Only the bound decides whether the
+ledger may give power away.
 
 A lower cap therefore counts only after the write succeeded, the read-back confirmed it, the settle
 time passed, and a poll started after that confirmed it again. Polls expire, so a paused process or

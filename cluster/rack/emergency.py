@@ -119,7 +119,7 @@ class EmergencyThrottle:
 
     A cut has three sources: the sum of the nodes' draws, the rack's own meters, and a peer's
     report. Each becomes an `EmergencyMessage` and passes through `_apply_report`, which deepens the
-    cut as far as the witnesses corroborate each other, and restarts the hold. `advance` releases
+    cut, beyond half only if two witnesses request that, and restarts the hold. `advance` releases
     the cut, and `throttle_watts` gives this node's part of it. Cuts are in parts per million.
     """
 

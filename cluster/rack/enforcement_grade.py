@@ -2,8 +2,8 @@
 
 A budget has one *slot* for each load, with a *floor* that is always reserved for it. Grade A means
 that every node has confirmed its cap and that the draw is metered. Grade B means that the caps
-hold, but that a draw is estimated or a node is not reporting. Grade C means that the rack is
-unprotected.
+hold, but that a draw is estimated, a node is not reporting or cannot read its cap, or a rack inside
+the budget has grade B. Grade C means that the rack is unprotected.
 
 A slot of unknown state, or a machine without a slot, makes the rack unprotected.
 """

@@ -12,8 +12,10 @@ Terms:
   hardware has settled.
 - A node *covers* for peers that have not confirmed by lowering its own level further.
 
-Invariant: while a limit is in force, the shares, each valued at the level that its holder may be
-using, total at most the limit, as far as the covering nodes hold enough shares to make room.
+Invariant: while a limit on the caps is in force, the shares, each valued at the level that its
+holder may be using, total at most the limit, as far as the covering nodes hold enough shares to
+make room. A limit that arrives too late for the timeline below is met only after a grace period and
+the time to settle.
 
 The timeline of a limit:
 

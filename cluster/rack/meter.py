@@ -2,8 +2,8 @@
 The budget is enforced by the *ledger*, the record of which node may use which part of it. That
 needs no measurement. The readings here are a second line of defense, and never an input to the
 ledger.
-A *slot* is a node's place in the budget. A *static load* is equipment without an agent, such as a
-switch, that counts with fixed watts. A meter's *readers* are the nodes that poll it.
+A *slot* is a node's place in the budget. A *static load* is equipment that the budget does not cap,
+such as a switch. It counts with fixed watts. A meter's *readers* are the nodes that poll it.
 """
 
 from collections.abc import Iterable

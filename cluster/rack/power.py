@@ -16,17 +16,18 @@ Terms:
 - Caps and demands are in watts above the node's *floor*, unless stated otherwise.
 - A domain's *ceiling* is the highest cap that it allows: the value of the node's shares, less any
   emergency throttle, and less the *coverage* for peers that have not confirmed a budget cut.
-- A domain with a peak or a limit on the mean is *regulated*: feedback also holds the node's mean
-  draw, floor included, within its *allowance*.
+- A domain with a peak or a limit on the mean is *regulated*, except under a temporary limit on the
+  caps: feedback also holds the node's mean draw, floor included, within its *allowance*.
 - A node is *parked* at its floor, with its gate closed, while a domain that must contain it does
   not.
-- A *loan* is allowance that an idle node leaves to its peers for a short time (`loans`).
+- A *loan* is energy that a node has left unused of its allowance, and gives to a peer (`loans`).
 - After a restart, a ledger *checks for a rollback*: it asks its peers whether it is an old copy.
-  Its cap cannot rise meanwhile, and a copy that proves old is *quarantined* at the floor.
+  Its cap cannot rise meanwhile, and falls to the floor if a peer has seen a later state. If two
+  peers have, the ledger is *quarantined* permanently.
 - A domain's *genesis* is its first budget record, which fixes the initial shares.
 
-Invariant: the target cap is at most the lowest ceiling, and each ledger learns the actuator's bound
-before it gives any share away.
+Invariant: each target cap that is chosen is at most the lowest ceiling, and each ledger learns the
+actuator's bound before it gives any share away.
 
 The node asks each domain only for what the others let it use, so that no watts are stranded.
 """
@@ -409,7 +410,7 @@ class RackPower:
 
     @property
     def outdated(self) -> list[PowerDomainId]:
-        """The domains in which a peer has shown this node's ledger to be an old copy."""
+        """The domains in which a peer claims that this node's ledger is an old copy."""
         return [
             domain_id for domain_id, domain in self._domains.items() if domain.ledger.is_outdated
         ]

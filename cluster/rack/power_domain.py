@@ -16,7 +16,7 @@ Terms:
   and throttle.
 - With a *peak*, the shares divide the peak, and the lower *continuous budget* bounds the mean draw.
   The domain is then *regulated*: feedback holds each node's mean draw within its *allowance*. A
-  temporary limit on the mean has the same effect.
+  temporary limit on the mean has the same effect, and one on the caps suspends the feedback.
 - The *settle time* is how long the hardware takes to follow a lower cap.
 """
 

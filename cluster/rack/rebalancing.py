@@ -10,7 +10,7 @@ cap. `row.is_frozen` says that its ledger cannot trade, because it is untrusted 
 
 A node's *balance* is the shares that it holds or is about to receive, and its *target* is its fair
 part. A node whose balance is above its target by more than a *deadband* is a donor. Every node
-computes all transfers from the same reports, and starts only its own.
+computes all transfers from the reports that it has, and starts only its own.
 
 Shares in flight count exactly once, for their recipient: as pending until it reports crediting that
 sequence, then in its balance. Counting them twice causes oscillation.
@@ -147,7 +147,7 @@ class Rebalancer:
         self._received_at[node_id] = max(now, self._received_at[node_id])
 
     def forget(self, node_id: NodeId) -> None:
-        """Discard a retired node's report."""
+        """Discard a node's report."""
         self._rows.pop(node_id, None)
         self._received_at.pop(node_id, None)
         self._cached_survey = None

@@ -1,8 +1,8 @@
 """A node's ledger account: durable state, pending writes and reservations.
 
 The nodes of a rack, row or feed (a *power domain*) divide its budget into *shares*. A node's cap is
-its fixed *floor* plus what its shares are worth. The *ledger* is the log on the node's disk from
-which its balance follows. A *debit* gives shares to a peer, and a *credit* receives them. An
+at most its fixed *floor* plus what its shares are worth. The *ledger* is the log on the node's disk
+from which its balance follows. A *debit* gives shares to a peer, and a *credit* receives them. An
 *epoch* is a period in which the domain loses no member; the account is *frozen* while one is being
 closed.
 

@@ -5,16 +5,18 @@ node can take another's shares, so those of a dead node would stay unused for ev
 
 Terms:
 
-- An *epoch* is a period in which the ledger loses no member. Closing it is the only way to reclaim
-  the shares of a node that will never return.
-- A *retirement* is the operator's record that names the nodes that are powered off. If another node
-  dies before the epoch has closed, the operator signs a retirement of a higher *rank*.
+- An *epoch* is a period in which the ledger loses no member. Apart from a reset of all ledgers,
+  closing it is the only way to reclaim the shares of a node that will never return.
+- A *retirement* is the operator's record that names the nodes that are powered off, or whose rack
+  leaves the domain. If another node dies before the epoch has closed, the operator signs a
+  retirement of a higher *rank*.
 - A retirement's *signers* are its *survivors*, the members that stay, and the nodes that it adds.
 - A *closing statement* is a signer's final balance and open transfers.
 - A node *switches* when it persists its opening balance in the next epoch.
 
-Invariant: an epoch has one outcome, and that outcome creates no shares. It is a pure function of
-the retirement and the closing statements of all its signers; if one is missing, there is none.
+Invariant: unless a node signs a false statement, an epoch has one outcome, and that outcome creates
+no shares. It is a pure function of the retirement and the closing statements of all its signers; if
+one is missing, there is none.
 
 1. A signer finishes pending writes, starts and accepts no transfers, and persists its freeze before
    sending its statement.

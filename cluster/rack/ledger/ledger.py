@@ -37,7 +37,7 @@ Guarantee: the enforced caps above the floors, summed over the domain, never exc
   It does not report that it complies, so peers still cover for it if the change is cancelled.
 * An unreachable node keeps its shares until an operator confirms that it is off (`closing`).
 * A disk rollback breaks I1 and is locally undetectable. A restarted node therefore raises no cap
-  and transfers nothing until live peers report their records (`rollback_detection`). This is not a
+  and starts no transfer until live peers report their records (`rollback_detection`). This is not a
   proof: the peer with the evidence may be unreachable.
 * A malicious member controls its own machine but has bounded influence on others. Its grants must
   appear in its own report and leave room for the recipient's balance; conflicting closing

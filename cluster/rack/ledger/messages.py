@@ -1,8 +1,8 @@
 """Ledger protocol messages and their encoding; see `docs/protocol.md`.
 
 The members of a power budget (a *domain*) trade *shares* of it, and each records its balance in a
-*ledger*. Most messages carry a `row`: the sender's report of its account. An *epoch* is a period in
-which the domain loses no member. An operator's *retirement* record ends it, and a record of a
+*ledger*. Several messages carry a `row`: the sender's report of its account. An *epoch* is a period
+in which the domain loses no member. An operator's *retirement* record ends it, and a record of a
 higher *rank* supersedes an unfinished one. An *incarnation* is one run of an agent.
 
 The envelope authenticates direct messages. Closing statements and switch notices are relayed, so

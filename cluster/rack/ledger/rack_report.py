@@ -1,8 +1,8 @@
 """The message in which a node reports its whole rack to another rack, and its encoding.
 
 Nodes gossip their state only within their rack, but a power budget (a *domain*) such as a row spans
-several racks. One node therefore relays to the other racks each node's draw and cap, and its `row`:
-its report of its account in that budget.
+several racks. A rack's nodes therefore relay to the members in other racks each node's draw and
+cap, and its `row`: its report of its account in that budget.
 """
 
 from cluster.base.codec import Document, Value, decode_document, encode_document

@@ -1,8 +1,8 @@
 """Detects that this node's ledger was rolled back, by comparing it with the peers' records.
 
 The nodes of a rack divide its power budget into *shares*. Each records its balance, and every
-transfer to or from a peer, in a *ledger* on its own disk. Its cap is its fixed *floor* plus what
-its shares are worth.
+transfer to or from a peer, in a *ledger* on its own disk. Its cap is at most its fixed *floor* plus
+what its shares are worth.
 
 A restored backup or a resumed snapshot brings back shares that this node has since given away.
 Spending them again would exceed the budget. The old ledger looks valid, so only peers can tell:
@@ -21,10 +21,9 @@ Terms:
   message fields call it `row`.
 - An *incarnation* is one run of the agent. Its number is persisted in the ledger.
 - An *epoch* is a period in which no member leaves. To close it, each member *freezes* its account
-and
-  signs a *closing statement*; the *switch* then opens the next epoch.
-- A *check* queries all members, and waits for their responses. Meanwhile the node transfers no
-  shares, signs no closing statement and raises no cap (`Ledger` and its caller see to that).
+  and signs a *closing statement*; the *switch* then opens the next epoch.
+- A *check* queries all members, and waits for their responses. Meanwhile the node starts no
+  transfer, signs no closing statement and raises no cap (`Ledger` and its caller see to that).
 - A peer *confirms* the ledger by responding with nothing that the ledger lacks.
 - A *claim* is a peer's statement that it has seen something that the ledger lacks: a transfer, a
   receipt, an incarnation or an epoch. Either the ledger is an old copy, or the peer is wrong.
@@ -104,7 +103,7 @@ class RollbackDetector:
         self._distrusted: dict[NodeId, None] = {}
         """Peers that made an impossible claim (rule 3)."""
         self._retired: tuple[NodeId, ...] = ()
-        """The members that an operator has declared powered off."""
+        """The members that an operator has retired."""
         self._peer_incarnations: dict[NodeId, int] = {}
         """The highest incarnation seen of each peer, with which its queries are answered."""
 

@@ -58,7 +58,7 @@ class Transfers:
         """(next send time, backoff) by recipient."""
         self._credited_seconds: dict[NodeId, float] = {}
         self.is_refusing = False
-        """Whether the last attempt to lower the cap for a transfer failed."""
+        """Whether the hardware has refused a lower cap, for a transfer or any other reason."""
 
     def start(self, now: float) -> None:
         """Schedule retransmission of grants from before the restart."""

@@ -5,7 +5,7 @@ it. The source passes ownership on with a signed *ownership token*, which raises
 a counter of its changes of owner. Requests carry the epoch before the migration, and the token has
 that epoch plus one. `work` is the encoded job specification.
 
-Commit responses depend only on durable state, so retries get the same response across restarts.
+The decision to accept or decline a token is durable, so a retry never gets the opposite one.
 Reservations are in memory and safe to lose: a job committed without one is queued if it can run on
 this node at all.
 """

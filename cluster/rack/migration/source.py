@@ -7,7 +7,7 @@ machine does no I/O: it returns *effects* for its caller to perform.
 
 Before `HANDING`, a migration can abort and the job resumes locally. Once the transfer is durable,
 the source never runs the job in that epoch again. It resends the token, across timeouts and
-restarts, until the destination accepts or declines it.
+restarts, until the destination accepts or declines it, or reports a later epoch.
 """
 
 from collections.abc import Mapping
