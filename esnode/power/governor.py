@@ -13,7 +13,8 @@ Other terms:
 - The *operator log* is the replicated log of signed commands, which sets all budgets.
 
 A governor stops when its host stops, the machine reboots, its slot's floor changes, a budget is
-removed or restored, or its rack leaves a domain or returns; the next one starts from disk.
+removed or restored, its rack leaves a domain or returns, a new device is found, or a ledger is
+reset; the next one starts from disk.
 
 Invariant: stopping never raises a cap, whatever the cause.
 """
@@ -79,7 +80,7 @@ _RACK_REPORT_CHANNEL = 2
 """Older agents ignore this channel, but would count rack reports and loans as malformed."""
 POWER_CHANNELS = (POWER_CHANNEL, _RACK_REPORT_CHANNEL)
 POLL_SECONDS = 0.2
-"""The shortest pause between two polls of the devices' limits."""
+"""The usual pause between two polls of the devices' limits. A steady load lengthens it."""
 DECIDE_SECONDS = 0.4
 """Delay before rebalancing, so that the nodes of one job have all reported a change."""
 COPY_SECONDS = 0.01

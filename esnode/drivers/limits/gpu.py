@@ -38,10 +38,10 @@ class GpuLimits:
         self._discovery = threading.Lock()
         self._gpus: dict[str, GpuIdentity] = {}
         self._found = FoundDevices()
-        """The highest draw that each GPU can have. Higher readings are discarded."""
         self._plausible_watts: dict[str, float] = {}
-        """The maximum limit in watts of each GPU whose firmware sets its limit."""
+        """The highest draw that each GPU can have. Higher readings are discarded."""
         self._fixed_loads: dict[str, int] = {}
+        """The maximum limit in watts of each GPU whose firmware sets its limit."""
         self._settable: set[str] = set()
         """A reset can make limits unsupported for a while, which does not make a fixed load."""
 

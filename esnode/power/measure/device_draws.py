@@ -6,8 +6,8 @@ snapshots, which sample meter and devices together.
 A device's *demand* is the limit that its work needs: its highest recent draw, which is *held*
 through pauses. A *serving reserve* is a minimum demand for a GPU of a model server, whose requests
 arrive in bursts. A *decode* worker only generates tokens, and needs little power. A node is
-*lending* if its rack's budget has a *peak*: the caps may then total more than the budget, and peers
-can borrow what the node leaves unused.
+*lending* while feedback regulates its draw, as under a *peak*, where the caps may total more than
+the budget. Peers can then borrow what the node leaves unused.
 """
 
 from collections.abc import Container, Iterable, Mapping, Sequence

@@ -92,7 +92,7 @@ class LimitContested:
     """Finding: an external writer keeps raising the limit, and an operator must intervene.
 
     `split` counts the device as not settable, at the limit found. It is still lowered periodically;
-    see `ExternalWriters.is_to_lower`.
+    see `ExternalWriters.is_reduction_due`.
     """
 
     device: str

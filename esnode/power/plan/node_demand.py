@@ -31,7 +31,7 @@ _LEVEL_SECONDS = 4.0
 _LEVEL_RATIO_MIN = 0.15
 """Near the lowest limits, the gain would be a ratio of two tiny numbers."""
 _CHANGE_RATIO = 0.025
-"""Smaller changes of demand and gain are not reported, so that noise moves no watts."""
+"""Smaller falls in demand, and changes of gain below twice this, are ignored as noise."""
 
 
 class _SchedulerHooks(Protocol):

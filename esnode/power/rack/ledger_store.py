@@ -92,10 +92,10 @@ class _Log:
 class LedgerStore:
     """Loads and persists this node's ledgers.
 
-    Each governor loads the logs and then runs `run`, which writes the queued entries and reports
-    each one that has become durable. Disk calls run in threads, which outlive a cancelled task. So
-    every load starts a new *generation*, and a write from an earlier generation is discarded: it
-    cannot change a log that the next governor has already read.
+    The logs are loaded anew for each governor. The governor then runs `run`, which writes the
+    queued entries and reports each one that has become durable. Disk calls run in threads, which
+    outlive a cancelled task. So every load starts a new *generation*, and a write from an earlier
+    generation is discarded: it cannot change a log that the next governor has already read.
     """
 
     def __init__(self, state_folder: Path, on_error: Callable[[str], None]) -> None:
