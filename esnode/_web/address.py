@@ -22,8 +22,8 @@ class Address(NamedTuple):
     rack: str = ""
     """Of a job or job list: the rack to ask, which a large cluster needs."""
     measure: str = MAP_MEASURES[0]
-    period: str = ""
     """What the colours of the GPU map show; one of `MAP_MEASURES`."""
+    period: str = ""
 
     @classmethod
     def parse(cls, query: Mapping[str, str]) -> "Address":

@@ -25,9 +25,9 @@ class Chaos:
     def __init__(self, machines: list[DemoNode], rng: random.Random) -> None:
         self._machines = machines
         self._rng = rng
-        """When the next fault is due, on the clock of `play`."""
         self._victim: _Victim | None = None
         self._next_seconds: float | None = None
+        """When the next fault is due, on the clock of `play`."""
         self.faults = 0
         self.events: list[str] = []
 

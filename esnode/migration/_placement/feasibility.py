@@ -43,8 +43,8 @@ class _Verdict(msgspec.Struct, frozen=True):
     """A node's answer. An empty reason means that it could run the job."""
 
     reason: str = ""
-    """False if the reason may be temporary, so that the node counts as unknown."""
     is_certain: bool = True
+    """False if the reason may be temporary, so that the node counts as unknown."""
 
 
 class _NoVerdict(_Verdict, frozen=True):

@@ -48,8 +48,8 @@ class Request(msgspec.Struct, frozen=True):
     """A preflight request. Without a marker, shared storage is not checked."""
 
     work: str
-    marker: Annotated[str, msgspec.Meta(pattern=r"\A([0-9a-f]{32})?\Z")] = ""
     """The encoded job."""
+    marker: Annotated[str, msgspec.Meta(pattern=r"\A([0-9a-f]{32})?\Z")] = ""
     sizes: dict[str, int | None] = {}
     """Files that must exist, with their size if it is final."""
 
