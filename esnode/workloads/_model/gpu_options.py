@@ -35,7 +35,7 @@ _SAME_COMMAND = r"(?:[^\n;|&]|\\\n)*?"
 _CHOICES_IN_SCRIPTS = (
     # An assignment of anything but an empty value, -1, or a part of the variable itself.
     rf"""(?:\w*\[["'])?{_SELECTING_VARIABLE}(?:["']\] *= *(?!=)|=)"""
-    rf"""(?![^\n;]*_VISIBLE_DEVICES)["']?[\w$][^\s;]*""",
+    rf"""(?:(?=["']?\d)|(?![^\n;]*_VISIBLE_DEVICES))["']?[\w$][^\s;]*""",
     rf"(?:\bunset|\benv +-u) +{_SELECTING_VARIABLE}",
     rf"\bdeepspeed {_SAME_COMMAND}--(?:num_gpus|num_accelerators|include|exclude)\b",
     r"--gpu[_-]ids[= ]+\d[\d,]*",

@@ -75,6 +75,7 @@ def test_removal_of_the_variable_is_refused():
         ("deepspeed --master_port 1 \\\n  --num_gpus $N a.py", True),
         ("for i in 0 1; do CUDA_VISIBLE_DEVICES=$i python a.py & done", True),
         ("os.environ['CUDA_VISIBLE_DEVICES'] = args.gpus", True),
+        ("CUDA_VISIBLE_DEVICES=0 printenv CUDA_VISIBLE_DEVICES", True),
         ("unset CUDA_VISIBLE_DEVICES", True),
         ('if os.environ["CUDA_VISIBLE_DEVICES"] == "0":', False),
         ('CUDA_VISIBLE_DEVICES="" python a.py', False),
