@@ -42,12 +42,12 @@ CHANGES: dict[str, tuple[tuple[str, str], ...]] = {
     "membership/records.py": (
         ('"chain", node_der, issuer_der)', '"chain", node_der, issuer_der, "later")'),
         (
-            '"admission", paper.payload, paper.signature, *beside)',
-            '"admission", paper.payload, paper.signature, *(beside or (b"",)), "later")',
+            '"admission", record.payload, record.signature, *proof)',
+            '"admission", record.payload, record.signature, *(proof or (b"",)), "later")',
         ),
         (
-            "            request.offered[:OFFER_MAX],\n",
-            "            request.offered[:OFFER_MAX], 9,\n",
+            "        request.offered[:OFFER_MAX],\n",
+            "        request.offered[:OFFER_MAX], 9,\n",
         ),
     ),
     "rack/report.py": (
@@ -55,13 +55,13 @@ CHANGES: dict[str, tuple[tuple[str, str], ...]] = {
     ),
     "rack/wire.py": (
         (
-            "(*fields, *_trim_defaults((*later, conditions, *last))))",
-            "(*fields, *later, conditions, state.supports_nested_domains, 3))",
+            "(*fields, *_trim_defaults((*before_conditions, conditions, *trimmed_after)))",
+            "(*fields, *before_conditions, conditions, state.supports_nested_domains, 3)",
         ),
         ("        gpu.is_throttled,\n", "        gpu.is_throttled,\n        4,\n"),
         (
-            "(*fields, *_trim_defaults(later)))\n\n\ndef decode_rack_state",
-            "(*fields, *later, 8))\n\n\ndef decode_rack_state",
+            "(*fields, *_trim_defaults(optional_fields)))\n\n\ndef decode_rack_state",
+            "(*fields, *optional_fields, 8))\n\n\ndef decode_rack_state",
         ),
         (
             "        _scale(total.age_seconds, _TENTHS),\n    )",
