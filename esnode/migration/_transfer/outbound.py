@@ -153,7 +153,7 @@ class OutboundMigration:
     """Results that the state machine has yet to receive, oldest first."""
     _woken: trio.Event = field(default_factory=trio.Event)
     """Ends the wait in `_next_effects` early."""
-    _requests_in_flight: set[type[Question]] = field(default_factory=set)
+    _asking: set[type[Question]] = field(default_factory=set)
     """The kinds of request that are in flight; a retry is skipped meanwhile."""
     _nursery: trio.Nursery | None = None
 
@@ -250,8 +250,8 @@ class OutboundMigration:
                     await self._ask(effect)
             case SendRequest():
                 kind = type(effect.message)
-                if kind not in self._requests_in_flight:
-                    self._requests_in_flight.add(kind)
+                if kind not in self._asking:
+                    self._asking.add(kind)
                     nursery.start_soon(self._ask, effect)
             case Stop(reason=reason):
                 nursery.start_soon(self._stop, reason)
@@ -273,7 +273,7 @@ class OutboundMigration:
             self.last_error = f"invalid response: {malformed}"
             return
         finally:
-            self._requests_in_flight.discard(type(request.message))
+            self._asking.discard(type(request.message))
         self.last_error = ""
         if isinstance(message, Reply):
             self._queue_input(message)
