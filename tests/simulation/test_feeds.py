@@ -1,15 +1,13 @@
 """Runs the scenarios of `feed_life`, and a day of readings through the decision alone."""
 
 import random
-import subprocess
-import sys
 
 import pytest
 
 from cluster.rack._feeds import FeedWatch, newest_readings
 from cluster.rack.meter import MeterReport, MeterState
 from simulations.life._feeds import LOSS_RATIO, NAMES, TIMEOUT_SECONDS, Feeds
-from tests.support.harness.agents import REPOSITORY
+from tests.support.harness.forked_commands import run_life
 from tests.support.harness.slow_cases import slow_cases
 
 
@@ -23,9 +21,7 @@ from tests.support.harness.slow_cases import slow_cases
     ],
 )
 def test_fallback_follows_the_feeds(scenario):
-    command = [sys.executable, "-m", "tests.simulation.feed_life", scenario]
-
-    done = subprocess.run(command, capture_output=True, text=True, cwd=REPOSITORY, check=False)
+    done = run_life("tests.simulation.feed_life", scenario)
 
     assert done.returncode == 0, done.stdout[-3000:] + done.stderr
 

@@ -15,6 +15,7 @@ from simulations.__main__ import main
 from simulations.life.mutants import MUTANTS
 from simulations.life.operations import OPERATIONS, Operation
 from simulations.life.steps import _due_steps, _opening_steps, draw_steps
+from tests.support.harness.forked_commands import run_life
 from tests.support.harness.slow_cases import slow_cases
 
 # The seed decides which servers there are.
@@ -152,6 +153,10 @@ MUTANT_CASES = [*(name for name in FAULTS if name not in SLOW_FAULTS), *slow_cas
 
 
 def life(*words):
+    return run_life("simulations", "life", *words)
+
+
+def life_in_new_process(*words):
     command = [sys.executable, "-m", "simulations", "life", *map(str, words)]
     return subprocess.run(command, capture_output=True, text=True, check=False)
 
@@ -194,7 +199,9 @@ def test_drawn_lives_of_a_site_keep_every_invariant():
 
 
 def test_same_seed_gives_the_same_commands_and_limits():
-    first, second = (life("--seed", 2, "--seconds", 15, "--verbose").stderr for _ in range(2))
+    words = ("--seed", 2, "--seconds", 15, "--verbose")
+
+    first, second = (run(*words).stderr for run in (life, life_in_new_process))
 
     def events(text):
         return [line for line in text.splitlines() if "esnode-life-" not in line]

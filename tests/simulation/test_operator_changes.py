@@ -1,16 +1,12 @@
 """Operators' changes that meet faults and each other, on whole agents in virtual time."""
 
-import subprocess
-import sys
-
 import pytest
 
-from tests.support.harness.agents import REPOSITORY
+from tests.support.harness.forked_commands import run_life
 
 
 def play(*scenario):
-    command = [sys.executable, "-m", "tests.simulation.operator_life", *scenario]
-    done = subprocess.run(command, capture_output=True, text=True, cwd=REPOSITORY, check=False)
+    done = run_life("tests.simulation.operator_life", *scenario)
     assert done.returncode == 0, done.stdout[-3000:] + done.stderr
 
 

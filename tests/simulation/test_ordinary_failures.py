@@ -1,17 +1,13 @@
 """Runs the scenarios of `failure_life`."""
 
-import subprocess
-import sys
-
 import pytest
 
-from tests.support.harness.agents import REPOSITORY
+from tests.support.harness.forked_commands import run_life
 from tests.support.harness.slow_cases import slow_cases
 
 
 def run(*words):
-    command = [sys.executable, "-m", "tests.simulation.failure_life", *words]
-    done = subprocess.run(command, capture_output=True, text=True, cwd=REPOSITORY, check=False)
+    done = run_life("tests.simulation.failure_life", *words)
     assert done.returncode == 0, done.stdout[-3000:] + done.stderr
 
 

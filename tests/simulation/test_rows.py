@@ -1,8 +1,6 @@
 """Budgets above racks: the ledger in the simulator, and whole agents with the real commands."""
 
 import json
-import subprocess
-import sys
 from pathlib import Path
 
 import pytest
@@ -15,10 +13,10 @@ from simulations.power.nested_site import NestedSite
 from simulations.power.runner import RunRequest, play
 from simulations.power.trace_rack import node_watts
 from tests.support.builders.demand_traces import GPUS, trace_of
+from tests.support.harness.forked_commands import run_life
 from tests.support.harness.slow_cases import slow_cases
 
 SITE = PowerDomainId("site:main")
-ROOT = Path(__file__).resolve().parents[2]
 
 
 @pytest.mark.parametrize(
@@ -31,9 +29,7 @@ ROOT = Path(__file__).resolve().parents[2]
     ],
 )
 def test_row_commands_keep_the_limits_within_the_row(scenario: str) -> None:
-    command = [sys.executable, "-m", "tests.simulation.row_life", scenario]
-
-    done = subprocess.run(command, capture_output=True, text=True, cwd=ROOT, check=False)
+    done = run_life("tests.simulation.row_life", scenario)
 
     assert done.returncode == 0, done.stdout[-3000:] + done.stderr
 

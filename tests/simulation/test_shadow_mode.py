@@ -1,12 +1,10 @@
 """Three whole agents in virtual time: shadow mode, a crash, and then enforcing node by node."""
 
 import re
-import subprocess
-import sys
 
 import pytest
 
-from tests.support.harness.agents import REPOSITORY
+from tests.support.harness.forked_commands import run_life
 
 pytestmark = pytest.mark.xdist_group("shadow-mode")
 
@@ -23,9 +21,7 @@ STEPS = (
 def phases():
     """The transcript up to the first prediction, and from each prediction on."""
     words = ("life", "--seed", str(OBSERVERS), "--steps", STEPS, "--verbose")
-    done = subprocess.run(
-        [sys.executable, "-m", "simulations", *words], capture_output=True, text=True, check=False
-    )
+    done = run_life("simulations", *words)
     assert done.returncode == 0, done.stdout
     names = ("start", "shadow", "mixed", "node down", "enforced")
     return dict(zip(names, done.stderr.split("> predict"), strict=True))
@@ -75,8 +71,6 @@ def test_last_switch_gives_grade_a_and_ends_the_predictions(phases):
 
 @pytest.mark.parametrize("parts", ["handover floors way_back", "under_peak", "under_row"])
 def test_static_caps_stay_until_the_last_node_enforces_and_return_afterwards(parts):
-    command = [sys.executable, "-m", "tests.simulation.handover_life", *parts.split()]
-
-    done = subprocess.run(command, capture_output=True, text=True, cwd=REPOSITORY, check=False)
+    done = run_life("tests.simulation.handover_life", *parts.split())
 
     assert done.returncode == 0, done.stdout[-3000:] + done.stderr

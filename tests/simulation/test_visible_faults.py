@@ -1,11 +1,8 @@
 """Runs the scenarios of `fault_life`."""
 
-import subprocess
-import sys
-
 import pytest
 
-from tests.support.harness.agents import REPOSITORY
+from tests.support.harness.forked_commands import run_life
 
 
 @pytest.mark.parametrize(
@@ -26,8 +23,6 @@ from tests.support.harness.agents import REPOSITORY
     ],
 )
 def test_fault_shows_and_its_remedy_works(scenario):
-    command = [sys.executable, "-m", "tests.simulation.fault_life", scenario]
-
-    done = subprocess.run(command, capture_output=True, text=True, cwd=REPOSITORY, check=False)
+    done = run_life("tests.simulation.fault_life", scenario)
 
     assert done.returncode == 0, done.stdout[-3000:] + done.stderr

@@ -1,11 +1,8 @@
 """Phases and PDU banks, on whole agents in virtual time."""
 
-import subprocess
-import sys
-
 import pytest
 
-from tests.support.harness.agents import REPOSITORY
+from tests.support.harness.forked_commands import run_life
 from tests.support.harness.slow_cases import slow_cases
 
 SLOW = slow_cases(["operate", "feeds_and_banks", "shadow_mode", "reconcile"])
@@ -13,8 +10,6 @@ SLOW = slow_cases(["operate", "feeds_and_banks", "shadow_mode", "reconcile"])
 
 @pytest.mark.parametrize("scenario", ["unstated", "membership", *SLOW])
 def test_wiring_keeps_the_limits_within_every_phase_and_bank(scenario):
-    command = [sys.executable, "-m", "tests.simulation.wiring_life", scenario]
-
-    done = subprocess.run(command, capture_output=True, text=True, cwd=REPOSITORY, check=False)
+    done = run_life("tests.simulation.wiring_life", scenario)
 
     assert done.returncode == 0, done.stdout[-3000:] + done.stderr

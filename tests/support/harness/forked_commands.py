@@ -1,6 +1,6 @@
-"""Runs set-up and polling commands without starting Python, which is most of their CPU time.
+"""Runs commands and simulated lives without starting Python, which is most of their CPU time.
 
-Each command is a fork of a process that has imported esnode, so commands share no state.
+Each run is a fork of a process that has imported the program, so runs share no state.
 """
 
 import atexit
@@ -17,6 +17,7 @@ from functools import cache
 from pathlib import Path
 from tempfile import NamedTemporaryFile
 
+_REPOSITORY = Path(__file__).resolve().parents[3]
 _is_enabled = ContextVar("is_enabled", default=False)
 
 
@@ -40,11 +41,11 @@ def can_fork(variables: Mapping[str, str]) -> bool:
 
 
 @cache
-def _forker(python_path: str) -> subprocess.Popen[str]:
+def _forker(program: str, **environment: str) -> subprocess.Popen[str]:
     process = subprocess.Popen(
-        [sys.executable, "-P", "-m", "tests.support.programs.command_forker"],
+        [sys.executable, "-P", "-m", "tests.support.programs.command_forker", program],
         cwd="/",
-        env={"PYTHONPATH": python_path},
+        env=environment,
         stdin=subprocess.PIPE,
         stdout=subprocess.PIPE,
         text=True,
@@ -57,9 +58,31 @@ def _forker(python_path: str) -> subprocess.Popen[str]:
 def run_forked(
     arguments: Sequence[str], folder: Path, environment: Mapping[str, str], timeout_seconds: float
 ) -> subprocess.CompletedProcess[str]:
-    forker = _forker(environment["PYTHONPATH"])
+    """Run an `esnode` command."""
+    forker = _forker("esnode", PYTHONPATH=environment["PYTHONPATH"])
+    return _run(forker, "esnode", arguments, folder, environment, timeout_seconds)
+
+
+def run_life(module: str, *arguments: object) -> subprocess.CompletedProcess[str]:
+    """Run `python -m MODULE ARGUMENT...` for a program that runs whole agents in virtual time."""
+    # Under any other hash seed, `simulations life` would start Python again.
+    startup = {"PYTHONPATH": str(_REPOSITORY), "PYTHONHASHSEED": "0"}
+    words = [str(argument) for argument in arguments]
+    return _run(_forker("life", **startup), module, words, _REPOSITORY, os.environ | startup)
+
+
+def _run(
+    forker: subprocess.Popen[str],
+    module: str,
+    arguments: Sequence[str],
+    folder: Path,
+    environment: Mapping[str, str],
+    timeout_seconds: float = 0,
+) -> subprocess.CompletedProcess[str]:
+    """Ask the forker for one run. A timeout of 0 means none."""
     with NamedTemporaryFile("r") as stdout, NamedTemporaryFile("r") as stderr:
         request = {
+            "module": module,
             "arguments": arguments,
             "folder": os.path.abspath(folder),
             "environment": environment,
