@@ -21,7 +21,8 @@ DESCRIPTIONS = tomllib.loads(
     Path(__file__).with_name("dashboard_descriptions.toml").read_text("utf-8")
 )
 UNPROTECTED = (
-    '(esnode_rack_power_grade{grade="C"} - ignoring (grade) '
+    '(max without (kind, severity) (esnode_rack_power_unmet_condition{severity="warning"}) or '
+    'esnode_rack_power_grade{grade="C"} - ignoring (grade) '
     "(esnode_rack_power_shadow or 0 * esnode_rack_power_budget_watts))"
 )
 

@@ -78,6 +78,18 @@ tests:
         exp_samples:
           - {value: 1, labels: 'ALERTS{alertstate="firing",alertname="EsnodeRackGuaranteeAtRisk",severity="info",cluster_id="a",currency="rack:r01",kind="forgets_budget"}'}
 
+  - name: a budget above its breaker's rating alerts although it is enforced
+    interval: 1m
+    input_series:
+      - {series: 'esnode_cluster_info{instance="n1",cluster_id="a"}', values: 1x10}
+      - {series: 'esnode_rack_power_grade{instance="n1",currency="rack:r01",grade="A"}', values: 1x10}
+      - {series: 'esnode_rack_power_unmet_condition{instance="n1",currency="rack:r01",kind="above_rating",severity="warning"}', values: 1x10}
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 6m
+        exp_samples:
+          - {value: 1, labels: 'ALERTS{alertstate="firing",alertname="EsnodeRackBreakerUnprotected",severity="warning",cluster_id="a",currency="rack:r01",kind="above_rating"}'}
+
   - name: a rack that can hold only its peak
     interval: 1m
     input_series:

@@ -69,6 +69,19 @@ groups:
           summary: "The budget of {{ $labels.currency }} is not enforced."
           runbook: Run `esnode power status` in the rack. Repair the node that it names, end its shadow mode, or add it with `esnode power join`.
 
+      - alert: EsnodeRackBreakerUnprotected
+        # The other faults give grade C, and so fire EsnodeRackUnprotected.
+        expr: |
+          max by (cluster_id, currency, kind) (
+            esnode_rack_power_unmet_condition{severity="warning", kind=~"above_rating|phases_unstated|outside_circuit"}
+            * on (job, instance) group_left (cluster_id) esnode_cluster_info
+          ) == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The budgets of {{ $labels.currency }} do not protect a breaker: {{ $labels.kind }}."
+          runbook: Run `esnode power status` in the rack. Lower the budget, or record the present breaker and wiring.
+
       - alert: EsnodeRackGuaranteeAtRisk
         expr: |
           max by (cluster_id, currency, kind) (

@@ -15,6 +15,7 @@ from esnode.readings.schemas._verdict import RackVerdict
 _PROBLEMS = {
     "overloaded": "overloaded",
     "not_enforced": "not protected",
+    "above_rating": "budgeted above a breaker's rating",
     "partly_enforced": "only partly protected",
     "unknown": "not answering",
     "shadow": "in shadow mode",
@@ -67,6 +68,8 @@ def _meaning(rack: str, verdict: RackVerdict) -> str:
             return f"Caps stay within the peak, and each minute's mean within the budget. {reason}"
         case "enforced":
             return f"Caps stay within the budget. {reason}"
+        case "above_rating":  # the reason begins with a name, whose case must stay
+            return f"The breaker can trip: {verdict['reason']}."
         case "shadow":
             return "The budget is not enforced. `esnode report` predicts what it would gain."
         case "no_budget":

@@ -20,6 +20,7 @@ LEVELS = ("critical", "warning", "ok", "info")
 _PROTECTIONS = {
     "enforced": ("enforced", "ok"),
     "partly_enforced": ("partly enforced", "warning"),
+    "above_rating": ("ABOVE RATING", "warning"),
     "not_enforced": ("NOT enforced", "critical"),
     "overloaded": ("OVERLOADED", "critical"),
     "shadow": ("shadow mode", "info"),
@@ -68,6 +69,8 @@ def power_text(verdict: RackVerdict, units: Units = Units.AUTO, paint: Painter =
     protection = protection_text(verdict)
     if verdict["protection"] == "unknown":
         protection = "enforcement unknown"
+    elif verdict["protection"] == "above_rating":
+        protection = "breaker NOT protected"
     elif verdict["protection"] == "shadow":
         protection += ", not enforced"
     parts.append(paint(protection, protection_level(verdict)))

@@ -322,7 +322,8 @@ def rack_state(state: RackState) -> str:
     totals = state.power_draw_watts, state.power_cap_watts
     is_over = limit is not None and any((total.value or 0.0) > limit for total in totals)
     is_unprotected = state.power.grade == "C" and not state.power.is_shadow
-    return "degraded" if has_unhealthy_node or is_over or is_unprotected else "ok"
+    has_fault = any(unmet.is_fault for unmet in state.power.unmet)
+    return "degraded" if has_unhealthy_node or is_over or is_unprotected or has_fault else "ok"
 
 
 def describe_counts(counts: tuple[tuple[str, int], ...]) -> dict[str, int]:

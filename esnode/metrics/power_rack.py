@@ -103,6 +103,6 @@ RACK_POWER = (
     ),
     *_family(("currency", "grade"), ("rack_power_grade", "gauge", "1 for the rack's enforcement grade: A enforced and metered, B enforced, C not enforced.", _each(lambda p: p.grades))),
     *_family(("currency", "guarantee"), ("rack_power_guarantee", "gauge", "1 for the bound that holds now: budget (on caps), minute (mean draw within the budget), peak (only), or none.", _each(lambda p: p.guarantees))),
-    *_family(("currency", "kind", "severity"), ("rack_power_unmet_condition", "gauge", "1 for each condition of the power guarantee that the rack does not meet. Severity info is a risk; warning means that the budget is not enforced.", _each(lambda p: p.unmet_conditions))),
+    *_family(("currency", "kind", "severity"), ("rack_power_unmet_condition", "gauge", "1 for each condition of the power guarantee that the rack does not meet. Severity info is a risk; warning means that the budget is not enforced, or does not protect a breaker.", _each(lambda p: p.unmet_conditions))),
     *_family(("currency", "state"), ("rack_power_slots", "gauge", "Node slots in the rack's power budget, by state.", _each(lambda p: p.slots))),
 )  # fmt: skip

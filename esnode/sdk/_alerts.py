@@ -66,7 +66,8 @@ _NEXT_STEPS = {
     "rack-unprotected": "`esnode power status` on each node without a confirmed cap names the "
     "cause. Start any stopped agent, and "
     "give a new node a slot with `esnode power join`. A node in shadow mode needs no repair.",
-    "rack-condition-unmet": "`esnode power status` on a named node shows the details.",
+    "rack-condition-unmet": "`esnode power status` in the rack, or on a named node, shows the "
+    "details.",
     "rack-shadow-mode": "`esnode report` predicts the gain. To enforce, set power_control = "
     '"enforce" for rack {rack} in esnode_config (Ansible) or config.extra (Helm), and deploy.',
     "control-paused": "Run `esnode control resume` on {node}.",

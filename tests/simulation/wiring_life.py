@@ -77,6 +77,16 @@ class WiredRack(Site):
         rack = next(domain for domain in domains if domain["currency"] == "rack:r01")
         return {condition["kind"]: condition for condition in rack["unmet_conditions"]}
 
+    def health(self, name):
+        """Return the rack's state, and the codes of the warnings about it."""
+        status = self.run(name, "cluster status --json").document
+        codes = [
+            warning["code"]
+            for warning in status["warnings"]
+            if warning["subject"] == "r01" and warning["severity"] != "info"
+        ]
+        return status["racks"][0]["state"], codes
+
     def is_open(self, name):
         return self.life.servers[name].agent.power.deps.gate.is_open
 
@@ -102,8 +112,8 @@ def unstated(folder):
     command = "power budget set r01 --breaker 4A --volts 400 --phases 3 --peak breaker"
     preview = " ".join(rack.sign("n1", command).output.split())
     assert "one phase carries 738 W continuously" in preview
-    assert rack.run("n2", "power status").exit_code == 0
-    assert rack.unmet("n2")["phases_unstated"]["severity"] == "info"
+    assert rack.run("n2", "power status").exit_code == 1
+    assert rack.unmet("n2")["phases_unstated"]["severity"] == "warning"
     rack.until(lambda: "can overload one phase" in rack.run("n3", "cluster alerts").output)
     rack.check_export()
     rack.load(1.0, "n1")
@@ -112,9 +122,18 @@ def unstated(folder):
 
     assert "one phase carries" not in rack.sign("n1", f"{command} --spread").output
     assert "phases_unstated" not in rack.unmet()
+    rack.until(lambda: rack.health("n3") == ("ok", []))
+
     rack.sign("n1", "power budget set r01 3kW")
     assert "2,216 W continuously" in rack.unmet()["above_rating"]["text"]
+    shown = rack.run("n2", "power status")
+    assert shown.exit_code == 1
+    assert "breaker NOT protected" in shown.output
+    assert "breaker NOT protected" in rack.run("n2", "cluster status").output
+    assert rack.health("n3") == ("degraded", ["rack-condition-unmet"])
     rack.check_export(options="")
+    rack.sign("n1", "power budget set r01 3kW --breaker 6A --volts 400 --phases 3 --spread")
+    rack.until(lambda: rack.health("n3") == ("ok", []))
 
     breaker = "breaker = { amps = 4, volts = 400, phases = 3 }"
     rack.write(breaker, 'phases = { L1 = "n1", L2 = "n2", L3 = "n3" }')

@@ -44,6 +44,7 @@ from esnode.display.power import GRADE_WORDS, STATE_WORDS, headroom_parts, state
 from esnode.display.table import TableStyle, lay_out, with_left_out
 from esnode.inputs.errors import shortened_list
 from esnode.power._mode import NOT_SET
+from esnode.power.report._verdict import unmet_faults
 from esnode.readings.schemas.power import DomainStatus, NodePowerStatus
 
 UNSURE_STATES = ("starting", "unavailable")
@@ -135,9 +136,13 @@ def _summary(domain: DomainStatus, style: TableStyle, meter: Mapping[str, Any] |
     """Render the heading, totals and notes of a power domain."""
     grade = str(domain["grade"])
     colour = "warning" if domain.get("is_shadow") else GRADE_WORDS.get(grade, "warning")
+    reason = cell_text(domain.get("grade_reason"))
+    if grade != "C" and unmet_faults(domain):
+        colour = "warning"
+        reason += ", but a condition is unmet (see below)"
     grade_text = style.paint(f"grade {grade}", colour)
     kind, _, name = cell_text(domain["currency"]).partition(":")
-    lines = [f"{kind.upper()} {name}  {grade_text}: {cell_text(domain.get('grade_reason'))}"]
+    lines = [f"{kind.upper()} {name}  {grade_text}: {reason}"]
     totals = _totals(domain, style, has_meter=meter is not None)
     if verdict := domain.get("verdict"):
         answer = (power_text(verdict, style.units, style.paint), *work_lines(verdict))

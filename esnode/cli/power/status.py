@@ -85,8 +85,8 @@ def status(
     esnode power status r02 --watch
     esnode power status --gpus --agent http://gpu-07:9100
 
-    Exit codes: 0 grade A or B, or no budget at all; 1 grade C, an alarm, or this node is parked or
-    cannot set its cap; 3 agent not reachable.
+    Exit codes: 0 grade A or B, or no budget at all; 1 grade C, an alarm, a line labelled `unmet`,
+    or this node is parked or cannot set its cap; 3 agent not reachable.
     """
     if rack and rack_id and rack != rack_id:
         raise click.UsageError("pass either RACK or --rack")

@@ -18,6 +18,8 @@ class Effect(Enum):
     """The budget is not enforced, and the node lets no work start."""
     VOIDS_GUARANTEE = auto()
     """The budget is not enforced."""
+    EXPOSES_BREAKER = auto()
+    """The budget may be enforced, but it does not keep the draw within a breaker's rating."""
     RISK = auto()
     """The budget holds until something else happens."""
 
@@ -110,16 +112,17 @@ TRAITS: dict[str, Traits] = {
         "Run `esnode power site apply` with the site file.",
     ),
     UnmetKind.PHASES_UNSTATED: Traits(
-        Effect.RISK,
+        Effect.EXPOSES_BREAKER,
         "the wiring is not stated, so moving watts between nodes can overload one phase",
         "List the nodes of each phase under `phases` in the site file. If every node draws from "
-        'all three, write phases = "spread" there, or add --spread to `esnode power budget set`.',
+        'all three, write phases = "spread" there, or add --spread to `esnode power budget set '
+        "{rack} --breaker ...`.",
     ),
     UnmetKind.ABOVE_RATING: Traits(
-        Effect.RISK,
-        "a budget or peak is above the rating of its recorded breaker",
-        "Lower it. If the breaker was replaced, state the new one in the site file or with "
-        "--breaker.",
+        Effect.EXPOSES_BREAKER,
+        "a budget or peak is above the rating of its recorded breaker, which can therefore trip",
+        "Lower it. If the breaker was replaced, record the new one in the site file, or with "
+        "`esnode power budget set {rack} --breaker ...`.",
     ),
     UnmetKind.UNLISTED_NODE: Traits(
         Effect.RISK,

@@ -2,8 +2,8 @@
 
 The guarantee that a rack's power caps stay within its budget has conditions, such as that every
 node is included in the budget. This module groups the nodes' findings into one entry for each
-condition. An entry is a *fault* if the budget is not enforced because of it, and otherwise a
-*notice* of a risk.
+condition. An entry is a *fault* if the budget is not enforced because of it, or does not protect a
+breaker. Otherwise it is a *notice* of a risk.
 
 To add one: append an `UnmetKind`, describe it in `kinds.TRAITS`, and yield it from
 `node.check_node` if a node can tell, or else from a function in `_SOURCES`.
@@ -64,7 +64,7 @@ class UnmetCondition:
     remedy: str
     details: tuple[str, ...] = ()
     is_fault: bool = False
-    """Whether a budget is not enforced because of it. Otherwise it is a notice."""
+    """Whether the rack is not protected because of it. Otherwise it is a notice."""
 
     @property
     def blocks_work(self) -> bool:

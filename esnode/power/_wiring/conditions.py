@@ -17,7 +17,7 @@ from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass
 from cluster.rack._unmet import UnmetKind
 from cluster.rack.ledger.layout import Layout
-from esnode.power._unmet.kinds import TRAITS
+from esnode.power._unmet.kinds import TRAITS, Effect
 from esnode.power._unmet.rack import UnmetCondition
 from esnode.power._wiring.domains import SignedWiring
 from esnode.power._wiring.ratings import Rating, phase_rating, rating_of
@@ -53,12 +53,7 @@ def wiring_conditions(facts: WiringFacts) -> list[UnmetCondition]:
 
 
 def _condition(
-    facts: WiringFacts,
-    kind: UnmetKind,
-    nodes: list[str],
-    details: list[str],
-    *,
-    is_fault: bool = False,
+    facts: WiringFacts, kind: UnmetKind, nodes: list[str], details: list[str]
 ) -> UnmetCondition:
     return UnmetCondition(
         kind=kind,
@@ -66,7 +61,7 @@ def _condition(
         problem=TRAITS[kind].problem,
         remedy=TRAITS[kind].remedy.format(rack=facts.rack),
         details=tuple(details),
-        is_fault=is_fault,
+        is_fault=TRAITS[kind].effect is not Effect.RISK,
     )
 
 
@@ -122,6 +117,7 @@ def _budgets_above_rating(facts: WiringFacts) -> Iterator[UnmetCondition]:
 def _describe_excess(
     name: str, budget_watts: int, peak_watts: int | None, rating: Rating
 ) -> Iterator[str]:
+    # A rack can draw its budget for hours, so the full rating is no bound for the budget.
     if budget_watts > rating.continuous_watts:
         yield (
             f"{name} has {watts_text(budget_watts)}, and its breaker carries "
@@ -148,7 +144,7 @@ def _nodes_outside(facts: WiringFacts) -> Iterator[UnmetCondition]:
                 names.append(node.name)
                 details.append(f"{node.name} on {circuit.label}")
     if names:
-        yield _condition(facts, UnmetKind.OUTSIDE_CIRCUIT, names, sorted(details), is_fault=True)
+        yield _condition(facts, UnmetKind.OUTSIDE_CIRCUIT, names, sorted(details))
 
 
 def _unlisted_nodes(facts: WiringFacts) -> Iterator[UnmetCondition]:

@@ -11,12 +11,13 @@ bounds the mean draw.
 
 from collections.abc import Sequence
 
+from cluster.rack._unmet import UnmetKind
 from cluster.rack._work import NamedJob, WorkDigest, add_work
 from cluster.rack.domain_ids import domain_argument
 from cluster.rack.model import RackState, count_of
 from esnode.power._unmet.kinds import TRAITS
 from esnode.power._unmet.rack import severity_of, summary_text
-from esnode.power.report._verdict import bound_problem
+from esnode.power.report._verdict import bound_problem, unmet_faults
 from esnode.readings.schemas._verdict import (
     Protection,
     RackVerdict,
@@ -91,11 +92,14 @@ def _protection(domain: DomainStatus, draw_watts: int | None) -> tuple[Protectio
     # Confirmed caps do not bound a node that ignores them, or a load that nobody declared.
     if overload := _overload(draw_watts, domain["budget_watts"], domain.get("peak_watts")):
         return "overloaded", overload
+    faults = unmet_faults(domain)
+    for fault in faults:
+        if fault["kind"] == UnmetKind.ABOVE_RATING:
+            return "above_rating", "; ".join(fault["details"])
     if problem := bound_problem(domain):
         return "partly_enforced", problem
-    for unmet in domain.get("unmet_conditions") or ():
-        if unmet["severity"] != "info":
-            return "partly_enforced", unmet["problem"]
+    if faults:
+        return "partly_enforced", faults[0]["problem"]
     has_assumption = not domain["grade_reason"].startswith("enforced")
     return "enforced", domain["grade_reason"] if has_assumption else ""
 
@@ -149,7 +153,10 @@ def verdict_of_summary(
         verdict["draw_watts"] = domain["draw_watts"]
         verdict["is_draw_complete"] = domain["is_draw_complete"]
         verdict["caps_watts"] = domain["caps_watts"]
-        if any(unmet.is_fault for unmet in power.unmet):
+        if any(unmet.kind == UnmetKind.ABOVE_RATING for unmet in power.unmet):
+            verdict["protection"] = "above_rating"
+            verdict["reason"] = TRAITS[UnmetKind.ABOVE_RATING].problem
+        elif any(unmet.is_fault for unmet in power.unmet):
             verdict["protection"] = "partly_enforced"
             verdict["reason"] = "a condition of the guarantee is not met"
     elif has_budget and live_count and power.is_shadow:

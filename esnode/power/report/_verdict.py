@@ -3,10 +3,6 @@
 from collections.abc import Mapping
 from typing import Any
 
-from cluster.rack._unmet import UnmetKind
-
-_OUTSIDE_CIRCUIT = UnmetKind.OUTSIDE_CIRCUIT.value
-
 
 def bound_problem(domain: Mapping[str, Any]) -> str:
     """Say why a domain's budget or temporary limit is not known to hold; empty if both do."""
@@ -18,11 +14,17 @@ def bound_problem(domain: Mapping[str, Any]) -> str:
         return fallback_problem(fallback)
     if (limit := domain.get("limit")) and limit["is_met"] is False:
         return f"temporary limit {limit['id']} is not met: {limit['cause']}"
-    # A phase without any member has no grade that could show a node outside its budget.
-    for condition in domain.get("unmet_conditions") or ():
-        if condition["severity"] != "info" and condition["kind"] == _OUTSIDE_CIRCUIT:
-            return str(condition["text"])
     return ""
+
+
+def unmet_faults(domain: Mapping[str, Any]) -> list[Mapping[str, Any]]:
+    """Return a rack's unmet conditions, without the notices.
+
+    The grade does not show all of them: it judges the caps against the budget, but neither the
+    budget against the breaker, nor whether each node is in the budget of its phase.
+    """
+    conditions = domain.get("unmet_conditions") or ()
+    return [condition for condition in conditions if condition["severity"] != "info"]
 
 
 def fallback_problem(fallback: Mapping[str, Any]) -> str:
@@ -35,4 +37,8 @@ def fallback_problem(fallback: Mapping[str, Any]) -> str:
 
 def domain_problem(domain: Mapping[str, Any]) -> str:
     """Return the first reason why a domain needs attention; empty if there is none."""
-    return bound_problem(domain) or next(iter(domain.get("alarms") or ()), "")
+    if problem := bound_problem(domain):
+        return problem
+    if faults := unmet_faults(domain):
+        return str(faults[0]["text"])
+    return next(iter(domain.get("alarms") or ()), "")

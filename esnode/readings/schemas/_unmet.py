@@ -8,7 +8,7 @@ class UnmetConditionStatus(TypedDict):
 
     kind: str
     severity: str
-    """`warning` if the budget is not enforced because of it, and `info` for a risk."""
+    """`warning` if the rack is not protected because of it, and `info` for a risk."""
     nodes: list[str]
     problem: str
     details: list[str]

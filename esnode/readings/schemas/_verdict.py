@@ -10,7 +10,14 @@ is never capped.
 from typing import Literal, TypedDict
 
 Protection = Literal[
-    "enforced", "partly_enforced", "not_enforced", "overloaded", "shadow", "no_budget", "unknown"
+    "enforced",
+    "partly_enforced",
+    "above_rating",
+    "not_enforced",
+    "overloaded",
+    "shadow",
+    "no_budget",
+    "unknown",
 ]
 
 
@@ -27,7 +34,7 @@ class VerdictCondition(TypedDict):
 
     kind: str
     severity: str
-    """`warning` if the budget is not enforced because of it, and `info` for a risk."""
+    """`warning` if the rack is not protected because of it, and `info` for a risk."""
     problem: str
     text: str
     """With the nodes and the remedy."""

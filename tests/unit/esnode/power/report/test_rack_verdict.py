@@ -8,6 +8,7 @@ from cluster.gossip.effects import MemberStatus
 from cluster.rack._work import NamedJob, WorkDigest
 from cluster.rack.model import RackBudgetSummary, RackState, Total
 from esnode._aliases._retired.status import describe_cluster
+from esnode._web.headline import rack_headline
 from esnode.cli.cluster.screen import StatusOptions, render
 from esnode.display._verdict import power_text, verdict_lines, work_lines
 from esnode.display.table import TableStyle
@@ -33,6 +34,7 @@ FAULT = {
     "problem": "no ledger",
     "text": "n1: ...",
 }
+ABOVE_RATING = FAULT | {"kind": "above_rating", "details": ["r01 has 3,000 W"]}
 
 
 def verdict(work=(), **domain):
@@ -56,6 +58,7 @@ def verdict(work=(), **domain):
             "only the peak",
         ),
         ({"unmet_conditions": [FAULT]}, "partly_enforced", "no ledger"),
+        ({"unmet_conditions": [FAULT, ABOVE_RATING]}, "above_rating", "r01 has 3,000 W"),
         (
             {"limit": {"id": "ab", "watts": 9000, "is_met": False, "cause": "n2"}},
             "partly_enforced",
@@ -67,6 +70,16 @@ def test_protection(domain, protection, reason):
     judged = verdict(**domain)
 
     assert (judged["protection"], judged["reason"]) == (protection, reason)
+
+
+def test_web_view_does_not_call_a_rack_above_its_rating_protected():
+    headline = rack_headline({"r01": verdict(unmet_conditions=[ABOVE_RATING])})
+
+    assert headline == (
+        "warning",
+        "Rack r01 is budgeted above a breaker's rating",
+        "The breaker can trip: r01 has 3,000 W.",
+    )
 
 
 def test_caps_above_the_budget_are_shown_with_the_peak_and_the_slowest_job():
