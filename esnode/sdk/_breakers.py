@@ -17,9 +17,21 @@ from cluster.base.structs import replace
 from cluster.rack.domain_ids import domain_argument, is_rack_domain
 from cluster.rack.ledger.layout import Layout
 from esnode.power._unmet.rack import UnmetCondition
-from esnode.power._wiring.conditions import WiredNode, WiringFacts, wiring_conditions
-from esnode.power._wiring.domains import SignedWiring, circuit_configs
+from esnode.power._wiring.conditions import (
+    WiredNode,
+    WiringFacts,
+    describe_excess,
+    wiring_conditions,
+)
+from esnode.power._wiring.domains import (
+    SignedWiring,
+    circuit_configs,
+    rack_tag,
+    rack_tag_in,
+    signed_wiring,
+)
 from esnode.power._wiring.model import CircuitKind, Wiring
+from esnode.power._wiring.ratings import Rating, rating_of
 from esnode.power._wiring.record import wiring_of
 from esnode.power._wiring.steps import WiringStep, record_step, removal_step
 from esnode.power.admin.breakers import Breaker
@@ -31,7 +43,7 @@ from esnode.sdk._budgets import (
     planned_setting,
 )
 from esnode.sdk._circuits import apply_steps, check_bounds, refuse_circuit
-from esnode.sdk._context import PowerContext
+from esnode.sdk._context import PowerContext, fetch_context
 from esnode.sdk._errors import InvalidRequest
 from esnode.sdk._plan import Plan, Run
 from esnode.sdk._session import Session
@@ -59,6 +71,37 @@ def planned_wiring_conditions(
     )
 
 
+def recorded_rating(context: PowerContext, name: str) -> Rating | None:
+    """Return what the recorded breaker of a rack, phase or bank carries; None without one."""
+    name = domain_argument(context.domain_name(name))
+    if not (tag := rack_tag_in(name)):
+        breaker = wiring_of(context.log.log, name).breaker
+        return None if breaker is None else rating_of(breaker)
+    for rack in context.rack_domains:
+        if rack_tag(rack) == tag:
+            signed = signed_wiring(context.log.log, rack)
+            for circuit, config in signed.configs.items():
+                if config.domain_id == name:
+                    return signed.wiring.rating(circuit)
+    return None
+
+
+def breaker_peak(session: Session, name: str, budget_watts: int) -> int:
+    """Return the full rating of a domain's recorded breaker, as the peak of this budget."""
+    rating = recorded_rating(fetch_context(session), name)
+    if rating is None:
+        raise InvalidRequest(
+            f"no breaker is recorded for {name}, so --peak breaker needs --breaker; otherwise "
+            "give watts"
+        )
+    if budget_watts >= rating.full_watts:
+        raise InvalidRequest(
+            f"the recorded breaker of {name} is rated for {rating.full_watts:,} W, which leaves no "
+            f"room for a peak above {budget_watts:,} W; lower the budget, or omit --peak"
+        )
+    return rating.full_watts
+
+
 @dataclass(frozen=True, kw_only=True, eq=False, repr=False)
 class BreakerPlan(Plan):
     """Records a rack's breaker, so that agents can check later budgets against it."""
@@ -78,12 +121,17 @@ def plan_breaker(
 
     `is_spread` states that each node draws evenly from all three phases.
     """
+    context = budget.context
     domain, setting = planned_setting(budget)
     if not is_rack_domain(domain.domain_id):
         if is_spread:
             raise InvalidRequest("--spread describes the nodes of a rack; leave it out")
-        return BreakerPlan(steps=())
-    context = budget.context
+        if (rating := recorded_rating(context, domain.domain_id)) is None:
+            return BreakerPlan(steps=())
+        excess = describe_excess(domain.domain_id, setting.budget_watts, setting.peak_watts, rating)
+        return BreakerPlan(
+            steps=(), warnings=tuple(f"the breaker can trip: {line}" for line in excess)
+        )
     rack = domain_argument(domain.domain_id)
     signed = wiring_of(context.log.log, rack)
     wiring = signed

@@ -113,7 +113,7 @@ class Operator:
         rack: str,
         watts: int,
         *,
-        peak_watts: int | None = None,
+        peak_watts: int | Literal["breaker"] | None = None,
         if_changed: bool = True,
         keep_cut: bool = False,
         min_nodes: int = 0,
@@ -126,7 +126,8 @@ class Operator:
             rack: a rack, or the full name of another power domain that has a budget.
             watts: the budget.
             peak_watts: let the caps total this much, and hold each minute's mean draw within
-                `watts`. None removes an earlier peak.
+                `watts`. ``"breaker"`` is the full rating of the recorded breaker. None removes an
+                earlier peak.
             if_changed: plan no step if the budget has this value. `apply` still confirms it.
             keep_cut: never raise a budget that someone else lowered.
             min_nodes: refuse to create a first budget until this many nodes are reporting.
@@ -134,9 +135,12 @@ class Operator:
                 fallback, and ``"none"`` removes it.
             feeds: with `fallback_watts`, the IDs of the feeds' meters.
         """
+        from esnode.sdk._breakers import breaker_peak
         from esnode.sdk._budgets import plan_budget
         from esnode.sdk._fallback import with_fallback
 
+        if peak_watts == "breaker":
+            peak_watts = breaker_peak(self._session, rack, _watts("watts", watts))
         watts, peak = _budget(watts, peak_watts)
         plan = plan_budget(
             self._session,
@@ -187,7 +191,7 @@ class Operator:
             domain: ``KIND:NAME``, e.g. ``row:a``.
             racks: the racks. A rack can be in several domains.
             watts: the budget.
-            peak_watts: as for `plan_budget`.
+            peak_watts: as for `plan_budget`, in watts.
             if_changed: as for `plan_budget`.
             keep_cut: as for `plan_budget`.
             fallback_watts: as for `plan_budget`.

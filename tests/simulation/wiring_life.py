@@ -141,6 +141,10 @@ def unstated(folder):
     rack.keep({"n1": 923, "n2": 923, "n3": 923})
     assert 0.9 * 738 < rack.minute_watts("n1") <= 738
     assert not rack.unmet()
+    phase = "power budget set phase:r01.l1 800W --peak breaker --dry-run"
+    preview = " ".join(rack.sign("n1", phase).output.split())
+    assert "caps may total 923 W" in preview
+    assert "the breaker can trip: phase:r01.l1 has 800 W" in preview
     assert "keeps the breaker" in rack.sign("n1", command.replace("4A", "3.9A")).output
 
 

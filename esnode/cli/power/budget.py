@@ -54,7 +54,7 @@ def budget() -> None:
     "--peak",
     metavar="WATTS",
     help="Let caps total this much, and hold the mean draw of every minute within the budget. "
-    "`breaker` means the full rating of --breaker.",
+    "`breaker` means the full rating of --breaker, or else of the recorded breaker.",
 )
 @click.option(
     "--fallback",
@@ -126,6 +126,7 @@ def set_(
     \b
     esnode power budget set r01 --breaker 60A --volts 208 --phases 3 --peak breaker
     esnode power budget set r01 15kW --breaker 60A --volts 208 --phases 3 --peak breaker
+    esnode power budget set r01 12kW --peak breaker
     esnode power budget set r01 48kW --dry-run
     esnode power budget set r01 32kW --peak 40kW
     esnode power budget set r01 40kW --fallback 32kW --feeds pdu-a,pdu-b
@@ -134,7 +135,8 @@ def set_(
     from esnode.cli.power._other_bounds import with_other_bounds
     from esnode.cli.power.previews import preview_budget, preview_genesis, preview_restored_budget
     from esnode.cli.power.slowdown import _fallback_effect, budget_slowdown, genesis_slowdown
-    from esnode.sdk._breakers import BreakerPlan, plan_breaker
+    from esnode.power._wiring.ratings import rating_of
+    from esnode.sdk._breakers import BreakerPlan, plan_breaker, recorded_rating
     from esnode.sdk._budgets import BudgetChangePlan, FirstBudgetPlan, planned_setting
     from esnode.sdk._domain_growth import DomainGrowthPlan
 
@@ -165,6 +167,8 @@ def set_(
         )
     elif min_nodes:
         fail("--min-nodes applies to a rack's first budget, not to --racks", code=EXIT_USAGE)
+    elif peak_watts == "breaker":
+        fail("with --racks, --peak breaker needs --breaker; otherwise give watts", code=EXIT_USAGE)
     else:
         plan = operator.plan_domain(
             rack,
@@ -179,7 +183,8 @@ def set_(
     endpoint = operator.agent.endpoint
     context = plan.context
     reader = endpoint if dry_run or not is_sure else None  # a cut must not wait for other racks
-    rating_watts = circuit.rating_watts if circuit else None
+    rating = rating_of(circuit) if circuit else recorded_rating(context, rack)
+    rating_watts = rating.full_watts if rating else None
     wiring = BreakerPlan(steps=())
     if not isinstance(plan, DomainGrowthPlan):
         wiring = plan_breaker(plan, circuit, is_spread=spread)
@@ -187,15 +192,16 @@ def set_(
     if isinstance(plan, FirstBudgetPlan):
         name = domain_argument(rack)
         slowdown = genesis_slowdown(
-            endpoint, context.machines, plan.effect, peak_watts, rating_watts
+            endpoint, context.machines, plan.effect, plan.peak_watts, rating_watts
         )
         genesis, planned = planned_setting(plan)
         slowdown = with_other_bounds(slowdown, context, [genesis], reader, planned)
-        echo(preview_genesis(plan.effect, slowdown, peak_watts), err=is_stderr)
+        echo(preview_genesis(plan.effect, slowdown, plan.peak_watts), err=is_stderr)
         command = f"esnode power slot add {name if racks is None else 'RACK'} NAME --static W"
         note(f"note: add switches and other loads with `{command}`")
         subject = f"rack {name}" if racks is None else name
-        question = f"Create a budget of {budget_text(requested_watts, peak_watts)} for {subject}?"
+        text = budget_text(requested_watts, plan.peak_watts)
+        question = f"Create a budget of {text} for {subject}?"
     elif isinstance(plan, DomainGrowthPlan):
         echo(str(plan), err=is_stderr)
         question = f"Extend {plan.domain_id}?"
@@ -225,6 +231,8 @@ def set_(
         preview = preview_restored_budget if config.is_removed else preview_budget
         echo(preview(plan.effect, context.names, slowdown), err=is_stderr)
         parks = f", which parks {len(plan.effect.parked)} nodes" if plan.effect.parked else ""
+        if config.peak_watts is not None and plan.peak_watts is None:
+            text += " and remove its peak"
         question = f"Set the budget of {config.domain_id} to {text}{parks}?"
     if plan.fallback and not isinstance(plan, DomainGrowthPlan):
         lines = (f"\nFALLBACK: {plan.fallback}", *(f"! {line}" for line in plan.fallback.notes))
@@ -334,13 +342,15 @@ def _read_fallback(text: str | None) -> int | Literal["none"] | None:
     return "none" if text.strip().lower() == "none" else watts_option("--fallback", text)
 
 
-def _read_peak(peak: str | None, circuit: "Breaker | None", budget_watts: int) -> int | None:
-    """Parse --peak: watts, or `breaker` for the breaker's full rating."""
+def _read_peak(
+    peak: str | None, circuit: "Breaker | None", budget_watts: int
+) -> int | Literal["breaker"] | None:
+    """Parse --peak. `breaker` is the full rating of --breaker, or else is left to the planner."""
     if peak is None:
         return None
     if peak.lower() == "breaker":
         if circuit is None:
-            fail("--peak breaker needs --breaker; otherwise give watts", code=EXIT_USAGE)
+            return "breaker"
         if budget_watts >= circuit.rating_watts:
             fail("--breaker-factor leaves no room for a peak; omit --peak", code=EXIT_USAGE)
         return circuit.rating_watts

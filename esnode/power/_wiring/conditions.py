@@ -104,19 +104,20 @@ def _budgets_above_rating(facts: WiringFacts) -> Iterator[UnmetCondition]:
     details = list[str]()
     if wiring.breaker is not None:
         rating = rating_of(wiring.breaker)
-        details += _describe_excess(facts.rack, facts.budget_watts, facts.peak_watts, rating)
+        details += describe_excess(facts.rack, facts.budget_watts, facts.peak_watts, rating)
     for circuit, config in facts.signed.configs.items():
         if (own_rating := wiring.rating(circuit)) is not None:
-            details += _describe_excess(
+            details += describe_excess(
                 config.domain_id, config.budget_watts, config.peak_watts, own_rating
             )
     if details:
         yield _condition(facts, UnmetKind.ABOVE_RATING, [], details)
 
 
-def _describe_excess(
+def describe_excess(
     name: str, budget_watts: int, peak_watts: int | None, rating: Rating
 ) -> Iterator[str]:
+    """Say how a budget or peak exceeds a rating, if it does."""
     # A rack can draw its budget for hours, so the full rating is no bound for the budget.
     if budget_watts > rating.continuous_watts:
         yield (

@@ -265,9 +265,11 @@ def _notes(
             f"{watts_text(config.budget_watts)}, applies until this change resolves the conflict"
         )
     if config.peak_watts is not None and peak_watts is None:
-        notes.append(
-            f"this removes the peak of {watts_text(config.peak_watts)}; pass --peak to keep one"
-        )
+        # Keeping the peak unasked would let the caps stay above a budget that was cut for a UPS.
+        note = f"this removes the peak of {watts_text(config.peak_watts)}"
+        if config.peak_watts > watts:
+            note += f"; if the circuit still carries it, keep it with `--peak {config.peak_watts}W`"
+        notes.append(note)
     if (watts, peak_watts) == (config.budget_watts, config.peak_watts) and not settles:
         notes.append("the budget already has this value")
     silent = [node for node in machines if _is_silent(node, changes)]

@@ -1,5 +1,7 @@
 """`esnode power budget set --breaker`, against a mock agent."""
 
+import re
+
 import pytest
 
 from tests.support.builders.power_documents import node_id
@@ -38,6 +40,30 @@ def test_contract_is_the_budget_and_the_breaker_its_peak(rack):
     run(f"15kW {BREAKER} --peak breaker")
 
     assert (charter(agent).budget_watts, charter(agent).peak_watts) == (15_000, 21_615)
+
+
+def test_later_budget_takes_its_peak_from_the_recorded_breaker(rack):
+    run, agent = rack
+    run(BREAKER)
+
+    run("15kW --peak breaker")
+    refused = run("22kW --peak breaker")
+
+    assert (charter(agent).budget_watts, charter(agent).peak_watts) == (15_000, 21_615)
+    assert refused.exit_code == 2
+    assert "is rated for 21,615 W" in refused.stderr
+
+
+def test_budget_without_a_peak_is_strict_and_names_the_option_that_keeps_the_peak(rack):
+    run, agent = rack
+    run(f"{BREAKER} --peak breaker")
+
+    preview = " ".join(run("15kW").stderr.split())
+    assert charter(agent).peak_watts is None
+
+    option = re.search(r"removes the peak of 21,615 W; .*?`(--peak .*?)`", preview)[1]
+    run(f"15kW {option}")
+    assert charter(agent).peak_watts == 21_615
 
 
 @pytest.mark.parametrize(("option", "is_warned"), [("", True), ("--spread", False)])
