@@ -165,6 +165,22 @@ def test_pages_named_outside_the_manual_exist() -> None:
     ] == []
 
 
+def test_source_and_test_files_named_in_the_manual_exist() -> None:
+    pages = (*ROOT.glob("*.md"), *(ROOT / "docs").rglob("*.md"), *(ROOT / "tests").rglob("*.md"))
+    source = re.compile(r"`((?:esnode|cluster|simulations|tests|deploy|\.ci)/[\w./-]+)`")
+    # The platform matrix gives its paths below `tests`.
+    test = re.compile(r"`((?:e2e|integration|unit)/[\w./-]+)`")
+    node_label = "esnode/rack"
+
+    assert [
+        (page.name, name)
+        for page in pages
+        for pattern, folder in ((source, ROOT), (test, ROOT / "tests"))
+        for name in pattern.findall(page.read_text(encoding="utf-8"))
+        if name != node_label and not (folder / name).exists()
+    ] == []
+
+
 def test_chart_shows_the_figures_of_the_benchmark_table() -> None:
     page = (ROOT / "docs" / "benchmarks.md").read_text(encoding="utf-8")
     chart = (ROOT / "docs" / "images" / "work.svg").read_text(encoding="utf-8")
