@@ -129,7 +129,7 @@ def calibrate(
     stops the load and restores the limits.
 
     The reserve is lowered only after at least five minutes of full load, which a --hold below 20s
-    omits. The self-test takes about 15 minutes. Without COMMAND, it runs a built-in PyTorch load.
+    omits. The self-test adds several minutes. Without COMMAND, it runs a built-in PyTorch load.
 
     \b
     esnode power calibrate -- gpu_burn 3600
