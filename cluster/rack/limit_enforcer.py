@@ -100,6 +100,10 @@ class LimitEnforcer:
         """The shares that recent rounds of reports did not show, since `_reporters` changed."""
         self._reporters: object = None
         """The circumstances of those rounds, for comparison only."""
+        self._unconfirmed_holdings: object = None
+        """The shares of the live nodes that have not confirmed, for comparison only."""
+        self._unconfirmed_seconds = 0.0
+        """When those holdings last changed."""
         self.announced_watts: int | None = None
         """The level that this node is going to enforce; None if no limit applies."""
         self.mean_watts: int | None = None
@@ -211,9 +215,14 @@ class LimitEnforcer:
         def value_of(nodes: Iterable[NodeId]) -> int:
             return sum(shares[node] * node_levels[node] for node in nodes)
 
-        unreported_value = worst_level * max(0, SHARES_TOTAL - sum(shares.values()))
+        unreported_shares = max(0, SHARES_TOTAL - sum(shares.values()))
+        unreported_value = worst_level * unreported_shares
+        # The proof must also allow for a live node that already uses them at a higher level.
+        proof_level = worst_level
+        if self._may_have_received({node: shares[node] for node in rows.keys() - confirmed}, now):
+            proof_level = max(worst_level, node_levels[highest_node])
         self.compliance = LimitCompliance(
-            bound_watts=(unreported_value + value_of(rows)) // SHARES_TOTAL,
+            bound_watts=(proof_level * unreported_shares + value_of(rows)) // SHARES_TOTAL,
             unconfirmed=frozenset(state.members).difference(confirmed),
         )
 
@@ -266,6 +275,19 @@ class LimitEnforcer:
                 highest = self._rebalancer.highest_budget_watts(node_id, config.budgets)
                 worst_level = max(worst_level, row.version.watts, highest)
         return rows, live_levels, worst_level
+
+    def _may_have_received(self, unconfirmed_shares: Mapping[NodeId, int], now: float) -> bool:
+        """Whether a live node that has not confirmed may hold more shares than it has reported.
+
+        Such nodes receive shares only from each other, so a transfer shows in the donor's report,
+        and the recipient's report follows within `_REPORT_SECONDS`. The same time covers a transfer
+        that began before its donor confirmed.
+        """
+        present = (unconfirmed_shares, self._required_seconds)
+        if present != self._unconfirmed_holdings:
+            self._unconfirmed_holdings = present
+            self._unconfirmed_seconds = now
+        return now - self._unconfirmed_seconds < _REPORT_SECONDS
 
     def _moving_shares(
         self,
