@@ -207,7 +207,6 @@ class Node:
         gate_reports = Controller(run=self._components.gate_reporter.run, is_advisory=True)
         await self._supervisor.start(nursery, "gate_reports", gate_reports)
         nursery.start_soon(self._tick_forever)
-        # If the directory becomes usable only later, events are not persisted until a restart.
         nursery.start_soon(self.events.run, self._state is not None)
 
     async def _start_serving_and_controlling(
@@ -263,6 +262,7 @@ class Node:
         log.info("state_dir_usable")
         self.work.error = self._state_error = ""
         self._endpoints.releasing.restore()
+        self.events._use_state()
         await self._start_controllers(nursery)
         await nursery.start(self._endpoints.serve_control, self._state, ready)
         await nursery.start(announce, self._state, self.addresses)

@@ -8,6 +8,7 @@ event that calls for a reset or a reboot opens a *fault* on its GPU. A *flight r
 telemetry from the minute before and the minute after a serious event.
 """
 
+from collections import deque
 from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -34,7 +35,7 @@ from esnode.telemetry.event_watch.state_store import (
 )
 from esnode.telemetry.events.counters import EventStats
 from esnode.telemetry.events.flight_recorder import FlightRecorder, FlightRecording
-from esnode.telemetry.events.reports import QUIET_KINDS, EventReport, Finding, short_address
+from esnode.telemetry.events.reports import DRIVER, QUIET_KINDS, EventReport, Finding, short_address
 from esnode.telemetry.events.state import EventTracker, EventTrackerState, HardwareEvent, title_of
 
 if TYPE_CHECKING:
@@ -48,6 +49,7 @@ PERSIST_PAUSE_SECONDS = 1.0
 """Limits writes during an event flood."""
 FLIGHTS_AT_ONCE = 64
 STOP_SECONDS = 0.5
+_EARLY_REPORTS_MAX = 1000
 FRESH_SECONDS = 10.0
 """Events reported later than this get no flight recording, because samples have expired."""
 
@@ -100,6 +102,9 @@ class EventWatch:
         self._writer = trio.CapacityLimiter(1)
         self.restored = trio.Event()
         """Set once the persisted events and faults are loaded."""
+        self._state_usable = trio.Event()
+        self._early_reports: deque[EventReport] | None = None
+        """The driver's reports while the state directory is unusable; None once it is usable."""
         self.error = ""
         """The current persistence error, or empty."""
         clocks = deps.clocks
@@ -114,18 +119,54 @@ class EventWatch:
         """Restore the persisted state and collect events until cancelled."""
         if not has_state:
             self._folder = None
-        await trio.to_thread.run_sync(self._restore)
+            self._early_reports = deque(maxlen=_EARLY_REPORTS_MAX)
+        self._boot_id = await trio.to_thread.run_sync(self._deps.read_boot_id)
+        if has_state:
+            await self._restore()
         self.restored.set()
         try:
             async with trio.open_nursery() as nursery:
                 for source in self._sources:
-                    nursery.start_soon(source.run)
+                    if has_state or source is not self._log:
+                        nursery.start_soon(source.run)
+                if not has_state:
+                    nursery.start_soon(self._follow_log_and_restore_late)
                 nursery.start_soon(self._persist_loop)
         finally:
             self.close()
             with trio.move_on_after(STOP_SECONDS, shield=True):
                 self._flights += self._recorder.end_all()
                 await self._persist()
+
+    def _use_state(self) -> None:
+        """Restore and persist the events, after `run` began without a state directory."""
+        self.restored = trio.Event()
+        self._state_usable.set()
+
+    async def _follow_log_and_restore_late(self) -> None:
+        """Follow the kernel log, and switch to the stored state once its directory is usable.
+
+        The stored state replaces the events in memory. The log is then read again from the stored
+        position, so that no message counts twice. The driver repeats nothing, so its reports are
+        replayed.
+        """
+        async with trio.open_nursery() as nursery:
+            if self._deps.kernel_log_path:
+                nursery.start_soon(self._log.run)
+            await self._state_usable.wait()
+            nursery.cancel_scope.cancel()
+        if await self._restore():
+            self._inventory = None  # makes the next tick map the GPUs' addresses again
+            self._recorder = FlightRecorder()  # its recordings have the replaced events' IDs
+            self._flights = []
+            clocks = self._deps.clocks
+            reports = self._early_reports or ()
+            self._tracker.apply(reports, clocks.unix_seconds(), booted_at=clocks.booted_at())
+            self._urgent.set()
+        self._early_reports = None
+        self.restored.set()
+        if self._deps.kernel_log_path:
+            await self._log.run()
 
     def close(self) -> None:
         """Release all subscribers for shutdown."""
@@ -218,6 +259,12 @@ class EventWatch:
         """Record a source's findings, and wake the writer and the subscribers."""
         now = self._deps.clocks.unix_seconds()
         booted_at = self._deps.clocks.booted_at()
+        if self._early_reports is not None:
+            self._early_reports.extend(
+                finding
+                for finding in findings
+                if isinstance(finding, EventReport) and finding.source == DRIVER
+            )
         for event in self._tracker.apply(findings, now, booted_at=booted_at):
             if event.at_unix_seconds >= booted_at:  # skip events of earlier boots
                 self._announce(event, now)
@@ -247,30 +294,14 @@ class EventWatch:
             if flight is not None:
                 self._flights.append(flight)
 
-    def _restore(self) -> None:
-        """Load the persisted state. Runs in a thread before the sources start."""
-        self._boot_id = self._deps.read_boot_id()
-        if self._folder is None:
-            return
-        stored = StoredEventState()
-        try:
-            stored = load_event_state(self._folder)
-        except NewerEventState as error:
-            self._warn(
-                f"{self._folder}: event state is from a newer esnode version ({error}); new "
-                "events will not be persisted"
-            )
+    async def _restore(self) -> bool:
+        """Continue from the persisted state. Return False if a newer version wrote that state."""
+        folder = self._deps.folder / FOLDER
+        stored = await trio.to_thread.run_sync(self._load, folder)
+        if stored is None:
             self._folder = None
-            return
-        except InvalidEventState as error:
-            self._warn(f"{self._folder}: event state is corrupt ({error}); moved aside")
-            set_aside(self._folder)
-        except OSError as error:
-            self._warn(f"{self._folder}: {error.strerror}")
-        if stored == StoredEventState():
-            # Without a stored state, new IDs must still not overwrite earlier recordings.
-            newest = flight_files.newest_id(self._folder) if self._folder.is_dir() else 0
-            stored = StoredEventState(state=EventTrackerState(next_id=newest + 1))
+            return False
+        self._folder = folder
         self._persisted = stored
         self._served = stored
         self._tracker = EventTracker(stored.state)
@@ -279,6 +310,29 @@ class EventWatch:
         self._log.position = stored.position
         self._log.gaps_total = stored.gaps_total
         self._log.lost_messages_total = stored.lost_messages_total
+        return True
+
+    def _load(self, folder: Path) -> StoredEventState | None:
+        """Read the persisted state; None if it must not be overwritten. Runs in a thread."""
+        stored = StoredEventState()
+        try:
+            stored = load_event_state(folder)
+        except NewerEventState as error:
+            self._warn(
+                f"{folder}: event state is from a newer esnode version ({error}); new events will "
+                "not be persisted"
+            )
+            return None
+        except InvalidEventState as error:
+            self._warn(f"{folder}: event state is corrupt ({error}); moved aside")
+            set_aside(folder)
+        except OSError as error:
+            self._warn(f"{folder}: {error.strerror}")
+        if stored == StoredEventState():
+            # Without a stored state, new IDs must still not overwrite earlier recordings.
+            newest = flight_files.newest_id(folder) if folder.is_dir() else 0
+            stored = StoredEventState(state=EventTrackerState(next_id=newest + 1))
+        return stored
 
     async def _persist_loop(self) -> None:
         while True:

@@ -32,7 +32,7 @@ from esnode.telemetry.event_watch.state_store import (
 from esnode.telemetry.event_watch.watch import EventWatchDependencies
 from esnode.telemetry.events.flight_recorder import AFTER_SECONDS, FlightRecorder, FlightRecording
 from esnode.telemetry.events.kernel_text import read_message
-from esnode.telemetry.events.reports import KERNEL_LOG, EventReport, GpuAddressMapping
+from esnode.telemetry.events.reports import DRIVER, KERNEL_LOG, EventReport, GpuAddressMapping
 from esnode.telemetry.events.state import EventTracker
 from tests.support.builders.snapshots import gpu_uuid, rich_snapshot
 
@@ -144,6 +144,40 @@ async def test_serious_event_is_reported_with_advice(tmp_path: Path) -> None:
 
     assert len(notices) == 1
     assert "reboot" in notices[0]
+
+
+async def test_state_directory_that_becomes_usable_late_gets_each_event_once(
+    tmp_path: Path,
+) -> None:
+    log = tmp_path / "log"
+    log.write_text(XID.format(code=31))
+    earlier = watch_over(tmp_path, log)
+    await run_until(earlier, lambda: total(earlier) == 1)
+    with log.open("a") as file:
+        file.write(XID.format(code=79))
+    from_driver = EventReport(
+        source=DRIVER, kind="xid", code=48, device=gpu_uuid(0), at_unix_seconds=1e9
+    )
+    watch = watch_over(tmp_path, log)
+
+    def stored_counts() -> list[int]:
+        state = load_event_state(tmp_path / FOLDER).state
+        return [count.events_total for count in state.counts]
+
+    with trio.fail_after(20):
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(watch.run, False)
+            await watch.newer(1)
+            watch._on_findings([from_driver])
+            assert stored_counts() == [1]
+
+            watch._use_state()
+            await watch.restored.wait()
+            await watch.newer(2)
+            nursery.cancel_scope.cancel()
+
+    assert stored_counts() == [1, 1, 1]
+    assert [event.code for event in watch.after(0)] == [31, 48, 79]
 
 
 async def test_a_file_of_a_later_version_is_left_alone_and_events_are_still_served(
