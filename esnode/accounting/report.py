@@ -28,6 +28,8 @@ _SCHEMA = "esnode.report/1"
 _JOULES_PER_KILOWATT_HOUR = 3.6e6
 _ESTIMATED_RATIO = 0.005
 """A smaller estimated part, such as one counter reset, does not mark a row."""
+_WORK_GPU_SECONDS_MIN = 30.0
+"""With less busy time, a job that has left a GPU unused counts as idle."""
 _MEASURED_RATIO = 0.9
 """A slowdown counts as measured if more than this part of the capped time was measured. It is below
 1 because the first seconds under a cap always precede the measurement.
@@ -240,6 +242,16 @@ def _mean(seconds: float, count: float) -> float | None:
     return round(seconds / count, 6) if count else None
 
 
+def _slowdown_ratio(usage: Usage) -> float | None:
+    """Return the part of the work that power limits cost; None if there was no work to slow."""
+    # An idle job is busy for a moment as it starts, and its first readings can show the load of the
+    # GPU's previous job. The slowdown of those seconds says nothing about the job.
+    is_idle = usage.unused_seconds > 0 and usage.uncapped_work < _WORK_GPU_SECONDS_MIN
+    if is_idle or not usage.uncapped_work:
+        return None
+    return round(1 - usage.work / usage.uncapped_work, 4)
+
+
 def _figures(entry: _Sum) -> ReportFigures:
     """Convert a sum to the report's units. A figure that nothing has measured is None, not 0."""
     usage = entry.usage
@@ -279,9 +291,7 @@ def _figures(entry: _Sum) -> ReportFigures:
         "currency": next(iter(entry.currencies)) if is_priced else None,
         "carbon_kilograms": round(usage.carbon_grams / 1000, 7) if is_rated else None,
         "capped_gpu_hours": hours(usage.capped_seconds) if usage.limit_known_seconds else None,
-        "slowdown_ratio": (
-            round(1 - usage.work / usage.uncapped_work, 4) if usage.uncapped_work else None
-        ),
+        "slowdown_ratio": _slowdown_ratio(usage),
         "is_slowdown_measured": usage.measured_seconds > _MEASURED_RATIO * usage.capped_seconds,
         "saved_kilowatt_hours": energy(usage.saved_joules) if usage.saved_joules else None,
         "gained_gpu_hours": hours(usage.gained_work) if usage.static_work else None,

@@ -22,10 +22,10 @@ class Bench(UsageNode):
         self.meter, self.unused = UsageMeter(), UnusedGpus()
         self.run(1, IDLE_WATTS, step=0)
 
-    def run(self, count, watts, *jobs, step=1, is_utilization_known=True):
+    def run(self, count, watts, *jobs, step=1, is_utilization_known=True, limit=700.0):
         """Return what the views say about the first job afterwards."""
         for _ in range(count):
-            snapshot = self.step(step, watts, *jobs)
+            snapshot = self.step(step, watts, *jobs, limit=limit)
             if not is_utilization_known:
                 (gpu,) = snapshot.gpus
                 gpu = replace(gpu, reading=replace(gpu.reading, utilization_ratio=None))
@@ -43,6 +43,17 @@ class Bench(UsageNode):
     def unused_seconds(self):
         hours = {row["name"]: row["unused_gpu_hours"] for row in self.report()["rows"]}
         return {name: value and round(3600 * value) for name, value in hours.items() if name}
+
+
+@pytest.mark.parametrize(("busy_seconds", "has_slowdown"), [(2, False), (60, True)])
+def test_job_that_was_capped_only_as_it_started_has_no_slowdown(busy_seconds, has_slowdown):
+    bench = Bench()
+    bench.run(busy_seconds, 300, slurm("notebook"), limit=300.0)
+    bench.run(100, IDLE_WATTS, slurm("notebook"), limit=300.0)
+
+    (row,) = (row for row in bench.report()["rows"] if row["name"] == "notebook")
+
+    assert (row["slowdown_ratio"] is not None) == has_slowdown
 
 
 @pytest.mark.parametrize("step", [1, 5])
