@@ -101,6 +101,11 @@ def read_capacity(
         fallback = (domain or {}).get("fallback") or {}
         fallback_watts = fallback_watts or fallback.get("watts")
         feeds = fallback.get("feeds", ())
+        is_present = (
+            domain is not None
+            and (watts, peak_watts) == (domain["budget_watts"], domain.get("peak_watts"))
+            and fallback_watts == fallback.get("watts")
+        )
         slot_node_ids = {slot.node_id for slot in node_slots(layout)}
         members = [node for node in machines if node.node_id in slot_node_ids]
         on_progress(f"reading the demand of {rack}")
@@ -128,6 +133,7 @@ def read_capacity(
         draw=draw,
         fallback_watts=fallback_watts,
         feeds=feeds,
+        is_present=is_present,
     )
     recommendation = document["outlook"]["recommendation"]
     others = [name for name in _other_budgets(rack, domains) if name not in inner]

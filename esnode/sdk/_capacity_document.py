@@ -82,8 +82,12 @@ def describe_capacity(
     draw: RackDraw | None = None,
     fallback_watts: int | None = None,
     feeds: Sequence[str] = (),
+    is_present: bool = False,
 ) -> dict[str, Any]:
-    """Predict each number of nodes, up to `added` more or the first that does not fit."""
+    """Predict each number of nodes, up to `added` more or the first that does not fit.
+
+    `is_present` says that the rack has this budget, peak and fallback now.
+    """
     demands = {node_id: reading.demand for node_id, reading in readings.items() if reading.demand}
     instants_ms = max((reading.instants_ms for reading in readings.values()), key=len)
     draws = list(zip(instants_ms, uncapped_watts(layout, demands), strict=False))
@@ -121,6 +125,7 @@ def describe_capacity(
         on_progress,
         fallback_watts,
         feeds,
+        is_present,
     )
     fallback: object = fallback_watts
     if fallback_watts:
@@ -211,6 +216,7 @@ def _describe_outlook(
     on_progress: Callable[[str], None],
     fallback_watts: int | None,
     feeds: Sequence[str],
+    is_present: bool,
 ) -> tuple[Outlook, dict[str, Any]]:
     """Predict the rack with the site's limits lifted, and then under other premises.
 
@@ -282,6 +288,8 @@ def _describe_outlook(
         command += fallback
         breaker_command += fallback
     is_feasible = chosen_method and lost_watts >= best.layout.lowest_budget_watts
+    chosen_peak_watts = best.peak_watts if chosen_method == "peak" else None
+    is_set = is_present and bool(chosen_method) and chosen_peak_watts == peak_watts
 
     # List the operator's steps, in order.
     steps = []
@@ -299,13 +307,13 @@ def _describe_outlook(
             f"Check that the breakers and UPSs can carry {limit_watts:,} W with a feed lost, until "
             "the fallback applies."
         )
-    if chosen_method == "peak":
+    if chosen_method == "peak" and not is_set:
         steps.append(
             f"Run `{breaker_command}`, with the figures of the circuit. The prediction needs a "
             f"rating of {best.peak_watts:,} W or more; `--peak {best.peak_watts}W` in place of "
             "those options sets exactly that."
         )
-    else:
+    elif not is_set:
         steps.append(f"Run `{command}`.")
     if "limits_kept" in alternatives:
         steps.append(
@@ -328,6 +336,7 @@ def _describe_outlook(
             "gain": _describe_gain(best, chosen_method or "peak", "tuned_static"),
             "command": command if is_feasible else None,
             "steps": steps if is_feasible else [],
+            "is_set": is_set,
         },
         "alternatives": [
             {

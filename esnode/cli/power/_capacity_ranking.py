@@ -105,11 +105,12 @@ def _conclusion(document: Document) -> Iterator[str]:
         yield from verdict.short_record_warning(min(times), max(times))
 
     # A recommendation has a `method` if esnode would gain, and a `command` if it is also feasible.
-    if best := next(
-        (rack for rack in racks if _recommendation(rack)["command"] and rack["rack"]), None
-    ):
+    feasible = [rack for rack in racks if _recommendation(rack)["command"] and rack["rack"]]
+    if best := next((rack for rack in feasible if not _recommendation(rack).get("is_set")), None):
         yield f"Begin with {_name(best)}."
         yield from verdict.recommendation(best)
+    elif feasible:
+        yield "Each rack that can gain already has its recommended budget and peak."
     elif any(_recommendation(rack)["method"] and rack["rack"] for rack in racks):
         yield "No set-up is recommended: the fallback is too low for each rack that would gain."
     elif any(rack.get("is_part_assumed") for rack in racks):

@@ -187,7 +187,10 @@ def recommendation(document: Document) -> Iterator[str]:
                 f"The gain over tuned static caps is {round(advice['gain']['points'])} points of "
                 f"speed (range: {gain_range(advice['gain'])})."
             )
-        yield f"Recommended: esnode with {setup}. {benefit}"
+        if advice.get("is_set"):
+            yield f"The recommended set-up is already set: {setup}. {benefit}"
+        else:
+            yield f"Recommended: esnode with {setup}. {benefit}"
         for number, step in enumerate(advice["steps"], 1):
             yield f"{number}. {step}" if len(advice["steps"]) > 1 else step
     elif advice:

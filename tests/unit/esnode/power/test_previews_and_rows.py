@@ -3,7 +3,7 @@
 import pytest
 
 from cluster.base.structs import replace
-from esnode.cli.power._capacity_verdict import NAMES, _growth
+from esnode.cli.power._capacity_verdict import NAMES, _growth, recommendation
 from esnode.cli.power._preview_advice import breaker_note, compute_bound_note, site_limit_warnings
 from esnode.cli.power.slowdown import _compared
 from esnode.power.admin.inventory import InventoryNode
@@ -179,6 +179,22 @@ def test_plan_leads_with_the_breaker_and_leaves_calibration_for_later():
         "Run `esnode power budget set r01 2200W --breaker AMPS --volts V --phases N --peak breaker`"
     )
     assert last.startswith("Later, to check the default reserve, run `esnode power calibrate")
+
+
+@pytest.mark.parametrize(("peak_watts", "is_set"), [(None, False), (2750, True)])
+def test_capacity_does_not_ask_for_the_peak_that_is_set(peak_watts, is_set):
+    readings = {
+        key: NodeReading(name="n", demand=replace(node(watts), meter=METER))
+        for key, watts in ((OWN, 700), (OTHER, 70))
+    }
+
+    document = describe_capacity(
+        "r01", layout(*readings), 2200, peak_watts, readings, 0, is_present=True
+    )
+
+    text = " ".join(recommendation(document))
+    assert ("is already set: a peak of 2.75 kW" in text) == is_set
+    assert ("esnode power budget set" in text) != is_set
 
 
 def test_compute_bound_work_is_mentioned_only_if_it_slows_more():
