@@ -26,7 +26,7 @@ from esnode.display.text import UNKNOWN, duration, number, one_line, size
 _COMMAND = re.compile("`([^`]+)`")
 _STATE_LEVELS = {
     **dict.fromkeys(("alive", "healthy", "ok", "running", "succeeded", "enforcing", "busy"), "ok"),
-    **dict.fromkeys(("degraded", "suspect", "held", "interrupted", "unknown"), "warning"),
+    **dict.fromkeys(("degraded", "suspect", "unreachable", "interrupted", "unknown"), "warning"),
     **dict.fromkeys(("failed", "dark", "isolated", "down", "faulty", "lost"), "critical"),
 }
 

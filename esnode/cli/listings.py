@@ -208,6 +208,8 @@ def jobs(
         raise click.UsageError("pass either --local or --node")
     wanted_users = _words(users) | ({system.user_name()} if is_own else set())
     wanted_states = {_STATE_SYNONYMS.get(word.lower(), word.lower()) for word in _words(states)}
+    if "held" in wanted_states:  # JSON's name for this state
+        wanted_states.add("unreachable")
     is_all = is_all or bool(wanted_states)
     endpoint = control_endpoint(ctx) if is_local else query_endpoint(ctx)
     local_screen = LocalJobsScreen()

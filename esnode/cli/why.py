@@ -78,7 +78,7 @@ class _CurrentDecisions:
     usage: tuple[dict[str, Any], ...] = ()
     """The job's rows of the usage report."""
     listed_jobs: tuple[dict[str, Any], ...] = ()
-    """The job's rows of `esnode jobs`, if it is queued or has its own power limit."""
+    """The job's rows of `esnode jobs`, if it is queued, interrupted or has its own power limit."""
     training_jobs: tuple[dict[str, Any], ...] = ()
     """The job's rows of `esnode jobs`, if it counts steps."""
     unused_jobs: tuple[dict[str, Any], ...] = ()
@@ -315,17 +315,24 @@ def _with_listing(
     return replace(
         now,
         slowest_gpu=min(slowest_gpus, key=lambda gpu: gpu["clock_megahertz"], default=None),
-        listed_jobs=tuple(
-            job for job in jobs if now.is_job and (job["phase"] == "queued" or has_own_limit(job))
-        ),
+        listed_jobs=tuple(job for job in jobs if now.is_job and _needs_reason(job)),
         unused_jobs=tuple(job for job in jobs if job.get("unused_seconds")),
         training_jobs=tuple(job for job in jobs if job.get("training")),
         node=slowest_job.get("node_name", ""),
     )
 
 
+def _needs_reason(job: Mapping[str, Any]) -> bool:
+    return job["phase"] == "queued" or job["state"] == "interrupted" or has_own_limit(job)
+
+
 def _job_line(job: Mapping[str, Any]) -> str:
-    """Say why a job is queued, or how fast it runs under its own power limit."""
+    """Say why a job is queued or was interrupted, or how fast it runs under its own power limit."""
+    if job["state"] == "interrupted":
+        return one_line(
+            f"{job['name']} was interrupted on {job['node_name']}: "
+            f"{job['why'] or 'no reason is recorded'}"
+        )
     state = "is queued" if job["phase"] == "queued" else f"is {job['state']}"
     if (speed := job.get("speed_ratio")) is not None:
         basis = "measured" if job.get("is_speed_measured") else "estimated"

@@ -22,7 +22,13 @@ SHORT = 8
 
 
 def job_state(job: Row) -> str:
-    """Return a job's state for display. In JSON, a cancelled job is `stopped`."""
+    """Return a job's state for display.
+
+    In JSON, a cancelled job is `stopped`, and a job on an unreachable node is `held`. That job may
+    still be running, whereas Slurm's users know a held job as one that cannot start.
+    """
+    if job["state"] == "held" and not job.get("scheduler"):
+        return "unreachable"
     if job["state"] == "stopped" and job.get("is_cancelled"):
         return "cancelled"
     return str(job["state"])

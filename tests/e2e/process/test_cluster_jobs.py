@@ -50,7 +50,7 @@ def test_jobs_of_all_nodes_are_listed_once_each_where_they_are(tmp_path: Path) -
 
         assert moved[-8:] in output
         rows = {words[0]: words[1:4] for words in map(str.split, output.splitlines())}
-        assert rows[stays[-8:]] == ["counter", THREE, "held"]
+        assert rows[stays[-8:]] == ["counter", THREE, "unreachable"]
         assert f"jobs of {THREE} are listed from their backups: " in output
 
         rack.agents[THREE].process.send_signal(signal.SIGCONT)

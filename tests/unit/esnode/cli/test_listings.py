@@ -65,6 +65,16 @@ def test_jobs_filters_select_the_same_rows_in_text_and_json(agent, options, name
     assert re.findall(r"^0+(\w) ", run(f"jobs {options}").stdout, re.MULTILINE) == list(names)
 
 
+@pytest.mark.parametrize("state", ["held", "unreachable"])
+def test_job_on_a_dead_agent_is_shown_as_unreachable(agent, state):
+    _, listing = agent.answers["/v1/cluster/jobs?standalone=1&all=1"]
+    listing["jobs"].append(job("d", "ada", "n2", "held"))
+
+    assert re.search(r" d +n2 +unreachable ", run(f"jobs --state {state}").stdout)
+    (row,) = json.loads(run(f"jobs --state {state} --json").stdout)["jobs"]
+    assert row["state"] == "held"
+
+
 def test_jobs_names_an_unknown_node_or_state(agent):
     result = run("jobs --node n9")
 

@@ -139,6 +139,21 @@ def test_why_without_decisions_points_to_job_explain(
     assert output.stderr.endswith("; `esnode job explain quiet` explains its placement\n")
 
 
+def test_why_gives_the_reason_for_an_interruption(agent: PretendedAgent) -> None:
+    row = {
+        "id": JOB,
+        "name": "counter",
+        "node_name": "n2",
+        "phase": "ended",
+        "state": "interrupted",
+        "why": "the node rebooted",
+    }
+    listing = {"schema": "esnode.cluster_jobs/1", "jobs": [row], "nodes": []}
+    agent.answers["/v1/cluster/jobs?standalone=1"] = 200, listing
+
+    assert "counter was interrupted on n2: the node rebooted\n" in run("why", JOB).stdout
+
+
 def test_plan_shows_only_the_latest_value(agent: PretendedAgent) -> None:
     planned = run("control", "plan")
 
