@@ -301,7 +301,10 @@ class ClusterView:
             for member in members:
                 if (reported := states.get(member.node_id)) and reported.age_seconds is not None:
                     nodes[member.node_id] = RemoteNodeReport(
-                        name=member.name, state=reported.state, age_seconds=reported.age_seconds
+                        name=member.name,
+                        state=reported.state,
+                        age_seconds=reported.age_seconds,
+                        is_answering=member.status in ("alive", "degraded"),
                     )
         return reports
 

@@ -14,6 +14,7 @@ Terms:
 - A domain's `holders` are its members: the nodes that hold shares of its budget.
 """
 
+import math
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
 
@@ -206,8 +207,8 @@ def plan_one_join(
         )
     elif (machine.lowest_watts or 0) > existing.floor_watts:
         notes.append(
-            f"{machine.name} can exceed the {existing.floor_watts:,} W floor of slot {slot} "
-            f"even at its lowest cap; pass --floor {floor_for(machine, None)}"
+            f"{machine.name} can exceed the {existing.floor_watts:,} W floor of its slot "
+            f"even at its lowest cap; pass --floor {math.ceil(machine.lowest_watts or 0)}"
         )
     support = context.power.get("peak_support", {})
     if config.peak_watts is not None and support.get(machine.node_id.hex()) is False:

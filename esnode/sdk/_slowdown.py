@@ -121,18 +121,23 @@ def floor_lines(
     readings: Mapping[NodeId, NodeReading],
     config: DomainConfig | None = None,
     *,
-    only_faults: bool = False,
+    only_oversized: bool = False,
 ) -> list[str]:
     """Explain the floors of the most common kinds of node, in the slots of `config` if given.
 
-    With `only_faults`, omit the kinds whose slots have a fitting floor.
+    With `only_oversized`, explain only the kinds whose slots have a needlessly high floor.
     """
     slots = {slot.node_id: slot for slot in config.slots} if config else {}
     kinds: defaultdict[tuple[object, ...], list[NodeId]] = defaultdict(list)
     for node_id, reading in sorted(readings.items(), key=lambda item: item[1].name):
         if parts := reading.floor_parts:
             slot_watts = slots[node_id].floor_watts if node_id in slots else None
-            if only_faults and not (slot_watts and _is_floor_off(parts["floor_watts"], slot_watts)):
+            is_oversized = (
+                slot_watts is not None
+                and slot_watts > parts["floor_watts"]
+                and _is_floor_off(parts["floor_watts"], slot_watts)
+            )
+            if only_oversized and not is_oversized:
                 continue
             # Nodes are of one kind if their floors agree to 100 W and have the same origin.
             kind = (

@@ -114,7 +114,7 @@ def recovered_jobs(row):
     for _ in range(8):  # until the backups have closed
         row.wait(4)
         output = row.run(survivor, "jobs").output
-        assert "held" not in output
+        assert "unreachable" not in output
         assert "jobs of" not in output
 
 
@@ -128,6 +128,33 @@ def larger_replacement(row):
     ).output
     row.sign("n3", " ".join(output.split()).rpartition("`esnode ")[2].partition("`")[0])
     row.until(lambda: row.run("n5", "power status").exit_code == 0)
+
+
+def recovery_just_after_a_stop(row):
+    """The node's last report is still fresh. Its successor then needs a higher floor."""
+
+    def said(node, command):
+        return " ".join(row.sign(node, command).output.split())
+
+    row.wait(5)
+    row.life.servers["n4"].stop()
+    row.life.servers.pop("n4").power_off()
+    row.until(lambda: member(row, "n4")["state"] == "failed")
+    row.sign("n3", "cluster recover n4 --powered-off")
+    status = row.run("n3", "power status").output
+    assert "1/1 nodes reporting" in status
+    assert "NOT enforced" not in status
+    row.until(lambda: row.life.is_current(row.life.servers["n1"]))
+    assert "NOT enforced" not in row.run("n1", "cluster status").output
+
+    row.life._gpus_count += 2
+    row.life.add("n5", "r02")
+    row.wait(15)
+    assert said("n3", "power join n5 --slot u02").count("floor") == 3  # the join, and one warning
+    row.wait(5)
+    preview = said("n3", "power budget set r02 4.1kW --dry-run")
+    assert preview.count("esnode power slot set") == 1
+    assert "n5 needs a floor of" in row.run("n3", "power explain n5").output
 
 
 def restored_state(row, has_traded=True):

@@ -15,6 +15,7 @@ from tests.support.harness.forked_commands import run_life
         "pinned_job",
         "recovered_jobs",
         "larger_replacement",
+        "recovery_just_after_a_stop",
         "restored_state",
         "restored_state_without_budget",
         "slurm_power_saving",

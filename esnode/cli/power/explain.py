@@ -28,7 +28,7 @@ def explain(ctx: click.Context, node: str | None, as_json: bool) -> None:
     """Explain the power cap of NODE.
 
     NODE is a name, a slot, an id or its first six digits; the default is the agent's node. The
-    agent of a node in another rack is asked through this one.
+    agent of another node is asked through this one.
 
     \b
     esnode power explain
@@ -100,14 +100,16 @@ def _document_of(
         machine = find_machine(read_machines(cluster), text)
     except (AgentRefused, PowerCommandError):
         return local
+    # Only the node itself knows its hardware, and the floor that it needs.
+    with suppress(AgentRefused, AgentUnreachable):
+        read = node_reader(endpoint, relay_endpoint(ctx), machine)
+        return read("/v1/power", schema="esnode.power/")
+
+    # The node's agent cannot be asked, so use what this agent knows of its rack.
     if machine.rack == local["rack"]:
         return local | {
             "currencies": [*local["currencies"], *_other_circuits(endpoint, cluster, local)]
         }
-    with suppress(AgentRefused, AgentUnreachable):
-        read = node_reader(endpoint, relay_endpoint(ctx), machine)
-        return read("/v1/power", schema="esnode.power/")
-    # The node's agent cannot be asked, so use what this agent knows of its rack.
     rack, _ = read_domain(endpoint, machine.rack, is_own=False)
     domains = [*filter(None, [rack]), *local["currencies"]]
     if machine.node_id.hex() not in (

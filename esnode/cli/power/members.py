@@ -78,7 +78,8 @@ def join(
     for above in plan.above:
         echo(preview_join(above.command, plan.machine.name), err=as_json or not dry_run)
         for line in above.warnings:
-            note(f"! {line}")
+            if line not in plan.notes:  # those follow below
+                note(f"! {line}")
     if layout is not None:
         slowdown = change_slowdown(
             operator.agent.endpoint, context.machines, layout.config, layout.effect
@@ -86,12 +87,7 @@ def join(
         slowdown = with_other_bounds(slowdown, context, [layout.config])
         echo(preview_change(layout.effect, context.names, slowdown), err=as_json or not dry_run)
     echo(preview_join(plan.command, plan.machine.name), err=as_json or not dry_run)
-    config = context.all_domain_configs[plan.command.domain_id]
-    slots = layout.effect.after if layout else config.layout
-    planned = slots.slot(plan.command.slot)
-    unmet = _newcomer_warnings(
-        operator.agent.endpoint, plan.machine, planned.floor_watts if planned else None
-    )
+    unmet = _newcomer_warnings(operator.agent.endpoint, plan.machine)
     for line in (*plan.notes, *unmet):
         note(f"! {line}")
     if not dry_run:

@@ -167,9 +167,11 @@ def _totals(
     bound = budget if limit is None else limit["watts"]
     bound_name = "budget" if limit is None else "limit"
 
-    nodes_count = sum(slot["state"] not in ("empty", "off", "static") for slot in slots)
-    is_part = (figure(domain.get("draw_known_count")) or 0) < nodes_count
-    reporting = f"{count(domain.get('draw_known_count'))}/{nodes_count} nodes reporting"
+    # `draw_known_count` does not fit this total, because it includes static and retired nodes.
+    nodes = [slot for slot in slots if slot["state"] not in ("empty", "off", "static")]
+    reporting_count = sum(figure(slot.get("draw_watts")) is not None for slot in nodes)
+    is_part = reporting_count < len(nodes)
+    reporting = f"{reporting_count}/{len(nodes)} nodes reporting"
     if modelled := domain.get("draw_modelled_count"):
         reporting += f", {count(modelled)} by a model that can be far too low"
 

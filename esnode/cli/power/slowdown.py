@@ -15,8 +15,9 @@ Terms:
 - A node's *reserve* is the power that is set aside for everything but its capped devices.
 """
 
-from collections.abc import Sequence
+from collections.abc import Container, Sequence
 
+from cluster.base.ids import NodeId
 from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.ledger.layout import Layout
 from cluster.rack.units import WATTS_MAX
@@ -25,6 +26,7 @@ from esnode.cli.power.text import sentence_list
 from esnode.cli.shared.text import UNKNOWN, table
 from esnode.client import AgentEndpoint
 from esnode.display._bars import ratio_bars
+from esnode.power.admin._floors import needed_floors
 from esnode.power.admin.budgets import BudgetPlan
 from esnode.power.admin.genesis import GenesisPlan
 from esnode.power.admin.inventory import InventoryNode
@@ -82,8 +84,11 @@ def budget_slowdown(
     layout = occupied_layout(config)
     before = setting_of(config)
     after = Setting(layout, plan.new_watts, plan.command.peak_watts)
+    # The plan's own notes name these nodes' floors, with the command that raises each.
+    low_slots = {slot.name for slot in needed_floors(config, machines)}
+    noted = {slot.node_id for slot in config.slots if slot.name in low_slots}
     return _describe(
-        socket, machines, None if config.is_removed else before, after, config, rating_watts
+        socket, machines, None if config.is_removed else before, after, config, rating_watts, noted
     )
 
 
@@ -98,13 +103,10 @@ def change_slowdown(
     return _describe(socket, machines, before, after)
 
 
-def _newcomer_warnings(
-    socket: AgentEndpoint, machine: InventoryNode, floor_watts: int | None
-) -> list[str]:
-    """Describe the conditions that a joining node would not meet."""
+def _newcomer_warnings(socket: AgentEndpoint, machine: InventoryNode) -> list[str]:
+    """Describe the conditions that a joining node would not meet. The plan checks its floor."""
     documents = power_documents(read_demand(socket, socket, [machine]))
-    floors = {} if floor_watts is None else {machine.node_id: floor_watts}
-    return preview_lines(planned_conditions(floors, documents))
+    return preview_lines(planned_conditions({}, documents))
 
 
 def limit_slowdown(
@@ -162,17 +164,25 @@ def _describe(
     after: Setting,
     config: DomainConfig | None = None,
     rating_watts: int | None = None,
+    noted_floors: Container[NodeId | None] = (),
 ) -> str:
     """Read the nodes' demand, and describe the slowdown with its assumptions and warnings.
 
-    `before` is None if the rack has no budget now.
+    `before` is None if the rack has no budget now. `noted_floors` are the nodes about whose low
+    floors the preview warns elsewhere.
     """
     readings = read_slots(socket, machines, after.layout)
     present_demands = known_demands(readings)
-    unmet = planned_conditions(slot_floors(after.layout), power_documents(readings))
+    floors = {
+        node_id: watts
+        for node_id, watts in slot_floors(after.layout).items()
+        if node_id not in noted_floors
+    }
+    unmet = planned_conditions(floors, power_documents(readings))
     warnings = [f"! {line}" for line in preview_lines(unmet)]
     if any(condition.blocks_work for condition in unmet):
-        return "\n".join((_BLOCKED, *floor_lines(readings, config), *warnings))
+        explained = floor_lines(readings, config, only_oversized=config is not None)
+        return "\n".join((_BLOCKED, *explained, *warnings))
     if not any(node.gpus for node in present_demands.values()):
         unknown = "GPU watts and slowdown are unknown: no node reports GPUs with a power limit."
         return "\n".join((unknown, *warnings))
@@ -215,7 +225,8 @@ def _describe(
             f"Average demand is assumed for {unread} unreadable of {len(slot_node_ids)} nodes."
         )
     # Floors and calibration are explained once. `esnode power explain` repeats that on request.
-    lines += floor_lines(readings, config, only_faults=not is_first_budget)
+    # A floor that is too low has a warning of its own.
+    lines += floor_lines(readings, config, only_oversized=not is_first_budget or config is not None)
     uncalibrated = [reading.name for reading in readings.values() if reading.is_calibrated is False]
     if uncalibrated and not is_first_budget:
         lines.append(

@@ -107,6 +107,8 @@ class RackStateCache:
         self._states: dict[NodeId, bytes] = {}
         """Raw peer states, to skip decoding unchanged ones."""
         self._departed: set[NodeId] = set()
+        self._unanswering: set[NodeId] = set()
+        """The members of this rack that do not answer the failure detector's probes."""
         self._closed_gates: dict[NodeId, tuple[str, str]] = {}
         """Name and reason of nodes that reported a closed gate while they could not gossip."""
         self.own_id: NodeId | None = None
@@ -221,6 +223,10 @@ class RackStateCache:
                 self._departed.add(member.node_id)
             else:
                 self._departed.discard(member.node_id)
+            if member.status in (MemberStatus.ALIVE, MemberStatus.DEGRADED):
+                self._unanswering.discard(member.node_id)
+            else:
+                self._unanswering.add(member.node_id)
             if member.state == self._states.get(member.node_id):
                 # A steady node repeats its state, which is then as fresh as its last report.
                 if member.state and (last := self._rack_peers.get(member.node_id)):
@@ -338,6 +344,7 @@ class RackStateCache:
 
     def peer_reports(self, now: float) -> Mapping[NodeId, PeerPowerReport]:
         """Return members' power reports."""
+        retired = self.rack_config.retired_nodes if self.rack_config else frozenset()
         reports = {
             node_id: PeerPowerReport(
                 name=name,
@@ -362,6 +369,7 @@ class RackStateCache:
                 highest_watts=state.power_highest_watts,
                 has_left=node_id in self._departed,
                 reading_age_seconds=_reading_age_seconds(state),
+                is_off=node_id in retired and node_id in self._unanswering,
             )
             for node_id, (name, state, at) in self._rack_peers.items()
         }

@@ -113,6 +113,9 @@ class PeerPowerReport:
     """The node's lowest enforceable cap."""
     highest_watts: float | None = None
     work: WorkDigest | None = None
+    is_off: bool = False
+    """An operator has declared the node off, and it answers no probe, so this report is obsolete.
+    """
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

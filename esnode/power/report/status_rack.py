@@ -621,7 +621,7 @@ def _nodes_outside(status: PowerStatus, config: DomainConfig) -> dict[NodeId, Pe
     listed = {*(config.retired_nodes - config.released), *(slot.node_id for slot in config.slots)}
     outside = {}
     for node_id, report in status.peer_reports.items():
-        if node_id in included or report.age_seconds is None:
+        if node_id in included or report.age_seconds is None or report.is_off:
             continue
         # A retired node was declared off, so only a fresh report shows that it draws power.
         if report.age_seconds <= (FRESH_SECONDS if node_id in listed else SILENT_SECONDS):
@@ -835,7 +835,7 @@ def _peer_report(status: PowerStatus, node_id: NodeId | None) -> PeerPowerReport
 
 
 def _is_fresh(report: PeerPowerReport) -> bool:
-    return (report.age_seconds or 0.0) <= FRESH_SECONDS
+    return (report.age_seconds or 0.0) <= FRESH_SECONDS and not report.is_off
 
 
 def _is_modelled(report: PeerPowerReport | None) -> bool:

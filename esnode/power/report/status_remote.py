@@ -43,6 +43,8 @@ class RemoteNodeReport:
     name: str
     state: NodeState = field(repr=False)
     age_seconds: float
+    is_answering: bool = True
+    """Whether the node answers the failure detector's probes."""
 
 
 def describe_remote_rack_power(
@@ -149,6 +151,7 @@ def _rack_status(
         node_id: RackNode(name=node.name, state=node.state, age_seconds=node.age_seconds)
         for node_id, node in nodes.items()
     }
+    retired = configs[domain_id].retired_nodes if domain_id in configs else frozenset()
     active = gossiped_fallbacks(
         node.state for node in nodes.values() if node.age_seconds <= FRESH_SECONDS
     )
@@ -188,6 +191,7 @@ def _rack_status(
                 work=node.state.work,
                 needed_floor_watts=node.state.power_lowest_watts,
                 highest_watts=node.state.power_highest_watts,
+                is_off=node_id in retired and not node.is_answering,
             )
             for node_id, node in nodes.items()
         },

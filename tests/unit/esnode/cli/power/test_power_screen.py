@@ -31,6 +31,18 @@ def document(**more: Any) -> dict[str, Any]:
     return power_document(founded(), currencies=[domain_document(founded(), **more)])
 
 
+def test_static_node_that_reports_does_not_count_for_a_silent_one() -> None:
+    slots = [
+        slot_document("u01", 1),
+        slot_document("u02", 2, state="silent", draw_watts=None),
+        slot_document("u03", 3, state="static", is_static=True),
+    ]
+
+    screen = render(document(slots=slots, draw_known_count=2), WIDE)
+
+    assert "1/2 nodes reporting" in screen
+
+
 def test_power_status_matches_expected_screen() -> None:
     assert render(document(), WIDE) == (
         "NODE gpu-01  enforcing   draws 3.00 kW of 5.99 kW (shares of rack:r01)   jobs may start\n"
