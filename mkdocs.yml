@@ -49,7 +49,7 @@ nav:
       - Status and troubleshooting: operating/power-troubleshooting.md
       - Breakers, phases and rows: operating/site-file.md
       - Temporary limits: operating/temporary-limits.md
-      - Freezing and uninstalling: operating/freeze.md
+      - Freezing: operating/freeze.md
       - Power meters: operating/meters.md
       - Efficiency profiles: operating/policies.md
       - Saving energy: operating/efficiency.md

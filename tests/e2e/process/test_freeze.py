@@ -1,4 +1,4 @@
-"""A rack of real agents is frozen, and handed over as docs/operating/freeze.md describes."""
+"""A rack of real agents is frozen, and handed over as docs/operating/maintenance.md describes."""
 
 from contextlib import ExitStack
 
