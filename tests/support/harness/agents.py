@@ -18,6 +18,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.harness.forked_agents import ForkedAgent, can_fork_agent
 from tests.support.harness.forked_commands import can_fork, forked_commands, run_forked
 
 REPOSITORY = Path(__file__).resolve().parents[3]
@@ -135,7 +136,7 @@ class Answer:
 class AgentProcess:
     """One running agent."""
 
-    process: subprocess.Popen[bytes]
+    process: subprocess.Popen[bytes] | ForkedAgent
     state_dir: Path
     log_path: Path
     address: str = ""
@@ -222,30 +223,30 @@ def started_agent(
     listen: str = "127.0.0.1:0",
     name: str = "agent",
     within: Sequence[str] = (),
+    may_fork: bool = False,
     **environment: str,
 ) -> Iterator[AgentProcess]:
     """An agent that was just started; it may not serve yet. It is killed at the end."""
     folder.mkdir(parents=True, exist_ok=True)
     state_dir = state_dir or folder / f"{name}-state"
     log_path = folder / f"{name}.log"
+    options = (f"--listen-address={listen}", f"--state-dir={state_dir}", "--log-format=json")
+    command = [*within, *esnode_command("agent", *options, *flags)]
+    variables = clean_environment(folder, **environment)
+    # A restart takes as long as in production, and reads its state under a new hash seed.
+    is_first_start = not state_dir.exists()
     with log_path.open("wb") as log:
-        process = subprocess.Popen(
-            [
-                *within,
-                *esnode_command(
-                    "agent",
-                    f"--listen-address={listen}",
-                    f"--state-dir={state_dir}",
-                    "--log-format=json",
-                    *flags,
-                ),
-            ],
-            cwd=folder,
-            env=clean_environment(folder, **environment),
-            stdin=subprocess.DEVNULL,
-            stdout=log,
-            stderr=subprocess.STDOUT,
-        )
+        if may_fork and is_first_start and can_fork_agent(command, environment):
+            process = ForkedAgent(command, folder, variables, log_path)
+        else:
+            process = subprocess.Popen(
+                command,
+                cwd=folder,
+                env=variables,
+                stdin=subprocess.DEVNULL,
+                stdout=log,
+                stderr=subprocess.STDOUT,
+            )
     try:
         yield AgentProcess(process=process, state_dir=state_dir, log_path=log_path)
     finally:
@@ -256,8 +257,8 @@ def started_agent(
 
 @contextmanager
 def running_agent(folder: Path, *flags: str, **more: object) -> Iterator[AgentProcess]:
-    """An agent that serves, and has made its first tick."""
-    with started_agent(folder, *flags, **more) as agent:  # type: ignore[arg-type]  # passed on
+    """An agent that serves, and has made its first tick. A node's first agent may be a fork."""
+    with started_agent(folder, *flags, may_fork=True, **more) as agent:
         agent.address = _address(agent)
         wait_until(lambda: agent.get("/healthz").status == 200, seconds=60, why="first tick")
         yield agent
