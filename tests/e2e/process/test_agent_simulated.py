@@ -9,6 +9,7 @@ import pytest
 
 from tests.support.harness import policy_agents
 from tests.support.harness.agents import AgentProcess, run_esnode, running_agent, wait_until
+from tests.support.harness.forked_commands import forked_commands
 
 pytestmark = pytest.mark.process
 
@@ -41,6 +42,7 @@ def up(agent: AgentProcess) -> dict[int, float]:
     return by_index(agent, "esnode_gpu_up")
 
 
+@forked_commands()
 def simulate(agent: AgentProcess, *arguments: str) -> None:
     done = run_esnode(agent.state_dir, f"--state-dir={agent.state_dir}", "simulated", *arguments)
     assert done.returncode == 0, done.stderr

@@ -10,6 +10,7 @@ from contextlib import ExitStack
 import pytest
 
 from tests.support.harness.agents import clean_environment, esnode_command, wait_until
+from tests.support.harness.forked_commands import forked_commands
 from tests.support.harness.migration_racks import MovingRack
 
 pytestmark = pytest.mark.process
@@ -75,6 +76,7 @@ def rack(tmp_path):
         yield rack
 
 
+@forked_commands()
 def submit(rack, name, script, **more):
     command = ["bash", "-c", script.format(f"{sys.executable} {rack.folder}/program.py")]
     spec = {"name": name, "command": command, "checkpoint": {"class": "app"}, **more}
@@ -103,9 +105,10 @@ def test_every_style_resumes_after_migration_requeue_stop_and_drain(rack):
             wait_for_attempts(rack, job, attempt)
 
     all_work(1)
-    for name in jobs:
-        printed = rack.run("migrate", name, "--to", TWO, on=THREE)
-        assert ("progress lost" in printed) == (name == "periodic"), printed
+    with forked_commands():  # the tests below start `migrate` and `job logs` as new processes
+        for name in jobs:
+            printed = rack.run("migrate", name, "--to", TWO, on=THREE)
+            assert ("progress lost" in printed) == (name == "periodic"), printed
     all_work(2)
     assert rack.run("job", "stop", "--requeue", *jobs, on=THREE).count("progress") == 1
     all_work(3)
@@ -117,7 +120,8 @@ def test_every_style_resumes_after_migration_requeue_stop_and_drain(rack):
     all_work(5)
 
     for name in jobs:
-        log = rack.run("job", "logs", name, "--tail", "all", on=THREE)
+        with forked_commands():
+            log = rack.run("job", "logs", name, "--tail", "all", on=THREE)
         starts, steps = numbers("start", log), numbers("step", log)
         assert (len(starts), starts) == (5, sorted(set(starts))), name
         if name not in REPEATS_STEPS:
