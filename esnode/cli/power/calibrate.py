@@ -53,6 +53,8 @@ HOLD_SECONDS_MIN = 2
 HOLD_SECONDS_MAX = 600
 POLL_SECONDS = 0.5
 RESTORE_SECONDS = 15.0
+_RENEWAL_TIMEOUT_SECONDS = 30.0
+"""The load can delay the agent's answers. The agent's lease decides whether the run survives."""
 DETACHED_SECONDS = 10.0
 """How long the GPUs may be idle after the command has exited with 0."""
 ADVICE = {
@@ -331,7 +333,13 @@ def _supervise(
     def renew(**fields: object) -> dict[str, Any]:
         body = {"run": started["run"], **fields}
         try:
-            return request_document(agent, f"{PATH}/renew", schema=RUN_SCHEMA, order=body)
+            return request_document(
+                agent,
+                f"{PATH}/renew",
+                schema=RUN_SCHEMA,
+                order=body,
+                timeout_seconds=_RENEWAL_TIMEOUT_SECONDS,
+            )
         except AgentUnreachable:
             note("GPU limits may stay lowered until the agent runs again.")
             raise

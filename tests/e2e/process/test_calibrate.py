@@ -14,6 +14,7 @@ import pytest
 import trio
 
 from esnode.cli.power._self_test_load import SteeredLoad
+from esnode.client import TIMEOUT_SECONDS
 from esnode.control.calibration import _torch_load
 from esnode.drivers.simulated.machine import LimitSet
 from esnode.drivers.simulated.parts import PARTS, SUPPLY_EFFICIENCY_RATIO
@@ -140,6 +141,23 @@ def test_an_interruption_stops_the_load_and_restores_the_limits(tmp_path, stack,
     saved = rack.state_dir(ONE) / "calibration.json"
     wait_until(lambda: not json.loads(saved.read_text())["data"], seconds=60, why="the restore")
     assert limits(rack) == {450, 700}
+
+
+@pytest.mark.slow
+def test_command_outwaits_an_agent_that_answers_late(tmp_path, stack):
+    rack = PowerRack(tmp_path, stack, [ONE])
+    agent = rack.start(ONE)
+    process = calibrate(rack, stack)
+    wait_until(lambda: limits(rack) == {200}, seconds=90, why="the first low step")
+
+    agent.process.send_signal(signal.SIGSTOP)
+    with pytest.raises(subprocess.TimeoutExpired):
+        process.wait(TIMEOUT_SECONDS + 3)
+    agent.process.send_signal(signal.SIGCONT)
+
+    process.send_signal(signal.SIGINT)
+    process.wait(60)
+    wait_until(lambda: limits(rack) == {700}, seconds=60, why="the restore")
 
 
 def test_a_refusal_names_its_cause_and_a_replaced_gpu_is_forgotten(tmp_path, stack):
