@@ -50,13 +50,16 @@ def test_estimate_writes_its_page(bundle, tmp_path):
 
 
 def test_two_nodes_form_a_capped_cluster_and_run_a_job(packages, tmp_path):
-    init, invite, join, budget, submit, status = commands_after("**Use it**")
+    init, invite, join, budget, status = commands_after("**Use it**")
+    *job_setup, submit = commands_after("**Run jobs**")
     with systemd_hosts(tmp_path, 2) as hosts:
         for name, host in hosts.items():
             config = CONFIG.replace('bind = "127.0.0.1:0', f'bind = "10.77.0.{name[1]}:7947')
             host.run("mkdir /etc/esnode; cat > /etc/esnode/esnode.toml", input=config)
             host.run(f"dpkg -i {host.upload(packages.deb)}")
-            host.run(re.search(r"`sudo (\S+ allow-jobs)`", README)[1])
+            host.run("useradd --uid 4711 --create-home alice")
+            for command in job_setup:
+                host.run(f"USER=alice; {command.removeprefix('sudo ')}")
             host.run("ln -sf /usr/lib/esnode/python/bin/python3 /usr/local/bin/python")
             host.run("echo 'print(6 * 7)' > /train.py")
             host.wait_for("esnode metrics | grep ^esnode_gpu_power_watts")
@@ -65,7 +68,9 @@ def test_two_nodes_form_a_capped_cluster_and_run_a_job(packages, tmp_path):
         first.run(init)
         second.run(join.replace("TOKEN", first.run(f"{invite} 2>/dev/null")))
         first.wait_for("test $(esnode gpus | grep -c '^n[12]') = 4")
-        first.run(f"{budget} --yes; esnode power gate; cd /; {submit}")
+        first.run(f"{budget} --yes; esnode power gate")
+        submitted = first.run(f"cd /; runuser -u alice -- {submit}")
 
+        assert "unprotected" not in submitted
         first.wait_for("grep -x 42 /var/lib/esnode/jobs/*/output.log")
         first.wait_for(f"{status} | grep 'kW'")
