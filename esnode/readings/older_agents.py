@@ -144,6 +144,18 @@ _ALL_ALLOCATED = re.compile(
 )
 
 
+# Matches the same text with any number of free GPUs.
+_REST_ALLOCATED = re.compile(
+    r"needs \d+ GPUs?, and \d+ of \d+ (?:is|are) free: \d+ (?:is|are) allocated to [^;,]+"
+    r"(?:, \d+ (?:is|are) allocated to [^;,]+)*"
+)
+
+
+def _is_busy_refusal(refusal: str) -> bool:
+    """Return whether a node refuses a job only because other jobs hold too many of its GPUs."""
+    return _REST_ALLOCATED.fullmatch(refusal) is not None
+
+
 def _allocated_gpu_count(refusal: str) -> int | None:
     """Return a node's number of GPUs, if it refuses a job only because all are allocated.
 
@@ -151,3 +163,8 @@ def _allocated_gpu_count(refusal: str) -> int | None:
     """
     found = _ALL_ALLOCATED.fullmatch(refusal)
     return int(found[1]) if found else None
+
+
+def _is_unprotected(why: str) -> bool:
+    """Return whether the listed reason of an unreachable job says that no peer has its spec."""
+    return why.startswith("unprotected:")

@@ -41,7 +41,7 @@ from esnode.migration._transfer.job_wire import encode_owner
 from esnode.migration._transfer.machine_wire import decode_machine
 from esnode.migration._transfer.outbound_manager import OutboundManager
 from esnode.migration._transfer.replicas import original_of
-from esnode.readings.older_agents import _allocated_gpu_count
+from esnode.readings.older_agents import _allocated_gpu_count, _is_busy_refusal
 from esnode.runtime.timer import next_aligned_time
 from esnode.workloads._model.ids import JobId
 from esnode.workloads._model.job import Job, Owner, Phase
@@ -139,6 +139,23 @@ def _describe_full_nodes(reasons: Mapping[str, str]) -> str:
     return f"all {sum(filter(None, counts))} GPUs of {len(counts)} nodes are allocated"
 
 
+def _summarize_refusals(reasons: Mapping[str, str]) -> str:
+    """Join the reasons for which nodes cannot start a job, by node name, into one line.
+
+    Busy nodes name their own jobs, so each would count as a reason of its own. They are summed up
+    last, because a listing cuts the line and the other reasons are those that an operator can fix.
+    """
+    busy = {name: reason for name, reason in reasons.items() if _is_busy_refusal(reason)}
+    others = {
+        name: _brief_reason(name, reason) for name, reason in reasons.items() if name not in busy
+    }
+    if len(busy) == 1:
+        busy_text = by_reason({name: _brief_reason(name, reason) for name, reason in busy.items()})
+    else:
+        busy_text = by_reason(dict.fromkeys(busy, "busy with other jobs"))
+    return "; ".join(filter(None, (by_reason(others), busy_text)))
+
+
 def _brief_reason(node: str, reason: str) -> str:
     """Shorten a reason that follows its node's name, so that equal reasons are grouped."""
     subject = rf"{re.escape(node)} (is|cannot start the job:)|job starts are blocked on the node:"
@@ -234,8 +251,6 @@ class ClusterScheduler:
         if job.spec is not None and not is_selected(job.spec, own.id, own.name, own.rack):
             del reasons[own.name]
         reasons |= dict.fromkeys(search.silent, "no answer") | search_state.feasibility.unable
-        all_full = _describe_full_nodes(reasons)
-        reasons = {name: _brief_reason(name, reason) for name, reason in reasons.items()}
 
         # Add the live peers that were not queried for a known reason.
         skipped = {
@@ -251,7 +266,7 @@ class ClusterScheduler:
         is_restricted = job.spec is not None and (job.spec.nodes or job.spec.racks)
         unasked_count = 0 if is_restricted else max(0, search.not_asked_count - len(skipped))
         unasked = f"{unasked_count} more full or not queried" if unasked_count else ""
-        summary = all_full if all_full and not skipped else by_reason(reasons)
+        summary = _describe_full_nodes(reasons) or _summarize_refusals(reasons)
         details = "; ".join(filter(None, (summary, unasked))) or "the nodes are full"
         return f"no node can start the job now: {details}"
 

@@ -5,6 +5,7 @@ its hardware or files, or that rejects its user. The answers let esnode report s
 leaving it in the queue without an explanation.
 """
 
+import re
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import field
 from typing import TYPE_CHECKING
@@ -36,7 +37,11 @@ _CACHE_SECONDS = 25.0
 _NODE_SECONDS = 2.0
 """Below `FILES_SECONDS`, so that a hung user lookup counts as no answer, not as a refusal."""
 _ALL_SECONDS = 8.0
-_REASONS_MAX = 3
+_EXACT_REASONS_MAX = 3
+"""With more reasons than this, those that differ only in their figures are named once."""
+_REASONS_MAX = 12
+"""Bounds the text in a large cluster."""
+_FIGURES = re.compile(r"[0-9.]+")
 
 
 class _Verdict(msgspec.Struct, frozen=True):
@@ -85,11 +90,16 @@ class Feasibility:
 
 def by_reason(reasons: Mapping[str, str]) -> str:
     """Join the reasons of nodes into one line, naming each reason once."""
+    is_exact = len(set(reasons.values())) <= _EXACT_REASONS_MAX
     groups: dict[str, list[str]] = {}
     for name in sorted(reasons):
-        groups.setdefault(reasons[name], []).append(name)
+        kind = reasons[name] if is_exact else _FIGURES.sub("", reasons[name])
+        groups.setdefault(kind, []).append(name)
     parts = []
-    for reason, names in list(groups.items())[:_REASONS_MAX]:
+    for names in list(groups.values())[:_REASONS_MAX]:
+        reason = reasons[names[0]]
+        if any(reasons[name] != reason for name in names):
+            reason += f" (figures of {names[0]})"
         parts.append(f"{shortened_list(names)}: {reason}")
     if rest := sum(map(len, list(groups.values())[_REASONS_MAX:])):
         parts.append(f"{rest} more for other reasons")

@@ -223,13 +223,14 @@ def _too_few(request: ResourceRequest, free_count: int, reasons: Sequence[str]) 
     for reason in reasons:
         counts[reason] = counts.get(reason, 0) + 1
     phrases = [f"{count} {_plural(reason, count)}" for reason, count in counts.items()]
-    are_all_allocated = all(reason.partition(" to ")[0] == _ALLOCATED for reason in counts)
+    allocated = [reason for reason in counts if reason.partition(" to ")[0] == _ALLOCATED]
 
-    # Shorten a long list: to one phrase if all these GPUs are allocated, or else to its first
-    # entries.
-    if len(phrases) > LINES_MAX and are_all_allocated:
-        phrases = [f"{len(reasons)} are allocated to {len(counts)} jobs"]
-    elif len(phrases) > LINES_MAX:
+    # Shorten a long list. First sum up the allocated GPUs, so that they hide no other reason.
+    if len(phrases) > LINES_MAX and len(allocated) > 1:
+        allocated_count = sum(counts.pop(reason) for reason in allocated)
+        counts = {f"{_ALLOCATED} to {len(allocated)} jobs": allocated_count} | counts
+        phrases = [f"{count} {_plural(reason, count)}" for reason, count in counts.items()]
+    if len(phrases) > LINES_MAX:
         phrases[LINES_MAX:] = [f"{sum(list(counts.values())[LINES_MAX:])} more for other reasons"]
     requested = "1 GPU" if request.gpu_count == 1 else f"{request.gpu_count} GPUs"
     total_count = len(reasons) + free_count

@@ -6,7 +6,7 @@ from click.testing import CliRunner
 
 from esnode.cli import cli
 from esnode.display._budget_advice import budget_advice
-from esnode.migration._placement.cluster_scheduler import _describe_full_nodes
+from esnode.migration._placement.cluster_scheduler import _describe_full_nodes, _summarize_refusals
 from esnode.workloads.scheduler.filters import _too_few
 from esnode.workloads.scheduler.request import ResourceRequest
 from tests.support.builders.power_documents import slot_document
@@ -58,6 +58,36 @@ def test_largest_reserve_wins():
     assert advice(busy(1, 1700), idle).startswith("610 W of the budget are in the floors")
     assert "gpu-03 asked for 1,000 W more" in advice(busy(1, 1700), serving)
     assert "is in full use" in advice(busy(1, 1790), busy(2, 1790))
+
+
+def test_busy_nodes_do_not_hide_the_reasons_of_other_nodes():
+    request = ResourceRequest(job="j", gpu_count=2)
+    reasons = {
+        f"n{at}": _too_few(request, at % 2, [f"is allocated to {name}"] * 2).line
+        for at, name in enumerate(("alpha", "beta", "gamma"), 1)
+    }
+    reasons |= dict.fromkeys(("n4", "n5"), "jobs are not allowed")
+
+    assert _summarize_refusals(reasons) == (
+        "n4, n5: jobs are not allowed; n1, n2, n3: busy with other jobs"
+    )
+
+
+def test_reasons_that_differ_only_in_figures_hide_no_other_reason():
+    reasons = {f"n{at}": f"has {at} GiB free" for at in range(1, 4)}
+    reasons |= {"n4": "draining", "n5": "no answer", "n6": "unknown user"}
+
+    assert _summarize_refusals(reasons) == (
+        "n1, n2, n3: has 1 GiB free (figures of n1); n4: draining; n5: no answer; n6: unknown user"
+    )
+
+
+def test_allocated_gpus_do_not_hide_a_faulty_one():
+    reasons = [*(f"is allocated to job{at}" for at in range(7)), "does not answer"]
+
+    refusal = _too_few(ResourceRequest(job="j", gpu_count=1), 0, reasons)
+
+    assert refusal.line.endswith("7 are allocated to 7 jobs, 1 does not answer")
 
 
 def test_full_nodes_are_summed_up_unless_one_has_another_reason():
