@@ -38,6 +38,7 @@ from esnode.cli.shared.text import echo, fitted
 from esnode.display._job_causes import CLOCK_CAUSES, unused_gpus_text
 from esnode.display._training import training_lines
 from esnode.display.gpu_names import named_gpus
+from esnode.display.jobs import job_state
 from esnode.display.text import duration, one_line
 from esnode.readings.codes import ReasonCode
 from esnode.readings.older_agents import cause_code, has_own_limit
@@ -55,6 +56,7 @@ _NODE_SHORTFALL = (
 )
 _FEED_FIRST = "Restore the feed or its meter; see `esnode cluster alerts`."
 _THROTTLE_FIRST = "Wait for the emergency throttle to end."
+_UNFINISHED_STATES = ("failed", "interrupted", "stopped")
 _LATENCIES = {"first_token_seconds": "to the first token", "next_token_seconds": "per later token"}
 
 
@@ -78,7 +80,7 @@ class _CurrentDecisions:
     usage: tuple[dict[str, Any], ...] = ()
     """The job's rows of the usage report."""
     listed_jobs: tuple[dict[str, Any], ...] = ()
-    """The job's rows of `esnode jobs`, if it is queued, interrupted or has its own power limit."""
+    """The job's rows of `esnode jobs`, if it is queued, is unfinished or has its own limit."""
     training_jobs: tuple[dict[str, Any], ...] = ()
     """The job's rows of `esnode jobs`, if it counts steps."""
     unused_jobs: tuple[dict[str, Any], ...] = ()
@@ -97,6 +99,13 @@ class _CurrentDecisions:
     """The freeze of the subject's node, as its control status has it."""
     remote_entries: "tuple[AuditEntry, ...]" = ()
     """The job's audit entries on other nodes; `file` is the node's name."""
+    local_entries: "tuple[AuditEntry, ...] | None" = None
+    """The job's audit entries on this node, from the agent; None if the agent withheld them."""
+    job_nodes: frozenset[str] | None = None
+    """The names of the nodes that have had the job; None if some are unknown."""
+    has_ended: bool = False
+    notes: tuple[str, ...] = ()
+    """What the answer leaves out; printed after the answer."""
 
 
 @click.command()
@@ -137,8 +146,8 @@ def why(
         now = _with_listing(control_endpoint(ctx, socket_path), what, now)
         local = _slowdowns(control_endpoint(ctx, socket_path), now.meanings)
         ordered = _without_superseded([*now.slowdowns, *local])
-        usage = _usage(control_endpoint(ctx, socket_path), now.job_ids or (what,))
-        now = replace(now, slowdowns=tuple(ordered[-count:]), usage=tuple(usage[:count]))
+        now = _with_usage(control_endpoint(ctx, socket_path), what, now)
+        now = replace(now, slowdowns=tuple(ordered[-count:]), usage=now.usage[:count])
     advice = ""
     cap = now.power_cap
     # Advice about the budget does not help against a throttle or a temporary limit.
@@ -148,7 +157,7 @@ def why(
     place = None
     if not (now.error or is_job_or_gpu):
         place = explain_place(ctx, control_endpoint(ctx, socket_path), what)
-    before, folder = _audit_entries(ctx, socket_path, now, count)
+    before, folder, audit_note = _audit_entries(ctx, socket_path, now, count)
     if now.remote_entries:
         before = sorted([*before, *now.remote_entries], key=lambda entry: entry.text("at"))[-count:]
     if as_json:
@@ -160,6 +169,11 @@ def why(
         _print_job_state(what, now)
         _print_speed(now, before, advice)
         _print_decisions(what, now, before)
+    for text in now.notes:
+        note(f"note: {text}")
+    # Past decisions add nothing to the present state of a node or rack, or of a listed job.
+    if audit_note and not (place or now.listed_jobs):
+        note(f"note: {audit_note}")
     if not (place or before or _has_findings(now)):
         hint = f"; `esnode job explain {what}` explains its placement" if now.is_job else ""
         note(f"no decisions about {what} are active or recorded in {folder}{hint}")
@@ -267,22 +281,36 @@ def _document(what: str, now: _CurrentDecisions, before: "list[AuditEntry]") -> 
     }
 
 
-def _usage(endpoint: "AgentEndpoint", jobs: tuple[str, ...]) -> list[dict[str, Any]]:
-    """Return the jobs' report rows that have a speed estimate."""
+def _with_usage(endpoint: "AgentEndpoint", what: str, now: _CurrentDecisions) -> _CurrentDecisions:
+    """Add the subject's report rows that have a speed estimate."""
     from esnode.client import AgentRefused, AgentUnreachable
 
-    rows = []
-    for job in jobs:
+    for job in now.job_ids or (what,):
         if job.upper().startswith(("GPU-", "GPU ")):
             continue
         try:
             document = fetch_report(endpoint, job=job)
         except (AgentRefused, AgentUnreachable):  # the agent predates the report
-            return []
-        rows += [row for row in document["rows"] if row["slowdown_ratio"] is not None]
-        if document["rows"] and (missing := ", ".join(document["unreachable"])):
-            note(f"note: the slowdown leaves out any time on {missing}, which did not answer")
-    return rows
+            return now
+        rows = [row for row in document["rows"] if row["slowdown_ratio"] is not None]
+        gaps = _usage_gaps(document, now.job_nodes) if rows else ()
+        now = replace(now, usage=(*now.usage, *rows), notes=(*now.notes, *gaps))
+    return now
+
+
+def _usage_gaps(report: Mapping[str, Any], job_nodes: frozenset[str] | None) -> Iterator[str]:
+    """Name the nodes that are missing from a job's usage, unless the job never ran on them."""
+    # A name that several nodes have had is followed by a short ID.
+    missing = [
+        label
+        for label in report["unreachable"]
+        if job_nodes is None or label.partition(" ")[0] in job_nodes
+    ]
+    removed = [label for label in missing if label in report.get("removed", ())]
+    if silent := [label for label in missing if label not in removed]:
+        yield f"the slowdown leaves out any time on {', '.join(silent)}, which did not answer"
+    if removed:
+        yield f"the slowdown leaves out any time on removed nodes: {', '.join(removed)}"
 
 
 def _with_listing(
@@ -297,7 +325,7 @@ def _with_listing(
     try:
         listing = request_document(
             endpoint,
-            f"{JOBS_PATH}?standalone=1",
+            f"{JOBS_PATH}?standalone=1{'&all=1' if now.has_ended else ''}",
             schema=JOBS_SCHEMA,
             timeout_seconds=TIMEOUT_SECONDS,
         )
@@ -317,22 +345,23 @@ def _with_listing(
         slowest_gpu=min(slowest_gpus, key=lambda gpu: gpu["clock_megahertz"], default=None),
         listed_jobs=tuple(job for job in jobs if now.is_job and _needs_reason(job)),
         unused_jobs=tuple(job for job in jobs if job.get("unused_seconds")),
-        training_jobs=tuple(job for job in jobs if job.get("training")),
+        training_jobs=tuple(job for job in jobs if job.get("training") and job["phase"] != "ended"),
         node=slowest_job.get("node_name", ""),
     )
 
 
 def _needs_reason(job: Mapping[str, Any]) -> bool:
-    return job["phase"] == "queued" or job["state"] == "interrupted" or has_own_limit(job)
+    return job["phase"] == "queued" or job["state"] in _UNFINISHED_STATES or has_own_limit(job)
 
 
 def _job_line(job: Mapping[str, Any]) -> str:
-    """Say why a job is queued or was interrupted, or how fast it runs under its own power limit."""
-    if job["state"] == "interrupted":
-        return one_line(
-            f"{job['name']} was interrupted on {job['node_name']}: "
-            f"{job['why'] or 'no reason is recorded'}"
-        )
+    """Say why a job is queued or did not finish, or how fast it runs under its own power limit."""
+    if job["state"] in _UNFINISHED_STATES:
+        has_failed = job["state"] == "failed"
+        outcome = "failed" if has_failed else f"was {job_state(job)}"
+        hint = f"; see `esnode job logs {job['id'][-8:]}`" if has_failed else ""
+        reason = job["why"] or "no reason is recorded"
+        return one_line(f"{job['name']} {outcome} on {job['node_name']}: {reason}{hint}")
     state = "is queued" if job["phase"] == "queued" else f"is {job['state']}"
     if (speed := job.get("speed_ratio")) is not None:
         basis = "measured" if job.get("is_speed_measured") else "estimated"
@@ -351,8 +380,8 @@ def _slowest_line(gpu: Mapping[str, Any]) -> str:
 
 def _freeze_line(freeze: Mapping[str, Any]) -> str:
     return one_line(
-        f"Since {freeze['at']}, {freeze['reason']}, by {freeze['by']}: no power is traded, and no "
-        "job migrates automatically, until `esnode cluster unfreeze`."
+        f"Since {freeze['at']}, {freeze['reason']}, by operator '{freeze['by']}': no power is "
+        "traded, and no job migrates automatically, until `esnode cluster unfreeze`."
     )
 
 
@@ -492,8 +521,12 @@ def _decision_lines(now: _CurrentDecisions, before: "list[AuditEntry]") -> Itera
 
 def _audit_entries(
     ctx: click.Context, socket_path: str | None, now: _CurrentDecisions, count: int
-) -> "tuple[list[AuditEntry], str]":
-    """Return the selected node's audit entries about the subject, and the log's location."""
+) -> "tuple[list[AuditEntry], str, str]":
+    """Return the selected node's audit entries about the subject, and the log's location.
+
+    The third result says why entries are missing; it is empty if none are. A user who may not read
+    the log still gets the entries about their own job.
+    """
     from esnode.client import AgentRefused, request_document
     from esnode.control.audit.reader import AuditEntry, entries_about
 
@@ -501,12 +534,14 @@ def _audit_entries(
         folder = audit_folder(ctx)
         with exit_if_unreadable(folder):
             try:
-                return entries_about(folder, now.meanings, count), str(folder)
+                return entries_about(folder, now.meanings, count), str(folder), ""
             except PermissionError:
                 if now.error:  # the agent has given no answer either
                     raise
-        note(f"note: past decisions are missing: only the agent's user and root may read {folder}")
-        return [], "the records that you may read"
+        if now.local_entries is not None:
+            return list(now.local_entries[-count:]), "the audit log", ""
+        problem = f"past decisions are missing: only the agent's user and root may read {folder}"
+        return [], "the records that you may read", problem
     query = urlencode({"about": ",".join(now.meanings), "count": count}, errors="replace")
     try:
         rows = request_document(
@@ -516,10 +551,12 @@ def _audit_entries(
             timeout_seconds=TIMEOUT_SECONDS,
         )["entries"]
     except AgentRefused as error:
+        if now.local_entries is not None:
+            return list(now.local_entries[-count:]), "the node's audit log", ""
         reason = "the agent is too old to serve them" if error.status == 404 else error
-        note(f"note: past decisions of this node are missing: {reason}")
-        rows = []
-    return [AuditEntry(file="", line_number=0, fields=row) for row in rows], "the node's audit log"
+        return [], "the node's audit log", f"past decisions of this node are missing: {reason}"
+    entries = [AuditEntry(file="", line_number=0, fields=row) for row in rows]
+    return entries, "the node's audit log", ""
 
 
 def _with_job(
@@ -530,6 +567,11 @@ def _with_job(
     from esnode.control.audit import AuditEntry
 
     jobs, _ = search_jobs(ctx, socket_path, what, with_history=True)
+    if jobs and not any(job.lost_nodes for job in jobs):
+        now = replace(now, job_nodes=frozenset(node.name for job in jobs for node in job.nodes))
+    now = replace(now, has_ended=any(job.owner.record["phase"] == "ended" for job in jobs))
+    local_entries: list[AuditEntry] = []
+    is_local_log_complete = bool(jobs)
     for job in jobs:
         now = replace(now, is_job=True, meanings=tuple(dict.fromkeys((*now.meanings, job.id))))
         now = replace(now, job_ids=(*now.job_ids, job.id))
@@ -543,15 +585,22 @@ def _with_job(
                 if node.is_remote and node is job.owner:
                     raise
                 if node.is_remote:
-                    note(f"note: decisions of {node.name} are missing: {error}")
+                    gap = f"decisions of {node.name} are missing: {error}"
+                    now = replace(now, notes=(*now.notes, gap))
+                else:
+                    is_local_log_complete = False
                 continue
             now = replace(now, power_cap=audit["power_cap"] or now.power_cap)
             if problem := audit.get("trouble"):
                 now = replace(now, job_problems=(*now.job_problems, problem))
             if refusal := audit.get("move_refusal"):
                 now = replace(now, move_refusals=(*now.move_refusals, refusal))
-            # The local node's decisions and audit log are read elsewhere.
-            if node.is_remote:
+            # The local node's current decisions are read elsewhere.
+            if not node.is_remote:
+                local_entries += [
+                    AuditEntry(file="", line_number=0, fields=row) for row in audit["entries"]
+                ]
+            else:
                 rules = request_document(node.endpoint, PATH, schema=SCHEMA)
                 current = [
                     rule
@@ -570,7 +619,7 @@ def _with_job(
                     slowdowns=(*now.slowdowns, *_slowdowns(node.endpoint, (job.id,))),
                     gpu_indices={**rules.get("gpu_indices", {}), **now.gpu_indices},
                 )
-    return now
+    return replace(now, local_entries=tuple(local_entries) if is_local_log_complete else None)
 
 
 def _fetch_current(ctx: click.Context, what: str, socket_path: str | None) -> _CurrentDecisions:

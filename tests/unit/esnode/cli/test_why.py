@@ -101,6 +101,13 @@ def test_why_answers_a_user_who_may_not_read_the_audit_log(agent, monkeypatch):
     assert known.exit_code == 0, known.output
     assert known.stdout.startswith("now  cooling: lower its power limit to 205 W")
     assert "past decisions are missing" in known.stderr
+    assert known.output.startswith("now  cooling")  # the note follows the answer
+
+    entry = {"at": "2027-01-15T08:00:00Z", "phase": "would", "action": "stop it"}
+    audit = {"schema": "esnode.job_audit/1", "entries": [entry], "power_cap": None}
+    agent.answers[f"/v1/jobs/{JOB}/audit"] = (200, audit)
+    own = run("why", "counter")
+    assert ("stop it" in own.stdout, own.stderr) == (True, "")
 
 
 def test_why_gives_the_reasons_of_a_repeated_rule_once(agent: PretendedAgent, tmp_path: Path):
@@ -149,7 +156,7 @@ def test_why_gives_the_reason_for_an_interruption(agent: PretendedAgent) -> None
         "why": "the node rebooted",
     }
     listing = {"schema": "esnode.cluster_jobs/1", "jobs": [row], "nodes": []}
-    agent.answers["/v1/cluster/jobs?standalone=1"] = 200, listing
+    agent.answers["/v1/cluster/jobs?standalone=1&all=1"] = 200, listing
 
     assert "counter was interrupted on n2: the node rebooted\n" in run("why", JOB).stdout
 
@@ -213,7 +220,29 @@ def test_why_shows_the_slowdown_and_one_ongoing_incident_first(agent: PretendedA
 def list_job(agent: PretendedAgent, **fields: object) -> None:
     row = {"id": JOB, "name": "counter", "phase": "running", "state": "running", **fields}
     listing = {"schema": "esnode.cluster_jobs/1", "jobs": [row], "nodes": [{"name": "n1"}]}
-    agent.answers["/v1/cluster/jobs?standalone=1"] = 200, listing
+    agent.answers["/v1/cluster/jobs?standalone=1&all=1"] = 200, listing
+
+
+def test_why_gives_the_reason_of_a_failed_job(agent: PretendedAgent) -> None:
+    list_job(agent, phase="ended", state="failed", node_name="n1", why="exit code 3")
+
+    assert run("why", "counter").stdout.startswith("counter failed on n1: exit code 3; see `esnode")
+
+
+def test_why_names_only_missing_nodes_that_had_the_job(agent: PretendedAgent) -> None:
+    row = {"name": "counter", "slowdown_ratio": 0.0, "present_slowdown_ratio": 0.0}
+    missing = {"unreachable": {"n3": "timed out", "n4": "removed"}, "removed": {"n4": "2027"}}
+    for job in (JOB, "1234"):
+        report = {"schema": "esnode.report/1", "rows": [row], **missing}
+        agent.answers[f"/v1/report?job={job}"] = (200, report)
+
+    assert "leaves out" not in run("why", "counter").output
+    # The nodes of a Slurm job are not known.
+    assert run("why", "1234").output.splitlines()[:3] == [
+        "Power limits have not slowed counter.",
+        "note: the slowdown leaves out any time on n3, which did not answer",
+        "note: the slowdown leaves out any time on removed nodes: n4",
+    ]
 
 
 def test_why_gives_a_queued_jobs_cluster_wide_reason(agent: PretendedAgent) -> None:
