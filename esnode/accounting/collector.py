@@ -108,15 +108,19 @@ async def collect_report(
                     await trio.lowlevel.checkpoint()
     # A node that was removed after the period began took part of the period's usage with it.
     names = [peers.own_name(), *namesakes, *(name for name, _ in removed.values())]
+    removal_times = {}
     for node_id, (name, removed_at) in removed.items():
         if removed_at > query.hours.start * HOUR_SECONDS:
             label = f"{name} ({node_id.short})" if names.count(name) > 1 else name
-            unreachable[label] = f"removed from the cluster at {utc_text(removed_at)}"
+            removal_times[label] = utc_text(removed_at)
+            unreachable[label] = f"removed from the cluster at {removal_times[label]}"
     if row_count > ROWS_MAX:
         raise ReportTooLarge(
             f"The report has more than {ROWS_MAX:,} rows. Choose a shorter period, or group by "
             "user, node or rack."
         )
-    return await trio.to_thread.run_sync(
+    report = await trio.to_thread.run_sync(
         build_report, query, answers, unreachable, unix_seconds(), abandon_on_cancel=True
     )
+    report["removed"] = removal_times
+    return report

@@ -115,6 +115,8 @@ class Report(TypedDict):
     total: ReportFigures
     nodes: list[ReportNode]
     unreachable: dict[str, str]
+    removed: NotRequired[dict[str, str]]
+    """When each node of `unreachable` that is no longer a member was removed."""
     predictions: NotRequired[list[RackPrediction]]
 
 

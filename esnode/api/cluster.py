@@ -20,6 +20,7 @@ from esnode.inputs.names import fold_name
 from esnode.runtime._steps import Steps, mapped
 from esnode.runtime._turns import in_turns
 from esnode.runtime.documents import Document
+from esnode.runtime.times import utc_text
 
 EVENTS_SCHEMA = "esnode.cluster_events/1"
 LOG_SCHEMA = "esnode.operator_log/1"
@@ -108,6 +109,7 @@ def _log_steps(cluster_service: ClusterService, after: str | None) -> Steps[Docu
         if after is None:
             line = record_line(signed, cluster_service.name_of, cluster_service.operator_of)
             described["line"] = f"{line} (void)" if signed.hash in voids else line
+            described["written_at"] = utc_text(signed.record.written_unix_seconds)
         return described
 
     new = shown[skipped:]

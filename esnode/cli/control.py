@@ -296,4 +296,4 @@ def _held_line(lease: dict[str, Any]) -> str:
 
 
 def _pause_line(pause: dict[str, Any]) -> str:
-    return f"by {pause['by']} since {pause['at']}: {pause['reason'] or 'no reason'}"
+    return f"by '{pause['by']}' since {pause['at']}: {pause['reason'] or 'no reason'}"

@@ -70,8 +70,8 @@ class FreezeMonitor:
             limits = "GPU limits are fixed"
         yield Condition.of(
             ConditionKind.FROZEN,
-            f"Frozen by operator {freeze.operator} since {utc_text(freeze.since_unix_seconds)} "
-            f"({freeze.reason}): {limits}",
+            f"Frozen by operator '{freeze.operator}' "
+            f"since {utc_text(freeze.since_unix_seconds)} ({freeze.reason}): {limits}",
         )
         has_budget = self._power.rack_state.domain_configs and not self._power.static_reason
         if has_budget and (governor is None or not self._has_reached(governor)):

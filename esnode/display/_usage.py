@@ -114,11 +114,14 @@ def usage_notes(document: _Row) -> Iterator[str]:
     nodes = document["nodes"]
     # The times are UTC text in ISO 8601, which sorts chronologically.
     oldest_record = min(filter(None, (node["recorded_since"] for node in nodes)), default="")
-    node_count = len(nodes) + len(document["unreachable"])
+    removed = document.get("removed", {})
+    node_count = len(nodes) + len(document["unreachable"]) - len(removed)
     reporting = f"{len(nodes)}/{node_count}"
     start = max(oldest_record, document["since"])
     origin = " (the hour of the oldest record)" if start != document["since"] else ""
     yield f"GPU usage from {start}{origin} to {document['until']}; {reporting} nodes reporting."
+    if removed:
+        yield f"Removed nodes are not included: {shortened_list(list(removed), _NAMES_SHOWN)}."
     if late_nodes := [node["name"] for node in nodes if (node["recorded_since"] or "") > start]:
         yield f"The records of {shortened_list(late_nodes, _NAMES_SHOWN)} begin later."
     if total["idle_kilowatt_hours"] and document["by"] in ("node", "rack"):
@@ -163,9 +166,18 @@ def gain_lines(total: _Row) -> Iterator[str]:
 
 def usage_warnings(document: _Row) -> Iterator[str]:
     """Yield why the report is incomplete."""
+    removed = document.get("removed", {})
+    if removed:
+        subject = "it was" if len(removed) == 1 else "they were"
+        yield (
+            f"the usage of {range_list(list(removed), 32)} is missing, because {subject} removed "
+            f"from the cluster; reports that start after the hour of "
+            f"{max(removed.values())} are not affected"
+        )
     by_reason: dict[str, list[str]] = {}
     for name, reason in document["unreachable"].items():
-        by_reason.setdefault(reason, []).append(name)
+        if name not in removed:
+            by_reason.setdefault(reason, []).append(name)
     for reason, names in by_reason.items():
         if len(names) > _NAMES_SHOWN:
             yield f"{range_list(names, 32)} did not answer ({reason}); their usage is missing"

@@ -14,5 +14,5 @@ def freeze_line(freeze: FreezeStatus | None) -> str:
         place += f" except {', '.join(freeze['except_racks'])}"
     since = utc_text(figure(freeze["since_unix_seconds"]) or 0)
     return cell_text(
-        f"FROZEN {place}, by operator {freeze['operator']} since {since}: {freeze['reason']}"
+        f"FROZEN {place}, by operator '{freeze['operator']}' since {since}: {freeze['reason']}"
     )

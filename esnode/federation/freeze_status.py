@@ -53,7 +53,7 @@ def freeze_warnings(
     for active in freezes:
         code = WarningCode.RACK_FROZEN if active.rack else WarningCode.CLUSTER_FROZEN
         exceptions = f", except {', '.join(active.except_racks)}" if active.except_racks else ""
-        text = f"frozen by operator {active.operator} ({active.reason}){exceptions}"
+        text = f"frozen by operator '{active.operator}' ({active.reason}){exceptions}"
         yield warning(code, "info", active.rack or "cluster", text, active)
 
     # A node confirms a freeze with a flag, which gets `_SPREAD_SECONDS` to arrive.

@@ -64,14 +64,14 @@ def record_line(
     if signed.is_detached:
         return _describe_limit_record(signed, signer)
     statement = _describe_statement(signed, node_name)
-    return f"record {record.sequence} by operator {signer}: {statement}"
+    return f"record {record.sequence} by operator '{signer}': {statement}"
 
 
 def _describe_limit_record(signed: SignedRecord, signer: str) -> str:
     """Describe a detached record, which was validated when it was accepted."""
     command = decode_limit_command(signed.record.statement)
     if isinstance(command, LimitCancelled):
-        return f"limit {limit_id(command.limit_hash)} cancelled by operator {signer}"
+        return f"limit {limit_id(command.limit_hash)} cancelled by operator '{signer}'"
     racks = command.rack_watts
     start, seconds, days = command.periods[0]
     # A domain other than a rack has its kind in its name, such as "row:a".
@@ -80,7 +80,7 @@ def _describe_limit_record(signed: SignedRecord, signer: str) -> str:
     where = names[0] if len(names) == 1 else f"{len(names)} {noun}"
     daily = ", daily" if days > 1 or len(command.periods) > 1 else ""
     return (
-        f"limit {limit_id(signed.hash)} added by operator {signer}: "
+        f"limit {limit_id(signed.hash)} added by operator '{signer}': "
         f"{sum(watts for _, watts in racks):,} W "
         f"for {where} from {utc_text(start)} until {utc_text(start + seconds)}{daily}"
         f"{_note_suffix(command.reason)}"

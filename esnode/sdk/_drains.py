@@ -31,6 +31,8 @@ _FIGURES = re.compile(r"[0-9.]+")
 # Flags in a node's row of the cluster status.
 DRAINING = "draining"
 DRAINED = "drained"
+_OPEN_PHASES = ("queued", "running", "stopping", "handed")
+_STOPPED_JOBS_SHOWN = 10
 
 
 @dataclass(frozen=True, kw_only=True, eq=False, repr=False)
@@ -117,9 +119,12 @@ def _follow(run: Run, node: dict[str, Any], deadline: float) -> bool:
             for text in _unmovable_work(session.endpoint, row):
                 report(f"{name} has work that a drain cannot move: {text}")
         if DRAINED in flags:
-            report(f"{name} is drained: no jobs or migrations remain")
-            return True
-        is_acknowledged = DRAINING in flags
+            # The flag is gossiped, so it can predate a job that was just submitted or resumed.
+            jobs = fetch_node_jobs(session.endpoint, row)
+            if not any(job["phase"] in _OPEN_PHASES for job in jobs or ()):
+                _report_drained(session, name, stopped_jobs(jobs))
+                return True
+        is_acknowledged = DRAINING in flags or DRAINED in flags
         progress = (
             f"{name} has {_job_counts(row)}"
             if is_acknowledged
@@ -133,6 +138,71 @@ def _follow(run: Run, node: dict[str, Any], deadline: float) -> bool:
         if monotonic_seconds() >= deadline:
             return False
         time.sleep(run.poll_seconds)
+
+
+def _report_drained(session: Session, name: str, stopped: list[dict[str, Any]] | None) -> None:
+    """Report the end of a drain, with the jobs that a removal of the node would still lose."""
+    report = partial(session.report, "status")
+    jobs = "jobs" if stopped == [] else "queued or running jobs"
+    report(f"{name} is drained: no {jobs} or migrations remain")
+    for line in stopped_job_lines(name, stopped):
+        report(f"  {line}")
+
+
+def fetch_node_jobs(endpoint: AgentEndpoint, node: dict[str, Any]) -> list[dict[str, Any]] | None:
+    """Return every job that a node has a record of; None if the request fails."""
+    try:
+        document = client.request_document(
+            endpoint, _path_on(node, "/v1/jobs"), schema="esnode.jobs/"
+        )
+    except (AgentRefused, AgentUnreachable):
+        return None
+    return list(document["jobs"])
+
+
+def stopped_jobs(jobs: list[dict[str, Any]] | None) -> list[dict[str, Any]] | None:
+    """Select the unfinished jobs that `job resume` can continue; None if `jobs` is unknown.
+
+    A drain does not move these jobs, and their backups were closed when they ended. Failed jobs
+    come last, because they are the least likely to be resumed.
+    """
+    if jobs is None:
+        return None
+    stopped = [
+        {key: job[key] for key in ("id", "name", "user", "state")}
+        for job in jobs
+        if job.get("is_resumable") and job["state"] != "succeeded"
+    ]
+    return sorted(stopped, key=lambda job: job["state"] == "failed")
+
+
+def stopped_job_lines(node_name: str, jobs: list[dict[str, Any]] | None) -> list[str]:
+    """Name the result of `stopped_jobs`, and say how to keep the jobs."""
+    if jobs is None:
+        return [
+            f"Could not check for stopped jobs, which are lost if {node_name} is removed; run "
+            "`esnode job list --all` on that node."
+        ]
+    if not jobs:
+        return []
+    lines = [
+        f"job {job['name']} ({job['id'][-8:]}, {job['user']}, {job['state']}) exists only on "
+        f"{node_name}"
+        for job in jobs[:_STOPPED_JOBS_SHOWN]
+    ]
+    if omitted := jobs[_STOPPED_JOBS_SHOWN:]:
+        lines.append(f"and {len(omitted)} more; see `esnode job list --all` on {node_name}")
+    return [
+        *lines,
+        f"Such jobs survive a reboot, but are LOST if {node_name} is removed or reimaged.",
+        f"To keep a job, run `esnode job resume JOB` while {node_name} is drained, and repeat the "
+        "drain. The job then moves with its checkpoint, unless it may run only on that node.",
+    ]
+
+
+def _path_on(node: dict[str, Any], path: str) -> str:
+    """Return the path at which the local agent serves a document of any node."""
+    return path if node.get("is_asked") else f"/v1/control/nodes/{node['id']}?path={path}"
 
 
 def _report_obstacles(session: Session, node: dict[str, Any], reported: dict[str, str]) -> None:
@@ -193,10 +263,9 @@ def _unmovable_work(endpoint: AgentEndpoint, node: dict[str, Any]) -> list[str]:
 
 def _scheduler_obstacles(endpoint: AgentEndpoint, node: dict[str, Any]) -> list[str]:
     """Return the node's progress in Slurm or Kubernetes; empty if the request fails."""
-    relay = "" if node.get("is_asked") else f"/v1/control/nodes/{node['id']}?path="
     try:
         status = client.request_document(
-            endpoint, f"{relay}/v1/scheduler", schema="esnode.scheduler/"
+            endpoint, _path_on(node, "/v1/scheduler"), schema="esnode.scheduler/"
         )
     except (AgentRefused, AgentUnreachable):
         return []

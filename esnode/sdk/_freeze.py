@@ -93,7 +93,7 @@ def plan_freeze(session: Session, rack: str | None, reason: str) -> FreezePlan:
         scope: freeze_of(freezes, scope) if scope else cluster_freeze for scope in racks or (None,)
     }
     notes = (
-        f"already frozen by operator {freeze.operator} ({freeze.reason})"
+        f"already frozen by operator '{freeze.operator}' ({freeze.reason})"
         for freeze in existing.values()
         if freeze
     )

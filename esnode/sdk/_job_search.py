@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any
 from urllib.parse import quote
 
 from cluster.base.structs import dataclass
+from esnode.readings.older_agents import _is_unprotected
 from esnode.sdk._errors import Rejected, Unreachable
 from esnode.sdk._jobs import fetch_jobs, matching_jobs, only_job
 from esnode.sdk._session import Session
@@ -68,7 +69,7 @@ def locate_job(session: Session, text: str, *, with_history: bool = False) -> Lo
     """Return the job that a name or id refers to; there must be exactly one."""
     jobs, unreachable = search_jobs(session, text, with_history=with_history)
     if not jobs:
-        _check_not_held(session.endpoint, text)
+        check_not_held(session.endpoint, text)
     if not jobs and unreachable:
         raise Unreachable(
             f"no job {text!r} on the nodes that responded. It may be on {unreachable}."
@@ -96,12 +97,30 @@ def held_jobs(endpoint: "AgentEndpoint", text: str) -> list[dict[str, Any]]:
     return [dict(job) for job in matching_jobs(held, text)]
 
 
-def _check_not_held(endpoint: "AgentEndpoint", text: str) -> None:
+def check_not_held(endpoint: "AgentEndpoint", text: str) -> None:
+    """Raise with all that the cluster knows of a job, if the job's node is down."""
     for job in held_jobs(endpoint, text):
+        why = job["why"]
         raise Unreachable(
-            f"job {job['id']} ({job['name']}) is on {job['node_name']}, which is unreachable; "
-            f"{job['why']}"
+            f"job {job['id']} ({job['name']}) is on {job['node_name']}, which is unreachable",
+            f"last known: queued or running{_last_contact(endpoint, job['node'])}; submitted by "
+            f"user {job['user']} at {job['submitted_at'] or 'an unknown time'}",
+            f"backup: {why}" if _is_unprotected(why) else f"backup: a peer has its spec; {why}",
         )
+
+
+def _last_contact(endpoint: "AgentEndpoint", node_id: str) -> str:
+    """Say how long ago a node was last heard from; empty if that is unknown."""
+    from esnode.client import AgentRefused, AgentUnreachable, request_document
+
+    try:
+        status = request_document(endpoint, "/v1/cluster", schema="esnode.cluster_status/")
+    except (AgentRefused, AgentUnreachable):
+        return ""
+    for row in status["nodes"]:
+        if row["id"] == node_id and row["last_heard_seconds"] is not None:
+            return f", {row['last_heard_seconds']:,.0f} s ago"
+    return ""
 
 
 def search_jobs(

@@ -145,7 +145,10 @@ def _check_owners_off(document: dict[str, Any], off: tuple[str, ...]) -> set[str
         )
     alive = [other["name"] for other in others if not other["trouble"] and other["node"] in off_ids]
     if alive:
-        raise Rejected(f"{', '.join(alive)} is responding, so it is not powered off")
+        raise Rejected(
+            f"{', '.join(alive)} is responding, so it is not powered off. To move a job off a "
+            "running node, use `esnode job migrate`"
+        )
     silent = [row["name"] for node, row in nodes.items() if row["trouble"] and node not in off_ids]
     if silent:
         raise InvalidRequest(

@@ -40,6 +40,10 @@ from esnode.sdk._session import Session
 
 SCHEMA = "esnode.recovery/1"
 _REQUEST_SECONDS = 120.0
+_STILL_UP_ADVICE = (
+    "Nothing was changed. To remove a running node, drain it with `esnode cluster drain`, power "
+    "it off, and run this command again"
+)
 _RESUMES = {
     "checkpoint": "resume on {to} from its checkpoint",
     "start": "restart on {to}, which sees no checkpoint on shared storage",
@@ -244,7 +248,9 @@ def _find_dead(known: Sequence[KnownNode], text: str) -> KnownNode:
         raise InvalidRequest(f"no node {text!r}; `esnode nodes` lists them")
     silent = [node for node in matches if not node.is_responding]
     if not silent:
-        raise Rejected(f"{matches[0].label} is responding, so it is not powered off")
+        raise Rejected(
+            f"{matches[0].label} is responding, so it is not powered off. {_STILL_UP_ADVICE}"
+        )
 
     # Several identities can have had one name. Prefer those that are still members, which have a
     # `serial`, and otherwise take the last.
@@ -266,7 +272,9 @@ def _wait_until_failed(session: Session, off: set[str], seconds: float) -> Power
         if not up:
             return context
         if monotonic_seconds() >= deadline:
-            raise Rejected(f"{up[0].name} is {up[0].state}, so it is not powered off")
+            raise Rejected(
+                f"{up[0].name} is {up[0].state}, so it is not powered off. {_STILL_UP_ADVICE}"
+            )
         if not is_noted:
             session.report("status", f"waiting until {up[0].name} is declared failed")
         is_noted = True
@@ -277,7 +285,9 @@ def _check_silent(plan: dict[str, Any], off: set[str]) -> None:
     """Raise if a node that is not confirmed to be off could have received one of the jobs."""
     for member in plan["members"]:
         if member["id"] in off and member["is_responding"]:
-            raise Rejected(f"{member['name']} is responding, so it is not powered off")
+            raise Rejected(
+                f"{member['name']} is responding, so it is not powered off. {_STILL_UP_ADVICE}"
+            )
     silent = [
         f"{member['name']} ({member['id'][:8]})"
         for member in plan["members"]

@@ -25,6 +25,7 @@ def clean_stop(row):
     row.wait(15)
     assert (member(row, "n4")["state"], member(row, "n4")["is_stopped"]) == ("failed", True)
     assert (member(row, "n2")["state"], member(row, "n2")["is_stopped"]) == ("failed", False)
+    assert "4: 2 alive, 1 failed, 1 stopped" in row.run("n1", "cluster status").output
     assert "agent was stopped" in row.run("n1", "cluster alerts").output
     row.life.start(stopped)
     row.wait(5)
@@ -116,6 +117,74 @@ def recovered_jobs(row):
         output = row.run(survivor, "jobs").output
         assert "unreachable" not in output
         assert "jobs of" not in output
+
+
+def words(outcome):
+    return " ".join(outcome.output.split())
+
+
+def listed_job(row, name):
+    jobs = row.run("n1", "jobs --all --json").document["jobs"]
+    return next(job for job in jobs if job["name"] == name)
+
+
+def stopped_job_of_a_removed_node(row):
+    """A drain names the job that a removal would lose, and its advice keeps the job."""
+    row.sign("n1", "cluster drain n[1-3]")
+    row.run("n4", "job submit --name once --gpus 1 -- true")
+    row.wait(5)
+    row.sign("n1", "cluster undrain n[1-3]")
+    assert "esnode job stop" in row.sign("n1", "cluster drain n4 --wait 5s", exit_code=1).output
+    row.run("n4", "job stop once")
+    row.wait(5)
+    for node in ("n1", "n4"):
+        for options in ("", "--dry-run"):
+            output = words(row.sign(node, f"cluster drain n4 {options}"))
+            assert "stopped) exists only on n4" in output
+            assert "no jobs" not in output
+            assert "Safe to unplug." not in output
+    assert row.life.sign(row.life.servers["n1"], "job resume --restart once").exit_code == 0
+    assert (
+        "n4 is drained: no jobs or migrations remain" in row.sign("n1", "cluster drain n4").output
+    )
+    assert listed_job(row, "once")["node_name"] != "n4"
+    row.wait(3)
+    assert "Safe to unplug." in row.run("n1", "cluster drain n4 --dry-run").output
+    refusal = row.sign("n1", "cluster recover n4 --powered-off", exit_code=1)
+    assert "power it off, and run this command again" in words(refusal)
+
+    row.life.servers.pop("n4").power_off()
+    row.wait(15)
+    recovery = words(row.sign("n1", "cluster recover n4 --powered-off"))
+    assert "failed job of n4 has no backup" in recovery
+    assert listed_job(row, "once")["state"] == "running"
+    assert re.search(
+        r"(?m)^\d{4}-\S+Z  record 1 by operator '", row.run("n1", "cluster log").output
+    )
+
+
+def job_of_a_dead_node(row):
+    """`job show` gives the backup, and `report` tells a removed node from a silent one."""
+    row.sign("n1", "cluster drain n[1-3]")
+    row.run("n1", "job submit --name far --gpus 1 -- true")
+    row.run("n4", "job submit --name pinned --node n4 --gpus 1 -- true")
+    row.wait(10)
+    row.sign("n1", "cluster undrain n[1-3]")
+    row.wait(15)
+    row.life.servers.pop("n4").power_off()
+    row.wait(15)
+    on_dead_node = [name for name in ("far", "pinned") if listed_job(row, name)["state"] == "held"]
+    assert on_dead_node == ["far", "pinned"]
+    for name, backup in (("far", "a peer has its spec"), ("pinned", "unprotected")):
+        shown = row.run("n3", f"job show {name}")
+        assert shown.exit_code == 3
+        assert re.search(rf"queued or running, \d+ s ago.* backup: {backup}", words(shown))
+
+    row.sign("n1", "cluster recover n4 --powered-off", exit_code=1)
+    row.wait(5)
+    report = words(row.run("n1", "report"))
+    assert "the usage of n4 is missing, because it was removed" in report
+    assert "did not answer" not in report
 
 
 def larger_replacement(row):

@@ -467,7 +467,7 @@ def test_frozen_limits_ignore_load_policies_and_restarts():
     frozen = frozen.partition("the faults end")[0]
     assert "2 of 2 nodes are frozen" in before
     assert set(limit_writes(frozen)) <= {limit_writes(before)[-1]}
-    assert "Frozen by operator first (test)" in frozen
+    assert "Frozen by operator 'first' (test)" in frozen
     assert "rack r01 is already frozen" in frozen
     assert "removing its budget would raise its GPU limits" in frozen
 
@@ -487,7 +487,7 @@ def test_one_rack_of_a_frozen_cluster_resumes_alone():
     text = transcript(TWO_RACKS, steps)
 
     assert "r02 has no power budget" in text
-    assert "Frozen by operator first (test), except r01" in text
+    assert "Frozen by operator 'first' (test), except r01" in text
 
 
 @pytest.mark.parametrize(

@@ -14,6 +14,8 @@ from tests.support.harness.forked_commands import run_life
         "expiring_key",
         "pinned_job",
         "recovered_jobs",
+        "stopped_job_of_a_removed_node",
+        "job_of_a_dead_node",
         "larger_replacement",
         "recovery_just_after_a_stop",
         "restored_state",

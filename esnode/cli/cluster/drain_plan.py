@@ -9,6 +9,7 @@ from esnode.cli.shared.node_lookup import find_node
 from esnode.cli.shared.text import echo, fitted, one_line
 from esnode.client import AgentEndpoint, AgentRefused, request_document
 from esnode.inputs._ranges import expand_names
+from esnode.sdk._drains import fetch_node_jobs, stopped_job_lines, stopped_jobs
 
 SCHEMA = "esnode.drain_preview/1"
 TIMEOUT_SECONDS = 15.0
@@ -20,6 +21,10 @@ _VERDICTS = {
     "drainable": "can be unplugged after a drain.",
     "blocked": "do NOT unplug; a drain would leave work behind.",
     "unknown": "unknown",
+}
+_VERDICTS_WITH_STOPPED_JOBS = _VERDICTS | {
+    "empty": "no queued or running jobs. Drain it to keep new jobs away, then unplug it.",
+    "drained": "drained. Safe to unplug only if it will return.",
 }
 
 
@@ -46,6 +51,7 @@ def preview_drain(endpoint: AgentEndpoint, node: str | None, *, as_json: bool) -
 
 def _fetch_plan(endpoint: AgentEndpoint, node: dict[str, Any]) -> dict[str, Any]:
     plan = {"id": node["id"], "name": node["name"], "verdict": "unknown", "jobs": None, "error": ""}
+    plan["stopped_jobs"] = None
     if node["state"] in ("failed", "left", "removed"):
         return plan | {"error": f"the node is {node['state']}, and jobs may still be running on it"}
     path = f"/v1/cluster/drain-plan/{node['id']}"
@@ -59,14 +65,18 @@ def _fetch_plan(endpoint: AgentEndpoint, node: dict[str, Any]) -> dict[str, Any]
         verdict = "drainable" if all(job["destination"] for job in jobs) else "blocked"
     else:
         verdict = "drained" if "drained" in node["flags"] else "empty"
-    return plan | {"verdict": verdict, "jobs": jobs}
+    stopped = stopped_jobs(fetch_node_jobs(endpoint, node))
+    return plan | {"verdict": verdict, "jobs": jobs, "stopped_jobs": stopped}
 
 
 def _print_plan(plan: dict[str, Any]) -> None:
-    lines = [": ".join(filter(None, (plan["name"], _VERDICTS[plan["verdict"]], plan["error"])))]
+    verdicts = _VERDICTS if plan["stopped_jobs"] == [] else _VERDICTS_WITH_STOPPED_JOBS
+    lines = [": ".join(filter(None, (plan["name"], verdicts[plan["verdict"]], plan["error"])))]
     for job in plan["jobs"] or ():
         name = f"{job['name']} ({job['job'][-8:]})" if job["job"] else job["name"]
         action = f"would move to {job['destination']}" if job["destination"] else "blocks the drain"
         lines.append(f"  {name} {action}: {job['detail']}")
+    if plan["verdict"] != "unknown":
+        lines += [f"  {line}" for line in stopped_job_lines(plan["name"], plan["stopped_jobs"])]
     for line in lines:
         echo(fitted(one_line(line), indent=4))

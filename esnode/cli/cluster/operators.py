@@ -209,7 +209,7 @@ def list_(
 @click.pass_context
 @exits_on_error
 def log(ctx: click.Context, as_json: bool) -> None:
-    """Show the log of signed operator commands.
+    """Show the log of signed operator commands, with the time on each signer's clock.
 
     Each record references its predecessor. Two records with the same predecessor are a fork, caused
     by concurrent commands or a copied key. Both are kept, and the next command merges them. Until
@@ -224,7 +224,11 @@ def log(ctx: click.Context, as_json: bool) -> None:
     endpoint = query_endpoint(ctx)
     document = request_document(endpoint, "/v1/cluster/operator-log", schema="esnode.operator_log/")
     with parsing_response(endpoint.shown):
-        lines = [cell_text(record["line"]) for record in document["records"]]
+        # Older agents do not send the time.
+        lines = [
+            "  ".join(cell_text(record[key]) for key in ("written_at", "line") if key in record)
+            for record in document["records"]
+        ]
         forks = [cell_text(fork) for fork in document.get("forks") or ()]
     if as_json:
         echo(json.dumps(document, indent=2))

@@ -242,7 +242,7 @@ def summary(document: ClusterStatus, style: TableStyle) -> str:
     is_narrow = style.width is not None and plain_length > style.width
     separator = "\n " if is_narrow else "   "
 
-    lines = [title + separator + origin, f" nodes  {_nodes(cluster)}"]
+    lines = [title + separator + origin, f" nodes  {_nodes(document)}"]
     if versions := _versions(cluster):
         # The versions stand beside the node counts if they fit, and otherwise below them.
         beside = f"{lines[-1]:<52}versions {versions}"
@@ -291,9 +291,16 @@ def _view(cluster: ClusterSummary) -> str:
     return f"  {count(agreeing)}/{count(asked)} nodes see the same members"
 
 
-def _nodes(cluster: ClusterSummary) -> str:
-    counts = cluster["nodes"]
-    parts = [f"{count(counts.get(state))} {state}" for state in STATES if figure(counts.get(state))]
+def _nodes(document: ClusterStatus) -> str:
+    """Count the nodes by state. A cleanly stopped node is `stopped`, as in its row."""
+    counts = document["cluster"]["nodes"]
+    shown = {state: figure(counts.get(state)) or 0 for state in (*STATES, "stopped")}
+    for row in document.get("nodes") or ():
+        state = row.get("state")
+        if row.get("is_stopped") and state in ("suspect", "failed") and shown[state] > 0:
+            shown[state] -= 1
+            shown["stopped"] += 1
+    parts = [f"{count(number)} {state}" for state, number in shown.items() if number]
     return f"{count(counts.get('total'))}: {', '.join(parts) or UNKNOWN}"
 
 

@@ -55,7 +55,8 @@ def stop(
     """Stop jobs gracefully, on any node. `esnode job resume` continues them.
 
     A model server is drained and a checkpointing job saves. The job then gets its stop signal, and
-    SIGKILL after `stop.grace`. Lost progress is reported.
+    SIGKILL after `stop.grace`. Lost progress is reported. A stopped job exists only on its node,
+    so resume it before that node is removed.
 
     \b
       esnode job stop train

@@ -35,6 +35,7 @@ from esnode.display.cluster_text import Units, cut
 from esnode.display.jobs import JOB_COLUMNS, _format_state, job_reason
 from esnode.display.table import TableStyle, lay_out
 from esnode.runtime.clock import unix_seconds
+from esnode.sdk._job_search import check_not_held
 from esnode.sdk._jobs import fetch_trace, location_hint
 
 if TYPE_CHECKING:
@@ -152,6 +153,8 @@ def show(ctx: click.Context, job: str, socket_path: str | None, *, as_json: bool
       esnode job show ticker
     """
     located = locate_job(ctx, socket_path, job, with_history=True)
+    if located.owner.record.get("is_unreachable"):  # found through a node that it has left
+        check_not_held(control_endpoint(ctx, socket_path), located.id)
     endpoint = located.owner.endpoint
     document = {**fetch_job(endpoint, located.id), "node_name": located.owner.name or None}
     # Agents before 0.3.0 do not pass on the losses of their attempts.

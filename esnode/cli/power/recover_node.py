@@ -144,7 +144,11 @@ def _preview(
         ]
         if node.id in lost:
             job_lines.append(f"  jobs     {lost[node.id]}")
-        lines += job_lines or ["  jobs     none known"]
+        lines += job_lines or ["  jobs     no queued or running job is known"]
+        lines.append(
+            f"  stopped  any stopped, interrupted or failed job of {node.name} has no backup, and "
+            "is lost"
+        )
     return "\n".join(lines)
 
 

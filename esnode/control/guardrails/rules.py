@@ -298,7 +298,7 @@ class Guardrails:
         pause = self.pause_of(feature.name)
         if pause is None:
             return None
-        return Skip(reason="paused", line=f"paused by {pause.by}: {pause.reason or 'no reason'}")
+        return Skip(reason="paused", line=f"paused by '{pause.by}': {pause.reason or 'no reason'}")
 
     def _check_owners(self, proposal: Proposal, now: float) -> Skip | None:
         """Let only one user lose GPUs within `OWNER_SECONDS`."""

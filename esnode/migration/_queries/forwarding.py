@@ -176,7 +176,7 @@ class ForwardedRequests:
             operator = self.verify_operator(envelope, request)
         except PeerFault as fault:
             return _error(403, "not-allowed", f"{refusal}, and {fault}.")
-        return await self.execute(request, f"operator {operator} via {peer.name}")
+        return await self.execute(request, f"operator '{operator}' via {peer.name}")
 
     async def _why_not_owner(self, job: Job, peer: NodeIdentity, envelope: Envelope) -> str:
         """Return why the caller does not count as the job's owner; empty if the caller does.

@@ -224,7 +224,7 @@ def test_local_files_are_read_here_and_node_state_there(laptop):
     assert laptop.rack.agents[ONE].get("/v1/policy").json()["profiles"]
 
     laptop.run("control", "pause", "sharing", "--socket=ssh://member@node")
-    assert "paused: by member" in laptop.run("control", "status", NODE).stdout
+    assert "paused: by 'member'" in laptop.run("control", "status", NODE).stdout
     laptop.run("control", "resume", "sharing", NODE)
 
     (entry,) = json.loads(laptop.run("why", "train.service", "--json", NODE).stdout)["before"]

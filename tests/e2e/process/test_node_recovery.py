@@ -140,7 +140,7 @@ def test_job_whose_backup_died_too_is_reported_as_missing(rack):
     assert f"jobs of {THREE}: 1 of 1 MISSING" in output
     assert f"jobs of {holder}" not in output
     report = rack.run("report", on=survivor, code=1, with_stderr=True)
-    assert f"{THREE} did not answer (removed from the cluster at " in report
+    assert "is missing, because they were removed from the cluster" in report
 
 
 @pytest.mark.slow

@@ -75,7 +75,7 @@ def test_pause_prevents_thermal_migration(place):
         esnode(agent, "simulated", "heat", hot, "--cooling-ratio", "0.1")
 
         wait_until(
-            lambda: "paused: paused by root: a test" in esnode(agent, "control", "plan"),
+            lambda: "paused: paused by 'root': a test" in esnode(agent, "control", "plan"),
             seconds=60,
             why="what would be done",
         )

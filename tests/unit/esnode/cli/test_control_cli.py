@@ -83,7 +83,7 @@ async def test_pause_and_resume_requests_take_effect(tmp_path: Path) -> None:
     assert pause is not None
     assert pause.reason == "fans"
     assert after is None
-    assert any("paused: by somebody" in line for line in status_lines(document))
+    assert any("paused: by 'somebody'" in line for line in status_lines(document))
 
 
 @pytest.mark.parametrize(

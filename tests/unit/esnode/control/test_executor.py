@@ -173,7 +173,7 @@ async def test_pause_command_records_user_and_reason_in_the_audit(bench: Bench) 
 
     assert error == ""
     assert isinstance(verdict, Skip)
-    assert verdict.line == "paused by alice: maintenance"
+    assert verdict.line == "paused by 'alice': maintenance"
     assert "paused: cooling" in [one.text("line") for one in bench.entries("note")]
 
 

@@ -32,7 +32,7 @@ def test_freeze_pauses_only_migration_and_policies_even_after_a_resume(rules):
 def test_control_status_names_the_freeze(rules):
     first, *_ = status_lines(describe_control(rules, (), error="", now=0.0))
 
-    assert first.startswith("migration and policy are paused by ada since 1970-01-01")
+    assert first.startswith("migration and policy are paused by 'ada' since 1970-01-01")
     assert first.endswith("the rack is frozen (test)")
 
 
@@ -41,7 +41,7 @@ def test_freeze_line_names_the_exceptions_and_keeps_text_as_text():
 
     line = freeze_line(freeze | {"reason": "a\x1b[2J\nb"})
 
-    assert line.startswith("FROZEN all racks except r02, by operator ada since 1970-01-01")
+    assert line.startswith("FROZEN all racks except r02, by operator 'ada' since 1970-01-01")
     assert line.isprintable()
 
 

@@ -53,7 +53,7 @@ def test_late_record_has_its_own_time_and_names(node):
     event = accept(node, at=900, written=300)
 
     assert event["unix_seconds"] == START + 300
-    assert event["reason"] == "record 2 by operator ada: node n3 was removed"
+    assert event["reason"] == "record 2 by operator 'ada': node n3 was removed"
 
 
 def test_joining_node_does_not_replay_an_old_failure(node):

@@ -35,6 +35,7 @@ def test_drain_prints_each_blocking_reason_promptly_and_once(
     answers: dict[str, Any] = {
         "/v1/cluster": status,
         f"/v1/migrations/held/{ID}": (200, held),
+        f"/v1/control/nodes/{ID}?path=/v1/jobs": (200, {"schema": "esnode.jobs/1", "jobs": []}),
     }
     with pretended_agent(machine.state, answers=answers, authority=keys.authority):
         result = machine.run("drain", "n3")

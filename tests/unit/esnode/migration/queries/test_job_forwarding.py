@@ -114,7 +114,7 @@ async def test_a_signature_is_valid_between_two_nodes_only(field):
 
 async def test_a_slow_or_replayed_request_runs_once(autojump_clock):
     envelope = seal(STOP, OPERATOR)
-    assert await send(envelope, envelope, seconds=30) == (200, ["operator ops via n1"])
+    assert await send(envelope, envelope, seconds=30) == (200, ["operator 'ops' via n1"])
 
 
 def test_a_damaged_envelope_never_authorizes_another_request():
