@@ -82,7 +82,7 @@ def _reserve_of_absent_nodes(domain: Mapping[str, Any]) -> _Reserve:
     return _Reserve(
         watts,
         f"{watts:,} W of the budget are reserved for unreachable nodes: {absent}. Start their "
-        "agents, or run `esnode cluster recover NODE --powered-off` for a node that is gone.",
+        "agents. Only if a node is powered off, run `esnode cluster recover NODE --powered-off`.",
     )
 
 

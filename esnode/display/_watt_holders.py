@@ -42,7 +42,12 @@ def watt_holders(power: Mapping[str, Any]) -> str:
 
     slots = [slot for slot in domain["slots"] if slot["node"] and slot["share_watts"] is not None]
     own = next((slot for slot in slots if slot["node"] == node), None)
-    if own is None or (own["demand_watts"] or 0) <= own["share_watts"]:
+    if own is None:
+        return ""
+    allowed_watts = own["share_watts"]
+    if domain.get("peak_watts"):  # the budget can then hold the cap below the share
+        allowed_watts = min(allowed_watts, own["cap_watts"] or allowed_watts)
+    if (own["demand_watts"] or 0) <= allowed_watts:
         return ""
     others = sorted(
         (slot for slot in slots if slot is not own), key=lambda slot: -slot["share_watts"]

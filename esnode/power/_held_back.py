@@ -91,9 +91,13 @@ def is_site_limited(power: PowerController, snapshot: Snapshot) -> bool:
     if not any(SW_POWER_CAP in (reading.throttle_reasons or ()) for reading in readings):
         return False
     status = power_status_of(power)
-    for domain in (describe_domain(status, domain_id) for domain_id in status.domain_configs):
+    for domain_id, config in status.domain_configs.items():
+        domain = describe_domain(status, domain_id)
+        # Only the ledger reports state the demand in terms of the shared watts, also under a peak.
         # A slot that reports no demand counts at its floor.
-        demand_watts = sum(slot["demand_watts"] or slot["floor_watts"] for slot in domain["slots"])
+        accounts = (status.rows.get((domain_id, node_id)) for node_id in config.holders)
+        demand_watts = sum(slot.floor_watts for slot in config.slots)
+        demand_watts += sum(account.row.demand.demand_watts for account in accounts if account)
         spare_watts = domain["floors_watts"] + domain["shared_watts"] - demand_watts
         # Grade C means that the budget is not enforced.
         if (

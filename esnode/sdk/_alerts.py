@@ -89,7 +89,7 @@ _NEXT_STEPS = {
     "power-limit-unmet": _POWER,
     "power-fallback": "Check the named feed and its meter (`esnode power meter test`), or start "
     "the silent agents. The budget returns by itself.",
-    "power-withheld": "Start each named node to free its watts. For a node that is gone for good, "
+    "power-withheld": "Start each named node to free its watts. For a node that is powered off, "
     "`esnode power status --rack {rack}` gives the command.",
     "cluster-frozen": "Resume with `esnode cluster unfreeze`.",
     "rack-frozen": "Resume with `esnode cluster unfreeze --rack {rack}`.",

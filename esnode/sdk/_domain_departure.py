@@ -127,7 +127,8 @@ def plan_slot_release(
         context.names.get(node_id, node_id.short) for node_id in config.holders if node_id not in up
     ]:
         advice = udp_advice(context.machines, set(config.holders) - up) or (
-            f"Start {shortened_list(down)}, or run `esnode cluster recover NODE --powered-off`"
+            f"Start {shortened_list(down)}. Only if a node is powered off, run "
+            "`esnode cluster recover NODE --powered-off`"
         )
         raise Rejected(f"{subject} can leave only while the remaining nodes are up. {advice}")
     if leaving := _holders(config, change):

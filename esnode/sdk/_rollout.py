@@ -255,7 +255,10 @@ def _member(goal: MemberGoal, domain: DomainStatus) -> Rollout:
         return Rollout(reason=f"{goal.name} is not in its slot yet")
     holds = slot["state"] in ("enforcing", "static")
     is_shadow = bool(slot.get("is_observing"))
-    state = "shadow mode" if is_shadow else slot["state"]
+    # The status shows the JSON state `missing` as "unenforced".
+    state = "unenforced" if slot["state"] == "missing" else slot["state"]
+    if is_shadow:
+        state = "shadow mode"
     return Rollout(
         nodes={goal.name: _progress(slot, is_applied=holds)},
         holds=holds,

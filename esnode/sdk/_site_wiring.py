@@ -183,7 +183,7 @@ def _try_steps(
             if not any(node.is_reporting for node in context.machines if node.node_id in holders):
                 raise PowerCommandError(
                     f"no node of {step.domain_id} is up to admit {step.slots[0].name}. Start one, "
-                    "or run `esnode cluster recover NODE --powered-off`"
+                    "or power them off and run `esnode cluster recover NODE --powered-off`"
                 )
 
 

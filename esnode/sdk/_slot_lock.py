@@ -32,7 +32,8 @@ def absent_holders(context: PowerContext, config: DomainConfig) -> list[NodeId]:
     if not is_majority(config.holders, absent):
         names = shortened_list([context.names.get(node_id, node_id.short) for node_id in absent])
         advice = udp_advice(context.machines, absent) or (
-            "Start their agents, or run `esnode cluster recover NODE --powered-off`"
+            "Start their agents, or power the nodes off and run "
+            "`esnode cluster recover NODE --powered-off`"
         )
         raise Rejected(
             f"most nodes of {config.domain_id} must confirm that the slot is free; not reporting: "

@@ -78,7 +78,7 @@ TRAITS: dict[str, Traits] = {
     ),
     UnmetKind.NO_SLOT: Traits(
         Effect.VOIDS_GUARANTEE,
-        "not included in the budget, so the draw is not counted, and no job starts there",
+        "not included in the budget, so no job starts there",
         "Run `esnode power join NODE --slot SLOT`. For a reimaged node, run `esnode cluster "
         "recover NODE --powered-off` instead.",
         has_own_alert=True,

@@ -7,9 +7,10 @@ plus the part of the domain's shared power that the node holds. The document has
 """
 
 from collections.abc import Mapping, Sequence
-from typing import Any
+from typing import Any, NamedTuple
 
 from cluster.rack.domain_ids import is_rack_domain
+from esnode.inputs.errors import shortened_list
 from esnode.power.admin._floors import explain_floor
 from esnode.power.admin.errors import PowerCommandError
 from esnode.power.admin.inventory import Document, find, integer_of, number_of
@@ -66,6 +67,13 @@ _HOLDERS = {
 """What keeps a device below its maximum limit, by the `held_by` of the device."""
 
 
+class _Bound(NamedTuple):
+    """The figure with which a node's demand is compared."""
+
+    name: str
+    watts: int
+
+
 def explain(document: Document, text: str) -> list[str]:
     """Explain the node's cap per power domain, then its hardware state if it is local.
 
@@ -87,6 +95,8 @@ def explain(document: Document, text: str) -> list[str]:
             is_own = is_own or slot.get("node") == queried_node
             name = slot.get("node") or text
             is_paused = _is_paused(document.get("devices") or ()) if is_own else None
+            if is_own and _is_regulated(domain, slot):
+                slot = _with_own_figures(slot, document.get("cap") or {})
             sentences += _explain_domain(domain, slot, name, is_frozen, is_paused=is_paused)
     if not sentences and not is_own:
         slots = [slot for domain in document["currencies"] for slot in domain["slots"]]
@@ -114,6 +124,17 @@ def _find_slot(domain: Mapping[str, Any], text: str) -> Mapping[str, Any] | None
         if is_id or text in (slot.get("node"), slot["slot"]):
             return dict(slot)
     return None
+
+
+def _is_regulated(domain: Mapping[str, Any], slot: Mapping[str, Any]) -> bool:
+    """Whether the budget bounds a mean, and so can hold the node's cap below its allocation."""
+    return bool(domain.get("peak_watts")) or slot.get("budget_control") in ("meter", "exceeded")
+
+
+def _with_own_figures(slot: Mapping[str, Any], cap: Document) -> Mapping[str, Any]:
+    """Take the demand and the cap from the node itself, as `esnode why` does for its jobs."""
+    figures = {"demand_watts": cap.get("demand_watts"), "cap_watts": cap.get("in_force_watts")}
+    return {**slot, **{key: watts for key, watts in figures.items() if watts is not None}}
 
 
 def _is_paused(devices: Sequence[Mapping[str, Any]]) -> bool:
@@ -150,13 +171,22 @@ def _explain_domain(
     priority = integer_of(slot, "priority")
     if share is not None and demand is not None and state != "missing":
         is_trading = state != "silent" and not is_frozen  # otherwise it keeps its unused power
-        if is_paused and demand > share:
+        bound = _Bound("allocation", share)
+        cap = integer_of(slot, "cap_watts")
+        if _is_regulated(domain, slot) and cap is not None and cap < share:
+            bound = _Bound("cap", cap)
+        if is_paused and demand > bound.watts:
             sentences.append(
                 f"Not throttled at the moment. The demand of {watts_text(demand)} keeps power "
                 "ready for a model server, or for a job that is starting or has paused."
             )
-        elif is_trading or demand > share:
-            sentences.append(_explain_demand(share, demand, priority, is_peer=is_paused is None))
+        elif is_trading or demand > bound.watts:
+            sentences.append(_explain_demand(bound, demand, priority, is_peer=is_paused is None))
+    if domain.get("peak_watts") and state == "enforcing" and domain.get("absent_nodes"):
+        sentences.append(
+            f"Each unreachable node ({shortened_list(domain['absent_nodes'])}) counts against the "
+            "budget at its full share of the peak, which leaves less for the others."
+        )
     if slot.get("is_behind") is True:
         sentences.append(
             f"The node has not applied budget version {domain.get('version')} yet; until it does, "
@@ -193,25 +223,22 @@ def _explain_allocation(
     )
 
 
-def _explain_demand(share: int, demand: int, priority: int | None, *, is_peer: bool) -> str:
-    """Compare the node's demand with its allocation."""
+def _explain_demand(bound: _Bound, demand: int, priority: int | None, *, is_peer: bool) -> str:
+    """Compare the node's demand with its allocation or cap."""
     is_known = priority is not None and 0 <= priority < len(CLASS_WORDS)
     priority_text = (
         f"Power priority {priority} (0 is highest)" if is_known else "Power priority unknown"
     )
-    if demand > share and is_peer:
+    shortfall = f"{bound.name} {watts_text(bound.watts)} ({watts_text(demand - bound.watts)} short)"
+    if demand > bound.watts and is_peer:
         return (
-            f"Demand {watts_text(demand)}, allocation {watts_text(share)} "
-            f"({watts_text(demand - share)} short). {priority_text}. The node is either "
+            f"Demand {watts_text(demand)}, {shortfall}. {priority_text}. The node is either "
             "power-capped, or "
             "keeps power ready for a paused job or a model server; `esnode gpus` shows which GPUs "
             "are capped."
         )
-    if demand > share:
-        return (
-            f"Power-capped: demand {watts_text(demand)}, allocation {watts_text(share)} "
-            f"({watts_text(demand - share)} short). {priority_text}."
-        )
+    if demand > bound.watts:
+        return f"Power-capped: demand {watts_text(demand)}, {shortfall}. {priority_text}."
     return (
         f"Demand of {watts_text(demand)} is met; unused power is available to other nodes. "
         f"{priority_text}."

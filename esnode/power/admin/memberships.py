@@ -160,7 +160,8 @@ def plan_release(
     )
     if absent := _absent_signers(command, domain, machines):
         advice = udp_advice(machines, command.signers) or (
-            "Start their agents, or run `esnode cluster recover NODE --powered-off`"
+            "Start their agents, or power the nodes off and run "
+            "`esnode cluster recover NODE --powered-off`"
         )
         raise PowerCommandError(
             f"every remaining node of {config.domain_id} must acknowledge that a rack leaves, and "

@@ -44,6 +44,7 @@ from esnode.power._wiring.domains import rack_tag_in
 from esnode.power.measure.external_meters.rack_total import RackTotal, RackTotalTracker
 from esnode.power.report._fallback import describe_fallback
 from esnode.power.report._fixed_racks import FixedRack
+from esnode.power.report._newcomers import counted_twice_watts, held_note, match_newcomers
 from esnode.power.report._rack_verdict import verdict_of_domain, work_of_nodes
 from esnode.power.report._reported_compliance import (
     member_budget_watts,
@@ -169,6 +170,10 @@ def describe_domain(status: PowerStatus, domain_id: PowerDomainId) -> DomainStat
     epoch = None if ledger is None else ledger.epoch
     pending = _pending_changes(status, config)
     is_observed = is_shadow(graded, slots)
+    outside_note = ""
+    if is_own_rack:
+        newcomers = match_newcomers(config, _reporting_outside(status, config))
+        outside_note = held_note(newcomers, graded.outside)
     guarantee, reason = current_guarantee(
         graded.grade, slots, has_peak=bool(config.peak_watts), noun=noun
     )
@@ -188,7 +193,9 @@ def describe_domain(status: PowerStatus, domain_id: PowerDomainId) -> DomainStat
     document: DomainStatus = {
         "currency": domain_id,
         "grade": graded.grade,
-        "grade_reason": shadow_reason(slots) if is_observed else grade_reason(graded, noun),
+        "grade_reason": (
+            shadow_reason(slots) if is_observed else grade_reason(graded, noun, outside_note)
+        ),
         "is_shadow": is_observed,
         "missing_slots": list(graded.missing),
         "outside_nodes": list(graded.outside),
@@ -268,14 +275,13 @@ def _slot_totals(
     draws = [slot["draw_watts"] for slot in slots if slot["draw_watts"] is not None]
     # Nodes without a slot also load the breaker.
     slot_node_ids = {slot.node_id for slot in config.slots}
-    unslotted = [
-        report
-        for node_id, report in _nodes_outside(status, config).items()
-        if node_id not in slot_node_ids and _is_fresh(report)
-    ]
+    outside = _reporting_outside(status, config)
+    unslotted = [report for node_id, report in outside.items() if node_id not in slot_node_ids]
     caps += [whole(report.cap_watts) for report in unslotted]
     unslotted_draws = [whole(report.draw_watts) for report in unslotted]
-    caps_watts = None if None in caps else _total(caps)
+    caps_watts = None
+    if None not in caps:
+        caps_watts = _total(caps) - counted_twice_watts(match_newcomers(config, outside))
     draw_watts = _total([*draws, *unslotted_draws]) if draws else None
     return caps_watts, draw_watts
 
@@ -502,11 +508,11 @@ def _domain_meter(status: PowerStatus, config: DomainConfig) -> RackTotal | None
     )
 
 
-def grade_reason(enforcement: EnforcementStatus, noun: str = "rack") -> str:
+def grade_reason(enforcement: EnforcementStatus, noun: str = "rack", outside_note: str = "") -> str:
     """Explain the grade in one line.
 
     All reasons why the budget is not enforced are listed. Without any, only the first caveat that
-    applies is named.
+    applies is named. `outside_note` continues the reason about the nodes without a slot.
     """
     reasons = []
     if enforcement.missing:
@@ -515,6 +521,7 @@ def grade_reason(enforcement: EnforcementStatus, noun: str = "rack") -> str:
         verb = "is" if len(enforcement.outside) == 1 else "are"
         reasons.append(
             f"{', '.join(enforcement.outside)} {verb} not included in the {noun}'s power budget"
+            f"{outside_note}"
         )
     if enforcement.is_below_floors:
         reasons.append("the budget minus its margin is below the sum of the slot floors")
@@ -629,6 +636,11 @@ def _nodes_outside(status: PowerStatus, config: DomainConfig) -> dict[NodeId, Pe
     return outside
 
 
+def _reporting_outside(status: PowerStatus, config: DomainConfig) -> dict[NodeId, PeerPowerReport]:
+    outside = _nodes_outside(status, config)
+    return {node_id: report for node_id, report in outside.items() if _is_fresh(report)}
+
+
 def _observe_slot(status: PowerStatus, config: DomainConfig, slot: Slot) -> SlotObservation:
     """Collect what the grading needs to know about a slot."""
     account = _row(status, config, slot.node_id)
@@ -712,9 +724,7 @@ def _describe_slot(
         "share_watts": share,
         "cap_watts": cap,
         "draw_watts": draw,
-        "demand_watts": None
-        if account is None
-        else slot.floor_watts + account.row.demand.demand_watts,
+        "demand_watts": None if account is None else _demand_watts(slot, account, report),
         "minimum_watts": None
         if account is None
         else slot.floor_watts + account.row.demand.minimum_watts,
@@ -730,6 +740,18 @@ def _describe_slot(
         "budget_control": control and control.value,
         "feedback_source": report.feedback_source if report and control else None,
     }
+
+
+def _demand_watts(slot: Slot, account: RowFact, report: PeerPowerReport | None) -> int:
+    """Return a node's demand, including its floor, and at most the node's maximum draw.
+
+    Under a peak, a node asks for the shares whose part of the budget would meet its demand. While
+    unreachable peers take up the budget, those are worth many times what the node can draw.
+    """
+    watts = slot.floor_watts + account.row.demand.demand_watts
+    if report is None or report.highest_watts is None:
+        return watts
+    return min(watts, max(slot.floor_watts, round(report.highest_watts)))
 
 
 def _share_value(status: PowerStatus, config: DomainConfig) -> int:

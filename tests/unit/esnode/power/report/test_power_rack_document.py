@@ -132,6 +132,26 @@ def test_live_rack_node_without_a_slot_is_listed(
     assert ("gpu-09 is not included" in described["grade_reason"]) == bool(outside)
 
 
+@pytest.mark.parametrize(
+    ("report", "more_watts", "is_held"),
+    [
+        pytest.param({"cap_watts": 480.0}, 0, True, id="within the floor"),
+        pytest.param({"cap_watts": 800.0}, 300, False, id="above the floor"),
+        pytest.param({"cap_watts": 480.0, "is_unset": True}, 0, False, id="not capped"),
+        pytest.param({"cap_watts": 480.0, "age_seconds": 30.0}, 0, False, id="silent"),
+        pytest.param({"cap_watts": None}, None, False, id="unknown cap"),
+    ],
+)
+def test_node_without_a_slot_uses_the_floor_of_an_empty_slot(report, more_watts, is_held) -> None:
+    peers = {**KNOWN.peer_reports, C: peer("gpu-09", **report)}
+    expected_watts = None if more_watts is None else domain_id()["caps_watts"] + more_watts
+
+    described = domain_id(replace(KNOWN, peer_reports=peers))
+
+    assert (described["grade"], described["caps_watts"]) == ("C", expected_watts)
+    assert ("is held at 480 W, within the floor" in described["grade_reason"]) == is_held
+
+
 def test_retired_node_that_still_gossips_gives_grade_c() -> None:
     retired = RetireCommand(
         domain_id=RACK,
