@@ -9,11 +9,12 @@ Terms:
 """
 
 import contextlib
-from collections.abc import Mapping
+from collections.abc import Container, Mapping
 from itertools import count
 from typing import TYPE_CHECKING, Any
 
 from cluster.rack.domain_ids import rack_domain_id
+from esnode.inputs.errors import shortened_list
 
 if TYPE_CHECKING:
     from esnode.client import AgentEndpoint
@@ -27,6 +28,9 @@ SCHEMA = "esnode.power/"
 FREE = ("empty", "off")
 """States of available slots."""
 
+_UNREACHABLE = ("suspect", "failed", "left")
+"""A node that has just joined only suspects the members that the others know to have failed."""
+
 
 def fetch_slot_hint(endpoint: "AgentEndpoint", node: Mapping[str, Any]) -> str:
     """Return `slot_hint` for the agent's rack; empty if the request fails."""
@@ -34,6 +38,7 @@ def fetch_slot_hint(endpoint: "AgentEndpoint", node: Mapping[str, Any]) -> str:
     from esnode.power.admin._blocked_udp import udp_advice
     from esnode.power.admin.inventory import read_machines
 
+    failed: set[str] = set()
     try:
         power = request_document(endpoint, PATH, schema=SCHEMA)
         with contextlib.suppress(AgentRefused):
@@ -51,23 +56,53 @@ def fetch_slot_hint(endpoint: "AgentEndpoint", node: Mapping[str, Any]) -> str:
             for domain in power["currencies"]:
                 for slot in domain["slots"]:
                     slot["node"] = names.get(slot["node_id"], slot.get("node"))
-        return slot_hint(power, node)
+            # A member that answers on TCP is running, and must not be declared off.
+            failed = {
+                member["id"]
+                for member in status["nodes"]
+                if member["state"] in _UNREACHABLE and not member.get("is_udp_blocked")
+            }
+        return slot_hint(power, node, failed)
     except (AgentRefused, AgentUnreachable, KeyError, TypeError):
         return ""
 
 
 def _free_slot(domain: Mapping[str, Any], name: str) -> str:
-    """Choose the node's former slot, another empty one, or the first unused name."""
-    former = [slot["slot"] for slot in domain["slots"] if slot.get("node") == name]
-    free = [str(slot["slot"]) for slot in domain["slots"] if slot["state"] in FREE]
-    free.sort(key=lambda slot: slot not in former)
+    """Choose the node's former slot, an empty one, a retired node's, or the first unused name."""
+    free = [slot for slot in domain["slots"] if slot["state"] in FREE]
+    free.sort(key=lambda slot: (slot.get("node") != name, slot["state"] != "empty"))
     taken = {slot["slot"] for slot in domain["slots"]}
     unused = (f"u{number:02}" for number in count(1) if f"u{number:02}" not in taken)
-    return free[0] if free else next(unused)
+    return str(free[0]["slot"]) if free else next(unused)
 
 
-def slot_hint(power: Mapping[str, Any], node: Mapping[str, Any]) -> str:
-    """Suggest the `power join` command for a node without a slot; otherwise empty."""
+def _replacement_hint(domain: Mapping[str, Any], name: str, failed: Container[str]) -> str:
+    """Say how the node takes a failed member's slot, because `power join` would use another."""
+    members = [
+        slot["node"]
+        for slot in domain["slots"]
+        if slot["node_id"] in failed and slot["state"] not in FREE
+    ]
+    if not members:
+        return ""
+    old = members[0]
+    subject = f"the unreachable node {old}"
+    if len(members) > 1:
+        old = "OLD"
+        subject = f"an unreachable node ({shortened_list(members)})"
+    return (
+        f". If {name} replaces {subject}, power that node off and run "
+        f"`esnode cluster recover {old} --powered-off --replace-with {name}` instead"
+    )
+
+
+def slot_hint(
+    power: Mapping[str, Any], node: Mapping[str, Any], failed: Container[str] = ()
+) -> str:
+    """Suggest the `power join` command for a node without a slot; otherwise empty.
+
+    `failed` has the IDs of the members that the node may be replacing.
+    """
     name = node["name"]
     for domain in power["currencies"]:
         if domain["currency"] != rack_domain_id(node["rack"]):
@@ -84,5 +119,6 @@ def slot_hint(power: Mapping[str, Any], node: Mapping[str, Any]) -> str:
         return (
             f"rack {node['rack']} has a power budget, and {name} runs no jobs until it is added: "
             f"`esnode power join {name} --slot {_free_slot(domain, name)}`"
+            f"{_replacement_hint(domain, name, failed)}"
         )
     return ""

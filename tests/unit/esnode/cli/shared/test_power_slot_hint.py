@@ -37,6 +37,25 @@ def test_a_full_rack_suggests_a_new_slot() -> None:
     assert slot_hint(power(), node()).endswith("`esnode power join gpu-04 --slot u02`")
 
 
+def test_an_empty_slot_comes_before_that_of_a_retired_node() -> None:
+    retired = {"slot": "u02", "node": "gpu-02", "node_id": "b" * 32, "state": "off"}
+    empty = {"slot": "u07", "node_id": None, "state": "empty"}
+
+    assert slot_hint(power(retired, empty), node(), {"b" * 32}).endswith("--slot u07`")
+
+
+def test_hint_does_not_choose_among_failed_members() -> None:
+    slots = [
+        {"slot": f"u0{digit}", "node": f"gpu-0{digit}", "node_id": digit * 32, "state": "missing"}
+        for digit in "23"
+    ]
+
+    line = slot_hint(power(*slots), node(), {"2" * 32, "3" * 32})
+
+    assert "replaces an unreachable node (gpu-02, gpu-03)" in line
+    assert "`esnode cluster recover OLD --powered-off --replace-with gpu-04`" in line
+
+
 def test_no_hint_if_the_node_has_or_needs_no_slot() -> None:
     assert slot_hint(power(), node(id="a" * 32)) == ""
     assert slot_hint(power(), node(rack="r02")) == ""
