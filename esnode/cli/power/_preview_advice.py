@@ -123,7 +123,7 @@ def _peak_advice(
     # Add the margin, which is in parts per million of the result.
     needed_watts = allowed_watts * MILLION / (MILLION - layout.charged_margin_ppm)
     peak_watts = _PEAK_STEP_WATTS * ceil(needed_watts / _PEAK_STEP_WATTS)
-    opening = f"With the reserve, the site's limits already allow {allowed_watts / 1000:,.1f} kW"
+    opening = f"With fans and CPUs, the site's limits already allow {allowed_watts / 1000:,.1f} kW"
     option = f"`--peak {peak_watts / 1000:g}kW`"
     demands = known_demands(readings)
     if rating_watts and peak_watts > rating_watts:

@@ -133,7 +133,11 @@ def set_(
     esnode power budget set row:a 90kW --racks r01,r02
     """
     from esnode.cli.power._other_bounds import with_other_bounds
-    from esnode.cli.power.previews import preview_budget, preview_genesis, preview_restored_budget
+    from esnode.cli.power.previews import (
+        _preview_first_budget,
+        preview_budget,
+        preview_restored_budget,
+    )
     from esnode.cli.power.slowdown import _fallback_effect, budget_slowdown, genesis_slowdown
     from esnode.power._wiring.ratings import rating_of
     from esnode.sdk._breakers import BreakerPlan, plan_breaker, recorded_rating
@@ -196,7 +200,7 @@ def set_(
         )
         genesis, planned = planned_setting(plan)
         slowdown = with_other_bounds(slowdown, context, [genesis], reader, planned)
-        echo(preview_genesis(plan.effect, slowdown, plan.peak_watts), err=is_stderr)
+        echo(_preview_first_budget(plan.effect, slowdown, plan.peak_watts), err=is_stderr)
         command = f"esnode power slot add {name if racks is None else 'RACK'} NAME --static W"
         note(f"note: add switches and other loads with `{command}`")
         subject = f"rack {name}" if racks is None else name

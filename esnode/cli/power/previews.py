@@ -33,9 +33,10 @@ if TYPE_CHECKING:
 
 _CAPS_LEGEND = (
     "Caps are for this budget and the current shares, which nodes trade unless frozen.\n"
-    "MINIMUM is the least that a node's jobs need. Peers top up a lower NEW CAP if they can."
+    "MINIMUM is the least that a node's jobs need. Peers top up a lower new cap if they can."
 )
-_PEAK_LEGEND = "Caps under a peak are upper bounds; each node's meter holds its cap lower."
+_PEAK_COMMENT = "caps rise toward this as meters show room"
+_PEAK_LEGEND = "Caps under a peak are upper bounds; `esnode power status` shows those in force."
 
 
 def preview_genesis(plan: "GenesisPlan", slowdown: str = "", peak_watts: int | None = None) -> str:
@@ -64,12 +65,50 @@ def preview_genesis(plan: "GenesisPlan", slowdown: str = "", peak_watts: int | N
         ("shared", watts_text(plan.shared_watts), "traded between nodes"),
     ]
     if peak_watts:
-        totals.append(("peak", watts_text(peak_watts), "caps rise toward this as meters show room"))
+        totals.append(("peak", watts_text(peak_watts), _PEAK_COMMENT))
     answer, details = _split_answer(slowdown)
     return _page(
         f"NEW BUDGET of {genesis.domain_id}",
         answer,
         table(head, rows, right=(2, 3, 4, 5)),
+        figures(totals),
+        details,
+        _notes(plan.notes),
+    )
+
+
+def _preview_first_budget(plan: "GenesisPlan", slowdown: str, peak_watts: int | None) -> str:
+    """Preview the first budget of `power budget set`, for a reader who knows only the tutorial.
+
+    If every slot is a node with an equal share, the slots and shares say nothing, and are left out.
+    """
+    nodes = [(slot.machine, slot) for slot in plan.slots if slot.machine and not slot.is_static]
+    if len(nodes) < len(plan.slots):
+        return preview_genesis(plan, slowdown, peak_watts)
+    rows = [
+        [
+            name_or(machine.name, "unnamed"),
+            whole_watts(machine.draw_watts),
+            whole_watts(slot.floor_watts),
+            whole_watts(slot.first_cap_watts),
+        ]
+        for machine, slot in nodes
+    ]
+    rows.append(["sum", "", whole_watts(plan.floors_watts), whole_watts(plan.first_caps_watts)])
+    margin = percent_text(Fraction(plan.genesis.margin_ppm, MILLION))
+    totals = [
+        ("budget", watts_text(plan.genesis.budget_watts), ""),
+        ("  floors", watts_text(plan.floors_watts), "always kept for the nodes, even idle ones"),
+        ("  free", watts_text(plan.margin_watts), f"{margin} is kept free for meter error"),
+        ("  the rest", watts_text(plan.shared_watts), "goes to the nodes that need it"),
+    ]
+    if peak_watts:
+        totals.append(("peak", watts_text(peak_watts), _PEAK_COMMENT))
+    answer, details = _split_answer(slowdown)
+    return _page(
+        f"NEW BUDGET of {plan.genesis.domain_id}",
+        answer,
+        table(["NODE", "DRAWS NOW", "FLOOR", "FIRST CAP"], rows, right=(1, 2, 3)),
         figures(totals),
         details,
         _notes(plan.notes),
@@ -100,7 +139,7 @@ def preview_budget(plan: "BudgetPlan", names: "Mapping[NodeId, str]", slowdown: 
     return _page(
         f"BUDGET of {plan.command.domain_id}",
         answer,
-        _caps_table(plan.changes, plan.parked, names),
+        _caps_table(plan.changes, plan.parked, names, has_peak=any(peaks)),
         sums,
         _caps_legend(has_peak=any(peaks)),
         details,
@@ -156,7 +195,7 @@ def preview_change(plan: "ChangePlan", names: "Mapping[NodeId, str]", slowdown: 
     return _page(
         f"CHANGE to {plan.change.domain_id}: {change_text(plan.change)}",
         answer,
-        _caps_table(plan.caps, plan.parked, names),
+        _caps_table(plan.caps, plan.parked, names, has_peak=plan.peak_watts is not None),
         figures(sums),
         _caps_legend(has_peak=plan.peak_watts is not None),
         details,
@@ -169,7 +208,11 @@ def _caps_legend(*, has_peak: bool) -> str:
 
 
 def _caps_table(
-    caps: "tuple[CapChange, ...]", parked: tuple[str, ...], names: "Mapping[NodeId, str]"
+    caps: "tuple[CapChange, ...]",
+    parked: tuple[str, ...],
+    names: "Mapping[NodeId, str]",
+    *,
+    has_peak: bool,
 ) -> str:
     rows = [
         [
@@ -184,7 +227,9 @@ def _caps_table(
         ]
         for cap in caps
     ]
-    head = ["SLOT", "NODE", "FLOOR", "CAP NOW", "NEW CAP", "CHANGE", "MINIMUM", ""]
+    # Under a peak, the cap in force can be far below the node's share.
+    cap_heads = ["MAX CAP", "NEW MAX"] if has_peak else ["CAP NOW", "NEW CAP"]
+    head = ["SLOT", "NODE", "FLOOR", *cap_heads, "CHANGE", "MINIMUM", ""]
     return table(head, rows, right=(2, 3, 4, 5, 6))
 
 

@@ -216,7 +216,7 @@ def _describe(
             "firmware controls it. That GPU counts as a fixed load, at its maximum."
         )
     if after.peak_watts and not is_metered(present_demands):
-        lines.append("Nodes without a node or rack meter count their whole reserve.")
+        lines.append("Without a node or rack meter, fans and CPUs count at their assumed maximum.")
     elif after.peak_watts:
         lines.append("With a peak, these figures rest on one meter reading; use a steady load.")
     slot_node_ids = {slot.node_id for slot in node_slots(after.layout)}
@@ -234,11 +234,10 @@ def _describe(
         )
     elif uncalibrated:
         lines.append(
-            f"! Not calibrated: {sentence_list(uncalibrated)}. Without power_rest_watts, the "
-            "reserve for fans and CPUs is a default: full load can exceed it, or it can slow the "
-            "GPUs "
-            "needlessly. With a node meter, run `esnode power calibrate` uncapped on each kind of "
-            "node; without one, add up the parts' ratings. Set the result on every node, and "
+            f"! The watts for fans and CPUs are a default on {sentence_list(uncalibrated)}: full "
+            "load can exceed it, or it can slow the GPUs needlessly. With a node meter, measure "
+            "them with `esnode power calibrate`, uncapped, on each kind of node; without one, add "
+            "up the parts' ratings. Set the result as `power_rest_watts` on every node, and "
             "restart the agents."
         )
     lines += site_limit_warnings(after, readings, rating_watts)

@@ -44,6 +44,8 @@ def test_peak_is_refused_with_a_margin_below_three_percent(rack):
         ("slot add r01 pump --static 26kW", 1, "--peak WATTS`"),
         ("slot add r01 pump --static 1kW --dry-run", 0, "peak    25,000 W"),
         ("budget set r01 20kW --dry-run", 0, "Caps under a peak are upper bounds"),
+        ("budget set r01 20kW --dry-run", 0, "MAX CAP  NEW MAX"),
+        ("slot add r01 pump --static 1kW --dry-run", 0, "MAX CAP  NEW MAX"),
     ],
 )
 def test_previews_and_errors_account_for_the_peak(rack, line, code, text):
