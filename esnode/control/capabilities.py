@@ -17,6 +17,8 @@ log = structlog.get_logger("esnode.abilities")
 INITIAL_DELAY_SECONDS = 5.0
 """Allows time for device discovery and cgroup setup."""
 PROBE_INTERVAL_SECONDS = 3600.0
+_RETRY_SECONDS = 20.0
+"""The first interval after a failed probe, since a driver or the power helper may be starting."""
 CAP_KILL = 5
 """Source: linux/capability.h."""
 STATUS = Path("/proc/self/status")
@@ -46,13 +48,16 @@ class CapabilityProber:
     async def run(self) -> None:
         """Probe periodically until cancelled."""
         await trio.sleep(INITIAL_DELAY_SECONDS)
+        retry_seconds = _RETRY_SECONDS
         while True:
             before = {capability.name: capability.reason for capability in self.all}
             self.all = await trio.to_thread.run_sync(self.probe, abandon_on_cancel=True)
             for capability in self.all:
                 if capability.reason and before.get(capability.name) != capability.reason:
                     log.info("cannot", what=capability.name, detail=capability.reason)
-            await trio.sleep(PROBE_INTERVAL_SECONDS)
+            has_failure = any(capability.reason for capability in self.all)
+            await trio.sleep(retry_seconds if has_failure else PROBE_INTERVAL_SECONDS)
+            retry_seconds = min(2 * retry_seconds, PROBE_INTERVAL_SECONDS)
 
     def probe(self) -> tuple[HostCapability, ...]:
         """Run every probe."""

@@ -83,8 +83,13 @@ class ClaimedLimits:
             return self._power.static_reason
         if isinstance(hardware, NoPowerHardware):
             return hardware.reason
-        has_gpu = any(view.range.kind == "gpu" for view in hardware.devices.views())
-        return hardware.error or ("" if has_gpu else "no GPU on this node supports power limits")
+        if hardware.error:
+            return hardware.error
+        if any(view.range.kind == "gpu" for view in hardware.devices.views()):
+            return ""
+        if not hardware.has_discovered:
+            return "the power helper or the GPU driver has not answered yet"
+        return "no GPU on this node supports power limits"
 
     def gpu_error(self, gpu: str) -> str:
         """Return why this GPU cannot be power-limited, or "" if it can."""

@@ -395,7 +395,7 @@ DEVICE_COLUMNS: tuple[Column, ...] = (
 
 def _devices(devices: Sequence[Row], style: TableStyle) -> str:
     if not devices:
-        return "no device on this node supports power limits"
+        return "no device with a power limit has been found on this node"
     return with_left_out(lay_out(devices, DEVICE_COLUMNS, style), style)
 
 

@@ -108,6 +108,8 @@ class CapWriter:
         """Persists which limits are this agent's."""
         self.is_any_missing = False
         """A device did not respond to the last discovery, or its range is unknown."""
+        self.has_discovered = False
+        """Whether a discovery has succeeded. Until then, an empty device list means nothing."""
         self.nvml_problem = ""
         """Describes a GPU on the bus that cannot be capped because NVML is missing."""
 
@@ -130,7 +132,7 @@ class CapWriter:
 
     @property
     def _journal_problem(self) -> str:
-        return "" if self.journal_fault is None else f"power setter: {self.journal_fault}"
+        return "" if self.journal_fault is None else f"power limits: {self.journal_fault}"
 
     def track_originals(self, store: OriginalStore) -> None:
         """Persist which limits are this agent's before each write."""
@@ -153,6 +155,7 @@ class CapWriter:
             absence.what: absence.reason for absence in absent if absence.what.startswith("gpu:")
         }
         self.devices.record_discovery(reply.ranges, lost=lost)
+        self.has_discovered = True
         self.devices.set_unlisted(self._unlisted(absent))
         self.nvml_problem = ""
         if any(absence.code == ReasonCode.NVML_MISSING for absence in absent):
@@ -265,7 +268,7 @@ class CapWriter:
         reply = await self._request(SetClockLimit(device=device, megahertz=megahertz))
         if isinstance(reply, ClockLimitResult):
             return reply
-        return ClockLimitResult(error=self.error or "unexpected reply from the power setter")
+        return ClockLimitResult(error=self.error or "unexpected reply from the power helper")
 
     def _is_applied(self, limit: Limit) -> bool:
         upper_watts = self.devices.upper_bound_watts(limit.device)

@@ -99,14 +99,14 @@ class RemoteSetter:
                 _write_frame(self._connection.sendall, encode_request(request))
                 data = _read_frame(lambda bytes_max: self._receive(bytes_max, deadline))
                 if data is None:
-                    raise SetterUnavailable("the power setter closed the connection")
+                    raise SetterUnavailable("the power helper closed the connection")
                 return decode_reply(data)
             except TimeoutError:
-                reason = f"the power setter did not answer within {self._deadline_seconds:g} s"
+                reason = f"the power helper did not answer within {self._deadline_seconds:g} s"
             except OSError as error:
-                reason = f"the power setter cannot be reached: {error.strerror or error}"
+                reason = f"the power helper cannot be reached: {error.strerror or error}"
             except Malformed as error:
-                reason = f"the power setter sent a malformed reply: {error}"
+                reason = f"the power helper sent a malformed reply: {error}"
             except SetterUnavailable as error:
                 reason = str(error)
             self._closed_reason = reason
@@ -117,7 +117,7 @@ class RemoteSetter:
         """Close the connection. Limits stay in place."""
         with self._lock:
             self._closed_reason = (
-                self._closed_reason or "the connection to the power setter was closed"
+                self._closed_reason or "the connection to the power helper was closed"
             )
             self._connection.close()
 

@@ -204,7 +204,7 @@ class PowerSetter:
             high = min(high, hard.maximum_watts)
         if low > high:
             reason = (
-                "the setter's hard limits exclude the device's whole range of "
+                "the hard limits exclude the device's whole range of "
                 f"{limits.minimum_watts} to {limits.maximum_watts} W"
             )
             return Absence(what=f"limit:{limits.device}", reason=reason)

@@ -140,10 +140,12 @@ def test_slow_partial_reply_does_not_extend_the_deadline() -> None:
 @pytest.mark.parametrize(
     ("answer", "reason"),
     [
-        pytest.param(b"", "closed the connection", id="nothing"),
+        pytest.param(b"", "the power helper closed the connection", id="nothing"),
         pytest.param(struct.pack(">I", 9) + b"half", "closed the connection", id="half-a-frame"),
         pytest.param(struct.pack(">I", 1 << 30), "exceeds the limit of 65536", id="endless"),
-        pytest.param(struct.pack(">I", 4) + b"oops", "sent a malformed reply", id="no-message"),
+        pytest.param(
+            struct.pack(">I", 4) + b"oops", "helper sent a malformed reply", id="no-message"
+        ),
         pytest.param(
             struct.pack(">I", 3) + encode_document((1, 2)), "unknown reply tag", id="a-request"
         ),
