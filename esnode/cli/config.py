@@ -2,6 +2,7 @@
 
 import json
 import os
+import stat
 from collections.abc import Iterable
 from contextlib import suppress
 from difflib import get_close_matches
@@ -199,10 +200,17 @@ def _write(ctx: click.Context, changes: dict[str, str]) -> Path:
     try:
         named = root_options.get("config_file") or os.environ.get("ESNODE_CONFIG")
         file = Path(os.path.expanduser(named)) if named else _file_to_edit(changes)
+        was_public = _is_public(file)
         set_keys(file, changes)
     except ConfigError as error:
         fail(*error.problems, code=EXIT_USAGE)
+    if was_public and not _is_public(file):
+        echo(f"note: {file} now holds a secret, so other users can no longer read it", err=True)
     return file
+
+
+def _is_public(file: Path) -> bool:
+    return os.path.exists(file) and bool(file.stat().st_mode & stat.S_IROTH)
 
 
 def _file_to_edit(changes: dict[str, str]) -> Path:

@@ -12,7 +12,7 @@ from tomlkit.items import Table
 
 from cluster.base import system
 from esnode.config.keys import KEYS
-from esnode.config.load import ConfigError, load, unknown_key
+from esnode.config.load import SYSTEM_FILE, ConfigError, load, unknown_key
 from esnode.config.schema import Key
 from esnode.config.sockets import check_socket_url, is_remote_socket
 from esnode.config.values import Address, BadValue, without_credentials
@@ -24,7 +24,9 @@ def set_keys(file: Path, changes: dict[str, str]) -> None:
     """Write `changes` (key name to value in flag syntax) to `file`, creating it if needed.
 
     The result is validated, then replaces the file atomically with the same mode and owner. A new
-    file has mode 0600 because it may later contain a token.
+    file has mode 0600 because it may later contain a token. The system's file is the exception,
+    because every user's commands read it: it is created with mode 0644, and closed to other users
+    when a secret is written to it.
 
     Raises:
         ConfigError: a key or value is invalid, or the file is not TOML or not writable.
@@ -39,7 +41,21 @@ def set_keys(file: Path, changes: dict[str, str]) -> None:
         raise ConfigError([f"{file}: cannot be edited: {error}"]) from None
     for name, value in changes.items():
         _set(document, name, value)
-    _replace(file, tomlkit.dumps(document))
+    has_secret = any(_is_secret(name, value) for name, value in changes.items())
+    _replace(file, tomlkit.dumps(document), has_secret=has_secret)
+
+
+def _is_secret(name: str, text: str) -> bool:
+    return bool(text) and (KEYS[name].is_secret or without_credentials(text) != text)
+
+
+def _mode(file: Path, old_status: os.stat_result | None, *, has_secret: bool) -> int:
+    """Return the mode of the edited file, whatever the umask."""
+    is_system = file.resolve() == SYSTEM_FILE.resolve()
+    if old_status is None:
+        return 0o644 if is_system and not has_secret else 0o600
+    mode = old_status.st_mode & 0o777
+    return mode & ~stat.S_IRWXO if is_system and has_secret else mode
 
 
 def _read(file: Path) -> str:
@@ -107,7 +123,7 @@ def _as_toml(key: Key, text: str) -> object:
             return str(value)
 
 
-def _replace(file: Path, text: str) -> None:
+def _replace(file: Path, text: str, *, has_secret: bool) -> None:
     """Write a temporary file, check that it loads, and rename it over the original."""
     try:
         old_status = file.stat() if file.exists() else None
@@ -121,15 +137,13 @@ def _replace(file: Path, text: str) -> None:
             stream.flush()
             os.fsync(stream.fileno())
         load(flags={}, environment={}, file=temporary)
-        if old_status is not None:
-            if not system.IS_WINDOWS and (old_status.st_uid, old_status.st_gid) != (
-                os.geteuid(),
-                os.getegid(),
-            ):
+        if old_status is not None and not system.IS_WINDOWS:
+            owner = (old_status.st_uid, old_status.st_gid)
+            if owner != (os.geteuid(), os.getegid()):
                 # An agent that does not run as root must still be able to read its file.
                 with suppress(PermissionError):
-                    os.chown(temporary, old_status.st_uid, old_status.st_gid)
-            temporary.chmod(old_status.st_mode & 0o777)
+                    os.chown(temporary, *owner)
+        temporary.chmod(_mode(file, old_status, has_secret=has_secret))
         temporary.replace(file.resolve())
     except ConfigError as error:
         raise ConfigError(

@@ -2,7 +2,7 @@
 
 import os
 import stat
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
@@ -133,6 +133,36 @@ def test_the_file_keeps_its_mode_and_a_new_one_is_for_its_owner_only(tmp_path: P
 
     assert stat.S_IMODE(old.stat().st_mode) == 0o644
     assert stat.S_IMODE(new.stat().st_mode) == 0o600
+
+
+@pytest.fixture
+def system_file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
+    monkeypatch.setattr("esnode.config.edit.SYSTEM_FILE", tmp_path / "system.toml")
+    umask = os.umask(0o077)
+    yield tmp_path / "system.toml"
+    os.umask(umask)
+
+
+def test_every_user_can_read_a_new_system_file(system_file: Path) -> None:
+    set_keys(system_file, {"power_rest_watts": "350", "orchestrator.token": ""})
+
+    assert stat.S_IMODE(system_file.stat().st_mode) == 0o644
+
+
+@pytest.mark.parametrize("is_new", [True, False])
+@pytest.mark.parametrize(
+    "secret", [{"orchestrator.token": "t" * 32}, {"app_metrics_url": "http://ana:word@host/"}]
+)
+def test_a_secret_closes_the_system_file_to_other_users(
+    system_file: Path, secret: dict[str, str], is_new: bool
+) -> None:
+    if not is_new:
+        set_keys(system_file, {"enable_cpu": "false"})
+
+    set_keys(system_file, secret)
+    set_keys(system_file, {"enable_cpu": "true"})
+
+    assert stat.S_IMODE(system_file.stat().st_mode) == (0o600 if is_new else 0o640)
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root may give files away")
