@@ -276,6 +276,13 @@ def check_state_dir(state_dir: Path, procfs: Path) -> Check:
         with tempfile.NamedTemporaryFile(dir=existing):
             pass
     except OSError as error:
+        if _belongs_to_other_agent(state_dir):
+            return Check(
+                subject="state_dir",
+                state="note",
+                detail=f"{state_dir} belongs to another user's agent, and was not checked",
+                advice="run `sudo esnode diagnostics` to check it",
+            )
         return Check(
             subject="state_dir",
             state="broken",
@@ -291,6 +298,13 @@ def check_state_dir(state_dir: Path, procfs: Path) -> Check:
             advice="use a disk: power budgets and jobs need persistent state",
         )
     return Check(subject="state_dir", state="ok", detail=f"{state_dir} ({kind or 'unknown type'})")
+
+
+def _belongs_to_other_agent(state_dir: Path) -> bool:
+    """Whether an agent uses the directory, with rights that this user lacks."""
+    if not os.path.exists(state_dir / "agent.sock"):
+        return False
+    return os.geteuid() not in (0, state_dir.stat().st_uid)
 
 
 def filesystem_type(path: Path, procfs: Path) -> str | None:

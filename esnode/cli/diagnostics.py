@@ -3,13 +3,16 @@
 import json
 import os
 import sys
+import tempfile
 import time
 from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 import click
 import trio
 
+from cluster.base.structs import replace
 from esnode import __version__
 from esnode.cli.checks import Check, system_checks
 from esnode.cli.shared.context import (
@@ -24,7 +27,8 @@ from esnode.cli.shared.context import (
 )
 from esnode.cli.shared.remote import require_local
 from esnode.cli.shared.text import echo, echo_colored, fitted, one_line, table
-from esnode.config import Config, ConfigError, state_directory
+from esnode.config import Config, ConfigError, simulated_hardware_file
+from esnode.config.load import agent_folder
 from esnode.connection import AgentNotFound
 from esnode.readings.sample import Reading
 from esnode.runtime.clock import monotonic_seconds, unix_seconds
@@ -84,12 +88,16 @@ def diagnostics(ctx: click.Context, as_json: bool, bundle: str | None = None) ->
         procfs=Path(loaded.config.procfs_path),
         sysfs=Path(loaded.config.sysfs_path),
         kernel_log=Path(loaded.config.kernel_log_path),
-        state_dir=state_directory(loaded.config, os.environ),
+        state_dir=agent_folder(loaded),
         listen=loaded.config.listen_address,
         is_agent_up=is_agent_up,
     )
     checks += _check_config(ctx)
-    reading = read_once(loaded.config)
+    with _without_new_files(loaded.config) as config:
+        if config is not loaded.config and is_agent_up:
+            detail = "the checks below read a new simulated machine, not the agent's"
+            checks.append(Check(subject="hardware", state="note", detail=detail))
+        reading = read_once(config)
     checks += source_checks(reading)
     checks += [
         Check(
@@ -109,6 +117,16 @@ def diagnostics(ctx: click.Context, as_json: bool, bundle: str | None = None) ->
         _write_bundle(bundle_path, loaded.config, checks, reading, agent_url)
     if any(check.state == "broken" for check in checks):
         sys.exit(EXIT_DEGRADED)
+
+
+@contextmanager
+def _without_new_files(config: Config) -> Iterator[Config]:
+    """Use a temporary simulated machine if this user has none: reading one creates its files."""
+    if config.hardware == "auto" or os.access(simulated_hardware_file(config, os.environ), os.R_OK):
+        yield config
+        return
+    with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as folder:
+        yield replace(config, simulated_hardware_path=os.path.join(folder, "machine.json"))
 
 
 def _verdict(checks: list[Check]) -> str:

@@ -23,6 +23,13 @@ from esnode.inputs.files import read_file
 
 FILE_NAME = "esnode.toml"
 SYSTEM_FILE = Path("/etc/esnode/esnode.toml")
+_SYSTEM_STATE_DIR = Path("/var/lib/esnode")
+_LASTING_STATE = {
+    "identity": "a cluster identity",
+    "jobs/journal.log": "jobs",
+    "policy/profiles.json": "policies",
+}
+"""Paths in a state directory that only a user's request creates."""
 CLIENT_VARIABLES = frozenset({"ESNODE_CONFIG", "ESNODE_AGENT", "ESNODE_NO_COLOR"})
 """``ESNODE_*`` variables that are not configuration keys."""
 
@@ -455,21 +462,50 @@ def state_directory(config: Config, environment: Mapping[str, str]) -> Path:
     if config.state_dir is not None:
         return Path(config.state_dir).absolute()
     if system.user_id() == 0:
-        return Path("/var/lib/esnode")
+        return _SYSTEM_STATE_DIR
     home = environment.get("HOME") or "~"
     state_home = environment.get("XDG_STATE_HOME") or f"{home}/.local/state"
     return Path(state_home).expanduser() / "esnode"
 
 
 def agent_folder(loaded: LoadedConfig, environment: Mapping[str, str] = os.environ) -> Path:
-    """Return the local agent's state directory. A user who has none gets the system service's."""
+    """Return the local agent's state directory.
+
+    That is the system service's, unless the user has an agent that runs or has state to return to.
+    """
     own_folder = state_directory(loaded.config, environment)
-    system_folder = Path("/var/lib/esnode")
-    has_own = loaded.config.state_dir is not None or os.path.exists(own_folder)
+    if not _is_system_agent_alternative(loaded, own_folder):
+        return own_folder
+    if not os.path.exists(own_folder):  # also if this user may not enter $HOME
+        return _SYSTEM_STATE_DIR
+    from esnode.runtime.state_dir import has_agent
+
+    is_in_use = _lasting_state(own_folder) or has_agent(own_folder)
+    return own_folder if is_in_use else _SYSTEM_STATE_DIR
+
+
+def _is_system_agent_alternative(loaded: LoadedConfig, own_folder: Path) -> bool:
+    """Whether the system service is an alternative to the user's default state directory."""
+    if loaded.config.state_dir is not None or own_folder == _SYSTEM_STATE_DIR:
+        return False
+    return os.path.exists(_SYSTEM_STATE_DIR / "agent.sock")
+
+
+def _lasting_state(folder: Path) -> str:
+    """Name the state that a command could be meant for, while its agent is stopped; else ""."""
+    for path, description in _LASTING_STATE.items():
+        if os.path.exists(folder / path):
+            return description
+    return ""
+
+
+def _system_agent_hint(loaded: LoadedConfig, folder: Path) -> str:
+    """Explain why `agent_folder` chose `folder` over the system service's, if state decided."""
+    if not _is_system_agent_alternative(loaded, folder) or not (state := _lasting_state(folder)):
+        return ""
     return (
-        system_folder
-        if not has_own and os.path.exists(system_folder / "agent.sock")
-        else own_folder
+        f"The system agent was not asked, because your own agent has {state}. To use the system "
+        f"agent, pass `--state-dir {_SYSTEM_STATE_DIR}` or set ESNODE_STATE_DIR"
     )
 
 

@@ -7,10 +7,12 @@ from contextlib import closing, contextmanager
 from functools import cache
 from pathlib import Path
 
+from cluster.base.structs import replace
 from esnode.client import AgentEndpoint, socket_endpoint, url_endpoint
 from esnode.config.load import (
     ConfigError,
     LoadedConfig,
+    _system_agent_hint,
     agent_folder,
     find_file,
     load,
@@ -144,7 +146,11 @@ class AgentLocator:
         loaded = self._load_config()
         is_flag = loaded.origins["state_dir"].source == "flag"
         options = f" --state-dir {shlex.quote(str(loaded.config.state_dir))}" if is_flag else ""
-        return socket_endpoint(self._folder(loaded) / "agent.sock", options=options)
+        folder = self._folder(loaded)
+        endpoint = socket_endpoint(folder / "agent.sock", options=options)
+        if hint := _system_agent_hint(loaded, folder):
+            return replace(endpoint, selector=f"{endpoint.selector}. {hint}")
+        return endpoint
 
     def query(self, socket: str | None = None, *, known: str | None = None) -> AgentEndpoint:
         """Return the endpoint for reads: the selected socket, else the address from `url`."""

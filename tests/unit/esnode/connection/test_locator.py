@@ -1,8 +1,13 @@
 """Which agent `open_endpoint` selects."""
 
+from contextlib import closing
+from importlib import import_module
+
 import pytest
 
+from esnode.client import AgentStopped, fetch
 from esnode.connection import AgentNotFound, ConnectionFailed, InvalidTarget, open_endpoint
+from esnode.runtime.state_dir import StateDirectory
 
 
 @pytest.fixture
@@ -69,3 +74,50 @@ def test_invalid_target_names_its_source(shown, arguments, message):
 def test_state_directory_without_an_agent_raises_agent_not_found(shown, tmp_path):
     with pytest.raises(AgentNotFound, match="no agent runs in"):
         shown(state_dir=tmp_path, read_only=True)
+
+
+@pytest.fixture
+def own_folder(tmp_path, monkeypatch):
+    """The default state directory of an ordinary user, on a machine with a system agent."""
+    (tmp_path / "system").mkdir()
+    (tmp_path / "system/agent.sock").touch()
+    monkeypatch.setattr(
+        import_module("esnode.config.load"), "_SYSTEM_STATE_DIR", tmp_path / "system"
+    )
+    monkeypatch.setattr("cluster.base.system.user_id", lambda: 1000)
+    StateDirectory(tmp_path / "esnode").close()
+    return tmp_path / "esnode"
+
+
+def test_leftover_directory_hides_the_system_agent_only_while_it_is_in_use(shown, own_folder):
+    environment = {"XDG_STATE_HOME": str(own_folder.parent)}
+
+    with closing(StateDirectory(own_folder)):
+        assert shown(environment=environment) == f"{own_folder}/agent.sock"
+    assert shown(environment=environment) == f"{own_folder.parent}/system/agent.sock"
+
+
+@pytest.mark.parametrize(
+    ("path", "state"),
+    [
+        ("identity/node.key", "a cluster identity"),
+        ("jobs/journal.log", "jobs"),
+        ("policy/profiles.json", "policies"),
+    ],
+)
+def test_stopped_agent_with_state_stays_selected_and_the_error_names_the_other(
+    own_folder, path, state
+):
+    (own_folder / path).parent.mkdir()
+    (own_folder / path).touch()
+    (file := own_folder / "esnode.toml").touch()
+    environment = {"XDG_STATE_HOME": str(own_folder.parent)}
+
+    with (
+        open_endpoint(config_file=file, environment=environment) as endpoint,
+        pytest.raises(AgentStopped) as raised,
+    ):
+        fetch(endpoint, "/status")
+
+    assert f"your own agent has {state}." in str(raised.value)
+    assert f"`--state-dir {own_folder.parent}/system`" in str(raised.value)
