@@ -1,8 +1,46 @@
 #!/bin/sh
 # The systemd steps that the deb, the rpm and install.sh share: service.sh install|upgrade|remove
+# The wheel has this script in share/esnode. There, it also copies and removes the unit files.
 # For operators: service.sh allow-jobs lets the agent run users' jobs, as unrestricted root.
 set -eu
 command -v systemctl > /dev/null || exit 0
+
+here=$(dirname "$(readlink -f "$0")")
+drop_ins=/etc/systemd/system/esnode.service.d
+
+die() { echo "service.sh: $1" >&2; exit "${2:-1}"; }
+is_wheel() { [ "${here%/share/esnode}" != "$here" ]; }
+
+# The units run the first `esnode` in these directories, as root and without access to homes.
+check_wheel() {
+    prefix=${here%/share/esnode}
+    for path in "$prefix" "$(readlink -f "$prefix/bin/python" || true)"; do
+        case $path in
+            /home/* | /var/home/* | /root/*)
+                die "the service cannot run $path, which is in a home directory. Install esnode as root under /opt, with the system's Python" ;;
+        esac
+    done
+    found=$(PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin; command -v esnode || true)
+    if [ -z "$found" ] || [ "$(readlink -f "$found")" != "$(readlink -f "$prefix/bin/esnode")" ]; then
+        die "the service would not find this installation. Run: sudo ln -sf $prefix/bin/esnode /usr/local/bin/"
+    fi
+}
+
+copy_units() {
+    check_wheel
+    install -d /etc/esnode
+    for unit in "$here"/systemd/*.service "$here"/systemd/*.socket; do
+        # A link is a masked unit.
+        [ -L "/etc/systemd/system/${unit##*/}" ] || install -m 644 "$unit" /etc/systemd/system/
+    done
+}
+
+delete_units() {
+    for unit in "$here"/systemd/*.service "$here"/systemd/*.socket; do
+        [ -L "/etc/systemd/system/${unit##*/}" ] || rm -f "/etc/systemd/system/${unit##*/}"
+    done
+    if_running daemon-reload
+}
 
 # systemd does not run while an image is being built.
 if_running() { if [ -d /run/systemd/system ]; then systemctl "$@"; fi; }
@@ -41,24 +79,35 @@ keep_shared_memory() {
     if_running kill --signal=HUP systemd-logind.service 2> /dev/null || true  # it may not be running
 }
 
+# A removal keeps the drop-ins: jobs outlive it, and an agent of another user would take their files.
+resume_drop_ins() {
+    for name in control.conf kubernetes.conf; do
+        if [ -e $drop_ins/$name ]; then echo "The agent runs as root, because $drop_ins/$name exists."; fi
+    done
+    if [ -e $drop_ins/control.conf ]; then keep_shared_memory; fi
+}
+
 prepare() {
+    if is_wheel; then copy_units; fi
     relink_units
-    systemd-sysusers "$(dirname "$0")/systemd/esnode.sysusers"
+    systemd-sysusers "$here/systemd/esnode.sysusers"
     join_video_group
     if_running daemon-reload
-    if [ -f /etc/systemd/system/esnode.service ]; then
+    if ! is_wheel && [ -f /etc/systemd/system/esnode.service ]; then
         echo "warning: /etc/systemd/system/esnode.service overrides the installed unit; remove it" >&2
     fi
 }
 
-case $1 in
+case ${1:-} in
     install)
         prepare
+        resume_drop_ins
         if is_masked; then exit 0; fi
         enable_agent
         if may_start; then if_running restart esnode.service; fi ;;
     allow-jobs)
-        install -D -m 644 -t /etc/systemd/system/esnode.service.d "$(dirname "$0")/systemd/control.conf"
+        if is_wheel; then check_wheel; fi
+        install -D -m 644 -t $drop_ins "$here/systemd/control.conf"
         if_running daemon-reload
         keep_shared_memory
         if_running try-restart esnode.service
@@ -72,5 +121,7 @@ case $1 in
         rm -f $logind_settings
         # Disable the gate first: stopping it would also stop the services that require it.
         systemctl --quiet disable esnode-gate.service esnode.service
-        if_running stop esnode-gate.service esnode.service esnode-power.socket esnode-power.service esnode-shutdown.service ;;
+        if_running stop esnode-gate.service esnode.service esnode-power.socket esnode-power.service esnode-shutdown.service
+        if is_wheel; then delete_units; fi ;;
+    *) die "usage: service.sh install|upgrade|remove|allow-jobs" 2 ;;
 esac

@@ -13,7 +13,10 @@ configured user is unusable.
 import hashlib
 import os
 import random
+import shlex
+import sys
 from functools import partial
+from pathlib import Path
 
 import trio
 
@@ -40,7 +43,8 @@ AUTHORIZED_AS = "esnode.authorized_as"
 """ASGI scope key: the caller of a forwarded request, already authorized for the job in its path."""
 IDEMPOTENCY_KEY = "Idempotency-Key"
 _DIGITS_MAX = 18
-_ALLOW_JOBS = "sudo /usr/lib/esnode/service.sh allow-jobs"
+_SERVICE_SCRIPTS = (Path(sys.prefix, "share/esnode/service.sh"), Path("/usr/lib/esnode/service.sh"))
+"""Where the wheel and the packages install the script."""
 STOP_PURPOSES = (StopPurpose.CANCEL, StopPurpose.REQUEUE, StopPurpose.END)
 """The purposes of the stop route; migration has its own route."""
 
@@ -257,6 +261,13 @@ def job_id_of_key(key: str) -> JobId:
     return make_job_id(0.0, random.Random(int.from_bytes(digest)))
 
 
+def _allow_jobs_advice() -> str:
+    for script in _SERVICE_SCRIPTS:
+        if os.path.exists(script):
+            return f"; with the systemd service, run: sudo {shlex.quote(str(script))} allow-jobs"
+    return ""
+
+
 async def owner_of(caller: Caller) -> Owner:
     """Return the user and groups that the caller's job runs as.
 
@@ -268,7 +279,7 @@ async def owner_of(caller: Caller) -> Owner:
         own = await name_of(own_uid)
         raise NotAllowed(
             f"this agent runs as {own} and can start jobs of {own} only. To run every user's jobs, "
-            f"it must run as root; with the packaged service, run: {_ALLOW_JOBS}"
+            f"it must run as root{_allow_jobs_advice()}"
         )
     name = await name_of(caller.uid)
     try:

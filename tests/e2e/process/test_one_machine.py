@@ -1,4 +1,4 @@
-"""Runs the page "One machine" on a simulated workstation."""
+"""Runs the page "One machine" on a simulated workstation. `e2e/deploy` tests its service."""
 
 import os
 import re
@@ -40,16 +40,16 @@ def failure(machine, command):
 
 
 def test_page_gives_the_documented_results(tmp_path, capfd):
-    _, start, budget, queue = bash_blocks("one-machine.md")
+    *_, budget, queue = bash_blocks("one-machine.md")
     script = [
         PRELUDE,
-        re.sub(r"127\.0\.0\.1:\d+", "127.0.0.1:0", start).rstrip() + " 2> agent.log &",
+        "esnode agent --listen-address 127.0.0.1:0 --cluster-bind 127.0.0.1:0 2> agent.log &",
         "eventually says 4090 gpus",
         budget.replace("1400W", "1400W --yes"),
         queue.replace("esnode job logs first", "eventually says trained job logs first"),
         "eventually says trained job logs second",
         "esnode power explain desk",
-        re.search(r"sudo esnode config set \S+", PAGE)[0] + " --config esnode.toml",
+        re.search(r"sudo esnode config set power\S+", PAGE)[0] + " --config esnode.toml",
     ]
 
     code = run_script("\n".join(script), tmp_path, timeout_seconds=600)
@@ -76,7 +76,7 @@ def test_smart_plug_of_the_page_is_a_valid_node_meter():
 def test_install_command_of_the_page_gives_the_command(tmp_path, tool):
     if not shutil.which(tool):
         pytest.skip(f"needs {tool}")
-    command = re.search(rf"{tool} (tool )?install \S+", PAGE)[0]
+    command = re.search(rf"{tool} (tool )?install '\S+'", PAGE)[0]
     for name in (
         "cluster",
         "esnode",

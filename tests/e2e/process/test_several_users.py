@@ -34,8 +34,9 @@ def machine():
         yield made
 
 
-def start_agent(machine, block):
-    machine.run(ADMIN, block.rstrip() + " > agent.log 2>&1 &")
+def start_agent(machine):
+    loopback = "--listen-address 127.0.0.1:9100 --cluster-bind 127.0.0.1:7947"
+    machine.run(ADMIN, f"sudo esnode agent {loopback} > agent.log 2>&1 &")
     wait_for(machine, "root", "esnode gpus", "4090")
 
 
@@ -52,10 +53,10 @@ def denial(machine, user, command):
 
 
 def test_each_user_runs_and_reads_only_their_own_jobs(machine):
-    access, start, budget, queue = bash_blocks("one-machine.md")
+    *_, budget, queue = bash_blocks("one-machine.md")
     machine.run(ADMIN, "sudo mkdir -p /etc/esnode\nsudo esnode config set power_rest_watts=350")
-    machine.run(ADMIN, access)
-    start_agent(machine, start)
+    machine.run(ADMIN, 'sudo groupadd esnode\nsudo usermod -aG esnode "$USER"')
+    start_agent(machine)
     machine.run(ADMIN, budget.replace("1400W", "1400W --yes"))
 
     assert "ignored" not in machine.run(ADMIN, queue)
@@ -90,8 +91,7 @@ def test_each_user_runs_and_reads_only_their_own_jobs(machine):
 
 @pytest.mark.slow
 def test_permission_error_gives_each_missing_step(machine):
-    _, start, _, _ = bash_blocks("one-machine.md")
-    start_agent(machine, start)
+    start_agent(machine)
     submit = "esnode job submit --wait -- true"
 
     steps = re.findall(r"`(sudo .*?)`", denial(machine, ADMIN, submit))
@@ -99,8 +99,40 @@ def test_permission_error_gives_each_missing_step(machine):
     in_new_login = denial(machine, ADMIN, submit)
     machine.run("root", "pkill -f 'python.* -m esnode agen[t]'")
     wait_for(machine, "root", "pgrep -f 'esnode agen[t]' || echo gone", "gone")
-    start_agent(machine, start)
+    start_agent(machine)
 
     assert re.search("To get access, restart the agent.*, then log out and in again", in_same_login)
     assert re.search(r"To get access, restart the agent[^,]*\.$", in_new_login)
     assert "succeeded" in machine.run(ADMIN, submit)
+
+
+@pytest.mark.slow
+def test_leftovers_of_a_user_do_not_hide_the_system_agent(machine):
+    machine.run(ADMIN, 'sudo groupadd esnode\nsudo usermod -aG esnode "$USER"')
+    machine.run(ADMIN, "sudo install -d /etc/esnode; umask 077; sudo esnode config set tags=a=b")
+    assert "ignored" not in machine.attempt(ADMIN, "esnode jobs").stdout
+    start_agent(machine)
+
+    checks = json.loads(machine.attempt(ADMIN, "esnode diagnostics --json").stdout)["checks"]
+    (state_dir,) = (check for check in checks if check["subject"] == "state_dir")
+    assert state_dir["state"] == "note"
+    assert state_dir["detail"].startswith("/var/lib/esnode belongs to another user's agent")
+    machine.run(ADMIN, "test ! -e .local")
+
+    own_agent = "esnode agent --listen-address 127.0.0.1:0 --cluster-bind 127.0.0.1:0"
+    machine.run(
+        ADMIN,
+        f"""{own_agent} > own.log 2>&1 &
+        until test -S .local/state/esnode/agent.sock; do sleep 0.1; done
+        esnode jobs; kill $!; wait""",
+    )
+    assert "succeeded" in machine.run(ADMIN, "esnode job submit --wait -- true")
+
+    machine.run(ADMIN, "esnode --state-dir .local/state/esnode cluster init mine --name own")
+    refusal = machine.attempt(ADMIN, "esnode job submit -- true")
+    assert refusal.returncode == 3
+    (option,) = re.findall(r"`(--state-dir .*?)`", " ".join(refusal.stdout.split()))
+    assert "succeeded" in machine.run(ADMIN, f"esnode {option} job submit --wait -- true")
+
+    output = machine.run(ADMIN, f"sudo esnode config set orchestrator.token={'t' * 32}")
+    assert "other users can no longer read it" in output

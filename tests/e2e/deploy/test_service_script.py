@@ -1,0 +1,154 @@
+"""`service.sh` under a real systemd, and the page "One machine", which uses it from the wheel."""
+
+import os
+import re
+import shlex
+
+import pytest
+
+from tests.support.harness.agents import REPOSITORY, eventually
+from tests.support.harness.manual import bash_blocks
+from tests.support.harness.systemd_hosts import run, systemd_host
+
+pytestmark = [pytest.mark.slow, pytest.mark.process]
+
+SOURCES = ("cluster", "esnode", "simulations", "deploy", "pyproject.toml", "README.md", "LICENSE")
+CONTROL_CONF = "/etc/systemd/system/esnode.service.d/control.conf"
+UNITS = "'esnode*' nvidia-persistence-mode"
+SET_UP = """
+useradd --create-home --shell /bin/bash op
+printf 'Defaults !fqdn, env_keep += "PIP_*"\\nop ALL=(ALL) NOPASSWD: ALL\\n' > /etc/sudoers.d/op
+runuser -u op -- tar -C /home/op --one-top-level -xf /tmp/checkout.tar
+echo 'print("trained")' > /home/op/checkout/train.py
+printf '#!/bin/sh\\necho "$@" > /run/nvidia-smi\\n' | install /dev/stdin /usr/bin/nvidia-smi
+mkdir /etc/esnode /var/lib/esnode
+echo ESNODE_HARDWARE=simulated:rtx4090x2 > /etc/esnode/esnode.env
+"""
+
+
+@pytest.fixture
+def host(tmp_path):
+    archive = tmp_path / "checkout.tar"
+    run(
+        "tar",
+        "-C",
+        REPOSITORY,
+        "--exclude=__pycache__",
+        "--hard-dereference",
+        "-chf",
+        archive,
+        *SOURCES,
+    )
+    with systemd_host(tmp_path / "host") as host:
+        host.upload(archive)
+        yield host
+        print(host.run("journalctl -n 40 -u 'esnode*'", code=None))
+
+
+def as_user(script):
+    """Wrap a script in a new login, which has the user's present groups."""
+    script = shlex.quote(f"cd ~/checkout\n{script}")
+    return f"runuser -u op -- bash -ec {script}"
+
+
+def download(host, script):
+    """Run a script with the network and the pip settings of the test's machine."""
+    variables = [f"{name}={value}" for name, value in os.environ.items() if name.startswith("PIP_")]
+    enter = host.shell.replace(" -n ", " ").removesuffix("sh -ec").split()
+    run(*enter, *variables, "sh", "-ec", script)
+
+
+def wait_for_limits(host):
+    def check():
+        limits = re.findall(
+            r"(?m)^esnode_gpu_power_limit_watts.* (\S+)$", host.run("esnode metrics")
+        )
+        assert len(limits) == 2
+        assert sum(map(float, limits)) <= 2 * 375
+        assert "grade B: enforced" in host.run("esnode power status")
+
+    host.run("esnode power gate --timeout 2m")
+    eventually(check)
+
+
+def reboot(host):
+    """Stop the units, reset the GPUs, and start those that are enabled."""
+    host.run(f"""
+        systemctl stop {UNITS}
+        rm /run/nvidia-smi
+        export ESNODE_HARDWARE=simulated:rtx4090x2 ESNODE_STATE_DIR=/var/lib/esnode
+        runuser -u $(stat -c %U /var/lib/esnode) -- esnode simulated reboot
+        cd /etc/systemd/system/multi-user.target.wants
+        systemctl start esnode* nvidia-persistence*
+    """)
+    assert host.run("cat /run/nvidia-smi") == "-pm 1"
+
+
+def test_one_machine_stays_capped_after_a_reboot(host, tmp_path):
+    install, persistence, service, access, budget, queue = bash_blocks("one-machine.md")
+    host.run(SET_UP)
+    # The host's root is an overlay, on which no budget counts as enforced.
+    (disk := tmp_path / "disk").mkdir()
+    state = tmp_path / "host/root/var/lib/esnode"
+    run("nsenter", "-t", host.pid, "-m", "mount", "--bind", disk, state)
+    download(host, "apt-get install -qy --no-install-recommends pipx")
+
+    download(host, as_user(install))
+    host.run(as_user(persistence + service))
+    host.wait_for("esnode gpus | grep 4090")
+    host.run(as_user(budget.replace("1400W", "1400W --yes")))
+    wait_for_limits(host)
+    reboot(host)
+    wait_for_limits(host)
+
+    assert host.unit("esnode-power", "ActiveState") == "active"
+    addresses = re.findall(r"(\S+):(?:9100|7947)", host.run("ss -Hlntu"))
+    assert addresses == ["127.0.0.1"] * 3
+    refusal = " ".join(host.run("esnode job submit -- true", code=4).split())
+    assert refusal.rpartition("run: ")[2] == access.splitlines()[0]
+
+    host.run(as_user(access))
+    reboot(host)
+    wait_for_limits(host)
+    assert "ignored" not in host.run(as_user(queue.replace("esnode job logs first", "")))
+    host.wait_for(as_user("esnode job logs first | grep trained"))
+
+    script = re.search(r"\S+service.sh", service)[0]
+    host.run(f"{script} upgrade; esnode power gate; {script} remove")
+    assert host.run("find /etc/systemd -name 'esnode*' ! -type d") == ""
+    assert not host.succeeds("pgrep -f '[e]snode agent'")
+
+
+@pytest.mark.parametrize(
+    ("prefix", "error"),
+    [("/home/op/venv", "is in a home directory"), ("/opt/venv", "ln -sf /opt/venv/bin/esnode")],
+)
+def test_environment_that_the_units_cannot_run_is_rejected(host, prefix, error):
+    host.run(f"""
+        tar -C /tmp -xf /tmp/checkout.tar deploy
+        mkdir -p {prefix}/share/esnode
+        cp -r /tmp/deploy/systemd /tmp/deploy/packaging/service.sh {prefix}/share/esnode
+    """)
+
+    for action in "install", "allow-jobs":
+        assert error in host.run(f"{prefix}/share/esnode/service.sh {action}", code=1)
+    assert host.run("find /etc -name 'esnode*'") == ""
+
+
+def test_reinstallation_reports_root_and_a_purge_ends_it(host):
+    script = "/usr/lib/esnode/service.sh"
+    postrm = "sh /tmp/deploy/packaging/debian/postrm"
+    host.run(f"""
+        tar -C /tmp -xf /tmp/checkout.tar deploy
+        install -D /tmp/deploy/packaging/service.sh {script}
+        cp -r /tmp/deploy/systemd /usr/lib/esnode
+        cp /tmp/deploy/systemd/*.service /tmp/deploy/systemd/*.socket /usr/lib/systemd/system
+        printf '#!/bin/sh\\nexec sleep 1h\\n' | install /dev/stdin /usr/bin/esnode
+        {script} install; {script} allow-jobs; {script} remove; {postrm} remove
+    """)
+
+    assert f"runs as root, because {CONTROL_CONF} exists" in host.run(f"{script} install")
+    host.run("grep RemoveIPC=no /etc/systemd/logind.conf.d/60-esnode.conf")
+
+    assert "as root" not in host.run(f"{script} remove; {postrm} purge; {script} install")
+    assert host.unit("esnode", "User") == "esnode"
