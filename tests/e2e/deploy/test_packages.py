@@ -23,6 +23,8 @@ print(helper.HelperClient("/run/esnode-power.sock", GpuAccess()).ask(request))
 FIND_FILES = (
     "find /etc /run /usr/bin /usr/lib /usr/local /var/lib -maxdepth 4 -name '*esnode*' -prune"
 )
+KEPT_FILES = ["/etc/esnode", "/var/lib/esnode", "/var/lib/esnode-budget", "/var/lib/esnode-power"]
+"""What the manual says that uninstalling keeps."""
 
 
 @pytest.fixture
@@ -65,9 +67,7 @@ def test_the_deb_caps_through_the_helper_and_leaves_only_state(host, packages):
 
     host.run("systemctl enable --now esnode-gate; dpkg --purge esnode")
     assert not host.succeeds("pgrep -f 'scripts/[e]snode'")
-    assert sorted(host.run(FIND_FILES).split()) == [
-        "/etc/esnode", "/var/lib/esnode", "/var/lib/esnode-power",
-    ]  # fmt: skip
+    assert sorted(host.run(FIND_FILES).split()) == KEPT_FILES
 
 
 def test_the_sandboxed_helper_writes_a_limit_that_the_agent_cannot(host, packages, tmp_path):
@@ -141,9 +141,7 @@ def test_the_other_formats_install_cap_and_uninstall(host, packages, kind):
     host.run("rpm -e esnode" if kind == "rpm" else f"{script} --uninstall")
 
     assert not host.succeeds("pgrep -f 'scripts/[e]snode'")
-    assert sorted(host.run(FIND_FILES).split()) == [
-        "/etc/esnode", "/var/lib/esnode", "/var/lib/esnode-power",
-    ]  # fmt: skip
+    assert sorted(host.run(FIND_FILES).split()) == KEPT_FILES
 
 
 def test_package_and_script_take_over_from_each_other(host, packages):
@@ -169,9 +167,7 @@ def test_package_and_script_take_over_from_each_other(host, packages):
 
     host.run("rm -r /usr/lib/esnode/*; sh /tmp/install.sh --uninstall")
     assert not host.succeeds("pgrep -f 'scripts/[e]snode'")
-    assert sorted(host.run(FIND_FILES).split()) == [
-        "/etc/esnode", "/var/lib/esnode", "/var/lib/esnode-power",
-    ]  # fmt: skip
+    assert sorted(host.run(FIND_FILES).split()) == KEPT_FILES
 
 
 def test_the_checksums_match_and_the_wheel_has_the_units(packages):
