@@ -376,6 +376,97 @@ def exit_codes_match_the_hardware(fault):
         assert site.keyed("n1", "cluster freeze --rack r01 --reason test --wait 2s").exit_code == 1
 
 
+def words(outcome):
+    return " ".join(outcome.output.split())
+
+
+def first_preview_uses_only_the_terms_of_the_tutorial():
+    site = BusySite("r01", "r01")
+    preview = words(site.sign("n1", "power budget set r01 1.8kW --peak 2.2kW --dry-run"))
+    assert "NODE DRAWS NOW FLOOR FIRST CAP" in preview
+    assert "3% is kept free" in preview
+    prose = re.sub(r"`.*?`", "", preview).lower()
+    assert re.findall("slot|share|reserve|margin|calibrat", prose) == []
+
+
+def new_node_is_counted_once():
+    site = BusySite("r01", "r01")
+    site.sign("n1", "power budget set r01 2.2kW")
+    site.sign("n1", "power slot add r01 u03 --floor 560W")
+    site.life.add("n3", "r01")
+    site.load(1.0, "n3")
+    site.wait(15)
+    status = words(site.run("n1", "cluster status"))
+    assert "within the floor reserved for slot u03; run `esnode power join n3`" in status
+    assert "critical" not in status
+    assert site.caps_in(("r01",)) <= 2200
+
+    # The slot covers only one node, so a second node is a real excess.
+    site.life.add("n4", "r01")
+    site.wait(15)
+    status = words(site.run("n1", "cluster status"))
+    assert "critical: r01: caps total" in status
+    assert "within the floor" not in status
+    joined = site.sign("n1", "power join n3").output
+    assert "n3 in slot u03: unenforced" in joined
+
+
+def replacement_is_told_of_the_failed_node():
+    site = BusySite("r01", "r01")
+    site.sign("n1", "power budget set r01 2.2kW")
+    operations.down(site.life, "n2", "kill")
+    site.wait(30)
+    run = site.life.run
+    joined = []
+
+    def join_with_running_agent(server, command, **options):
+        """Only a running agent gives advice, and a simulated server otherwise joins without one."""
+        if not command.startswith("cluster join"):
+            return run(server, command, **options)
+        site.life.servers[server.name] = server
+        server.start()
+        joined.append(run(server, command, **options))
+        server.stop()
+        return joined[0]
+
+    site.life.run = join_with_running_agent
+    site.life.add("n3", "r01")
+    advice = words(joined[0])
+    assert "`esnode cluster recover n2 --powered-off --replace-with n3` instead" in advice
+
+
+def hand_over(peak):
+    """Stop a frozen rack's agents one by one. Only without a peak do the limits stay."""
+    site = BusySite("r01", "r01", "r01")
+    site.sign("n1", "power budget set r01 2.7kW --peak 3.6kW")
+    if peak == "removed":
+        site.sign("n1", "power budget set r01 2.7kW")
+    site.wait(5)
+    assert site.keyed("n1", "cluster freeze --rack r01 --reason test").exit_code == 0
+    frozen_watts = site.limit("n1")
+    limits = []
+    site.life.servers["n1"].hardware.on_write = lambda: limits.append(site.limit("n1"))
+    for name in ("n2", "n3"):
+        site.life.servers[name].stop()
+    site.wait(20)
+    site.restart_as("n1", "")
+    site.wait(20)
+    if peak == "removed":
+        assert min(limits, default=frozen_watts) >= 0.98 * frozen_watts
+        return
+
+    assert site.limit("n1") < 0.6 * frozen_watts
+    power = site.run("n1", "power status --json").document
+    cap = power["cap"]
+    (slot,) = (slot for slot in power["currencies"][0]["slots"] if slot["node"] == "n1")
+    assert slot["demand_watts"] <= cap["highest_watts"]
+    explained = words(site.run("n1", "power explain"))
+    assert f"demand {cap['demand_watts']:,} W, cap {cap['in_force_watts']:,} W" in explained
+    assert "Each unreachable node (n2, n3) counts against the budget" in explained
+    for command in ("why n1", "power status"):
+        assert "Only if a node is powered off, run" in words(site.run("n1", command))
+
+
 def main(scenario, *arguments):
     with tempfile.TemporaryDirectory() as folder:
         os.chdir(folder)

@@ -24,6 +24,23 @@ def test_raise_under_a_full_row_predicts_no_gain():
     play("raise_under_a_full_row_predicts_no_gain")
 
 
+def test_first_preview_uses_only_the_terms_of_the_tutorial():
+    play("first_preview_uses_only_the_terms_of_the_tutorial")
+
+
+def test_new_node_and_its_empty_slot_are_counted_once():
+    play("new_node_is_counted_once")
+
+
+def test_replacement_is_told_of_the_failed_node():
+    play("replacement_is_told_of_the_failed_node")
+
+
+@pytest.mark.parametrize("peak", ["kept", "removed"])
+def test_hand_over_keeps_the_frozen_limits_only_without_a_peak(peak):
+    play("hand_over", peak)
+
+
 def test_predictions_name_what_they_leave_out():
     play("predictions_name_what_they_leave_out")
 

@@ -61,7 +61,8 @@ def render(document: NodePowerStatus, style: TableStyle, *, has_gpus: bool = Fal
     the alarms.
     """
     blocks = [_node_line(document, style), freeze_line(document.get("freeze"))]
-    for domain in document["currencies"]:
+    for reported in document["currencies"]:
+        domain = _with_own_cap(reported, document)
         is_rack = is_rack_domain(domain["currency"])
         meter = document.get("rack_meter") if is_rack else domain.get("meter")
         blocks += [_summary(domain, style, meter), _slots(domain, style)]
@@ -74,6 +75,23 @@ def render(document: NodePowerStatus, style: TableStyle, *, has_gpus: bool = Fal
             blocks.append(f"! power_limit_watts = {watts} has no effect without a budget.")
     blocks.append(_alarms(document, style))
     return at_width("\n\n".join(block for block in blocks if block), style.width)
+
+
+def _with_own_cap(domain: DomainStatus, document: NodePowerStatus) -> DomainStatus:
+    """Give the queried node's row the cap of its line above, which is newer than its report."""
+    cap: Row = document.get("cap") or {}
+    in_force = cap.get("in_force_watts")
+    slots = [slot.copy() for slot in domain["slots"]]
+    total = domain.get("caps_watts")
+    for slot in slots:
+        reported = slot.get("cap_watts")
+        is_own = slot.get("node") == document["node"] and slot["state"] == "enforcing"
+        if not is_own or in_force is None or reported is None:
+            continue
+        slot["cap_watts"] = in_force
+        if total is not None:
+            total += in_force - reported
+    return {**domain, "slots": slots, "caps_watts": total}
 
 
 def _no_budget(rack: str) -> str:
@@ -232,7 +250,8 @@ def _domain_notes(domain: DomainStatus) -> list[str]:
     if domain.get("stranded_watts") and (away := domain.get("absent_nodes")):
         lines.append(
             f" note      the blocked watts are held by {cell_text(shortened_list(away))}; start "
-            "the agent, or run `esnode cluster recover NODE --powered-off` for a node that is gone"
+            "the agent. Only if a node is powered off, run "
+            "`esnode cluster recover NODE --powered-off`"
         )
     if limited := [cell_text(slot["node"]) for slot in slots if slot.get("is_site_limited")]:
         lines.append(

@@ -53,10 +53,11 @@ def explain_floor(
     cpus_watts = parts["cpus_watts"]
     reserve_watts = parts["reserve_watts"]
     source = _SOURCES.get(parts["reserve_source"], parts["reserve_source"])
+    uncapped_parts = "fans and other parts" if cpus_watts else "fans, CPUs and other parts"
     terms = (
         f"{watts_text(gpus_watts)} for GPUs at their lowest",
         f"{watts_text(cpus_watts)} for CPUs" if cpus_watts else "",
-        f"a reserve of {watts_text(reserve_watts)} ({source})",
+        f"{watts_text(reserve_watts)} for {uncapped_parts} ({source})",
         f"{watts_text(max(0, floor_watts - gpus_watts - cpus_watts - reserve_watts))} of supply "
         "losses",
     )
@@ -65,12 +66,13 @@ def explain_floor(
     )
     text = (
         f"{subject} a floor of {watts_text(floor_watts)}: {' + '.join(filter(None, terms))}. "
-        "To change the reserve, set `power_rest_watts` on the node and restart its agent."
+        f"To change the {watts_text(reserve_watts)}, set `power_rest_watts` on the node and "
+        "restart its agent."
     )
     if slot is None:
         rounded = ROUND_WATTS * math.ceil(floor_watts / ROUND_WATTS)
         if rounded != floor_watts:
-            text += f" A new slot rounds that floor up to {watts_text(rounded)}."
+            text += f" A budget rounds that floor up to {watts_text(rounded)}."
         return text
     rack, name, slot_watts = slot
     if _is_floor_off(floor_watts, slot_watts):

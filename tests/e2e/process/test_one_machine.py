@@ -105,14 +105,14 @@ def test_two_4090_keep_their_speed_and_each_obstacle_names_its_remedy(tmp_path):
         machine.run("cluster", "init", "home", "--name=desk")
         budget = "power", "budget", "set", "r01"
         refusal = " ".join(machine.attempt(*budget, "800W", "--yes").stderr.split())
-        assert "a reserve of 500 W" in refusal
+        assert "500 W for fans" in refusal
         assert "`power_rest_watts`" in refusal
         assert "must be at least 897 W" in refusal
         proposal = machine.attempt("power", "create", "--propose", "--budget=800W").stdout
         (tmp_path / "rack.toml").write_text(proposal)
         (tmp_path / "site.toml").write_text('[racks.r01]\nbudget = "800W"\n')
-        assert "a reserve of 500 W" in failure(machine, "power create --file=rack.toml --yes")
-        assert "a reserve of 500 W" in failure(machine, "power site apply site.toml --yes")
+        assert "500 W for fans" in failure(machine, "power create --file=rack.toml --yes")
+        assert "500 W for fans" in failure(machine, "power site apply site.toml --yes")
         assert "power_limit_watts = 1400 has no effect" in machine.attempt("power", "status").stdout
 
         machine.run("simulated", "fault", "0", "persistence-off")
@@ -132,7 +132,7 @@ def test_two_4090_keep_their_speed_and_each_obstacle_names_its_remedy(tmp_path):
         machine.run("power", "slot", "set", "r01", "u01", "--floor=1200W", "--yes")
         refusal = " ".join(machine.attempt(*budget, "1000W", "--yes").stderr.split())
         assert "`esnode power slot set r01 u01 --floor 870W`" in refusal
-        assert "a reserve of 500 W" in failure(machine, "power site apply site.toml --yes")
+        assert "500 W for fans" in failure(machine, "power site apply site.toml --yes")
         cut = "power limit add r01 --to=1000W --for=1h --reason=UPS --dry-run"
         assert "u01 --floor 870W`" in failure(machine, cut)
 

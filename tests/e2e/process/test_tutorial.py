@@ -102,6 +102,11 @@ def test_first_section_protects_four_nodes_with_default_settings_and_no_restart(
                 words += ["--yes", "--wait=120s"]
             done = run(name, *words)
             assert done.returncode == 0, command
+            if words[0] == "power":
+                preview, _, _ = done.stderr.partition("note: add switches")
+                prose = re.sub(r"(?s)`.*?`", "", preview).lower()
+                assert "fans and cpus are a default" in prose
+                assert re.findall("slot|share|reserve|margin|calibrat", prose) == []
             if "invite" in words:
                 token = done.stdout.strip()
 

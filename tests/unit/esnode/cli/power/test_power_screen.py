@@ -43,6 +43,19 @@ def test_static_node_that_reports_does_not_count_for_a_silent_one() -> None:
     assert "1/2 nodes reporting" in screen
 
 
+def test_own_row_and_the_total_have_the_cap_of_the_node_line() -> None:
+    slots = [slot_document("u01", 1, cap_watts=2100), slot_document("u02", 2, cap_watts=2100)]
+    reported = document(slots=slots, caps_watts=4200)
+    reported["cap"]["in_force_watts"] = 2620
+
+    screen = " ".join(render(reported, WIDE).split())
+
+    assert "draws 3.00 kW of 2.62 kW" in screen
+    assert "u01 gpu-01 3.00kW 2.62kW" in screen
+    assert "u02 gpu-02 3.00kW 2.10kW" in screen
+    assert "caps 4.72 kW" in screen
+
+
 def test_power_status_matches_expected_screen() -> None:
     assert render(document(), WIDE) == (
         "NODE gpu-01  enforcing   draws 3.00 kW of 5.99 kW (shares of rack:r01)   jobs may start\n"
@@ -50,13 +63,13 @@ def test_power_status_matches_expected_screen() -> None:
         "RACK r01  grade A: enforced and metered\n"
         " budget    20.0 kW\n"
         " shared    15.5 kW        after 0% margin and 4.50 kW of floors\n"
-        " caps      20.0 kW        in force, static loads included\n"
+        " caps      19.8 kW        in force, static loads included\n"
         " draw      9.00 kW (45%)  3/3 nodes reporting\n"
         " headroom  10.5 kW        budget less draw and static loads\n"
         " blocked   0 W            reserved by unreachable nodes\n"
         "\n"
         "SLOT  NODE             DRAW     CAP   SHARE  DEMAND   FLOOR  PRIO(0=TOP)  STATE      AGE\n"
-        "u01   gpu-01         3.00kW  6.16kW  5.17kW  4.00kW  1.00kW            1  enforcing   0s\n"
+        "u01   gpu-01         3.00kW  5.99kW  5.17kW  4.00kW  1.00kW            1  enforcing   0s\n"
         "u02   gpu-02         3.00kW  6.16kW  5.17kW  4.00kW  1.00kW            1  enforcing   0s\n"
         "u03   gpu-03         3.00kW  6.16kW  5.17kW  4.00kW  1.00kW            1  enforcing   0s\n"
         "u40   (static load)       -    500W       -       -    500W            -  static       -\n"

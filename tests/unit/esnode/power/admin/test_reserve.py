@@ -146,7 +146,7 @@ def test_floor_is_explained_with_the_setting_and_the_command_that_change_it():
     text = explain_floor(["desk"], parts, ("r01", "u01", 1200))
 
     assert text.startswith(
-        "desk needs a floor of 870 W: 300 W for GPUs at their lowest + a reserve"
+        "desk needs a floor of 870 W: 300 W for GPUs at their lowest + 500 W for fans"
     )
     assert "`power_rest_watts`" in text
     assert "`esnode power slot set r01 u01 --floor 870W`" in text
