@@ -5,9 +5,10 @@ import os
 import sys
 import tempfile
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path
+from typing import Any
 
 import click
 import trio
@@ -30,6 +31,7 @@ from esnode.cli.shared.text import echo, echo_colored, fitted, one_line, table
 from esnode.config import Config, ConfigError, simulated_hardware_file
 from esnode.config.load import agent_folder
 from esnode.connection import AgentNotFound
+from esnode.readings.host import Absence
 from esnode.readings.sample import Reading
 from esnode.runtime.clock import monotonic_seconds, unix_seconds
 from esnode.telemetry.scheduler import CollectorScheduler
@@ -62,8 +64,8 @@ def diagnostics(ctx: click.Context, as_json: bool, bundle: str | None = None) ->
     """Check drivers, permissions and collectors on this node, and suggest fixes.
 
     Runs every collector once. Needs no agent and changes nothing. Exits with 1 if a check is
-    BROKEN. With --agent, the lines `agent` and `node meter` describe that agent, and all others
-    this machine.
+    BROKEN, for example because a GPU is down. With --agent, the lines from `agent` to `node meter`
+    describe that agent, and all others this machine.
 
     \b
     esnode diagnostics
@@ -131,7 +133,7 @@ def _without_new_files(config: Config) -> Iterator[Config]:
 
 def _verdict(checks: list[Check]) -> str:
     if broken := [check.subject.strip() for check in checks if check.state == "broken"]:
-        return fitted(f"Failed checks: {one_line(', '.join(broken))}.")
+        return fitted(f"Failed checks: {one_line(', '.join(dict.fromkeys(broken)))}.")
     return "No check failed. The agent runs without the missing sources."
 
 
@@ -169,7 +171,7 @@ def _write_bundle(
 
 
 def check_agent(url: str) -> Iterator[Check]:
-    """Check that the agent responds, has this version, and drops no series."""
+    """Check that the agent responds, has this version, reads its sources, and drops no series."""
     from esnode.client import AgentRefused, AgentUnreachable, fetch_status
 
     try:
@@ -191,6 +193,7 @@ def check_agent(url: str) -> Iterator[Check]:
         yield Check(subject="agent", state="note", detail=detail, advice="restart the agent")
     else:
         yield Check(subject="agent", state="ok", detail=f"{url} answers, version {version}")
+    yield from _check_agent_sources(document)
     for family, count in document.get("dropped_series", {}).items():
         yield Check(
             subject=f"  {family}",
@@ -198,6 +201,23 @@ def check_agent(url: str) -> Iterator[Check]:
             detail=f"{count} series are left out of /metrics",
             advice="raise metrics_series_max, or reduce the cardinality of this metric",
         )
+
+
+def _check_agent_sources(status: Mapping[str, Any]) -> Iterator[Check]:
+    """Yield the GPUs and other sources that the running agent cannot read.
+
+    This command's own reading can miss them: it may have other permissions than the agent, and a
+    driver may no longer count a GPU that has left the bus.
+    """
+    down_gpus = [gpu for gpu in status.get("gpus", ()) if gpu["up"] is False]
+    for gpu in down_gpus:
+        name = gpu["uuid"] if gpu["gpu"] is None else f"GPU {gpu['gpu']}"
+        yield Check(subject=f"  {name}", state="broken", detail=f"is down: {gpu['reason']}")
+    down_uuids = {gpu["uuid"] for gpu in down_gpus}
+    for source in status.get("sources", ()):
+        if source["state"] in ("failed", "stalled") and source["target"] not in down_uuids:
+            name = ":".join(filter(None, (source["collector"], source["target"])))
+            yield Check(subject=f"  source {name}", state="broken", detail=source["reason"])
 
 
 def _check_node_meter(url: str) -> Iterator[Check]:
@@ -269,17 +289,36 @@ def source_checks(reading: Reading) -> Iterator[Check]:
                 yield Check(subject=f"source {status.name}", state="broken", detail="no answer yet")
             case _:
                 yield Check(subject=f"source {status.name}", state="broken", detail=status.reason)
+        if status.name == "gpu" and reading.gpu is not None:
+            yield from map(_lost_gpu_check, reading.gpu.value.lost)
         for absence in absent.get(status.name, ()):
             yield Check(subject=f"  {absence.what}", state="missing", detail=absence.reason)
 
     for uuid, gpu in reading.gpus.items():
-        fields = ", ".join(absence.what for absence in gpu.value.absent)
+        unread: dict[str, list[str]] = {}
+        for absence in gpu.value.absent:
+            if absence.is_passing:
+                unread.setdefault(absence.reason, []).append(absence.what)
+        for reason, names in unread.items():
+            detail = f"could not read {', '.join(names)}: {reason}"
+            yield Check(subject=f"  {uuid}", state="missing", detail=detail)
+        fields = ", ".join(absence.what for absence in gpu.value.absent if not absence.is_passing)
         if fields:
             detail = f"not supported by this GPU or driver: {fields} (reasons: /status)"
             yield Check(subject=f"  {uuid}", state="note", detail=detail)
     for name in reading.disabled:
         detail = "turned off by the configuration"
         yield Check(subject=f"source {name}", state="note", detail=detail)
+
+
+def _lost_gpu_check(loss: Absence) -> Check:
+    """Report a GPU that the driver counts but cannot open. It has no source of its own."""
+    return Check(
+        subject=f"  GPU {loss.what.removeprefix('gpu:')}",
+        state="broken",
+        detail=f"is down: {loss.reason}",
+        advice="look for the cause in the kernel log (dmesg), then reset the GPU or reboot",
+    )
 
 
 def _document(checks: list[Check]) -> dict[str, object]:
