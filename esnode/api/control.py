@@ -3,13 +3,15 @@
 `control_socket` authorizes callers. A request has taken effect when it returns 200.
 """
 
+import os
+
 import structlog
 
 from cluster.base.errors import PeerFault
 from cluster.base.files import CredentialsError
 from cluster.identity.enrolment import NodeKeys
 from esnode.api.cluster import add_cluster_routes
-from esnode.api.jobs import add_job_controls, add_job_views
+from esnode.api.jobs import add_job_controls, add_job_views, privileged_uid
 from esnode.api.orchestrator import add_orchestrator_routes
 from esnode.api.power import add_power_routes
 from esnode.api.request_body import (
@@ -49,6 +51,9 @@ def make_control_app(
 
     @app.post("/v1/control/cluster/join")
     async def join(request: Request) -> Response:
+        # A root agent's group holds the users of its jobs, who must not gain each other's access.
+        if os.geteuid() == 0:
+            privileged_uid(request, "a cluster's members can run jobs as this node's users")
         body = await json_body(request)
         keys, is_admitted = await cluster_service.join(
             required_string(body, "token"), optional_string(body, "name")

@@ -57,6 +57,7 @@ def test_each_user_runs_and_reads_only_their_own_jobs(machine):
     machine.run(ADMIN, "sudo mkdir -p /etc/esnode\nsudo esnode config set power_rest_watts=350")
     machine.run(ADMIN, 'sudo groupadd esnode\nsudo usermod -aG esnode "$USER"')
     start_agent(machine)
+    assert "run this as root" in denial(machine, ADMIN, "esnode cluster init mine")
     machine.run(ADMIN, budget.replace("1400W", "1400W --yes"))
 
     assert "ignored" not in machine.run(ADMIN, queue)
