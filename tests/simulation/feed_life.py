@@ -175,7 +175,7 @@ def signer(rack):
         slowdown = operator.predict_slowdown(operator.plan_budget("r01", 2500), is_full_load=True)
         preview = rack.sign("n1", "power budget set r01 2500 --dry-run").output
         assert slowdown > 0
-        assert f" {slowdown:.0%}" in preview.partition("all GPUs busy")[2].splitlines()[0]
+        assert f" {slowdown:.0%}" in preview.partition("\nall GPUs busy")[2].splitlines()[0]
     reconciler = Reconciler(operator._session, read_declared_racks({"r01": table}))
     for expected in ((2300, False), (3000, True)):
         for _ in range(3):
