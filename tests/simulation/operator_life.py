@@ -411,7 +411,7 @@ def new_node_is_counted_once():
     assert "n3 in slot u03: unenforced" in joined
 
 
-def replacement_is_told_of_the_failed_node():
+def join_advice_names_the_failed_node():
     site = BusySite("r01", "r01")
     site.sign("n1", "power budget set r01 2.2kW")
     operations.down(site.life, "n2", "kill")

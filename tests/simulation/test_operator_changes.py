@@ -32,8 +32,8 @@ def test_new_node_and_its_empty_slot_are_counted_once():
     play("new_node_is_counted_once")
 
 
-def test_replacement_is_told_of_the_failed_node():
-    play("replacement_is_told_of_the_failed_node")
+def test_join_advice_names_the_failed_node():
+    play("join_advice_names_the_failed_node")
 
 
 @pytest.mark.parametrize("peak", ["kept", "removed"])
