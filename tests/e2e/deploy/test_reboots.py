@@ -133,7 +133,8 @@ def wait_until_working(machine, attempt):
         seconds=240,
         why="the jobs work",
     )
-    return list(map(int, machine.run("sync; cat /srv/steps").split()))
+    # After a power loss, ext4 can return zeros for the last lines that the job appended.
+    return list(map(int, machine.run("sync; cat /srv/steps").replace("\0", " ").split()))
 
 
 def test_jobs_continue_after_a_restart_a_reboot_and_a_power_loss(machine):

@@ -20,6 +20,7 @@ LIBRARY_SCRIPT = """
 import subprocess, sys
 from esnode.connection.sharing import shared_connection
 from esnode.sdk import Agent
+sys.stdout.reconfigure(encoding="utf-8")  # the table has a degree sign, and the test reads UTF-8
 with Agent.connect("ssh://node") as agent:
     print("library:", sorted(node["name"] for node in agent.cluster()["nodes"]), flush=True)
     with shared_connection(agent.endpoint) as inherited:  # as the console runs a command
