@@ -6,6 +6,7 @@ Steps that are given with `--steps` run as they are, so a life can be repeated a
 from collections.abc import Callable, Iterator, Mapping
 from math import inf
 
+from esnode.drivers.simulated.machine import METER_LOST
 from simulations.life.cluster import ADMIN, Cluster
 from simulations.life.operations import _JOBS, NODES, OPERATIONS
 from simulations.life.steps import Step
@@ -221,6 +222,16 @@ def _stopped(life: Cluster, arguments: _Arguments) -> _Steps:
     yield from ()
 
 
+def _changed_meter(life: Cluster, arguments: _Arguments) -> _Steps:
+    """Breaks a meter that works, and repairs one that is lost, on a node without other faults."""
+    faults = {name: server.hardware.gpus[-1].faults for name, server in life.servers.items()}
+    fitting = [name for name in faults if faults[name] in ((), (METER_LOST,))]
+    if fitting and arguments["node"] not in fitting:
+        arguments["node"] = fitting[0]
+    arguments["state"] = "ok" if faults[arguments["node"]] else "lost"
+    yield from ()
+
+
 def _after(
     text: str, is_met: Callable[[Cluster, str], object]
 ) -> Callable[[Cluster, _Arguments], _Steps]:
@@ -267,6 +278,7 @@ _NEEDS: Mapping[str, tuple[Callable[[Cluster, _Arguments], _Steps], ...]] = {
     "destroy": (_connected,),
     "recover": (_loss,),
     "up": (_stopped,),
+    "node-meter": (_changed_meter,),
     "heal": (_after("isolate {node}", lambda life, node: life.network.isolated),),
     "undrain": (_after("drain {node}", lambda life, node: node in life.expected.drained),),
     "remove-key": (_after("add-key {node}", lambda life, node: life.key_folder("ops").exists()),),
