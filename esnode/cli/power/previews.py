@@ -41,7 +41,6 @@ _PEAK_LEGEND = "Caps under a peak are upper bounds; `esnode power status` shows 
 
 def preview_genesis(plan: "GenesisPlan", slowdown: str = "", peak_watts: int | None = None) -> str:
     """Preview the initial cap of each slot and the budget breakdown."""
-    genesis = plan.genesis
     rows = [
         [
             slot.slot,
@@ -57,24 +56,14 @@ def preview_genesis(plan: "GenesisPlan", slowdown: str = "", peak_watts: int | N
         ["sum", "", "", whole_watts(plan.floors_watts), "", whole_watts(plan.first_caps_watts)]
     )
     head = ["SLOT", "NODE", "DRAWS NOW", "FLOOR", "SHARE", "FIRST CAP"]
-    margin = percent_text(Fraction(genesis.margin_ppm, MILLION))
-    totals = [
-        ("budget", watts_text(genesis.budget_watts), ""),
+    margin = _margin_text(plan)
+    breakdown = [
         ("floors", watts_text(plan.floors_watts), "reserved for every slot, occupied or empty"),
         ("margin", watts_text(plan.margin_watts), f"{margin}, reserved for meter error"),
         ("shared", watts_text(plan.shared_watts), "traded between nodes"),
     ]
-    if peak_watts:
-        totals.append(("peak", watts_text(peak_watts), _PEAK_COMMENT))
-    answer, details = _split_answer(slowdown)
-    return _page(
-        f"NEW BUDGET of {genesis.domain_id}",
-        answer,
-        table(head, rows, right=(2, 3, 4, 5)),
-        figures(totals),
-        details,
-        _notes(plan.notes),
-    )
+    caps_table = table(head, rows, right=(2, 3, 4, 5))
+    return _genesis_page(plan, caps_table, breakdown, slowdown, peak_watts)
 
 
 def _preview_first_budget(plan: "GenesisPlan", slowdown: str, peak_watts: int | None) -> str:
@@ -95,20 +84,36 @@ def _preview_first_budget(plan: "GenesisPlan", slowdown: str, peak_watts: int | 
         for machine, slot in nodes
     ]
     rows.append(["sum", "", whole_watts(plan.floors_watts), whole_watts(plan.first_caps_watts)])
-    margin = percent_text(Fraction(plan.genesis.margin_ppm, MILLION))
-    totals = [
-        ("budget", watts_text(plan.genesis.budget_watts), ""),
+    margin = _margin_text(plan)
+    breakdown = [
         ("  floors", watts_text(plan.floors_watts), "always kept for the nodes, even idle ones"),
         ("  free", watts_text(plan.margin_watts), f"{margin} is kept free for meter error"),
         ("  the rest", watts_text(plan.shared_watts), "goes to the nodes that need it"),
     ]
+    caps_table = table(["NODE", "DRAWS NOW", "FLOOR", "FIRST CAP"], rows, right=(1, 2, 3))
+    return _genesis_page(plan, caps_table, breakdown, slowdown, peak_watts)
+
+
+def _margin_text(plan: "GenesisPlan") -> str:
+    return percent_text(Fraction(plan.genesis.margin_ppm, MILLION))
+
+
+def _genesis_page(
+    plan: "GenesisPlan",
+    caps_table: str,
+    breakdown: list[tuple[str, str, str]],
+    slowdown: str,
+    peak_watts: int | None,
+) -> str:
+    """Lay out a first budget. `breakdown` has the label, watts and comment of each of its parts."""
+    totals = [("budget", watts_text(plan.genesis.budget_watts), ""), *breakdown]
     if peak_watts:
         totals.append(("peak", watts_text(peak_watts), _PEAK_COMMENT))
     answer, details = _split_answer(slowdown)
     return _page(
         f"NEW BUDGET of {plan.genesis.domain_id}",
         answer,
-        table(["NODE", "DRAWS NOW", "FLOOR", "FIRST CAP"], rows, right=(1, 2, 3)),
+        caps_table,
         figures(totals),
         details,
         _notes(plan.notes),
