@@ -44,6 +44,7 @@ from esnode.power._wiring.domains import rack_tag_in
 from esnode.power.measure.external_meters.rack_total import RackTotal, RackTotalTracker
 from esnode.power.report._fallback import describe_fallback
 from esnode.power.report._fixed_racks import FixedRack
+from esnode.power.report._moving_shares import overlap_watts
 from esnode.power.report._newcomers import counted_twice_watts, held_note, match_newcomers
 from esnode.power.report._rack_verdict import verdict_of_domain, work_of_nodes
 from esnode.power.report._reported_compliance import (
@@ -282,6 +283,7 @@ def _slot_totals(
     caps_watts = None
     if None not in caps:
         caps_watts = _total(caps) - counted_twice_watts(match_newcomers(config, outside))
+        caps_watts -= overlap_watts(status, config)
     draw_watts = _total([*draws, *unslotted_draws]) if draws else None
     return caps_watts, draw_watts
 
@@ -480,7 +482,7 @@ def grade(status: PowerStatus, config: DomainConfig) -> EnforcementStatus:
         ),
         is_rack_metered=metered_watts(status, config) is not None,
         is_below_floors=config.layout.spare_watts(config.budget_watts) < 0,
-        limit_watts=config.limit_watts,
+        limit_watts=config.limit_watts + overlap_watts(status, config),
     )
 
 

@@ -89,7 +89,11 @@ def test_torn_ledger_tail_is_truncated_and_reported_without_loss(rack: PowerRack
         seconds=60,
         why="the restarted node has as much as the other idle node",
     )
-    assert rack.grade(OTHER) in ("A", "B")
+    wait_until(
+        lambda: rack.grade(OTHER) in ("A", "B"),
+        seconds=30,
+        why="a peer has the restarted node's confirmation",
+    )
     assert rack.check_budget().violation_count == 0
 
 

@@ -74,7 +74,9 @@ def test_a_loaded_rack_grows_and_shrinks_within_its_budget(tmp_path):
         order(rack, "power slot set r01 u02 --floor 1.1kW")
         order(rack, "power slot add r01 switch --static 400W")
         assert sum(map(rack.cap, rack.names)) + 400 <= rack.allowed_watts
-        assert rack.grade(NAMES[0]) in ("A", "B")
+        wait_until(
+            lambda: rack.grade(NAMES[0]) in ("A", "B"), seconds=30, why="the new caps' reports"
+        )
         assert rack.check_budget().violation_count == 0
         for name in rack.names:
             assert "emergency" not in kinds(rack.audit(name))
