@@ -27,6 +27,7 @@ from esnode.workloads._placement.machine import is_in_use
 
 GPU_LIST_RPC = "gpu-list/1"
 _SCHEMA = "esnode.cluster_gpus/1"
+_DRIVER_FAILED = "its GPU driver does not work; run `esnode diagnostics` on that node"
 
 
 class GpuLister:
@@ -70,11 +71,14 @@ class GpuLister:
             rows += peer_rows
         rows.sort(key=lambda row: (row["node_name"], row["index"] is None, row["index"] or 0))
         warning = self._jobs.why_only_local()
+        unlisted = [row for row in rows if not row["uuid"]]
+        lost = [row["node_name"] for row in unlisted if row["state"] == "down"]
+        unread = [row["node_name"] for row in unlisted if row["state"] != "down"]
         return {
             "schema": _SCHEMA,
             "gpus": [row for row in rows if row["uuid"]],
-            "unreachable": unreachable,
-            "unidentified": dict(Counter(row["node_name"] for row in rows if not row["uuid"])),
+            "unreachable": unreachable | dict.fromkeys(unread, _DRIVER_FAILED),
+            "unidentified": dict(Counter(lost)),
             "warning": warning,
         }
 
@@ -96,6 +100,8 @@ class GpuLister:
         # Peers get these as rows without a UUID, which older agents can also read.
         unidentified = GpuState(uuid="", is_up=False)
         rows += [_row(node_name, unidentified, []) for _ in range(_unidentified_count(snapshot))]
+        if not rows and _has_failed_driver(snapshot):
+            rows.append(_row(node_name, GpuState(uuid="", is_up=None), []))
         for row in rows:
             if row["uuid"] in faulty and row["state"] != "down":
                 row["state"] = "faulty"
@@ -152,6 +158,14 @@ def _unidentified_count(snapshot: Snapshot) -> int:
     present = {gpu.uuid for gpu in inventory.gpus}
     known = {f"gpu:{gpu.index}" for gpu in snapshot.gpus if gpu.uuid not in present}
     return sum(loss.what not in known for loss in inventory.lost)
+
+
+def _has_failed_driver(snapshot: Snapshot) -> bool:
+    """Whether a GPU driver is installed, but cannot even count the GPUs."""
+    return any(
+        source.name == "gpu" and source.state in ("failed", "stalled")
+        for source in snapshot.sources
+    )
 
 
 def _users(workload: Workload, gpu: str) -> list[str]:

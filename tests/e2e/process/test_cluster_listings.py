@@ -7,10 +7,13 @@ from functools import partial
 from pathlib import Path
 
 import pytest
+from pynvml import NVML_ERROR_DRIVER_NOT_LOADED
 
+from tests.support.fakes.nvml_library.library import NvmlLibrary
 from tests.support.harness.agents import run_esnode, running_agent, started_agent, wait_until
 from tests.support.harness.job_agents import end_all, jobs, submit, wait_for
 from tests.support.harness.migration_racks import MovingRack
+from tests.support.harness.nvml_agents import agent_over
 
 pytestmark = pytest.mark.process
 ONE, TWO, THREE = "gpu-01", "gpu-02", "gpu-03"
@@ -65,6 +68,21 @@ def test_listings_work_without_a_cluster(tmp_path: Path) -> None:
         assert "REASON" in local
         assert "TOK/J" in local
         assert "job work started" in run("cluster", "events", "--since", "yesterday")
+
+
+def test_failed_driver_is_not_listed_as_no_gpus(tmp_path: Path) -> None:
+    library = NvmlLibrary(tmp_path, gpu_count=2)
+    library.fail("nvmlInit_v2", NVML_ERROR_DRIVER_NOT_LOADED)
+    with agent_over(library, tmp_path) as agent:
+        run = partial(run_esnode, tmp_path, "--state-dir", str(agent.state_dir), "gpus")
+        wait_until(lambda: run().returncode == 1, seconds=30, why="the failure is reported")
+        assert "are not listed: its GPU driver does not work" in run().stderr
+        assert json.loads(run("--json").stdout)["unidentified"] == {}
+
+        library.fail("nvmlInit_v2", None)
+
+        wait_until(lambda: run().returncode == 0, seconds=60, why="the driver works")
+        assert len(json.loads(run("--json").stdout)["gpus"]) == 2
 
 
 def test_lost_gpu_is_named_before_and_after_an_agent_restart(tmp_path: Path) -> None:

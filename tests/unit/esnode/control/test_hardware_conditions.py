@@ -35,6 +35,7 @@ from esnode.telemetry._gpu_problems import with_pending_recovery
 from esnode.telemetry.degradation import Thresholds, diagnose
 from esnode.workloads._inventory.current import Inventory
 from esnode.workloads._inventory.external import ExternalWorkloads
+from esnode.workloads._inventory.lost_gpus import lost_gpus
 from tests.support.fakes.nvml import StandInNvml, install
 from tests.support.fakes.nvml_gpu import make_gpus
 
@@ -225,6 +226,9 @@ def test_unusable_gpu_is_unhealthy_in_every_view(snapshot):
     assert [row["state"] for row in lister._own_rows()] == ["faulty"]
     assert _why_unusable(snapshot, "gpu-1").startswith("the driver")
     assert not _why_unusable(snapshot, "GPU-2")
+    on_it, elsewhere = (SimpleNamespace(gpus=(gpu,), is_live=True) for gpu in ("GPU-1", "GPU-2"))
+    assert lost_gpus(on_it, snapshot).startswith("GPU-1 is faulty: the driver")
+    assert not lost_gpus(elsewhere, snapshot)
 
 
 def test_status_names_the_gpu_and_the_brake_once(monkeypatch):
