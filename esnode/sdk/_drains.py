@@ -141,7 +141,7 @@ def _follow(run: Run, node: dict[str, Any], deadline: float) -> bool:
 
 
 def _report_drained(session: Session, name: str, stopped: list[dict[str, Any]] | None) -> None:
-    """Report the end of a drain, with the jobs that a removal of the node would still lose."""
+    """Report the end of a drain, with the stopped jobs that remain on the node."""
     report = partial(session.report, "status")
     jobs = "jobs" if stopped == [] else "queued or running jobs"
     report(f"{name} is drained: no {jobs} or migrations remain")
@@ -163,39 +163,50 @@ def fetch_node_jobs(endpoint: AgentEndpoint, node: dict[str, Any]) -> list[dict[
 def stopped_jobs(jobs: list[dict[str, Any]] | None) -> list[dict[str, Any]] | None:
     """Select the unfinished jobs that `job resume` can continue; None if `jobs` is unknown.
 
-    A drain does not move these jobs, and their backups were closed when they ended. Failed jobs
-    come last, because they are the least likely to be resumed.
+    A drain does not move these jobs. Those without a backup come first, and failed jobs last,
+    because they are the least likely to be resumed.
     """
     if jobs is None:
         return None
     stopped = [
         {key: job[key] for key in ("id", "name", "user", "state")}
+        | {"backup_node": job.get("backup_node")}
         for job in jobs
         if job.get("is_resumable") and job["state"] != "succeeded"
     ]
-    return sorted(stopped, key=lambda job: job["state"] == "failed")
+    return sorted(stopped, key=lambda job: (bool(job["backup_node"]), job["state"] == "failed"))
 
 
 def stopped_job_lines(node_name: str, jobs: list[dict[str, Any]] | None) -> list[str]:
     """Name the result of `stopped_jobs`, and say how to keep the jobs."""
     if jobs is None:
         return [
-            f"Could not check for stopped jobs, which are lost if {node_name} is removed; run "
-            "`esnode job list --all` on that node."
+            f"Could not check for stopped jobs, which may be lost if {node_name} is removed; "
+            "run `esnode job list --all` on that node."
         ]
     if not jobs:
         return []
-    lines = [
-        f"job {job['name']} ({job['id'][-8:]}, {job['user']}, {job['state']}) exists only on "
-        f"{node_name}"
-        for job in jobs[:_STOPPED_JOBS_SHOWN]
-    ]
+    lines = []
+    for job in jobs[:_STOPPED_JOBS_SHOWN]:
+        place = f"exists only on {node_name}"
+        if job["backup_node"]:
+            place = f"stays on {node_name}, with a backup on {job['backup_node']}"
+        lines.append(f"job {job['name']} ({job['id'][-8:]}, {job['user']}, {job['state']}) {place}")
     if omitted := jobs[_STOPPED_JOBS_SHOWN:]:
         lines.append(f"and {len(omitted)} more; see `esnode job list --all` on {node_name}")
+    if not all(job["backup_node"] for job in jobs):
+        lines.append(
+            f"A job without a backup survives a reboot, but is LOST if {node_name} is removed or "
+            "reimaged."
+        )
+    if any(job["backup_node"] for job in jobs):
+        lines.append(
+            f"If {node_name} is removed, `esnode cluster recover` restores a job from its backup, "
+            "but its logs, and a checkpoint that is not on shared storage, are LOST."
+        )
     return [
         *lines,
-        f"Such jobs survive a reboot, but are LOST if {node_name} is removed or reimaged.",
-        f"To keep a job, run `esnode job resume JOB` while {node_name} is drained, and repeat the "
+        f"To move a job, run `esnode job resume JOB` while {node_name} is drained, and repeat the "
         "drain. The job then moves with its checkpoint, unless it may run only on that node.",
     ]
 

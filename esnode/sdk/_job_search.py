@@ -100,10 +100,11 @@ def held_jobs(endpoint: "AgentEndpoint", text: str) -> list[dict[str, Any]]:
 def check_not_held(endpoint: "AgentEndpoint", text: str) -> None:
     """Raise with all that the cluster knows of a job, if the job's node is down."""
     for job in held_jobs(endpoint, text):
-        why = job["why"]
+        state = job.get("stopped_state", "queued or running")
+        why = job["why"].removeprefix(f"{state}; ")
         raise Unreachable(
             f"job {job['id']} ({job['name']}) is on {job['node_name']}, which is unreachable",
-            f"last known: queued or running{_last_contact(endpoint, job['node'])}; submitted by "
+            f"last known: {state}{_last_contact(endpoint, job['node'])}; submitted by "
             f"user {job['user']} at {job['submitted_at'] or 'an unknown time'}",
             f"backup: {why}" if _is_unprotected(why) else f"backup: a peer has its spec; {why}",
         )

@@ -50,6 +50,12 @@ _RESUMES = {
     "interrupted": "keep on {to} as interrupted: it is not idempotent and may have run. To run it "
     "again: esnode job resume --restart {id}",
 }
+_KEEPS = {
+    "checkpoint": "keep on {to} as {result}. To resume it from its checkpoint: "
+    "esnode job resume {id}",
+    "start": "keep on {to} as {result}; {to} sees no checkpoint on shared storage. To start it "
+    "over: esnode job resume --restart {id}",
+}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -334,6 +340,9 @@ def job_action(job: dict[str, Any]) -> str:
     """Say what a recovery does with a job."""
     if job["to_node"] is None:
         return f"CANNOT be recovered: {job['reason']}"
+    if result := job.get("recovered_as"):
+        action = _KEEPS.get(job["resumes_from"], _KEEPS["start"])
+        return action.format(to=job["to_name"], id=job["id"], result=result)
     action = _RESUMES.get(job["resumes_from"], "resume on {to}")
     return action.format(to=job["to_name"], id=job["id"])
 
@@ -403,6 +412,11 @@ def _wait_for_jobs(session: Session, jobs: list[dict[str, Any]], seconds: float)
                 taken = {"to_node": row["node"], "to_name": row["node_name"], "epoch": row["epoch"]}
                 queued = {"is_queued": row["phase"] == "queued", "wait_reason": row["why"]}
                 pending.pop(row["id"]).update(taken | queued, is_recovered=True, reason="")
+        # A long list leaves out ended jobs. A target lists a backup until it has taken the job.
+        truncated = {node["node"] for node in listing["nodes"] if node["more_count"]}
+        for job_id in pending.keys() - {row["id"] for row in listing["jobs"]}:
+            if pending[job_id].get("recovered_as") and pending[job_id]["to_node"] in truncated:
+                pending.pop(job_id).update(is_recovered=True, reason="")
         if not pending or monotonic_seconds() >= deadline:
             break
         time.sleep(POLL_SECONDS)

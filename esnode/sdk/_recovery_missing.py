@@ -46,7 +46,11 @@ def missing_jobs(
             for job, reclaim in read_workload_commands(recent).reclaimed.items()
             if reclaim.from_node.hex() == node_id
         }
-        known_jobs = recovered | reassigned
+        # A node's count leaves out the jobs that have ended, so they must not hide a missing one.
+        ended = {
+            job["id"] for job in plan["jobs"] if job.get("stopped_state") not in (None, "stopping")
+        }
+        known_jobs = (recovered | reassigned) - ended
         reported = (row["jobs"]["running"] or 0) + (row["jobs"]["queued"] or 0)
         if reported > len(known_jobs):
             warnings[node_id] = (

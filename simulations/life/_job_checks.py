@@ -46,6 +46,8 @@ class JobChecks:
     def _note_end(self, server: Server, process: Process) -> None:
         job = self._jobs[process.name]
         job.has_finished = job.has_finished or process.has_finished
+        if job.is_stop_requested:
+            job.stopped_seconds = self._cluster.now
         if process.has_finished or not job.may_restart:
             job.ended_on = server.name
             job.ended_seconds = self._cluster.now

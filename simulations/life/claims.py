@@ -134,6 +134,12 @@ def note_jobs_at_risk(life: Cluster, lost: Sequence[Server]) -> None:
         )
     }
     for name, job in life.expected.jobs.items():
+        job.must_stay_stopped = (
+            any(server.name == job.ended_on for server in lost)
+            and not (job.has_finished or job.is_pinned)
+            and undrained <= job.stopped_seconds
+            and max(job.stopped_seconds, job.ended_seconds, newest) <= informed
+        )
         job.is_excused = job.is_excused or name not in safe or job.is_pinned
 
 

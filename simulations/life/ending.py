@@ -67,6 +67,7 @@ def end_life(life: Cluster) -> None:
     for server in busy:
         operations.load(life, server.name, 0.0)
     _expect(life, "lost-job", lambda: _why_unfinished(life), 2 * _CONVERGE_SECONDS)
+    _expect(life, "lost-job", lambda: _why_stopped_job_is_lost(life), _CONVERGE_SECONDS)
     _expect(life, "original-limit", lambda: _why_not_original(life), _RELEASE_SECONDS)
 
 
@@ -365,6 +366,16 @@ def _why_not_removed(life: Cluster, racks: list[str]) -> str:
 def _why_unfinished(life: Cluster) -> str:
     due = (name for name, job in life.expected.jobs.items() if job.is_due)
     return next((f"job {name} does not run" for name in due), "")
+
+
+def _why_stopped_job_is_lost(life: Cluster) -> str:
+    """Name a stopped job of a destroyed server that is not stopped on exactly one other server."""
+    tables = [server.agent.work.job_table for server in life.servers.values() if server.agent]
+    for name, expected in life.expected.jobs.items():
+        copies = [job for table in tables for job in table if job.name == name and job.is_resumable]
+        if expected.must_stay_stopped and len(copies) != 1:
+            return f"the stopped job {name} can be resumed on {len(copies)} servers"
+    return ""
 
 
 def _why_not_original(life: Cluster) -> str:

@@ -58,6 +58,10 @@ class Job:
     """It runs only on the server that it was submitted to."""
     has_finished: bool = False
     is_stop_requested: bool = False
+    stopped_seconds: float = inf
+    """When its user's stop took effect."""
+    must_stay_stopped: bool = False
+    """It was stopped on a server that was then destroyed, and had time for a backup."""
     ended_on: str = ""
     """The server on which it finished, or on which its user stopped it."""
     ended_seconds: float = inf

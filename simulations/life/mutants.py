@@ -245,6 +245,10 @@ MUTANTS: Mapping[str, Mutant] = {
     "end-announced-once": Mutant(
         summary="a backup's holder that is down misses the job's end", inject=_close_backups_once
     ),
+    "stop-drops-backup": Mutant(
+        summary="a job loses its backup when its user stops it",
+        inject=_returning("esnode.migration._recovery.backup_sender:stopped_state", ""),
+    ),
     "freeze-keeps-shares": Mutant(
         summary="frozen nodes keep the unequal shares that they have",
         inject=_returning("cluster.rack.rebalancing:imbalance", ({}, {})),

@@ -129,7 +129,7 @@ def listed_job(row, name):
 
 
 def stopped_job_of_a_removed_node(row):
-    """A drain names the job that a removal would lose, and its advice keeps the job."""
+    """A drain names the stopped job that it leaves behind, and its advice moves the job."""
     row.sign("n1", "cluster drain n[1-3]")
     row.run("n4", "job submit --name once --gpus 1 -- true")
     row.wait(5)
@@ -140,7 +140,7 @@ def stopped_job_of_a_removed_node(row):
     for node in ("n1", "n4"):
         for options in ("", "--dry-run"):
             output = words(row.sign(node, f"cluster drain n4 {options}"))
-            assert "stopped) exists only on n4" in output
+            assert "stopped) stays on n4, with a backup on n" in output
             assert "no jobs" not in output
             assert "Safe to unplug." not in output
     assert row.life.sign(row.life.servers["n1"], "job resume --restart once").exit_code == 0
@@ -156,11 +156,50 @@ def stopped_job_of_a_removed_node(row):
     row.life.servers.pop("n4").power_off()
     row.wait(15)
     recovery = words(row.sign("n1", "cluster recover n4 --powered-off"))
-    assert "failed job of n4 has no backup" in recovery
+    assert "no queued, running or stopped job is known" in recovery
     assert listed_job(row, "once")["state"] == "running"
     assert re.search(
         r"(?m)^\d{4}-\S+Z  record 1 by operator '", row.run("n1", "cluster log").output
     )
+
+
+def stopped_jobs_of_a_dead_node(row):
+    """A recovered job stays stopped until its user resumes it, and its old node gives it up."""
+    row.sign("n1", "cluster drain n[1-3]")
+    row.run("n4", "job submit --name once --gpus 1 -- true")
+    row.run("n4", "job submit --name pinned --node n4 -- true")
+    row.wait(5)
+    row.run("n4", "job stop once pinned")
+    row.wait(5)
+    assert "unprotected: no peer accepts the job" in words(row.run("n4", "job show once"))
+    row.sign("n1", "cluster undrain n[1-3]")
+    row.wait(30)
+    assert re.search(r"backup +on n[12]", row.run("n4", "job show once").output)
+    drain = words(row.sign("n1", "cluster drain n4 --dry-run"))
+    assert "stopped) exists only on n4" in drain
+    assert "stopped) stays on n4, with a backup on n" in drain
+
+    dead = row.life.servers.pop("n4")
+    dead.power_off()
+    row.wait(40)
+    assert "once" not in row.run("n1", "jobs").output
+    assert listed_job(row, "once")["stopped_state"] == "stopped"
+    assert "last known: stopped" in words(row.run("n3", "job show once"))
+    recovery = words(row.sign("n1", "cluster recover n4 --powered-off", exit_code=1))
+    assert re.search(r"job once \(\S+ \S+ is on n[12], stopped. To start it over", recovery)
+    assert "was NOT recovered: the job may run only on n4" in recovery
+    assert "MISSING" not in recovery
+
+    row.life.servers["n4"] = dead
+    row.life.start(dead)
+    row.wait(20)
+    assert listed_job(row, "once")["state"] == "stopped"
+    (old_copy,) = (job for job in dead.agent.work.job_table if job.name == "once")
+    assert not old_copy.is_resumable
+    assert re.search(r"backup +on n", row.run("n1", "job show once").output)
+    assert "not idempotent" in words(row.life.sign(row.life.servers["n1"], "job resume once"))
+    assert row.life.sign(row.life.servers["n1"], "job resume --restart once").exit_code == 0
+    row.until(lambda: listed_job(row, "once")["state"] == "running")
 
 
 def job_of_a_dead_node(row):

@@ -70,6 +70,11 @@ FAULTS = {
         "submit n2 a 0; wait 3; down n1 stop; finish a; wait 10; up n1; wait 10; destroy n2 server",
         "ended-job",
     ),
+    "stop-drops-backup": (
+        TWO_NODES,
+        "submit n2 a 0; wait 3; stop-job a n2; wait 10; wait 3; destroy n2 server",
+        "lost-job",
+    ),
     "freeze-keeps-shares": (
         TWO_NODES,
         f"{BUDGET}; load n1 1.0; wait 3; freeze n2 rack 0",

@@ -15,6 +15,7 @@ from tests.support.harness.forked_commands import run_life
         "pinned_job",
         "recovered_jobs",
         "stopped_job_of_a_removed_node",
+        "stopped_jobs_of_a_dead_node",
         "job_of_a_dead_node",
         "larger_replacement",
         "recovery_just_after_a_stop",

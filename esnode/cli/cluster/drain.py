@@ -51,7 +51,7 @@ def drain(
 
     Jobs that can checkpoint or restart move to other nodes, one at a time. Other jobs stay until
     they finish, and the reason is printed. No job is killed. NODE may be a host list.
-    Stopped and failed jobs stay, and are named: resume them before you remove NODE for good.
+    Stopped and failed jobs stay, and are named with their backups. Resume a job to move it.
 
     --dry-run changes nothing and needs no operator key. Without NODE it checks every node.
 

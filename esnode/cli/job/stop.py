@@ -55,8 +55,8 @@ def stop(
     """Stop jobs gracefully, on any node. `esnode job resume` continues them.
 
     A model server is drained and a checkpointing job saves. The job then gets its stop signal, and
-    SIGKILL after `stop.grace`. Lost progress is reported. A stopped job exists only on its node,
-    so resume it before that node is removed.
+    SIGKILL after `stop.grace`. Lost progress is reported. A stopped job keeps its backup on a peer,
+    but a checkpoint that is not on shared storage exists only on the job's node.
 
     \b
       esnode job stop train

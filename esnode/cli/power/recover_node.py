@@ -67,6 +67,8 @@ def recover(
 ) -> None:
     """Free the watts and the name of a dead NODE, and resume its jobs on other nodes.
 
+    Stopped and failed jobs are recovered too, but not started.
+
     An unreachable node may still draw power and run its jobs. Verify at its BMC or outlet that it
     is off. NODE is a name or an ID; of two machines with one name, the unreachable one is meant.
     The command works on any node, shows a preview, and can be repeated after an interruption.
@@ -144,11 +146,7 @@ def _preview(
         ]
         if node.id in lost:
             job_lines.append(f"  jobs     {lost[node.id]}")
-        lines += job_lines or ["  jobs     no queued or running job is known"]
-        lines.append(
-            f"  stopped  any stopped, interrupted or failed job of {node.name} has no backup, and "
-            "is lost"
-        )
+        lines += job_lines or ["  jobs     no queued, running or stopped job is known"]
     return "\n".join(lines)
 
 
@@ -168,6 +166,13 @@ def _outcome(
     for job in jobs:
         if not job["is_recovered"]:
             lines.append(f"job {_job_label(job)} was NOT recovered: {one_line(job['reason'])}")
+        elif result := job.get("recovered_as"):
+            how = "To start it over: esnode job resume --restart"
+            if job["resumes_from"] == "checkpoint":
+                how = "To resume it from its checkpoint: esnode job resume"
+            lines.append(
+                f"job {_job_label(job)} is on {job['to_name']}, {result}. {how} {job['id']}"
+            )
         elif job["resumes_from"] == "interrupted":
             lines.append(
                 f"job {_job_label(job)} is on {job['to_name']}, interrupted. To run it again: "

@@ -18,7 +18,7 @@ def note_abandoned_jobs(endpoint: "AgentEndpoint", node_id: str, name: str) -> N
     try:
         listing = request_document(
             endpoint,
-            "/v1/cluster/jobs",
+            "/v1/cluster/jobs?all=1",
             schema="esnode.cluster_jobs/",
             timeout_seconds=_TIMEOUT_SECONDS,
         )

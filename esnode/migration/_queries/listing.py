@@ -260,7 +260,11 @@ class JobLister:
         # A node that counts as failed may still answer. If it does, its own list replaces the
         # backups.
         silent_node_ids = [node_id for node_id, node in jobs_by_node.items() if node.error]
-        backups = await self.held_jobs(silent_node_ids) if self.held_jobs else ()
+        backups = [
+            held
+            for held in (await self.held_jobs(silent_node_ids) if self.held_jobs else ())
+            if is_all or held.backup.stopped_state not in ("stopped", "failed")
+        ]
         owners = {held.backup.node for held in backups}
         answering_after_all = await self._query_failed_nodes(
             [peer for peer in others if peer.node_id.hex() in owners], is_all
@@ -343,6 +347,8 @@ def _held_job(held: HeldBackup) -> ListedJob:
     backup = held.backup
     node = backup.node_name or backup.node[:8]
     why = f"if the node is off for good: esnode cluster recover {node} --powered-off"
+    if backup.stopped_state:
+        why = f"{backup.stopped_state}; {why}"
     return ListedJob(
         job=backup.job,
         epoch=backup.epoch,
@@ -356,4 +362,5 @@ def _held_job(held: HeldBackup) -> ListedJob:
         started_unix_seconds=None,
         ended_unix_seconds=None,
         why=why if held.has_spec else f"unprotected: {backup.unprotected_reason}",
+        stopped_state=backup.stopped_state,
     )

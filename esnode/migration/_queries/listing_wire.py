@@ -97,6 +97,8 @@ class ListedJob:
     unused_gpu_count: int | None = None
     unused_seconds: int | None = None
     """How long the job has left its GPUs idle; None if unknown, or if the agent is older."""
+    stopped_state: str = ""
+    """The last state of a stopped job that is known only from its backup; not sent to peers."""
 
 
 def select(
@@ -228,6 +230,7 @@ def describe_listed(one: ListedJob) -> dict[str, Any]:
         "limited_by": job.limited_by or None,
         "unused_gpu_count": job.unused_gpu_count,
         "unused_seconds": job.unused_seconds,
+        **({"stopped_state": job.stopped_state} if job.stopped_state else {}),
         **({"is_demand_assumed": True} if job.is_demand_assumed else {}),
         **({"is_speed_measured": True} if job.is_speed_measured else {}),
         **({"training": job.training._asdict()} if job.training else {}),

@@ -7,6 +7,8 @@ the job's own rack accepts the spec, another rack stores the name too.
 
 When a job ends, its closing record is repeated until every holder has confirmed it. A recovery asks
 every member, so the record also goes to one peer that is up, in case the holders are not.
+If the job's user can resume it, that record is a *stopped backup*: the holders keep the spec, and
+the backup is maintained like any other until the job is resumed or expires.
 
 A job's *epoch* increases whenever the job changes its node, so a backup is valid for one epoch. A
 *closing record* is a backup without a spec that says that the job has ended or left. A peer that
@@ -26,10 +28,12 @@ from cluster.base.structs import dataclass, replace
 from esnode.federation.peers import MigrationPeers, PeerNode, PeerRequestFailed
 from esnode.migration._recovery.backups import (
     BACKUP_RPC,
+    STOPPED_ACCEPTED,
     JobBackup,
     backup_of,
     encode_backup,
     public_refusal,
+    stopped_state,
 )
 from esnode.migration._recovery.outdated import ALREADY_ENDED, OUTDATED_JOURNAL
 from esnode.migration._transfer.job_wire import JobTooLarge, encode_job
@@ -48,6 +52,7 @@ _WAIT_SECONDS = 3.0
 _RUNNING_SECONDS = 60.0
 """Refresh interval of a running job's backup, which carries its energy."""
 _QUEUED_SECONDS = 600.0
+_STOPPED_SECONDS = 3600.0
 _PEERS_PER_SEARCH = 8
 _BATCH = 16
 _CLOSING_MAX = 2000
@@ -74,6 +79,8 @@ class _Sent:
     searches: int = 0
     due_at: float = 0.0
     """When the backup is to be refreshed, or the search repeated."""
+    announced: JobBackup | None = None
+    """The stopped backup that was queued as a closing record since that search."""
 
 
 @dataclass(slots=True, kw_only=True)
@@ -137,7 +144,7 @@ class BackupSender:
 
     def status(self, job: Job) -> tuple[str, str]:
         """Return the name of the peer that holds a job's spec, or else why no peer does."""
-        if not job.is_held or _has_ended(job):
+        if not _needs_backup(job):
             return "", ""
         if not self.peers.has_others():
             return "", "the node has no peers"
@@ -150,19 +157,14 @@ class BackupSender:
         with trio.move_on_after(_WAIT_SECONDS):
             while self.peers.has_others():
                 job = self.work.job_table.get(job.id) or job
-                if not job.is_held or _has_ended(job) or self._current(job) is not None:
+                if not _needs_backup(job) or self._current(job) is not None:
                     return
                 await self._finished.wait()
 
     def _current(self, job: Job) -> _Sent | None:
-        """Return the last search's result, unless it is for another epoch or run, or closed."""
+        """Return the last search's result, unless it is for another epoch, run or state."""
         sent = self._sent.get(job.id)
-        if sent is None:
-            return None
-        epoch, resumes, is_closed, _ = sent.backup.version
-        if (epoch, resumes) != (job.epoch, job.resumes_count) or is_closed:
-            return None
-        return sent
+        return sent if sent is not None and _describes(sent.backup, job) else None
 
     def _remember_earlier_jobs(self) -> None:
         """Prepare to close the backups from before a restart, whose holders are not known."""
@@ -181,11 +183,20 @@ class BackupSender:
         for job_id, sent in list(self._sent.items()):
             job = self.work.job_table.get(job_id)
             has_ended = job is not None and _has_ended(job)
-            if job is None or has_ended or job.phase not in (*HELD, Phase.HANDED):
+            if job is not None and stopped_state(job):
+                if _describes(sent.announced or sent.backup, job):
+                    continue
+                # Every earlier holder must learn of the stop, or a recovery could start the job.
+                record = self._backup_of(job, b"")
+                self._sent[job_id] = replace(sent, announced=record, failures=0)
+            elif job is None or has_ended or job.phase not in (*HELD, Phase.HANDED):
+                record = (sent.announced or sent.backup).closed(is_final=True)
                 del self._sent[job_id]
-                self._closing[job_id] = _Closing(
-                    record=sent.backup.closed(), holders=set(sent.informed), needs_witness=has_ended
-                )
+            else:
+                continue
+            self._closing[job_id] = _Closing(
+                record=record, holders=set(sent.informed), needs_witness=has_ended
+            )
 
         # A node that has left needs no notice. Keep only the newest unfinished closings.
         members = {peer.node_id for peer in self.peers.others() if not peer.has_left}
@@ -217,10 +228,12 @@ class BackupSender:
         closing.due_at = trio.current_time() + _POLL_SECONDS / 2
         if own is None:
             return
-        body = encode_backup(msgspec.structs.replace(closing.record, node=own.node_id.hex()))
+        record = msgspec.structs.replace(closing.record, node=own.node_id.hex())
 
         async def send(node: NodeId) -> None:
-            refusal = await self._request(node, body)
+            refusal = await self._request(node, record)
+            if refusal == ALREADY_ENDED:  # the peer has a later record
+                refusal = ""
             if refusal in ("", _UNSUPPORTED):
                 closing.holders.discard(node)
             has_tried_every_peer = len(peers) <= closing.attempts
@@ -235,17 +248,19 @@ class BackupSender:
 
     async def _send_batch(self) -> bool:
         """Send the most urgent backups; return whether there were any."""
-        held = self.work.job_table.held(*HELD) if self.peers.has_others() else ()
-        if not (held or self._sent or self._closing):
+        jobs = list(filter(_needs_backup, self.work.job_table)) if self.peers.has_others() else []
+        if not (jobs or self._sent or self._closing):
             self._wake_waiters()
             return False
         peers = self._ranked_peers()
         present = frozenset(peer.node_id for peer in peers)
         remote = frozenset(peer.node_id for peer in peers if self._is_remote(peer))
-        due = [job for job in held if not _has_ended(job) and self._is_due(job, present, remote)]
-        # Jobs without a backup come first, and among them those with the highest priority.
+        due = [job for job in jobs if self._is_due(job, present, remote)]
+        # Stopped jobs come last. Otherwise, jobs without a backup come first, and among them those
+        # with the highest priority.
         due.sort(
             key=lambda job: (
+                _has_ended(job),
                 self._current(job) is not None,
                 job.spec and -job.spec.priority,
                 job.id,
@@ -304,14 +319,17 @@ class BackupSender:
             ),
         )
 
+    def _backup_of(self, job: Job, encoded_job: bytes) -> JobBackup:
+        own = self.peers.own()
+        node, name = ("", "") if own is None else (own.node_id.hex(), own.name)
+        return backup_of(job, node, name, encoded_job)
+
     async def _back_up(self, job: Job, peers: Sequence[PeerNode]) -> _Sent:
         """Search for a holder, and inform a witness if no other rack holds the spec."""
-        own = self.peers.own()
         previous = self._sent.get(job.id)
         encoded_job, reason = await self._encode(job)
 
-        node, name = ("", "") if own is None else (own.node_id.hex(), own.name)
-        backup = backup_of(job, node, name, encoded_job)
+        backup = self._backup_of(job, encoded_job)
         informed = set(previous.informed if previous else ())
         if job.from_node:
             informed.add(NodeId.parse(job.from_node))
@@ -350,15 +368,14 @@ class BackupSender:
             )
             if holder:
                 unprotected_reason = f"its only backup was on {self.peers.name_of(holder)}"
-            if (
-                await self._request(witness, encode_backup(backup.public(unprotected_reason)))
-                == ALREADY_ENDED
-            ):
+            if await self._request(witness, backup.public(unprotected_reason)) == ALREADY_ENDED:
                 reason = OUTDATED_JOURNAL
             informed.add(witness)
 
         # After a failure, retry with exponential backoff.
         interval = _RUNNING_SECONDS if job.is_live else _QUEUED_SECONDS
+        if backup.stopped_state:
+            interval = _STOPPED_SECONDS
         if holder is None and encoded_job:
             interval = min(_QUEUED_SECONDS, _POLL_SECONDS * 2.0 ** min(failures, 10))
         return _Sent(
@@ -403,13 +420,14 @@ class BackupSender:
     ) -> tuple[NodeId | None, str]:
         """Try each group of candidates in turn, with a timeout of its own."""
         refusals = []
-        probe = encode_backup(backup, is_probe=True)
         for candidates in groups:
             with trio.move_on_after(_SEARCH_SECONDS):
                 for peer in sorted(candidates, key=lambda peer: peer.node_id != holder):
                     node = peer.node_id
-                    refusal = "" if node == holder else await self._request(node, probe)
-                    refusal = refusal or await self._request(node, encode_backup(backup))
+                    refusal = ""
+                    if node != holder:
+                        refusal = await self._request(node, backup, is_probe=True)
+                    refusal = refusal or await self._request(node, backup)
                     if not refusal:
                         return node, ""
                     if refusal == ALREADY_ENDED:
@@ -419,15 +437,28 @@ class BackupSender:
             return None, "no peer that could run the job is reachable"
         return None, f"no peer accepts the job ({refusals[0] if refusals else 'timed out'})"
 
-    async def _request(self, node: NodeId, body: bytes) -> str:
-        """Return why a peer did not accept a request; empty if it did."""
+    async def _request(self, node: NodeId, backup: JobBackup, *, is_probe: bool = False) -> str:
+        """Return why a peer did not accept a backup; empty if it did."""
+        body = encode_backup(backup, is_probe=is_probe)
         refusal = "no answer"
         with trio.move_on_after(_PEER_SECONDS):
             try:
                 refusal = (await self.peers.ask(node, BACKUP_RPC, body)).decode(errors="replace")
             except PeerRequestFailed as failed:
                 refusal = _UNSUPPORTED if failed.is_refused else refusal
-        return public_refusal(refusal)
+        if backup.stopped_state and not refusal:  # the peer saw only a closing record
+            return _UNSUPPORTED
+        return "" if refusal == STOPPED_ACCEPTED else public_refusal(refusal)
+
+
+def _needs_backup(job: Job) -> bool:
+    return (job.is_held and not _has_ended(job)) or bool(stopped_state(job))
+
+
+def _describes(backup: JobBackup, job: Job) -> bool:
+    """Return whether a backup is of the job's present epoch, run and stopped state."""
+    is_same_run = (backup.epoch, backup.resumes) == (job.epoch, job.resumes_count)
+    return is_same_run and backup.is_unfinished and backup.stopped_state == stopped_state(job)
 
 
 def _has_ended(job: Job) -> bool:

@@ -6,11 +6,10 @@ A *backup* is a copy of a job's spec, from which an operator can recover the job
 The job's node is the backup's *owner*. To *close* a backup is to replace it with a short record
 that the job has ended or moved on, which overrules older copies on other nodes. A job's *epoch*
 increases with each change of owner, and a *reclaim* is an operator's command that reassigns the job
-of a powered-off node.
+of a powered-off node. A *stopped backup* keeps the spec of a job that its user can resume.
 """
 
 import contextlib
-from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import field
 from pathlib import Path
@@ -24,6 +23,7 @@ from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass
 from esnode.federation.peers import PeerNode, PeerRequestFailed
 from esnode.migration._recovery.backups import (
+    STOPPED_ACCEPTED,
     JobBackup,
     backup_of,
     decode_backup,
@@ -38,6 +38,7 @@ from esnode.migration._transfer.job_wire import JobTooLarge, encode_job
 from esnode.runtime.timer import sleep_aligned
 from esnode.workloads._model.ids import JobId
 from esnode.workloads._model.job import HELD, Job, Owner, Phase
+from esnode.workloads._model.records import Result
 
 log = structlog.get_logger("esnode.jobs")
 
@@ -48,6 +49,8 @@ _APPEARANCE_SECONDS = 2.0
 _ORPHAN_SECONDS = 7 * 86_400.0
 """How long a backup outlives the removal of its node, or the node's record of the job."""
 _OPEN_PER_NODE_MAX = 5000
+_STOPPED_PER_NODE_MAX = 1000
+"""Counted apart, so that stopped jobs never take the place of queued or running ones."""
 _CLOSED_MAX = 2000
 
 
@@ -105,7 +108,10 @@ class BackupStore:
                 await sleep_aligned(_APPEARANCE_SECONDS)
 
     async def answer(self, sender: NodeId, body: bytes) -> bytes:
-        """Persist a peer's backup; return why it is refused, or nothing. Raises `PeerFault`."""
+        """Persist a peer's backup; return why it is refused. Raises `PeerFault`.
+
+        The response that accepts a backup is empty, or `STOPPED_ACCEPTED` for a stopped backup.
+        """
         backup, is_probe = decode_backup(body)
         if backup.node != sender.hex():
             raise PeerFault("a node can back up only its own jobs")
@@ -113,23 +119,32 @@ class BackupStore:
             return b"its agent is starting"
 
         stored = self._backups.get(backup.job, {}).get(backup.node)
-        if stored and stored.is_closed and not backup.is_closed and stored.version > backup.version:
+        is_overruled = stored is not None and stored.version > backup.version
+        if stored and is_overruled and (backup.stopped_state or _reopens(backup, stored)):
             return ALREADY_ENDED.encode()
+        accepted = STOPPED_ACCEPTED if backup.stopped_state else ""
         # A probe only asks whether this node could run the owner's jobs. Nothing is stored.
         if is_probe:
             await self.admission.resolve_user(backup.uid)
-            return self.admission.why_not_as(
-                Owner(uid=backup.uid, gid=0, user=backup.user)
-            ).encode()
+            owner = Owner(uid=backup.uid, gid=0, user=backup.user)
+            return (self.admission.why_not_as(owner) or accepted).encode()
         # Hold a spec only if this node could run the job.
         if backup.work:
             await self.admission.check_files(backup.work)
             if refusal := self.admission.why_never(sender, backup.work):
                 return public_refusal(refusal).encode()
 
-        if (
-            backup.job not in self._backups
-            and self._open_counts()[backup.node] >= _OPEN_PER_NODE_MAX
+        if backup.stopped_state:
+            is_new = stored is None or not stored.stopped_state
+            if is_new and self._stopped_count(backup.node) >= _STOPPED_PER_NODE_MAX:
+                if backup.work:
+                    limit = _STOPPED_PER_NODE_MAX
+                    return f"it already holds {limit} stopped jobs of this node".encode()
+                # The job's end must be recorded even so, or a recovery would start the job.
+                backup = backup.closed()
+                accepted = ""
+        elif (
+            backup.job not in self._backups and self._open_count(backup.node) >= _OPEN_PER_NODE_MAX
         ):
             return f"it already holds {_OPEN_PER_NODE_MAX} backups of this node".encode()
         if backup.is_closed and self._is_reclaimed(backup):
@@ -139,7 +154,7 @@ class BackupStore:
         except (CredentialsError, OSError) as error:
             log.warning("job_backup_not_stored", job=backup.job, detail=str(error))
             return b"it cannot write the backup"
-        return b""
+        return accepted.encode()
 
     def keep_migrated(self, job_id: JobId) -> None:
         """Back up a job that has just left this node, so that its destination need not wait."""
@@ -161,8 +176,11 @@ class BackupStore:
     def _path(self, backup: JobBackup) -> Path:
         return self._folder / f"{backup.job}.{backup.node}"
 
-    def _open_counts(self) -> Counter[str]:
-        return Counter(backup.node for backup in self if not backup.is_closed)
+    def _open_count(self, node: str) -> int:
+        return sum(not backup.is_closed for backup in self if backup.node == node)
+
+    def _stopped_count(self, node: str) -> int:
+        return sum(bool(backup.stopped_state) for backup in self if backup.node == node)
 
     def _is_reclaimed(self, backup: JobBackup) -> bool:
         command = self.ownership.peers.decrees().reclaimed.get(backup.job)
@@ -177,9 +195,13 @@ class BackupStore:
                 await trio.to_thread.run_sync(_write, self._path(backup), encode_backup(backup))
             self._backups[new.job] = self._backups.pop(new.job, {}) | {new.node: backup}
 
+    async def _close(self, backup: JobBackup) -> None:
+        """Close a backup on this node's own evidence. The owner may still send a stopped backup."""
+        await self._put(backup.closed(is_final=bool(backup.stopped_state)))
+
     async def _reconcile_appeared(self) -> None:
         """Ask the owners that were out of reach at once, because they may fail before a poll."""
-        if backups := [backup for backup in self if not backup.is_closed]:
+        if backups := [backup for backup in self if backup.is_unfinished]:
             present = {peer.node_id.hex() for peer in self.ownership.peers.others() if peer.is_live}
             self._reconciled &= present
             appeared = present - self._reconciled
@@ -196,18 +218,22 @@ class BackupStore:
         Return the job and the node of each backup whose node is no longer a member, or no longer
         knows the job.
         """
-        if all(backup.is_closed for backup in held):
+        if not any(backup.is_unfinished for backup in held):
             return set()
         peers = {peer.node_id.hex(): peer for peer in self.roster()}
         present = [peer for peer in peers.values() if peer.is_live]
         # The backups whose owner cannot be asked are grouped under the empty key.
         by_node: dict[str, list[JobBackup]] = {}
-        for backup in held:
-            if not backup.is_closed:
-                peer = peers.get(backup.node)
-                is_current = peer is not None and peer.is_live and not self._is_reclaimed(backup)
-                by_node.setdefault(backup.node if is_current else "", []).append(backup)
         orphans: set[tuple[str, str]] = set()
+        for backup in (backup for backup in held if backup.is_unfinished):
+            peer = peers.get(backup.node)
+            is_reclaimed = self._is_reclaimed(backup)
+            if peer is not None and peer.is_live and not is_reclaimed:
+                by_node.setdefault(backup.node, []).append(backup)
+            elif is_reclaimed or not backup.stopped_state:
+                by_node.setdefault("", []).append(backup)
+            elif peer is None:  # a stopped job does not move, so no other node needs to be asked
+                orphans.add((backup.job, backup.node))
         for node, backups in by_node.items():
             # The job of an absent node may have moved to any other.
             asked = [peers[node]] if node else present
@@ -224,7 +250,7 @@ class BackupStore:
                     if backup.job in rows
                 }
                 if any(_closes(backup, node_id, record) for node_id, record in records.items()):
-                    await self._put(backup.closed())
+                    await self._close(backup)
                 elif backup.node not in peers or backup.node in answers.keys() - records.keys():
                     orphans.add((backup.job, backup.node))
             # Note that this owner has answered.
@@ -236,13 +262,13 @@ class BackupStore:
         jobs = self.ownership.work.job_table
         for (job, node), since in self._orphaned_at.items():
             if now - since > _ORPHAN_SECONDS:
-                await self._put(self._backups[job][node].closed())
+                await self._close(self._backups[job][node])
         async with self._writing:
             # The journal's record of a migrated job says nothing about its end.
             closed = [
                 backup
                 for backup in self
-                if backup.is_closed and jobs.get(JobId(backup.job)) is None
+                if not backup.is_unfinished and jobs.get(JobId(backup.job)) is None
             ]
             for backup in closed[:-_CLOSED_MAX]:
                 await trio.Path(self._path(backup)).unlink(missing_ok=True)
@@ -262,12 +288,18 @@ def sent_backup(job: Job) -> JobBackup | None:
     return backup_of(job, job.to_node, job.to_name, work)
 
 
+def _reopens(backup: JobBackup, stored: JobBackup) -> bool:
+    return stored.is_closed and not backup.is_closed
+
+
 def _closes(backup: JobBackup, node: str, record: PeerJobRecord) -> bool:
     """Return whether a node's record shows that the job has ended or has a later owner."""
     if node != backup.node:
         return record.epoch > backup.epoch and record.phase in (*HELD, Phase.ENDED)
     if record.epoch < backup.epoch or record.reclaimed_epoch > backup.epoch:
         return False
+    if backup.stopped_state and record.phase == Phase.ENDED:
+        return record.result == Result.SUCCEEDED
     return record.phase in (Phase.ENDED, Phase.GONE, Phase.DECLINED)
 
 

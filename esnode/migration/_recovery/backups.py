@@ -6,9 +6,13 @@ A *reclaim* is an operator's signed command that reassigns the job of a powered-
 the job a higher *epoch*, the number that increases with each change of owner. The peer that stores
 a backup is its *holder*. Parameters and fields named `work` hold an encoded job, with its spec and
 user.
+
+A *stopped backup* belongs to a job that only its user may start again: a stopped, interrupted or
+failed job. It is a closing record that also has a `stopped_state`, and its spec is encoded where
+agents before 0.7.0 do not look. Those agents see a job that has ended, so they cannot start it.
 """
 
-from typing import Annotated
+from typing import Annotated, Literal
 
 import msgspec
 
@@ -26,13 +30,22 @@ from esnode.workloads._model.records import (
     JobHistory,
     Reclaimed,
     Result,
+    StopPurpose,
     Submitted,
 )
 from esnode.workloads._model.spec import JobSpec
-from esnode.workloads._model.state import encode_stored_spec
+from esnode.workloads._model.state import JobTable, encode_stored_spec
 
 BACKUP_RPC = "job-backup"
 """The RPC kind. The request is an encoded backup; the response is a refusal, or empty."""
+STOPPED_ACCEPTED = "stopped job accepted"
+"""The response that accepts a stopped backup. An older agent responds as to a closing record."""
+StoppedState = Literal["", "stopping", "stopped", "interrupted", "failed"]
+_STOPPED_STATES: dict[Result | None, StoppedState] = {
+    Result.STOPPED: "stopped",
+    Result.INTERRUPTED: "interrupted",
+    Result.FAILED: "failed",
+}
 _FORMAT = 1
 _Count = Annotated[int, msgspec.Meta(ge=0, lt=2**32)]
 _Text = Annotated[
@@ -64,16 +77,34 @@ class JobBackup(msgspec.Struct, frozen=True, kw_only=True):
     """Why the holder has no spec, so that it cannot recover the job."""
     work: bytes = b""
     """The encoded job, with its command and environment; empty if the holder may not have it."""
+    stopped_state: StoppedState = ""
+    """The job's state if this is a stopped backup."""
+    stopped_reason: _Text = ""
+    is_final: bool = False
+    """This closing record also overrules a stopped backup. Other closing records do not: they come
+    from an older agent, or from a holder that cannot tell whether the job is resumable.
+    """
 
     @property
-    def version(self) -> tuple[int, int, bool, int]:
-        """Orders the backups of one job."""
-        return self.epoch, self.resumes, self.is_closed, self.attempts
+    def version(self) -> tuple[int, int, int, int]:
+        """Orders the backups of one job: open, closed, stopped, and finally closed."""
+        stage = 3 if self.is_final else 2 if self.stopped_state else int(self.is_closed)
+        return self.epoch, self.resumes, stage, self.attempts
 
-    def closed(self) -> "JobBackup":
+    @property
+    def is_unfinished(self) -> bool:
+        """Whether a recovery must account for the job."""
+        return not self.is_closed or bool(self.stopped_state)
+
+    def closed(self, *, is_final: bool = False) -> "JobBackup":
         """Return the record that replaces this backup once the job has ended or left its node."""
         return JobBackup(
-            job=self.job, node=self.node, epoch=self.epoch, resumes=self.resumes, is_closed=True
+            job=self.job,
+            node=self.node,
+            epoch=self.epoch,
+            resumes=self.resumes,
+            is_closed=True,
+            is_final=is_final,
         )
 
     def public(self, unprotected_reason: str = "") -> "JobBackup":
@@ -82,10 +113,18 @@ class JobBackup(msgspec.Struct, frozen=True, kw_only=True):
         return msgspec.structs.replace(self, work=b"", unprotected_reason=reason)
 
 
+def stopped_state(job: Job) -> StoppedState:
+    """Return the state of an unfinished job that only its user may start again; else empty."""
+    if job.phase is Phase.STOPPING and job.stop is not None and job.stop.purpose is StopPurpose.END:
+        return "stopping"
+    return _STOPPED_STATES.get(job.result, "") if job.is_unfinished else ""
+
+
 def backup_of(job: Job, node: str, node_name: str, work: bytes) -> JobBackup:
     """Describe a job that `node` owns, or to which this node has sent the job."""
     assert job.spec is not None
     submitted = job.first_submitted_unix_seconds
+    state = stopped_state(job)
     return JobBackup(
         job=job.id,
         node=node,
@@ -100,6 +139,9 @@ def backup_of(job: Job, node: str, node_name: str, work: bytes) -> JobBackup:
         gpu_count=job.spec.gpu_count,
         submitted_unix_seconds=None if submitted is None else int(submitted),
         work=work,
+        is_closed=bool(state),
+        stopped_state=state,
+        stopped_reason=_text(job.public_reason) if state else "",
     )
 
 
@@ -109,27 +151,35 @@ def merged(stored: JobBackup | None, new: JobBackup) -> JobBackup:
         return new
     if new.version < stored.version:
         return stored
-    if stored.work and not new.work and not new.is_closed:
-        return msgspec.structs.replace(new, work=stored.work)
-    return new
+    if new.work or not new.is_unfinished:
+        return new
+    reason = new.unprotected_reason or stored.unprotected_reason
+    return msgspec.structs.replace(new, work=stored.work, unprotected_reason=reason)
 
 
 def encode_backup(backup: JobBackup, *, is_probe: bool = False) -> bytes:
     """Encode a backup. A probe only asks whether the peer accepts jobs of this user."""
     fields = msgspec.json.encode(backup.public())
-    return encode_document((_FORMAT, fields, b"" if is_probe else backup.work, is_probe))
+    work = b"" if is_probe else backup.work
+    if backup.stopped_state:
+        return encode_document((_FORMAT, fields, b"", is_probe, work))
+    return encode_document((_FORMAT, fields, work, is_probe))
 
 
 def decode_backup(data: bytes) -> tuple[JobBackup, bool]:
     """Return a backup and whether it is a probe. Raises `Malformed`."""
     match decode_document(data):
-        case (1, bytes() as fields, bytes() as work, bool() as is_probe, *_):
-            if len(work) > WORK_BYTES_MAX:
-                raise Malformed("the job backup is too large")
+        case (1, bytes() as fields, bytes() as work, bool() as is_probe, *more):
             try:
                 backup = msgspec.json.decode(fields, type=JobBackup)
             except (msgspec.DecodeError, ValueError, RecursionError) as error:
                 raise Malformed(f"malformed job backup: {error}") from None
+            if backup.stopped_state:
+                if not (backup.is_closed and more and isinstance(more[0], bytes)):
+                    raise Malformed("malformed backup of a stopped job")
+                work = more[0]
+            if len(work) > WORK_BYTES_MAX:
+                raise Malformed("the job backup is too large")
             return msgspec.structs.replace(backup, work=work), is_probe
         case _:
             raise Malformed("unsupported job backup format")
@@ -153,7 +203,8 @@ def recovery_records(
     """Return the journal records with which a node takes a reclaimed job at `epoch`.
 
     `job` is the node's own record. The result is empty if the node has no spec, or has already seen
-    this epoch. A job that is unsafe to restart is taken as interrupted: it may have run.
+    this epoch. A job that is unsafe to restart is taken as interrupted: it may have run. A stopped
+    job stays stopped.
     """
     if any(known is not None and known.epoch >= epoch for known in (job, backup)):
         return []
@@ -169,13 +220,9 @@ def recovery_records(
             return []
         spec = work.spec
         history = work.history or JobHistory()
-        # A job that has run loses work. A checkpoint in its private directory stayed on the old
-        # node.
-        if history.attempts and spec.adapter != "engine":
-            lost = "all work since the last checkpoint"
-            is_private = spec.workdir is None and not spec.checkpoint_path.startswith("/")
-            if spec.checkpoint != "app" or is_private:
-                lost = "the job has no checkpoint on shared storage"
+        # The spec can be older than the other fields, and from before the job's first start.
+        history = replace(history, attempts=max(history.attempts, backup.attempts))
+        if history.attempts and (lost := _lost_work(spec, backup.stopped_state)):
             history = replace(
                 history,
                 progress_lost=f"progress lost: {lost}",
@@ -200,16 +247,37 @@ def recovery_records(
     else:
         return []
 
-    if restarts_by_itself(spec):
+    if backup is not None and backup.stopped_state:
+        result = recovered_result(backup.stopped_state)
+        reason = "; ".join(filter(None, (backup.stopped_reason, reason)))
+    elif restarts_by_itself(spec):
         return [taken]
-    interrupted = Ended(
-        job=taken.job,
-        epoch=epoch,
-        at_unix_seconds=now_unix_seconds,
-        result=Result.INTERRUPTED,
-        reason=f"{reason}; the job may have run there and is not idempotent",
+    else:
+        result = Result.INTERRUPTED
+        reason = f"{reason}; the job may have run there and is not idempotent"
+    ended = Ended(
+        job=taken.job, epoch=epoch, at_unix_seconds=now_unix_seconds, result=result, reason=reason
     )
-    return [taken, interrupted]
+    if isinstance(taken, Reclaimed):
+        return [taken, ended]
+    # One record, because a power failure between two would leave the job queued.
+    return list(JobTable([taken, ended]).snapshot_records(now_unix_seconds))
+
+
+def recovered_result(state: StoppedState) -> Result:
+    """Return the result that the job of a stopped backup has after its recovery."""
+    return Result.STOPPED if state == "stopping" else Result(state)
+
+
+def _lost_work(spec: JobSpec, state: StoppedState) -> str:
+    """Return the work that a job which has run loses with its node; empty if it loses none."""
+    if spec.adapter == "engine":
+        return ""
+    is_private = spec.workdir is None and not spec.checkpoint_path.startswith("/")
+    if spec.checkpoint != "app" or is_private:
+        return "the job has no checkpoint on shared storage"
+    # The history of a job that had ended already says whether its last save succeeded.
+    return "all work since the last checkpoint" if state in ("", "stopping") else ""
 
 
 def _text(text: str) -> str:

@@ -24,7 +24,13 @@ from cluster.rack.migration.commands import Reclaim
 from esnode.federation.fanout import ask_peers, json_parts
 from esnode.federation.peers import PeerNode, PeerRequestFailed
 from esnode.migration._recovery.backup_store import BackupStore, sent_backup
-from esnode.migration._recovery.backups import JobBackup, public_refusal, restarts_by_itself
+from esnode.migration._recovery.backups import (
+    JobBackup,
+    StoppedState,
+    public_refusal,
+    recovered_result,
+    restarts_by_itself,
+)
 from esnode.migration._recovery.reclaim import PeerJobRecord
 from esnode.migration._transfer.admission import FILES_SECONDS, JobAdmission
 from esnode.migration._transfer.job_wire import decode_job
@@ -72,6 +78,8 @@ class JobRecovery:
     is_signed: bool = False
     """The operator log already has this reclaim."""
     reason: str = ""
+    stopped_state: StoppedState = ""
+    """Set if the job stays stopped after the recovery."""
 
 
 def plan_recovery(
@@ -92,7 +100,7 @@ def plan_recovery(
         reclaim = None
     if reclaim is not None and reclaim.to_node.hex() in off:  # it died before making a backup
         backup = msgspec.structs.replace(backup, node=reclaim.to_node.hex())
-    if backup.is_closed or backup.node not in off:
+    if not backup.is_unfinished or backup.node not in off:
         return None
     if any(_has_job(record, backup, off) for record in records.values()):
         return None
@@ -100,8 +108,11 @@ def plan_recovery(
         reason = f"it may have ended; if not, run `esnode job reclaim {backup.job}` on its source"
         return JobRecovery(backup=backup, reason=reason)
 
-    # A reclaim that is already signed keeps its destination.
     holders = [(node, copy) for node, copy in held if copy.has_spec]
+    if backup.stopped_state:  # a holder that missed the stop would start the job
+        holders = [(node, copy) for node, copy in holders if copy.backup.stopped_state]
+
+    # A reclaim that is already signed keeps its destination.
     for node, copy in holders:
         if reclaim is not None and reclaim.to_node == node:
             return JobRecovery(
@@ -111,9 +122,11 @@ def plan_recovery(
                 resumes_from=copy.resumes_from,
                 is_signed=True,
                 reason=copy.waiting,
+                stopped_state=copy.backup.stopped_state,
             )
 
-    # Otherwise choose a holder that can run the job: first by checkpoint, then by newest backup.
+    # Otherwise choose a holder that can run the job: first one that has not missed a resume, then
+    # by checkpoint, then by newest backup.
     capable_holders = [(node, copy) for node, copy in holders if not copy.refusal]
     if not capable_holders:
         reason = backup.unprotected_reason or "no responding node holds its spec"
@@ -123,14 +136,21 @@ def plan_recovery(
 
     def preference(pair: tuple[NodeId, HeldBackup]) -> tuple[object, ...]:
         holder, copy = pair
-        return copy.resumes_from == "checkpoint", copy.backup.version, holder
+        is_open = not copy.backup.stopped_state
+        return is_open, copy.resumes_from == "checkpoint", copy.backup.version, holder
 
     node, copy = max(capable_holders, key=preference)
 
     # The new epoch must exceed every epoch that any node knows for this job.
     epochs = [max(record.epoch, record.reclaimed_epoch) for record in records.values()]
     epoch = max(backup.epoch, reclaim.epoch if reclaim else 0, *epochs) + _EPOCHS_AHEAD
-    return JobRecovery(backup=backup, to_node=node, epoch=epoch, resumes_from=copy.resumes_from)
+    return JobRecovery(
+        backup=backup,
+        to_node=node,
+        epoch=epoch,
+        resumes_from=copy.resumes_from,
+        stopped_state=copy.backup.stopped_state,
+    )
 
 
 def _latest(held: Iterable[HeldBackup]) -> HeldBackup:
@@ -191,7 +211,7 @@ class RecoveryPlanner:
         unfinished = [
             copy
             for copy in latest
-            if copy.is_confirmed and not copy.backup.is_closed and copy.backup.node not in skipped
+            if copy.is_confirmed and copy.backup.is_unfinished and copy.backup.node not in skipped
         ]
         recovered = await self._recovered([copy.backup for copy in unfinished], up)
         return [copy for copy in unfinished if copy.backup.job not in recovered]
@@ -236,7 +256,7 @@ class RecoveryPlanner:
 
         # Without `nodes`, the document describes only the members.
         by_job = {
-            job: held for job, held in by_job.items() if powered_off and not latest[job].is_closed
+            job: held for job, held in by_job.items() if powered_off and latest[job].is_unfinished
         }
         found = await ownership.records_of(
             [peer for peer in asked if peer.node_id not in errors], list(by_job)
@@ -255,6 +275,8 @@ class RecoveryPlanner:
             )
             for job, held in sorted(by_job.items())
         ]
+        # Reclaims are signed in this order, and the stopped jobs can wait.
+        plans.sort(key=lambda plan: bool(plan and plan.backup.stopped_state))
         return {
             "schema": SCHEMA,
             "node": local_node.node_id.hex(),
@@ -374,4 +396,6 @@ def _describe_job(plan: JobRecovery, name_of: Callable[[NodeId], str]) -> dict[s
         "resumes_from": plan.resumes_from or None,
         "is_signed": plan.is_signed,
         "reason": plan.reason,
+        "stopped_state": backup.stopped_state or None,
+        "recovered_as": str(recovered_result(plan.stopped_state)) if plan.stopped_state else None,
     }

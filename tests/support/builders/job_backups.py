@@ -8,6 +8,7 @@ from esnode.migration._recovery.backups import JobBackup, backup_of
 from esnode.migration._transfer.job_wire import encode_job
 from esnode.workloads._model.ids import JobId
 from esnode.workloads._model.job import Job, Owner, Phase
+from esnode.workloads._model.records import Result
 from esnode.workloads._model.spec import JobSpec
 
 JOB = JobId("0" * 26)
@@ -20,6 +21,12 @@ def job(spec: JobSpec = SPEC, **changes: object) -> Job:
     owner = Owner(uid=1000, gid=1000, user="ml")
     queued = Job(id=JOB, epoch=1, came_epoch=1, phase=Phase.QUEUED, spec=spec, owner=owner)
     return replace(queued, **changes)
+
+
+def stopped(spec: JobSpec = SPEC, **changes: object) -> Job:
+    """Return a job that its user stopped during its first attempt."""
+    ended = job(spec, phase=Phase.ENDED, result=Result.STOPPED, attempt=1, reason="asked to stop")
+    return replace(ended, **changes)
 
 
 def backup(of: Job | None = None, **changes: object) -> JobBackup:

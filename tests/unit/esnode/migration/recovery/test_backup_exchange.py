@@ -14,15 +14,16 @@ from cluster.base.structs import replace
 from cluster.rack.migration.commands import Reclaim, WorkloadCommands
 from esnode.federation.peers import PeerNode, PeerRequestFailed
 from esnode.migration._queries.listing import _held_job
+from esnode.migration._recovery import backup_store
 from esnode.migration._recovery.backup_sender import BackupSender
 from esnode.migration._recovery.backup_store import BackupStore
 from esnode.migration._recovery.backups import BACKUP_RPC, encode_backup
 from esnode.migration._recovery.reclaim import OwnershipMonitor
 from esnode.migration._recovery.recovery import BACKUPS_RPC, RecoveryPlanner
 from esnode.workloads._model.job import Phase
-from esnode.workloads._model.records import StopPurpose, StopRequested
+from esnode.workloads._model.records import Result, StopPurpose, StopRequested
 from esnode.workloads._model.state import JobTable
-from tests.support.builders.job_backups import HOLDER, JOB, OTHER, OWNER, SPEC, backup, job
+from tests.support.builders.job_backups import HOLDER, JOB, OTHER, OWNER, SPEC, backup, job, stopped
 
 
 @pytest.fixture(autouse=True)
@@ -343,3 +344,105 @@ async def test_job_that_arrives_after_its_reclaim_does_not_start(
         destination.put(job(epoch=epoch))
 
         assert (JOB in destination.ownership.why_waiting()) == is_held_back
+
+
+async def planned(node):
+    """Return the jobs that a recovery would find if the owner died now."""
+    owner = node.nodes[OWNER]
+    owner.peer = replace(owner.peer, is_live=False)
+    plan = await node.recovery.plan([OWNER])
+    owner.peer = replace(owner.peer, is_live=True)
+    return plan["jobs"]
+
+
+@pytest.mark.parametrize("has_run_since_start", [True, False], ids=["stop", "upgrade"])
+async def test_stopped_job_has_a_backup_until_it_expires(
+    tmp_path, autojump_clock, has_run_since_start
+):
+    async with cluster(tmp_path) as (owner, holder, other):
+        if has_run_since_start:
+            owner.put(job())
+            await trio.sleep(10)
+        else:
+            await holder.store.answer(OWNER, encode_backup(backup().closed()))
+        owner.put(stopped())
+
+        await trio.sleep(100)
+
+        assert owner.sender.status(stopped()) == ("n2", "")
+        (plan,) = await planned(other)
+        assert (plan["to_name"], plan["recovered_as"]) == ("n2", "stopped")
+        received = holder.received + other.received
+        await trio.sleep(600)
+        assert holder.received + other.received == received
+
+        del owner.work.job_table._jobs[JOB]
+        await trio.sleep(10)
+
+        assert await planned(other) == []
+        (path,) = (holder.folder / "backups").iterdir()
+        assert b"secret-command" not in path.read_bytes()
+
+
+async def test_holder_that_now_refuses_jobs_still_learns_of_the_stop(tmp_path, autojump_clock):
+    async with cluster(tmp_path) as (owner, holder, other):
+        owner.put(job())
+        await trio.sleep(10)
+        holder.refusal = other.refusal = "drained"
+        owner.put(stopped())
+
+        await trio.sleep(10)
+
+        stored = holder.store.latest(JOB)
+        assert (stored.stopped_state, b"secret-command" in stored.work) == ("stopped", True)
+
+
+@pytest.mark.parametrize(
+    "end",
+    [{"result": Result.SUCCEEDED}, {"stop": replace(STOP, purpose=StopPurpose.CANCEL)}],
+    ids=["succeeded", "cancelled"],
+)
+async def test_job_that_ends_for_good_during_its_stop_is_not_recovered(
+    tmp_path, autojump_clock, end
+):
+    async with cluster(tmp_path) as (owner, _, other):
+        owner.put(job(phase=Phase.STOPPING, stop=STOP, attempt=1))
+        await trio.sleep(10)
+        assert [plan["recovered_as"] for plan in await planned(other)] == ["stopped"]
+
+        owner.put(stopped(**end))
+        await trio.sleep(10)
+
+        assert await planned(other) == []
+
+
+async def test_resumed_job_waits_for_a_backup_that_would_start_it(tmp_path, autojump_clock):
+    async with cluster(tmp_path) as (owner, _, other):
+        owner.put(stopped())
+        await trio.sleep(10)
+        owner.put(job(attempt=1, resumes_count=1))
+        assert JOB in owner.sender.why_waiting()
+
+        await trio.sleep(10)
+
+        assert owner.sender.why_waiting() == {}
+        (plan,) = await planned(other)
+        assert (plan["to_name"], plan["recovered_as"]) == ("n2", None)
+
+
+async def test_stopped_jobs_have_a_limit_of_their_own(tmp_path, autojump_clock, monkeypatch):
+    monkeypatch.setattr(backup_store, "_STOPPED_PER_NODE_MAX", 1)
+    monkeypatch.setattr(backup_store, "_OPEN_PER_NODE_MAX", 1)
+    async with cluster(tmp_path) as (owner, holder, other):
+        other.refusal = "no such user"
+        owner.put(stopped(id="1" * 26))
+        await trio.sleep(10)
+        owner.put(job())
+        await trio.sleep(10)
+        assert owner.sender.status(job()) == ("n2", "")
+
+        owner.put(stopped())
+        await trio.sleep(10)
+
+        assert "already holds 1 stopped jobs" in owner.sender.status(stopped())[1]
+        assert not holder.store.latest(JOB).is_unfinished

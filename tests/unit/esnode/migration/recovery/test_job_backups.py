@@ -24,7 +24,7 @@ from esnode.migration._recovery.backups import (
 from esnode.workloads._model.job import Phase
 from esnode.workloads._model.records import Result
 from esnode.workloads._model.state import JobTable
-from tests.support.builders.job_backups import JOB, SPEC, backup, job
+from tests.support.builders.job_backups import JOB, SPEC, backup, job, stopped
 from tests.support.examples import examples
 
 QUICK = settings(max_examples=examples(200), deadline=None, database=None)
@@ -158,3 +158,30 @@ def test_job_that_is_unsafe_to_restart_is_recovered_as_interrupted():
 )
 def test_reclaim_that_cannot_be_taken_yields_no_records(own, stored):
     assert recovery_records(own, stored, 1001, "", 5.0) == []
+
+
+def test_stopped_backup_overrules_a_closing_record_unless_that_is_final():
+    kept = backup(stopped())
+    assert decode_backup(encode_backup(kept)) == (kept, False)
+    for order in permutations([backup(), backup().closed(), kept]):
+        assert reduce(merged, order, None) == kept
+    for order in permutations([backup(), backup().closed(is_final=True), kept]):
+        assert not reduce(merged, order, None).is_unfinished
+
+
+@pytest.mark.parametrize("result", [Result.STOPPED, Result.INTERRUPTED, Result.FAILED])
+def test_stopped_job_is_recovered_with_one_record_and_is_never_queued(result):
+    stored = backup(stopped(replace(SPEC, workdir="/shared"), result=result))
+
+    (record,) = recovery_records(None, stored, 1001, "n1 is off", 5.0)
+
+    taken = JobTable([record]).get(JOB)
+    assert (taken.result, taken.is_resumable, taken.epoch) == (result, True, 1001)
+    assert (taken.reason, taken.progress_lost) == ("asked to stop; n1 is off", "")
+
+
+def test_stopped_job_with_a_spec_from_before_its_start_is_known_to_have_run():
+    taken = recovered(merged(backup(), backup(stopped()).public()))
+
+    assert (taken.result, taken.history.attempts) == (Result.STOPPED, 1)
+    assert taken.progress_lost == "progress lost: the job has no checkpoint on shared storage"

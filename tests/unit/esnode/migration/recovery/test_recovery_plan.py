@@ -6,7 +6,7 @@ from cluster.base.structs import replace
 from cluster.rack.migration.commands import Reclaim
 from esnode.migration._recovery.reclaim import PeerJobRecord, may_take
 from esnode.migration._recovery.recovery import HeldBackup, plan_recovery
-from tests.support.builders.job_backups import HOLDER, JOB, OTHER, OWNER, backup
+from tests.support.builders.job_backups import HOLDER, JOB, OTHER, OWNER, backup, stopped
 
 OFF = [OWNER.hex()]
 RECLAIM = Reclaim(job=JOB, epoch=1001, from_node=OWNER, to_node=HOLDER, evidence="")
@@ -29,6 +29,24 @@ def test_holder_that_sees_the_checkpoint_is_preferred():
     plan = plan_recovery(holders, {}, None, OFF)
 
     assert (plan.to_node, plan.epoch, plan.is_signed) == (HOLDER, 1001, False)
+
+
+def test_stopped_job_never_goes_to_a_holder_that_missed_the_stop():
+    stale = held(OTHER, resumes_from="checkpoint")
+
+    plan = plan_recovery([stale, held(stored=backup(stopped()))], {}, None, OFF)
+    without_spec = plan_recovery([stale, held(stored=backup(stopped()).public())], {}, None, OFF)
+
+    assert (plan.to_node, plan.stopped_state) == (HOLDER, "stopped")
+    assert without_spec.to_node is None
+
+
+def test_resumed_job_goes_to_the_holder_that_knows_of_the_resume():
+    stale = held(OTHER, backup(stopped()), resumes_from="checkpoint")
+
+    plan = plan_recovery([stale, held(stored=backup(resumes=1))], {}, None, OFF)
+
+    assert (plan.to_node, plan.stopped_state) == (HOLDER, "")
 
 
 def test_new_epoch_exceeds_every_known_epoch():
