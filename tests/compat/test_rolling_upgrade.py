@@ -11,6 +11,8 @@ from tests.support.harness.power_racks import NAMES
 
 pytestmark = pytest.mark.process
 
+DEFAULT_LIMIT_WATTS = 700
+
 
 def recorded(rack, name):
     """The samples and timeline events of a node. An upgrade may only add to them."""
@@ -43,6 +45,10 @@ def upgrade_and_compare(rack, name, release):
     # Releases before 0.3.0 report a migrated job's arrival as its submit time.
     for job in before["jobs"].keys() & rack.submit_times.keys():
         before["jobs"][job][JOB_FIELDS.index("submitted_at")] = rack.submit_times[job]
+    # Releases before 0.4.0 take the rack's cap for the original limit, if the GPU was capped when
+    # it overheated. The upgrade must correct that.
+    if release.version in ("0.1.0", "0.2.0", "0.3.0"):
+        before["thermal"] = [(gpu, DEFAULT_LIMIT_WATTS) for gpu, _ in before["thermal"]]
     energy_before, record_before = usage(rack, name)
     audits = {path: path.read_bytes() for path in rack.state_dir(name).glob("*/audit*.jsonl")}
     assert len(audits) == 2  # power and control
