@@ -413,4 +413,7 @@ def _read_document(
 
 
 def _not_an_agent_text(endpoint: AgentEndpoint) -> str:
-    return f"the server at {endpoint.shown} is not an esnode agent; select one with --agent URL"
+    return (
+        f"the server at {endpoint.shown} is not an esnode agent; select one with --agent URL. If "
+        "node_exporter has that port, the agent needs another listen_address to start"
+    )

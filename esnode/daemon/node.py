@@ -22,7 +22,7 @@ from cluster.base.structs import replace
 from cluster.rack.model import NodeState
 from esnode import __version__
 from esnode.api.endpoints import announce, url_of
-from esnode.api.listener import open_sockets
+from esnode.api.listener import ListenError
 from esnode.api.server import Server
 from esnode.config import KEYS, Config, ConfigError, LoadedConfig
 from esnode.daemon import telemetry_only
@@ -31,6 +31,7 @@ from esnode.daemon._assembly.controllers import make_controllers
 from esnode.daemon._assembly.endpoints import make_endpoints, make_publisher
 from esnode.daemon._assembly.observations import gossiped_state
 from esnode.daemon._collection import CollectionLoop
+from esnode.daemon._listening import open_or_substitute, open_when_free
 from esnode.daemon.controller import Controller
 from esnode.power._departure import Stop
 from esnode.readings.snapshot import Snapshot
@@ -135,16 +136,18 @@ class Node:
         """Serve until stopped; reports started once the agent answers requests.
 
         Raises:
-            ListenError: the listen address cannot be bound.
+            ListenError: the listen address cannot be bound, and the node has no power budget.
             StateInUse: another agent has locked the state directory.
         """
         self._lock_state_folder()
         self._endpoints.releasing.restore()
         try:
-            sockets = open_sockets(self.config.listen_address)
+            sockets, error = await open_or_substitute(self.config.listen_address, self.power)
             server = self._endpoints.make_server(self.config)
             async with trio.open_nursery() as nursery:
                 await self._start(nursery, server, sockets)
+                if error is not None:
+                    nursery.start_soon(self._listen_when_free, nursery, server, error)
                 task_status.started()
                 await self._stop.wait()
                 await self._shut_down(nursery, server)
@@ -234,6 +237,18 @@ class Node:
             state_folder = self._components.state_folder
             nursery.start_soon(serve_gate_reason, state_folder, lambda: self.power.gate.reason)
         ready.set()
+
+    async def _listen_when_free(
+        self, nursery: trio.Nursery, substitute: Server, error: ListenError
+    ) -> None:
+        """Move from the temporary port to the configured address."""
+        sockets = await open_when_free(self.config.listen_address, self.power, error)
+        await nursery.start(self._endpoints.make_server(self.config).run, sockets)
+        self.addresses = [url_of(sock, self.config) for sock in sockets]
+        if self._state is not None:
+            await nursery.start(announce, self._state, self.addresses)
+        log.info("listen_address_bound", addresses=self.addresses)
+        await substitute.close(grace_seconds=GRACE_SECONDS)
 
     async def _start_controllers(self, nursery: trio.Nursery) -> None:
         for name, controller in self._controllers.items():

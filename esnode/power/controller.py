@@ -271,6 +271,12 @@ class PowerController:
             if self.governor is not None:
                 self.governor.handle_operator_log_change()
 
+    async def may_have_budget(self) -> bool:
+        """Read from the disk whether a budget may rely on this node's cap."""
+        store = self.deps.ledger_store
+        await self.deps.budget_marker.load()
+        return self._hold.may_require_budget or await store.in_thread(store.may_hold_shares)
+
     def tick(self, snapshot: Snapshot) -> None:
         """Process a telemetry snapshot and refresh ongoing alarms."""
         host = self.host

@@ -87,7 +87,7 @@ def install(seed: int, servers: Mapping[str, Server], on_error: Callable[[str], 
         "esnode.api.web:Request.body": http.read_body,
         "esnode.api.endpoints:Server": _HttpServer,
         "esnode.api.endpoints:Endpoints.serve_control": _serve_control,
-        "esnode.daemon.node:open_sockets": _open_http_port,
+        "esnode.daemon._listening:open_sockets": _open_http_port,
         "esnode.daemon.node:serve_gate_reason": _do_nothing,
         "esnode.client:_send": partial(_send, servers),
         # Less CPU time

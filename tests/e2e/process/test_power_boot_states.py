@@ -9,6 +9,7 @@ from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
 
+import httpx
 import pytest
 
 from tests.support.fakes.nvml_library.library import NvmlLibrary
@@ -131,6 +132,22 @@ def test_full_disk_fails_closed_tells_peers_and_recovers(rack: PowerRack) -> Non
 
     in_mounts_of(rack, "rm", str(state / "fill"))
     wait_recovered(rack)
+
+
+def test_node_is_capped_although_another_program_holds_its_port(rack: PowerRack) -> None:
+    with socket.create_server(("127.0.0.1", 0)) as holder:
+        port = holder.getsockname()[1]
+        agent = rack.start(NODE, listen=f"127.0.0.1:{port}")
+
+        wait_until(lambda: rack.power(NODE)["gate"]["is_open"], seconds=60, why="the cap is set")
+        wait_within_budget(rack)
+        status = " ".join(rack.run("power", "status", on=NODE, code=1).split())
+        assert f"metrics and the web view are unavailable: listen_address: port {port}" in status
+
+    wait_until(lambda: "listen_address_bound" in agent.log_path.read_text(), seconds=30, why="bind")
+    assert httpx.get(f"http://127.0.0.1:{port}/healthz", trust_env=False).status_code == 200
+    words = (f"--state-dir={rack.state_dir(NODE)}", "power", "status")
+    wait_until(lambda: run_esnode(rack.folder, *words).returncode == 0, seconds=30, why="no alarm")
 
 
 @needs_root
