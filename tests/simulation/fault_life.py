@@ -85,6 +85,18 @@ def cut_beside_dead_agent(row):
     row.sign("n1", f"{cut} 30s")
 
 
+def capped_work_without_a_job(row):
+    row.sign("n1", "power budget set r01 1.9kW")
+    row.load(1.0, "n1", "n2")
+    row.wait(20)
+    assert not row.run("n1", "jobs --json").document["jobs"]
+    for node in ("n1", "n3"):
+        capped, idle = row.run(node, "cluster status --json").document["racks"]
+        assert 0.04 < capped["verdict"]["worst_slowdown_ratio"] < 0.1  # the preview says 7%
+        assert idle["verdict"]["worst_slowdown_ratio"] is None
+    assert "other GPU work on n" in " ".join(row.run("n1", "cluster status").output.split())
+
+
 def expiring_key(row):
     command = f"cluster operator add ups --role curtail --ttl 20d --to {row.life.key_folder('ups')}"
     assert row.life.sign(row.life.servers["n1"], command).exit_code == 0

@@ -11,6 +11,7 @@ from tests.support.harness.forked_commands import run_life
         "clean_stop",
         "blocked_udp",
         "cut_beside_dead_agent",
+        "capped_work_without_a_job",
         "expiring_key",
         "pinned_job",
         "recovered_jobs",

@@ -22,7 +22,7 @@ from esnode.migration._queries.listing_wire import (
     merge_job_lists,
     select,
 )
-from esnode.migration._queries.work_digest import work_digest
+from esnode.migration._queries.work_digest import unlisted_work, work_digest
 from esnode.migration._recovery.recovery import HeldBackup
 from esnode.readings._clock_causes import HARDWARE_CAUSES, clock_cause, slowest_gpu
 from esnode.readings.totals import sum_if_complete
@@ -131,9 +131,8 @@ class JobLister:
         """Return how well this node's jobs run; None while they are unknown."""
         if self.work.snapshot is None or self.work.error:
             return None
-        if not self.work.inventory.workloads(self.work.snapshot):
-            return WorkDigest()
-        return work_digest(map(self._with_usage, self.running_jobs()))
+        jobs = self.running_jobs() if self.work.inventory.workloads(self.work.snapshot) else []
+        return work_digest(map(self._with_usage, (*jobs, *unlisted_work(self.work.snapshot, jobs))))
 
     def _observed_jobs(self) -> list[ListedJob]:
         """Return the Slurm jobs and pods that only telemetry knows."""
