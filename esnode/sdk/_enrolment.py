@@ -153,7 +153,9 @@ def _already_member_message(node: "NodeKeys", folder: Path) -> str:
         state = " already"
     return (
         f"this machine is {node.identity.name} of cluster {node.authority.name} "
-        f"({node.authority.cluster_id.short}){state}; its keys are in {folder}"
+        f"({node.authority.cluster_id.short}){state}; its keys are in {folder}. To use the "
+        "machine in another cluster, remove the node from this one, stop the agent, and move its "
+        "state directory away"
     )
 
 
