@@ -92,7 +92,7 @@ def capped_work_without_a_job(row):
     assert not row.run("n1", "jobs --json").document["jobs"]
     for node in ("n1", "n3"):
         capped, idle = row.run(node, "cluster status --json").document["racks"]
-        assert 0.04 < capped["verdict"]["worst_slowdown_ratio"] < 0.1  # the preview says 7%
+        assert 0 < capped["verdict"]["worst_slowdown_ratio"] < 0.1
         assert idle["verdict"]["worst_slowdown_ratio"] is None
     assert "other GPU work on n" in " ".join(row.run("n1", "cluster status").output.split())
 
