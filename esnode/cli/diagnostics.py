@@ -181,7 +181,7 @@ def check_agent(url: str) -> Iterator[Check]:
             subject="agent",
             state="note",
             detail=f"not reachable at {url}",
-            advice="start one with `esnode agent`",
+            advice="check `systemctl status esnode`; without that service, run `esnode agent`",
         )
         return
     except AgentRefused as error:

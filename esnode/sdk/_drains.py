@@ -207,7 +207,8 @@ def stopped_job_lines(node_name: str, jobs: list[dict[str, Any]] | None) -> list
     return [
         *lines,
         f"To move a job, run `esnode job resume JOB` while {node_name} is drained, and repeat the "
-        "drain. The job then moves with its checkpoint, unless it may run only on that node.",
+        "drain. The job then moves with its checkpoint, unless it may run only on that node. "
+        "A job without a checkpoint needs `--restart`, and starts over.",
     ]
 
 

@@ -386,13 +386,13 @@ def first_preview_uses_only_the_terms_of_the_tutorial():
     assert "NODE DRAWS NOW FLOOR FIRST CAP" in preview
     assert "3% is kept free" in preview
     prose = re.sub(r"`.*?`", "", preview).lower()
-    assert re.findall("slot|share|reserve|margin|calibrat", prose) == []
+    assert re.findall("slot|share|reserve|margin|calibrat|observes", prose) == []
 
 
 def new_node_is_counted_once():
     site = BusySite("r01", "r01")
     site.sign("n1", "power budget set r01 2.2kW")
-    site.sign("n1", "power slot add r01 u03 --floor 560W")
+    assert "--peak" not in words(site.sign("n1", "power slot add r01 u03 --floor 560W"))
     site.life.add("n3", "r01")
     site.load(1.0, "n3")
     site.wait(15)
@@ -400,6 +400,7 @@ def new_node_is_counted_once():
     assert "within the floor reserved for slot u03; run `esnode power join n3`" in status
     assert "critical" not in status
     assert site.caps_in(("r01",)) <= 2200
+    assert "caps fit the budget now" in words(site.run("n1", "power status --json"))
 
     # The slot covers only one node, so a second node is a real excess.
     site.life.add("n4", "r01")

@@ -37,6 +37,10 @@ _CAPS_LEGEND = (
 )
 _PEAK_COMMENT = "caps rise toward this as meters show room"
 _PEAK_LEGEND = "Caps under a peak are upper bounds; `esnode power status` shows those in force."
+_SAME_PEAK_NOTE = (
+    "These caps follow the peak, which is unchanged. The budget bounds the mean draw, so a lower "
+    "budget can still slow jobs."
+)
 
 
 def preview_genesis(plan: "GenesisPlan", slowdown: str = "", peak_watts: int | None = None) -> str:
@@ -145,6 +149,7 @@ def preview_budget(plan: "BudgetPlan", names: "Mapping[NodeId, str]", slowdown: 
         f"BUDGET of {plan.command.domain_id}",
         answer,
         _caps_table(plan.changes, plan.parked, names, has_peak=any(peaks)),
+        _SAME_PEAK_NOTE if any(peaks) and peak == old_peak and new < old else "",
         sums,
         _caps_legend(has_peak=any(peaks)),
         details,

@@ -24,6 +24,11 @@ from esnode.sdk._progress import Progress
 from esnode.sdk._recovery import KnownNode, job_action
 from esnode.sdk._recovery_power import PowerRecovery
 
+_REPLACEMENT_NOTE = (
+    "until the new node confirms its cap, some seconds after this command ends, the budget\n"
+    "           shows as not enforced; under a peak, caps can fall to the floors meanwhile"
+)
+
 
 @click.command()
 @click.argument("nodes", nargs=-1, required=True, metavar="NODE...")
@@ -137,6 +142,8 @@ def _preview(
             if other.name == node.name and other.is_responding
         ]
         lines += [f"  power    {step.line}" for step in steps] or ["  power    nothing to free"]
+        if any(step.replacement for step in steps):
+            lines.append(f"  note     {_REPLACEMENT_NOTE}")
         member = "remove from the cluster and free the name" if node.serial else "already removed"
         lines.append(f"  member   {member}")
         job_lines = [

@@ -127,6 +127,9 @@ def _node_line(document: NodePowerStatus, style: TableStyle) -> str:
         bound_prefix = "at most " if cap.get("draw_source") == "bound" else ""
         is_uncapped = in_force == UNKNOWN and state != "enforcing"
         cap_text = ", no confirmed cap" if is_uncapped else f" of {in_force}"
+        # Under a peak, the reason names the rack's budget, for which the cap could be mistaken.
+        if not is_uncapped and any(domain.get("peak_watts") for domain in document["currencies"]):
+            cap_text = f", with a node cap{cap_text}"
         if state == "observing" and gate["is_open"]:
             cap_text = ", not capped by esnode"
         parts.append(f"draws {bound_prefix}{draw}{cap_text}{reason}")
@@ -206,6 +209,8 @@ def _totals(
     margin = figure(domain.get("margin_ratio"))
     margin_text = UNKNOWN if margin is None else f"{percent(margin)}%"
     sharing = f"after {margin_text} margin and {watts(domain.get('floors_watts'))} of floors"
+    if domain.get("peak_watts"):
+        sharing = f"of the peak, {sharing}"
     if limit:
         sharing += "; less during the limit"
     contested = ""

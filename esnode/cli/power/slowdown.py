@@ -100,7 +100,7 @@ def change_slowdown(
         Setting(occupied_layout(config, layout), plan.budget_watts, config.peak_watts)
         for layout in (plan.before, plan.after)
     )
-    return _describe(socket, machines, before, after)
+    return _describe(socket, machines, before, after, has_peak_option=False)
 
 
 def _newcomer_warnings(socket: AgentEndpoint, machine: InventoryNode) -> list[str]:
@@ -165,11 +165,13 @@ def _describe(
     config: DomainConfig | None = None,
     rating_watts: int | None = None,
     noted_floors: Container[NodeId | None] = (),
+    *,
+    has_peak_option: bool = True,
 ) -> str:
     """Read the nodes' demand, and describe the slowdown with its assumptions and warnings.
 
     `before` is None if the rack has no budget now. `noted_floors` are the nodes about whose low
-    floors the preview warns elsewhere.
+    floors the preview warns elsewhere. `has_peak_option` says whether the command accepts `--peak`.
     """
     readings = read_slots(socket, machines, after.layout)
     present_demands = known_demands(readings)
@@ -201,7 +203,8 @@ def _describe(
     lines = [table(["EXPECTED", "WATTS PER GPU", "SLOWDOWN"], rows)]
     lines += compute_bound_note(after, present_demands)
     lines.append(_FULL_LOAD_NOTE)
-    lines += breaker_note(after, present_demands, rating_watts)
+    if has_peak_option:
+        lines += breaker_note(after, present_demands, rating_watts)
 
     # Name every assumption that the figures rest on.
     if capped := [reading.name for reading in readings.values() if reading.capped_ratio]:

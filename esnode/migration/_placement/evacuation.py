@@ -26,6 +26,7 @@ from cluster.rack.migration.policy import (
     BlockedMigration,
     EvictionRequest,
     MigrationCandidate,
+    MigrationCause,
     MigrationProposal,
     NodeConditions,
     propose,
@@ -183,7 +184,10 @@ class Evacuator:
         is_restarting = self.restarts is not None and job_id in self.restarts.active
         if is_restarting or job_id in self.outbound.migrations:
             return ""
-        return next((blocked.reason for blocked in self.held if blocked.job == job_id), "")
+        held = [blocked for blocked in self.held if blocked.job == job_id]
+        if not self.outbound.peers.has_others():  # only another node could relieve a shortage
+            held = [blocked for blocked in held if blocked.cause is not MigrationCause.SHORT]
+        return held[0].reason if held else ""
 
     def _may_restart(self, job: Job, cause: Cause) -> bool:
         return (

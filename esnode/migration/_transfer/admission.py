@@ -174,7 +174,8 @@ class JobAdmission:
             )
         if account.own_uid not in (0, owner.uid):
             return (
-                f"the destination's agent can only run jobs as its own user, uid {account.own_uid}"
+                "the destination's agent can only run jobs as its own user, uid "
+                f"{account.own_uid}; with the systemd service, run `service.sh allow-jobs` there"
             )
         if owner.uid not in self._names:
             return f"lookup of user {owner.uid} failed on the destination"

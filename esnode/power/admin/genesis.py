@@ -302,8 +302,8 @@ def _notes(
         if slot.first_cap_watts is not None and draw > slot.first_cap_watts:
             notes.append(
                 f"{slot.machine.name} draws {watts_text(round(draw))} now and will be capped "
-                "immediately, unless it only observes; it can then obtain power that other nodes "
-                "do not use"
+                "immediately (with the default `power_control`); it can then obtain power that "
+                "other nodes do not use"
             )
         elif slot.is_static and draw > slot.floor_watts:
             notes.append(

@@ -178,6 +178,9 @@ def describe_domain(status: PowerStatus, domain_id: PowerDomainId) -> DomainStat
     guarantee, reason = current_guarantee(
         graded.grade, slots, has_peak=bool(config.peak_watts), noun=noun
     )
+    if outside_note and not (graded.missing or graded.is_below_floors or graded.excess_watts):
+        bound = "peak" if config.peak_watts else "budget"
+        reason = f"caps fit the {bound} now; that is guaranteed only after `esnode power join`"
 
     # Collect the alarms of the guarantee, the configuration, the ledgers and pending changes.
     alarms = [reason] if guarantee is Guarantee.PEAK else []

@@ -8,7 +8,7 @@ from types import SimpleNamespace
 import pytest
 import trio
 
-from cluster.rack.migration.policy import NodeConditions
+from cluster.rack.migration.policy import MigrationCause, NodeConditions
 from esnode.control.guardrails.types import Mode
 from esnode.migration._placement.evacuation import Evacuator
 from esnode.migration._placement.local_restarts import LocalRestarts
@@ -114,6 +114,18 @@ async def test_held_job_keeps_running_with_a_reason(bench, mock_clock, spec, gua
         assert reason in evacuator.why_held(job)
         assert job in bench.jobs.running()
         assert len(bench.jobs.starts) == 1
+
+
+async def test_power_shortage_gives_no_reason_without_another_node(bench, mock_clock):
+    async with evacuating(bench, {}) as evacuator:
+        evacuator.condition = lambda: NodeConditions(short_since_seconds=0.0)
+        job = await bench.submit(UNSAVED)
+        await bench.run(10)
+
+        assert [blocked.cause for blocked in evacuator.held] == [MigrationCause.SHORT]
+        assert evacuator.why_held(job) == ""
+        evacuator.outbound.peers.has_others = lambda: True
+        assert "would lose its work" in evacuator.why_held(job)
 
 
 async def test_job_that_exits_after_saving_restarts_once(bench, mock_clock):

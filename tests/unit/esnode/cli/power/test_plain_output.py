@@ -1,8 +1,22 @@
 """Plain names in the output of power and job commands."""
 
+from types import SimpleNamespace
+
 from esnode.cli.job.routing import _lost_nodes
 from esnode.cli.power.json_names import with_plainer_names
-from esnode.cli.power.recover_node import _outcome
+from esnode.cli.power.recover_node import _outcome, _preview
+from esnode.sdk._recovery import KnownNode
+
+
+def test_only_the_preview_of_a_replacement_announces_a_gap_in_enforcement():
+    dead = KnownNode(id="ab" * 16, name="n4")
+
+    def preview(replacement):
+        step = SimpleNamespace(line="retire from rack:r01", replacement=replacement)
+        return _preview([dead], {dead: [step]}, [], {})
+
+    assert "shows as not enforced" in preview("n5")
+    assert "shows as not enforced" not in preview(None)
 
 
 def test_power_json_keeps_old_keys_beside_plainer_ones():

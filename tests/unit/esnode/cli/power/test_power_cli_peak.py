@@ -45,6 +45,7 @@ def test_peak_is_refused_with_a_margin_below_three_percent(rack):
         ("slot add r01 pump --static 1kW --dry-run", 0, "peak    25,000 W"),
         ("budget set r01 20kW --dry-run", 0, "Caps under a peak are upper bounds"),
         ("budget set r01 20kW --dry-run", 0, "MAX CAP  NEW MAX"),
+        ("budget set r01 19kW --peak 25kW --dry-run", 0, "These caps follow the peak"),
         ("slot add r01 pump --static 1kW --dry-run", 0, "MAX CAP  NEW MAX"),
     ],
 )

@@ -56,6 +56,16 @@ def test_own_row_and_the_total_have_the_cap_of_the_node_line() -> None:
     assert "caps 4.72 kW" in screen
 
 
+def test_figures_under_a_peak_say_what_they_are_part_of() -> None:
+    reported = document(peak_watts=25000)
+    reported["cap"]["reason"] = "the continuous budget of rack:r01"
+
+    screen = render(reported, WIDE)
+
+    assert "with a node cap of 5.99 kW (the continuous budget of rack:r01)" in screen
+    assert "of the peak, after 0% margin" in screen
+
+
 def test_power_status_matches_expected_screen() -> None:
     assert render(document(), WIDE) == (
         "NODE gpu-01  enforcing   draws 3.00 kW of 5.99 kW (shares of rack:r01)   jobs may start\n"

@@ -74,6 +74,20 @@ async def test_missing_prerequisite_is_checked_again(tmp_path: Path) -> None:
     assert admission.why_never(SOURCE, work) == ""
 
 
+def test_unprivileged_destination_names_the_remedy() -> None:
+    admission = JobAdmission(
+        work=None,
+        scheduler=None,
+        account=LocalAccounts(own_uid=995, name_of=lambda uid: "alice"),
+        takes=TAKES_ALL,
+        unix_clock=lambda: NOW,
+        why_closed=lambda: "",
+        check_room=lambda size_bytes: None,
+    )
+
+    assert "`service.sh allow-jobs` there" in admission.why_not_as(Owner(uid=1000, gid=1000))
+
+
 async def test_running_lookup_does_not_hide_the_previous_result() -> None:
     may_answer = threading.Event()
     admission = JobAdmission(
