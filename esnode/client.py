@@ -40,6 +40,7 @@ _EXTENDED_FROM_SECONDS = 3.0
 _SOCKET_PATH_BYTES_MAX = 107
 """Source: unix(7), sun_path of 108 bytes with the NUL at its end."""
 _LINE_CHARACTERS_MAX = 400
+_SERVICE_ADVICE = "check `systemctl status esnode`. Without that service,"
 
 
 class AgentUnreachable(Exception):
@@ -305,8 +306,8 @@ def _probe_socket(endpoint: AgentEndpoint, path: Path, timeout_seconds: float) -
                 f"the agent is running, but has no control socket at {path}: {reason or hint}"
             ) from None
         raise AgentStopped(
-            f"no agent answers at {path} ({error.strerror}); start one with `{endpoint.start}`, or "
-            f"select another with {endpoint.selector}"
+            f"no agent answers at {path} ({error.strerror}); {_SERVICE_ADVICE} start one with "
+            f"`{endpoint.start}`, or select another with {endpoint.selector}"
         ) from None
     return str(path)
 
@@ -357,8 +358,8 @@ def _translate_error(
     is_refused = cause is not None and cause.errno == errno.ECONNREFUSED
     kind = AgentStopped if is_refused else AgentUnreachable
     return kind(
-        f"no agent answers at {endpoint.shown} ({error}); start one with `esnode agent`, or name "
-        "another with --agent URL"
+        f"no agent answers at {endpoint.shown} ({error}); {_SERVICE_ADVICE} start one with "
+        "`esnode agent`, or name another with --agent URL"
     )
 
 

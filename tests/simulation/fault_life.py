@@ -189,6 +189,7 @@ def stopped_jobs_of_a_dead_node(row):
     assert re.search(r"backup +on n[12]", row.run("n4", "job show once").output)
     drain = words(row.sign("n1", "cluster drain n4 --dry-run"))
     assert "stopped) exists only on n4" in drain
+    assert "needs `--restart`" in drain
     assert "stopped) stays on n4, with a backup on n" in drain
 
     dead = row.life.servers.pop("n4")

@@ -189,6 +189,7 @@ def test_unreachable_agent_gives_exit_code_3_and_one_line(command: str) -> None:
     assert result.exit_code == 3
     assert result.output.startswith(f"esnode: no agent answers at {UNREACHABLE} (")
     assert "start one with `esnode agent`" in result.output
+    assert "`systemctl status esnode`" in result.output
     assert len(result.output.splitlines()) == 1
 
 
