@@ -96,7 +96,12 @@ def test_lost_gpu_is_named_before_and_after_an_agent_restart(tmp_path: Path) -> 
 
             assert run("simulated", "fault", "1", "lost").returncode == 0
 
-            wait_until(lambda: jobs(agent)[job]["trouble"], seconds=30, why="the job's trouble")
+            # The Xid can arrive before the failed read, and the GPU is then only faulty at first.
+            wait_until(
+                lambda: "does not answer" in (jobs(agent)[job]["trouble"] or ""),
+                seconds=30,
+                why="the job's trouble",
+            )
             for words in (("jobs", "--wide"), ("job", "show", job), ("why", job)):
                 assert "GPU 1 does not answer" in run(*words).stdout
             listing = json.loads(run("gpus", "--json").stdout)
