@@ -11,7 +11,6 @@ never act for one node. Without that directory, telemetry still runs and power c
 import contextlib
 import gc
 import signal
-import socket
 from collections.abc import Callable, Mapping, Sequence
 
 import structlog
@@ -21,7 +20,7 @@ from cluster.base import system
 from cluster.base.structs import replace
 from cluster.rack.model import NodeState
 from esnode import __version__
-from esnode.api.endpoints import announce, url_of
+from esnode.api.endpoints import announce
 from esnode.api.listener import ListenError
 from esnode.api.server import Server
 from esnode.config import KEYS, Config, ConfigError, LoadedConfig
@@ -31,7 +30,7 @@ from esnode.daemon._assembly.controllers import make_controllers
 from esnode.daemon._assembly.endpoints import make_endpoints, make_publisher
 from esnode.daemon._assembly.observations import gossiped_state
 from esnode.daemon._collection import CollectionLoop
-from esnode.daemon._listening import open_or_substitute, open_when_free
+from esnode.daemon._listening import Listener, open_or_substitute, open_when_usable
 from esnode.daemon.controller import Controller
 from esnode.power._departure import Stop
 from esnode.readings.snapshot import Snapshot
@@ -93,6 +92,8 @@ class Node:
         """The settings in force. A reload replaces only those that need no restart."""
         self.addresses: list[str] = []
         """The base URLs, once the sockets are bound."""
+        self._listener: Listener
+        """Set by `run`."""
         self._loaded = loaded
         self._load_config = reload
         self._clock = clock
@@ -136,21 +137,22 @@ class Node:
         """Serve until stopped; reports started once the agent answers requests.
 
         Raises:
-            ListenError: the listen address cannot be bound, and the node has no power budget.
+            ListenError: the listen address or the TLS certificate is unusable, and the node has no
+                power budget.
             StateInUse: another agent has locked the state directory.
         """
         self._lock_state_folder()
         self._endpoints.releasing.restore()
         try:
-            sockets, error = await open_or_substitute(self.config.listen_address, self.power)
-            server = self._endpoints.make_server(self.config)
+            make_server = self._endpoints.make_server
+            self._listener, error = await open_or_substitute(self.config, make_server, self.power)
             async with trio.open_nursery() as nursery:
-                await self._start(nursery, server, sockets)
+                await self._start(nursery)
                 if error is not None:
-                    nursery.start_soon(self._listen_when_free, nursery, server, error)
+                    nursery.start_soon(self._listen_when_usable, nursery, error)
                 task_status.started()
                 await self._stop.wait()
-                await self._shut_down(nursery, server)
+                await self._shut_down(nursery, self._listener.server)
             self._components.hardware.close_programs()
             await self._collection_loop.release_devices()
             log.info("agent_stopped")
@@ -158,12 +160,10 @@ class Node:
             if self._state is not None:
                 self._state.close()
 
-    async def _start(
-        self, nursery: trio.Nursery, server: Server, sockets: list[socket.socket]
-    ) -> None:
+    async def _start(self, nursery: trio.Nursery) -> None:
         await nursery.start(self._watch_signals)
         await self._start_observing(nursery)
-        await self._start_serving_and_controlling(nursery, server, sockets)
+        await self._start_serving_and_controlling(nursery)
         log.info("agent_started", version=__version__, addresses=self.addresses)
 
     def _tick(self, now: float) -> None:
@@ -212,9 +212,7 @@ class Node:
         nursery.start_soon(self._tick_forever)
         nursery.start_soon(self.events.run, self._state is not None)
 
-    async def _start_serving_and_controlling(
-        self, nursery: trio.Nursery, server: Server, sockets: list[socket.socket]
-    ) -> None:
+    async def _start_serving_and_controlling(self, nursery: trio.Nursery) -> None:
         """Open the control socket, then HTTP, and then start the controllers.
 
         Control requests wait for `ready`. Without a state directory, only HTTP starts now.
@@ -222,13 +220,13 @@ class Node:
         # The kill switch's signal would end the process until the executor handles it.
         for number in system.signals("SIGUSR2"):
             signal.signal(number, signal.SIG_IGN)
-        self.addresses = [url_of(sock, self.config) for sock in sockets]
+        self.addresses = self._listener.urls
         ready = trio.Event()
         if self._state is not None:  # commands must find the agent as soon as /healthz answers
             if system.IS_LINUX:
                 await nursery.start(self._endpoints.serve_control, self._state, ready)
             await nursery.start(announce, self._state, self.addresses)
-        await nursery.start(server.run, sockets)
+        await nursery.start(self._listener.server.run, self._listener.sockets)
         if self._state is not None:
             await self._start_controllers(nursery)
         elif system.IS_LINUX:
@@ -238,13 +236,13 @@ class Node:
             nursery.start_soon(serve_gate_reason, state_folder, lambda: self.power.gate.reason)
         ready.set()
 
-    async def _listen_when_free(
-        self, nursery: trio.Nursery, substitute: Server, error: ListenError
-    ) -> None:
+    async def _listen_when_usable(self, nursery: trio.Nursery, error: ListenError) -> None:
         """Move from the temporary port to the configured address."""
-        sockets = await open_when_free(self.config.listen_address, self.power, error)
-        await nursery.start(self._endpoints.make_server(self.config).run, sockets)
-        self.addresses = [url_of(sock, self.config) for sock in sockets]
+        substitute = self._listener.server
+        make_server = self._endpoints.make_server
+        self._listener = await open_when_usable(self.config, make_server, self.power, error)
+        await nursery.start(self._listener.server.run, self._listener.sockets)
+        self.addresses = self._listener.urls
         if self._state is not None:
             await nursery.start(announce, self._state, self.addresses)
         log.info("listen_address_bound", addresses=self.addresses)

@@ -3,6 +3,7 @@
 import shutil
 import signal
 import socket
+import ssl
 import subprocess
 from collections.abc import Iterator
 from contextlib import ExitStack
@@ -11,6 +12,7 @@ from typing import Any
 
 import httpx
 import pytest
+import trustme
 
 from tests.support.fakes.nvml_library.library import NvmlLibrary
 from tests.support.harness.agents import (
@@ -148,6 +150,33 @@ def test_node_is_capped_although_another_program_holds_its_port(rack: PowerRack)
     assert httpx.get(f"http://127.0.0.1:{port}/healthz", trust_env=False).status_code == 200
     words = (f"--state-dir={rack.state_dir(NODE)}", "power", "status")
     wait_until(lambda: run_esnode(rack.folder, *words).returncode == 0, seconds=30, why="no alarm")
+
+
+@pytest.mark.slow
+def test_node_is_capped_although_its_tls_certificate_is_missing(rack: PowerRack) -> None:
+    pem = rack.folder / "tls.pem"
+    agent = rack.start(NODE, ESNODE_TLS_CERTIFICATE_PATH=str(pem), ESNODE_TLS_KEY_PATH=str(pem))
+
+    wait_until(lambda: rack.power(NODE)["gate"]["is_open"], seconds=60, why="the cap is set")
+    wait_within_budget(rack)
+    status = " ".join(rack.run("power", "status", on=NODE, code=1).split())
+    assert "metrics and the web view are unavailable: tls_certificate_path" in status
+    (temporary_url,) = agent.events("agent_started")[0]["addresses"]
+    assert temporary_url.startswith("http://127.0.0.1:")
+
+    authority = trustme.CA()
+    authority.issue_cert("127.0.0.1").private_key_and_cert_chain_pem.write_to_path(pem)
+    agent.wait_for_event("listen_address_bound", seconds=30)
+    (url,) = agent.events("listen_address_bound")[0]["addresses"]
+    context = ssl.create_default_context(cadata=authority.cert_pem.bytes().decode())
+    assert url.startswith("https://")
+    assert httpx.get(f"{url}/healthz", verify=context, trust_env=False).status_code == 200
+
+    def is_closed() -> bool:
+        with socket.socket() as probe:
+            return probe.connect_ex(("127.0.0.1", httpx.URL(temporary_url).port)) != 0
+
+    wait_until(is_closed, seconds=30, why="plain HTTP has ended")
 
 
 @needs_root
