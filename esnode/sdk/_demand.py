@@ -264,7 +264,7 @@ def _read_present(node: _Node) -> None:
             if power["cap"].get("may_raise_limits") and not power["cap"].get("is_raise_waiting"):
                 gpus = [gpu | {"original_watts": gpu["maximum_watts"]} for gpu in gpus]
             node.has_unknown_draw = any(gpu["draw_watts"] is None for gpu in gpus)
-            gpus = list(map(_with_draw, gpus))
+            gpus = [_with_reachable_minimum(_with_draw(gpu)) for gpu in gpus]
             required_watts = [*node.cap.values(), *(gpu["draw_watts"] for gpu in gpus)]
             required_watts += [
                 gpu[f"{key}_watts"] for gpu in gpus for key in ("minimum", "maximum")
@@ -280,6 +280,12 @@ def _read_present(node: _Node) -> None:
 def _with_draw(gpu: dict[str, Any]) -> dict[str, Any]:
     """Count a GPU that reports no draw at its limit."""
     return gpu if gpu["draw_watts"] is not None else gpu | {"draw_watts": gpu.get("limit_watts")}
+
+
+def _with_reachable_minimum(gpu: dict[str, Any]) -> dict[str, Any]:
+    """Count a GPU that cannot reach its lowest limit as the node's lowest cap counts it."""
+    lowest_watts = gpu.get("lowest_draw_watts")
+    return gpu | {"minimum_watts": lowest_watts} if lowest_watts else gpu
 
 
 def _history(node: _Node, metric: str, from_ms: int, to_ms: int, points: int = 0) -> list[Any]:

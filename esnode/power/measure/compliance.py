@@ -15,7 +15,9 @@ more, so that they are counted at their measured draw.
   is preferred. An excess that the readings' ripple explains does not count.
 6. Some devices cannot reach their lowest limit. A sustained excess close to that limit raises no
   alarm. The draw counts as the device's minimum until a minute after the load has gone, or
-  the device has met a lower limit.
+  the device has met a lower limit. Soon after a reduction, the excess may instead be the tail of
+  an averaging sensor. The minimum is then *tentative*: it follows the draw, and ends as soon as
+  a limit allows the draw.
 """
 
 from collections import deque
@@ -48,6 +50,8 @@ _BUSY_RATIO = 0.7
 _NEAR_MINIMUM_RATIO = 1.4
 """A healthy device may draw up to this multiple of its lowest limit (rule 6)."""
 _LOWEST_DRAW_SECONDS = 60.0
+_TAIL_SECONDS = 4.0
+"""A sensor's average may still be falling this long after the settle time."""
 _LOWEST_DRAW_HEADROOM_RATIO = 1.02
 """Keeps sensor noise from raising the figure at every reading."""
 
@@ -86,6 +90,7 @@ class _DeviceState:
     lowest_draw_watts: int | None = None
     """What the device counts at, if it cannot reach its lowest limit."""
     lowest_draw_seconds: float = -inf
+    is_lowest_draw_tentative: bool = False
 
     def record(self, watts: float, at_seconds: float, settle_seconds: float) -> float:
         """Record a reading and return the recent mean."""
@@ -136,6 +141,15 @@ class _DeviceState:
             self.lowered_seconds = now
         self.limit_watts = watts
         self.since_seconds = now
+
+    def record_lowest_draw(self, watts: float, at_seconds: float, *, may_be_tail: bool) -> None:
+        """Record an excess close to the lowest limit (rule 6)."""
+        is_unconfirmed = self.lowest_draw_watts is None or self.is_lowest_draw_tentative
+        is_higher = watts > (self.lowest_draw_watts or 0) and not may_be_tail
+        if is_unconfirmed or is_higher:
+            self.lowest_draw_watts = _counted_watts(watts)
+        self.is_lowest_draw_tentative = is_unconfirmed and may_be_tail
+        self.lowest_draw_seconds = at_seconds
 
     def excessive_since_seconds(self) -> float | None:
         """Return when the latest draw was last allowed, or None if it was allowed when read."""
@@ -189,7 +203,9 @@ class ComplianceMonitor:
         mean = state.record(watts, at_seconds, self._settle_seconds)
         since = state.excessive_since_seconds()
         lowest = state.lowest_draw_watts
-        if lowest and lowest <= state.limit_watts and _allows(mean, lowest):
+        if state.is_lowest_draw_tentative and since is None:
+            state.lowest_draw_watts = None
+        elif lowest and lowest <= state.limit_watts and _allows(mean, lowest):
             state.lowest_draw_seconds = at_seconds  # still loaded
         elif at_seconds - state.lowest_draw_seconds > _LOWEST_DRAW_SECONDS:
             state.lowest_draw_watts = None
@@ -207,9 +223,8 @@ class ComplianceMonitor:
         if _is_near_minimum(state.minimum_watts, mean):
             # Rule 6: the device is healthy, but cannot draw less.
             state.alarm_watts = None
-            state.lowest_draw_seconds = at_seconds
-            if mean > (state.lowest_draw_watts or 0):
-                state.lowest_draw_watts = _counted_watts(mean)
+            may_be_tail = at_seconds - since < self._settle_seconds + _TAIL_SECONDS
+            state.record_lowest_draw(mean, at_seconds, may_be_tail=may_be_tail)
             return ""
         if state.alarm_watts is not None:
             return ""

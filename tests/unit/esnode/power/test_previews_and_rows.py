@@ -10,7 +10,14 @@ from esnode.power.admin.inventory import InventoryNode
 from esnode.power.capacity._domain_part import Setting, rack_part
 from esnode.power.capacity.model import MeterLine
 from esnode.sdk._capacity_document import describe_capacity
-from esnode.sdk._demand import NodeReading, _meter_line, _Node, _read_present, known_demands
+from esnode.sdk._demand import (
+    NodeReading,
+    _meter_line,
+    _Node,
+    _read_present,
+    _reading,
+    known_demands,
+)
 from esnode.sdk._predictions import _effect
 from esnode.sdk._slowdown import predict_setting, slowdown_ratio
 from esnode.workloads.scheduler._job_curve import job_curve
@@ -108,6 +115,20 @@ def test_meter_line_pairs_the_gpus_draw_with_the_nodes_draw_of_the_same_moment(g
     line = _meter_line(read)
 
     assert line.base_watts + 600 * line.slope == pytest.approx(1400)
+
+
+@pytest.mark.parametrize("lowest_draw_watts", [None, 240])
+def test_gpu_that_cannot_reach_its_lowest_limit_gets_the_same_watts_from_a_cap(lowest_draw_watts):
+    gpu = {"kind": "gpu", "device": "gpu", "draw_watts": 700, "held_by": "vendor"}
+    gpu |= {"minimum_watts": 200, "maximum_watts": 700, "lowest_draw_watts": lowest_draw_watts}
+    cap = {"lowest_watts": 800 + (lowest_draw_watts or 200), "highest_watts": 1500}
+    machine = InventoryNode(node_id=OWN, name="n1", rack="r01", state="alive")
+    read = _Node(machine=machine, get=lambda *_, **__: {"cap": cap, "devices": [gpu]})
+    _read_present(read)
+
+    demand = _reading(read, [0]).demand
+
+    assert demand.lowest_watts - demand.gpus[0].lowest_watts == 800
 
 
 def test_advised_peak_ends_the_warning():

@@ -1,6 +1,7 @@
 """A budget only lowers a limit and leaves nothing behind: the real store, writer and setter."""
 
 import json
+import math
 from types import SimpleNamespace
 
 import pytest
@@ -287,6 +288,23 @@ async def test_probe_exceeds_neither_a_claim_nor_a_pending_limit(node):
     node.job.hold("gpu", 442, 700)
     await node.job.write()
     assert node.devices.test_reductions()[0].watts <= 442
+
+
+@pytest.mark.parametrize("low_seconds", [4, 20])
+@pytest.mark.parametrize(("floor_watts", "counted_watts"), [(100, None), (112, 115)])
+def test_tail_of_an_averaging_sensor_is_not_the_lowest_draw(
+    floor_watts, counted_watts, low_seconds
+):
+    monitor = ComplianceMonitor(2.0)
+    for second in range(100):
+        is_low = 10 <= second < 10 + low_seconds
+        watts = floor_watts + (350 - floor_watts) * math.exp(10 - second) if is_low else 350
+        monitor.record_limit("gpu", 100 if is_low else 350, second, 100)
+        assert monitor.record_draws({"gpu": (watts, 0.0)}, second) == ()
+
+    # A short step cannot tell a floor from a tail.
+    expected = counted_watts if low_seconds == 20 else None
+    assert monitor.lowest_draw_watts("gpu") == pytest.approx(expected, abs=3)
 
 
 def test_lowest_draw_is_kept_under_load_and_forgotten_when_idle():
