@@ -104,8 +104,8 @@ def _no_budget(rack: str) -> str:
 def _node_line(document: NodePowerStatus, style: TableStyle) -> str:
     """Render the queried node's state, its draw against its cap, and whether jobs may start.
 
-    Further lines show an emergency throttle, and the state's detail unless it repeats the cap's
-    reason.
+    Further lines show a meter reading above the counted draw, an emergency throttle, and the
+    state's detail unless it repeats the cap's reason.
     """
     cap: Row = document.get("cap") or {}
     state = str(document["state"])
@@ -145,6 +145,13 @@ def _node_line(document: NodePowerStatus, style: TableStyle) -> str:
     line = "   ".join(parts)
     if style.width is not None and len(line) > style.width:
         line = "\n ".join(parts)
+    meter: Row = document.get("node_meter") or {}
+    if is_governed and (metered := figure(meter.get("unconfirmed_draw_watts"))):
+        line += (
+            f"\n The node meter suggests {long_watts(metered, style.units)}, which counts once "
+            "noise is ruled out."
+            "\n The reserve may be too low; `esnode power calibrate` measures it."
+        )
     if withheld := figure(cap.get("throttle_watts")):
         throttle = style.paint("emergency throttle", "warning")
         amount = long_watts(withheld, style.units)

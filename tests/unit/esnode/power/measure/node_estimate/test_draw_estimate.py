@@ -221,6 +221,28 @@ def test_real_excess_raises_the_reserve_to_about_its_size(sensors, seconds):
     assert 3000 < node.reserves[-1] < 3400 * 1.12
 
 
+@pytest.mark.parametrize("sensors", [sensors for sensors in METERS if "noise" not in sensors])
+def test_meter_above_a_low_reserve_is_shown_until_it_counts(sensors):
+    node = Node(sensors)
+    node.other_watts = 3100
+    true_watts = (IDLE + node.other_watts) / 0.92
+
+    assert node.run(5, IDLE)[-1] < -0.1
+    assert node.describe()["unconfirmed_draw_watts"] == pytest.approx(true_watts, rel=0.04)
+
+    assert abs(node.run(420, IDLE)[-1]) < 0.02
+    assert "unconfirmed_draw_watts" not in node.describe()
+
+
+@pytest.mark.parametrize("sensors", METERS)
+def test_meter_within_the_reserve_is_not_called_unconfirmed(sensors):
+    node = Node(sensors)
+    node.run(60, IDLE)
+    node.run_jobs(2)
+
+    assert "unconfirmed_draw_watts" not in node.describe()
+
+
 @pytest.mark.parametrize("sensors", ["ideal", "lag=2", "realistic", "mean=60"])
 def test_reported_draw_follows_the_gpus_at_once(sensors):
     node = Node(sensors)
