@@ -17,6 +17,10 @@ _UNKNOWN = (
     "some may be MISSING: this agent has no job count from the node, and backups on the other "
     "powered-off nodes are lost. Ask the node's users to check"
 )
+_UNCERTAIN = (
+    "some may be MISSING: an earlier recovery has taken jobs, and may have included stopped ones, "
+    "which the node's job count leaves out. Ask the node's users to check"
+)
 
 
 def missing_jobs(
@@ -57,6 +61,9 @@ def missing_jobs(
                 f"{reported - len(known_jobs)} of {reported} MISSING: no responding node has a "
                 "backup. Submit again any job that had not ended when the node failed"
             )
+        elif reported > len(recovered - ended) and not has_all_records:
+            # A reclaim does not say whether its job was stopped.
+            warnings[node_id] = _UNCERTAIN
     return warnings
 
 

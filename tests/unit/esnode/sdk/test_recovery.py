@@ -5,12 +5,12 @@ from types import SimpleNamespace
 import pytest
 
 from esnode import client
+from esnode.sdk import _recovery_missing
 from esnode.sdk._recovery import _wait_for_jobs
 from esnode.sdk._recovery_missing import missing_jobs
 
 
-@pytest.mark.parametrize(("state", "is_missing"), [("stopped", True), ("stopping", False)])
-def test_stopped_job_does_not_hide_a_missing_running_job(state, is_missing):
+def session_of_a_node_with_one_running_job():
     row = {
         "id": "dead",
         "version": "0.7.0",
@@ -18,10 +18,27 @@ def test_stopped_job_does_not_hide_a_missing_running_job(state, is_missing):
         "memory_used_ratio": {"age_seconds": 20},
         "jobs": {"running": 1, "queued": 0},
     }
-    session = SimpleNamespace(
+    return SimpleNamespace(
         status=lambda: {"nodes": [row]},
         read_log=lambda: SimpleNamespace(log=SimpleNamespace(records=())),
     )
+
+
+@pytest.mark.parametrize(("off", "is_warned"), [({"dead"}, False), ({"dead", "holder"}, True)])
+def test_repeated_recovery_does_not_hide_a_missing_job(monkeypatch, off, is_warned):
+    reclaim = SimpleNamespace(from_node=SimpleNamespace(hex=lambda: "dead"))
+    commands = SimpleNamespace(reclaimed={"stopped-or-running": reclaim})
+    monkeypatch.setattr(_recovery_missing, "read_workload_commands", lambda _: commands)
+    session = session_of_a_node_with_one_running_job()
+
+    warnings = missing_jobs(session, ["dead"], {"members": [], "jobs": []}, off)
+
+    assert ("may be MISSING" in warnings.get("dead", "")) == is_warned
+
+
+@pytest.mark.parametrize(("state", "is_missing"), [("stopped", True), ("stopping", False)])
+def test_stopped_job_does_not_hide_a_missing_running_job(state, is_missing):
+    session = session_of_a_node_with_one_running_job()
     plan = {"members": [], "jobs": [{"id": "a", "from_node": "dead", "stopped_state": state}]}
 
     assert bool(missing_jobs(session, ["dead"], plan, {"dead"})) == is_missing
