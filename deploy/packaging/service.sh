@@ -45,6 +45,7 @@ delete_units() {
 # systemd does not run while an image is being built.
 if_running() { if [ -d /run/systemd/system ]; then systemctl "$@"; fi; }
 is_masked() { [ "$(systemctl is-enabled esnode.service 2> /dev/null)" = masked ]; }
+agent_property() { systemctl show --value -p "$1" esnode.service; }
 may_start() { [ ! -x /usr/sbin/policy-rc.d ] || /usr/sbin/policy-rc.d esnode start; }
 
 enable_agent() {
@@ -87,6 +88,21 @@ resume_drop_ins() {
     if [ -e $drop_ins/control.conf ]; then keep_shared_memory; fi
 }
 
+# systemd calls the start a success before the agent has bound its port, which node_exporter often
+# holds. This only warns, because an error would leave a package half-installed.
+warn_if_agent_exits() {
+    [ -d /run/systemd/system ] || return 0
+    this_start=_SYSTEMD_INVOCATION_ID=$(agent_property InvocationID)
+    for _ in 1 2 3 4 5 6 7 8 9 10; do
+        sleep 1
+        if [ "$(agent_property SubState) $(agent_property NRestarts)" != "running 0" ]; then
+            echo "warning: the agent exited at its start; see: journalctl -u esnode -n 20" >&2
+            return 0
+        fi
+        if journalctl -q "$this_start" 2> /dev/null | grep -q agent_started; then return 0; fi
+    done
+}
+
 prepare() {
     if is_wheel; then copy_units; fi
     relink_units
@@ -104,7 +120,9 @@ case ${1:-} in
         resume_drop_ins
         if is_masked; then exit 0; fi
         enable_agent
-        if may_start; then if_running restart esnode.service; fi ;;
+        may_start || exit 0
+        if_running restart esnode.service
+        warn_if_agent_exits ;;
     allow-jobs)
         if is_wheel; then check_wheel; fi
         install -D -m 644 -t $drop_ins "$here/systemd/control.conf"

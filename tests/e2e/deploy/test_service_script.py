@@ -135,6 +135,24 @@ def test_environment_that_the_units_cannot_run_is_rejected(host, prefix, error):
     assert host.run("find /etc -name 'esnode*'") == ""
 
 
+@pytest.mark.parametrize(
+    ("agent", "is_warned"),
+    [("echo agent_started; exec sleep 1h", False), ("sleep 1; exit 1", True)],
+)
+def test_installation_warns_if_the_agent_exits(host, agent, is_warned):
+    host.run(f"""
+        tar -C /tmp -xf /tmp/checkout.tar deploy
+        install -D /tmp/deploy/packaging/service.sh /usr/lib/esnode/service.sh
+        cp -r /tmp/deploy/systemd /usr/lib/esnode
+        cp /tmp/deploy/systemd/*.service /tmp/deploy/systemd/*.socket /usr/lib/systemd/system
+        printf '#!/bin/sh\\n{agent}\\n' | install /dev/stdin /usr/bin/esnode
+    """)
+
+    output = host.run("/usr/lib/esnode/service.sh install")
+
+    assert ("the agent exited at its start" in output) == is_warned
+
+
 def test_reinstallation_reports_root_and_a_purge_ends_it(host):
     script = "/usr/lib/esnode/service.sh"
     postrm = "sh /tmp/deploy/packaging/debian/postrm"
