@@ -145,6 +145,8 @@ class DrawEstimator:
         self._matched_watts = 0.0
         self._implied_watts = 0.0
         """The devices' draw that the meter's present value was matched with, and implied."""
+        self._flat_implied_watts = 0.0
+        """The draw that it implies at the lowest slope that a node can have."""
         self._changed_error_watts = 0.0
         """How far off that match may be if the draw was changing; 0 while the delay is unknown."""
 
@@ -194,9 +196,20 @@ class DrawEstimator:
             # The meter may have been ahead of the devices' readings.
             watts = self.history.mean_watts(self.timing.changed_seconds + seconds, 0)
             explains_better = abs(watts - implied) < abs(matched - implied)
-            if explains_better or abs(watts - matched) < self._changed_error_watts:
+            # Otherwise a first step on a node with a flat slope would look unanswered for ever.
+            is_answered = not self.timing.is_period_assumed and self._fits_flatter_slope(watts)
+            is_within_error = abs(watts - matched) < self._changed_error_watts
+            if explains_better or is_answered or is_within_error:
                 candidates.append(watts)
         return min(abs(devices_watts - watts) for watts in candidates)
+
+    def _fits_flatter_slope(self, devices_watts: float) -> bool:
+        """Whether an untimed meter has moved as far as the devices, but less than the fit expects.
+
+        Either the node's slope is lower than assumed, or the meter has not quite caught up.
+        """
+        least, most = sorted((self._implied_watts, self._flat_implied_watts))
+        return self.timing.delay_seconds is None and least <= devices_watts <= most
 
     def _add_reading(self, watts: float, at_seconds: float, is_repeat: bool) -> None:
         """Match a reading, and update the noise, the fit and the evidence with it.
@@ -209,6 +222,7 @@ class DrawEstimator:
         if self._earlier_load and not (is_repeat and self.timing.is_period_assumed):
             self._earlier_load.add(watts, at_seconds)
         implied = self.fit.implied_devices(watts, at_seconds)
+        flat_implied_watts = self.fit.flat_implied_devices(watts)
         matched = self.timing.match(self.history, at_seconds, implied)
         point = MeterPoint(at_seconds, watts, matched)
         if self._points:
@@ -220,6 +234,7 @@ class DrawEstimator:
             matched = self._points[-1].devices  # an early reading has been matched again
             self._matched_watts = matched.watts
             self._implied_watts = matched.watts if implied is None else implied[0]
+            self._flat_implied_watts = flat_implied_watts or matched.watts
             is_timed = self.timing.delay_seconds is not None
             self._changed_error_watts = _HIGH_DEVIATIONS * matched.error_watts if is_timed else 0.0
 
@@ -369,6 +384,8 @@ class DrawEstimator:
             return max(fitted_watts, meter_watts)
         if abs(moved_watts) > tolerance_watts:
             return fitted_watts
+        if self._fits_flatter_slope(self._devices.watts):
+            return meter_watts
         # A known period shows whether the value was measured again, or is one noisy sample.
         measured_seconds = since + _SKEW_SECONDS if timing.is_period_assumed else last.at_seconds
         is_current = self._distance_watts(self._devices.watts) <= tolerance_watts

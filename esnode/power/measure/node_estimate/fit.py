@@ -89,6 +89,12 @@ class MeterFit:
         noise_watts = self.noise_ratio * max(1.0, (self._level + meter_watts) / 2)
         return devices_watts, (variance + noise_watts**2) / self.slope**2
 
+    def flat_implied_devices(self, meter_watts: float) -> float | None:
+        """Return the devices' draw that would explain a reading at the lowest possible slope."""
+        if self.last is None:
+            return None
+        return self.last.devices.watts + (meter_watts - self._level) / _SLOPE_MIN
+
     def unexplained_change(self, before: MeterPoint, point: MeterPoint) -> tuple[float, float]:
         """Return what the slope leaves of a change, and the variance due to slope and timing.
 

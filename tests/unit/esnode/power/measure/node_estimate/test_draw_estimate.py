@@ -264,6 +264,29 @@ def test_noise_averages_out_and_feedback_errs_upwards():
     assert node.estimator.tracker.feedback_watts >= node.estimator.draw.watts
 
 
+@pytest.mark.parametrize("step_second", [7, 12, 27, 44])
+@pytest.mark.parametrize("levels", [(140, 1373), (1373, 140)])
+def test_constant_meter_is_followed_after_a_first_step_with_a_flat_slope(levels, step_second):
+    before, after = levels
+    estimator = DrawEstimator()
+    for now in range(200):
+        if now % 5 == 0:  # the default collection interval
+            read_seconds = now
+            watts = before if now < step_second else after
+            average = watts + (before - watts) * exp(min(0, step_second - now - 0.5))
+            true_watts = 640 + 1.06 * watts
+        age = now - read_seconds
+        devices = DevicesDraw(watts=average, age_seconds=age, range_watts=(400, 1400))
+        estimator.record_devices(devices, now)
+        meter = NodePower(power_watts=true_watts, source="bmc", age_seconds=age, is_estimated=False)
+        estimator.record_meter(meter, now)
+        estimate = estimator.estimate(now)
+        assert now < step_second + 10 or estimate.high_watts > 0.97 * true_watts
+
+    assert estimate.watts == pytest.approx(true_watts, rel=0.035)
+    assert estimate.high_watts < 1.06 * true_watts
+
+
 def test_repeated_value_counts_once():
     polled, refreshed = Node("period=20,noise=0.17"), Node("noise=0.17")
 
