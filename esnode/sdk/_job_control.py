@@ -174,6 +174,10 @@ def plan_stop(session: Session, text: str, purpose: str, reason: str) -> StopPla
         if purpose == "cancel" and (plan := _plan_held_cancellation(session, text, reason)):
             return plan
         raise
+    # The node that sent the job to a removed node still has a record of it.
+    is_sent_away = purpose == "cancel" and job.owner.record["phase"] == "gone"
+    if is_sent_away and (plan := _plan_held_cancellation(session, job.id, reason)):
+        return plan
     verb = {"end": "stop", "requeue": "stop and requeue"}.get(purpose, purpose)
     return StopPlan(steps=(f"{verb} job {job.id}",), job=job, purpose=purpose, reason=reason)
 

@@ -116,6 +116,21 @@ def pinned_job(row):
     assert "pinned" not in row.run("n3", "jobs").output
 
 
+def job_sent_to_its_only_node(row):
+    row.run("n1", "job submit --name pinned --node n4 --gpus 1 -- true")
+    row.wait(10)
+    row.life.servers.pop("n4").power_off()
+    row.wait(15)
+    operator = row.life.servers["n1"]
+    assert row.life.sign(operator, "job cancel pinned").exit_code != 0
+    row.sign("n1", "cluster recover n4 --powered-off", exit_code=1)
+    row.wait(3)
+    assert "esnode job cancel" in listed_job(row, "pinned")["why"]
+    assert "is cancelled" in row.life.sign(operator, "job cancel pinned").output
+    row.wait(3)
+    assert "pinned" not in row.run("n3", "jobs").output
+
+
 def recovered_jobs(row):
     row.run("n4", "job submit --name once --gpus 1 -- true")
     row.wait(5)

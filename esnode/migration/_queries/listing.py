@@ -277,7 +277,8 @@ class JobLister:
             removed = PeerNode(node_id=node_id, name=held.backup.node_name, rack="", is_live=False)
             node = jobs_by_node.get(node_id) or NodeJobs(node=removed, error=_REMOVED)
             if held.has_spec or is_all or node.error != _REMOVED:
-                jobs_by_node[node_id] = replace(node, jobs=(*node.jobs, _held_job(held)))
+                row = _held_job(held, is_removed=node.error == _REMOVED)
+                jobs_by_node[node_id] = replace(node, jobs=(*node.jobs, row))
 
         # A replaced or removed node is listed only while it has jobs.
         merged = merge_job_lists({node_id: node.jobs for node_id, node in jobs_by_node.items()})
@@ -341,11 +342,13 @@ def _observed_job(workload: Workload) -> ListedJob:
     )
 
 
-def _held_job(held: HeldBackup) -> ListedJob:
+def _held_job(held: HeldBackup, *, is_removed: bool = False) -> ListedJob:
     """Return the row of a job whose node is down, and of which only a backup is known."""
     backup = held.backup
     node = backup.node_name or backup.node[:8]
     why = f"if the node is off for good: esnode cluster recover {node} --powered-off"
+    if is_removed:
+        why += "; if that has failed: esnode job cancel"
     if backup.stopped_state:
         why = f"{backup.stopped_state}; {why}"
     return ListedJob(

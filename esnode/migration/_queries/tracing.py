@@ -45,7 +45,7 @@ async def trace(job: Job, standing: OwnershipMonitor) -> Trace:
             return Trace(
                 node=destination,
                 name=name or destination,
-                error="the node is unknown, or the job is still migrating",
+                error="the node was removed or is unknown, or the job is still migrating",
             )
         found, destination = await _ask(job, node, ownership)
         name = others[destination].name if destination in others else ""
