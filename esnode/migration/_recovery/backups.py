@@ -47,6 +47,7 @@ _STOPPED_STATES: dict[Result | None, StoppedState] = {
     Result.FAILED: "failed",
 }
 _FORMAT = 1
+_NO_SHARED_CHECKPOINT = "the job has no checkpoint on shared storage"
 _Count = Annotated[int, msgspec.Meta(ge=0, lt=2**32)]
 _Text = Annotated[
     str, msgspec.Meta(max_length=REASON_CHARACTERS_MAX, pattern=r"\A[^\x00-\x1f\x7f-\x9f]*\Z")
@@ -228,6 +229,10 @@ def recovery_records(
                 progress_lost=f"progress lost: {lost}",
                 progress_lost_unix_seconds=now_unix_seconds,
             )
+            if lost == _NO_SHARED_CHECKPOINT and history.checkpoint:
+                # The job can still save, but what it has saved is gone.
+                evidence = replace(history.checkpoint, saved_step=None, summary="")
+                history = replace(history, checkpoint=evidence)
         taken = Submitted(
             job=JobId(backup.job),
             epoch=epoch,
@@ -275,7 +280,7 @@ def _lost_work(spec: JobSpec, state: StoppedState) -> str:
         return ""
     is_private = spec.workdir is None and not spec.checkpoint_path.startswith("/")
     if spec.checkpoint != "app" or is_private:
-        return "the job has no checkpoint on shared storage"
+        return _NO_SHARED_CHECKPOINT
     # The history of a job that had ended already says whether its last save succeeded.
     return "all work since the last checkpoint" if state in ("", "stopping") else ""
 

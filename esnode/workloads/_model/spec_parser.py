@@ -44,6 +44,7 @@ _FOREIGN_FIELDS = {
     **dict.fromkeys(("env", "envs"), "environment: {NAME: VALUE}"),
     **dict.fromkeys(("cmd", "args", "run", "script"), "command: [PROGRAM, ARGUMENT...]"),
     **dict.fromkeys(("cwd", "chdir"), "workdir: PATH"),
+    **dict.fromkeys(("checkpoint.dir", "checkpoint.directory"), "checkpoint: {path: PATH}"),
     **dict.fromkeys(("node", "nodelist"), "placement: {nodes: [NAME...]}"),
     **dict.fromkeys(("rack", "racks"), "placement: {racks: [NAME...]}"),
     **dict.fromkeys(("time", "timelimit", "walltime", "timeout"), "time_limit: DURATION"),

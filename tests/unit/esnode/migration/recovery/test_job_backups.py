@@ -21,6 +21,7 @@ from esnode.migration._recovery.backups import (
     public_refusal,
     recovery_records,
 )
+from esnode.workloads._model.checkpoint_evidence import CheckpointEvidence
 from esnode.workloads._model.job import Phase
 from esnode.workloads._model.records import Result
 from esnode.workloads._model.state import JobTable
@@ -178,6 +179,14 @@ def test_stopped_job_is_recovered_with_one_record_and_is_never_queued(result):
     taken = JobTable([record]).get(JOB)
     assert (taken.result, taken.is_resumable, taken.epoch) == (result, True, 1001)
     assert (taken.reason, taken.progress_lost) == ("asked to stop; n1 is off", "")
+
+
+@pytest.mark.parametrize(("workdir", "summary"), [(None, ""), ("/shared", "saved")])
+def test_recovered_job_claims_a_saved_checkpoint_only_if_that_is_shared(workdir, summary):
+    evidence = CheckpointEvidence(has_saved_on_request=True, summary="saved")
+    saved = replace(stopped(replace(SPEC, workdir=workdir)), checkpoint=evidence)
+
+    assert recovered(backup(saved)).history.checkpoint.summary == summary
 
 
 def test_stopped_job_with_a_spec_from_before_its_start_is_known_to_have_run():
