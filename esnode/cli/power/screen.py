@@ -150,7 +150,7 @@ def _node_line(document: NodePowerStatus, style: TableStyle) -> str:
         line += (
             f"\n The node meter suggests {long_watts(metered, style.units)}, which counts once "
             "noise is ruled out."
-            "\n The reserve may be too low; `esnode power calibrate` measures it."
+            "\n With too low a reserve, the node can exceed its cap: run `esnode power calibrate`."
         )
     if withheld := figure(cap.get("throttle_watts")):
         throttle = style.paint("emergency throttle", "warning")
