@@ -355,6 +355,12 @@ def _translate_error(
             f"the agent at {endpoint.shown} closed the connection ({error}){detail}"
         )
     cause = _system_error(error)
+    if isinstance(cause, ssl.SSLCertVerificationError):
+        return AgentUnreachable(
+            f"the certificate of the agent at {endpoint.shown} is not trusted "
+            f"({cause.verify_message}); pass --agent with the certificate's host name, and set "
+            "SSL_CERT_FILE to its authority"
+        )
     is_refused = cause is not None and cause.errno == errno.ECONNREFUSED
     kind = AgentStopped if is_refused else AgentUnreachable
     return kind(

@@ -153,9 +153,20 @@ class AgentLocator:
         return endpoint
 
     def query(self, socket: str | None = None, *, known: str | None = None) -> AgentEndpoint:
-        """Return the endpoint for reads: the selected socket, else the address from `url`."""
-        target = self.query_socket(socket)
-        return url_endpoint(self.url(known=known)) if target is None else self._connect(target)
+        """Return the endpoint for reads: the selected socket, else the address from `url`.
+
+        A certificate rarely names the loopback address, so a local agent with HTTPS is read through
+        its control socket, if this user may open that.
+        """
+        if (target := self.query_socket(socket)) is not None:
+            return self._connect(target)
+        url = self.url(known=known)
+        is_named = self._agent_url or self._environment.get("ESNODE_AGENT")
+        if url.startswith("https:") and not is_named:
+            control = self.local_control()
+            if os.access(str(control.socket_path), os.W_OK):
+                return control
+        return url_endpoint(url)
 
     def url(self, *, known: str | None = None) -> str:
         """Return `--agent`, `ESNODE_AGENT`, or the local agent's announced or configured address.

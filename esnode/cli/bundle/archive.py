@@ -19,6 +19,7 @@ from esnode import __version__
 from esnode.cli.bundle.raw_sources import read_raw_sources
 from esnode.cli.bundle.redaction import Redactor
 from esnode.client import (
+    AgentEndpoint,
     AgentRefused,
     AgentUnreachable,
     fetch_status,
@@ -50,7 +51,7 @@ _SECRET_PARAMETER = re.compile(r"pass|community|token|secret|key")
 
 
 def collect(
-    config: Config, checks: object, reading: Reading, agent_url: str | None
+    config: Config, checks: object, reading: Reading, agent_url: str | AgentEndpoint | None
 ) -> dict[str, object]:
     """Return the redacted content of each file: text for ``.txt``, a document for ``.json``."""
     redactor = Redactor()
@@ -135,13 +136,14 @@ def _hide_meter(table: Mapping[str, object], redactor: Redactor) -> None:
             redactor.hide("secret", str(value))
 
 
-def _agent_state(url: str | None) -> object:
+def _agent_state(agent: str | AgentEndpoint | None) -> object:
     """Return the agent's own view, which differs from ours if it has fewer privileges."""
-    if url is None:
+    if agent is None:
         return {"unavailable": "no agent was found"}
+    endpoint = url_endpoint(agent) if isinstance(agent, str) else agent
     try:
-        status = fetch_status(url)
-        power = request_document(url_endpoint(url), "/v1/power", schema="esnode.power/1")
+        status = fetch_status(endpoint)
+        power = request_document(endpoint, "/v1/power", schema="esnode.power/1")
     except (AgentRefused, AgentUnreachable) as error:
         return {"unavailable": str(error)}
     gpus = [_select(gpu, AGENT_GPU_STATUS) for gpu in status.get("gpus") or ()]

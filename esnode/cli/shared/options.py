@@ -104,6 +104,8 @@ random_bytes = secrets.token_bytes
 
 def query_endpoint(ctx: click.Context, *, known: "AgentEndpoint | None" = None) -> "AgentEndpoint":
     """Return the endpoint for read-only requests; `known` is the previous one."""
+    if known is not None and known.socket_path is not None:
+        return known  # unlike a dynamic port, a socket stays the same across a restart
     url = None if known is None else known.base_url
     with connecting():
         return exiting_endpoint(agent_locator(ctx).query(socket_option(ctx), known=url))

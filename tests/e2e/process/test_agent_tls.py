@@ -44,17 +44,24 @@ def test_the_agent_serves_https_and_the_command_line_finds_it(tmp_path: Path) ->
         connection.close()
         status = run_esnode(
             tmp_path,
-            f"--state-dir={agent.state_dir}",
+            f"--agent=https://127.0.0.1:{port}",
             "status",
             SSL_CERT_FILE=str(authority),
         )
-        stranger = run_esnode(tmp_path, f"--state-dir={agent.state_dir}", "status")
+        stranger = run_esnode(tmp_path, f"--agent=https://127.0.0.1:{port}", "status")
+        local = {
+            command: run_esnode(tmp_path, f"--state-dir={agent.state_dir}", *command.split())
+            for command in ("status", "metrics", "diagnostics")
+        }
 
     assert answer.status == 200
     assert b"esnode_cpu_load1" in body
     assert status.returncode == 0, status.stderr
     assert stranger.returncode == 3
-    assert "certificate" in stranger.stderr.lower()
+    assert "certificate of the agent" in stranger.stderr
+    assert local["status"].returncode == 0, local["status"].stderr
+    assert "esnode_cpu_load1" in local["metrics"].stdout
+    assert "answers, version" in " ".join(local["diagnostics"].stdout.split())
 
 
 @pytest.mark.parametrize(
