@@ -48,6 +48,7 @@ class ConditionKind(StrEnum):
     POWER_WITHHELD = "power_withheld"
     POWER_METER_UNUSABLE = "power_meter_unusable"
     CONTROLLER_FAILING = "controller_failing"
+    HTTP_UNAVAILABLE = "http_unavailable"
     SCHEDULER_UNAVAILABLE = "scheduler_unavailable"
     GPU_THROTTLE = "gpu_throttle"
     GPU_ECC = "gpu_ecc"
@@ -158,6 +159,9 @@ KIND_TRAITS: dict[str, KindTraits] = {
         drain_cause=Cause.GATE,
     ),
     _K.CONTROLLER_FAILING: KindTraits(_WARNING, "A controller is failing", is_cluster_warning=True),
+    _K.HTTP_UNAVAILABLE: KindTraits(
+        _WARNING, "The agent cannot serve its listen address", is_cluster_warning=True
+    ),
     _K.SCHEDULER_UNAVAILABLE: KindTraits(
         _WARNING, "Slurm or Kubernetes is unavailable", is_cluster_warning=True
     ),

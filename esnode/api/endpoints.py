@@ -244,9 +244,10 @@ def _certificate(config: Config) -> Certificate | None:
     try:
         return Certificate(config.tls_certificate_path, config.tls_key_path)
     except TlsUnusable as error:
+        paths = " or ".join(dict.fromkeys((config.tls_certificate_path, str(config.tls_key_path))))
         raise ListenError(
-            f"tls_certificate_path, tls_key_path: {error}; HTTPS needs a PEM certificate chain "
-            "and its key"
+            f"tls_certificate_path, tls_key_path: cannot load {paths}: {error}; HTTPS needs a PEM "
+            "certificate chain and its key"
         ) from None
 
 

@@ -8,21 +8,22 @@ import time
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import click
 import trio
 
 from cluster.base.structs import replace
+from cluster.rack.conditions import ConditionKind
 from esnode import __version__
 from esnode.cli.checks import Check, system_checks
 from esnode.cli.shared.context import (
     EXIT_DEGRADED,
     EXIT_USAGE,
+    agent_locator,
     client_config,
     config_or_exit,
     fail,
-    find_agent,
     read_config,
     wants_color,
 )
@@ -35,6 +36,9 @@ from esnode.readings.host import Absence
 from esnode.readings.sample import Reading
 from esnode.runtime.clock import monotonic_seconds, unix_seconds
 from esnode.telemetry.scheduler import CollectorScheduler
+
+if TYPE_CHECKING:
+    from esnode.client import AgentEndpoint
 
 COLORS = {"ok": "green", "note": "cyan", "missing": "yellow", "broken": "red"}
 ADVICE_COLUMN = 9
@@ -75,17 +79,17 @@ def diagnostics(ctx: click.Context, as_json: bool, bundle: str | None = None) ->
     require_local(ctx, "inspects the machine that it runs on")
     loaded = config_or_exit(ctx) if bundle is None else client_config(ctx)
     bundle_path = None if bundle is None else _bundle_path(Path(bundle))
-    agent_url = None
+    endpoint = None
     if sys.stderr.isatty():
         echo("reading every source once ...", err=True)
     try:
-        agent_url = find_agent(ctx)
-        checks = list(check_agent(agent_url))
+        endpoint = agent_locator(ctx).query("")
+        checks = list(check_agent(endpoint))
     except AgentNotFound as error:
         checks = [Check(subject="agent", state="note", detail=str(error))]
     is_agent_up = checks[0].state == "ok"
-    if agent_url is not None and is_agent_up:
-        checks += _check_node_meter(agent_url)
+    if endpoint is not None and is_agent_up:
+        checks += _check_node_meter(endpoint)
     checks += system_checks(
         procfs=Path(loaded.config.procfs_path),
         sysfs=Path(loaded.config.sysfs_path),
@@ -116,7 +120,7 @@ def diagnostics(ctx: click.Context, as_json: bool, bundle: str | None = None) ->
         echo_colored(fitted(render(checks, is_colored=wants_color(ctx)), indent=ADVICE_COLUMN))
         echo(f"\n{_verdict(checks)}")
     if bundle_path is not None:
-        _write_bundle(bundle_path, loaded.config, checks, reading, agent_url)
+        _write_bundle(bundle_path, loaded.config, checks, reading, endpoint)
     if any(check.state == "broken" for check in checks):
         sys.exit(EXIT_DEGRADED)
 
@@ -157,12 +161,12 @@ def _bundle_path(path: Path) -> Path:
 
 
 def _write_bundle(
-    path: Path, config: Config, checks: list[Check], reading: Reading, agent_url: str | None
+    path: Path, config: Config, checks: list[Check], reading: Reading, agent: "AgentEndpoint | None"
 ) -> None:
     from esnode.cli.bundle.archive import collect, write_archive
 
     echo("collecting raw readings ...", err=True)
-    files = collect(config, _document(checks), reading, agent_url)
+    files = collect(config, _document(checks), reading, agent)
     try:
         write_archive(path, files)
     except OSError as error:
@@ -170,17 +174,18 @@ def _write_bundle(
     echo(f"Wrote {path} ({len(files)} redacted files). Review it before sharing.", err=True)
 
 
-def check_agent(url: str) -> Iterator[Check]:
+def check_agent(url: "str | AgentEndpoint") -> Iterator[Check]:
     """Check that the agent responds, has this version, reads its sources, and drops no series."""
     from esnode.client import AgentRefused, AgentUnreachable, fetch_status
 
+    shown = url if isinstance(url, str) else url.shown
     try:
         document = fetch_status(url)
     except AgentUnreachable:
         yield Check(
             subject="agent",
             state="note",
-            detail=f"not reachable at {url}",
+            detail=f"not reachable at {shown}",
             advice="check `systemctl status esnode`; without that service, run `esnode agent`",
         )
         return
@@ -189,10 +194,13 @@ def check_agent(url: str) -> Iterator[Check]:
         return
     version = document["agent_version"]
     if version != __version__:
-        detail = f"{url} runs {version}, this command is {__version__}"
+        detail = f"{shown} runs {version}, this command is {__version__}"
         yield Check(subject="agent", state="note", detail=detail, advice="restart the agent")
     else:
-        yield Check(subject="agent", state="ok", detail=f"{url} answers, version {version}")
+        yield Check(subject="agent", state="ok", detail=f"{shown} answers, version {version}")
+    for condition in document.get("conditions", ()):
+        if condition["kind"] == ConditionKind.HTTP_UNAVAILABLE:
+            yield Check(subject="  listen address", state="broken", detail=condition["message"])
     yield from _check_agent_sources(document)
     for family, count in document.get("dropped_series", {}).items():
         yield Check(
@@ -220,13 +228,13 @@ def _check_agent_sources(status: Mapping[str, Any]) -> Iterator[Check]:
             yield Check(subject=f"  source {name}", state="broken", detail=source["reason"])
 
 
-def _check_node_meter(url: str) -> Iterator[Check]:
+def _check_node_meter(endpoint: "AgentEndpoint") -> Iterator[Check]:
     """Report the meter's timing, which only a running agent has had the time to learn."""
-    from esnode.client import AgentRefused, AgentUnreachable, request_document, url_endpoint
+    from esnode.client import AgentRefused, AgentUnreachable, request_document
     from esnode.display.node_meter import describe_peak_gain, describe_timing
 
     try:
-        power = request_document(url_endpoint(url), "/v1/power", schema="esnode.power/")
+        power = request_document(endpoint, "/v1/power", schema="esnode.power/")
     except (AgentUnreachable, AgentRefused) as error:
         yield Check(subject="node meter", state="note", detail=f"unknown: {error}")
         return

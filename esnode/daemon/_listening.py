@@ -18,6 +18,7 @@ from esnode.api.listener import ListenError, open_sockets
 from esnode.api.server import Server
 from esnode.config import Config
 from esnode.config.values import Address
+from esnode.daemon._assembly.components import Components
 from esnode.power.controller import PowerController
 
 _TEMPORARY_ADDRESS = Address("127.0.0.1", 0)
@@ -55,18 +56,22 @@ async def open_or_substitute(
 
 
 async def open_when_usable(
-    config: Config, make_server: MakeServer, power: PowerController, error: ListenError
+    config: Config, make_server: MakeServer, components: Components, error: ListenError
 ) -> Listener:
-    """Wait until the address and the certificate work, and keep an alarm raised meanwhile."""
+    """Wait until the address and the certificate work, and report the fault meanwhile."""
     while True:
-        power.deps.alarm(f"metrics and the web view are unavailable: {error}", is_standing=True)
+        components.listen_problem = f"metrics and the web view are unavailable: {error}"
+        components.power.deps.alarm(components.listen_problem, is_standing=True)
         await trio.sleep(_RETRY_SECONDS)
         try:
             # Finding the holder of a port reads every process, and a certificate can be on NFS.
             await trio.to_thread.run_sync(_check, config, abandon_on_cancel=True)
-            return _open(config, make_server)
+            listener = _open(config, make_server)
         except ListenError as latest:
             error = latest
+        else:
+            components.listen_problem = ""
+            return listener
 
 
 def _check(config: Config) -> None:

@@ -240,7 +240,7 @@ class Node:
         """Move from the temporary port to the configured address."""
         substitute = self._listener.server
         make_server = self._endpoints.make_server
-        self._listener = await open_when_usable(self.config, make_server, self.power, error)
+        self._listener = await open_when_usable(self.config, make_server, self._components, error)
         await nursery.start(self._listener.server.run, self._listener.sockets)
         self.addresses = self._listener.urls
         if self._state is not None:

@@ -114,6 +114,8 @@ _NEXT_STEPS = {
     "gpu-overheating": f"Check the fans and inlet temperature; {_DRAIN} moves the jobs.",
     "gpu-throttle": "For a power brake, check the supplies and feeds of {node}; else its cooling.",
     "controller-failing": "Read the log of {node}. Report it with `esnode diagnostics --bundle`.",
+    "http-unavailable": "Run `esnode status` on {node}, and free the port or repair the "
+    "certificate that it names. The agent needs no restart.",
     "scheduler-unavailable": "Check slurmctld or the API server. See `esnode scheduler` there.",
     "policy-firing": "Run `esnode policy status` on {node}.",
     "invite-expiring": "Run `esnode cluster kubernetes secrets` for all racks, and apply it.",

@@ -71,6 +71,8 @@ class Components:
         self.state_folder = state_directory(config, environment)
         self.snapshots = SnapshotCache(run_id=f"{int(unix_seconds() * 1000):x}")
         self.hardware = Hardware(config, environment)
+        self.listen_problem = ""
+        """Why the listen address is not being served; empty while it is."""
         self._build_guardrails(config)
         self._build_power_and_cluster(config)
         self._build_jobs(config)

@@ -33,6 +33,8 @@ def node_conditions(
     """Yield the conditions that telemetry and the controllers report."""
     # Failing controllers come first, so that they are reported even if a later source raises.
     yield from components.supervisor.conditions()
+    if components.listen_problem:
+        yield Condition.of(ConditionKind.HTTP_UNAVAILABLE, components.listen_problem)
     for controller in controllers:
         yield from controller.conditions()
     yield from components.freeze_monitor.conditions()

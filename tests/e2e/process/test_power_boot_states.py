@@ -145,6 +145,15 @@ def test_node_is_capped_although_another_program_holds_its_port(rack: PowerRack)
         wait_within_budget(rack)
         status = " ".join(rack.run("power", "status", on=NODE, code=1).split())
         assert f"metrics and the web view are unavailable: listen_address: port {port}" in status
+        for command in ("status", "diagnostics"):
+            output = " ".join(rack.run(command, on=NODE, code=1).split())
+            assert f"listen_address: port {port}" in output
+        peer = (f"--state-dir={rack.state_dir(PEER)}", "cluster", "alerts", "--json")
+        wait_until(
+            lambda: "http-unavailable" in run_esnode(rack.folder, *peer).stdout,
+            seconds=30,
+            why="the peer's alert",
+        )
 
     wait_until(lambda: "listen_address_bound" in agent.log_path.read_text(), seconds=30, why="bind")
     assert httpx.get(f"http://127.0.0.1:{port}/healthz", trust_env=False).status_code == 200

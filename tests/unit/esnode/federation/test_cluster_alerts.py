@@ -93,6 +93,7 @@ def test_serious_condition_has_an_alert_rule_or_a_reason_for_none():
     by_other_metric = {
         "rack_over_budget", "power_budget_exceeded", "power_limit_unmet", "overheating",
         "thermal_slowdown", "gpu_throttle",
+        "http_unavailable",  # Prometheus cannot scrape the node, so `up` is 0
     }  # fmt: skip
     caused_by_load = {"disk_busy", "disk_latency", "network_drops", "tcp_retransmissions", "swap"}
 
