@@ -8,7 +8,7 @@ import pytest
 
 from esnode.drivers.simulated.parts import H100, SUPPLY_EFFICIENCY_RATIO
 from esnode.drivers.simulated.sensors import REALISTIC, parse_sensors
-from tests.support.harness.agents import wait_until
+from tests.support.harness.agents import run_esnode, wait_until
 from tests.support.harness.power_racks import MARGIN_RATIO, NAMES
 from tests.support.harness.simulated_pdu import PduRack, remove_node_meters
 
@@ -68,6 +68,14 @@ def test_busy_gpus_reach_the_tuned_limit_as_predicted(tmp_path):
             lambda: mean_limit(rack) >= 0.96 * TUNED_WATTS and rack.pdu.draw_watts() < BUDGET_WATTS,
             seconds=240,
             why="the limits approach the tuned limit",
+        )
+
+        # The PDU is late, and at first still shows the draw from before the budget.
+        status = (f"--state-dir={rack.state_dir(NAMES[0])}", "power", "status")
+        wait_until(
+            lambda: run_esnode(rack.folder, *status).returncode == 0,
+            seconds=120,
+            why="the PDU shows the capped draw",
         )
 
         # A steady load does not show how steeply the draw falls with the limits.
