@@ -2,14 +2,17 @@
 
 import json
 import math
+import threading
 from types import SimpleNamespace
 
 import pytest
+import trio
 
 from esnode.control.claimed_limits import ClaimedLimits
 from esnode.drivers.limits.rapl import RaplLimits
 from esnode.power.admin.explanation import explain
 from esnode.power.capacity.uncapped_draw import UncappedDraws
+from esnode.power.enforce import original_store
 from esnode.power.enforce.boot_records import record_budget_limits
 from esnode.power.enforce.original_store import OriginalStore
 from esnode.power.enforce.setter import PowerSetter
@@ -97,8 +100,23 @@ class CappedNode:
 
 
 @pytest.fixture
-def node(tmp_path):
+def node(tmp_path, monkeypatch):
+    # Each restart must find the records, however slow this machine's disk is.
+    monkeypatch.setattr(original_store, "_WAIT_SECONDS", math.inf)
     return CappedNode(tmp_path)
+
+
+async def test_stalled_disk_delays_a_limit_by_a_quarter_of_a_second(tmp_path, autojump_clock):
+    store = OriginalStore(tmp_path, "boot")
+    released = threading.Event()
+    store._write = lambda data: released.wait()
+    try:
+        await store.save()
+        await store.save()
+    finally:
+        released.set()
+
+    assert trio.current_time() == 0.25
 
 
 @pytest.mark.parametrize(

@@ -107,7 +107,8 @@ async def test_unreachable_setter_is_not_taken_for_a_busy_driver() -> None:
     assert writer.ongoing_problems == ("the helper is not running",)
 
 
-async def test_limit_that_a_cap_replaces_is_persisted(tmp_path: Path) -> None:
+async def test_limit_that_a_cap_replaces_is_persisted(tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.setattr("esnode.power.enforce.original_store._WAIT_SECONDS", float("inf"))
     setter = PowerSetter([MemoryDevices({"gpu": MemoryDevice()})], Journal(tmp_path))
     writer = writer_of(setter)
     writer.track_originals(OriginalStore(tmp_path, "boot"))
