@@ -81,7 +81,14 @@ class UpgradingRack(MovingRack):
 
     def migrate(self, job, source, target):
         runs = len(self.judge())
-        eventually(lambda: self.run("migrate", job, "--to", target, "--dry-run", on=source))
+
+        def is_eligible():
+            # A dry run exits with 0 even while the gate of a restarted target is closed.
+            found = self.run("migrate", job, "--to", target, "--dry-run", "--json", on=source)
+            reasons = {option["name"]: option["reason"] for option in json.loads(found)["options"]}
+            assert reasons.get(target) == "", found
+
+        eventually(is_eligible)
         self.run("migrate", job, "--to", target, on=source)
         self.wait_for(job, target)
         self.wait_for_runs(runs + 1)
