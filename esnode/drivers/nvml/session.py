@@ -5,7 +5,7 @@ reads, `refreshed` updates the last reading with fewer calls. `NVML_CALLS` times
 whether the driver is slow.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from contextlib import AbstractContextManager
 from dataclasses import field
 from functools import partial
@@ -59,6 +59,7 @@ from esnode.drivers.nvml.library import (
 )
 from esnode.drivers.nvml.processes import ReadName, read_processes
 from esnode.drivers.nvml.slow_fields import CACHE_SECONDS, SlowFieldCache
+from esnode.readings._busy_driver import BusyDriverCheck
 from esnode.readings.events import GpuEvent
 from esnode.readings.gpu import SW_POWER_CAP, GpuIdentity, GpuInventory, GpuReading
 from esnode.readings.gpu_detail import GpuDetail
@@ -165,6 +166,7 @@ class Session:
         self.has_void_handles = False
         """A device was lost at the last discovery: only another session may find it again."""
         self._devices: dict[str, Device] = {}
+        self._busy_check = BusyDriverCheck()
         self._events: EventSet | None = None
         self._details: dict[str, DetailCache] = {}
         """Kept for the whole session because they hold memory allocated by NVML."""
@@ -200,9 +202,8 @@ class Session:
 
         answers = calls.run({f"gpu:{index}": partial(find, index) for index in range(count)})
         self.has_void_handles = False
-        is_stalled = all(isinstance(answer, DeviceCallTimeout) for answer in answers.values())
-        if is_stalled and len(self._devices) == count > 1:  # the driver is busy; no GPU is lost
-            devices = self._devices
+        if self._is_driver_busy(answers.values()) and len(self._devices) == count:
+            devices = self._devices  # no GPU is lost
             answers = {}
         for what, answer in answers.items():
             if isinstance(answer, Device):
@@ -229,6 +230,17 @@ class Session:
                 *check_driver_age(self._driver_version),
             ),
         )
+
+    def _is_driver_busy(self, answers: Collection[Device | Exception]) -> bool:
+        """Whether a busy driver explains every device that could not be opened."""
+        failures = [answer for answer in answers if not isinstance(answer, Device)]
+        stall_count = sum(isinstance(failure, DeviceCallTimeout) for failure in failures)
+        is_busy = self._busy_check.update(
+            are_all_stalled=stall_count == len(answers) > 1,
+            is_any_stalled=stall_count > 0,
+            now=monotonic_seconds(),
+        )
+        return is_busy and stall_count == len(failures)
 
     def _check_installed_library(self) -> tuple[Absence, ...]:
         """Report an upgrade without a reboot. The session stays: no new one could set limits."""

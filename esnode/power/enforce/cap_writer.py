@@ -38,6 +38,7 @@ from esnode.power.plan.external_writers import (
     LimitContested,
     LimitReset,
 )
+from esnode.readings._busy_driver import BusyDriverCheck
 from esnode.readings.codes import ReasonCode
 from esnode.readings.host import Absence
 from esnode.readings.limits import UNLISTED, UNSUPPORTED, EnforcedLimit, Limit
@@ -54,7 +55,7 @@ APPLY_SECONDS_MIN = 2.0
 """Minimum wait for a device to apply a lower limit, regardless of settle time."""
 _JOURNAL_RETRY_SECONDS = 3.0
 _DRIVER_BUSY = (
-    "the GPU driver is busy: calls to all GPUs time out. Power limits stay in force, and job "
+    "the GPU driver is busy: calls to the GPUs time out. Power limits stay in force, and job "
     "starts wait. If this lasts for minutes, check `esnode events` for an Xid"
 )
 
@@ -103,7 +104,8 @@ class CapWriter:
         self.poll_seconds = 0.0
         """The duration of the last poll."""
         self.is_driver_busy = False
-        """Whether the last poll timed out on all of several GPUs."""
+        """Whether the last poll timed out because of the driver, and not of a GPU."""
+        self._busy_check = BusyDriverCheck()
         self.before_write: Callable[[], Awaitable[None]] | None = None
         """Persists which limits are this agent's."""
         self.is_any_missing = False
@@ -213,13 +215,18 @@ class CapWriter:
         self.poll_seconds = self._clock() - started_at
         if not isinstance(reply, LimitsRead):
             self.is_driver_busy = False
+            self._busy_check = BusyDriverCheck()
             return None
         timed_out = {
             absence.what for absence in reply.absent if absence.code == ReasonCode.TIMED_OUT
         }
         gpus = self.devices.gpu_names if timed_out else ()
-        # If all of several GPUs time out, the driver is at fault and not a device.
-        self.is_driver_busy = len(gpus) > 1 and all(f"limit:{gpu}" in timed_out for gpu in gpus)
+        stalls = [f"limit:{gpu}" in timed_out for gpu in gpus]
+        self.is_driver_busy = self._busy_check.update(
+            are_all_stalled=len(stalls) > 1 and all(stalls),
+            is_any_stalled=any(stalls),
+            now=self._clock(),
+        )
         if self.is_driver_busy:
             self.devices.forget_timeouts()
         findings = self.devices.record_poll(reply.limits, self._clock())

@@ -10,6 +10,7 @@ from collections.abc import Collection
 from dataclasses import field
 
 from cluster.base.structs import dataclass, replace
+from esnode.readings._busy_driver import BusyDriverCheck
 from esnode.readings.gpu import GpuIdentity, GpuReading
 from esnode.readings.gpu_detail import GpuDetail
 from esnode.readings.sample import Reading, Sample, SourceStatus
@@ -23,7 +24,7 @@ ECC_MEMORY_SECONDS = 600.0
 """How long new uncorrected errors keep a GPU flagged: long enough to be seen by an alert rule."""
 _DISPLAY_CARD_WATTS = 30.0
 """The rating of a GeForce GT 1030 or a Quadro P400, which have no power sensor."""
-_BUSY = "the driver is busy, and no GPU answers"
+_BUSY = "the driver is busy"
 
 
 @dataclass(slots=True)
@@ -48,6 +49,7 @@ class GpuDeriver:
     def __init__(self) -> None:
         self._devices: dict[str, _Device] = {}
         """Includes removed GPUs, so that their totals continue if they return."""
+        self._busy_check = BusyDriverCheck()
 
     def derive(self, reading: Reading, *, now: float) -> tuple[GpuState, ...]:
         """Return the state of each GPU that is a collection target."""
@@ -66,10 +68,17 @@ class GpuDeriver:
             states.append(
                 self._state(uuid, device, reading.gpus.get(uuid), detail, status, now=now)
             )
-        if _have_stalled_together(statuses.values()):
+        is_driver_busy = self._busy_check.update(
+            are_all_stalled=_have_stalled_together(statuses.values()),
+            is_any_stalled=any(
+                status.stalled_since_seconds is not None for status in statuses.values()
+            ),
+            now=now,
+        )
+        if is_driver_busy:
             states = [
                 state
-                if state.is_up
+                if state.is_up or statuses[state.uuid].state == "failed"
                 else replace(state, is_driver_busy=True, reason=f"{state.reason}; {_BUSY}")
                 for state in states
             ]

@@ -11,8 +11,10 @@ import pynvml
 import pytest
 
 from esnode.drivers.base import DeviceFault, DriverUnavailable
+from esnode.drivers.calls import DeviceCalls, DeviceCallTimeout
 from esnode.drivers.nvml import NvmlDriver
 from esnode.drivers.nvml.driver import REOPEN_SECONDS
+from esnode.readings._busy_driver import RECOVERY_SECONDS
 from esnode.readings.gpu import GpuIdentity
 from tests.support.fakes.nvml import StandInNvml, install
 from tests.support.fakes.nvml_gpu import LOST, make_gpus
@@ -318,6 +320,27 @@ def test_a_hanging_device_blocks_its_own_call_only(library: StandInNvml) -> None
     library.gpus[0].resume()
     reader.join(WAIT_SECONDS)
     assert not isinstance(reader.outcome, Exception)
+
+
+def test_gpu_that_opens_last_after_a_driver_stall_is_not_lost_at_once(library, monkeypatch) -> None:
+    driver, now = NvmlDriver(), [0.0]
+    monkeypatch.setattr("esnode.drivers.nvml.session.monotonic_seconds", lambda: now[0])
+
+    def lost_at(seconds: float, *stalled: int) -> list[str]:
+        def run(self, calls):
+            return {
+                name: DeviceCallTimeout(name) if index in stalled else call()
+                for index, (name, call) in enumerate(calls.items())
+            }
+
+        now[0] = seconds
+        monkeypatch.setattr(DeviceCalls, "run", run)
+        return [absence.what for absence in driver.discover().lost]
+
+    assert lost_at(0) == []
+    assert lost_at(10, 0, 1, 2) == []
+    assert lost_at(20, 2) == []
+    assert lost_at(20 + RECOVERY_SECONDS, 2) == ["gpu:2"]
 
 
 def test_release_during_a_hang_closes_when_the_call_returns(library: StandInNvml) -> None:

@@ -12,6 +12,7 @@ from esnode.power.enforce.setter import Journal, LimitsRead, ListRanges, PowerSe
 from esnode.power.enforce.setter.remote import SetterUnavailable
 from esnode.power.measure.supply import Efficiency
 from esnode.power.plan.device_limits import PowerDevices
+from esnode.readings._busy_driver import RECOVERY_SECONDS
 from esnode.readings.codes import ReasonCode
 from esnode.readings.host import Absence
 from esnode.readings.limits import UNLISTED, LimitRange
@@ -89,11 +90,11 @@ async def test_external_writer_notices_are_bounded(tmp_path: Path) -> None:
     assert len(hardware._recent_notices) == RECENT_NOTICES_MAX
 
 
-def writer_of(setter) -> CapWriter:
+def writer_of(setter, clock=boottime_seconds) -> CapWriter:
     devices = PowerDevices(
         settle_seconds=0.2, rest_watts=100, efficiency=Efficiency(points=((0, 1.0),))
     )
-    return CapWriter(setter, devices, clock=boottime_seconds, notify=lambda notice: None)
+    return CapWriter(setter, devices, clock=clock, notify=lambda notice: None)
 
 
 async def test_unreachable_setter_is_not_taken_for_a_busy_driver() -> None:
@@ -127,6 +128,11 @@ class ScriptedSetter:
         self.unread: tuple[Absence, ...] = ()
         self.is_reachable = True
 
+    def time_out(self, *gpus: str) -> None:
+        self.unread = tuple(
+            Absence(what=f"limit:{gpu}", reason="late", code=ReasonCode.TIMED_OUT) for gpu in gpus
+        )
+
     def ask(self, request):
         if not self.is_reachable:
             raise SetterUnavailable("the helper is not running")
@@ -139,15 +145,13 @@ class ScriptedSetter:
         return LimitsRead(limits=(), absent=self.unread)
 
 
-async def test_driver_is_busy_only_while_polls_time_out_on_every_gpu() -> None:
+async def test_driver_is_busy_only_once_a_poll_times_out_on_every_gpu() -> None:
     setter = ScriptedSetter()
     writer = writer_of(setter)
     await writer.discover()
 
     async def is_busy_after_timeouts(*gpus: str) -> bool:
-        setter.unread = tuple(
-            Absence(what=f"limit:{gpu}", reason="late", code=ReasonCode.TIMED_OUT) for gpu in gpus
-        )
+        setter.time_out(*gpus)
         await writer.poll()
         return writer.is_driver_busy
 
@@ -155,6 +159,25 @@ async def test_driver_is_busy_only_while_polls_time_out_on_every_gpu() -> None:
     assert await is_busy_after_timeouts("a", "b")
     setter.is_reachable = False
     assert not await is_busy_after_timeouts("a", "b")
+
+
+async def test_driver_stays_busy_while_its_blocked_calls_return() -> None:
+    setter, now = ScriptedSetter(), [0.0]
+    writer = writer_of(setter, clock=lambda: now[0])
+    await writer.discover()
+
+    async def is_busy_at(seconds: float, *stalled: str) -> bool:
+        now[0] = seconds
+        setter.time_out(*stalled)
+        await writer.poll()
+        return writer.is_driver_busy
+
+    assert await is_busy_at(10, "a", "b")
+    assert await is_busy_at(11, "b")
+    assert not await is_busy_at(11 + RECOVERY_SECONDS, "b")
+    assert await is_busy_at(20, "a", "b")
+    assert not await is_busy_at(21)
+    assert not await is_busy_at(22, "b")
 
 
 async def test_gpu_that_cannot_be_capped_without_nvml_is_described_with_the_drivers_error() -> None:

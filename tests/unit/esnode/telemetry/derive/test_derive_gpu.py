@@ -5,6 +5,7 @@ from dataclasses import replace
 import pytest
 
 from esnode.metrics import MetricsView
+from esnode.readings._busy_driver import RECOVERY_SECONDS
 from esnode.readings.gpu import EccCount, GpuReading
 from esnode.readings.sample import Reading
 from esnode.readings.snapshot import GpuState, Snapshot
@@ -49,6 +50,27 @@ def test_throttled_time_counts_half_the_interval_per_throttled_sample() -> None:
         state = only(fold, at(seconds, throttle_reasons=reasons), seconds)
 
     assert state.throttle_seconds_total == (("hw_slowdown", 4.0), ("sw_power_cap", 8.0))
+
+
+def test_gpu_that_answers_last_after_a_driver_stall_is_not_lost_at_once() -> None:
+    deriver = GpuDeriver()
+
+    def busy_gpus(now: float, *stalled: int) -> list[bool]:
+        states = {
+            index: replace(source(f"gpu:{gpu_uuid(index)}", "stalled"), stalled_since_seconds=1.0)
+            if index in stalled
+            else replace(source(f"gpu:{gpu_uuid(index)}"), last_success_at_seconds=now)
+            for index in (0, 1)
+        }
+        reading = gpus_at(now, {0: bare_gpu(0), 1: bare_gpu(1)}, states=states)
+        return [state.is_driver_busy for state in deriver.derive(reading, now=now)]
+
+    assert busy_gpus(10, 0, 1) == [True, True]
+    assert busy_gpus(11, 1) == [False, True]
+    assert busy_gpus(11 + RECOVERY_SECONDS, 1) == [False, False]
+    assert busy_gpus(20, 0, 1) == [True, True]
+    assert busy_gpus(21) == [False, False]
+    assert busy_gpus(22, 1) == [False, False]
 
 
 def test_throttled_time_of_a_gap_is_left_out() -> None:
