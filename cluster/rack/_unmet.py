@@ -40,6 +40,7 @@ class UnmetKind(StrEnum):
     PHASES_UNSTATED = "phases_unstated"
     ABOVE_RATING = "above_rating"
     UNLISTED_NODE = "unlisted_node"
+    RESERVE_TOO_LOW = "reserve_too_low"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

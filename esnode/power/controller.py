@@ -424,6 +424,7 @@ class PowerController:
             budget_racks=deps.settings.budget_racks,
             marker_problem=deps.budget_marker.problem,
             meter_problem=self.governor.feedback_problem if self.governor else "",
+            unconfirmed_watts=deps.demand_estimator.tracker.unconfirmed_watts,
         )
         return tuple(check_node(evidence))
 

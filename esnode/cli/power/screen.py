@@ -145,13 +145,6 @@ def _node_line(document: NodePowerStatus, style: TableStyle) -> str:
     line = "   ".join(parts)
     if style.width is not None and len(line) > style.width:
         line = "\n ".join(parts)
-    meter: Row = document.get("node_meter") or {}
-    if is_governed and (metered := figure(meter.get("unconfirmed_draw_watts"))):
-        line += (
-            f"\n The node meter suggests {long_watts(metered, style.units)}, which counts once "
-            "noise is ruled out."
-            "\n With too low a reserve, the node can exceed its cap: run `esnode power calibrate`."
-        )
     if withheld := figure(cap.get("throttle_watts")):
         throttle = style.paint("emergency throttle", "warning")
         amount = long_watts(withheld, style.units)

@@ -130,6 +130,12 @@ TRAITS: dict[str, Traits] = {
         "for the others",
         "Add the node to the wiring in the site file, and run `esnode power site apply`.",
     ),
+    UnmetKind.RESERVE_TOO_LOW: Traits(
+        Effect.RISK,
+        "fans, CPUs and other parts seem to draw more than their reserve, so the node may exceed "
+        "its cap until the agent has ruled out meter noise and raised the reserve",
+        "Run `esnode power calibrate` there.",
+    ),
     UnmetKind.NODE_METER: Traits(
         Effect.RISK,
         "a meter is unusable, so the peak may gain less",

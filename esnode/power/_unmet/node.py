@@ -45,6 +45,8 @@ class NodeEvidence:
     marker_problem: str = ""
     """Why the agent cannot keep the marker that recalls a budget after the node's state is lost."""
     meter_problem: str = ""
+    unconfirmed_watts: int | None = None
+    """What the node's meter suggests, while that is above the draw that counts."""
 
 
 def check_node(node: NodeEvidence) -> Iterator[Finding]:
@@ -73,6 +75,8 @@ def check_node(node: NodeEvidence) -> Iterator[Finding]:
             )
     if node.meter_problem:
         yield Finding(UnmetKind.NODE_METER, node.meter_problem)
+    if node.unconfirmed_watts is not None:
+        yield Finding(UnmetKind.RESERVE_TOO_LOW, f"the meter shows {node.unconfirmed_watts:,} W")
 
 
 def first_fault(findings: Iterable[Finding]) -> str:

@@ -53,7 +53,7 @@ class NodeDrawTracker:
         """The devices' draw plus the whole reserve, at the inlet."""
         self.unused_reserve_watts = 0
         """The part of the reserve that the estimate shows to be unused."""
-        self._unconfirmed_watts: int | None = None
+        self.unconfirmed_watts: int | None = None
         """What the node's meter suggests, while that is above the reported draw."""
         self._unread_watts = 0
         """The limits of the CPUs that report no draw."""
@@ -93,7 +93,7 @@ class NodeDrawTracker:
         self._unread_watts = unread_watts
         gpu_watts = sum(draws.get(gpu.uuid, 0.0) for gpu in snapshot.gpus)
         self._cpu_watts = sum(draws.values()) - gpu_watts
-        self._unconfirmed_watts = None
+        self.unconfirmed_watts = None
         if estimate is None or total is None:
             return self._observe_unmetered(snapshot, devices, total, gpu_watts, now)
 
@@ -108,7 +108,7 @@ class NodeDrawTracker:
         metered_watts = estimate.watts
         estimate = estimate.within(self.bound_watts)
         if metered_watts > _UNCONFIRMED_RATIO * estimate.watts:
-            self._unconfirmed_watts = round(metered_watts)
+            self.unconfirmed_watts = round(metered_watts)
         self._set_feedback("node_meter", estimate.high_watts, total, chassis)
         return NodeDraw(
             watts=estimate.watts,
@@ -230,8 +230,6 @@ class NodeDrawTracker:
         }
         if self.feedback_source == RACK_METER and self._line:
             status["rack_meter_slope"] = round(self._line.slope, 3)
-        if self._unconfirmed_watts is not None:
-            status["unconfirmed_draw_watts"] = self._unconfirmed_watts
         return status
 
     def _correct_reserve(

@@ -85,8 +85,6 @@ class NodeMeterStatus(TypedDict):
     unused_reserve_watts: int | None
     rack_meter_slope: NotRequired[float]
     """While the node follows its rack's meter instead: inlet watts for each watt of its GPUs."""
-    unconfirmed_draw_watts: NotRequired[int]
-    """The draw that the meter suggests, while it is above the reported draw and may be noise."""
 
 
 class ServingReserveStatus(TypedDict):

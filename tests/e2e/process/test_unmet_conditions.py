@@ -374,3 +374,32 @@ def test_preview_of_a_machine_with_a_display_card(tmp_path, lacks_limits):
         assert esnode("power budget set r01 5kW --yes")[0] == 0
         assert esnode("power gate")[0] == 0
         assert nvml.limits_watts()[1:] == DEFAULT
+
+
+@needs_root
+def test_preview_warns_of_a_meter_above_the_reserve(tmp_path):
+    nvml = NvmlLibrary(tmp_path, gpu_count=2)
+    meter = tmp_path / "sys/class/hwmon/hwmon0/device"
+    meter.mkdir(parents=True)
+    (meter / "name").write_text("power_meter\n")
+    (meter / "power1_average").write_text(f"{900 * 10**6}\n")
+    environment = nvml.environment | {
+        "ESNODE_STATE_DIR": str(tmp_path / "agent-state"),
+        "ESNODE_SYSFS_PATH": str(tmp_path / "sys"),
+        "ESNODE_CLUSTER_BIND": "127.0.0.1:0",
+        "ESNODE_ENABLE_IPMI": "false",
+        "ESNODE_POWER_REST_WATTS": "500",
+    }
+
+    def esnode(line):
+        done = run_esnode(tmp_path, *line.split(), timeout_seconds=90, **environment)
+        return " ".join((done.stdout + done.stderr).split())
+
+    def check_preview():
+        shown = esnode("power budget set r01 5kW --dry-run")
+        assert "the node may exceed its cap" in shown
+        assert "the meter shows 900 W" in shown
+
+    esnode("cluster init lab --name n1")
+    with running_agent(tmp_path, **environment):
+        eventually(check_preview)

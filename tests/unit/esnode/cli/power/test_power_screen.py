@@ -56,17 +56,6 @@ def test_own_row_and_the_total_have_the_cap_of_the_node_line() -> None:
     assert "caps 4.72 kW" in screen
 
 
-def test_meter_above_the_counted_draw_is_shown_beside_it() -> None:
-    reported = document()
-    assert "meter suggests" not in render(reported, WIDE)
-    reported["node_meter"] = {"unconfirmed_draw_watts": 3400}
-
-    screen = " ".join(render(reported, WIDE).split())
-
-    assert "draws 3.00 kW" in screen
-    assert "The node meter suggests 3.40 kW" in screen
-
-
 def test_figures_under_a_peak_say_what_they_are_part_of() -> None:
     reported = document(peak_watts=25000)
     reported["cap"]["reason"] = "the continuous budget of rack:r01"

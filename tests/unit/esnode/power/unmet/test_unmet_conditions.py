@@ -53,6 +53,7 @@ def test_every_kind_has_a_remedy_and_a_row_in_the_manual():
         ({"static_reason": "observe", "is_observing": True}, [], ""),
         ({"static_reason": "tmpfs", "is_diskless": True}, [K.DISKLESS], "tmpfs"),
         ({"unbounded_gpus": ["a", "b"]}, [K.GPU_UNBOUNDED] * 2, "a"),
+        ({"unconfirmed_watts": 1910}, [K.RESERVE_TOO_LOW], ""),
     ],
 )
 def test_node_checks(evidence, kinds, fault):

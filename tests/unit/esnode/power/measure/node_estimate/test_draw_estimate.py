@@ -228,10 +228,10 @@ def test_meter_above_a_low_reserve_is_shown_until_it_counts(sensors):
     true_watts = (IDLE + node.other_watts) / 0.92
 
     assert node.run(5, IDLE)[-1] < -0.1
-    assert node.describe()["unconfirmed_draw_watts"] == pytest.approx(true_watts, rel=0.04)
+    assert node.estimator.tracker.unconfirmed_watts == pytest.approx(true_watts, rel=0.04)
 
     assert abs(node.run(420, IDLE)[-1]) < 0.02
-    assert "unconfirmed_draw_watts" not in node.describe()
+    assert node.estimator.tracker.unconfirmed_watts is None
 
 
 @pytest.mark.parametrize("sensors", METERS)
@@ -240,7 +240,7 @@ def test_meter_within_the_reserve_is_not_called_unconfirmed(sensors):
     node.run(60, IDLE)
     node.run_jobs(2)
 
-    assert "unconfirmed_draw_watts" not in node.describe()
+    assert node.estimator.tracker.unconfirmed_watts is None
 
 
 @pytest.mark.parametrize("sensors", ["ideal", "lag=2", "realistic", "mean=60"])
