@@ -132,9 +132,10 @@ TRAITS: dict[str, Traits] = {
     ),
     UnmetKind.RESERVE_TOO_LOW: Traits(
         Effect.RISK,
-        "fans, CPUs and other parts seem to draw more than their reserve, so the node may exceed "
-        "its cap until the agent has ruled out meter noise and raised the reserve",
-        "Run `esnode power calibrate` there.",
+        "unless its meter is late or noisy, fans, CPUs and other parts draw more than their "
+        "reserve, and the node may exceed its cap until the agent raises the reserve",
+        "If this happens under a steady load, raise power_rest_watts there, or run `esnode power "
+        "calibrate`.",
     ),
     UnmetKind.NODE_METER: Traits(
         Effect.RISK,

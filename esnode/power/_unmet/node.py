@@ -46,7 +46,7 @@ class NodeEvidence:
     """Why the agent cannot keep the marker that recalls a budget after the node's state is lost."""
     meter_problem: str = ""
     unconfirmed_watts: int | None = None
-    """What the node's meter suggests, while that is above the draw that counts."""
+    """What the node's meter suggests, while neither the reserve nor recent load explains it."""
 
 
 def check_node(node: NodeEvidence) -> Iterator[Finding]:

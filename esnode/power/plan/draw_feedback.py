@@ -28,6 +28,8 @@ if TYPE_CHECKING:
 
 _UNCONFIRMED_RATIO = 1.02
 """A smaller difference between the meter and the reported draw is not worth a message."""
+_LATE_METER_SECONDS = 65.0
+"""Most meters show a fall of the load within this time, even those that average a minute."""
 
 
 class NodeDrawTracker:
@@ -54,7 +56,7 @@ class NodeDrawTracker:
         self.unused_reserve_watts = 0
         """The part of the reserve that the estimate shows to be unused."""
         self.unconfirmed_watts: int | None = None
-        """What the node's meter suggests, while that is above the reported draw."""
+        """What the node's meter suggests, while neither the reserve nor recent load explains it."""
         self._unread_watts = 0
         """The limits of the CPUs that report no draw."""
         self._settled_cap_watts: int | None = None
@@ -107,7 +109,11 @@ class NodeDrawTracker:
         )
         metered_watts = estimate.watts
         estimate = estimate.within(self.bound_watts)
-        if metered_watts > _UNCONFIRMED_RATIO * estimate.watts:
+        recent_watts = max(self.meter.estimator.history.since(now - _LATE_METER_SECONDS))
+        recent_bound_watts = chassis.efficiency.wall_watts(
+            recent_watts + unread_watts + chassis.rest_watts
+        )
+        if metered_watts > _UNCONFIRMED_RATIO * max(estimate.watts, recent_bound_watts):
             self.unconfirmed_watts = round(metered_watts)
         self._set_feedback("node_meter", estimate.high_watts, total, chassis)
         return NodeDraw(

@@ -234,6 +234,16 @@ def test_meter_above_a_low_reserve_is_shown_until_it_counts(sensors):
     assert node.estimator.tracker.unconfirmed_watts is None
 
 
+@pytest.mark.parametrize("sensors", ["lag=2", "realistic", "realistic,mean=60"])
+def test_late_meter_is_not_taken_for_a_low_reserve_when_the_first_load_ends(sensors):
+    node = Node(sensors)
+    node.run(40, BUSY)
+
+    for _ in range(120):
+        node.run(1, IDLE)
+        assert node.estimator.tracker.unconfirmed_watts is None
+
+
 @pytest.mark.parametrize("sensors", METERS)
 def test_meter_within_the_reserve_is_not_called_unconfirmed(sensors):
     node = Node(sensors)
