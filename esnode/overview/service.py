@@ -7,7 +7,7 @@ from typing import Any
 import psutil
 
 from esnode import __version__
-from esnode.client import AgentRefused, AgentUnreachable, fetch
+from esnode.client import AgentRefused, AgentUnreachable, fetch, socket_endpoint, url_endpoint
 from esnode.display.text import duration, size
 from esnode.overview.deadline import ProbeFailed, run_tool
 from esnode.overview.model import Check, Section, Target
@@ -59,11 +59,16 @@ def read_health(target: Target) -> Section[Check]:
     url = announced_address(target.state_dir)
     if url is None:
         return Section()
+    endpoint, answer = url_endpoint(url), f"{url}/healthz answers"
+    control_socket = target.state_dir / "agent.sock"
+    if url.startswith("https:") and os.access(control_socket, os.W_OK):
+        # A certificate rarely names the loopback address.
+        endpoint, answer = socket_endpoint(control_socket), "/healthz answers on the control socket"
     try:
-        fetch(url, "/healthz")
+        fetch(endpoint, "/healthz")
     except (AgentRefused, AgentUnreachable) as error:
         return Section([Check("health", str(error), level="critical")])
-    return Section([Check("health", f"{url}/healthz answers", level="ok")])
+    return Section([Check("health", answer, level="ok")])
 
 
 def read_host() -> Section[Check]:

@@ -51,7 +51,7 @@ def test_the_agent_serves_https_and_the_command_line_finds_it(tmp_path: Path) ->
         stranger = run_esnode(tmp_path, f"--agent=https://127.0.0.1:{port}", "status")
         local = {
             command: run_esnode(tmp_path, f"--state-dir={agent.state_dir}", *command.split())
-            for command in ("status", "metrics", "diagnostics")
+            for command in ("status", "metrics", "diagnostics", "node overview")
         }
 
     assert answer.status == 200
@@ -62,6 +62,7 @@ def test_the_agent_serves_https_and_the_command_line_finds_it(tmp_path: Path) ->
     assert local["status"].returncode == 0, local["status"].stderr
     assert "esnode_cpu_load1" in local["metrics"].stdout
     assert "answers, version" in " ".join(local["diagnostics"].stdout.split())
+    assert "/healthz answers" in local["node overview"].stdout
 
 
 @pytest.mark.parametrize(
