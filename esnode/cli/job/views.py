@@ -164,11 +164,14 @@ def show(ctx: click.Context, job: str, socket_path: str | None, *, as_json: bool
     if as_json:
         echo(json.dumps(document))
         return
-    for name, value in _facts(document):
+    has_left = document["phase"] == "gone" and document["to_node"]
+    trace = fetch_trace(endpoint, document["id"]) if has_left else None
+    facts = _facts_of_untraced(document, trace) if trace and trace["trouble"] else _facts(document)
+    for name, value in facts:
         echo(f"{name:<12}{one_line(value)}")
-    if document["phase"] == "gone" and document["to_node"]:
+    if trace:
         command = f"esnode job show {document['id']}"
-        note(f"the job {location_hint(fetch_trace(endpoint, document['id']), command)}")
+        note(f"the job {location_hint(trace, command)}")
 
 
 @click.command()
@@ -239,6 +242,16 @@ def _cpu_ratio(job: dict[str, Any], before: tuple[float, float] | None, now: flo
     if now <= sampled_at:
         return None
     return float(job["cpu_seconds"] - cpu_seconds_before) / (now - sampled_at)
+
+
+def _facts_of_untraced(job: dict[str, Any], trace: dict[str, Any]) -> list[tuple[str, str]]:
+    """Return the lines for a job whose last node gives no answer.
+
+    The record is from a node that the job has left, so its state and usage are out of date.
+    """
+    lasting = ("job", "name", "user", "priority", "submitted")
+    facts = [(name, value) for name, value in _facts(job) if name in lasting]
+    return [*facts, ("state", "unknown"), ("last node", trace["node_name"])]
 
 
 def _facts(job: dict[str, Any]) -> list[tuple[str, str]]:
