@@ -43,8 +43,10 @@ class InlineAgent:
         self._patch = patch
         patch.setattr(system, "open_file", self._open_file)
         patch.setattr(Path, "read_bytes", lambda path: self._read_bytes(path))
+        # Discovery reads the time in the setter's thread, where `trio.current_time` fails.
+        clock = trio.lowlevel.current_clock()
         for module in (session, slow_fields):
-            patch.setattr(module, "monotonic_seconds", trio.current_time)
+            patch.setattr(module, "monotonic_seconds", clock.current_time)
         patch.setattr(power_factory, "boottime_seconds", trio.current_time)
         patch.setattr(power_factory, "_static_reason", lambda *_: "")  # as for root
         patch.setattr(power_factory, "ephemeral_reason", lambda _: None)
