@@ -132,8 +132,8 @@ TRAITS: dict[str, Traits] = {
     ),
     UnmetKind.RESERVE_TOO_LOW: Traits(
         Effect.RISK,
-        "unless its meter is late or noisy, fans, CPUs and other parts draw more than their "
-        "reserve, and the node may exceed its cap until the agent raises the reserve",
+        "unless its meter is late or noisy, fans, CPUs and other parts draw more than is set "
+        "aside for them, and the node may exceed its cap until the agent has confirmed that",
         "If this happens under a steady load, raise power_rest_watts there, or run `esnode power "
         "calibrate`.",
     ),
