@@ -153,20 +153,13 @@ class AgentLocator:
         return endpoint
 
     def query(self, socket: str | None = None, *, known: str | None = None) -> AgentEndpoint:
-        """Return the endpoint for reads: the selected socket, else the address from `url`.
-
-        A certificate rarely names the loopback address, so a local agent with HTTPS is read through
-        its control socket, if this user may open that.
-        """
+        """Return the endpoint for reads: the selected socket, else the address from `url`."""
         if (target := self.query_socket(socket)) is not None:
             return self._connect(target)
         url = self.url(known=known)
-        is_named = self._agent_url or self._environment.get("ESNODE_AGENT")
-        if url.startswith("https:") and not is_named:
-            control = self.local_control()
-            if os.access(str(control.socket_path), os.W_OK):
-                return control
-        return url_endpoint(url)
+        if self._agent_url or self._environment.get("ESNODE_AGENT"):
+            return url_endpoint(url)
+        return _local_query_endpoint(url, self.local_control)
 
     def url(self, *, known: str | None = None) -> str:
         """Return `--agent`, `ESNODE_AGENT`, or the local agent's announced or configured address.
@@ -217,6 +210,19 @@ class AgentLocator:
             self._closers.append(relay.close)
             self._remote[target] = relay.endpoint(target)
         return self._remote[target]
+
+
+def _local_query_endpoint(url: str, find_control: Callable[[], AgentEndpoint]) -> AgentEndpoint:
+    """Return the endpoint for reads from the local agent that listens at `url`.
+
+    A certificate rarely names the loopback address, so an agent with HTTPS is read through its
+    control socket, if this user may open that.
+    """
+    if url.startswith("https:"):
+        control = find_control()
+        if os.access(str(control.socket_path), os.W_OK):
+            return control
+    return url_endpoint(url)
 
 
 def _may_be_another_agent(loaded: LoadedConfig) -> bool:

@@ -7,7 +7,8 @@ from typing import Any
 import psutil
 
 from esnode import __version__
-from esnode.client import AgentRefused, AgentUnreachable, fetch, socket_endpoint, url_endpoint
+from esnode.client import AgentRefused, AgentUnreachable, fetch, socket_endpoint
+from esnode.connection.locator import _local_query_endpoint
 from esnode.display.text import duration, size
 from esnode.overview.deadline import ProbeFailed, run_tool
 from esnode.overview.model import Check, Section, Target
@@ -59,16 +60,14 @@ def read_health(target: Target) -> Section[Check]:
     url = announced_address(target.state_dir)
     if url is None:
         return Section()
-    endpoint, answer = url_endpoint(url), f"{url}/healthz answers"
-    control_socket = target.state_dir / "agent.sock"
-    if url.startswith("https:") and os.access(control_socket, os.W_OK):
-        # A certificate rarely names the loopback address.
-        endpoint, answer = socket_endpoint(control_socket), "/healthz answers on the control socket"
+    endpoint = _local_query_endpoint(url, lambda: socket_endpoint(target.state_dir / "agent.sock"))
     try:
         fetch(endpoint, "/healthz")
     except (AgentRefused, AgentUnreachable) as error:
         return Section([Check("health", str(error), level="critical")])
-    return Section([Check("health", answer, level="ok")])
+    if endpoint.socket_path:
+        return Section([Check("health", "/healthz answers on the control socket", level="ok")])
+    return Section([Check("health", f"{url}/healthz answers", level="ok")])
 
 
 def read_host() -> Section[Check]:
