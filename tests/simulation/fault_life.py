@@ -126,7 +126,9 @@ def job_sent_to_its_only_node(row):
     row.sign("n1", "cluster recover n4 --powered-off", exit_code=1)
     row.wait(3)
     assert "esnode job cancel" in listed_job(row, "pinned")["why"]
-    assert "state unknown last node n4" in " ".join(row.run("n1", "job show pinned").output.split())
+    assert "state unknown last node n4" in words(row.run("n1", "job show pinned"))
+    record = json.loads(row.run("n1", "job show pinned --json").output)
+    assert record["trouble"].startswith("the job's state is unknown; it migrated to n4: ")
     assert "is cancelled" in row.life.sign(operator, "job cancel pinned").output
     row.wait(3)
     assert "pinned" not in row.run("n3", "jobs").output

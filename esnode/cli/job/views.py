@@ -36,7 +36,7 @@ from esnode.display.jobs import JOB_COLUMNS, _format_state, job_reason
 from esnode.display.table import TableStyle, lay_out
 from esnode.runtime.clock import unix_seconds
 from esnode.sdk._job_search import check_not_held
-from esnode.sdk._jobs import fetch_trace, location_hint
+from esnode.sdk._jobs import fetch_trace, location_hint, trace_line
 
 if TYPE_CHECKING:
     from esnode.client import AgentEndpoint
@@ -161,11 +161,13 @@ def show(ctx: click.Context, job: str, socket_path: str | None, *, as_json: bool
     records = [*(node.record for node in located.nodes), document]
     latest = max(records, key=lambda record: record.get("progress_lost_at") or "")
     document |= {key: latest.get(key) for key in ("progress_lost", "progress_lost_at")}
+    has_left = document["phase"] == "gone" and document["to_node"]
+    trace = _trace(endpoint, document) if has_left else None
     if as_json:
+        if trace and trace["trouble"]:
+            document["trouble"] = f"the job's state is unknown; it {trace_line(trace)}"
         echo(json.dumps(document))
         return
-    has_left = document["phase"] == "gone" and document["to_node"]
-    trace = fetch_trace(endpoint, document["id"]) if has_left else None
     facts = _facts_of_untraced(document, trace) if trace and trace["trouble"] else _facts(document)
     for name, value in facts:
         echo(f"{name:<12}{one_line(value)}")
@@ -242,6 +244,16 @@ def _cpu_ratio(job: dict[str, Any], before: tuple[float, float] | None, now: flo
     if now <= sampled_at:
         return None
     return float(job["cpu_seconds"] - cpu_seconds_before) / (now - sampled_at)
+
+
+def _trace(endpoint: "AgentEndpoint", job: dict[str, Any]) -> dict[str, Any]:
+    """Return the trace of a job that has migrated away; `trouble` also holds a failed request."""
+    from esnode.client import AgentRefused, AgentUnreachable
+
+    try:
+        return fetch_trace(endpoint, job["id"])
+    except (AgentRefused, AgentUnreachable) as error:
+        return {"node_name": job["to_node"], "trouble": str(error)}
 
 
 def _facts_of_untraced(job: dict[str, Any], trace: dict[str, Any]) -> list[tuple[str, str]]:

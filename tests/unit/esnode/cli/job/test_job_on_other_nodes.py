@@ -1,6 +1,7 @@
 """Commands about a job that was handed in here and has gone on to other nodes since."""
 
 import datetime
+import json
 import time
 from collections.abc import Iterator
 from pathlib import Path
@@ -195,6 +196,23 @@ def trip(**more: Any) -> dict[str, Any]:
         "began_at": began_at, "step_seconds": {"reserving": 1.0},
         "checkpoint_bytes": None, "verified_bytes": None, **more,
     }  # fmt: skip
+
+
+def test_show_reports_an_unknown_state_if_the_trace_fails(agent: PretendedAgent) -> None:
+    times = "submitted_at", "started_at", "ended_at"
+    usage = "cpu_seconds", "memory_bytes", "power_watts", "energy_joules", "tokens", "output_bytes"
+    process = "priority", "main_pid", "restarts", "exit_code", "exit_signal"
+    record = GONE | dict.fromkeys((*times, *usage, *process))
+    record |= {"attempt": 1, "user": "root", "gpus": [], "gpu_count": 1, "waits": [], "trouble": ""}
+    agent.answers[f"/v1/jobs/{JOB}"] = 200, record
+    agent.answers[f"/v1/jobs/{JOB}/trace"] = 503, {"error": "the agent is stopping"}
+
+    text = run("job", "show", "counter")
+    document = json.loads(run("job", "show", "counter", "--json").stdout)
+
+    assert "state unknown last node n2" in " ".join(text.stdout.split())
+    assert "the agent is stopping" in text.stderr
+    assert document["trouble"].startswith("the job's state is unknown; it migrated to n2: ")
 
 
 def moves(*trips: dict[str, Any]) -> Answer:
