@@ -76,7 +76,8 @@ def check_node(node: NodeEvidence) -> Iterator[Finding]:
     if node.meter_problem:
         yield Finding(UnmetKind.NODE_METER, node.meter_problem)
     if node.unconfirmed_watts is not None:
-        yield Finding(UnmetKind.RESERVE_TOO_LOW, f"the meter shows {node.unconfirmed_watts:,} W")
+        detail = f"the meter suggests about {node.unconfirmed_watts:,} W"
+        yield Finding(UnmetKind.RESERVE_TOO_LOW, detail)
 
 
 def first_fault(findings: Iterable[Finding]) -> str:
