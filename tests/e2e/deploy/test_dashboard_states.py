@@ -80,7 +80,8 @@ def test_dashboards_and_alerts_show_each_state(tmp_path):
             expect({"EsnodeSiteLimitsHoldBackWork"}, {"Nodes held by site limits": 1, gain: 0})
             restart(BUSY, ESNODE_POWER_RAISE_LIMITS="true")
             rack.run("power", "budget", "set", "r01", "3200W", "--peak=3800W", "--yes")
-            expect(set(), {"Peak": 3800, "Slowdown": 0, gain: 0.22, "Predicted caps": None})
+            # A static cap gives each GPU about 415 W, and so 71% of its speed.
+            expect(set(), {"Peak": 3800, "Slowdown": 0, gain: 0.29, "Predicted caps": None})
             rack.run(
                 "power", "limit", "add", "r01", "--reduce=5%", "--for=1h", "--reason=test", "--yes"
             )
