@@ -134,8 +134,8 @@ TRAITS: dict[str, Traits] = {
         Effect.RISK,
         "unless its meter is late or noisy, fans, CPUs and other parts draw more than is set "
         "aside for them, and the node may exceed its cap until the agent has confirmed that",
-        "If this happens under a steady load, raise power_rest_watts there, or run `esnode power "
-        "calibrate`.",
+        "If this happens while the node is idle or steadily busy, raise power_rest_watts there, or "
+        "run `esnode power calibrate`.",
     ),
     UnmetKind.NODE_METER: Traits(
         Effect.RISK,

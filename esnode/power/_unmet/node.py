@@ -76,7 +76,7 @@ def check_node(node: NodeEvidence) -> Iterator[Finding]:
     if node.meter_problem:
         yield Finding(UnmetKind.NODE_METER, node.meter_problem)
     if node.unconfirmed_watts is not None:
-        detail = f"the meter suggests about {node.unconfirmed_watts:,} W"
+        detail = f"the meter suggests about {node.unconfirmed_watts:,} W for the whole node"
         yield Finding(UnmetKind.RESERVE_TOO_LOW, detail)
 
 

@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from esnode.power.measure._rack_sample import RackSample
 
 _UNCONFIRMED_RATIO = 1.02
-"""A smaller difference between the meter and the reported draw is not worth a message."""
+"""A smaller difference between the meter and the bound on the draw is not worth a message."""
 _LATE_METER_SECONDS = 65.0
 """Most meters show a fall of the load within this time, even those that average a minute."""
 
@@ -113,7 +113,7 @@ class NodeDrawTracker:
         recent_bound_watts = chassis.efficiency.wall_watts(
             recent_watts + unread_watts + chassis.rest_watts
         )
-        if metered_watts > _UNCONFIRMED_RATIO * max(estimate.watts, recent_bound_watts):
+        if metered_watts > _UNCONFIRMED_RATIO * recent_bound_watts:
             self.unconfirmed_watts = round(metered_watts)
         self._set_feedback("node_meter", estimate.high_watts, total, chassis)
         return NodeDraw(

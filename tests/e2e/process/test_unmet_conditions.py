@@ -398,7 +398,7 @@ def test_preview_warns_of_a_meter_above_the_reserve(tmp_path):
     def check_preview():
         shown = esnode("power budget set r01 5kW --dry-run")
         assert "the node may exceed its cap" in shown
-        assert "the meter suggests about 900 W" in shown
+        assert "the meter suggests about 900 W for the whole node" in shown
 
     esnode("cluster init lab --name n1")
     with running_agent(tmp_path, **environment):

@@ -222,7 +222,7 @@ def test_real_excess_raises_the_reserve_to_about_its_size(sensors, seconds):
 
 
 @pytest.mark.parametrize("sensors", [sensors for sensors in METERS if "noise" not in sensors])
-def test_meter_above_a_low_reserve_is_shown_until_it_counts(sensors):
+def test_meter_above_a_low_reserve_is_shown_and_later_counts(sensors):
     node = Node(sensors)
     node.other_watts = 3100
     true_watts = (IDLE + node.other_watts) / 0.92
@@ -231,6 +231,19 @@ def test_meter_above_a_low_reserve_is_shown_until_it_counts(sensors):
     assert node.estimator.tracker.unconfirmed_watts == pytest.approx(true_watts, rel=0.04)
 
     assert abs(node.run(420, IDLE)[-1]) < 0.02
+
+
+@pytest.mark.parametrize("sensors", [sensors for sensors in METERS if "noise" not in sensors])
+def test_low_reserve_is_shown_until_it_is_raised(sensors):
+    node = Node(sensors)
+    node.other_watts = 3100
+    node.run(5, IDLE)
+
+    while node.reserves[-1] == RESERVE_WATTS:
+        assert node.estimator.tracker.unconfirmed_watts is not None
+        assert node.now < 1200
+        node.run(1, IDLE)
+
     assert node.estimator.tracker.unconfirmed_watts is None
 
 
