@@ -70,7 +70,8 @@ def _find_keys(cluster_name: str | None) -> Path:
     if len(folders) > 1:
         names = ", ".join(path.name for path in folders)
         raise InvalidRequest(
-            f"keys of several clusters in {parent}: {names}; choose with --cluster"
+            f"keys of several clusters in {parent}: {names}; choose with --cluster or, for a job "
+            f"command, with --operator-dir {parent}/NAME"
         )
     return folders[0]
 
