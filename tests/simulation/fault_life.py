@@ -132,6 +132,9 @@ def job_sent_to_its_only_node(row):
     assert "is cancelled" in row.life.sign(operator, "job cancel pinned").output
     row.wait(3)
     assert "pinned" not in row.run("n3", "jobs").output
+    assert "state cancelled last node n4" in words(row.run("n1", "job show pinned"))
+    record = json.loads(row.run("n1", "job show pinned --json").output)
+    assert (record["phase"], record["state"], record["is_cancelled"]) == ("ended", "stopped", True)
 
 
 def recovered_jobs(row):

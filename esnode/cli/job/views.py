@@ -164,9 +164,7 @@ def show(ctx: click.Context, job: str, socket_path: str | None, *, as_json: bool
     has_left = document["phase"] == "gone" and document["to_node"]
     trace = _trace(endpoint, document) if has_left else None
     if as_json:
-        if trace and trace["trouble"]:
-            document["trouble"] = f"the job's state is unknown; it {trace_line(trace)}"
-        echo(json.dumps(document))
+        echo(json.dumps(document | _corrections(trace)))
         return
     facts = _facts_of_untraced(document, trace) if trace and trace["trouble"] else _facts(document)
     for name, value in facts:
@@ -256,6 +254,16 @@ def _trace(endpoint: "AgentEndpoint", job: dict[str, Any]) -> dict[str, Any]:
         return {"node_name": job["to_node"], "trouble": str(error)}
 
 
+def _corrections(trace: dict[str, Any] | None) -> dict[str, Any]:
+    """Return the JSON keys to replace in an old record, if the job's last node gives no answer."""
+    if not trace or not trace["trouble"]:
+        return {}
+    if trace.get("is_cancelled_after_removal"):
+        ended = {"phase": "ended", "state": "stopped", "result": "stopped", "is_cancelled": True}
+        return ended | {"reason": trace["trouble"]}
+    return {"trouble": f"the job's state is unknown; it {trace_line(trace)}"}
+
+
 def _facts_of_untraced(job: dict[str, Any], trace: dict[str, Any]) -> list[tuple[str, str]]:
     """Return the lines for a job whose last node gives no answer.
 
@@ -263,7 +271,8 @@ def _facts_of_untraced(job: dict[str, Any], trace: dict[str, Any]) -> list[tuple
     """
     lasting = ("job", "name", "user", "priority", "submitted")
     facts = [(name, value) for name, value in _facts(job) if name in lasting]
-    return [*facts, ("state", "unknown"), ("last node", trace["node_name"])]
+    state = "cancelled" if trace.get("is_cancelled_after_removal") else "unknown"
+    return [*facts, ("state", state), ("last node", trace["node_name"])]
 
 
 def _facts(job: dict[str, Any]) -> list[tuple[str, str]]:

@@ -235,4 +235,5 @@ def describe_trace(job: Job, found: Trace) -> dict[str, Any]:
         "result": trace.result or None,
         "reason": trace.reason,
         "trouble": trace.error,
+        "is_cancelled_after_removal": trace.is_cancelled_after_removal,
     }

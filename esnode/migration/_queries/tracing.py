@@ -1,9 +1,11 @@
 """Locates a migrated job by following its chain of destinations."""
 
 from cluster.base.structs import dataclass
+from cluster.rack.migration._cancellation import is_cancellation
 from esnode.federation.peers import PeerNode, PeerRequestFailed
 from esnode.migration._recovery.reclaim import OwnershipMonitor
 from esnode.workloads._model.job import Job, Phase
+from esnode.workloads._model.records import Result
 
 FORGOTTEN = "forgotten"
 """The destination has no record of the job: the record expired or the disk was lost."""
@@ -22,6 +24,8 @@ class Trace:
     reason: str = ""
     error: str = ""
     """Why tracing stopped early."""
+    is_cancelled_after_removal: bool = False
+    """The node was removed, and an operator's record then ended the job."""
 
 
 async def trace(job: Job, standing: OwnershipMonitor) -> Trace:
@@ -41,6 +45,15 @@ async def trace(job: Job, standing: OwnershipMonitor) -> Trace:
     while found.phase == Phase.GONE and destination:
         # Query each node once, since responses may form a cycle.
         node = others.pop(destination, None)
+        if node is None and is_cancellation(ownership.peers.decrees().reclaimed.get(job.id)):
+            return Trace(
+                node=destination,
+                name=name or destination,
+                phase=str(Phase.ENDED),
+                result=str(Result.STOPPED),
+                error="the node was removed, and the job was then cancelled",
+                is_cancelled_after_removal=True,
+            )
         if node is None:
             return Trace(
                 node=destination,
