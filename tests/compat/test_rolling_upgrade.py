@@ -1,5 +1,6 @@
 """A rack that was built and used with a released version is upgraded node by node."""
 
+import json
 from contextlib import ExitStack
 
 import pytest
@@ -39,8 +40,17 @@ def usage(rack, name):
     return energy, (record["baseline_watts"], record["enforced_after_seconds"])
 
 
+def check_limit_is_stored_as_enforced(rack, name):
+    paths = rack.state_dir(name).glob(f"power/limits/{rack.limit}-*.json")
+    assert any(
+        json.loads(path.read_bytes())["enforced_after_seconds"] is not None for path in paths
+    )
+
+
 def upgrade_and_compare(rack, name, release):
     assert release.is_running(rack.agents[name])
+    if rack.has_limits:  # releases before 0.7.0 store this up to 10 s late, and not when they stop
+        eventually(lambda: check_limit_is_stored_as_enforced(rack, name))
     before, history = rack.state(name), recorded(rack, name)
     # Releases before 0.3.0 report a migrated job's arrival as its submit time.
     for job in before["jobs"].keys() & rack.submit_times.keys():

@@ -389,6 +389,23 @@ def job_that_starts_capped(row):
     assert "~" not in row.run("n3", "jobs").output
 
 
+def restart_just_after_a_limit_is_met(row):
+    server = row.life.servers["n1"]
+    row.load(1.0, "n1", "n2")
+    row.wait(15)
+    signed_at = row.life.now
+    row.sign("n1", "power limit add r01 --to 1.5kW --for 1h --reason grid")
+    row.wait(1.5)  # one more sample, but no periodic write
+    killed_after_seconds = row.life.now - signed_at
+
+    server.kill()
+    row.life.start(server)
+    row.wait(25)
+
+    (path,) = server.folder.glob("power/limits/*.json")
+    assert json.loads(path.read_bytes())["enforced_after_seconds"] <= killed_after_seconds
+
+
 def main(scenario):
     with tempfile.TemporaryDirectory() as folder:
         os.chdir(folder)

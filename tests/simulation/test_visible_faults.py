@@ -26,6 +26,7 @@ from tests.support.harness.forked_commands import run_life
         "slurm_power_saving",
         "drained_host_list",
         "job_that_starts_capped",
+        "restart_just_after_a_limit_is_met",
     ],
 )
 def test_fault_shows_and_its_remedy_works(scenario):

@@ -91,15 +91,16 @@ class LimitRecorder:
         while True:
             await sleep_aligned(1.0)
             before = self._all_open()
+            milestones = _milestones(before)
             for domain_id in self._power.deps.rack_state.domain_configs:
                 if not is_rack_domain(domain_id) and domain_id not in self._nested:
                     self._nested[domain_id] = LimitRecorder(self._power, self._emit, domain_id)
             for recorder in (self, *self._nested.values()):
                 await recorder._sample(unix_seconds())
             after = self._all_open()
-            # Persist at once when a record opens or closes, and otherwise periodically. `before`
-            # contributes the records that have just closed.
-            is_due = before.keys() != after.keys() or clock() - written_seconds >= _WRITE_SECONDS
+            # Persist at once when a record opens, closes or first meets its limit, and otherwise
+            # periodically. `before` contributes the records that have just closed.
+            is_due = milestones != _milestones(after) or clock() - written_seconds >= _WRITE_SECONDS
             if is_due and (changed := before | after):
                 written_seconds = clock()
                 files = {name: msgspec.json.encode(record) for name, record in changed.items()}
@@ -268,6 +269,14 @@ class LimitRecorder:
         others = [path for path in self._folder.glob("*.json") if path.stem not in files]
         for path in sorted(others, key=_start_of, reverse=True)[_FILES_MAX:]:
             path.unlink()
+
+
+def _milestones(records: dict[str, Occurrence]) -> dict[str, tuple[float | None, float | None]]:
+    """Return when each limit was first met. A restart that lost this would record a later time."""
+    return {
+        name: (record.enforced_after_seconds, record.complied_after_seconds)
+        for name, record in records.items()
+    }
 
 
 def _start_of(path: Path) -> str:
