@@ -238,10 +238,12 @@ def test_low_reserve_is_shown_until_it_is_raised(sensors):
     node = Node(sensors)
     node.other_watts = 3100
     node.run(5, IDLE)
+    # A meter that averages five minutes needs a second reading to rule out an earlier load.
+    deadline_seconds = 660 if sensors == "period=300,mean=300" else 425
 
     while node.reserves[-1] == RESERVE_WATTS:
         assert node.estimator.tracker.unconfirmed_watts is not None
-        assert node.now < 1200
+        assert node.now < deadline_seconds
         node.run(1, IDLE)
 
     assert node.estimator.tracker.unconfirmed_watts is None
