@@ -363,10 +363,14 @@ def _translate_error(
         )
     is_refused = cause is not None and cause.errno == errno.ECONNREFUSED
     kind = AgentStopped if is_refused else AgentUnreachable
-    return kind(
+    text = (
         f"no agent answers at {endpoint.shown} ({error}); {_SERVICE_ADVICE} start one with "
         "`esnode agent`, or name another with --agent URL"
     )
+    # A server that expects TLS closes a plain connection without a response.
+    if is_connected and endpoint.base_url.startswith("http://"):
+        text += ". If the agent has a TLS certificate, its URL begins with https://"
+    return kind(text)
 
 
 def _system_error(error: BaseException) -> OSError | None:

@@ -49,6 +49,7 @@ def test_the_agent_serves_https_and_the_command_line_finds_it(tmp_path: Path) ->
             SSL_CERT_FILE=str(authority),
         )
         stranger = run_esnode(tmp_path, f"--agent=https://127.0.0.1:{port}", "status")
+        plain = run_esnode(tmp_path, f"--agent=http://127.0.0.1:{port}", "status")
         local = {
             command: run_esnode(tmp_path, f"--state-dir={agent.state_dir}", *command.split())
             for command in ("status", "metrics", "diagnostics", "node overview")
@@ -59,6 +60,8 @@ def test_the_agent_serves_https_and_the_command_line_finds_it(tmp_path: Path) ->
     assert status.returncode == 0, status.stderr
     assert stranger.returncode == 3
     assert "certificate of the agent" in stranger.stderr
+    assert plain.returncode == 3
+    assert "https://" in plain.stderr
     assert local["status"].returncode == 0, local["status"].stderr
     assert "esnode_cpu_load1" in local["metrics"].stdout
     assert "answers, version" in " ".join(local["diagnostics"].stdout.split())
