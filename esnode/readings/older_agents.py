@@ -166,5 +166,5 @@ def _allocated_gpu_count(refusal: str) -> int | None:
 
 
 def _is_unprotected(why: str) -> bool:
-    """Return whether the listed reason of an unreachable job says that no peer has its spec."""
+    """Return whether the listed reason of an unreachable job says that no peer can take it."""
     return why.startswith("unprotected:")

@@ -345,12 +345,6 @@ def _observed_job(workload: Workload) -> ListedJob:
 def _held_job(held: HeldBackup, *, is_removed: bool = False) -> ListedJob:
     """Return the row of a job whose node is down, and of which only a backup is known."""
     backup = held.backup
-    node = backup.node_name or backup.node[:8]
-    why = f"if the node is off for good: esnode cluster recover {node} --powered-off"
-    if is_removed:
-        why += "; if that has failed: esnode job cancel"
-    if backup.stopped_state:
-        why = f"{backup.stopped_state}; {why}"
     return ListedJob(
         job=backup.job,
         epoch=backup.epoch,
@@ -363,6 +357,23 @@ def _held_job(held: HeldBackup, *, is_removed: bool = False) -> ListedJob:
         submitted_unix_seconds=backup.submitted_unix_seconds,
         started_unix_seconds=None,
         ended_unix_seconds=None,
-        why=why if held.has_spec else f"unprotected: {backup.unprotected_reason}",
+        why=_held_advice(held, is_removed=is_removed),
         stopped_state=backup.stopped_state,
     )
+
+
+def _held_advice(held: HeldBackup, *, is_removed: bool) -> str:
+    """Say what to do about a job whose node is down. Only a removed node's can be cancelled."""
+    backup = held.backup
+    cancel = f"esnode job cancel {backup.job}"
+    if not held.has_spec or held.refusal:
+        advice = f"unprotected: {held.refusal_text if held.refusal else backup.unprotected_reason}"
+        if is_removed:
+            # Cancel first, or a holder that comes back could let a recovery start a second copy.
+            advice += f"; if the node is off for good: {cancel}, then submit the job again"
+        return advice
+    node = backup.node_name or backup.node[:8]
+    advice = f"if the node is off for good: esnode cluster recover {node} --powered-off"
+    if is_removed:
+        advice += f"; if that has failed: {cancel}"
+    return f"{backup.stopped_state}; {advice}" if backup.stopped_state else advice

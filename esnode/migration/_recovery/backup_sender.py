@@ -34,6 +34,7 @@ from esnode.migration._recovery.backups import (
     encode_backup,
     public_refusal,
     stopped_state,
+    why_only_on,
 )
 from esnode.migration._recovery.outdated import ALREADY_ENDED, OUTDATED_JOURNAL
 from esnode.migration._transfer.job_wire import JobTooLarge, encode_job
@@ -319,9 +320,12 @@ class BackupSender:
             ),
         )
 
-    def _backup_of(self, job: Job, encoded_job: bytes) -> JobBackup:
+    def _own_id_and_name(self) -> tuple[str, str]:
         own = self.peers.own()
-        node, name = ("", "") if own is None else (own.node_id.hex(), own.name)
+        return ("", "") if own is None else (own.node_id.hex(), own.name)
+
+    def _backup_of(self, job: Job, encoded_job: bytes) -> JobBackup:
+        node, name = self._own_id_and_name()
         return backup_of(job, node, name, encoded_job)
 
     async def _back_up(self, job: Job, peers: Sequence[PeerNode]) -> _Sent:
@@ -392,12 +396,8 @@ class BackupSender:
     async def _encode(self, job: Job) -> tuple[bytes, str]:
         """Return the encoded job with its usage so far, or else why it cannot be backed up."""
         assert job.spec is not None
-        if job.spec.is_pinned:
-            return b"", "the job is pinned to its node"
-        own = self.peers.own()
-        nodes = set(job.spec.nodes)
-        if own is not None and nodes and nodes <= {own.name, own.node_id.hex()}:
-            return b"", f"the job may run only on {own.name} (--node or placement.nodes)"
+        if reason := why_only_on(job.spec, *self._own_id_and_name()):
+            return b"", reason
         paths = None
         with trio.move_on_after(_PEER_SECONDS):
             paths = await trio.to_thread.run_sync(named_paths, job.spec, abandon_on_cancel=True)

@@ -193,6 +193,15 @@ def public_refusal(refusal: str) -> str:
     return _text(refusal)
 
 
+def why_only_on(spec: JobSpec, node_id: str, node_name: str) -> str:
+    """Return why a job can run on no node but this one; empty if it may run elsewhere."""
+    if spec.is_pinned:
+        return "the job is pinned to its node"
+    if spec.nodes and set(spec.nodes) <= {node_name, node_id}:
+        return f"the job may run only on {node_name} (--node or placement.nodes)"
+    return ""
+
+
 def restarts_by_itself(spec: JobSpec) -> bool:
     """Return whether a job may be started again without its user's consent, as after a reboot."""
     return spec.may_run_again or spec.restart_policy != "never"

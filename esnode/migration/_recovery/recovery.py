@@ -30,10 +30,12 @@ from esnode.migration._recovery.backups import (
     public_refusal,
     recovered_result,
     restarts_by_itself,
+    why_only_on,
 )
 from esnode.migration._recovery.reclaim import PeerJobRecord
 from esnode.migration._transfer.admission import FILES_SECONDS, JobAdmission
 from esnode.migration._transfer.job_wire import decode_job
+from esnode.workloads._model.ids import JobId
 from esnode.workloads._model.job import HELD, Phase
 from esnode.workloads._model.spec import JobSpec
 
@@ -59,11 +61,16 @@ class HeldBackup(msgspec.Struct, frozen=True, kw_only=True):
     is_confirmed: bool = True
     """False if the holder only sent the job to that node, and would not have learned of its end."""
     refusal: str = ""
-    """Why the holder cannot run the job; empty if it can, or if that was not checked."""
+    """Why the holder cannot run the job. Only a checked query finds every cause."""
     resumes_from: str = ""
     """``checkpoint``, ``start``, or ``interrupted`` if only its user may restart the job."""
     waiting: str = ""
     """Why the holder has not applied a reclaim of the job yet."""
+
+    @property
+    def refusal_text(self) -> str:
+        """The refusal as the reason why the job cannot be recovered."""
+        return f"the node that holds its spec cannot run it: {self.refusal}"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -131,7 +138,7 @@ def plan_recovery(
     if not capable_holders:
         reason = backup.unprotected_reason or "no responding node holds its spec"
         if holders:
-            reason = f"the node that holds its spec cannot run it: {holders[0][1].refusal}"
+            reason = holders[0][1].refusal_text
         return JobRecovery(backup=backup, reason=reason)
 
     def preference(pair: tuple[NodeId, HeldBackup]) -> tuple[object, ...]:
@@ -155,6 +162,13 @@ def plan_recovery(
 
 def _latest(held: Iterable[HeldBackup]) -> HeldBackup:
     return max(held, key=lambda copy: (copy.backup.epoch, copy.is_confirmed, copy.backup.version))
+
+
+def _combined(copies: Sequence[HeldBackup]) -> HeldBackup:
+    """Return the latest copy of a backup, with a refusal only if no holder can run the job."""
+    refusals = [copy.refusal for copy in copies if copy.has_spec]
+    refusal = refusals[0] if refusals and all(refusals) else ""
+    return msgspec.structs.replace(_latest(copies), has_spec=bool(refusals), refusal=refusal)
 
 
 def _has_job(record: PeerJobRecord, backup: JobBackup, powered_off: Collection[str]) -> bool:
@@ -201,13 +215,7 @@ class RecoveryPlanner:
         skipped = {peer.node_id.hex() for peer in (*up, local_node) if peer}
         by_job, _ = await self._collect(up, _Query(nodes=[node.hex() for node in down][:1000]))
 
-        # Several nodes hold copies of a backup. The spec is available if any copy has it.
-        latest = [
-            msgspec.structs.replace(
-                _latest(copy for _, copy in held), has_spec=any(copy.has_spec for _, copy in held)
-            )
-            for held in by_job.values()
-        ]
+        latest = [_combined([copy for _, copy in held]) for held in by_job.values()]
         unfinished = [
             copy
             for copy in latest
@@ -336,8 +344,10 @@ class RecoveryPlanner:
                 backups.append((backup, job.phase is Phase.HANDED))
         held = []
         for backup, is_confirmed in backups:
-            is_checked = query.is_checked and backup.work
-            refusal, resumes_from = await self._check(backup) if is_checked else ("", "")
+            refusal = self._why_not_back_here(backup)
+            resumes_from = ""
+            if query.is_checked and backup.work and not refusal:
+                refusal, resumes_from = await self._check(backup)
             held.append(
                 HeldBackup(
                     backup=backup.public(),
@@ -349,6 +359,18 @@ class RecoveryPlanner:
                 )
             )
         return held
+
+    def _why_not_back_here(self, backup: JobBackup) -> str:
+        """Return why a job that this node sent away cannot return; empty for any other job.
+
+        A node accepts a peer's spec only if it can run the job, but keeps the spec of any job that
+        it has sent. This check reads no files, so the job list can afford it.
+        """
+        job = self.store.ownership.work.job_table.get(JobId(backup.job))
+        if job is None or job.spec is None or not backup.work:
+            return ""
+        only_there = why_only_on(job.spec, backup.node, backup.node_name)
+        return only_there or self.admission.why_unsuitable(job.spec)
 
     async def _check(self, backup: JobBackup) -> tuple[str, str]:
         """Return why a job cannot run on this node, and what it would resume from."""

@@ -14,10 +14,11 @@ from cluster.base.errors import Malformed
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass, replace
 from cluster.rack.migration.ownership import digest_of
-from esnode.migration._transfer.job_wire import MigratingJob, decode_job
+from esnode.migration._transfer.job_wire import decode_job
 from esnode.migration.checkpoints.errors import CheckpointRefused
 from esnode.workloads._model.ids import JobId
 from esnode.workloads._model.job import Job, Owner, Phase
+from esnode.workloads._model.spec import JobSpec
 from esnode.workloads._placement.local_scheduler import LocalScheduler
 from esnode.workloads._placement.machine import resource_request_of
 from esnode.workloads._process.runnable import why_not_runnable
@@ -160,7 +161,7 @@ class JobAdmission:
         except Malformed as malformed:
             return str(malformed)
         file_error = self._file_errors.get(digest_of(work), "")
-        return self.why_not_as(decoded.owner) or self._why_node_is_unsuitable(decoded) or file_error
+        return self.why_not_as(decoded.owner) or self.why_unsuitable(decoded.spec) or file_error
 
     def why_not_as(self, owner: Owner) -> str:
         """Return why this user's remote jobs are rejected; empty if they are accepted."""
@@ -190,9 +191,8 @@ class JobAdmission:
         """Release the job's reservation."""
         self.scheduler.drop_place(JobId(job))
 
-    def _why_node_is_unsuitable(self, work: MigratingJob) -> str:
+    def why_unsuitable(self, spec: JobSpec) -> str:
         """Return why the job's placement or this node's GPUs rule the node out; else empty."""
-        spec = work.spec
         snapshot = self.work.snapshot
         own_node = self.scheduler.node()
         if spec.nodes and own_node.name not in spec.nodes and own_node.id not in spec.nodes:

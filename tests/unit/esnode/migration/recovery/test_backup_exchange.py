@@ -19,7 +19,7 @@ from esnode.migration._recovery.backup_sender import BackupSender
 from esnode.migration._recovery.backup_store import BackupStore
 from esnode.migration._recovery.backups import BACKUP_RPC, encode_backup
 from esnode.migration._recovery.reclaim import OwnershipMonitor
-from esnode.migration._recovery.recovery import BACKUPS_RPC, RecoveryPlanner
+from esnode.migration._recovery.recovery import BACKUPS_RPC, HeldBackup, RecoveryPlanner
 from esnode.workloads._model.job import Phase
 from esnode.workloads._model.records import Result, StopPurpose, StopRequested
 from esnode.workloads._model.state import JobTable
@@ -104,6 +104,9 @@ class Node:
     def why_never(self, sender, work):
         return self.refusal
 
+    def why_unsuitable(self, spec):
+        return self.refusal
+
 
 @asynccontextmanager
 async def cluster(folder):
@@ -181,8 +184,27 @@ async def test_unprotected_reason_names_the_placement(tmp_path, autojump_clock, 
 
 
 async def test_held_job_names_its_node_in_the_recovery_command():
-    held = SimpleNamespace(backup=backup(), has_spec=True)
+    held = HeldBackup(backup=backup(), has_spec=True)
     assert f"cluster recover {held.backup.node_name} --powered-off" in _held_job(held).why
+
+
+@pytest.mark.parametrize("has_other_holder", [False, True])
+async def test_recovery_is_advised_only_if_a_holder_can_run_the_job(
+    tmp_path, autojump_clock, has_other_holder
+):
+    async with cluster(tmp_path) as (owner, holder, source):
+        source.refusal = "the job needs 1 GPUs; suitable GPUs on the destination: 0"
+        source.put(job(phase=Phase.HANDED, to_node=OWNER.hex(), to_name="n1"))
+        holder.refusal = "" if has_other_holder else "no such user"
+        owner.put(job())
+        await trio.sleep(10)
+        owner.peer = replace(owner.peer, is_live=False)
+
+        (held,) = await holder.recovery.held_jobs([OWNER])
+
+        why = _held_job(held).why
+        assert ("cluster recover" in why) is has_other_holder
+        assert (source.refusal in why) is not has_other_holder
 
 
 @pytest.mark.parametrize("phase", [Phase.QUEUED, Phase.ENDED])
