@@ -123,9 +123,17 @@ def job_sent_to_its_only_node(row):
     row.wait(15)
     operator = row.life.servers["n1"]
     assert row.life.sign(operator, "job cancel pinned").exit_code != 0
-    row.sign("n1", "cluster recover n4 --powered-off", exit_code=1)
+    for node in ("n1", "n3"):
+        shown = words(row.run(node, "job show pinned"))
+        assert re.search(r"backup: unprotected: .*the job may run only on n4", shown)
+        assert "cluster recover" not in shown
+    recovery = words(row.sign("n1", "cluster recover n4 --powered-off", exit_code=1))
+    assert re.search(r"was NOT recovered: .*the job may run only on n4", recovery)
     row.wait(3)
-    assert "esnode job cancel" in listed_job(row, "pinned")["why"]
+    job = listed_job(row, "pinned")
+    assert f"esnode job cancel {job['id']}, then submit the job again" in job["why"]
+    assert "cluster recover" not in job["why"]
+    assert "pinned" in row.run("n3", "jobs").output
     assert "state unknown last node n4" in words(row.run("n1", "job show pinned"))
     record = json.loads(row.run("n1", "job show pinned --json").output)
     assert record["trouble"].startswith("the job's state is unknown; it migrated to n4: ")
@@ -404,6 +412,58 @@ def restart_just_after_a_limit_is_met(row):
 
     (path,) = server.folder.glob("power/limits/*.json")
     assert json.loads(path.read_bytes())["enforced_after_seconds"] <= killed_after_seconds
+
+
+def budget_with_a_low_reserve(row):
+    """Give n1 a reserve that is far too low, and the floor that this reserve implies."""
+    server = row.life.servers["n1"]
+    settings = server.settings() | {"power_rest_watts": "10"}
+    server.settings = lambda: settings
+    server.stop()
+    row.life.start(server)
+    row.wait(5)
+    row.sign("n1", "power slot set r01 u01 --floor 230W")
+    row.wait(5)
+
+
+def draw_below_the_meter(row):
+    """Until the reserve is raised, the draw that it bounds must not pass for a measurement."""
+    budget_with_a_low_reserve(row)
+
+    for node in ("n1", "n2"):
+        status = words(row.run(node, "power status"))
+        assert "grade B" in status
+        assert "not measured, and possibly much less" in status
+    assert "draws ~" in words(row.run("n1", "power status"))
+    assert "The node's meter shows more" in words(row.run("n1", "power explain n1"))
+    assert re.search(r"r01 \S+ ~", words(row.run("n3", "cluster status")))
+    preview = words(row.sign("n1", "power budget set r01 4kW --peak 5kW --dry-run"))
+    assert "no node or rack meter" not in preview
+
+    tracker = row.life.servers["n1"].agent.power.deps.demand_estimator.tracker
+    row.until(lambda: tracker.unconfirmed_watts is None, seconds=660)
+    row.until(lambda: "grade A" in row.run("n2", "power status").output)
+
+
+def floor_below_a_raised_reserve(row):
+    """A node that cannot reach a low cap must not blame its hardware."""
+    budget_with_a_low_reserve(row)
+    row.load(1.0, "n1", "n2")
+    row.until(lambda: "raised by the node's meter" in words(row.run("n1", "power explain n1")), 660)
+    row.wait(10)
+    (rack,) = row.run("n1", "power status --json").document["currencies"]
+    row.life.sign(
+        row.life.servers["n1"],
+        f"power limit add r01 --to {rack['floors_watts'] + 150}W --for 1h --reason grid --yes",
+    )
+    row.until(lambda: "refusing" in row.run("n2", "power status").output)
+
+    for node in ("n1", "n2"):
+        for command in ("power status", "power explain n1"):
+            output = words(row.run(node, command))
+            assert "hardware rejects" not in output
+            assert re.search(r"raise (the|its) floor", output)
+    assert "can still change" in words(row.run("n1", "power explain n1"))
 
 
 def main(scenario):

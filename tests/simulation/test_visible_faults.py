@@ -27,6 +27,8 @@ from tests.support.harness.forked_commands import run_life
         "drained_host_list",
         "job_that_starts_capped",
         "restart_just_after_a_limit_is_met",
+        "draw_below_the_meter",
+        "floor_below_a_raised_reserve",
     ],
 )
 def test_fault_shows_and_its_remedy_works(scenario):

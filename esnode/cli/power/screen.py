@@ -45,6 +45,7 @@ from esnode.display.table import TableStyle, lay_out, with_left_out
 from esnode.inputs.errors import shortened_list
 from esnode.power._mode import NOT_SET
 from esnode.power.report._verdict import unmet_faults
+from esnode.readings._feedback import draw_prefix
 from esnode.readings.schemas.power import DomainStatus, NodePowerStatus
 
 UNSURE_STATES = ("starting", "unavailable")
@@ -104,8 +105,8 @@ def _no_budget(rack: str) -> str:
 def _node_line(document: NodePowerStatus, style: TableStyle) -> str:
     """Render the queried node's state, its draw against its cap, and whether jobs may start.
 
-    Further lines show a meter reading above the counted draw, an emergency throttle, and the
-    state's detail unless it repeats the cap's reason.
+    Further lines show an emergency throttle, and the state's detail unless it repeats the cap's
+    reason.
     """
     cap: Row = document.get("cap") or {}
     state = str(document["state"])
@@ -124,7 +125,6 @@ def _node_line(document: NodePowerStatus, style: TableStyle) -> str:
         draw = long_watts(cap.get("draw_watts"), style.units)
         in_force = long_watts(cap.get("in_force_watts"), style.units)
         reason = f" ({cell_text(cap['reason'])})" if cap.get("reason") else ""
-        bound_prefix = "at most " if cap.get("draw_source") == "bound" else ""
         is_uncapped = in_force == UNKNOWN and state != "enforcing"
         cap_text = ", no confirmed cap" if is_uncapped else f" of {in_force}"
         # Under a peak, the reason names the rack's budget, for which the cap could be mistaken.
@@ -132,7 +132,7 @@ def _node_line(document: NodePowerStatus, style: TableStyle) -> str:
             cap_text = f", with a node cap{cap_text}"
         if state == "observing" and gate["is_open"]:
             cap_text = ", not capped by esnode"
-        parts.append(f"draws {bound_prefix}{draw}{cap_text}{reason}")
+        parts.append(f"draws {draw_prefix(cap.get('draw_source'))}{draw}{cap_text}{reason}")
         parts.append(
             "jobs may start"
             if gate["is_open"]

@@ -81,4 +81,6 @@ def explain_floor(
             f" Its slot keeps a floor of {watts_text(slot_watts)}; {verb} that with "
             f"`esnode power slot set {rack} {name} --floor {floor_watts}W`."
         )
+        if parts["reserve_source"] == "metered":
+            text += " That figure follows the meter and can still change, so round it up."
     return text

@@ -15,6 +15,7 @@ from esnode.power.admin._floors import explain_floor
 from esnode.power.admin.errors import PowerCommandError
 from esnode.power.admin.inventory import Document, find, integer_of, number_of
 from esnode.power.admin.quantities import percent_text, watts_text
+from esnode.readings._feedback import UNCONFIRMED, draw_prefix
 
 PREFIX_DIGITS_MIN = 6
 _PAUSED_RATIO = 0.8
@@ -44,7 +45,7 @@ STATE_SENTENCES = {
         "The node's cap cannot be read. Its hardware keeps the last cap, and no jobs start until "
         "the devices respond."
     ),
-    "refusing": "The hardware rejects a lower cap; the other nodes allow for its current cap.",
+    "refusing": "The node failed to lower its cap; the other nodes allow for its current cap.",
     "quarantined": (
         "The node's ledger is lost or outdated. The node is limited to its floor until "
         "`esnode power reset` gives the rack new ledgers, or the node is retired."
@@ -290,11 +291,15 @@ def _explain_draw(cap: Document) -> list[str]:
     sentences = []
     if draw is not None and in_force:
         source = cap.get("draw_source") or "unknown source"
-        bound = "at most " if source == "bound" else ""
         sentences.append(
-            f"The node draws {bound}{watts_text(round(draw))}, {percent_text(draw / in_force)} "
-            f"of its cap (source: {source})."
+            f"The node draws {draw_prefix(source)}{watts_text(round(draw))}, "
+            f"{percent_text(draw / in_force)} of its cap (source: {source})."
         )
+        if source == UNCONFIRMED:
+            sentences.append(
+                "The node's meter shows more, and the agent has yet to rule out noise and lag. "
+                "The notice in `esnode power status` gives the meter's figure."
+            )
     for key, meaning in (
         ("cover_watts", "is withheld until all nodes confirm the lower budget"),
         ("throttle_watts", "is withheld by the rack's emergency throttle"),

@@ -13,7 +13,7 @@ from cluster.base.errors import Malformed
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass
 from cluster.rack.units import Epoch, PowerDomainId
-from esnode.readings._feedback import RACK_METER
+from esnode.readings._feedback import RACK_METER, UNCONFIRMED
 
 Document = Mapping[str, Any]
 REPORTING_STATES = ("alive", "degraded", "suspect")
@@ -50,9 +50,9 @@ class InventoryNode:
 
     @property
     def has_meter(self) -> bool:
-        """Whether the draw comes from the node's own meter or from its rack's."""
+        """Whether the node's own meter or its rack's covers the node."""
         is_own = self.draw_watts is not None and not self.is_draw_estimated
-        return is_own or self.draw_source == RACK_METER
+        return is_own or self.draw_source in (RACK_METER, UNCONFIRMED)
 
     @property
     def is_reporting(self) -> bool:

@@ -18,7 +18,7 @@ from esnode.power.measure.node_meter_check import NodeMeterCheck
 from esnode.power.measure.snapshot_loads import FRESH_SECONDS, NodeDraw, node_draw
 from esnode.power.measure.supply import Chassis
 from esnode.power.plan.device_limits import PowerDevices
-from esnode.readings._feedback import RACK_METER, FeedbackSource
+from esnode.readings._feedback import RACK_METER, UNCONFIRMED, FeedbackSource
 from esnode.readings.schemas.power import NodeMeterStatus
 from esnode.readings.snapshot import Snapshot
 from esnode.readings.totals import sum_if_complete
@@ -113,13 +113,14 @@ class NodeDrawTracker:
         recent_bound_watts = chassis.efficiency.wall_watts(
             recent_watts + unread_watts + chassis.rest_watts
         )
-        if metered_watts > _UNCONFIRMED_RATIO * recent_bound_watts:
+        is_unconfirmed = metered_watts > _UNCONFIRMED_RATIO * recent_bound_watts
+        if is_unconfirmed:
             self.unconfirmed_watts = round(metered_watts)
         self._set_feedback("node_meter", estimate.high_watts, total, chassis)
         return NodeDraw(
             watts=estimate.watts,
-            source=self.meter.source,
-            is_estimated=False,
+            source=UNCONFIRMED if is_unconfirmed else self.meter.source,
+            is_estimated=is_unconfirmed,
             age_seconds=total.age_seconds,
         )
 

@@ -824,10 +824,27 @@ def _slot_state(
     if slot.name in graded.unread:
         return "unread", "the cap cannot be read; the node keeps its last cap"
     if account.row.is_refusing:
-        if account.row.demand.minimum_watts > watts_of(account.row.shares, config.version.watts):
-            return "refusing", "the node cannot be capped this low; raise its floor or the budget"
-        return "refusing", "the hardware rejects a lower cap"
+        return "refusing", _refusal_cause(config, slot, account, report)
     return "enforcing", gate_closed_reason
+
+
+def _refusal_cause(
+    config: DomainConfig, slot: Slot, account: RowFact, report: PeerPowerReport | None
+) -> str:
+    """Return why a node failed to lower its cap.
+
+    A throttle or a temporary limit can ask for a cap as low as the slot's floor. The hardware is
+    therefore known to be the cause only if the node can be capped to that floor.
+    """
+    minimum_watts = account.row.demand.minimum_watts
+    if minimum_watts > watts_of(account.row.shares, config.version.watts):
+        return "the node cannot be capped this low; raise its floor or the budget"
+    needed_watts = None if report is None else report.needed_floor_watts
+    if needed_watts is not None and needed_watts > slot.floor_watts:
+        return f"the node cannot be capped below {needed_watts:,.0f} W; raise its floor"
+    if needed_watts is None and minimum_watts:  # a node in another rack reports no lowest cap
+        return "its floor is too low, or the hardware refuses; see `esnode power status` there"
+    return "the hardware rejects a lower cap"
 
 
 def _is_quarantined(fact: RowFact | None, report: PeerPowerReport | None) -> bool:
