@@ -269,7 +269,7 @@ class ClusterView:
                 disk=host.disk_error,
                 losses=host.losses,
                 has_answer_since_loss=not host.peer.sync_timer.has_lost_records,
-                streams=None if has_live_peer else host.last_failure,
+                streams=None if has_live_peer else _stream_failure(host),
                 address_line=address_line(host, self._cluster.bind_host),
                 admission_line=admission_line(host),
                 is_unanswered=gossip.is_isolated,
@@ -484,3 +484,12 @@ def _decode_summary(
         return rack, (view.speaker, decode_rack_state(view.payload), view.age_seconds)
     except Malformed:
         return None
+
+
+def _stream_failure(host: ClusterHost) -> str | None:
+    """Return the last sync's error, unless the node is a cluster's only remaining member."""
+    if host.last_failure is None:
+        return None
+    own_id = host.keys.identity.node_id
+    has_others = any(node_id != own_id for node_id in host.peer.roster.member_ids)
+    return host.last_failure if has_others or not host.is_accepted else None

@@ -129,7 +129,8 @@ _NEXT_STEPS = {
     "cluster-fault": "Run `esnode cluster status` on {node}.",
     "not-kept": "Free space or repair the disk that holds the state directory of {node}.",
     "records-lost": "Check the disk of {node}. Its peers supply the missing records.",
-    "no-stream": "Allow TCP and UDP on the cluster port of {node}.",
+    "no-stream": "Check that the peers of {node} run, and that it can reach their cluster port on "
+    "TCP and UDP.",
     "identity": "Review `esnode cluster log`.",
     "certificate-ending": "Run `esnode cluster renew` on {node}.",
     "certificate-ended": "Run `esnode cluster renew` on {node}.",
