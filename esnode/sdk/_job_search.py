@@ -10,6 +10,7 @@ Terms:
 - A job is in phase `handed` while it migrates away from a node, and `gone` once it has left.
 """
 
+import contextlib
 from collections.abc import Mapping
 from dataclasses import field
 from typing import TYPE_CHECKING, Any
@@ -18,7 +19,7 @@ from urllib.parse import quote
 from cluster.base.structs import dataclass
 from esnode.readings.older_agents import _is_unprotected
 from esnode.sdk._errors import Rejected, Unreachable
-from esnode.sdk._jobs import fetch_jobs, matching_jobs, only_job
+from esnode.sdk._jobs import fetch_jobs, location_hint, matching_jobs, only_job
 from esnode.sdk._session import Session
 
 if TYPE_CHECKING:
@@ -108,6 +109,17 @@ def check_not_held(endpoint: "AgentEndpoint", text: str) -> None:
             f"user {job['user']} at {job['submitted_at'] or 'an unknown time'}",
             f"backup: {why}" if _is_unprotected(why) else f"backup: a peer has its spec; {why}",
         )
+
+
+def whereabouts(endpoint: "AgentEndpoint", job_id: str, trace: dict[str, Any], command: str) -> str:
+    """Complete "the job ..." for a job that has migrated away, with what to do next."""
+    from esnode.client import AgentUnreachable
+
+    if trace["trouble"]:
+        with contextlib.suppress(AgentUnreachable):  # the trace's own trouble then stands
+            for job in held_jobs(endpoint, job_id):
+                return f"is on {job['node_name']}, which is down or was removed; {job['why']}"
+    return location_hint(trace, command)
 
 
 def _last_contact(endpoint: "AgentEndpoint", node_id: str) -> str:

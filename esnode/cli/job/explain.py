@@ -17,12 +17,13 @@ from esnode.cli.job._secrets import without_values
 from esnode.cli.job.client import PATH, fetch_job
 from esnode.cli.job.placement_table import places_table, term_name, term_value
 from esnode.cli.job.routing import locate_job, with_routing
-from esnode.cli.shared.options import exits_on_error
+from esnode.cli.shared.options import control_endpoint, exits_on_error
 from esnode.cli.shared.text import duration, echo, sanitize_document, table
 from esnode.display._training import figure
 from esnode.display.gpu_names import named_gpus
 from esnode.display.jobs import job_state
 from esnode.display.text import one_line
+from esnode.sdk._job_search import whereabouts
 from esnode.sdk._jobs import fetch_trace
 
 if TYPE_CHECKING:
@@ -65,8 +66,12 @@ def explain(ctx: click.Context, job: str, socket_path: str | None, *, as_json: b
     located = locate_job(ctx, socket_path, job)
     endpoint = located.owner.endpoint
     document = {**fetch_job(endpoint, located.id), "node_name": located.owner.name or None}
+    untraced = ""
     if document["phase"] == "gone" and document["to_node"]:
-        document["to_node"] = fetch_trace(endpoint, document["id"])["node_name"]
+        trace = fetch_trace(endpoint, document["id"])
+        document["to_node"] = trace["node_name"]
+        if trace["trouble"]:
+            untraced = whereabouts(control_endpoint(ctx, socket_path), document["id"], trace, "")
     explained = _explained(endpoint, document)
     candidates = _fetch_candidates(endpoint, document)
     for node in located.nodes[:-1]:
@@ -90,7 +95,7 @@ def explain(ctx: click.Context, job: str, socket_path: str | None, *, as_json: b
     candidate_lines = _candidate_lines(candidates)
     power = [f"  {power_cap_line(explained['power_cap'])}"] if explained.get("power_cap") else []
     for line in (
-        *_state_lines(document),
+        *_state_lines(document, untraced),
         *power,
         *_placement_lines(document, explained),
         *candidate_lines,
@@ -167,11 +172,16 @@ def _decisions(
     return about, document.get("gpu_indices", {})
 
 
-def _state_lines(document: dict[str, Any]) -> list[str]:
-    """Describe a job's state, why it waits, its last transition and its present problem."""
+def _state_lines(document: dict[str, Any], untraced: str = "") -> list[str]:
+    """Describe a job's state, why it waits, its last transition and its present problem.
+
+    `untraced` completes "the job ..." if the job has migrated to a node that gives no answer.
+    """
     document = sanitize_document(document)
     name = f"{document['name']} ({document['id']})"
-    if document["phase"] == "gone" and document["to_node"]:
+    if untraced:
+        lines = [f"{name} {one_line(untraced)}."]
+    elif document["phase"] == "gone" and document["to_node"]:
         command = f"`esnode job explain {document['id']}`"
         lines = [f"{name} migrated to {document['to_node']}; run {command} on that node."]
     elif document["phase"] == "ended":

@@ -35,8 +35,8 @@ from esnode.display.cluster_text import Units, cut
 from esnode.display.jobs import JOB_COLUMNS, _format_state, job_reason
 from esnode.display.table import TableStyle, lay_out
 from esnode.runtime.clock import unix_seconds
-from esnode.sdk._job_search import check_not_held
-from esnode.sdk._jobs import fetch_trace, location_hint, trace_line
+from esnode.sdk._job_search import check_not_held, whereabouts
+from esnode.sdk._jobs import fetch_trace, trace_line
 
 if TYPE_CHECKING:
     from esnode.client import AgentEndpoint
@@ -171,7 +171,8 @@ def show(ctx: click.Context, job: str, socket_path: str | None, *, as_json: bool
         echo(f"{name:<12}{one_line(value)}")
     if trace:
         command = f"esnode job show {document['id']}"
-        note(f"the job {location_hint(trace, command)}")
+        where = whereabouts(control_endpoint(ctx, socket_path), document["id"], trace, command)
+        note(f"the job {one_line(where)}")
 
 
 @click.command()

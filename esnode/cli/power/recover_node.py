@@ -173,6 +173,12 @@ def _outcome(
     for job in jobs:
         if not job["is_recovered"]:
             lines.append(f"job {_job_label(job)} was NOT recovered: {one_line(job['reason'])}")
+            has_advice = "`esnode " in job["reason"]
+            if job["to_node"] is None and not has_advice:
+                lines.append(
+                    f"  if it must run again: esnode job cancel {job['id']}, then submit it to "
+                    "another node"
+                )
         elif result := job.get("recovered_as"):
             how = "To start it over: esnode job resume --restart"
             if job["resumes_from"] == "checkpoint":

@@ -367,11 +367,12 @@ def _held_advice(held: HeldBackup, *, is_removed: bool) -> str:
     backup = held.backup
     cancel = f"esnode job cancel {backup.job}"
     if not held.has_spec or held.refusal:
-        advice = f"unprotected: {held.refusal_text if held.refusal else backup.unprotected_reason}"
-        if is_removed:
-            # Cancel first, or a holder that comes back could let a recovery start a second copy.
-            advice += f"; if the node is off for good: {cancel}, then submit the job again"
-        return advice
+        reason = held.refusal_text if held.refusal else backup.unprotected_reason
+        # Cancel first, or a holder that comes back could let a recovery start a second copy.
+        steps = f"{cancel}, then" if is_removed else "recover the node, cancel this job, and"
+        return (
+            f"unprotected: {reason}; if the node is off for good: {steps} submit it to another node"
+        )
     node = backup.node_name or backup.node[:8]
     advice = f"if the node is off for good: esnode cluster recover {node} --powered-off"
     if is_removed:
