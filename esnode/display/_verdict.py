@@ -101,6 +101,8 @@ def slowdown_text(verdict: RackVerdict) -> str:
             text += f": {_job_text(job)}"
         if source := verdict["limited_by"]:
             text += f", by {limit_source_text(source)}"
+            if source == "rack" and verdict["limit_watts"]:
+                text += " under a temporary limit"
         parts.append(text)
     if count := verdict["throttled_job_count"]:
         parts.append(f"{_counted(verdict, count, 'job')} throttled by heat or a hardware slowdown")

@@ -13,6 +13,7 @@ The controller and the governor only record facts. The gate, the mode's alarm an
 from enum import Enum, auto
 
 from cluster.base.structs import dataclass
+from esnode.power._floor_advice import suggested_floor_watts
 
 STARTING = "the agent is starting"
 NOT_SET = "this node's power cap is not set and settled yet"
@@ -26,7 +27,7 @@ CAP_NOT_ENFORCED = (
 )
 _FLOOR_TOO_LOW = (
     "this node cannot be capped below {lowest} W, but its slot's floor is {floor} W; raise it with "
-    "`esnode power slot set {slot} --floor {lowest}W`"
+    "`esnode power slot set {slot} --floor {suggested}W`"
 )
 
 
@@ -85,6 +86,8 @@ class NodeFacts:
     """Names the node's slot in a command."""
     lowest_watts: int = 0
     """The lowest enforceable cap, if the wanted cap is below it; otherwise 0."""
+    reserve_source: str = ""
+    """Where the reserve in `lowest_watts` comes from; see `FloorParts`."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -151,7 +154,10 @@ def governed_fault(facts: NodeFacts) -> str:
         return ""
     if facts.lowest_watts and facts.floor_watts and not facts.device_fault:
         return _FLOOR_TOO_LOW.format(
-            lowest=facts.lowest_watts, floor=facts.floor_watts, slot=facts.slot_arguments
+            lowest=facts.lowest_watts,
+            floor=facts.floor_watts,
+            slot=facts.slot_arguments,
+            suggested=suggested_floor_watts(facts.lowest_watts, facts.reserve_source),
         )
     return facts.device_fault
 

@@ -318,6 +318,7 @@ class PowerController:
         devices = writer.devices
         fault = ""
         lowest_watts = 0
+        reserve_source = ""
         if not self._is_cap_confirmed:
             faults = (
                 writer.error,
@@ -332,8 +333,14 @@ class PowerController:
             # A higher floor is no remedy if another program holds the limits up.
             if is_cap_unreachable and not devices.is_held_above:
                 lowest_watts = devices.lowest_watts
+                reserve_source = devices.floor_parts["reserve_source"]
         disk_error = self.deps.ledger_store.error or host_error or self._disk_error
-        self.deps.record(disk_error=disk_error, device_fault=fault, lowest_watts=lowest_watts)
+        self.deps.record(
+            disk_error=disk_error,
+            device_fault=fault,
+            lowest_watts=lowest_watts,
+            reserve_source=reserve_source,
+        )
 
     def _ongoing_alarms(self) -> Iterator[str]:
         """Yield the ongoing alarms."""

@@ -18,7 +18,7 @@ from math import ceil
 from cluster.identity.limit_records import LimitAdded
 from cluster.rack.domain_ids import is_rack_domain
 from cluster.rack.regulator import SLACK_RATIO_MAX
-from esnode.power.admin._floors import explain_floor
+from esnode.power.admin._floors import explain_floor, needed_floors, needed_layout
 from esnode.power.admin.inventory import InventoryNode
 from esnode.power.admin.nested_domains import racks_in
 from esnode.power.admin.quantities import percent_text, watts_text
@@ -66,17 +66,19 @@ def shortfalls(
     *,
     is_total: bool,
     regulated: Collection[str] = (),
+    machines: Sequence[InventoryNode] = (),
 ) -> list[str]:
     """Say why the limit cannot be met, and how far it can go.
 
-    Floors overstate the draw, so feedback can take `regulated` racks somewhat below them.
+    Floors overstate the draw, so feedback can take `regulated` racks somewhat below them. A node in
+    `machines` that needs more than its slot's floor counts at the floor that it needs.
     """
     lines = []
 
     # A limit on the total is judged for all racks together, and any other limit rack by rack.
     groups = [targets] if is_total else [[target] for target in targets]
     for group in groups:
-        reachable = sum(_reachable_watts(target, regulated) for target in group)
+        reachable = sum(_reachable_watts(target, regulated, machines) for target in group)
         if reachable > total_watts(group):
             budget = sum(target.config.budget_watts for target in group)
             lines.append(
@@ -86,6 +88,7 @@ def shortfalls(
                 "static loads and margin. For more, stop jobs or power nodes off. "
                 "`esnode power explain NODE` shows whether a floor can be lowered"
             )
+            lines += (line for target in group for line in _low_floors(target, machines))
     if unlimited:
         lines.append(f"not limited, for lack of a power budget: {sentence_list(unlimited)}")
     return lines
@@ -103,10 +106,25 @@ def floor_notes(context: PowerContext, targets: Sequence[RackTarget]) -> list[st
     return []
 
 
-def _reachable_watts(target: RackTarget, regulated: Collection[str]) -> int:
-    if target.rack not in regulated:
-        return target.reachable_watts
-    return max(target.watts, ceil(target.config.layout.lowest_budget_watts / (1 + SLACK_RATIO_MAX)))
+def _reachable_watts(
+    target: RackTarget, regulated: Collection[str], machines: Sequence[InventoryNode]
+) -> int:
+    lowest_watts = needed_layout(target.config, machines).lowest_budget_watts
+    if target.rack in regulated:
+        lowest_watts = ceil(lowest_watts / (1 + SLACK_RATIO_MAX))
+    return max(target.watts, lowest_watts)
+
+
+def _low_floors(target: RackTarget, machines: Sequence[InventoryNode]) -> Iterator[str]:
+    """Name the nodes that count at more than their slots' floors."""
+    names = {node.node_id: node.name for node in machines}
+    node_ids = {slot.name: slot.node_id for slot in target.config.slots}
+    for slot in needed_floors(target.config, machines):
+        if (node_id := node_ids[slot.name]) is not None:
+            yield (
+                f"{names[node_id]} needs more than its floor: it cannot be capped below "
+                f"{watts_text(slot.floor_watts)}"
+            )
 
 
 def limit_notes(

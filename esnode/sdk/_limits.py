@@ -197,7 +197,9 @@ def plan_limit(
     decode_limit_command(encode_limit_command(terms))  # validates the terms as every agent will
     check_limit_allowed(context.log, session.keys, terms)
     regulated = metered_racks(context) if is_mean else ()
-    problems = shortfalls(targets, unlimited, is_total=racks is None, regulated=regulated)
+    problems = shortfalls(
+        targets, unlimited, is_total=racks is None, regulated=regulated, machines=context.machines
+    )
     notes = tuple(limit_notes(session, context, targets, terms))
     if problems:
         notes += tuple(floor_notes(context, targets))

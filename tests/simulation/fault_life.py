@@ -126,21 +126,27 @@ def job_sent_to_its_only_node(row):
     for node in ("n1", "n3"):
         shown = words(row.run(node, "job show pinned"))
         assert re.search(r"backup: unprotected: .*the job may run only on n4", shown)
-        assert "cluster recover" not in shown
+        assert "cancel this job, and submit it to another node" in shown
     recovery = words(row.sign("n1", "cluster recover n4 --powered-off", exit_code=1))
     assert re.search(r"was NOT recovered: .*the job may run only on n4", recovery)
+    assert "esnode job cancel" in recovery
     row.wait(3)
     job = listed_job(row, "pinned")
-    assert f"esnode job cancel {job['id']}, then submit the job again" in job["why"]
+    assert f"esnode job cancel {job['id']}, then submit it to another node" in job["why"]
     assert "cluster recover" not in job["why"]
     assert "pinned" in row.run("n3", "jobs").output
     assert "state unknown last node n4" in words(row.run("n1", "job show pinned"))
+    for command in ("show", "explain"):
+        output = words(row.run("n1", f"job {command} pinned"))
+        assert f"esnode job cancel {job['id']}" in output
+        assert "on that node" not in output
     record = json.loads(row.run("n1", "job show pinned --json").output)
     assert record["trouble"].startswith("the job's state is unknown; it migrated to n4: ")
     assert "is cancelled" in row.life.sign(operator, "job cancel pinned").output
     row.wait(3)
     assert "pinned" not in row.run("n3", "jobs").output
     assert "state cancelled last node n4" in words(row.run("n1", "job show pinned"))
+    assert "was then cancelled" in words(row.run("n1", "job explain pinned"))
     record = json.loads(row.run("n1", "job show pinned --json").output)
     assert (record["phase"], record["state"], record["is_cancelled"]) == ("ended", "stopped", True)
 
@@ -434,6 +440,7 @@ def draw_below_the_meter(row):
         status = words(row.run(node, "power status"))
         assert "grade B" in status
         assert "not measured, and possibly much less" in status
+        assert re.search(r"draw ~.* u01 n1 ~\d+W .* u02 n2 \d+W", status)
     assert "draws ~" in words(row.run("n1", "power status"))
     assert "The node's meter shows more" in words(row.run("n1", "power explain n1"))
     assert re.search(r"r01 \S+ ~", words(row.run("n3", "cluster status")))
@@ -452,10 +459,8 @@ def floor_below_a_raised_reserve(row):
     row.until(lambda: "raised by the node's meter" in words(row.run("n1", "power explain n1")), 660)
     row.wait(10)
     (rack,) = row.run("n1", "power status --json").document["currencies"]
-    row.life.sign(
-        row.life.servers["n1"],
-        f"power limit add r01 --to {rack['floors_watts'] + 150}W --for 1h --reason grid --yes",
-    )
+    limit = f"power limit add r01 --to {rack['floors_watts'] + 150}W --for 1h --reason grid"
+    assert "n1 needs more than its floor" in words(row.sign("n1", limit, exit_code=1))
     row.until(lambda: "refusing" in row.run("n2", "power status").output)
 
     for node in ("n1", "n2"):
@@ -463,7 +468,31 @@ def floor_below_a_raised_reserve(row):
             output = words(row.run(node, command))
             assert "hardware rejects" not in output
             assert re.search(r"raise (the|its) floor", output)
-    assert "can still change" in words(row.run("n1", "power explain n1"))
+    assert "by the power budget under a temporary limit" in words(row.run("n2", "power status"))
+
+    # The reserve still moves with the meter, so the suggested floor must leave some room.
+    status = row.run("n1", "power status --json").document
+    (command,) = re.findall(r"`esnode (power slot set .*?)`", status["gate"]["reason"])
+    assert command in words(row.run("n1", "power explain n1"))
+    assert int(re.findall(r"(\d+)W", command)[0]) > 1.02 * status["cap"]["lowest_watts"]
+    row.sign("n1", f"power limit cancel {status['currencies'][0]['limit']['id']}")
+    row.wait(10)
+    row.sign("n1", command)
+    row.until(lambda: row.run("n1", "power status").exit_code == 0)
+
+
+def last_peer_removed(row):
+    """A node that is the only member left has no peer to connect to, which is no fault."""
+    for name in ("n2", "n3", "n4"):
+        row.life.servers.pop(name).power_off()
+    row.wait(90)
+    assert "no-stream" in row.run("n1", "cluster alerts --json").output
+
+    row.life.sign(row.life.servers["n1"], "cluster recover n2 n3 n4 --powered-off --yes")
+    row.wait(10)
+
+    assert len(row.run("n1", "cluster status --json").document["nodes"]) == 1
+    assert "no-stream" not in row.run("n1", "cluster alerts --json").output
 
 
 def main(scenario):

@@ -29,6 +29,7 @@ from tests.support.harness.forked_commands import run_life
         "restart_just_after_a_limit_is_met",
         "draw_below_the_meter",
         "floor_below_a_raised_reserve",
+        "last_peer_removed",
     ],
 )
 def test_fault_shows_and_its_remedy_works(scenario):

@@ -28,6 +28,7 @@ if TYPE_CHECKING:
     from cluster.base.ids import NodeId
     from esnode.power.admin.budgets import BudgetPlan, CapChange
     from esnode.power.admin.genesis import GenesisPlan, GenesisSlot
+    from esnode.power.admin.inventory import InventoryNode
     from esnode.power.admin.layout_changes import ChangePlan
     from esnode.power.admin.memberships import RetirePlan
 
@@ -50,7 +51,7 @@ def preview_genesis(plan: "GenesisPlan", slowdown: str = "", peak_watts: int | N
         [
             slot.slot,
             name_or(None if slot.machine is None else slot.machine.name, _occupant(slot)),
-            whole_watts(None if slot.machine is None else slot.machine.draw_watts),
+            _draw_text(slot.machine),
             whole_watts(slot.floor_watts),
             UNKNOWN if slot.share_ratio is None else percent_text(slot.share_ratio),
             whole_watts(slot.first_cap_watts),
@@ -71,6 +72,13 @@ def preview_genesis(plan: "GenesisPlan", slowdown: str = "", peak_watts: int | N
     return _genesis_page(plan, caps_table, breakdown, slowdown, peak_watts)
 
 
+def _draw_text(machine: "InventoryNode | None") -> str:
+    """Format a node's present draw, marked if it is an estimate."""
+    if machine is None or machine.draw_watts is None:
+        return whole_watts(None)
+    return ("~" if machine.is_draw_estimated else "") + whole_watts(machine.draw_watts)
+
+
 def _preview_first_budget(plan: "GenesisPlan", slowdown: str, peak_watts: int | None) -> str:
     """Preview the first budget of `power budget set`, for a reader who knows only the tutorial.
 
@@ -82,7 +90,7 @@ def _preview_first_budget(plan: "GenesisPlan", slowdown: str, peak_watts: int | 
     rows = [
         [
             name_or(machine.name, "unnamed"),
-            whole_watts(machine.draw_watts),
+            _draw_text(machine),
             whole_watts(slot.floor_watts),
             whole_watts(slot.first_cap_watts),
         ]

@@ -225,7 +225,8 @@ def _totals(
     totals.append(("shared", watts(domain.get("shared_watts")), sharing))
     if has_caps:
         totals.append(("caps", watts(domain.get("caps_watts")), "in force, static loads included"))
-    totals.append(("draw", _draw(draw, bound, style, is_part=is_part), reporting))
+    draw_text = _draw(draw, bound, style, is_part=is_part, is_modelled=bool(modelled))
+    totals.append(("draw", draw_text, reporting))
     totals.append(("headroom", headroom, basis))
     if has_caps:
         totals += [(f"  {name}", watts(part), why) for name, part, why in headroom_parts(domain)]
@@ -292,10 +293,12 @@ def _prediction(domain: Mapping[str, Any]) -> list[tuple[str, str, str]]:
     return [("slowdown", f"{percent(slowdown)}%", text)]
 
 
-def _draw(draw: float | None, budget: float | None, style: TableStyle, *, is_part: bool) -> str:
+def _draw(
+    draw: float | None, budget: float | None, style: TableStyle, *, is_part: bool, is_modelled: bool
+) -> str:
     if draw is None:
         return UNKNOWN
-    mark = "at least " if is_part else ""
+    mark = ("at least " if is_part else "") + ("~" if is_modelled else "")
     share = f" ({percent(draw / budget)}%)" if budget else ""
     return f"{mark}{long_watts(draw, style.units)}{share}"
 
@@ -330,6 +333,15 @@ def _watts_column(name: str, field: fields.Field, *, keeps: int) -> Column:
     return replace(column, write=write)
 
 
+def _slot_draw_column() -> Column:
+    column = _watts_column("DRAW", "draw_watts", keeps=15)
+
+    def write(row: Row, units: Units) -> str:
+        return ("~" if row.get("is_draw_modelled") else "") + column.write(row, units)
+
+    return replace(column, write=write)
+
+
 def _node_name(row: Row) -> str:
     known = row.get("node")
     if known is None and row.get("node_id"):
@@ -353,7 +365,7 @@ def _state(row: Row) -> str:
 SLOT_COLUMNS: tuple[Column, ...] = (
     fields.text("SLOT", "slot", keeps=ALWAYS),
     fields.text("NODE", _node_name, keeps=16),
-    _watts_column("DRAW", "draw_watts", keeps=15),
+    _slot_draw_column(),
     _watts_column("CAP", "cap_watts", keeps=17),
     _watts_column("SHARE", _share, keeps=13),
     _watts_column("DEMAND", "demand_watts", keeps=12),

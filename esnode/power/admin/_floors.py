@@ -10,8 +10,10 @@ import math
 from collections.abc import Sequence
 from math import ceil
 
-from cluster.rack.ledger.commands import Slot
+from cluster.rack.ledger.commands import ChangePrepared, Slot
 from cluster.rack.ledger.domain_config import DomainConfig
+from cluster.rack.ledger.layout import Layout
+from esnode.power._floor_advice import suggested_floor_watts
 from esnode.power.admin.inventory import Document, InventoryNode
 from esnode.power.admin.proposal import ROUND_WATTS
 from esnode.power.admin.quantities import watts_text
@@ -37,6 +39,12 @@ def needed_floors(config: DomainConfig, machines: Sequence[InventoryNode]) -> tu
         for slot in config.slots
         if slot.node_id in holders and lowest.get(slot.node_id, 0) > slot.floor_watts
     )
+
+
+def needed_layout(config: DomainConfig, machines: Sequence[InventoryNode]) -> Layout:
+    """Return a domain's layout with every floor raised to what its node needs."""
+    raised = ChangePrepared(domain_id=config.domain_id, slots=needed_floors(config, machines))
+    return config.layout.applying(raised)
 
 
 def _is_floor_off(needed_watts: int, slot_watts: int) -> bool:
@@ -76,11 +84,10 @@ def explain_floor(
         return text
     rack, name, slot_watts = slot
     if _is_floor_off(floor_watts, slot_watts):
+        suggested_watts = suggested_floor_watts(floor_watts, parts["reserve_source"])
         verb = "raise" if slot_watts < floor_watts else "lower"
         text += (
             f" Its slot keeps a floor of {watts_text(slot_watts)}; {verb} that with "
-            f"`esnode power slot set {rack} {name} --floor {floor_watts}W`."
+            f"`esnode power slot set {rack} {name} --floor {suggested_watts}W`."
         )
-        if parts["reserve_source"] == "metered":
-            text += " That figure follows the meter and can still change, so round it up."
     return text

@@ -19,11 +19,11 @@ from cluster.rack.domain_ids import (
     rack_domain_id,
 )
 from cluster.rack.fair_share import parked
-from cluster.rack.ledger.commands import MILLION, BudgetSet, ChangePrepared, Slot
+from cluster.rack.ledger.commands import MILLION, BudgetSet, Slot
 from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.rows import PowerDemand
 from cluster.rack.units import SHARES_TOTAL, WATTS_MAX, PowerDomainId
-from esnode.power.admin._floors import needed_floors
+from esnode.power.admin._floors import needed_floors, needed_layout
 from esnode.power.admin.errors import PowerCommandError, _FloorsDoNotFit
 from esnode.power.admin.inventory import InventoryDomain, InventoryNode
 from esnode.power.admin.node_lookup import rack_of
@@ -180,8 +180,7 @@ def _budget_too_low(
     if replace(layout, pending={}).lowest_budget_watts < layout.lowest_budget_watts:
         cancel = f"esnode power slot cancel {domain_argument(config.domain_id)}"
         advice = f". That includes a pending change; `{cancel}` drops it"
-    raised = ChangePrepared(domain_id=config.domain_id, slots=needed_floors(config, machines))
-    needed = layout.applying(raised)
+    needed = needed_layout(config, machines)
     more_watts = needed.charged_watts - layout.charged_watts
     more = f", and its nodes need {watts_text(more_watts)} more" if more_watts else ""
     return _FloorsDoNotFit(

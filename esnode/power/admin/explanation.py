@@ -270,7 +270,7 @@ def _explain_cap(document: Document, cap: Document) -> list[str]:
     if in_force is not None:
         settled = "has settled" if cap.get("is_settled") is True else "has not settled yet"
         if cap.get("bound_source") == "measured":
-            settled += " (confirmed by measured draw)"
+            settled += " (confirmed by the devices' measured draw)"
         elif cap.get("bound_source") == "modelled":
             settled += " (based on the settle time, not on measured draw)"
         sentences.append(f"The hardware enforces {watts_text(in_force)}; the cap {settled}.")
@@ -298,7 +298,7 @@ def _explain_draw(cap: Document) -> list[str]:
         if source == UNCONFIRMED:
             sentences.append(
                 "The node's meter shows more, and the agent has yet to rule out noise and lag. "
-                "The notice in `esnode power status` gives the meter's figure."
+                "`esnode power status` on that node gives the meter's figure."
             )
     for key, meaning in (
         ("cover_watts", "is withheld until all nodes confirm the lower budget"),

@@ -742,6 +742,7 @@ def _describe_slot(
         "why": OBSERVING_REASON if is_observing else reason,
         "is_observing": is_observing,
         "is_site_limited": fresh_report is not None and fresh_report.is_site_limited,
+        "is_draw_modelled": _is_modelled(report),
         "budget_control": control and control.value,
         "feedback_source": report.feedback_source if report and control else None,
     }

@@ -150,6 +150,8 @@ class SlotStatus(TypedDict):
     """Under a peak or a mean limit: `node_meter`, `rack_meter` or `reserve`."""
     is_observing: NotRequired[bool]
     is_site_limited: NotRequired[bool]
+    is_draw_modelled: NotRequired[bool]
+    """No meter backs the draw."""
     predicted_cap_watts: NotRequired[int | None]
 
 

@@ -260,7 +260,7 @@ def test_explain_traces_the_cap_from_shares_to_hardware() -> None:
 @pytest.mark.parametrize(
     ("source", "says"),
     [
-        pytest.param("measured", "the cap has settled (confirmed by measured draw).", id="seen"),
+        pytest.param("measured", "settled (confirmed by the devices' measured draw).", id="seen"),
         pytest.param(
             "modelled", "the cap has settled (based on the settle time, not", id="not seen"
         ),
