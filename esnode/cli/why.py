@@ -388,12 +388,13 @@ def _freeze_line(freeze: Mapping[str, Any]) -> str:
 def _with_present_advice(incident: dict[str, Any], cap: Mapping[str, Any]) -> dict[str, Any]:
     """Replace advice about the budget, which does not help against a throttle or a limit."""
     limit = cap.get("limit") or ""
-    if cap.get("throttle_watts"):
-        advice = _THROTTLE_FIRST
-    elif limit.startswith(f"the {FALLBACK_ID}"):
+    # A throttle comes last, because it ends by itself and a limit does not.
+    if limit.startswith(f"the {FALLBACK_ID}"):
         advice = _FEED_FIRST
     elif limit:
         advice = _LIMIT_FIRST
+    elif cap.get("throttle_watts"):
+        advice = _THROTTLE_FIRST
     else:
         return incident
     if incident["ended_ms"] is not None:

@@ -8,6 +8,8 @@ is not. *Headroom* is the part of a budget that is not drawn at present.
 from collections.abc import Mapping
 from typing import Any
 
+from cluster.rack._unmet import UnmetKind
+
 GRADE_WORDS = {"A": "healthy", "B": "healthy", "C": "critical"}
 STATE_WORDS = {
     "settling": "warning",
@@ -40,6 +42,12 @@ def state_of_slot(slot: Mapping[str, Any]) -> str:
     return "observing" if slot.get("is_observing") else slot_state(str(slot.get("state") or "-"))
 
 
+def _is_reserve_low(verdict: Mapping[str, Any]) -> bool:
+    """Whether a node's meter shows load that the rack's usable watts do not allow for yet."""
+    conditions = verdict.get("unmet_conditions") or ()
+    return any(unmet["kind"] == UnmetKind.RESERVE_TOO_LOW for unmet in conditions)
+
+
 def headroom_parts(domain: Mapping[str, Any]) -> list[tuple[str, int, str]]:
     """Return (name, watts, purpose) of the usable headroom, then of each reserve that exists."""
     parts = domain.get("headroom")  # older agents do not report it
@@ -48,8 +56,11 @@ def headroom_parts(domain: Mapping[str, Any]) -> list[tuple[str, int, str]]:
     if parts and usable is not None and usable < parts["usable_watts"]:
         above = parts.get("above_watts", 0) + parts["usable_watts"] - usable
         parts = {**parts, "usable_watts": usable, "above_watts": above}
+    purposes = {}
+    if _is_reserve_low(domain.get("verdict") or {}):
+        purposes["usable"] = "at most this; a node's meter shows more load (see the notice)"
     return [
-        (name, parts[key], purpose)
+        (name, parts[key], purposes.get(name, purpose))
         for name, key, purpose in _HEADROOM_PARTS
         if parts and (parts.get(key) or name == "usable")
     ]

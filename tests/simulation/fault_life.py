@@ -440,10 +440,12 @@ def draw_below_the_meter(row):
         status = words(row.run(node, "power status"))
         assert "grade B" in status
         assert "not measured, and possibly much less" in status
+        assert "at most this; a node's meter shows more" in status
         assert re.search(r"draw ~.* u01 n1 ~\d+W .* u02 n2 \d+W", status)
     assert "draws ~" in words(row.run("n1", "power status"))
     assert "The node's meter shows more" in words(row.run("n1", "power explain n1"))
     assert re.search(r"r01 \S+ ~", words(row.run("n3", "cluster status")))
+    assert re.search(r"at most \S+ kW usable", words(row.run("n1", "status")))
     preview = words(row.sign("n1", "power budget set r01 4kW --peak 5kW --dry-run"))
     assert "no node or rack meter" not in preview
 

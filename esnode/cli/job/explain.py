@@ -107,19 +107,21 @@ def explain(ctx: click.Context, job: str, socket_path: str | None, *, as_json: b
 def power_cap_line(cap: dict[str, Any]) -> str:
     """Describe the power shortfall of a job's node."""
     domain = cap.get("domain")
+    bound = "peak" if cap.get("is_peak_binding") else "budget"
+    budget = f"the {bound} of {domain}" if domain else f"the rack {bound}"
+    budget = one_line(cap.get("limit") or budget)
     if throttle := cap.get("throttle_watts"):
         throttle_name = (
             f"the emergency throttle of {domain}" if domain else "the rack's emergency throttle"
         )
+        other_watts = cap["missing_watts"] - throttle
+        rest = f" The other {other_watts:,} W are withheld by {budget}." if other_watts > 0 else ""
         return (
             f"Power-capped by {throttle_name}, which withholds {throttle:,} W: the "
             f"node's cap is {cap['cap_watts']:,} W, its demand {cap['demand_watts']:,} W "
             f"({cap['missing_watts']:,} W short). The throttle ends by itself after the overload; "
-            "`esnode cluster alerts` names the cause."
+            f"`esnode cluster alerts` names the cause.{rest}"
         )
-    bound = "peak" if cap.get("is_peak_binding") else "budget"
-    budget = f"the {bound} of {domain}" if domain else f"the rack {bound}"
-    budget = one_line(cap.get("limit") or budget)
     return (
         f"Power-capped by {budget}: the node's cap is {cap['cap_watts']:,} W, its demand "
         f"{cap['demand_watts']:,} W ({cap['missing_watts']:,} W short). See `esnode power status`."

@@ -282,9 +282,9 @@ def _admit(request: ResourceRequest, machine: NodeCapacity, packing: Packing) ->
             )
             return Fit(refusals=(Refusal(what="watts", line=line),))
         if committed + added > bound:
-            line = (
-                f"needs {added:.0f} W more; {machine.shown} has committed {committed:.0f} W of "
-                f"{bound:.0f} W"
-            )
+            usage = f"has committed {committed:.0f} W of {bound:.0f} W"
+            line = f"needs {added:.0f} W more; {machine.shown} {usage}"
+            if not round(added):
+                line = f"{machine.shown} has no power to spare: it {usage}"
             return Fit(refusals=(Refusal(what="watts", line=line),))
     return Fit(packing=packing, minimum_watts=minimum, added_watts=added)

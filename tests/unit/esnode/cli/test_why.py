@@ -285,6 +285,19 @@ def test_why_names_the_emergency_throttle_instead_of_the_budget(agent: Pretended
     assert "raise the budget" not in output
 
 
+def test_why_names_a_temporary_limit_beside_a_small_throttle(agent: PretendedAgent) -> None:
+    cap = {
+        "demand_watts": 2000, "cap_watts": 1500, "missing_watts": 500, "throttle_watts": 1,
+        "limit": "temporary limit 3f",
+    }  # fmt: skip
+    audit = {"schema": "esnode.job_audit/1", "entries": [], "power_cap": cap}
+    agent.answers[f"/v1/jobs/{JOB}/audit"] = (200, audit)
+
+    output = " ".join(run("why", "counter").stdout.split())
+
+    assert "The other 499 W are withheld by temporary limit 3f." in output
+
+
 def serve_rack(agent: PretendedAgent) -> None:
     """Rack r01 of n1 and n2, in which an empty slot holds 1,310 W."""
     empty = slot_document("u04", None, state="empty", floor_watts=1310, draw_watts=None)

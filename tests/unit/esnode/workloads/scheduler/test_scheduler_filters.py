@@ -178,6 +178,16 @@ def test_job_starts_only_if_its_minimum_power_is_available(
         assert [one.line for one in fitted.refusals] == [line]
 
 
+def test_node_above_its_bound_does_not_ask_for_zero_watts() -> None:
+    power = PowerCapacity(draw_watts=2200.0, obtainable_watts=2100.0, supply_efficiency_ratio=1.0)
+    node = machine(power=power)
+    busy = replace(node, gpus=tuple(replace(gpu, draw_watts=300.0) for gpu in node.gpus))
+
+    (refusal,) = fit(need(), busy).refusals
+
+    assert refusal.line.startswith("n1 has no power to spare: it has committed 2200 W of 2100 W")
+
+
 def test_reserved_but_undrawn_watts_count_as_used() -> None:
     power = PowerCapacity(draw_watts=2000.0, obtainable_watts=2200.0, supply_efficiency_ratio=1.0)
     first = need("first")
