@@ -82,8 +82,9 @@ class NodeDrawTracker:
         total = None
         if parts and all(part.range.kind == "cpu" for part in unread):
             total = _devices_draw(snapshot, draws)
+        reading = self.meter.select(snapshot.power)
         estimate = self.meter.estimate(
-            self.meter.select(snapshot.power),
+            reading,
             total,
             names=tuple(draws),
             highest_watts=devices.highest_watts,
@@ -95,6 +96,7 @@ class NodeDrawTracker:
         self._unread_watts = unread_watts
         gpu_watts = sum(draws.get(gpu.uuid, 0.0) for gpu in snapshot.gpus)
         self._cpu_watts = sum(draws.values()) - gpu_watts
+        was_unconfirmed = self.unconfirmed_watts is not None
         self.unconfirmed_watts = None
         if estimate is None or total is None:
             return self._observe_unmetered(snapshot, devices, total, gpu_watts, now)
@@ -113,7 +115,10 @@ class NodeDrawTracker:
         recent_bound_watts = chassis.efficiency.wall_watts(
             recent_watts + unread_watts + chassis.rest_watts
         )
-        is_unconfirmed = metered_watts > _UNCONFIRMED_RATIO * recent_bound_watts
+        # The fit alone can overshoot after a rise, so only a reading can begin this state.
+        threshold_watts = _UNCONFIRMED_RATIO * recent_bound_watts
+        is_read = was_unconfirmed or (reading is not None and reading.power_watts > threshold_watts)
+        is_unconfirmed = is_read and metered_watts > threshold_watts
         if is_unconfirmed:
             self.unconfirmed_watts = round(metered_watts)
         self._set_feedback("node_meter", estimate.high_watts, total, chassis)

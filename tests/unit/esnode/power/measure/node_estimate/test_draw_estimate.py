@@ -259,6 +259,27 @@ def test_late_meter_is_not_taken_for_a_low_reserve_when_the_first_load_ends(sens
         assert node.estimator.tracker.unconfirmed_watts is None
 
 
+@pytest.mark.parametrize("sensors", ["lag=2", "realistic", "realistic,mean=60"])
+def test_fit_that_overshoots_after_the_first_rise_is_not_taken_for_a_low_reserve(sensors):
+    node = Node(sensors)
+    node.other_watts = RESERVE_WATTS - 100
+    node.run(30, IDLE)
+
+    for _ in range(120):
+        node.run(1, BUSY)
+        assert node.estimator.tracker.unconfirmed_watts is None
+
+
+def test_low_reserve_stays_shown_while_a_late_meter_catches_up_with_a_rise():
+    node = Node("period=60,mean=60,lag=5")
+    node.other_watts = 3100
+    node.run(20, IDLE)
+
+    for _ in range(30):
+        node.run(1, BUSY)
+        assert node.estimator.draw.is_estimated
+
+
 @pytest.mark.parametrize("sensors", METERS)
 def test_meter_within_the_reserve_is_not_called_unconfirmed(sensors):
     node = Node(sensors)
