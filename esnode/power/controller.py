@@ -124,8 +124,8 @@ class PowerController:
         self._host_changed = trio.Event()
         self._governor_scope = trio.CancelScope()
         self._wakeup = trio.Event()
-        self._persistence_warnings: tuple[str, ...] = ()
-        """Warnings for GPUs without persistence mode."""
+        self._without_persistence: frozenset[str] = frozenset()
+        """The GPUs without persistence mode in the last snapshot, which may precede discovery."""
         self._gpu_labels: Mapping[str, str] = {}
         """The index and model of each GPU, by UUID."""
         self.reset_tokens = ResetTokens(deps.rng)
@@ -286,6 +286,7 @@ class PowerController:
             self.deps.meters.tick(snapshot, host, self.deps.rack_state, now)
         self.deps.demand_estimator.tracker.rack_sample = self.deps.meters.rack_sample
         self.deps.rack_state.watch_feeds(now, self.deps.meters.frozen_domains)
+        self._without_persistence = gpus_without_persistence(snapshot)
         if writer := self.limits.writer:
             self._monitor_devices(writer.devices, snapshot)
             if governor := self.governor:
@@ -366,12 +367,17 @@ class PowerController:
             for gpu in snapshot.gpus
             if gpu.reading
         }
-        without_persistence = gpus_without_persistence(snapshot)
-        gpus = [gpu for gpu in devices.gpu_names if gpu in without_persistence]
-        is_every_gpu = len(gpus) > 1 and len(gpus) == len(devices.gpu_names)
-        subject = "every GPU" if is_every_gpu else ", ".join(gpus)
-        self._persistence_warnings = (PERSISTENCE_OFF.format(gpu=subject),) if gpus else ()
         devices.idle_draws.observe(gpu.reading for gpu in snapshot.gpus if gpu.reading)
+
+    @property
+    def _persistence_warnings(self) -> tuple[str, ...]:
+        if not self._without_persistence or (writer := self.limits.writer) is None:
+            return ()
+        names = writer.devices.gpu_names
+        gpus = [gpu for gpu in names if gpu in self._without_persistence]
+        is_every_gpu = len(gpus) > 1 and len(gpus) == len(names)
+        subject = "every GPU" if is_every_gpu else ", ".join(gpus)
+        return (PERSISTENCE_OFF.format(gpu=subject),) if gpus else ()
 
     @property
     def is_persistence_off(self) -> bool:
