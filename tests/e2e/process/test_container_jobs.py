@@ -111,7 +111,8 @@ def test_detached_named_container_ends_with_its_job_and_frees_its_name(jobs, eng
 
 
 def test_name_of_another_container_fails_the_job_and_spares_that_container(jobs, engine):
-    engine.docker(*RUN, "-d", "--rm", "--name", "taken", IMAGE, "sleep", "600")
+    # Not `--rm`: Podman's kill then fails if the container is removed before it sees the exit.
+    engine.docker(*RUN, "-d", "--name", "taken", IMAGE, "sleep", "600")
 
     job = jobs.start("docker", *RUN, "--name=taken", IMAGE, "env", environment=engine.variables)
 
