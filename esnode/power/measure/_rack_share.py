@@ -87,6 +87,11 @@ class RackShare:
         error_watts = own_ratio * (estimate.high_watts - estimate.watts)
         return NodeLine(base_watts, base_watts + error_watts, slope)
 
+    @property
+    def preview_slope(self) -> float:
+        """Inlet watts for each watt of the GPUs, as far as the readings have shown it."""
+        return self._check.estimator._preview_slope
+
     def _estimate(self, sample: RackSample, now: float) -> DrawEstimate | None:
         """Estimate the rack's draw, treating the whole rack as one node with one meter."""
         members = sample.members.values()

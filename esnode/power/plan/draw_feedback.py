@@ -241,7 +241,7 @@ class NodeDrawTracker:
             "unused_reserve_watts": unused_reserve_watts,
         }
         if self.feedback_source == RACK_METER and self._line:
-            status["rack_meter_slope"] = round(self._line.slope, 3)
+            status["rack_meter_slope"] = round(self._rack_share.preview_slope, 3)
         return status
 
     def _correct_reserve(

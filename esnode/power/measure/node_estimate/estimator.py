@@ -56,6 +56,8 @@ _UNKNOWN_RATIO = 2.0
 """Raises an estimate so far that the bound of a strict budget applies instead."""
 _SKEW_SECONDS = 3.0
 """The most that the GPUs' readings trail an instantaneous meter."""
+_PREDATING_RATIO = 0.25
+"""A reading predates the history if at least this part of its period may lie before it."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -129,6 +131,8 @@ class DrawEstimator:
         self._distinct_fit = self.fit
         """Without the repeated values, which may be one reading while the period is unknown."""
         self._points: deque[MeterPoint] = deque(maxlen=_POINTS_MAX)
+        self._recorded_fit: MeterFit | None = None
+        """Without the readings that predate the history; made on demand, once per reading."""
         self._devices = DevicesDraw(watts=0.0)
         self._is_early = True
         """The timing is still unknown, so every new reading makes the earlier ones match again."""
@@ -187,6 +191,21 @@ class DrawEstimator:
         while self._pending and (self.fit.last is None or self._pending[0].at_seconds <= latest):
             self._add_reading(*self._pending.popleft())
 
+    @property
+    def _preview_slope(self) -> float:
+        """The slope with which to predict the draw at another load.
+
+        The fit assumes that the devices drew their first sample before the history. If the history
+        began during a rise, the fit is then too steep until the load changes again. Feedback
+        corrects that error, but a preview cannot.
+        """
+        if self.timing.delay_seconds is not None:
+            return self.fit.slope  # the history explains a change in the readings
+        if self._recorded_fit is None:
+            points = (p for p in self._points if p.devices.unknown_ratio < _PREDATING_RATIO)
+            self._recorded_fit = _fit_of(points, self._noise)
+        return self._recorded_fit.slope
+
     def _distance_watts(self, devices_watts: float) -> float:
         """Return how far a draw is from any that the meter's present value may describe."""
         matched = self._matched_watts
@@ -229,6 +248,7 @@ class DrawEstimator:
             self._noise.add(*self.fit.unexplained_change(self._points[-1], point))
         self._points.append(point)
         self._update_fit(point)
+        self._recorded_fit = None
 
         if not is_repeat:
             matched = self._points[-1].devices  # an early reading has been matched again
@@ -292,6 +312,7 @@ class DrawEstimator:
 
     def _start_over(self, points: Iterable[MeterPoint]) -> None:
         self._points = deque(points, maxlen=_POINTS_MAX)
+        self._recorded_fit = None
         self._noise = _noise_of(self._points)
         self.fit = _fit_of(self._points, self._noise)
 
