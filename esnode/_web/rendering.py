@@ -21,6 +21,7 @@ from esnode.display.cluster_text import (
     short_duration,
 )
 from esnode.display.jobs import job_state
+from esnode.display.power import _usable_prefix
 from esnode.display.text import UNKNOWN, duration, number, one_line, size
 
 _COMMAND = re.compile("`([^`]+)`")
@@ -69,6 +70,7 @@ def make_environment(assets: Mapping[str, bytes]) -> jinja2.Environment:
         protection=_verdict.protection_text,
         protection_level=_verdict.protection_level,
         draw=_verdict.draw_text,
+        usable_prefix=_usable_prefix,
         slowdown_sentence=_verdict.slowdown_text,
         unused_sentence=_verdict.unused_text,
         job_state=job_state,

@@ -12,7 +12,7 @@ from collections.abc import Iterable, Iterator, Mapping
 
 from esnode.display._job_causes import limit_source_text
 from esnode.display.cluster_text import Painter, Units, cell_text, long_watts, percent, plain
-from esnode.display.power import _is_reserve_low
+from esnode.display.power import _usable_prefix
 from esnode.display.text import UNKNOWN, duration
 from esnode.readings.schemas._verdict import RackVerdict, VerdictJob
 
@@ -85,8 +85,8 @@ def caps_text(verdict: RackVerdict, units: Units = Units.AUTO) -> str:
         is_borrowed = (verdict["budget_watts"] or 0) < caps <= (verdict["peak_watts"] or 0)
         parts.append(f"caps {long_watts(caps, units)}{' (within the peak)' if is_borrowed else ''}")
     if verdict["usable_watts"] is not None:
-        mark = "at most " if _is_reserve_low(verdict) else ""
-        parts.append(f"{mark}{long_watts(verdict['usable_watts'], units)} usable")
+        usable = long_watts(verdict["usable_watts"], units)
+        parts.append(f"{_usable_prefix(verdict)}{usable} usable")
     return ", ".join(parts)
 
 

@@ -27,6 +27,7 @@ from esnode.display.cluster_text import (
     whole_figure,
 )
 from esnode.display.measures import CELSIUS, NUMBER, PART, PERCENT, SECONDS, WATTS, Measure
+from esnode.display.power import _is_reserve_low
 from esnode.display.text import UNKNOWN
 
 Row: TypeAlias = Mapping[str, Any]
@@ -165,6 +166,17 @@ def _rack_quantity(row: Row, key: str, verdict_key: str) -> Any:
         "age_seconds": find(total, "age_seconds"),
         "estimated": verdict_key == "draw_watts" and is_inexact,
     }
+
+
+def _usable_watts(name: str, **options: Any) -> Column:
+    """A column of a rack's usable watts, marked if they are only an upper bound."""
+    column = _watts(name, "power", "usable_watts", **options)
+
+    def write(row: Row, units: Units) -> str:
+        is_bound = column.read(row) is not None and _is_reserve_low(row.get("verdict") or {})
+        return ("<=" if is_bound else "") + column.write(row, units)
+
+    return replace(column, write=write)
 
 
 def _protection(row: Row) -> str | None:
@@ -342,7 +354,7 @@ RACK_COLUMNS: tuple[Column, ...] = (
     ),
     _rack_watts("CAP", "cap_watts", "caps_watts", keeps=9),
     _rack_watts("PEAK", "peak_watts", "peak_watts", keeps=14),
-    _watts("USABLE", "power", "usable_watts", keeps=12),
+    _usable_watts("USABLE", keeps=12),
     _watts("RESERVED", "power", "reserved_watts", keeps=6),
     Column(
         name="PROTECTION",

@@ -48,6 +48,11 @@ def _is_reserve_low(verdict: Mapping[str, Any]) -> bool:
     return any(unmet["kind"] == UnmetKind.RESERVE_TOO_LOW for unmet in conditions)
 
 
+def _usable_prefix(*verdicts: Mapping[str, Any] | None) -> str:
+    """Return the words that precede the usable watts of these racks, if any."""
+    return "at most " if any(_is_reserve_low(verdict or {}) for verdict in verdicts) else ""
+
+
 def headroom_parts(domain: Mapping[str, Any]) -> list[tuple[str, int, str]]:
     """Return (name, watts, purpose) of the usable headroom, then of each reserve that exists."""
     parts = domain.get("headroom")  # older agents do not report it

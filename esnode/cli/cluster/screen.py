@@ -40,6 +40,7 @@ from esnode.display.cluster_text import (
 from esnode.display.columns import NODE_COLUMNS, RACK_COLUMNS, Column, Row
 from esnode.display.filter import Condition, SortOrder, sort_rows
 from esnode.display.freeze import freeze_line
+from esnode.display.power import _usable_prefix
 from esnode.display.site_tree import _fold_tree, indented_name, notes_of, overview_rows
 from esnode.display.table import TableStyle, choose_columns, lay_out, with_left_out
 from esnode.readings.schemas._verdict import RackVerdict
@@ -346,7 +347,8 @@ def _power(document: ClusterStatus, style: TableStyle) -> str:
             parts[-1] += " (racks have peaks)"
     if is_known("usable_watts") and is_known("budget_watts"):
         reserved = f", {formatted('reserved_watts')} reserved" if is_known("reserved_watts") else ""
-        parts.append(f"{formatted('usable_watts')} usable{reserved}")
+        prefix = _usable_prefix(*(rack.get("verdict") for rack in document["racks"]))
+        parts.append(f"{prefix}{formatted('usable_watts')} usable{reserved}")
     elif is_known("headroom_watts") and is_known("budget_watts"):
         parts.append(f"{formatted('headroom_watts')} left")
     if figure(find(power, "stranded_watts", "value")):  # omit zero

@@ -44,7 +44,13 @@ from esnode.display._verdict import power_text, protection_level, work_lines
 from esnode.display.cluster_text import find, quantity
 from esnode.display.columns import ALWAYS, Column, Row
 from esnode.display.limits import limit_facts
-from esnode.display.power import GRADE_WORDS, STATE_WORDS, headroom_parts, state_of_slot
+from esnode.display.power import (
+    GRADE_WORDS,
+    STATE_WORDS,
+    _usable_prefix,
+    headroom_parts,
+    state_of_slot,
+)
 from esnode.display.text import number
 from esnode.power.report._observed import is_only_observed
 from esnode.readings.schemas._verdict import RackVerdict
@@ -438,7 +444,9 @@ def _peak_facts(budget: DomainStatus) -> Iterator[Fact]:
 
 def _headroom_facts(budget: DomainStatus) -> Iterator[Fact]:
     if parts := headroom_parts(budget):
-        usable, *reserves = (f"{name} {watts:,} W" for name, watts, _ in parts)
+        (_, usable_watts, _), *reserved = parts
+        usable = f"usable {_usable_prefix(budget.get('verdict'))}{usable_watts:,} W"
+        reserves = [f"{name} {watts:,} W" for name, watts, _ in reserved]
         yield "Headroom", usable + (f"; reserved: {', '.join(reserves)}" if reserves else "")
 
 

@@ -13,6 +13,7 @@ from esnode.console.graphics import area, bar, resampled
 from esnode.console.navigation import Navigation
 from esnode.console.panels import Chart
 from esnode.console.screens import MENU, charts
+from esnode.console.screens.power import _headroom_facts
 from esnode.console.store import CLUSTER, CLUSTER_JOBS, STATUS, Store, Trend
 from tests.support.harness.agents import running_agent, wait_until
 from tests.support.harness.consoles import CannedBackend, cluster_of, on_asyncio, piloted
@@ -231,6 +232,15 @@ def test_the_power_screen_shows_the_rack_meter(backend, watts, expected):
     }  # fmt: skip
 
     assert expected in line_of(drawn(backend, "power"), "Metered")
+
+
+def test_usable_watts_are_an_upper_bound_while_a_reserve_is_too_low():
+    verdict = {"unmet_conditions": [{"kind": "reserve_too_low"}]}
+    budget = {"headroom": {"usable_watts": 900, "margin_watts": 120}, "verdict": verdict}
+
+    assert list(_headroom_facts(budget)) == [
+        ("Headroom", "usable at most 900 W; reserved: margin 120 W")
+    ]
 
 
 def test_power_screen_shows_the_tree_of_rows(backend):

@@ -274,3 +274,12 @@ async def test_partial_draw_is_a_lower_bound_and_a_row_says_that_it_holds_nodes_
 
     assert re.search(r"Power at least ~?3\.02 kW", text)
     assert "Holds nodes back" in text
+
+
+async def test_usable_watts_are_an_upper_bound_while_a_reserve_is_too_low():
+    served = documents()
+    notice = {"kind": "reserve_too_low", "severity": "info", "problem": "the meter shows more"}
+    verdict = served["/v1/cluster"]["racks"][0]["verdict"]
+    verdict |= {"budget_watts": 4000, "usable_watts": 900, "unmet_conditions": [notice]}
+
+    assert figures(await pages_of(served).html(""))["r01 usable"] == "at most 900 W"
