@@ -133,11 +133,12 @@ def _node_line(document: NodePowerStatus, style: TableStyle) -> str:
         if state == "observing" and gate["is_open"]:
             cap_text = ", not capped by esnode"
         parts.append(f"draws {draw_prefix(cap.get('draw_source'))}{draw}{cap_text}{reason}")
-        parts.append(
-            "jobs may start"
-            if gate["is_open"]
-            else f"no job starts, gate closed: {cell_text(gate['reason'])}"
-        )
+        if not gate["is_open"]:
+            parts.append(f"no job starts, gate closed: {cell_text(gate['reason'])}")
+        elif state == "parked":  # the gate closes once the tries to set the cap have failed
+            parts.append("gate about to close")
+        else:
+            parts.append("jobs may start")
     detail = document.get("detail")
     if state == "unavailable" and not gate["is_open"] and gate["reason"] != detail:
         parts.append(f"no job starts, gate closed: {cell_text(gate['reason'])}")

@@ -66,6 +66,13 @@ def test_figures_under_a_peak_say_what_they_are_part_of() -> None:
     assert "of the peak, after 0% margin" in screen
 
 
+def test_parked_node_does_not_invite_jobs_before_its_gate_has_closed() -> None:
+    screen = render(document() | {"state": "parked"}, WIDE)
+
+    assert "jobs may start" not in screen
+    assert "gate about to close" in screen
+
+
 def test_power_status_matches_expected_screen() -> None:
     assert render(document(), WIDE) == (
         "NODE gpu-01  enforcing   draws 3.00 kW of 5.99 kW (shares of rack:r01)   jobs may start\n"
