@@ -636,6 +636,7 @@ NAMES: dict[str, dict[str, str]] = {
     "esnode.power.admin.proposal": {
         "Own": "LocalPowerBounds",
         "Proposal": "RackProposal",
+        "ROUND_WATTS": "esnode.power._floor_advice:ROUND_WATTS",
         "read_own": "read_local_bounds",
     },
     "esnode.power.capacity.demand": {

@@ -6,16 +6,14 @@ The node's *slot*, its entry in the rack's budget, sets a floor aside for it, an
 should agree.
 """
 
-import math
 from collections.abc import Sequence
 from math import ceil
 
 from cluster.rack.ledger.commands import ChangePrepared, Slot
 from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.ledger.layout import Layout
-from esnode.power._floor_advice import suggested_floor_watts
+from esnode.power._floor_advice import ROUND_WATTS, round_up_to_step, suggested_floor_watts
 from esnode.power.admin.inventory import Document, InventoryNode
-from esnode.power.admin.proposal import ROUND_WATTS
 from esnode.power.admin.quantities import watts_text
 
 _SOURCES = {
@@ -78,7 +76,7 @@ def explain_floor(
         "restart its agent."
     )
     if slot is None:
-        rounded = ROUND_WATTS * math.ceil(floor_watts / ROUND_WATTS)
+        rounded = round_up_to_step(floor_watts)
         if rounded != floor_watts:
             text += f" A budget rounds that floor up to {watts_text(rounded)}."
         return text

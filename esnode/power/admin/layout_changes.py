@@ -25,13 +25,13 @@ from cluster.rack.ledger.commands import (
 from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.ledger.layout import Layout, change_text
 from cluster.rack.units import EMERGENCY_RATIO
+from esnode.power._floor_advice import round_up_to_step
 from esnode.power.admin._blocked_udp import udp_advice
 from esnode.power.admin.budgets import CapChange, cap_changes, parked_slots
 from esnode.power.admin.errors import PowerCommandError, raise_if_any
 from esnode.power.admin.inventory import InventoryDomain, InventoryNode
 from esnode.power.admin.node_lookup import rack_of
 from esnode.power.admin.peaks import check_peak_margin
-from esnode.power.admin.proposal import ROUND_WATTS
 from esnode.power.admin.quantities import watts_text
 
 
@@ -232,7 +232,7 @@ def floor_for(machine: InventoryNode, watts: int | None) -> int:
             f"--floor, or count the node as a static load: `esnode power slot add {machine.rack} "
             f"SLOT --static WATTS --node {machine.name}`"
         )
-    return math.ceil(lowest / ROUND_WATTS) * ROUND_WATTS
+    return round_up_to_step(lowest)
 
 
 def check_removable(config: DomainConfig, slot: Slot, machines: Sequence[InventoryNode]) -> None:

@@ -13,6 +13,7 @@ from collections.abc import Sequence
 
 from cluster.base.structs import dataclass
 from cluster.rack.domain_ids import rack_domain_id
+from esnode.power._floor_advice import round_up_to_step
 from esnode.power.admin.errors import PowerCommandError
 from esnode.power.admin.genesis_file import MARGIN_PPM_DEFAULT, RackSpec, SlotSpec
 from esnode.power.admin.inventory import MEMBER_STATES, Document, InventoryNode, find, integer_of
@@ -27,7 +28,6 @@ LOWEST_LIMIT_RATIO = 0.3
 """Assumed ratio of a GPU's minimum to maximum limit (H100: 200 of 700 W)."""
 ALIKE_RATIO = 1.1
 """Nodes with the same GPUs count as alike up to this ratio of non-GPU draw."""
-ROUND_WATTS = 10
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -133,7 +133,7 @@ def _propose_slot(
     highest = round_up(machine.gpu_limit_watts)
     if (machine.is_queried or is_alike) and own.gpu_maximum_watts is not None:
         highest = own.gpu_maximum_watts
-    maximum = None if highest is None else _round_up(rest + highest)
+    maximum = None if highest is None else round_up_to_step(rest + highest)
     reported_watts = own.highest_watts if machine.is_queried else round_up(machine.highest_watts)
     if reported_watts is not None:
         maximum = reported_watts
@@ -161,7 +161,7 @@ def _floor(
     reported_watts = own.lowest_watts if machine.is_queried else machine.lowest_watts
     if reported_watts is not None:
         reason = "reported by the node: minimum device limits plus uncapped load"
-        return _round_up(reported_watts), reason
+        return round_up_to_step(reported_watts), reason
 
     # The node reports no floor. Use the best evidence that there is.
     if is_alike and own.lowest_watts is not None and asked is not None:
@@ -172,21 +172,23 @@ def _floor(
             and queried_watts is not None
             and node_watts <= queried_watts * ALIKE_RATIO
         ):
-            return _round_up(own.lowest_watts), f"copied from {asked.name}, which has the same GPUs"
+            reason = f"copied from {asked.name}, which has the same GPUs"
+            return round_up_to_step(own.lowest_watts), reason
     gpu_minimum_watts = own.gpu_minimum_watts if machine.is_queried or is_alike else None
     rest_text = f"{rest} W non-GPU load (estimate)"
     if gpu_minimum_watts is not None:
         source = "from the queried node, which has the same GPUs"
         if machine.is_queried:
             source = "reported by the node"
-        return _round_up(
+        return round_up_to_step(
             rest + gpu_minimum_watts
         ), f"GPUs at {gpu_minimum_watts} W ({source}), {rest_text}"
     if highest is not None:
         guessed = math.ceil(highest * LOWEST_LIMIT_RATIO)
-        return _round_up(rest + guessed), f"GPUs at {guessed} W (estimate), {rest_text}"
+        return round_up_to_step(rest + guessed), f"GPUs at {guessed} W (estimate), {rest_text}"
     if machine.draw_watts is not None:
-        return _round_up(rest), f"draws {machine.draw_watts:.0f} W now; no GPUs reported (estimate)"
+        reason = f"draws {machine.draw_watts:.0f} W now; no GPUs reported (estimate)"
+        return round_up_to_step(rest), reason
     return REST_WATTS_MIN, "no data; measure this node"
 
 
@@ -216,9 +218,5 @@ def _budget(slots: Sequence[ProposedSlot], given: int | None) -> tuple[int, str]
     total = sum_if_complete(highest)
     if total is None:
         reason = "placeholder (twice the floors); set it to the rack's feed capacity"
-        return _round_up(floors * 2), reason
-    return _round_up(total), "combined maximum draw; lower it to the rack's feed capacity"
-
-
-def _round_up(watts: float) -> int:
-    return math.ceil(watts / ROUND_WATTS) * ROUND_WATTS
+        return round_up_to_step(floors * 2), reason
+    return round_up_to_step(total), "combined maximum draw; lower it to the rack's feed capacity"
