@@ -173,8 +173,8 @@ def _outcome(
     for job in jobs:
         if not job["is_recovered"]:
             lines.append(f"job {_job_label(job)} was NOT recovered: {one_line(job['reason'])}")
-            has_advice = "`esnode " in job["reason"]
-            if job["to_node"] is None and not has_advice:
+            # An older agent does not say whether the job may have ended.
+            if job["to_node"] is None and not job.get("may_have_ended", True):
                 lines.append(
                     f"  if it must run again: esnode job cancel {job['id']}, then submit it to "
                     "another node"

@@ -87,6 +87,8 @@ class JobRecovery:
     reason: str = ""
     stopped_state: StoppedState = ""
     """Set if the job stays stopped after the recovery."""
+    may_have_ended: bool = False
+    """The backup is unconfirmed, so submitting the job again could run it twice."""
 
 
 def plan_recovery(
@@ -113,7 +115,7 @@ def plan_recovery(
         return None
     if not latest.is_confirmed:
         reason = f"it may have ended; if not, run `esnode job reclaim {backup.job}` on its source"
-        return JobRecovery(backup=backup, reason=reason)
+        return JobRecovery(backup=backup, reason=reason, may_have_ended=True)
 
     holders = [(node, copy) for node, copy in held if copy.has_spec]
     if backup.stopped_state:  # a holder that missed the stop would start the job
@@ -418,6 +420,7 @@ def _describe_job(plan: JobRecovery, name_of: Callable[[NodeId], str]) -> dict[s
         "resumes_from": plan.resumes_from or None,
         "is_signed": plan.is_signed,
         "reason": plan.reason,
+        "may_have_ended": plan.may_have_ended,
         "stopped_state": backup.stopped_state or None,
         "recovered_as": str(recovered_result(plan.stopped_state)) if plan.stopped_state else None,
     }

@@ -80,6 +80,7 @@ def test_unrecoverable_job_is_listed_with_its_reason(holder, reason):
 
     assert plan.to_node is None
     assert reason in plan.reason
+    assert plan.may_have_ended == (not holder[1].is_confirmed)
 
 
 def test_repeated_recovery_keeps_the_signed_reclaim():
