@@ -120,7 +120,7 @@ def trace_line(trace: dict[str, Any]) -> str:
     """Describe a job's location, to follow the words "the job"."""
     node = trace["node_name"]
     if trace["trouble"]:
-        return f"migrated to {node}: {trace['trouble']}"
+        return f"was sent to {node}: {trace['trouble']}"
     return f"{_PHASE_TEXTS.get(trace['phase'], 'migrated away from')} {node}"
 
 

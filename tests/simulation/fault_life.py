@@ -141,7 +141,7 @@ def job_sent_to_its_only_node(row):
         assert f"esnode job cancel {job['id']}" in output
         assert "on that node" not in output
     record = json.loads(row.run("n1", "job show pinned --json").output)
-    assert record["trouble"].startswith("the job's state is unknown; it migrated to n4: ")
+    assert record["trouble"].startswith("the job's state is unknown; it was sent to n4: ")
     assert "is cancelled" in row.life.sign(operator, "job cancel pinned").output
     row.wait(3)
     assert "pinned" not in row.run("n3", "jobs").output
@@ -445,6 +445,9 @@ def draw_below_the_meter(row):
     assert "draws ~" in words(row.run("n1", "power status"))
     assert "The node's meter shows more" in words(row.run("n1", "power explain n1"))
     assert re.search(r"r01 \S+ ~", words(row.run("n3", "cluster status")))
+    cluster = words(row.run("n1", "cluster status"))
+    assert re.search(r"r01 \S+ ~\S+W (\S+ ){4}<=\S+W ", cluster)
+    assert re.search(r"at most \S+ kW usable, \S+ k?W reserved", cluster)
     assert re.search(r"at most \S+ kW usable", words(row.run("n1", "status")))
     preview = words(row.sign("n1", "power budget set r01 4kW --peak 5kW --dry-run"))
     assert "no node or rack meter" not in preview

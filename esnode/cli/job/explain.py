@@ -177,7 +177,7 @@ def _decisions(
 def _state_lines(document: dict[str, Any], untraced: str = "") -> list[str]:
     """Describe a job's state, why it waits, its last transition and its present problem.
 
-    `untraced` completes "the job ..." if the job has migrated to a node that gives no answer.
+    `untraced` completes "the job ..." if the job was sent to a node that gives no answer.
     """
     document = sanitize_document(document)
     name = f"{document['name']} ({document['id']})"
@@ -185,7 +185,7 @@ def _state_lines(document: dict[str, Any], untraced: str = "") -> list[str]:
         lines = [f"{name} {one_line(untraced)}."]
     elif document["phase"] == "gone" and document["to_node"]:
         command = f"`esnode job explain {document['id']}`"
-        lines = [f"{name} migrated to {document['to_node']}; run {command} on that node."]
+        lines = [f"{name} was sent to {document['to_node']}; run {command} on that node."]
     elif document["phase"] == "ended":
         lines = [f"{name} has ended: {job_state(document)}."]
     else:

@@ -95,8 +95,8 @@ def list_jobs(ctx: click.Context, socket_path: str | None, *, is_all: bool, as_j
             note(one_line(f"warning: {job['name']}: {job['resume_warning']}"))
     migrated = [job for job in document["jobs"] if job["phase"] == "gone"]
     if migrated and not is_all and sys.stdout.isatty() and any(map(_is_open, document["jobs"])):
-        subject = "1 more has" if len(migrated) == 1 else f"{len(migrated)} more have"
-        note(f"{subject} migrated to other nodes: `esnode jobs`")
+        subject = "1 more was" if len(migrated) == 1 else f"{len(migrated)} more were"
+        note(f"{subject} sent to other nodes: `esnode jobs`")
 
 
 def _list_table(document: dict[str, Any], *, is_all: bool) -> str:

@@ -212,7 +212,7 @@ def test_show_reports_an_unknown_state_if_the_trace_fails(agent: PretendedAgent)
 
     assert "state unknown last node n2" in " ".join(text.stdout.split())
     assert "the agent is stopping" in text.stderr
-    assert document["trouble"].startswith("the job's state is unknown; it migrated to n2: ")
+    assert document["trouble"].startswith("the job's state is unknown; it was sent to n2: ")
 
 
 def moves(*trips: dict[str, Any]) -> Answer:
