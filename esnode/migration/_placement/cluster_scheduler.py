@@ -250,12 +250,17 @@ class ClusterScheduler:
         reasons[own.name] = local_reason
         if job.spec is not None and not is_selected(job.spec, own.id, own.name, own.rack):
             del reasons[own.name]
-        reasons |= dict.fromkeys(search.silent, "no answer") | search_state.feasibility.unable
+        reasons |= dict.fromkeys(search.silent, "no answer")
+        peers = self.peers.others()
+        # A node may have failed since the search. A successor can have its name.
+        down = {peer.name for peer in peers if not peer.is_live}
+        down -= {peer.name for peer in peers if peer.is_live} | {own.name}
+        reasons |= dict.fromkeys(down & reasons.keys(), "down") | search_state.feasibility.unable
 
         # Add the live peers that were not queried for a known reason.
         skipped = {
             peer.name: reason
-            for peer in self.peers.others()
+            for peer in peers
             if peer.is_live
             and (reason := _why_skipped(peer))
             and peer.name not in reasons
