@@ -70,7 +70,7 @@ class HeldBackup(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def refusal_text(self) -> str:
         """The refusal as the reason why the job cannot be recovered."""
-        return f"the node that holds its spec cannot run it: {self.refusal}"
+        return f"the peer that has its backup cannot run it: {self.refusal}"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
