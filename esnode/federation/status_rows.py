@@ -356,7 +356,9 @@ def describe_power(
         "budget_watts": quantity(budget_watts, source="operator"),
         "cap_watts": _describe_total(cap, nodes_count),
         "draw_watts": _describe_total(draw, nodes_count),
-        "headroom_watts": quantity(headroom, age_seconds=draw.age_seconds, source="nodes"),
+        "headroom_watts": quantity(
+            headroom, age_seconds=draw.age_seconds, source="nodes", is_estimated=draw.is_estimated
+        ),
         "usable_watts": quantity(usable, age_seconds=draw.age_seconds, source="ledger"),
         "reserved_watts": quantity(reserved, age_seconds=draw.age_seconds, source="ledger"),
         "stranded_watts": quantity(power.stranded_watts, source="ledger"),

@@ -18,7 +18,12 @@ from math import ceil
 from cluster.identity.limit_records import LimitAdded
 from cluster.rack.domain_ids import is_rack_domain
 from cluster.rack.regulator import SLACK_RATIO_MAX
-from esnode.power.admin._floors import explain_floor, needed_floors, needed_layout
+from esnode.power.admin._floors import (
+    explain_floor,
+    is_reserve_contradicted,
+    needed_floors,
+    needed_layout,
+)
 from esnode.power.admin.inventory import InventoryNode
 from esnode.power.admin.nested_domains import racks_in
 from esnode.power.admin.quantities import percent_text, watts_text
@@ -102,7 +107,9 @@ def floor_notes(context: PowerContext, targets: Sequence[RackTarget]) -> list[st
         return []
     for target in targets:
         if local.node_id in target.config.holders and target.watts < target.reachable_watts:
-            return [explain_floor([local.name], parts, slot_of(target.config, local.node_id))]
+            slot = slot_of(target.config, local.node_id)
+            is_low = is_reserve_contradicted(context.power)
+            return [explain_floor([local.name], parts, slot, is_reserve_low=is_low)]
     return []
 
 

@@ -21,7 +21,7 @@ from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.ledger.layout import Layout
 from esnode.client import AgentEndpoint
 from esnode.power._wiring.domains import rack_tag_in
-from esnode.power.admin._floors import _is_floor_off, explain_floor
+from esnode.power.admin._floors import _is_floor_off, explain_floor, is_reserve_contradicted
 from esnode.power.admin.inventory import InventoryNode
 from esnode.power.capacity._domain_part import Setting, rack_part
 from esnode.power.capacity.model import Prediction, _work_watts
@@ -132,8 +132,10 @@ def floor_lines(
     for node_id, reading in sorted(readings.items(), key=lambda item: item[1].name):
         if parts := reading.floor_parts:
             slot_watts = slots[node_id].floor_watts if node_id in slots else None
+            is_reserve_low = is_reserve_contradicted(reading.document)
             is_oversized = (
                 slot_watts is not None
+                and not is_reserve_low
                 and slot_watts > parts["floor_watts"]
                 and _is_floor_off(parts["floor_watts"], slot_watts)
             )
@@ -145,11 +147,14 @@ def floor_lines(
                 parts["reserve_watts"],
                 parts["reserve_source"],
                 slot_watts,
+                is_reserve_low,
             )
             kinds[kind].append(node_id)
     lines = []
     for node_ids in sorted(kinds.values(), key=len, reverse=True)[:_FLOOR_LINES_MAX]:
         place = slot_of(config, node_ids[0])
         names = [readings[node_id].name for node_id in node_ids]
-        lines.append(explain_floor(names, readings[node_ids[0]].floor_parts or {}, place))
+        first = readings[node_ids[0]]
+        is_low = is_reserve_contradicted(first.document)
+        lines.append(explain_floor(names, first.floor_parts or {}, place, is_reserve_low=is_low))
     return lines

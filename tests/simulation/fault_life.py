@@ -151,6 +151,20 @@ def job_sent_to_its_only_node(row):
     assert (record["phase"], record["state"], record["is_cancelled"]) == ("ended", "stopped", True)
 
 
+def job_that_waits_for_a_failed_node(row):
+    row.run("n1", "job submit --name first --node n4 --gpus 1 -- true")
+    row.wait(10)
+    row.run("n1", "job submit --name second --node n4 --gpus 1 -- true")
+    row.wait(5)
+    assert "allocated" in listed_job(row, "second")["why"]
+
+    row.life.servers.pop("n4").power_off()
+
+    for seconds in (15, 120):  # before and after the next search for a node
+        row.wait(seconds)
+        assert re.search(r"n4: .*down", listed_job(row, "second")["why"])
+
+
 def recovered_jobs(row):
     row.run("n4", "job submit --name once --gpus 1 -- true")
     row.wait(5)
@@ -420,14 +434,31 @@ def restart_just_after_a_limit_is_met(row):
     assert json.loads(path.read_bytes())["enforced_after_seconds"] <= killed_after_seconds
 
 
-def budget_with_a_low_reserve(row):
-    """Give n1 a reserve that is far too low, and the floor that this reserve implies."""
+def restart_with_a_low_reserve(row):
     server = row.life.servers["n1"]
     settings = server.settings() | {"power_rest_watts": "10"}
     server.settings = lambda: settings
     server.stop()
     row.life.start(server)
     row.wait(5)
+
+
+def floor_above_a_low_reserve(row):
+    """Nothing may advise a floor that rests on a reserve which the meter contradicts."""
+    restart_with_a_low_reserve(row)
+    row.until(lambda: "reserve_too_low" in row.run("n2", "status").output)
+
+    explained = words(row.run("n2", "power explain n1"))
+    assert "do not lower" in explained
+    assert "--floor" not in explained
+    assert "u01 --floor" not in words(row.sign("n1", "power budget set r01 3.9kW --dry-run"))
+    (rack, _) = row.run("n1", "cluster status --json").document["racks"]
+    assert rack["power"]["headroom_watts"]["estimated"]
+
+
+def budget_with_a_low_reserve(row):
+    """Give n1 a reserve that is far too low, and the floor that this reserve implies."""
+    restart_with_a_low_reserve(row)
     row.sign("n1", "power slot set r01 u01 --floor 230W")
     row.wait(5)
 

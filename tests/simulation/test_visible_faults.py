@@ -29,6 +29,8 @@ from tests.support.harness.forked_commands import run_life
         "restart_just_after_a_limit_is_met",
         "draw_below_the_meter",
         "floor_below_a_raised_reserve",
+        "floor_above_a_low_reserve",
+        "job_that_waits_for_a_failed_node",
         "last_peer_removed",
     ],
 )

@@ -15,6 +15,7 @@ from cluster.rack.ledger.layout import Layout
 from esnode.power._floor_advice import ROUND_WATTS, round_up_to_step, suggested_floor_watts
 from esnode.power.admin.inventory import Document, InventoryNode
 from esnode.power.admin.quantities import watts_text
+from esnode.readings._feedback import UNCONFIRMED
 
 _SOURCES = {
     "server": "the default for a server",
@@ -50,8 +51,17 @@ def _is_floor_off(needed_watts: int, slot_watts: int) -> bool:
     return not needed_watts <= slot_watts <= _SPARE_RATIO * needed_watts + ROUND_WATTS
 
 
+def is_reserve_contradicted(power: Document | None) -> bool:
+    """Whether a node's power document says that its meter shows more than its reserve allows."""
+    return ((power or {}).get("cap") or {}).get("draw_source") == UNCONFIRMED
+
+
 def explain_floor(
-    names: Sequence[str], parts: Document, slot: tuple[str, str, int] | None = None
+    names: Sequence[str],
+    parts: Document,
+    slot: tuple[str, str, int] | None = None,
+    *,
+    is_reserve_low: bool = False,
 ) -> str:
     """Explain the `floor_parts` that these nodes share. `slot` is a rack, a slot and its floor."""
     floor_watts = parts["floor_watts"]
@@ -81,7 +91,12 @@ def explain_floor(
             text += f" A budget rounds that floor up to {watts_text(rounded)}."
         return text
     rack, name, slot_watts = slot
-    if _is_floor_off(floor_watts, slot_watts):
+    if is_reserve_low and slot_watts >= floor_watts:
+        text += (
+            f" Its slot keeps a floor of {watts_text(slot_watts)}; do not lower that, because the "
+            "node's meter shows more load than this reserve allows."
+        )
+    elif _is_floor_off(floor_watts, slot_watts):
         suggested_watts = suggested_floor_watts(floor_watts, parts["reserve_source"])
         verb = "raise" if slot_watts < floor_watts else "lower"
         text += (

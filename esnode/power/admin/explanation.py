@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 
 from cluster.rack.domain_ids import is_rack_domain
 from esnode.inputs.errors import shortened_list
-from esnode.power.admin._floors import explain_floor
+from esnode.power.admin._floors import explain_floor, is_reserve_contradicted
 from esnode.power.admin.errors import PowerCommandError
 from esnode.power.admin.inventory import Document, find, integer_of, number_of
 from esnode.power.admin.quantities import percent_text, watts_text
@@ -314,7 +314,8 @@ def _explain_lowest_cap(document: Document, cap: Document, name: str) -> list[st
     """Explain the node's floor, and why its cap cannot go lower."""
     sentences = []
     if parts := cap.get("floor_parts"):
-        sentences.append(explain_floor([name], parts, _own_slot(document)))
+        is_low = is_reserve_contradicted(document)
+        sentences.append(explain_floor([name], parts, _own_slot(document), is_reserve_low=is_low))
     if needed := integer_of(cap, "needed_floor_watts"):
         sentences.append(
             "The reserve for fans and CPUs may be too small for GPUs above 700 W. Run `esnode "
