@@ -251,11 +251,12 @@ class ClusterScheduler:
         if job.spec is not None and not is_selected(job.spec, own.id, own.name, own.rack):
             del reasons[own.name]
         reasons |= dict.fromkeys(search.silent, "no answer")
+        # A node may have failed since it was last asked. A successor can have its name.
         peers = self.peers.others()
-        # A node may have failed since the search. A successor can have its name.
         down = {peer.name for peer in peers if not peer.is_live}
         down -= {peer.name for peer in peers if peer.is_live} | {own.name}
-        reasons |= dict.fromkeys(down & reasons.keys(), "down") | search_state.feasibility.unable
+        down &= {*reasons, *search_state.feasibility.able}
+        reasons |= dict.fromkeys(down, "down") | search_state.feasibility.unable
 
         # Add the live peers that were not queried for a known reason.
         skipped = {
