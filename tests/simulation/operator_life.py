@@ -7,6 +7,7 @@ import os
 import re
 import sys
 import tempfile
+import textwrap
 import traceback
 from contextlib import contextmanager
 from pathlib import Path
@@ -383,11 +384,25 @@ def words(outcome):
 
 def first_preview_uses_only_the_terms_of_the_tutorial():
     site = BusySite("r01", "r01")
-    preview = words(site.sign("n1", "power budget set r01 1.8kW --peak 2.2kW --dry-run"))
+    preview = words(site.sign("n1", "power budget set r01 1.8kW --peak 2.2kW --dry-run --wide"))
     assert "NODE DRAWS NOW FLOOR FIRST CAP" in preview
     assert "3% is kept free" in preview
     prose = re.sub(r"`.*?`", "", preview).lower()
     assert re.findall("slot|share|reserve|margin|calibrat|observes", prose) == []
+
+
+def first_preview_fits_one_screen():
+    site = BusySite(*["r01"] * 6)
+    command = (
+        "power budget set r01 5kW --breaker 30A --volts 208 --phases 3 --banks 3x20A --cords 6 "
+        "--peak breaker --dry-run"
+    )
+    brief = site.sign("n1", command).output
+    wide = site.sign("n1", f"{command} --wide").output
+    assert sum(len(textwrap.wrap(line, 78)) or 1 for line in brief.splitlines()) < 24
+    assert brief.count("\n! ") == wide.count("\n! ") >= 2
+    assert "no failed supply in a node; assumes power factor 1" in brief
+    assert "10,807 W x 80% = 8,645 W" in wide
 
 
 def new_node_is_counted_once():

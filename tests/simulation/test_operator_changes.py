@@ -32,6 +32,10 @@ def test_new_node_and_its_empty_slot_are_counted_once():
     play("new_node_is_counted_once")
 
 
+def test_first_preview_fits_one_screen():
+    play("first_preview_fits_one_screen")
+
+
 def test_join_advice_names_the_failed_node():
     play("join_advice_names_the_failed_node")
 

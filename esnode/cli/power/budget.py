@@ -4,7 +4,7 @@ from typing import TYPE_CHECKING, Literal
 
 import click
 
-from cluster.rack.domain_ids import domain_argument
+from cluster.rack.domain_ids import domain_argument, domain_id_of
 from esnode.cli.cluster.admission import with_signing_options
 from esnode.cli.power.changes import TIMEOUT
 from esnode.cli.power.client import watts_option, with_wait
@@ -80,6 +80,9 @@ def budget() -> None:
 @click.option("--racks", metavar="RACK,...", help="All racks of a row, feed or site.")
 @click.option("--dry-run", is_flag=True, help="Preview only; change nothing.")
 @click.option(
+    "--wide", "is_wide", is_flag=True, help="For a first budget: show the arithmetic and each node."
+)
+@click.option(
     "--if-changed", is_flag=True, help="If the budget has this value, sign nothing and only wait."
 )
 @click.option(
@@ -123,18 +126,19 @@ def set_(
     cords: str | None = None,
     pdus: str | None = None,
     low_voltage: str | None = None,
+    is_wide: bool = False,
     **keys: str | None,
 ) -> None:
     """Set the power budget of RACK to WATTS, such as 52000 or 52kW.
 
-    Previews node caps, GPU watts and the expected slowdown, and asks for confirmation. If the rack
+    Previews the GPU watts and the expected slowdown, and asks for confirmation. If the rack
     has no budget yet, creates one with a slot for each node. A budget below the floors is refused.
     If two operators set a budget at the same time, the lower budget applies until the next change.
     Exits with 1 if the budget does not hold when --wait ends; the budget stays signed.
 
     With --breaker, --volts and --phases, the budget is 80% of the breaker's rating, or
     --breaker-factor of it, or less if --banks and --cords require that. WATTS is then optional, for
-    a contract below that. The preview shows the arithmetic, and names any unprotected breaker.
+    a contract below that. The preview names its assumptions, and any unprotected breaker.
 
     With --peak, the budget bounds each minute's mean, and the nodes do more work. Without it, the
     budget is strict, as a UPS may require, and any earlier peak is removed.
@@ -158,11 +162,12 @@ def set_(
     from esnode.cli.power._other_bounds import with_other_bounds
     from esnode.cli.power.previews import (
         _preview_first_budget,
+        _summarize_first_budget,
         preview_budget,
         preview_restored_budget,
     )
     from esnode.cli.power.slowdown import _fallback_effect, budget_slowdown, genesis_slowdown
-    from esnode.power._wiring.coverage import rack_arithmetic, unused_banks_note
+    from esnode.power._wiring.coverage import rack_arithmetic, rating_summary, unused_banks_note
     from esnode.sdk._breakers import (
         BreakerPlan,
         plan_breaker,
@@ -171,6 +176,7 @@ def set_(
         wiring_after,
     )
     from esnode.sdk._budgets import BudgetChangePlan, FirstBudgetPlan, planned_setting
+    from esnode.sdk._context import fetch_context
     from esnode.sdk._domain_growth import DomainGrowthPlan
     from esnode.sdk._errors import translated
     from esnode.sdk._fallback import with_fallback
@@ -204,7 +210,11 @@ def set_(
         rating = rating_of_wiring(rack, shown)
         requested_watts = _read_budget(watts, rating, has_feeds=bool(feeds))
         peak_watts = _read_peak(peak, rating, requested_watts, has_feeds=bool(feeds))
-        echo(f"{rack_arithmetic(shown)}\n", err=is_stderr)
+        context = fetch_context(operator._session)
+        if is_wide or domain_id_of(context.domain_name(rack)) in context.all_domain_configs:
+            echo(f"{rack_arithmetic(shown)}\n", err=is_stderr)
+        else:
+            echo(fitted(rating_summary(shown, rating), indent=2) + "\n", err=is_stderr)
         # Before the plan, which this may be the reason to refuse.
         if advice := unused_banks_note(shown):
             note(advice)
@@ -260,11 +270,17 @@ def set_(
     if isinstance(plan, FirstBudgetPlan):
         name = domain_argument(rack)
         slowdown = genesis_slowdown(
-            endpoint, context.machines, plan.effect, plan.peak_watts, rating_watts
+            endpoint,
+            context.machines,
+            plan.effect,
+            plan.peak_watts,
+            rating_watts,
+            is_brief=not is_wide,
         )
         genesis, planned = planned_setting(plan)
         slowdown = with_other_bounds(slowdown, context, [genesis], reader, planned)
-        echo(_preview_first_budget(plan.effect, slowdown, plan.peak_watts), err=is_stderr)
+        describe = _preview_first_budget if is_wide else _summarize_first_budget
+        echo(describe(plan.effect, slowdown, plan.peak_watts), err=is_stderr)
         command = f"esnode power slot add {name if racks is None else 'RACK'} NAME --static W"
         note(f"note: add switches and other loads with `{command}`")
         subject = f"rack {name}" if racks is None else name

@@ -12,8 +12,9 @@ from cluster.rack.ledger.commands import MILLION, JoinCommand
 from cluster.rack.ledger.layout import change_text
 from esnode.cli.power.text import change_of, figures, name_or, sentence_list, whole_watts
 from esnode.cli.shared.text import UNKNOWN, fitted, table
+from esnode.inputs.errors import shortened_list
 from esnode.power.admin.quantities import percent_text, watts_text
-from esnode.sdk._text import parked_warnings
+from esnode.sdk._text import budget_text, parked_warnings
 
 if TYPE_CHECKING:
     from cluster.base.ids import NodeId
@@ -68,6 +69,18 @@ def _draw_text(machine: "InventoryNode | None") -> str:
     if machine is None or machine.draw_watts is None:
         return whole_watts(None)
     return ("~" if machine.is_draw_estimated else "") + whole_watts(machine.draw_watts)
+
+
+def _summarize_first_budget(plan: "GenesisPlan", slowdown: str, peak_watts: int | None) -> str:
+    """Preview a first budget with all its warnings, but without a row for each node."""
+    genesis = plan.genesis
+    names = [slot.machine.name for slot in plan.slots if slot.machine]
+    count = "1 node" if len(names) == 1 else f"{len(names)} nodes"
+    return _page(
+        f"NEW BUDGET of {genesis.domain_id}: {budget_text(genesis.budget_watts, peak_watts)}\n"
+        f"{count}: {shortened_list(names)}. `--wide` shows floors and first caps.",
+        "\n".join(filter(None, (slowdown, _notes(plan.notes)))),
+    )
 
 
 def _preview_first_budget(plan: "GenesisPlan", slowdown: str, peak_watts: int | None) -> str:

@@ -53,11 +53,13 @@ def genesis_slowdown(
     plan: GenesisPlan,
     peak_watts: int | None = None,
     rating_watts: int | None = None,
+    *,
+    is_brief: bool = False,
 ) -> str:
     """Describe the effect of a rack's first budget."""
     layout = Layout(margin_ppm=plan.genesis.margin_ppm, slots=plan.genesis.slots)
     after = Setting(layout, plan.genesis.budget_watts, peak_watts)
-    return _describe(socket, machines, None, after, rating_watts=rating_watts)
+    return _describe(socket, machines, None, after, rating_watts=rating_watts, is_brief=is_brief)
 
 
 def budget_slowdown(
@@ -156,11 +158,13 @@ def _describe(
     noted_floors: Container[NodeId | None] = (),
     *,
     has_peak_option: bool = True,
+    is_brief: bool = False,
 ) -> str:
     """Read the nodes' demand, and describe the slowdown with its assumptions and warnings.
 
     `before` is None if the rack has no budget now. `noted_floors` are the nodes about whose low
     floors the preview warns elsewhere. `has_peak_option` says whether the command accepts `--peak`.
+    `is_brief` omits the chart and the explanations, but no warning.
     """
     if after.layout.portions.is_partial:
         # The advice below is about a rack's own watts and slots.
@@ -201,7 +205,8 @@ def _describe(
     ]
     lines = [table(["EXPECTED", "WATTS PER GPU", "SLOWDOWN"], rows)]
     lines += compute_bound_note(expected)
-    lines.append(_FULL_LOAD_NOTE)
+    if not is_brief:
+        lines.append(_FULL_LOAD_NOTE)
     if has_peak_option:
         lines += breaker_note(expected, rating_watts)
 
@@ -233,11 +238,18 @@ def _describe(
         )
     # Floors and calibration are explained once. `esnode power explain` repeats that on request.
     # A floor that is too low has a warning of its own.
-    lines += floor_lines(readings, config, only_oversized=not is_first_budget or config is not None)
+    # On a single machine, only the floor explains why GPUs are capped below the budget.
+    explains_floors = is_first_budget and config is None and (not is_brief or len(readings) == 1)
+    lines += floor_lines(readings, config, only_oversized=not explains_floors)
     uncalibrated = [reading.name for reading in readings.values() if reading.is_calibrated is False]
     if uncalibrated and not is_first_budget:
         lines.append(
             f"! Not calibrated: {sentence_list(uncalibrated)}. See `esnode power calibrate`."
+        )
+    elif uncalibrated and is_brief:
+        lines.append(
+            f"! The watts for fans and CPUs are a default on {shortened_list(uncalibrated, 3)}: "
+            "full load can exceed it. Set `power_rest_watts`; see `esnode power calibrate --help`."
         )
     elif uncalibrated:
         lines.append(
@@ -248,7 +260,7 @@ def _describe(
             "node, and restart the agents."
         )
     lines += site_limit_warnings(expected, readings, rating_watts)
-    return _answer(loads) + "\n".join((*lines, *warnings))
+    return ("" if is_brief else _answer(loads)) + "\n".join((*lines, *warnings))
 
 
 def _answer(loads: Mapping[str, Forecast]) -> str:

@@ -25,11 +25,14 @@ from esnode.power.admin.quantities import watts_text
 
 def coverage_text(signed: SignedWiring) -> str:
     """Name the stated breakers. They are protected while no condition is unmet."""
-    wiring = signed.wiring
     breakers = list(_breakers(signed))
     if not breakers:
         return "covers the rack's total only, because no breaker is stated"
-    parts = [f"covers {', '.join(breakers)}"]
+    return "; ".join((f"covers {', '.join(breakers)}", *_assumptions(signed.wiring)))
+
+
+def _assumptions(wiring: Wiring) -> list[str]:
+    parts = []
     all_cords = [cords for _, cords in wiring.plugs] + ([wiring.cords] if wiring.cords else [])
     if all_cords or wiring.is_spread:
         count = max((spare_count(wiring, cords) for cords in all_cords), default=0)
@@ -42,7 +45,7 @@ def coverage_text(signed: SignedWiring) -> str:
         if breaker.low_voltage_ratio:
             voltage = f"voltage up to {(breaker.low_voltage_ratio * 100).normalize():f}% low"
         parts.append(f"assumes power factor {breaker.power_factor or 1} and {voltage}")
-    return "; ".join(parts)
+    return parts
 
 
 def reliance_text(signed: SignedWiring, config: DomainConfig) -> str | None:
@@ -105,6 +108,23 @@ def circuit_coverage_text(portions: Portions) -> str | None:
         )
         parts.append(f"the figures count {span} of each node, its worst case")
     return "; ".join(parts) or None
+
+
+def rating_summary(wiring: Wiring, rating: Rating | None) -> str:
+    """Give the result of `rack_arithmetic`, and what it assumes."""
+    breaker = wiring.breaker
+    assert breaker is not None
+    assert rating is not None
+    reference = "line to neutral" if breaker.is_line_to_neutral else "line to line"
+    system = f"{reference}, three-phase" if breaker.phases == 3 else "single-phase"
+    ratio = breaker.continuous_watts / breaker.rating_watts
+    summary = (
+        f"BREAKER {breaker.amps:f} A, {breaker.volts:f} V {system}: "
+        f"{watts_text(breaker.continuous_watts)} continuously ({ratio:.0%})"
+    )
+    if rating.continuous_watts != breaker.continuous_watts:
+        summary += f"\nAs wired: {watts_text(rating.continuous_watts)} continuously."
+    return f"{summary}\n{'; '.join(_assumptions(wiring)).capitalize()}."
 
 
 def rack_arithmetic(wiring: Wiring) -> str:

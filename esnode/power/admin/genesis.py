@@ -28,6 +28,7 @@ from cluster.rack.ledger.commands import (
 )
 from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.units import SHARES_TOTAL, PowerDomainId, watts_of
+from esnode.inputs.errors import shortened_list
 from esnode.power.admin.budgets import oversized_notes
 from esnode.power.admin.errors import PowerCommandError, _FloorsDoNotFit, raise_if_any
 from esnode.power.admin.genesis_file import RackSpec, SlotSpec
@@ -295,20 +296,22 @@ def _notes(
         for slot in slots
         if slot.machine is not None and not slot.machine.is_reporting
     ]
+    slowed = []
     for slot in slots:
         if slot.machine is None or (draw := slot.machine.draw_watts) is None:
             continue
         if slot.first_cap_watts is not None and draw > slot.first_cap_watts:
-            notes.append(
-                f"{slot.machine.name} draws {watts_text(round(draw))} now and will be capped "
-                "immediately (with the default `power_control`); it can then obtain power that "
-                "other nodes do not use"
-            )
+            slowed.append(slot.machine.name)
         elif slot.is_static and draw > slot.floor_watts:
             notes.append(
                 f"{slot.machine.name} draws {watts_text(round(draw))} now, more than its static "
                 f"load of {watts_text(slot.floor_watts)}"
             )
+    if slowed:
+        notes.append(
+            f"jobs on {shortened_list(slowed, 3)} slow as soon as enforcement starts; the expected "
+            "slowdown applies once the caps have followed demand"
+        )
     empty = [slot.slot for slot in slots if slot.machine is None and not slot.is_static]
     if empty:
         notes.append(f"empty slots are still charged their floor: {', '.join(empty)}")

@@ -34,7 +34,7 @@ class Rack(PowerRack):
         return [gpu for name in LOADS for gpu in self.power(name)["devices"]]
 
     def previewed(self):
-        text = self.run("power", "budget", "set", "r01", BUDGET, "--dry-run")
+        text = self.run("power", "budget", "set", "r01", BUDGET, "--dry-run", "--wide")
         return int(re.search(r"Expected slowdown at the present load: (\d+)%", text)[1])
 
     def job_slowdowns(self):

@@ -97,7 +97,7 @@ def check_queue(owner, machine):
 def check_budget(owner, machine):
     assert owner.run("cluster init lab --rack r01 --name gpu-01")[0] == 0
     has_limits = ["power_limit_max" in gpu for gpu in machine.gpus]
-    dry_run = f"power budget set r01 {AMPLE_BUDGET} --dry-run"
+    dry_run = f"power budget set r01 {AMPLE_BUDGET} --dry-run --wide"
     if has_limits and not any(has_limits):
         assert "no GPU power limits reported" in owner.run(dry_run)[1]
         return

@@ -132,9 +132,7 @@ def test_genesis_notes_list_omitted_and_silent_nodes() -> None:
 def test_genesis_warns_of_a_node_drawing_above_its_first_cap() -> None:
     machines = (machine(1, draw_watts=9000.0), machine(2))
 
-    assert any(
-        "gpu-01 draws 9,000 W now and will be capped" in one for one in plan(FILE, machines).notes
-    )
+    assert any("jobs on gpu-01 slow as soon as" in one for one in plan(FILE, machines).notes)
 
 
 @pytest.mark.parametrize(
