@@ -118,7 +118,7 @@ PREDECESSOR_HEAD = """\
 
 Every metric of the predecessor, given `metric_aliases = ["esnode-core"]` and, for the `_compat`
 names, `k8s_mode = true`. Some
-[differ in meaning](operating/replacing-exporters.md#from-esnode-core).
+[differ in meaning](reference/exporter-differences.md#from-esnode-core).
 """
 
 FAULTS_HEAD = """\
@@ -176,7 +176,7 @@ An agent serves HTTP on `listen_address` (TCP, port 9100) and on the control soc
 | TCP | No authentication |
 | Socket | Root, the agent's user, and the groups `esnode-users` and `esnode`. A submitted job \
 runs as the caller |
-| Token | TCP with a [bearer token](operating/jobs.md#http-api). Without a configured token, \
+| Token | TCP with a [bearer token](reference/job-access.md#http-api). Without a configured token, \
 these routes are not served over TCP |
 
 *Role* is the least [role](operating/install.md#roles) that a caller needs; any other caller gets
@@ -225,8 +225,8 @@ CODES_HEAD = """\
 
 Messages are for people, and their wording can change in any release. A program should branch on the
 `code` beside a message. A code is never renamed or reused, but a later release can add codes, also
-for events that are a `-notice` today. The [kinds of node conditions](operating/conditions.md) are
-just as stable.
+for events that are a `-notice` today. The [kinds of node conditions](reference/condition-kinds.md)
+are just as stable.
 
     esnode cluster events --json | jq '.events[] | select(.code == "throttle-changed")'
 

@@ -11,8 +11,12 @@ from pathlib import Path
 from tests.support.harness.agents import REPOSITORY, clean_environment, slowness
 
 
+def read_pages(*pages: str) -> str:
+    return "".join((REPOSITORY / "docs" / page).read_text(encoding="utf-8") for page in pages)
+
+
 def bash_blocks(page: str) -> list[str]:
-    text = (REPOSITORY / "docs" / page).read_text(encoding="utf-8")
+    text = read_pages(page)
     return re.findall(r"^```bash\n(.*?)^```", text, re.MULTILINE | re.DOTALL)
 
 

@@ -8,10 +8,10 @@ import pytest
 
 from esnode.config import ConfigError, load
 from esnode.config.meters import parse_meters
-from tests.architecture.source_files import ROOT
 from tests.support.builders.meters import config_text, table
+from tests.support.harness.manual import read_pages
 
-MANUAL = (ROOT / "docs/operating/meters.md").read_text()
+MANUAL = read_pages("operating/meters.md", "reference/meter-protocols.md")
 EXAMPLES = tomllib.loads("".join(re.findall(r"```toml\n(.*?)```", MANUAL, re.S)))["drivers"]
 SNMP = table("snmp", 1, preset="apc", community="hunter2")
 

@@ -3,7 +3,6 @@
 import subprocess
 import sys
 from datetime import UTC, datetime
-from pathlib import Path
 
 import pytest
 
@@ -22,6 +21,7 @@ from esnode.sdk import (
     Unreachable,
 )
 from tests.support.builders.power_documents import founded, node_id, power_document
+from tests.support.harness.manual import read_pages
 from tests.support.harness.power_machines import charter, found, operators_machine, rack_agent
 
 SHORT = {"timeout_seconds": 0.01, "poll_seconds": 0.01}
@@ -318,7 +318,7 @@ def test_error_in_the_with_block_is_not_translated(server):
 
 
 def test_every_exported_name_and_method_is_in_the_manual():
-    page = (Path(sdk.__file__).parents[2] / "docs/operating/python.md").read_text()
+    page = read_pages("operating/python.md", "reference/python-api.md")
     exported = [getattr(sdk, name) for name in sdk.__all__]
     methods = [name for one in (Agent, Operator) for name in vars(one) if name[0] != "_"]
 

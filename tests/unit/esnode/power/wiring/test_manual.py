@@ -7,8 +7,9 @@ import pytest
 from esnode.power._unmet.kinds import TRAITS, Effect
 from esnode.power.site.file import parse_site
 from tests.support.harness.agents import REPOSITORY
+from tests.support.harness.manual import read_pages
 
-PAGE = (REPOSITORY / "docs/operating/site-file.md").read_text(encoding="utf-8")
+PAGE = read_pages("operating/site-file.md", "reference/wiring.md")
 SITE_FILES = [text for text in re.findall(r"(?s)```toml\n(.*?)```", PAGE) if "[racks." in text]
 
 
