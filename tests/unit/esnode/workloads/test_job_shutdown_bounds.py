@@ -37,15 +37,15 @@ def no_threads(monkeypatch):
     monkeypatch.setattr(trio.to_thread, "run_sync", run_sync)
 
 
-@asynccontextmanager
-async def running_job(folder, adapter):
+async def restarted_manager(folder, adapter):
+    """Return a manager that has yet to adopt a running job."""
     journal = JobJournal(folder, lambda: NOW)
     journal.load()
     start = starting()
     await journal.add(replace(submitted(), spec=encode_stored_spec(SPEC)), start)
     adapter.runs[JOB] = Run(gpus=start.gpus, attempt=1)
     scheduler = SimpleNamespace(decide=lambda *_: SchedulingResult(), freed=lambda *_: None)
-    work = WorkloadManager(
+    return WorkloadManager(
         WorkloadDependencies(
             journal=journal,
             adapter=adapter,
@@ -59,6 +59,11 @@ async def running_job(folder, adapter):
             read_boot_id=lambda: start.boot_id,
         )
     )
+
+
+@asynccontextmanager
+async def running_job(folder, adapter):
+    work = await restarted_manager(folder, adapter)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(work.run)
         await work.started.wait()
@@ -104,3 +109,22 @@ async def test_job_saves_at_a_shutdown_although_the_disk_is_full(
         await work.shut_down()
 
     assert (adapter.runs[JOB].saves_count, adapter.runs[JOB].end) == (1, "stopped")
+
+
+async def test_job_that_is_adopted_during_a_shutdown_saves_and_is_requeued(
+    tmp_path, autojump_clock
+):
+    adapter = MemoryJobs()
+    work = await restarted_manager(tmp_path, adapter)
+
+    async def start_late():
+        await trio.sleep(1)
+        await work.run()
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(start_late)
+        await work.shut_down()
+        nursery.cancel_scope.cancel()
+
+    assert adapter.runs[JOB].saves_count == 1
+    assert work.find(JOB).phase == "queued"
