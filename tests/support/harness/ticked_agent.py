@@ -38,6 +38,10 @@ class TickedAgent:
         self.node._components.lasting_conditions._clock = lambda: self.now
         self.node.work.error = ""
         self.node.work.deps.scheduler.why_held_back = dict  # no task confirms ownership here
+        # The real clock would make a reading's age depend on the machine's uptime.
+        self.node.work.deps.scheduler.snapshot_age_seconds = lambda snapshot: (
+            self.now - snapshot.taken_at_seconds
+        )
         self.snapshot = Snapshot(taken_at_seconds=self.now, sequence=0)
 
     def tick(
