@@ -10,8 +10,8 @@ The next job is chosen like this:
 In submission order, step 1 applies to all jobs together.
 
 A job that fits starts, on its own node if possible. The first job that does not fit *holds* the
-free GPUs of the node where the fewest are missing. The result only says who may ask: a node still
-allocates its own GPUs, and a job still has one owner, so a stale report cannot run a job twice.
+free GPUs of one node. The result only says who may ask: a node still allocates its own GPUs, and a
+job still has one owner, so a stale report cannot run a job twice.
 """
 
 import heapq
@@ -231,14 +231,18 @@ class QueueState:
         return min(options)[-1] if options else ""
 
     def _node_to_hold(self, group: Group, rooms: Mapping[str, _Room]) -> str:
-        """Return the node that lacks the fewest GPUs, of those with a free one; empty if none."""
+        """Return the node that lacks the fewest GPUs, of those with a free one; empty if none.
+
+        Nodes that time limits will free come first, because a job without a limit may never end.
+        """
         options = []
         for node, room in rooms.items():
             if _empty_room(self._reports[node]).fits(group) and (
                 group.nodes is None or node in group.nodes
             ):
                 missing_count = max(0, group.gpu_count - room.gpus)
-                options.append((missing_count, self._freed_at(node, missing_count), node))
+                freed_at = self._freed_at(node, missing_count)
+                options.append((freed_at == math.inf, missing_count, freed_at, node))
         return min(options)[-1] if options else ""
 
     def _freed_at(self, node: str, gpu_count: int) -> float:

@@ -201,3 +201,13 @@ def test_report_with_a_value_out_of_range_is_refused(change):
 
     with pytest.raises(Malformed, match="malformed queue report"):
         decode_report(encode_report(Envelope(Version(1, 2), None, report)))
+
+
+@pytest.mark.parametrize(("ends", "held"), [(None, "n2"), (900.0, "n1")])
+def test_wide_job_prefers_a_node_that_time_limits_will_free(ends, held):
+    reports = {
+        "n1": node(group("bob", gpus=4), size=4, running=[running("server", ends=ends)]),
+        "n2": node(size=4, running=[running("ada", name, ends=60.0) for name in "abc"]),
+    }
+
+    assert [turn.node for turn in plan_queue(reports, FAIR).turns] == [held]
