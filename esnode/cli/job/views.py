@@ -398,6 +398,8 @@ def _facts(job: ShownJob) -> list[tuple[str, str]]:
         facts += [("checkpoint", summary), *(("warning", text) for text in warnings)]
     if checkpoint and (added := checkpoint.get("added_arguments")):
         facts.append(("started", f"with the arguments {added}"))
+    elif checkpoint and checkpoint.get("added_arguments") == "" and job["attempt"] > 1:
+        facts.append(("warning", "started without --resume-args, which matched no checkpoint"))
     if checkpoint and (verdict := checkpoint.get("verdict")) in ("exact", "approximate"):
         reason = checkpoint.get("verdict_reason")
         facts.append(("resume", f"{verdict}: {reason}" if reason else str(verdict)))

@@ -74,7 +74,7 @@ def test_placeholder_names_the_newest_complete_checkpoint(tmp_path, files, added
         ("--resume out/last --config other/a.yaml", "last/model.bin", 60, 2, True),
     ],
 )
-def test_arguments_wait_for_a_checkpoint(tmp_path, arguments, file, age, attempt, is_added):
+def test_arguments_wait_for_a_checkpoint(tmp_path, capfd, arguments, file, age, attempt, is_added):
     path = tmp_path / "out" / file
     path.parent.mkdir(parents=True)
     path.touch()
@@ -83,6 +83,8 @@ def test_arguments_wait_for_a_checkpoint(tmp_path, arguments, file, age, attempt
     added = resume_arguments(job_with(arguments, attempt=attempt), tmp_path)
 
     assert added == (arguments.split() if is_added else [])
+    is_logged = f"starting without the arguments {arguments}" in capfd.readouterr().err
+    assert is_logged == (attempt > 1 and not is_added)
 
 
 @pytest.mark.parametrize(
