@@ -20,7 +20,8 @@ from esnode.aiops import dips
 from esnode.aiops.dips import Symptom
 from esnode.aiops.model import Cause, Finding, GpuSample, Incident, Observation
 from esnode.aiops.ranking import Dip, rank
-from esnode.aiops.throttling import is_at_limit
+from esnode.aiops.throttling import _lowered_by, is_at_limit
+from esnode.readings.codes import ReasonCode
 
 HISTORY_SECONDS = 300.0
 BASELINE_SECONDS_MIN = 20.0
@@ -39,10 +40,16 @@ _RECOVERED_SCALE = 0.5
 _BUDGETS = ("rack", "temporary", "fallback")
 """The values of `GpuSample.limit_source` that stand for a power budget."""
 _SUCCESSORS: dict[str, tuple[str, ...]] = {
-    **dict.fromkeys(_BUDGETS, ("job", "policy")),
-    "emergency": (*_BUDGETS, "job", "policy"),
+    "rack": ("job", "policy"),
+    **{
+        source: tuple(other for other in (*_BUDGETS, "job", "policy") if other != source)
+        for source in ("temporary", "fallback", "emergency", "gate", "calibration", "job", "policy")
+    },
 }
-"""The limit sources that end an incident by taking over from the source that it blames."""
+"""The limit sources that end an incident by taking over from the source that it blames.
+
+A rack's budget still applies under a temporary limit or a fallback, so its incident continues.
+"""
 
 
 class OpenDip(msgspec.Struct, frozen=True):
@@ -198,7 +205,7 @@ class Analyzer:
                 return True
 
         incident = self._report(dip, causes)
-        source = _blamed_source(dip, causes)
+        source = _blamed_source(dip, causes, self._history)
         track.reported.append(
             OpenDip(dip.uuid, dip.baseline, dip.symptoms, incident.timestamp_ms, source)
         )
@@ -217,7 +224,7 @@ class Analyzer:
                 causes=causes,
                 symptom=dips.describe(dip.symptoms, dip.baseline, dip.level),
             )
-            self._supersede(incident, dip.uuid, _blamed_source(dip, causes))
+            self._supersede(incident, dip.uuid, _blamed_source(dip, causes, self._history))
             self.incidents.append(incident)
             self._new.append(incident)
         _add_gpu(incident, dip)
@@ -259,9 +266,15 @@ def _add_gpu(incident: Incident, dip: Dip | OpenDip) -> None:
             insort(incident.gpu_indices, dip.baseline.index)
 
 
-def _blamed_source(dip: Dip, causes: list[Finding]) -> str:
-    """Return what set the power limit if power is the top cause; otherwise ""."""
-    return dip.level.limit_source if causes[0].cause is Cause.POWER else ""
+def _blamed_source(dip: Dip, causes: list[Finding], history: list[Observation]) -> str:
+    """Return the source that the evidence names if a power limit is the top cause; otherwise ""."""
+    top = causes[0]
+    if top.cause is not Cause.POWER or top.code in (
+        ReasonCode.POWER_BRAKE,
+        ReasonCode.CLOCK_LOCKED,
+    ):
+        return ""
+    return _lowered_by(dip.uuid, history)
 
 
 def _has_new_limit_source(dip: OpenDip, recent: list[GpuSample]) -> bool:

@@ -103,7 +103,16 @@ def test_a_cap_costs_tokens_at_full_utilization(source, cause, text, step):
 
 @pytest.mark.parametrize(
     ("first", "then"),
-    [("rack", "job"), ("temporary", "job"), ("emergency", "rack"), ("emergency", "temporary")],
+    [
+        ("rack", "job"),
+        ("temporary", "job"),
+        ("emergency", "rack"),
+        ("emergency", "temporary"),
+        ("temporary", "rack"),
+        ("fallback", "rack"),
+        ("gate", "rack"),
+        ("policy", "rack"),
+    ],
 )
 def test_incident_ends_when_another_source_sets_the_limit(first, then):
     low = {"tokens_per_second": 400, "limit_watts": 203, "draw_watts": 203, "limit_source": first}
@@ -221,3 +230,4 @@ def test_limit_that_outlives_its_cause_is_not_blamed_on_the_budget(claim, expect
     during, after = (low | {"limit_source": source} for source in (claim, "rack"))
     (incident,) = analyse((6, during), (60, after), step=2)
     assert expected in incident.causes[0].evidence
+    assert (incident.ended_ms is None) == (expected == "by a power budget")
