@@ -68,12 +68,17 @@ def _describe(alerts: list[Alert]) -> AlertGroup:
     """Describe a group by its first alert, which the link leads to."""
     first = alerts[0]
     href = link(node=first["node"]) if first["node"] else link(rack=first["rack"])
+    advice = first["next_step"] or ""
+    if others := [
+        alert_place(alert) for alert in alerts if alert["next_step"] != first["next_step"]
+    ]:
+        advice += f" Repeat for {range_list(dict.fromkeys(others), _NAME_RUNS_MAX)}."
     return AlertGroup(
         severity=first["severity"],
         place=range_list(dict.fromkeys(map(alert_place, alerts)), _NAME_RUNS_MAX),
         href=href,
         text=alert_text(first),
-        next_step=first["next_step"] or "",
+        next_step=advice,
         age_seconds=first["age_seconds"],
     )
 
