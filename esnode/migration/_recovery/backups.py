@@ -88,6 +88,8 @@ class JobBackup(msgspec.Struct, frozen=True, kw_only=True):
     """This closing record also overrules a stopped backup. Other closing records do not: they come
     from an older agent, or from a holder that cannot tell whether the job is resumable.
     """
+    ended_unix_seconds: Annotated[int, msgspec.Meta(ge=0, lt=2**37)] | None = None
+    """When the job of a stopped backup ended."""
 
     @property
     def version(self) -> tuple[int, int, int, int]:
@@ -134,6 +136,7 @@ def backup_of(job: Job, node: str, node_name: str, work: bytes) -> JobBackup:
     assert job.spec is not None
     submitted = job.first_submitted_unix_seconds
     state = stopped_state(job)
+    ended = job.shown_end_unix_seconds if state else None
     return JobBackup(
         job=job.id,
         node=node,
@@ -152,6 +155,7 @@ def backup_of(job: Job, node: str, node_name: str, work: bytes) -> JobBackup:
         is_closed=bool(state),
         stopped_state=state,
         stopped_reason=_text(job.public_reason) if state else "",
+        ended_unix_seconds=None if ended is None else int(ended),
     )
 
 
@@ -283,7 +287,12 @@ def recovery_records(
     else:
         return [taken]
     ended = Ended(
-        job=taken.job, epoch=epoch, at_unix_seconds=now_unix_seconds, result=result, reason=reason
+        job=taken.job,
+        epoch=epoch,
+        at_unix_seconds=now_unix_seconds,
+        result=result,
+        reason=reason,
+        exited_unix_seconds=None if backup is None else backup.ended_unix_seconds,
     )
     if isinstance(taken, Reclaimed):
         return [taken, ended]

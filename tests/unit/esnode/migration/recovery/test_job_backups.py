@@ -205,3 +205,11 @@ def test_stopped_job_with_a_spec_from_before_its_start_is_known_to_have_run():
 
     assert (taken.result, taken.history.attempts) == (Result.STOPPED, 1)
     assert taken.progress_lost == "progress lost: the job has no checkpoint on shared storage"
+
+
+def test_recovered_job_shows_its_own_end_and_expires_from_the_recovery():
+    stored, _ = decode_backup(encode_backup(backup(stopped(ended_unix_seconds=100.0))))
+
+    taken = JobTable(recovery_records(None, stored, 1001, "recovered", 900.0)).get(JOB)
+
+    assert (taken.shown_end_unix_seconds, taken.ended_unix_seconds) == (100, 900)
