@@ -190,7 +190,7 @@ def submit(
 
         session = forwarding_session(ctx, operator.agent.endpoint)
         sys.exit(attach(session, job_id, whole_environment()))
-    if (unprotected := document.get("unprotected_reason")) and not as_json:
+    if (unprotected := _why_unprotected(spec, document)) and not as_json:
         reason = one_line(unprotected)
         echo(f"note: the job is unprotected, and is lost if its node dies: {reason}", err=True)
     if is_waiting:
@@ -210,6 +210,13 @@ def submit(
         _print_position(document)
     if is_waiting and document["result"] != JobState.SUCCEEDED:
         sys.exit(EXIT_DEGRADED)
+
+
+def _why_unprotected(spec: "JobSpec", document: JobDocument) -> str | None:
+    # A job for one other node has a backup there while it waits, and none once it has moved.
+    if len(set(spec.nodes)) == 1:
+        return f"the job may run only on {spec.nodes[0]} (--node or placement.nodes)"
+    return document.get("unprotected_reason")
 
 
 def _print_position(document: JobDocument) -> None:
