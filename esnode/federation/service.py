@@ -293,10 +293,14 @@ class ClusterService:
         return "the cluster CA" if is_authority else signer.short
 
     def name_of(self, node_id: NodeId) -> str:
-        """Return a node's name, or its short ID if no certificate is known."""
+        """Return a node's name, or its short ID if the name is not known."""
         identity = None if self.host is None else self.host.peer.roster.identity_of(node_id)
         if identity is not None:
             self._names[node_id] = identity.name
+        elif self.host is not None and node_id not in self._names:
+            # After a restart, only the operator log has the name of a recovered node.
+            for name, released_id in self.host.peer.roster.log.forgotten:
+                self._names.setdefault(released_id, name)
         return self._names.get(node_id, node_id.short)
 
     @property

@@ -173,9 +173,15 @@ class FeasibilityChecker:
             *(name for peer in members for name in (peer.name, peer.node_id.hex())),
         }
         racks = {own.rack, *(peer.rack for peer in members)}
-        errors = [f"unknown node {name}" for name in spec.nodes if name not in names]
+        errors = [self._why_no_member(name) for name in spec.nodes if name not in names]
         errors += [f"unknown rack {name}" for name in spec.racks if name not in racks]
         return ", ".join(errors)
+
+    def _why_no_member(self, name: str) -> str:
+        for node_id, (removed_name, _) in self._peers.removed().items():
+            if name in (removed_name, node_id.hex()):
+                return f"node {name} was removed from the cluster"
+        return f"unknown node {name}"
 
     async def _query(
         self,
