@@ -43,6 +43,10 @@ REFUSED = "job-refused"
 """The error code of a valid request that the job's state does not allow."""
 IDEMPOTENCY_KEY = "Idempotency-Key"
 _DIGITS_MAX = 18
+_STOP_UNCONFIRMED = (
+    "no peer has confirmed the stop yet. If the job's node dies before it reaches a peer, "
+    "`esnode cluster recover` can start the job again."
+)
 STOP_PURPOSES = (StopPurpose.CANCEL, StopPurpose.REQUEUE, StopPurpose.END)
 """The purposes of the stop route; migration has its own route."""
 
@@ -134,7 +138,10 @@ def add_job_controls(app: App, workloads: WorkloadManager) -> None:
         reason = required_string(body, "reason") if body.get("reason") else "asked to stop"
         await workloads.stop(job.id, purpose, by=by, reason=reason)
         _set_job_subject(request, job, f"purpose: {purpose}")
-        return json_response(describe_job(workloads.view(job.id)))
+        document = describe_job(workloads.view(job.id))
+        if not await workloads.deps.confirm_stop(job):
+            document["stop_warning"] = _STOP_UNCONFIRMED
+        return json_response(document)
 
     @app.post("/v1/jobs/{job}/resume")
     async def resume(request: Request) -> Response:

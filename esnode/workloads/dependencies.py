@@ -37,6 +37,11 @@ async def _skip_backup(job: Job) -> None:
     """Do nothing; the default when migration is not configured."""
 
 
+async def _skip_confirmation(job: Job) -> bool:
+    """Confirm at once; without peers, no backup could start the job again."""
+    return True
+
+
 async def _skip_wait() -> None:
     """Do nothing; the default for a node without peers."""
 
@@ -102,12 +107,15 @@ class WorkloadDependencies:
     """What the operator allows a user."""
     is_migrating: Callable[[Job], bool] = lambda job: False
     """Whether the job's spec is on its way to another node."""
+    confirm_stop: Callable[[Job], Awaitable[bool]] = _skip_confirmation
+    """Waits briefly for a peer to store that the job is stopped; returns whether one has."""
 
     def attach(self, hooks: ClusterHooks) -> None:
         """Replace the defaults of a node without cluster services."""
         self.power_shortfall = hooks.power_shortfall
         self.cluster_wait_reason = hooks.wait_reason
         self.wait_for_backup = hooks.wait_for_backup
+        self.confirm_stop = hooks.confirm_stop
         self.backup_of = hooks.backup_of
         self.lay_out = hooks.restore_checkpoint
         self.wait_for_queue = hooks.wait_for_queue

@@ -189,6 +189,7 @@ def describe_job(view: JobView) -> JobDocument:
         "reason": view.job.reason,
         "checkpoint": _describe_checkpoint(view),
         "memory_limit_warning": _memory_limit_warning(view),
+        "stop_warning": None,
         "spec": None if spec is None else document_of(spec),
         "are_files_deleted": None,
         "held_gpus": _describe_held_gpus(view.standing),

@@ -9,6 +9,7 @@ import tempfile
 import traceback
 from pathlib import Path
 
+from cluster.base.ids import NodeId
 from simulations.life.invariants import wall_watts
 from tests.simulation.row_life import Row
 
@@ -117,7 +118,8 @@ def pinned_job(row):
 
 
 def job_sent_to_its_only_node(row):
-    row.run("n1", "job submit --name pinned --node n4 --gpus 1 -- true")
+    submission = row.run("n1", "job submit --name pinned --node n4 --gpus 1 -- true")
+    assert "the job is unprotected" in words(submission)
     row.wait(10)
     row.life.servers.pop("n4").power_off()
     row.wait(15)
@@ -163,6 +165,19 @@ def job_that_waits_for_a_failed_node(row):
     for seconds in (15, 120):  # before and after the next search for a node
         row.wait(seconds)
         assert re.search(r"n4: .*down", listed_job(row, "second")["why"])
+
+    removed_id = NodeId.parse(member(row, "n4")["id"])
+    row.sign("n1", "cluster recover n4 --powered-off", exit_code=1)
+    survivor = row.life.servers["n1"]
+    survivor.stop()
+    row.life.start(survivor)
+    row.wait(5)
+    row.until(lambda: "node n4 was removed" in listed_job(row, "second")["why"])
+    assert survivor.agent.migration.peers.name_of(removed_id) == "n4"
+
+    row.life.servers["n2"].kill()
+    row.life.servers["n3"].kill()
+    assert "no peer has confirmed the stop" in words(row.run("n1", "job cancel second"))
 
 
 def recovered_jobs(row):
@@ -230,7 +245,7 @@ def stopped_jobs_of_a_dead_node(row):
     row.run("n4", "job submit --name once --gpus 1 -- true")
     row.run("n4", "job submit --name pinned --node n4 -- true")
     row.wait(5)
-    row.run("n4", "job stop once pinned")
+    assert "warning" not in row.run("n4", "job stop once pinned").output
     row.wait(5)
     assert "unprotected: no peer accepts the job" in words(row.run("n4", "job show once"))
     row.sign("n1", "cluster undrain n[1-3]")

@@ -2,6 +2,7 @@
 
 import json
 import time
+from collections import Counter
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -141,6 +142,7 @@ def _change(
         ctx.exit(code)
     changed_count = 0
     errors = []
+    warnings: Counter[str] = Counter()
     for job in jobs:
         try:
             document = _send_where_it_is(session, job, send, selector)
@@ -148,8 +150,12 @@ def _change(
             errors.append(error)
             continue
         changed_count += document is not None
+        if document is not None and (warning := document.get("stop_warning")):
+            warnings[warning] += 1
         if document is not None and as_json:
             echo(json.dumps(without_values(document)))
+    for text, count in warnings.items():
+        note(f"warning: {count} of the jobs: {one_line(text)}")
     for failure in errors[:_ERRORS_SHOWN]:
         note(f"esnode: {failure}")
     if not as_json:

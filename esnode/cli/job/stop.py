@@ -194,6 +194,8 @@ def _apply_all(
         spec = accepted_state.get("spec")
         has_app_checkpoint = spec is not None and spec.get("checkpoint", {}).get("class") == "app"
         job = plan.job
+        if warning := accepted_state.get("stop_warning"):
+            note(f"warning: job {job.id}: {one_line(warning)}")
         final_state = (
             apply(plan, math.inf)
             if wait or (wait is None and has_app_checkpoint)

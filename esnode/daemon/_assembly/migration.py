@@ -221,6 +221,7 @@ def make_migration_service(
         wait_reason=scheduler.wait_reason,
         restore_checkpoint=checkpoint_receiver.lay_out,
         wait_for_backup=backups.wait,
+        confirm_stop=backups.confirm_stop,
         backup_of=backups.status,
         wait_for_queue=exchange.wait_until_informed,
         limits_of=lambda owner: peers.decrees().queue.limits_of(user_of(owner)),

@@ -50,6 +50,8 @@ _PEER_SECONDS = 4.0
 _SEARCH_SECONDS = 10.0
 _WAIT_SECONDS = 3.0
 """How long a submission waits for the backup; shorter than the client's timeout."""
+_STOP_WAIT_SECONDS = 2.0
+"""How long a stop waits for a peer to store it; shorter than the client's timeout."""
 _RUNNING_SECONDS = 60.0
 """Refresh interval of a running job's backup, which carries its energy."""
 _QUEUED_SECONDS = 600.0
@@ -95,6 +97,8 @@ class _Closing:
     """The peers that have not confirmed the record yet."""
     needs_witness: bool
     """Whether some live peer has yet to store the record, as a witness."""
+    is_stored: bool = False
+    """Whether any peer has the record, so that a recovery would find it."""
     attempts: int = 0
     due_at: float = 0.0
 
@@ -115,6 +119,8 @@ class BackupSender:
     _closing: dict[JobId, _Closing] = field(default_factory=dict)
     _woken: trio.Event = field(default_factory=trio.Event)
     _finished: trio.Event = field(default_factory=trio.Event)
+    _has_stop_timed_out: bool = False
+    """Until a peer answers again, stops do not wait: each of a thousand would time out in turn."""
 
     async def run(self) -> None:
         """Maintain the backups until cancelled."""
@@ -163,6 +169,26 @@ class BackupSender:
                 if not _needs_backup(job) or self._current(job) is not None:
                     return
                 await self._finished.wait()
+
+    async def confirm_stop(self, job: Job) -> bool:
+        """Wait briefly until a recovery would not start the job; return whether that is so."""
+        self.wake()
+        with trio.move_on_after(0 if self._has_stop_timed_out else _STOP_WAIT_SECONDS):
+            while self._is_end_unreported(self.work.job_table.get(job.id) or job):
+                await self._finished.wait()
+            return True
+        self._has_stop_timed_out = True
+        return False
+
+    def _is_end_unreported(self, job: Job) -> bool:
+        if not (_has_ended(job) and self.peers.has_others()):
+            return False
+        if (sent := self._sent.get(job.id)) is not None:
+            is_announced = stopped_state(job) and _describes(sent.announced or sent.backup, job)
+            if not is_announced:  # `_due_closings` has not seen the end yet
+                return True
+        closing = self._closing.get(job.id)
+        return closing is not None and not closing.is_stored
 
     def _current(self, job: Job) -> _Sent | None:
         """Return the last search's result, unless it is for another epoch, run or state."""
@@ -237,6 +263,11 @@ class BackupSender:
             refusal = await self._request(node, record)
             if refusal == ALREADY_ENDED:  # the peer has a later record
                 refusal = ""
+            # An older holder stores a stopped backup as a plain closing record.
+            if not refusal or (refusal == _UNSUPPORTED and node in closing.holders):
+                closing.is_stored = True
+                self._has_stop_timed_out = False
+                self._wake_waiters()
             if refusal in ("", _UNSUPPORTED):
                 closing.holders.discard(node)
             has_tried_every_peer = len(peers) <= closing.attempts

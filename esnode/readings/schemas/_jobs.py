@@ -127,6 +127,8 @@ class JobDocument(JobSummary):
     schema: str
     checkpoint: NotRequired[CheckpointProgress | None]
     memory_limit_warning: NotRequired[str | None]
+    stop_warning: NotRequired[str | None]
+    """Set in the response to a stop or cancellation that no peer has stored yet."""
     spec: SpecDocument | None
     are_files_deleted: NotRequired[bool | None]
     """Whether the private directory and the logs were deleted; null except in answer to `GET`."""

@@ -20,6 +20,7 @@ class ClusterHooks:
     wait_reason: Callable[[Job, str], str]
     restore_checkpoint: Callable[[Job], Awaitable[None]]
     wait_for_backup: Callable[[Job], Awaitable[None]]
+    confirm_stop: Callable[[Job], Awaitable[bool]]
     backup_of: Callable[[Job], tuple[str, str]]
     wait_for_queue: Callable[[], Awaitable[None]]
     limits_of: Callable[[Owner], UserLimits]

@@ -38,3 +38,18 @@ def test_stop_continues_past_an_already_ended_job(
         "job b (b) is stopping",
     ]
     assert result.exit_code == 1
+
+
+@pytest.mark.parametrize("command", ["stop", "cancel"])
+def test_unconfirmed_stop_is_a_warning(command, tmp_path, monkeypatch):
+    def ask(endpoint, path, **_):
+        if path == "/v1/jobs":
+            return {"jobs": [{"id": "a", "phase": "running"}]}
+        return {"name": "a", "state": "stopping", "phase": "stopping", "stop_warning": "no peer"}
+
+    monkeypatch.setattr(client, "request_document", ask)
+
+    result = CliRunner().invoke(cli, ["job", command, "--state-dir", str(tmp_path), "a"])
+
+    assert "warning: job a: no peer" in result.output
+    assert result.exit_code == 0

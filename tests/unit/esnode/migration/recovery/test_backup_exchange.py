@@ -470,3 +470,41 @@ async def test_stopped_jobs_have_a_limit_of_their_own(tmp_path, autojump_clock, 
 
         assert "already holds 1 stopped jobs" in owner.sender.status(stopped())[1]
         assert not holder.store.latest(JOB).is_unfinished
+
+
+ENDS = [job(phase=Phase.ENDED), job(phase=Phase.STOPPING, stop=STOP), stopped()]
+
+
+@pytest.mark.parametrize("is_holder_up", [True, False])
+@pytest.mark.parametrize("ended", ENDS)
+async def test_stop_is_confirmed_once_a_peer_has_stored_it(
+    tmp_path, autojump_clock, ended, is_holder_up
+):
+    async with cluster(tmp_path) as (owner, holder, other):
+        owner.put(job())
+        await trio.sleep(11)
+        holder.peer = replace(holder.peer, is_live=is_holder_up)
+        owner.put(ended)
+
+        assert await owner.sender.confirm_stop(ended)
+
+        assert (holder if is_holder_up else other).store.latest(JOB).is_closed
+
+
+@pytest.mark.parametrize("ended", ENDS)
+async def test_isolated_node_confirms_no_stop_and_waits_only_once(tmp_path, autojump_clock, ended):
+    async with cluster(tmp_path) as (owner, holder, other):
+        owner.put(job())
+        await trio.sleep(11)
+        for node in (holder, other):
+            node.peer = replace(node.peer, is_live=False)
+        assert await owner.sender.confirm_stop(job()), "a requeued job is meant to start again"
+        owner.put(ended)
+
+        assert not await owner.sender.confirm_stop(ended)
+        with trio.fail_after(0.1):
+            assert not await owner.sender.confirm_stop(ended)
+
+        holder.peer = replace(holder.peer, is_live=True)
+        await trio.sleep(10)
+        assert await owner.sender.confirm_stop(ended)
