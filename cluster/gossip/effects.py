@@ -6,13 +6,15 @@ with each start and is the first part of every `Version`.
 """
 
 from dataclasses import field
-from typing import TypeAlias
+from typing import TYPE_CHECKING, TypeAlias
 
 from cluster.base._members import MemberState
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass
-from cluster.gossip.envelope import DropReason
 from cluster.gossip.messages import NEVER, Address, Application, Statement, Version
+
+if TYPE_CHECKING:
+    from cluster.gossip.envelope import DropReason
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -101,7 +103,7 @@ class Paused:
 class Rejected:
     """An incoming datagram or message was dropped."""
 
-    reason: DropReason
+    reason: "DropReason"
     source: Address
 
 

@@ -15,7 +15,6 @@ from cluster.base.errors import Misuse, PeerFault
 from cluster.base.ids import ANY_NAME, POWER, WORK, ClusterName, NamePrefix, NodeName, RackId, Role
 from cluster.base.signatures import RandomBytes
 from cluster.base.structs import dataclass, replace
-from cluster.identity.admission_rules import check_time
 from cluster.identity.certificates import ParsedCertificate
 from cluster.identity.chains import (
     IssuingRights,
@@ -337,6 +336,8 @@ def _enrol(
     now_unix_seconds: int,
     random_bytes: RandomBytes,
 ) -> NodeKeys:
+    from cluster.identity.admission_rules import check_time
+
     if refused := check_time(invite.rights, name, now_unix_seconds):
         raise CredentialRejected(refused)
     template = node_template(

@@ -13,7 +13,6 @@ from cluster.base.ids import NodeName
 from cluster.base.signatures import RandomBytes
 from cluster.identity.credentials import load_node, save_node, save_renewal
 from cluster.identity.enrolment import NodeKeys, OpenedInvite, join, renew
-from cluster.node.state_store import delete_cluster_state
 
 LEFT = "left"
 """Marker file in the identity directory of a node that has left."""
@@ -58,6 +57,8 @@ def unmark_left(folder: Path) -> None:
 
 def archive_identity(state_folder: Path, *, now_unix_seconds: int) -> None:
     """Archive a revoked identity and delete its cluster state, to allow a new key."""
+    from cluster.node.state_store import delete_cluster_state
+
     folder = node_folder(state_folder)
     try:
         folder.rename(folder.with_name(f"{folder.name}.withdrawn-{now_unix_seconds}"))

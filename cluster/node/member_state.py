@@ -1,14 +1,17 @@
 """Decodes the state that a member last gossiped."""
 
 from functools import lru_cache
+from typing import TYPE_CHECKING
 
 from cluster.base.errors import Malformed
-from cluster.gossip.view import MemberView
 from cluster.rack.model import NodeState
 from cluster.rack.wire import decode_node_state
 
+if TYPE_CHECKING:
+    from cluster.gossip.view import MemberView
 
-def state_of(member: MemberView) -> NodeState | None:
+
+def state_of(member: "MemberView") -> NodeState | None:
     """Return a member's latest state; None if missing, malformed or the member is quarantined."""
     if member.state is None or member.is_quarantined:
         return None

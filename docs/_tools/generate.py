@@ -23,7 +23,8 @@ from cluster.rack.conditions import ConditionDocument
 from esnode.accounting.report import Report
 from esnode.cli import cli
 from esnode.config import KEYS, Key
-from esnode.metrics import ALIASES, GROUPS, METRICS, PROFILES, Metric
+from esnode.metrics import GROUPS, METRICS, PROFILES, Metric
+from esnode.metrics._alias_sets import ALIASES
 from esnode.metrics.aliases import KUBERNETES
 from esnode.metrics.aliases_system import NOT_SERVED
 from esnode.policy.schema import json_schema

@@ -419,7 +419,11 @@ NAMES: dict[str, dict[str, str]] = {
         "FORGOTTEN_SECONDS": "VIEW_EXPIRY_SECONDS",
         "KEPT_SECONDS": "CACHE_SECONDS",
     },
-    "esnode.metrics": {"Dropped": "DroppedSeries", "View": "MetricsView"},
+    "esnode.metrics": {
+        "ALIASES": "esnode.metrics._alias_sets:ALIASES",
+        "Dropped": "DroppedSeries",
+        "View": "MetricsView",
+    },
     "esnode.metrics.alias_rows": {"ALONE": "NO_EQUIVALENT_HELP"},
     "esnode.metrics.aliases_detail": {"old_gpu": "legacy_gpu"},
     "esnode.metrics.dependencies": {"ANYTHING": "UNTRACKED", "Watched": "AccessTracker"},

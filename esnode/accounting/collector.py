@@ -6,18 +6,21 @@ members of the cluster, page by page, and merges their answers.
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from functools import partial
+from typing import TYPE_CHECKING
 
 import msgspec
 import trio
 
 from cluster.base.ids import NodeId
-from esnode.accounting.report import Report, build_report
 from esnode.accounting.usage import HOUR_SECONDS, UsagePage, UsageQuery
 from esnode.federation.cluster_peers import ClusterPeers
 from esnode.federation.fanout import CONCURRENT_REQUESTS_MAX, ask_all, unique_name
 from esnode.federation.peers import PeerNode
 from esnode.runtime.clock import unix_seconds
 from esnode.runtime.times import utc_text
+
+if TYPE_CHECKING:
+    from esnode.accounting.report import Report
 
 RPC = "usage/1"
 ROWS_MAX = 200_000
@@ -45,12 +48,14 @@ async def collect_report(
     *,
     removed: Mapping[NodeId, tuple[str, int]] | None = None,
     roster: Sequence[PeerNode] = (),
-) -> Report:
+) -> "Report":
     """Query all nodes. A node that fails on any page is left out entirely, and named.
 
     `removed` has the name and removal time of former members, whose usage left with them. `roster`
     adds the members that gossip does not know.
     """
+    from esnode.accounting.report import build_report
+
     removed = removed or {}
     known = {peer.node_id: peer for peer in (*roster, *peers.members())}
     members = [peer for peer in known.values() if not (peer.is_replaced or peer.node_id in removed)]

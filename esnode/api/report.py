@@ -9,7 +9,6 @@ import trio
 from cluster.base.errors import PeerFault
 from cluster.identity.chains import NodeIdentity
 from esnode.accounting.collector import ReportTooLarge, collect_report
-from esnode.accounting.report import Report
 from esnode.accounting.usage import UsagePage, UsageQuery
 from esnode.api.query_string import BadQuery, parse_query
 from esnode.api.web import Request, Response
@@ -18,6 +17,7 @@ from esnode.federation.fanout import json_parts
 
 if TYPE_CHECKING:
     from esnode.accounting.recorder import UsageRecorder
+    from esnode.accounting.report import Report
 
 _OFF = "accounting is off; set enable_accounting = true and restart the agent"
 
@@ -64,7 +64,7 @@ class ReportApi:
         return await self._recorder.page(query) if self._recorder else UsagePage(error=_OFF)
 
 
-def _encode(report: Report) -> bytes:
+def _encode(report: "Report") -> bytes:
     """Encode row by row: one long call would hold the interpreter lock, and delay power control."""
     rows = [msgspec.Raw(msgspec.json.encode(row)) for row in report["rows"]]
     return msgspec.json.encode({**report, "rows": rows})

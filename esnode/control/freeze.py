@@ -18,11 +18,11 @@ from cluster.rack.rebalancing import GRACE_SECONDS, ROW_ALIVE_SECONDS
 from esnode.control.guardrails.rules import Pause
 from esnode.power.controller import PowerController
 from esnode.power.enforce.cap_writer import CapWriter
-from esnode.power.governor import PowerGovernor
 from esnode.runtime.times import utc_text
 
 if TYPE_CHECKING:
     from cluster.node.host import ClusterHost
+    from esnode.power.governor import PowerGovernor
 
 
 class FreezeMonitor:
@@ -77,7 +77,7 @@ class FreezeMonitor:
         if has_budget and (governor is None or not self._has_reached(governor)):
             yield Condition.of(ConditionKind.FREEZE_PENDING)
 
-    def _has_reached(self, governor: PowerGovernor) -> bool:
+    def _has_reached(self, governor: "PowerGovernor") -> bool:
         """Whether the fixed limits were reached, and the cap has not been above them since.
 
         The call records the answer, and restarts the wait if the static caps have changed.

@@ -4,19 +4,22 @@ import math
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
+from typing import TYPE_CHECKING
 
 import trio
 
 from cluster.base._members import MemberState
 from cluster.base.errors import Malformed
 from cluster.base.ids import NodeId, RackId
-from cluster.gossip.view import MemberView
-from cluster.node.host import ClusterHost
 from cluster.node.member_state import state_of
 from cluster.rack.report import RACK, NodeReport, decode_report
 from cluster.rack.wire import decode_node_state
 from cluster.transport.connection import StreamFailed
 from esnode.federation.status import ReportedNodeState
+
+if TYPE_CHECKING:
+    from cluster.gossip.view import MemberView
+    from cluster.node.host import ClusterHost
 
 DETAIL_SECONDS = 1.5
 """Timeout per rack, from its turn on; half the timeout of `cluster status`."""
@@ -55,7 +58,7 @@ class RackReader:
         self._request_limiter = trio.CapacityLimiter(2 * CONCURRENT_REQUESTS_MAX)
 
     async def read(
-        self, host: ClusterHost, racks: Mapping[RackId, Sequence[MemberView]]
+        self, host: "ClusterHost", racks: "Mapping[RackId, Sequence[MemberView]]"
     ) -> dict[NodeId, ReportedNodeState]:
         """Ask the racks in order. Ages count to the start, so a long read makes nothing stale."""
         started_seconds = host.now
@@ -87,7 +90,7 @@ class RackReader:
             await ask_all(unanswered[:CONCURRENT_REQUESTS_MAX], math.inf)
         return states
 
-    async def _ask(self, host: ClusterHost, rack: _Rack, members: Sequence[MemberView]) -> None:
+    async def _ask(self, host: "ClusterHost", rack: _Rack, members: "Sequence[MemberView]") -> None:
         """Ask live members of a rack, the most reliable first, until one answers."""
         preference = (MemberState.ALIVE, MemberState.DEGRADED)
         candidates = [
@@ -116,7 +119,7 @@ class RackReader:
 
 
 def _states(
-    rack: _Rack, members: Sequence[MemberView], now: float
+    rack: _Rack, members: "Sequence[MemberView]", now: float
 ) -> Iterator[tuple[NodeId, ReportedNodeState]]:
     """Yield the gossiped states, then the reported ones, which replace them."""
     for member in members:
@@ -144,7 +147,7 @@ def _states(
 
 
 async def request_reports(
-    host: ClusterHost, member: MemberView, kind: str, members_count: int
+    host: "ClusterHost", member: "MemberView", kind: str, members_count: int
 ) -> tuple[NodeReport, ...] | None:
     """Return a member's valid reports; None if the request fails."""
     if member.address is None:

@@ -2,15 +2,18 @@
 
 from contextlib import suppress
 from math import inf
+from typing import TYPE_CHECKING
 
 import trio
 
 from cluster.base._members import MemberState
 from cluster.base.ids import NodeId
 from cluster.base.structs import replace
-from cluster.node.host import ClusterHost
 from cluster.transport.connection import StreamFailed
 from esnode.federation.status import ClusterSnapshot
+
+if TYPE_CHECKING:
+    from cluster.node.host import ClusterHost
 
 _TIMEOUT_SECONDS = 0.5
 _REPEAT_SECONDS = 10.0
@@ -27,7 +30,7 @@ class TcpProbe:
         self._silent_seconds: dict[NodeId, float] = {}
         """When each failed member last left a probe unanswered."""
 
-    async def annotate(self, host: ClusterHost, snapshot: ClusterSnapshot) -> ClusterSnapshot:
+    async def annotate(self, host: "ClusterHost", snapshot: ClusterSnapshot) -> ClusterSnapshot:
         """Probe the failed members, except those that did not answer a moment ago."""
         failed = {
             member.node_id: member.address

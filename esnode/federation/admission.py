@@ -1,11 +1,13 @@
 """Wait for the cluster to accept this node's new certificate."""
 
-from typing import Protocol
+from typing import TYPE_CHECKING, Protocol
 
 import trio
 
 from cluster.identity.enrolment import NodeKeys
-from cluster.node.host import ClusterHost
+
+if TYPE_CHECKING:
+    from cluster.node.host import ClusterHost
 
 ADMISSION_SECONDS = 10.0
 """Timeout for a member's countersignature."""
@@ -16,7 +18,7 @@ APPROVAL_SECONDS = 2.0
 class Membership(Protocol):
     """The agent's current membership state."""
 
-    host: ClusterHost | None
+    host: "ClusterHost | None"
     trouble_code: str
 
 

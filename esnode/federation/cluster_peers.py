@@ -14,11 +14,9 @@ from cluster.base.errors import Malformed
 from cluster.base.files import node_folder
 from cluster.base.ids import WORK, NodeId, RackId
 from cluster.base.structs import replace
-from cluster.gossip.members import Member
 from cluster.identity.chains import NodeIdentity
 from cluster.identity.keyring import Ed25519Verifier
 from cluster.identity.operator_records import NameForgotten, NodeRemoved, NodeRevoked
-from cluster.node.host import ClusterHost
 from cluster.node.lifecycle import has_left, is_node
 from cluster.node.member_state import state_of
 from cluster.rack.migration.commands import WorkloadCommands, read_workload_commands
@@ -36,7 +34,9 @@ from esnode.federation.service import UNAVAILABLE, ClusterService, NotInCluster
 from esnode.runtime.clock import unix_seconds
 
 if TYPE_CHECKING:
+    from cluster.gossip.members import Member
     from cluster.identity.operator_records import SignedRecord
+    from cluster.node.host import ClusterHost
 
 RPC_TIMEOUT_SECONDS = 10.0
 _ALWAYS_STEADY_SECONDS = 1e9
@@ -272,7 +272,7 @@ class ClusterPeers:
             )
         return b"".join(answer.parts)
 
-    def _host(self) -> ClusterHost | None:
+    def _host(self) -> "ClusterHost | None":
         """Return the running host; None if there is none, or if the node has withdrawn."""
         host = self._cluster.host
         return None if host is None or host.withdrawn is not None else host
@@ -288,7 +288,7 @@ def _has_expired(identity: NodeIdentity | None) -> bool:
 
 
 def _peer_node(
-    host: ClusterHost, member: Member, status: MemberState, free_gpus: dict[RackId, int]
+    host: "ClusterHost", member: "Member", status: MemberState, free_gpus: dict[RackId, int]
 ) -> PeerNode:
     roster = host.peer.roster
     identity = member.identity
@@ -306,13 +306,13 @@ def _peer_node(
     )
 
 
-def _free_gpus_by_rack(host: ClusterHost) -> dict[RackId, int]:
+def _free_gpus_by_rack(host: "ClusterHost") -> dict[RackId, int]:
     """Return free GPUs per rack from rack summaries, omitting unknown counts."""
     counts = {rack: _free_gpus(state) for rack, state in _rack_summaries(host).items()}
     return {rack: count for rack, count in counts.items() if count is not None}
 
 
-def _rack_summaries(host: ClusterHost) -> dict[RackId, RackState]:
+def _rack_summaries(host: "ClusterHost") -> dict[RackId, RackState]:
     summaries = {}
     for rack, view in host.peer.gossip.queries.racks(host.now).items():
         with suppress(Malformed):

@@ -8,6 +8,7 @@ A member's *incarnation* is a number that rises whenever its agent starts again.
 import math
 from collections import deque
 from collections.abc import Callable, Sequence
+from typing import TYPE_CHECKING
 
 import trio
 
@@ -15,11 +16,13 @@ from cluster.base._members import MemberState
 from cluster.base.ids import NodeId
 from cluster.gossip.effects import Equivocated, MemberChanged, Paused
 from cluster.identity.operator_records import SignedRecord
-from cluster.membership.peer import Alarm, Effect, LocalNodeExcluded, OperatorRecordAccepted
 from esnode.federation.operator_text import OperatorNameLookup, record_line
 from esnode.readings.codes import EventMessage, default_event_code
 from esnode.readings.schemas.events import ClusterEvent
 from esnode.runtime.times import utc_text
+
+if TYPE_CHECKING:
+    from cluster.membership.peer import Effect
 
 RETAINED_EVENTS = 1000
 CLEAN_STOP_SECONDS = 120.0
@@ -77,11 +80,13 @@ class ClusterEvents:
 
     def record_effect(
         self,
-        effect: Effect,
+        effect: "Effect",
         name_of: Callable[[NodeId], str],
         operator_of: OperatorNameLookup | None = None,
     ) -> ClusterEvent | None:
         """Record an event for an effect; return None if it is irrelevant, or is old news."""
+        from cluster.membership.peer import Alarm, LocalNodeExcluded, OperatorRecordAccepted
+
         match effect:
             case MemberChanged():
                 return self._record_member(effect, name_of(effect.node_id))

@@ -9,6 +9,7 @@ The peers use these reports to say why the node is silent.
 import contextlib
 from collections.abc import Iterable
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import trio
 
@@ -19,17 +20,17 @@ from cluster.base.ids import NodeId
 from cluster.gossip.messages import Address
 from cluster.identity.chains import NodeIdentity
 from cluster.identity.credentials import load_node
-from cluster.node.factory import chain_of, make_roster
-from cluster.node.state_store import ClusterStateStore
 from cluster.rack.migration.messages import printable
 from cluster.transport import tls
 from cluster.transport.connection import StreamFailed
-from cluster.transport.stream import StreamClient
 from cluster.transport.stream_frames import Hello
 from esnode import __version__
 from esnode.federation.service import ClusterService
 from esnode.power.controller import PowerController
 from esnode.runtime._beat import next_snapshot
+
+if TYPE_CHECKING:
+    from cluster.transport.stream import StreamClient
 
 _RPC = "power-gate"
 """The body is the reason why the caller's gate is closed, or empty if it is open."""
@@ -78,13 +79,17 @@ class GateReporter:
         return ()
 
 
-async def _send(client: StreamClient, address: Address, body: bytes) -> None:
+async def _send(client: "StreamClient", address: Address, body: bytes) -> None:
     with contextlib.suppress(StreamFailed):  # the peer is down, or older than this request
         await client.ask(address, _RPC, body)
 
 
-def _load_rack(state_folder: Path, bind_host: str) -> tuple[StreamClient, list[Address]] | None:
+def _load_rack(state_folder: Path, bind_host: str) -> "tuple[StreamClient, list[Address]] | None":
     """Return a client and the rack peers' addresses, or None if they are unreadable. Blocks."""
+    from cluster.node.factory import chain_of, make_roster
+    from cluster.node.state_store import ClusterStateStore
+    from cluster.transport.stream import StreamClient
+
     folder = node_folder(state_folder)
     try:
         keys = load_node(folder)

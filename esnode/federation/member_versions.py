@@ -8,6 +8,7 @@ version.
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import trio
 
@@ -15,15 +16,17 @@ from cluster.base._members import MemberState
 from cluster.base.errors import Malformed
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass
-from cluster.gossip.view import GossipView, MemberView
 from cluster.identity.chains import NodeIdentity
-from cluster.node.host import ClusterHost
 from cluster.node.member_state import state_of
 from cluster.rack.wire import decode_rack_state
 from esnode.readings._features import Feature
 from esnode.readings.older_agents import parse_release
 from esnode.runtime._beat import next_snapshot
 from esnode.runtime.state_file import StateFile
+
+if TYPE_CHECKING:
+    from cluster.gossip.view import GossipView, MemberView
+    from cluster.node.host import ClusterHost
 
 Release = tuple[int, int]
 """A major and a minor version."""
@@ -66,7 +69,7 @@ class MemberVersions:
         """When that result was computed, by the host's clock."""
         self._recent_member_count = 0
 
-    async def run(self, host: Callable[[], ClusterHost | None]) -> None:
+    async def run(self, host: "Callable[[], ClusterHost | None]") -> None:
         """Follow the members and persist their versions, until cancelled."""
         self._releases = await self._file.load() | self._releases
         while True:
@@ -80,7 +83,7 @@ class MemberVersions:
         """Return a member's release as of the last poll."""
         return self._releases.get(node_id.hex())
 
-    def recent(self, host: ClusterHost) -> list[MemberVersion]:
+    def recent(self, host: "ClusterHost") -> list[MemberVersion]:
         """Like `update`, but a burst of records in a large cluster shares one pass."""
         count = len(host.peer.roster.member_ids)
         if count < _REUSED_FROM_MEMBERS:
@@ -92,7 +95,7 @@ class MemberVersions:
             self._recent_member_count = count
         return self._recent
 
-    def update(self, host: ClusterHost) -> list[MemberVersion]:
+    def update(self, host: "ClusterHost") -> list[MemberVersion]:
         """Return every other member, including those not seen since the agent started."""
         view = host.view().gossip
         identities = host.peer.roster.identities()
@@ -117,7 +120,7 @@ class MemberVersions:
         ]
 
 
-def _from_summaries(view: GossipView, previous: Mapping[str, Release]) -> dict[str, Release]:
+def _from_summaries(view: "GossipView", previous: Mapping[str, Release]) -> dict[str, Release]:
     """Return the releases that the racks' summaries imply for their live nodes, by node id.
 
     A rack's summary only counts versions, so a node gets the oldest one in its rack, or none.

@@ -9,7 +9,7 @@ import secrets
 from collections.abc import Iterable
 from functools import partial
 from pathlib import Path
-from typing import Protocol
+from typing import TYPE_CHECKING, Protocol
 
 import structlog
 import trio
@@ -25,12 +25,14 @@ from cluster.identity.enrolment import IssuerKeys, NodeKeys, adopt, open_invite,
 from cluster.identity.keyring import read_certificate
 from cluster.identity.tokens import parse_token
 from cluster.identity.validity import IN_FORCE, validity_at
-from cluster.node.host import ClusterHost
 from cluster.node.lifecycle import EnrolmentRefused, is_node, load_local_node, renew_local_node
 from cluster.transport.connection import StreamFailed, StreamRefused
 from esnode.federation.admission import Membership, wait_for_admission
 from esnode.runtime.clock import unix_seconds
 from esnode.runtime.times import utc_text
+
+if TYPE_CHECKING:
+    from cluster.node.host import ClusterHost
 
 log = structlog.get_logger("esnode.cluster")
 
@@ -53,7 +55,7 @@ class RenewableMembership(Membership, Protocol):
         """Restart membership with the identity on disk."""
         ...
 
-    def running(self) -> ClusterHost:
+    def running(self) -> "ClusterHost":
         """Return the running host; raise if there is none."""
         ...
 
@@ -211,7 +213,7 @@ class CertificateRenewer:
             "this node keeps its previous certificate"
         )
 
-    def _candidate_issuers(self, host: ClusterHost) -> list[tuple[str, Address]]:
+    def _candidate_issuers(self, host: "ClusterHost") -> list[tuple[str, Address]]:
         """Return the names and addresses of live members in random order, rack peers first."""
         members = [
             member for member in host.view().gossip.members if member.is_live and member.address
@@ -223,7 +225,7 @@ class CertificateRenewer:
         ]
 
 
-def _check_issuer(issuer: IssuerKeys, host: ClusterHost, now_unix_seconds: float) -> None:
+def _check_issuer(issuer: IssuerKeys, host: "ClusterHost", now_unix_seconds: float) -> None:
     if issuer.rights.serial in host.peer.roster.log.revocations.serials:
         raise PeerFault("the issuer certificate was revoked")
     if issuer.rights.window.end_unix_seconds <= now_unix_seconds:

@@ -9,10 +9,9 @@ request for a rack without problems.
 """
 
 from collections.abc import Iterable, Iterator
+from typing import TYPE_CHECKING
 
 from cluster.base.structs import replace
-from cluster.gossip.view import MemberView
-from cluster.node.host import ClusterHost
 from cluster.node.member_state import state_of
 from cluster.rack.conditions import Condition, ConditionKind
 from cluster.rack.model import NodeState, RackBudgetSummary, RackState
@@ -25,9 +24,13 @@ from esnode.federation._all_clear import all_clear_of
 from esnode.federation.status_warnings import KEY_CONTESTED
 from esnode.readings.schemas.power import DomainStatus
 
+if TYPE_CHECKING:
+    from cluster.gossip.view import MemberView
+    from cluster.node.host import ClusterHost
+
 
 def own_summary(
-    host: ClusterHost,
+    host: "ClusterHost",
     own_state: NodeState,
     power: RackBudgetSummary,
     domains: Iterable[DomainStatus] | None = None,
@@ -51,7 +54,7 @@ def own_summary(
     return summary if domains is None else replace(summary, all_clear=all_clear_of(nodes, domains))
 
 
-def rack_reports(host: ClusterHost, own_state: NodeState | None) -> Iterable[bytes]:
+def rack_reports(host: "ClusterHost", own_state: NodeState | None) -> Iterable[bytes]:
     """Encode reports for this node, then for its rack peers."""
     status = host.local_status()
     own = NodeReport(
@@ -65,7 +68,7 @@ def rack_reports(host: ClusterHost, own_state: NodeState | None) -> Iterable[byt
     return [encode_report(own), *(_report(peer) for peer in host.rack_peers())]
 
 
-def view_reports(host: ClusterHost) -> Iterable[bytes]:
+def view_reports(host: "ClusterHost") -> Iterable[bytes]:
     """Encode this node's view of every member's status."""
     gossip = host.view().gossip
     own = NodeReport(node_id=gossip.node_id, status="alive", view_digest=gossip.digest)
@@ -81,7 +84,7 @@ def view_reports(host: ClusterHost) -> Iterable[bytes]:
     return [encode_report(own), *(encode_report(report) for report in others)]
 
 
-def _report(member: MemberView) -> bytes:
+def _report(member: "MemberView") -> bytes:
     return encode_report(
         NodeReport(
             node_id=member.node_id,
@@ -94,7 +97,7 @@ def _report(member: MemberView) -> bytes:
     )
 
 
-def membership_conditions(host: ClusterHost | None) -> Iterator[Condition]:
+def membership_conditions(host: "ClusterHost | None") -> Iterator[Condition]:
     """Yield the faults that only this node can see."""
     if host is None:
         return
@@ -104,7 +107,7 @@ def membership_conditions(host: ClusterHost | None) -> Iterator[Condition]:
         yield Condition.of(ConditionKind.CLUSTER_FAULT, KEY_CONTESTED, "key-contested")
 
 
-def admission_line(host: ClusterHost) -> str | None:
+def admission_line(host: "ClusterHost") -> str | None:
     """Return a warning if this node is alone and no member has admitted it."""
     if host.is_accepted or host.view().gossip.members:
         return None
@@ -117,7 +120,7 @@ def admission_line(host: ClusterHost) -> str | None:
     return f"no member has admitted this node yet: {cause}"
 
 
-def address_line(host: ClusterHost, bind_host: str = "") -> str | None:
+def address_line(host: "ClusterHost", bind_host: str = "") -> str | None:
     """Return a warning if peers cannot use the advertised address, or observe another one."""
     if host.address_error is not None:
         return host.address_error

@@ -12,6 +12,7 @@ import socket
 from collections.abc import Awaitable, Callable, Iterable
 from contextlib import nullcontext
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import structlog
 import trio
@@ -27,9 +28,7 @@ from cluster.identity.credentials import load_node
 from cluster.identity.enrolment import NodeKeys, OpenedInvite, open_invite
 from cluster.identity.operator_records import read_signed_record
 from cluster.identity.tokens import parse_token
-from cluster.membership.peer import Effect
 from cluster.node import lifecycle
-from cluster.node.host import ClusterHost, HostSettings, MemberRpcHandler
 from cluster.node.lifecycle import EnrolmentRefused, enrol_node, has_left, is_node
 from cluster.rack._summary_pace import CHECK_SECONDS, SummaryPace, is_paced
 from cluster.rack.conditions import ConditionKind
@@ -46,7 +45,6 @@ from esnode.federation.member_versions import MemberVersions
 from esnode.federation.operator_text import record_line
 from esnode.federation.renewal import RENEWAL, CertificateRenewer
 from esnode.federation.reports import own_summary, rack_reports, view_reports
-from esnode.federation.submission_checks import check_submission
 from esnode.inputs.names import fold_name
 from esnode.power.controller import PowerController
 from esnode.power.report._fixed_racks import all_fixed_racks
@@ -54,6 +52,10 @@ from esnode.power.report.status_rack import describe_domain
 from esnode.power.view import _other_circuits_of, _rack_verdict_of, power_status_of, rack_power_of
 from esnode.readings.schemas._verdict import RackVerdict
 from esnode.runtime.clock import boottime_seconds, unix_seconds
+
+if TYPE_CHECKING:
+    from cluster.membership.peer import Effect
+    from cluster.node.host import ClusterHost, MemberRpcHandler
 
 log = structlog.get_logger("esnode.cluster")
 
@@ -198,7 +200,9 @@ class ClusterService:
 
     def _make_host(
         self, keys: NodeKeys, sockets: tuple[socket.socket, socket.socket]
-    ) -> ClusterHost:
+    ) -> "ClusterHost":
+        from cluster.node.host import ClusterHost, HostSettings
+
         _, warnings = check_seeds(self._config.cluster_seeds)
         for warning in warnings:
             log.warning("seed_ignored", detail=warning)
@@ -220,11 +224,11 @@ class ClusterService:
             },
         )
 
-    def _all_rpc_handlers(self) -> dict[str, MemberRpcHandler]:
+    def _all_rpc_handlers(self) -> "dict[str, MemberRpcHandler]":
         built_in = {RACK: self.answer_rack, VIEW: self.answer_view, RENEWAL: self.renewer.answer}
         return built_in | self.rpc_handlers
 
-    def _on_host_started(self, host: ClusterHost) -> None:
+    def _on_host_started(self, host: "ClusterHost") -> None:
         self.host = host
         if self._power is not None:
             self._power.attach_host(host)
@@ -240,7 +244,7 @@ class ClusterService:
         )
         self.events.begin(identity.name, f"started at {host.address}")
 
-    def _on_host_stopped(self, host: ClusterHost) -> None:
+    def _on_host_stopped(self, host: "ClusterHost") -> None:
         if host.withdrawn is not None:
             line = f"{host.withdrawn}; run `esnode cluster join TOKEN` to rejoin with a new key"
             self._set_error(line, code="withdrawn", is_error=True)
@@ -257,7 +261,7 @@ class ClusterService:
         self.error = line
         self.trouble_code = code
 
-    def _handle_effect(self, effect: Effect) -> None:
+    def _handle_effect(self, effect: "Effect") -> None:
         if self._power is not None:
             self._power.handle_effect(effect)
         if isinstance(effect, Rejected):
@@ -304,12 +308,12 @@ class ClusterService:
         return self._names.get(node_id, node_id.short)
 
     @property
-    def rpc_handlers(self) -> dict[str, MemberRpcHandler]:
+    def rpc_handlers(self) -> "dict[str, MemberRpcHandler]":
         """Additional RPC handlers by kind. Register them before `run`."""
         return self._rpc_handlers
 
     @rpc_handlers.setter
-    def rpc_handlers(self, value: dict[str, MemberRpcHandler]) -> None:
+    def rpc_handlers(self, value: "dict[str, MemberRpcHandler]") -> None:
         self._rpc_handlers = value
 
     @property
@@ -345,7 +349,7 @@ class ClusterService:
             state = replace(state, flags=(ConditionKind.AGENT_STOPPED.value, *state.flags))
         host.publish(encode_node_state(state), summary)
 
-    def _rack_summary(self, host: ClusterHost, state: NodeState) -> bytes | None:
+    def _rack_summary(self, host: "ClusterHost", state: NodeState) -> bytes | None:
         """Return the encoded summary of this rack, or None if it is not yet its turn."""
         racks_count = host.peer.gossip.queries.members.racks_count
         domains = None
@@ -392,13 +396,13 @@ class ClusterService:
         """
         return view_reports(self._host_for_rpc())
 
-    def _host_for_rpc(self) -> ClusterHost:
+    def _host_for_rpc(self) -> "ClusterHost":
         try:
             return self.running()
         except NotInCluster as error:
             raise PeerFault(str(error)) from None  # other errors would stop the stream server
 
-    def running(self) -> ClusterHost:
+    def running(self) -> "ClusterHost":
         """Return the running host, or raise `NotInCluster`."""
         if self.host is not None and self.host.withdrawn is not None:
             self._on_host_stopped(self.host)  # the node has just been removed
@@ -477,6 +481,8 @@ class ClusterService:
             NotInCluster: this node is not an active member.
             PeerFault: the record was rejected.
         """
+        from esnode.federation.submission_checks import check_submission
+
         host = self.running()
         signed = read_signed_record(payload, signature)
         check_submission(host, signed, unix_seconds(), self._versions)
@@ -503,7 +509,7 @@ class ClusterService:
             lifecycle.archive_identity(self._folder, now_unix_seconds=int(unix_seconds()))
 
 
-def guarded(answer: MemberRpcHandler) -> MemberRpcHandler:
+def guarded(answer: "MemberRpcHandler") -> "MemberRpcHandler":
     """Wrap an RPC handler so that any error reaches the caller as a one-line `PeerFault`."""
 
     async def answer_safely(requester: NodeIdentity, body: bytes) -> Iterable[bytes]:

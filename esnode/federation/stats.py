@@ -3,15 +3,18 @@
 import statistics
 from collections import Counter
 from collections.abc import Iterable, Mapping
+from typing import TYPE_CHECKING
 
 from cluster.base._members import MemberState
-from cluster.gossip.view import MemberView
-from cluster.node.host import ClusterHost
 from cluster.node.member_state import state_of
 from cluster.rack.conditions import ConditionKind
 from esnode.federation._key_expiry import latest_keys
 from esnode.federation.service import ClusterService
 from esnode.metrics.model import ClusterStats, Sample
+
+if TYPE_CHECKING:
+    from cluster.gossip.view import MemberView
+    from cluster.node.host import ClusterHost
 
 
 def cluster_stats(cluster_service: ClusterService) -> ClusterStats | None:
@@ -70,7 +73,7 @@ def cluster_stats(cluster_service: ClusterService) -> ClusterStats | None:
     )
 
 
-def _is_stopped(member: MemberView) -> bool:
+def _is_stopped(member: "MemberView") -> bool:
     state = state_of(member) if member.status is MemberState.FAILED else None
     return state is not None and ConditionKind.AGENT_STOPPED in state.flags
 
@@ -81,7 +84,7 @@ def _members(counts: Counter[str]) -> tuple[Sample, ...]:
     return tuple(((state,), counts[state]) for state in states)
 
 
-def _state_ages(members: Iterable[MemberView]) -> tuple[Sample, ...]:
+def _state_ages(members: "Iterable[MemberView]") -> tuple[Sample, ...]:
     ages: dict[str, float | None] = {}
     for member in members:
         known = [
@@ -91,7 +94,7 @@ def _state_ages(members: Iterable[MemberView]) -> tuple[Sample, ...]:
     return tuple(((name,), age) for name, age in ages.items())
 
 
-def _by_direction(host: ClusterHost, counter_name: str) -> tuple[Sample, ...]:
+def _by_direction(host: "ClusterHost", counter_name: str) -> tuple[Sample, ...]:
     received = host.datagrams.received
     sent = host.datagrams.sent
     return (

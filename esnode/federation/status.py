@@ -11,6 +11,7 @@ from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import field
 from functools import partial
+from typing import TYPE_CHECKING
 
 from cluster.base._members import (
     CURRENT_MEMBER_STATES,
@@ -21,7 +22,6 @@ from cluster.base._members import (
 from cluster.base.ids import NodeId, RackId
 from cluster.base.structs import dataclass, replace
 from cluster.identity.chains import NodeIdentity
-from cluster.membership.peer import PeerView
 from cluster.rack._summary_pace import is_paced
 from cluster.rack.declarations import Declaration
 from cluster.rack.domain_ids import domain_argument, is_rack_domain, rack_domain_id
@@ -67,6 +67,9 @@ from esnode.readings.totals import sum_if_complete
 from esnode.runtime._steps import Steps, at_once, mapped
 from esnode.runtime.times import utc_text
 
+if TYPE_CHECKING:
+    from cluster.membership.peer import PeerView
+
 SCHEMA = "esnode.cluster_status/1"
 RACK_SCHEMA = "esnode.rack_status/1"
 DISAGREEMENTS_MAX = 32
@@ -85,7 +88,7 @@ class ReportedNodeState:
 class ClusterSnapshot:
     """A point-in-time snapshot of this agent's cluster knowledge."""
 
-    view: PeerView
+    view: "PeerView"
     own: NodeIdentity
     cluster_name: str
     address: str

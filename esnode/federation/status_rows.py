@@ -18,6 +18,7 @@ Terms:
 import math
 from collections.abc import Mapping, Sequence
 from dataclasses import field
+from typing import TYPE_CHECKING
 
 from cluster.base._members import (
     CURRENT_MEMBER_STATES,
@@ -27,7 +28,6 @@ from cluster.base._members import (
 )
 from cluster.base.ids import NodeId, RackId
 from cluster.base.structs import dataclass, replace
-from cluster.gossip.view import MemberView
 from cluster.identity.chains import NodeIdentity
 from cluster.identity.validity import certificate_status
 from cluster.rack._work import add_gpu_counts
@@ -46,6 +46,9 @@ from esnode.readings.schemas.cluster import (
     _MemberGpus,
 )
 from esnode.runtime.times import utc_text
+
+if TYPE_CHECKING:
+    from cluster.gossip.view import MemberView
 
 STALE_SECONDS = 10.0
 """Node states are normally gossiped, or requested from other racks, every second."""
@@ -160,7 +163,7 @@ def quantity(
 
 
 def member_row(
-    member: MemberView,
+    member: "MemberView",
     *,
     state: NodeState | None,
     state_age_seconds: float | None,

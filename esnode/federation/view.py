@@ -16,7 +16,7 @@ import math
 from collections import Counter, deque
 from collections.abc import Callable, Collection, Mapping, Sequence
 from functools import partial
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 import trio
 
@@ -24,10 +24,8 @@ from cluster.base._members import RESPONDING_STATES, MemberState
 from cluster.base.errors import Malformed
 from cluster.base.ids import NodeId, RackId
 from cluster.base.structs import replace
-from cluster.gossip.view import MemberView, RackView
 from cluster.identity.limit_records import TemporaryLimit
 from cluster.identity.operator_log import cached_per_log
-from cluster.node.host import ClusterHost
 from cluster.rack._summary_pace import is_paced
 from cluster.rack.declarations import declaration_of, divided_domains
 from cluster.rack.domain_ids import domain_argument, is_rack_domain, rack_domain_id
@@ -64,7 +62,6 @@ from esnode.federation.status import (
 from esnode.federation.status_warnings import ClusterFaults
 from esnode.power._wiring.ids import rack_tag_in
 from esnode.power._wiring.signed import NO_WIRING, SignedWiring, signed_wiring
-from esnode.power.admin.cuts import budgets_before_cuts
 from esnode.power.report.status_rack import slots_of
 from esnode.power.report.status_remote import SCHEMA as POWER_SCHEMA
 from esnode.power.report.status_remote import (
@@ -80,6 +77,10 @@ from esnode.readings.schemas.power import DomainStatus
 from esnode.runtime._steps import Steps, mapped
 from esnode.runtime._turns import in_turns
 from esnode.runtime.clock import unix_seconds
+
+if TYPE_CHECKING:
+    from cluster.gossip.view import MemberView, RackView
+    from cluster.node.host import ClusterHost
 
 VIEW_EXPIRY_SECONDS = 30.0
 """Cached views older than this are discarded; they are normally refreshed much earlier."""
@@ -245,8 +246,10 @@ class ClusterView:
         wiring = partial(signed_wiring, roster.log)
         return await in_turns(_with_power(snapshot, configs, racks_of, reports, limits, wiring))
 
-    def _snapshot(self, host: ClusterHost) -> ClusterSnapshot:
+    def _snapshot(self, host: "ClusterHost") -> ClusterSnapshot:
         """Return the members and the local faults."""
+        from esnode.power.admin.cuts import budgets_before_cuts
+
         view = host.view()
         now = unix_seconds()
         gossip = view.gossip
@@ -284,8 +287,8 @@ class ClusterView:
 
     def _reports(
         self,
-        host: ClusterHost,
-        racks: Mapping[RackId, Sequence[MemberView]],
+        host: "ClusterHost",
+        racks: "Mapping[RackId, Sequence[MemberView]]",
         states: Mapping[NodeId, ReportedNodeState],
     ) -> _Reports:
         """The latest state of every node that has reported one, by rack."""
@@ -323,7 +326,7 @@ class ClusterView:
                     views.append(RemoteView(node_id=member.node_id, name=member.name))
             return sorted(views, key=lambda view: (view.name, view.node_id))
 
-    async def _ask_members(self, host: ClusterHost) -> None:
+    async def _ask_members(self, host: "ClusterHost") -> None:
         """Refresh stale views, oldest first, until the deadline."""
         gossip = host.view().gossip
         statuses = {member.node_id: str(member.status) for member in gossip.members}
@@ -337,11 +340,11 @@ class ClusterView:
             if cached.asked_seconds > oldest
         }
 
-        def asked_seconds(member: MemberView) -> float:
+        def asked_seconds(member: "MemberView") -> float:
             cached = self._views.get(member.node_id)
             return -math.inf if cached is None else cached.asked_seconds
 
-        async def ask_one(member: MemberView) -> None:
+        async def ask_one(member: "MemberView") -> None:
             reports = None
             with trio.move_on_after(VIEW_SECONDS):
                 reports = await request_reports(host, member, VIEW, len(statuses))
@@ -375,14 +378,14 @@ class ClusterView:
                     nursery.start_soon(ask_in_turn)
 
 
-def _by_rack(members: Sequence[MemberView]) -> dict[RackId, list[MemberView]]:
+def _by_rack(members: "Sequence[MemberView]") -> "dict[RackId, list[MemberView]]":
     racks: dict[RackId, list[MemberView]] = {}
     for member in members:
         racks.setdefault(member.rack, []).append(member)
     return racks
 
 
-def _named_racks(members: Sequence[MemberView], names: Collection[str]) -> set[RackId]:
+def _named_racks(members: "Sequence[MemberView]", names: Collection[str]) -> set[RackId]:
     """Return the racks that are named directly, or by the start of a member's name or ID."""
     prefixes = tuple(filter(None, names))
     return {
@@ -394,7 +397,7 @@ def _named_racks(members: Sequence[MemberView], names: Collection[str]) -> set[R
     }
 
 
-def _racks_of(host: ClusterHost, config: DomainConfig) -> set[RackId]:
+def _racks_of(host: "ClusterHost", config: DomainConfig) -> set[RackId]:
     """Return the racks whose reports describe a domain."""
     if is_rack_domain(config.domain_id):
         return {RackId(domain_argument(config.domain_id))}
@@ -477,7 +480,7 @@ def _with_power(
 
 
 def _decode_summary(
-    item: tuple[RackId, RackView],
+    item: "tuple[RackId, RackView]",
 ) -> tuple[RackId, tuple[NodeId, RackState, float]] | None:
     rack, view = item
     try:
@@ -486,7 +489,7 @@ def _decode_summary(
         return None
 
 
-def _stream_failure(host: ClusterHost) -> str | None:
+def _stream_failure(host: "ClusterHost") -> str | None:
     """Return the last sync's error, unless the node is a cluster's only remaining member."""
     if host.last_failure is None:
         return None

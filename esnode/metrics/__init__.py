@@ -1,11 +1,9 @@
 """Metric family definitions and Prometheus exposition."""
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
+from typing import TYPE_CHECKING
 
 from esnode.metrics.agent import AGENT, DROPPED
-from esnode.metrics.aliases import DCGM, ESNODE_CORE, KUBERNETES, with_index, with_latest_labels
-from esnode.metrics.aliases_node import NODE
-from esnode.metrics.aliases_system import NODE_SYSTEM
 from esnode.metrics.cluster import CLUSTER
 from esnode.metrics.control import CONTROL
 from esnode.metrics.events import EVENTS
@@ -42,6 +40,10 @@ from esnode.metrics.system import HUGE, NETWORK_DETAIL, SYSTEM, UNITS
 from esnode.metrics.textfile import TEXTFILE
 from esnode.metrics.work import GPU_JOBS, WORK
 from esnode.telemetry.events.counters import EventStats
+
+if TYPE_CHECKING:
+    # At run time, `_aliases` imports this name on first use.
+    from esnode.metrics._alias_sets import ALIASES  # noqa: TC004
 
 METRICS: tuple[Metric, ...] = (
     *HOST,
@@ -82,29 +84,17 @@ PROFILES = {
 """Named selections of `esnode metrics` and of `/metrics?profile=`."""
 
 
-ALIASES: Mapping[str, tuple[Metric, ...]] = {
-    "esnode-core": ESNODE_CORE,
-    "dcgm": DCGM,
-    "node": (*NODE, *NODE_SYSTEM),
-}
-"""Alias sets that `metric_aliases` can enable."""
-
-
 def served_metrics(
     aliases: Iterable[str], *, is_kubernetes: bool, has_dcgm_extras: bool = False
 ) -> tuple[Metric, ...]:
     """Return the canonical families followed by the enabled alias sets."""
     metrics = METRICS[:-1]  # without `DROPPED`, which must stay last
-    if "esnode-core" in aliases:
-        metrics = tuple(map(with_index, metrics))
-    for name, family in ALIASES.items():
-        if name in aliases:
-            if has_dcgm_extras and family is DCGM:
-                metrics += tuple(map(with_latest_labels, family))
-            else:
-                metrics += family
-    if is_kubernetes:
-        metrics = (*metrics, *KUBERNETES)
+    if aliases or is_kubernetes:
+        from esnode.metrics._alias_sets import with_aliases
+
+        metrics = with_aliases(
+            metrics, aliases, is_kubernetes=is_kubernetes, has_dcgm_extras=has_dcgm_extras
+        )
     return (*metrics, DROPPED)
 
 

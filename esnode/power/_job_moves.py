@@ -1,21 +1,21 @@
 """What moving a job would do to this node's rack, from the agent's present state."""
 
 from collections.abc import Collection
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from cluster.base.ids import NodeId
 from cluster.rack.domain_ids import is_rack_domain
-from esnode.power.capacity._domain_part import Setting
-from esnode.power.capacity._job_move import Arrival, Departure, RackLoad
 from esnode.power.controller import PowerController
 from esnode.power.report.headroom import live_reports, unclaimed_watts
-from esnode.power.site.changes import occupied_layout
 from esnode.power.view import _gossiped_rack, power_status_of
+
+if TYPE_CHECKING:
+    from esnode.power.capacity._job_move import Arrival, Departure, RackLoad
 
 
 class _Survey(NamedTuple):
     node_id: NodeId
-    load: RackLoad
+    load: "RackLoad"
     unclaimed_above_watts: int | None
     """The least that a budget shared with other racks has to spare; None without such a budget."""
 
@@ -26,14 +26,14 @@ class JobMoves:
     def __init__(self, controller: PowerController) -> None:
         self._controller = controller
 
-    def departure(self, positions: Collection[int]) -> Departure | None:
+    def departure(self, positions: Collection[int]) -> "Departure | None":
         """Forecast the rack without the job on these GPUs of the snapshot."""
         survey = self._survey()
         return None if survey is None else survey.load.departure(survey.node_id, positions)
 
     def arrival(
         self, allocated: Collection[int], gpu_count: int, demand_ratio: float
-    ) -> Arrival | None:
+    ) -> "Arrival | None":
         """Forecast a new job on this node, whose jobs hold the `allocated` GPUs."""
         if (survey := self._survey()) is None or survey.node_id not in survey.load.demands:
             return None
@@ -47,6 +47,10 @@ class JobMoves:
 
     def _survey(self) -> _Survey | None:
         """Return None unless this node trades power."""
+        from esnode.power.capacity._domain_part import Setting
+        from esnode.power.capacity._job_move import RackLoad
+        from esnode.power.site.changes import occupied_layout
+
         rack = _gossiped_rack(self._controller)
         status = power_status_of(self._controller)
         if not (rack and status.view and status.node_id) or status.view.demand.is_fixed:

@@ -14,20 +14,18 @@ closed. When a budget is removed, its ledger stays on disk and the original limi
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping
 from contextlib import asynccontextmanager
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import trio
 
 from cluster.base.structs import replace
 from cluster.gossip.effects import Deliver, PersistEpoch
-from cluster.membership.peer import Effect, OperatorRecordAccepted
-from cluster.node.host import ClusterHost
 from cluster.rack._unmet import NodeChecks, UnmetKind
 from cluster.rack.domain_ids import rack_domain_id
 from cluster.rack.ledger.state import LedgerState
 from cluster.rack.model import NodeState
 from cluster.rack.units import PowerDomainId
 from esnode.power._departure import Stop
-from esnode.power._gossip_state import gossiped_power
 from esnode.power._mode import OFFLINE, Budget, governed_fault
 from esnode.power._unmet.node import Finding, NodeEvidence, check_node, first_fault
 from esnode.power._wiring.signed import signed_wiring
@@ -52,7 +50,6 @@ from esnode.power.enforce.boot_records import (
 from esnode.power.enforce.cap_writer import CapWriter
 from esnode.power.enforce.original_store import OriginalStore
 from esnode.power.gate import PowerGate
-from esnode.power.governor import POWER_CHANNELS, PowerGovernor
 from esnode.power.lifecycle._discovery import DeviceDiscovery
 from esnode.power.lifecycle._ledger_loader import LedgerLoader
 from esnode.power.lifecycle._meter_history import keep_meter_history
@@ -68,6 +65,11 @@ from esnode.power.rack.rack_state import RackStateCache, floor_of
 from esnode.power.rack.reset import ResetTokens
 from esnode.power.report.audit import sync_gate_file
 from esnode.readings.snapshot import Snapshot
+
+if TYPE_CHECKING:
+    from cluster.membership.peer import Effect
+    from cluster.node.host import ClusterHost
+    from esnode.power.governor import PowerGovernor
 
 READ_AGAIN_SECONDS = 10.0
 """Retry interval for an unreadable ledger, which an operator may repair."""
@@ -214,7 +216,7 @@ class PowerController:
         """Set each GPU's share of the node's cap under contention, from the next tick on."""
         self._weights = weights
 
-    def attach_host(self, host: ClusterHost) -> None:
+    def attach_host(self, host: "ClusterHost") -> None:
         """Attach a newly started cluster host, whose state is still that on disk."""
         self.host = host
         self.host_error = ""
@@ -266,8 +268,11 @@ class PowerController:
             if self.deps.departure.stop is Stop.MEMBERSHIP:
                 self.deps.departure.stop = None
 
-    def handle_effect(self, effect: Effect) -> None:
+    def handle_effect(self, effect: "Effect") -> None:
         """Handle a peer message, incarnation change or operator command."""
+        from cluster.membership.peer import OperatorRecordAccepted
+        from esnode.power.governor import POWER_CHANNELS
+
         if isinstance(effect, Deliver):
             if effect.message.channel in POWER_CHANNELS and self.governor is not None:
                 self.governor.handle_message(effect)
@@ -336,7 +341,7 @@ class PowerController:
         """The fault that keeps a node with a budget from starting work; otherwise empty."""
         return "" if self.governor is None else governed_fault(self.deps.facts)
 
-    def _record_faults(self, governor: PowerGovernor, writer: CapWriter) -> None:
+    def _record_faults(self, governor: "PowerGovernor", writer: CapWriter) -> None:
         """Record the disk and device faults that explain why the gate is closed."""
         host_error = None if self.host is None else self.host.disk_error
         devices = writer.devices
@@ -418,6 +423,8 @@ class PowerController:
 
     def with_power_state(self, state: NodeState) -> NodeState:
         """Add this node's cap and ledger rows to its gossip state."""
+        from esnode.power._gossip_state import gossiped_power
+
         checks = NodeChecks(
             unmet=frozenset(finding.kind for finding in self.findings),
             requires_budget=self._rack in self.deps.settings.budget_racks,
@@ -569,7 +576,7 @@ class PowerController:
         finally:
             deps.record(hold_reason="")
 
-    async def _wait_for_budget(self, host: ClusterHost | OfflineHost) -> None:
+    async def _wait_for_budget(self, host: "ClusterHost | OfflineHost") -> None:
         """Wait for the rack's budget, with the gate open unless a budget is required."""
         marker = self.deps.budget_marker
         rack_state = self.deps.rack_state
@@ -664,7 +671,7 @@ class PowerController:
             else:
                 await self._run_governors(self._removed_host or offline_host)
 
-    async def _run_governors(self, host: ClusterHost | OfflineHost) -> None:
+    async def _run_governors(self, host: "ClusterHost | OfflineHost") -> None:
         """Enter the state that the ledgers and budgets call for, repeatedly, until cancelled."""
         deps = self.deps
         domain_id = rack_domain(host)
@@ -685,7 +692,9 @@ class PowerController:
                 continue
             await self._govern(host, domain_id, ledger_states, is_lost=is_lost)
 
-    async def _run_static(self, host: ClusterHost | OfflineHost, domain_id: PowerDomainId) -> None:
+    async def _run_static(
+        self, host: "ClusterHost | OfflineHost", domain_id: PowerDomainId
+    ) -> None:
         """Follow the operator log on a node that sets no limits, until cancelled.
 
         Each round records whether a budget relies on this node: the node may hold shares in a
@@ -734,13 +743,15 @@ class PowerController:
 
     async def _govern(
         self,
-        host: ClusterHost | OfflineHost,
+        host: "ClusterHost | OfflineHost",
         domain_id: PowerDomainId,
         ledger_states: Mapping[PowerDomainId, LedgerState],
         *,
         is_lost: bool,
     ) -> None:
         """Run one governor until it stops. `is_lost` means that an expected ledger is missing."""
+        from esnode.power.governor import PowerGovernor
+
         assert not isinstance(self.hardware, NoPowerHardware)
         self._hold.forget()
         await self._discovery.check_gpu_count(self.hardware)
@@ -778,7 +789,7 @@ class PowerController:
 
     async def _follow_operator_log(
         self,
-        host: ClusterHost | OfflineHost,
+        host: "ClusterHost | OfflineHost",
         domain_id: PowerDomainId,
         *,
         until: Callable[[], bool],
@@ -792,6 +803,6 @@ class PowerController:
                 return
 
 
-def rack_domain(host: ClusterHost | OfflineHost) -> PowerDomainId:
+def rack_domain(host: "ClusterHost | OfflineHost") -> PowerDomainId:
     """Return the power domain of this node's rack."""
     return rack_domain_id(host.keys.identity.rack)

@@ -8,25 +8,22 @@ mode*, the node writes no limits, and the status predicts them instead.
 
 from collections.abc import Mapping
 from functools import partial
+from typing import TYPE_CHECKING
 
 from cluster.base.ids import NodeId, RackId
-from cluster.rack.actuator import ActuatorView
 from cluster.rack.domain_ids import is_rack_domain
 from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.limit_schedule import levels
 from cluster.rack.model import RackBudgetSummary
-from cluster.rack.power_effects import PowerView
 from cluster.rack.units import PowerDomainId
 from esnode.power._currents.mismatch import gossiped_mismatch
 from esnode.power._mode import Mode
 from esnode.power._unmet.kinds import TRAITS
-from esnode.power._wiring.conditions import incomplete_change
 from esnode.power._wiring.signed import NO_WIRING, signed_wiring
 from esnode.power.controller import PowerController, rack_domain
 from esnode.power.dependencies import NoPowerHardware
 from esnode.power.report._draw import domain_draw
 from esnode.power.report._fixed_racks import gossiped_fixed_racks
-from esnode.power.report._gossiped import ShadowRack, gossiped_demands
 from esnode.power.report._observed import is_only_observed
 from esnode.power.report.status import DeviceFact, PowerStatus
 from esnode.power.report.status_rack import (
@@ -43,6 +40,11 @@ from esnode.readings._power_states import NodePowerState
 from esnode.readings.schemas._draw import DomainDraw
 from esnode.readings.schemas._verdict import RackVerdict
 from esnode.readings.schemas.power import DomainStatus
+
+if TYPE_CHECKING:
+    from cluster.rack.actuator import ActuatorView
+    from cluster.rack.power_effects import PowerView
+    from esnode.power.report._gossiped import ShadowRack
 
 _STATE_NAMES = {
     Mode.OBSERVING: NodePowerState.OBSERVING,
@@ -179,12 +181,14 @@ def _name_of(controller: PowerController, node_id: NodeId) -> str:
     return node_id.short if identity is None else identity.name
 
 
-def _shadow_rack(controller: PowerController) -> ShadowRack | None:
+def _shadow_rack(controller: PowerController) -> "ShadowRack | None":
     return _gossiped_rack(controller) if controller.deps.settings.is_observing else None
 
 
-def _gossiped_rack(controller: PowerController) -> ShadowRack | None:
+def _gossiped_rack(controller: PowerController) -> "ShadowRack | None":
     """Collect the rack's present demand and bound, for a forecast; None if anything is missing."""
+    from esnode.power.report._gossiped import ShadowRack, gossiped_demands
+
     deps = controller.deps
     config = controller.deps.rack_state.rack_config
     writer = controller.limits.writer
@@ -276,6 +280,8 @@ def _rack_verdict_of(controller: PowerController) -> RackVerdict | None:
 
 def rack_power_of(controller: PowerController) -> RackBudgetSummary:
     """Return the budget, stranded power and grade of this node's rack."""
+    from esnode.power._wiring.conditions import incomplete_change
+
     if controller.host is None:
         return RackBudgetSummary()
     config = controller.deps.rack_state.domain_configs.get(rack_domain(controller.host))
@@ -307,7 +313,7 @@ def rack_power_of(controller: PowerController) -> RackBudgetSummary:
     )
 
 
-def _state(controller: PowerController, view: PowerView | None) -> tuple[str, str]:
+def _state(controller: PowerController, view: "PowerView | None") -> tuple[str, str]:
     """Return the node's power state and an explanation.
 
     The first match wins: a special mode, no running budget, a quarantined ledger, a parked node, a
@@ -362,7 +368,7 @@ def _state(controller: PowerController, view: PowerView | None) -> tuple[str, st
     return NodePowerState.ENFORCING, view.reason
 
 
-def parked_reason(actuator: ActuatorView, *, floor_watts: int, lowest_watts: int) -> str:
+def parked_reason(actuator: "ActuatorView", *, floor_watts: int, lowest_watts: int) -> str:
     """Return why no job can run under the target cap, or an empty string.
 
     A node idling at an enforceable floor is not parked.

@@ -12,7 +12,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
-from typing import Any, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
 import structlog
 import trio
@@ -47,12 +47,14 @@ from esnode.workloads._model.user_limits import (
 from esnode.workloads._placement.decisions import PreemptionRequest, ScheduledStart
 from esnode.workloads._placement.own_report import user_of
 from esnode.workloads._process.adapters import Adapter, JobAllocation
-from esnode.workloads._process.runner import JobRunner, RunnerDependencies
 from esnode.workloads._process.terminal import DISCONNECTED, TerminalContacts
 from esnode.workloads.dependencies import JobRefused, WorkloadDependencies
 from esnode.workloads.document import JobView
 from esnode.workloads.legacy_tasks import Tasks
 from esnode.workloads.stopping import StopRequest, resume_record, stop_record
+
+if TYPE_CHECKING:
+    from esnode.workloads._process.runner import JobRunner
 
 log = structlog.get_logger("esnode.jobs")
 
@@ -642,6 +644,8 @@ class WorkloadManager:
     def _start_runner(
         self, job: Job, allocation: JobAllocation | None, stored_usage: dict[str, Any] | None
     ) -> None:
+        from esnode.workloads._process.runner import JobRunner, RunnerDependencies
+
         assert self._nursery is not None
         deps = self.deps
         runner = JobRunner(
@@ -666,7 +670,7 @@ class WorkloadManager:
         deps.meter.begin(job, stored_usage)
         self._nursery.start_soon(self._run_attempt, runner, allocation)
 
-    async def _run_attempt(self, runner: JobRunner, allocation: JobAllocation | None) -> None:
+    async def _run_attempt(self, runner: "JobRunner", allocation: JobAllocation | None) -> None:
         await runner.run(allocation)
         job = runner.job
         if self.runners.get(job.id) is runner:

@@ -5,13 +5,13 @@ import secrets
 from collections.abc import Callable, Iterable
 from functools import partial
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from cluster.base import system
 from cluster.base.errors import PeerFault
 from cluster.base.ids import WORK, NodeId
 from cluster.base.structs import replace
 from cluster.identity.chains import NodeIdentity
-from cluster.node.host import MemberRpcHandler
 from cluster.rack.conditions import ConditionKind
 from cluster.rack.migration.destination import MigrationDestination
 from esnode.config import Config
@@ -60,6 +60,9 @@ from esnode.workloads._placement.cluster_hooks import ClusterHooks
 from esnode.workloads._placement.local_scheduler import LocalScheduler
 from esnode.workloads._placement.own_report import user_of
 from esnode.workloads.manager import WorkloadManager
+
+if TYPE_CHECKING:
+    from cluster.node.host import MemberRpcHandler
 
 GIB = 1024**3
 
@@ -374,7 +377,7 @@ def _rpc_handlers(
     replacer: Replacer,
     blocked_jobs: BlockedJobs,
     listing: JobLister,
-) -> dict[str, MemberRpcHandler]:
+) -> "dict[str, MemberRpcHandler]":
     """Return the peer RPC handlers by kind."""
 
     async def job(requester: NodeIdentity, body: bytes) -> Iterable[bytes]:

@@ -23,7 +23,6 @@ from esnode.federation.node_state import digest
 from esnode.federation.reports import membership_conditions
 from esnode.migration.stats import count_for_rack
 from esnode.power.capacity._declared_work import DeclaredWork
-from esnode.power.report._gossiped import with_demands
 from esnode.readings.snapshot import Snapshot
 from esnode.workloads._model.job import LIVE
 
@@ -99,6 +98,8 @@ def gossiped_state(
     components: Components, snapshot: Snapshot, addresses: Sequence[str]
 ) -> NodeState:
     """Return what this node tells its peers about its hardware, jobs and conditions."""
+    from esnode.power.report._gossiped import with_demands
+
     power = components.power
     lag_seconds = components.counters.tick_lateness_seconds
     state = digest(snapshot, agent_version=__version__, loop_lag_seconds=lag_seconds)

@@ -6,7 +6,7 @@ nobody has claimed there. Speeds are multiples of one reference GPU at full powe
 """
 
 from collections.abc import Collection, Iterable
-from typing import NamedTuple, Protocol
+from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 from cluster.base.codec import decode_document, encode_document
 from cluster.base.errors import Malformed
@@ -18,11 +18,13 @@ from esnode.federation.peers import PeerRequestFailed
 from esnode.migration._placement.cluster_scheduler import ClusterScheduler
 from esnode.migration._placement.node_selection import NodeOption
 from esnode.migration._placement.speeds import speed_of, speed_there, uncapped_speed_of
-from esnode.power.capacity._job_move import Arrival, Departure
 from esnode.workloads._model.job import Job
 from esnode.workloads._placement.running_curve import running_curve
 from esnode.workloads.scheduler._model_choice import gpu_work
 from esnode.workloads.scheduler.filters import gpu_refusal
+
+if TYPE_CHECKING:
+    from esnode.power.capacity._job_move import Arrival, Departure
 
 ARRIVAL_RPC = "arrival"
 _FORMAT = 1
@@ -33,13 +35,13 @@ _LOST_GPUS_MAX = 10_000
 class RackForecasts(Protocol):
     """Forecasts for this node's rack; None if the node cannot tell."""
 
-    def departure(self, positions: Collection[int]) -> Departure | None:
+    def departure(self, positions: Collection[int]) -> "Departure | None":
         """Forecast the rack without the job on these GPUs of the snapshot."""
         ...
 
     def arrival(
         self, allocated: Collection[int], gpu_count: int, demand_ratio: float
-    ) -> Arrival | None:
+    ) -> "Arrival | None":
         """Forecast a new job on this node, whose jobs hold the `allocated` GPUs."""
         ...
 
@@ -137,8 +139,10 @@ async def answer_peer(
     return [encode_document((_FORMAT, *(round(_THOUSANDTHS * value) for value in arrival or ())))]
 
 
-def decode_arrival(reply: bytes) -> Arrival | None:
+def decode_arrival(reply: bytes) -> "Arrival | None":
     """Return None if the peer cannot tell. Raises `Malformed`."""
+    from esnode.power.capacity._job_move import Arrival
+
     match decode_document(reply):
         case (1,):
             return None

@@ -41,8 +41,8 @@ from esnode.migration._transfer.job_wire import JobTooLarge, encode_job
 from esnode.runtime._beat import until_snapshot
 from esnode.workloads._model.ids import JobId
 from esnode.workloads._model.job import HELD, Job, Phase
+from esnode.workloads._model.records import TERMINAL_PURPOSES
 from esnode.workloads._process.runnable import named_paths
-from esnode.workloads._process.runner import TERMINAL_PURPOSES
 from esnode.workloads.manager import WorkloadManager
 
 _POLL_SECONDS = 5.0

@@ -13,6 +13,7 @@ from dataclasses import field
 from functools import partial
 from math import inf
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import structlog
 import trio
@@ -26,12 +27,10 @@ from esnode.federation.peers import MigrationPeers, PeerRequestFailed
 from esnode.migration._transfer.verified_checkpoints import VerifiedCheckpoints
 from esnode.migration.checkpoints.blocking import DiskThreadPool
 from esnode.migration.checkpoints.cleanup import remove_folders
-from esnode.migration.checkpoints.client import CheckpointDownload, DownloadTicket
 from esnode.migration.checkpoints.errors import CheckpointRefused
 from esnode.migration.checkpoints.fetch_state import FetchSettings
 from esnode.migration.checkpoints.manifest import MANIFEST_BYTES_MAX, Digest
 from esnode.migration.checkpoints.requests import CHECKPOINT_RPC, TransferId
-from esnode.migration.checkpoints.restore import FileOwner, restore_checkpoint
 from esnode.migration.checkpoints.safe_open import TreeLocation
 from esnode.migration.checkpoints.shared_storage import verify_shared
 from esnode.migration.checkpoints.staging import DeclaredSize, StagingArea
@@ -46,6 +45,9 @@ from esnode.workloads._model.spec import JobSpec
 from esnode.workloads._process.adapters import AdapterFailed
 from esnode.workloads._process.launch import WORK
 from esnode.workloads.manager import WorkloadManager
+
+if TYPE_CHECKING:
+    from esnode.migration.checkpoints.client import CheckpointDownload
 
 log = structlog.get_logger("esnode.jobs")
 
@@ -111,7 +113,7 @@ def owner_id_of(owner: JobOwner) -> int | None:
 
 @dataclass(slots=True, eq=False)
 class _Transfer:
-    pull: CheckpointDownload
+    pull: "CheckpointDownload"
     manifest_bytes: int
     error: str = ""
     """The transfer error; empty while in progress."""
@@ -213,6 +215,8 @@ class CheckpointReceiver:
 
     def fetch(self, fetch: FetchCheckpoint) -> None:
         """Start fetching a checkpoint unless the transfer is already running."""
+        from esnode.migration.checkpoints.client import CheckpointDownload, DownloadTicket
+
         stage = fetch.stage
         if stage.digest in self._transfers or self._nursery is None:
             return
@@ -258,7 +262,7 @@ class CheckpointReceiver:
             del self._transfers[stage.digest]
         self._mark_in_use(stage.digest)
 
-    async def _download(self, download: CheckpointDownload, stage: Stage) -> None:
+    async def _download(self, download: "CheckpointDownload", stage: Stage) -> None:
         job = self.kept_job(JobId(stage.job))
         if job is None or job.spec is None:
             raise CheckpointRefused("the job no longer has a reservation on the destination")
@@ -296,6 +300,8 @@ class CheckpointReceiver:
             raise AdapterFailed(str(refused)) from None
 
     async def _build(self, job: Job, spec: JobSpec, swap: WorkdirSwap) -> None:
+        from esnode.migration.checkpoints.restore import FileOwner, restore_checkpoint
+
         digest = Digest(bytes.fromhex(job.data_digest))
         staged = await self.threads.run(swap.folder, partial(self.staging.find, digest))
         if staged is None or not staged.is_whole:

@@ -12,6 +12,7 @@ job records. A parameter named `trip` is an `OutboundMigration`.
 
 from collections.abc import Callable
 from dataclasses import field
+from typing import TYPE_CHECKING
 
 import trio
 
@@ -43,7 +44,6 @@ from cluster.rack.migration.messages import (
     decode_message,
     encode_message,
 )
-from cluster.rack.migration.source import MigrationSource
 from esnode.federation.peers import MigrationPeers, PeerRequestFailed
 from esnode.migration._transfer.job_wire import with_history
 from esnode.migration._transfer.ownership import end_record, handed_record, ownership_token_for
@@ -51,9 +51,12 @@ from esnode.migration._transfer.step_names import step_text
 from esnode.workloads._model.ids import JobId
 from esnode.workloads._model.job import InvalidJobTransition, Job, Phase
 from esnode.workloads._model.records import StopPurpose
-from esnode.workloads._process.runner import JobRunner
 from esnode.workloads.dependencies import JobRefused
 from esnode.workloads.manager import WorkloadManager
+
+if TYPE_CHECKING:
+    from cluster.rack.migration.source import MigrationSource
+    from esnode.workloads._process.runner import JobRunner
 
 JOB = "job"
 """The peer RPC kind."""
@@ -119,7 +122,7 @@ class OutboundMigration:
     """
 
     deps: MigrationDependencies
-    departure: MigrationSource
+    departure: "MigrationSource"
     cause: str
     """``operator``, ``placement``, ``resumed`` (after a restart) or an evacuation cause."""
     by: str = BY
@@ -181,7 +184,7 @@ class OutboundMigration:
         return self.deps.peers.name_of(self.departure.plan.to)
 
     @property
-    def local_runner(self) -> JobRunner | None:
+    def local_runner(self) -> "JobRunner | None":
         """The job's runner on this node, while the job is live here."""
         return self.deps.work.runners.get(self.job)
 

@@ -9,6 +9,7 @@ job) or `ABORTED`.
 from collections import deque
 from collections.abc import Callable, Mapping
 from dataclasses import field
+from typing import TYPE_CHECKING
 
 import structlog
 import trio
@@ -17,7 +18,6 @@ from cluster.base._standard_dataclass import dataclass
 from cluster.base.errors import Malformed
 from cluster.base.ids import NodeId
 from cluster.rack.migration.effects import MigrationPlan, MigrationStep
-from cluster.rack.migration.source import MigrationSource
 from esnode.federation.peers import MigrationPeers
 from esnode.migration._transfer._failures import FailedMigrations
 from esnode.migration._transfer.checkpoint_receiver import (
@@ -39,6 +39,9 @@ from esnode.workloads._model.job import Job, Phase
 from esnode.workloads._process.runnable import named_paths
 from esnode.workloads.dependencies import JobRefused
 from esnode.workloads.manager import WorkloadManager
+
+if TYPE_CHECKING:
+    from cluster.rack.migration.source import MigrationSource
 
 log = structlog.get_logger("esnode.jobs")
 
@@ -188,6 +191,8 @@ class OutboundManager:
     async def _send(
         self, job: Job, to: NodeId, cause: str, reason: str, by: str, *, is_room_wanted: bool
     ) -> OutboundMigration:
+        from cluster.rack.migration.source import MigrationSource
+
         assert job.spec is not None
         paths = await self._paths_of(job)
         saved_bytes = await self.checkpoint_of.expected_bytes(job)
@@ -263,7 +268,7 @@ class OutboundManager:
         if job.phase is Phase.HANDED:
             migration.down_since_unix_seconds = job.ended_unix_seconds
 
-    def _begin(self, departure: MigrationSource, by: str, cause: str) -> OutboundMigration:
+    def _begin(self, departure: "MigrationSource", by: str, cause: str) -> OutboundMigration:
         assert self._nursery is not None
         deps = MigrationDependencies(
             work=self.work,

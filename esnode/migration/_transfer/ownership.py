@@ -11,6 +11,7 @@ a powered-off node.
 """
 
 from collections.abc import Callable
+from typing import TYPE_CHECKING
 
 from cluster.base.errors import Malformed
 from cluster.base.ids import NodeId
@@ -27,7 +28,6 @@ from cluster.rack.migration.ownership import (
     digest_of,
     read_ownership_token,
 )
-from cluster.rack.migration.source import MigrationSource
 from esnode.federation.peers import MigrationPeers
 from esnode.migration._transfer.job_wire import JobTooLarge, decode_job, encode_job
 from esnode.workloads._model.ids import JobId
@@ -43,6 +43,9 @@ from esnode.workloads._model.records import (
     Submitted,
 )
 from esnode.workloads._model.state import JobTable, encode_stored_spec
+
+if TYPE_CHECKING:
+    from cluster.rack.migration.source import MigrationSource
 
 STOP_SECONDS = 3600.0
 """Stop timeout for a migration resumed after an agent restart."""
@@ -157,12 +160,14 @@ def handed_record(
     )
 
 
-def departure_of(job: Job, *, now_unix_seconds: float) -> MigrationSource | None:
+def departure_of(job: Job, *, now_unix_seconds: float) -> "MigrationSource | None":
     """Rebuild a migration interrupted by an agent restart, if there is one.
 
     Raises:
         Malformed: the stored ownership token is unreadable.
     """
+    from cluster.rack.migration.source import MigrationSource
+
     if job.phase is Phase.HANDED:
         try:
             token = read_ownership_token(bytes.fromhex(job.right))

@@ -30,7 +30,6 @@ from esnode.migration.checkpoints.tree import (
     hash_all,
     scan_tree,
 )
-from esnode.migration.checkpoints.writer import check_same_names
 
 SAMPLED_ABOVE_BYTES = 100 * 10**9
 SAMPLE_COUNT = 1024
@@ -117,6 +116,8 @@ async def verify_shared(
         ManifestMismatch: the files differ from the manifest.
         CheckpointRefused: the files cannot be read.
     """
+    from esnode.migration.checkpoints.writer import check_same_names
+
     names = partial(check_same_names, place, manifest, owner_id)
     await threads.run(place, names, seconds=SURVEY_SECONDS)
     above_bytes = manifest.content_bytes if is_whole else SAMPLED_ABOVE_BYTES

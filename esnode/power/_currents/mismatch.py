@@ -9,7 +9,7 @@ from collections import deque
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import pairwise
 from statistics import fmean
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from cluster.base.ids import NodeId
 from cluster.base.structs import replace
@@ -18,17 +18,13 @@ from cluster.rack.conditions import ConditionKind
 from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.meter import METERED_ACCURACY_RATIO
 from cluster.rack.rebalancing import ROW_ALIVE_SECONDS
-from esnode.power._currents.expected import (
-    Contradiction,
-    LoadDraw,
-    MeanCurrent,
-    Range,
-    find_contradiction,
-)
 from esnode.power._currents.gauges import Gauge, MeteredPdu
 from esnode.power._wiring.loads import Load, rack_loads
 from esnode.power._wiring.model import Wiring
 from esnode.power.measure.external_meters.rack_total import LAG_SECONDS, RackNode
+
+if TYPE_CHECKING:
+    from esnode.power._currents.expected import Contradiction, LoadDraw, MeanCurrent
 
 
 class _Timescale(NamedTuple):
@@ -103,7 +99,7 @@ class _Evidence:
         self.compared_at = -math.inf
         self._seconds = 0.0
 
-    def record(self, found: Contradiction | None, now: float) -> None:
+    def record(self, found: "Contradiction | None", now: float) -> None:
         """Raise the alert once the evidence is complete, and clear it once none is left."""
         self.compared_at = now
         timescale = self.timescale
@@ -144,6 +140,8 @@ class MismatchMonitor:
             self._evidence = list(map(_Evidence, _TIMESCALES))
         if config is None or not pdus:
             return
+        from esnode.power._currents.expected import find_contradiction
+
         gauges = [gauge for pdu in pdus for gauge in pdu.gauges if gauge.amperes is not None]
         amperes = {gauge.label: gauge.amperes or 0.0 for gauge in gauges}
         self._samples.append(_Sample(now, fresh_draws(nodes), amperes))
@@ -172,7 +170,9 @@ class MismatchMonitor:
         config: DomainConfig,
         nodes: Mapping[NodeId, RackNode],
         periods: Sequence[Sequence[_Sample]],
-    ) -> Iterator[LoadDraw]:
+    ) -> "Iterator[LoadDraw]":
+        from esnode.power._currents.expected import LoadDraw, Range
+
         for load in _loads(rack, self._wiring, config, nodes):
             node = None if load.node_id is None else nodes.get(load.node_id)
             if load.node_id is None or node is None:
@@ -196,7 +196,9 @@ class MismatchMonitor:
 
 def _mean_currents(
     gauges: Iterable[Gauge], period: Sequence[_Sample], timescale: _Timescale
-) -> Iterator[MeanCurrent]:
+) -> "Iterator[MeanCurrent]":
+    from esnode.power._currents.expected import MeanCurrent
+
     for gauge in gauges:
         values = [one.amperes.get(gauge.label) for one in period]
         if (mean := _mean(values)) is not None:

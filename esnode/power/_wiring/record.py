@@ -30,7 +30,6 @@ from cluster.rack.ledger.commands import SLOTS_MAX, read_domain_id
 from cluster.rack.units import WATTS_MAX
 from esnode.inputs.errors import BadValue
 from esnode.inputs.quantities import parse_amps
-from esnode.power._wiring.checks import check_rack_wiring
 from esnode.power._wiring.model import (
     BANK_CHARACTERS_MAX,
     BANKS_MAX,
@@ -108,6 +107,8 @@ def _encode_breaker(breaker: Breaker | None) -> Value:
 @cache  # the log keeps every record, and a merge of two branches reads all of them
 def decode_wiring(body: bytes) -> tuple[str, Wiring]:
     """Return the owner and its wiring, or raise `Malformed`. Extra fields are ignored."""
+    from esnode.power._wiring.checks import check_rack_wiring
+
     match decode_document(body):
         case (name, int() as version, breaker, bool() as is_spread, circuits, *optional) if (
             version == _FORMAT

@@ -4,7 +4,7 @@ from collections import defaultdict
 from collections.abc import Mapping
 from dataclasses import field
 from functools import cached_property
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass
@@ -24,7 +24,9 @@ from esnode.power._wiring.intent import changing_racks
 from esnode.power._wiring.loads import Load
 from esnode.power._wiring.model import Circuit, Wiring
 from esnode.power._wiring.record import wiring_of, wirings_of
-from esnode.power._wiring.second_feed import SecondFeed, second_feed_of
+
+if TYPE_CHECKING:
+    from esnode.power._wiring.second_feed import SecondFeed
 
 
 class SignedBusway(NamedTuple):
@@ -61,8 +63,10 @@ class SignedWiring:
 NO_WIRING = SignedWiring()
 
 
-def signed_second_feed(config: DomainConfig | None) -> SecondFeed | None:
+def signed_second_feed(config: DomainConfig | None) -> "SecondFeed | None":
     """Return None unless a domain's signed budget relies on all its feeds."""
+    from esnode.power._wiring.second_feed import second_feed_of
+
     if config is None or config.is_removed:
         return None
     return second_feed_of(config.domain_id, config.fallback, config.budget_watts, config.peak_watts)

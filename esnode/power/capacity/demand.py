@@ -5,10 +5,12 @@ The draw of a capped GPU is only a lower bound on its demand.
 
 from collections.abc import Sequence
 from statistics import fmean, linear_regression, pstdev
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from esnode.power.capacity._hold_rule import RAISE_SECONDS
-from esnode.power.capacity.model import MeterLine
+
+if TYPE_CHECKING:
+    from esnode.power.capacity.model import MeterLine
 
 BUSY_RATIO = 0.9
 """Assumed demand of a capped GPU that was never seen uncapped, as a part of its maximum limit."""
@@ -76,13 +78,17 @@ def _is_ramp(samples: Sequence[GpuSample], index: int, highest_watts: float) -> 
     )
 
 
-def typical_meter(gpu_count: int) -> MeterLine:
+def typical_meter(gpu_count: int) -> "MeterLine":
     """Return the meter line to assume for a node whose draw was not recorded."""
+    from esnode.power.capacity.model import MeterLine
+
     return MeterLine(_BASE_WATTS_PER_GPU * gpu_count, _SLOPE_DEFAULT)
 
 
-def fit_meter(gpu_watts: Sequence[float], node_watts: Sequence[float]) -> MeterLine:
+def fit_meter(gpu_watts: Sequence[float], node_watts: Sequence[float]) -> "MeterLine":
     """Fit simultaneous readings. A steady load does not reveal the slope, so a default applies."""
+    from esnode.power.capacity.model import MeterLine
+
     slope = _SLOPE_DEFAULT
     if pstdev(gpu_watts) > _SPREAD_RATIO_MIN * fmean(gpu_watts):
         slope = min(_SLOPE_MAX, max(_SLOPE_MIN, linear_regression(gpu_watts, node_watts).slope))

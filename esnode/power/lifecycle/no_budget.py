@@ -13,10 +13,10 @@ and allows it.
 """
 
 from collections.abc import Callable
+from typing import TYPE_CHECKING
 
 import trio
 
-from cluster.node.host import ClusterHost
 from cluster.rack.ledger.domain_config import domain_configs_of
 from esnode.power._mode import Budget
 from esnode.power.dependencies import MachineHardware, NoPowerHardware, PowerDependencies
@@ -28,8 +28,11 @@ from esnode.power.enforce.boot_records import (
 )
 from esnode.power.enforce.cap_writer import CapWriter
 from esnode.power.limit_manager import LimitManager
-from esnode.power.rack.offline import OfflineHost
 from esnode.readings.limits import Limit
+
+if TYPE_CHECKING:
+    from cluster.node.host import ClusterHost
+    from esnode.power.rack.offline import OfflineHost
 
 _NO_BUDGET = (
     "power_budget_racks requires a power budget, but {missing}. If {folder} is not mounted, "
@@ -108,7 +111,7 @@ class NoBudgetHold:
         finally:
             self.reason = ""
 
-    def why_budget_required(self, host: ClusterHost | OfflineHost | None) -> str:
+    def why_budget_required(self, host: "ClusterHost | OfflineHost | None") -> str:
         """Return why a node that knows no budget must start no work; empty if it may.
 
         A budget is required by the setting `budget_racks`, or by a marker file that shows that this
@@ -139,7 +142,7 @@ class NoBudgetHold:
             marker=marker.path,
         )
 
-    def is_marker_released(self, host: ClusterHost | OfflineHost) -> bool:
+    def is_marker_released(self, host: "ClusterHost | OfflineHost") -> bool:
         """Whether the operator log has ended the marked budgets of a node that now has none."""
         budget = self._deps.budget_marker.budget
         identity = host.keys.identity

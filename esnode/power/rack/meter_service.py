@@ -13,7 +13,6 @@ import trio
 
 from cluster.base.ids import NodeId
 from cluster.base.structs import replace
-from cluster.node.host import ClusterHost
 from cluster.rack.conditions import Condition, ConditionKind
 from cluster.rack.domain_ids import rack_domain_id
 from cluster.rack.ledger.domain_config import DomainConfig
@@ -43,6 +42,7 @@ from esnode.readings.sample import Reading, Sample
 from esnode.readings.snapshot import Snapshot
 
 if TYPE_CHECKING:
+    from cluster.node.host import ClusterHost
     from cluster.rack.units import PowerDomainId
     from esnode.power.measure.external_meters.poller import MeterPoller
     from esnode.readings.meters import MeterStatus, Pue
@@ -129,7 +129,7 @@ class MeterService:
         return replace(reading, node_meter=sample)
 
     def tick(
-        self, snapshot: Snapshot, host: ClusterHost | None, rack_state: RackStateCache, now: float
+        self, snapshot: Snapshot, host: "ClusterHost | None", rack_state: RackStateCache, now: float
     ) -> None:
         """Update the rack total and PUE. After an exception they are unknown, never outdated."""
         self.rack_sample = None
@@ -146,7 +146,7 @@ class MeterService:
             raise
 
     def _update(
-        self, snapshot: Snapshot, host: ClusterHost | None, rack_state: RackStateCache, now: float
+        self, snapshot: Snapshot, host: "ClusterHost | None", rack_state: RackStateCache, now: float
     ) -> None:
         """Refresh this node's meter reports, and then the rack's total and the PUE."""
         identity = None if host is None else host.keys.identity
@@ -185,7 +185,7 @@ class MeterService:
 
     def _check_currents(
         self,
-        host: ClusterHost | None,
+        host: "ClusterHost | None",
         config: DomainConfig | None,
         nodes: Mapping[NodeId, RackNode],
         now: float,

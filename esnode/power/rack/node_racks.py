@@ -1,11 +1,14 @@
 """Looks up the rack of any node, for the power domains that span racks."""
 
 from collections.abc import Iterable, Iterator, Mapping
+from typing import TYPE_CHECKING
 
 from cluster.base.ids import NodeId
-from cluster.membership.roster import Roster
 from cluster.rack.domain_ids import domain_argument, is_rack_domain
 from cluster.rack.ledger.domain_config import DomainConfig
+
+if TYPE_CHECKING:
+    from cluster.membership.roster import Roster
 
 
 class NodeRacks(Mapping[NodeId, str]):
@@ -14,7 +17,7 @@ class NodeRacks(Mapping[NodeId, str]):
     A node that joins later is found too. Iteration yields only the nodes looked up so far.
     """
 
-    def __init__(self, roster: Roster, configs: Iterable[DomainConfig]) -> None:
+    def __init__(self, roster: "Roster", configs: Iterable[DomainConfig]) -> None:
         self._roster = roster
         self._certified: dict[NodeId, str] = {}
         self._slotted = {

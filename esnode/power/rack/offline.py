@@ -4,6 +4,7 @@ Lets a node enforce its cap even if, for example, the cluster port cannot be bou
 """
 
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from cluster.base.durable import StorageError
 from cluster.base.errors import PeerFault
@@ -11,16 +12,16 @@ from cluster.base.files import CredentialsError, node_folder
 from cluster.base.structs import dataclass
 from cluster.identity.credentials import load_node
 from cluster.identity.enrolment import NodeKeys
-from cluster.membership.roster import Roster
-from cluster.node.factory import make_roster
-from cluster.node.state_store import ClusterStateStore
+
+if TYPE_CHECKING:
+    from cluster.membership.roster import Roster
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class OfflinePeer:
     """A peer with a roster but no network."""
 
-    roster: Roster
+    roster: "Roster"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -33,6 +34,9 @@ class OfflineHost:
 
 def open_offline_host(state_folder: Path) -> OfflineHost | None:
     """Load an offline host, or None if its state is missing or unusable. Blocks."""
+    from cluster.node.factory import make_roster
+    from cluster.node.state_store import ClusterStateStore
+
     try:
         keys = load_node(node_folder(state_folder))
         roster = make_roster(keys, ClusterStateStore(state_folder).read_records())

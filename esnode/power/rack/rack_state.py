@@ -8,13 +8,11 @@ here. This cache holds what the node has last heard, for the governor, the meter
 from collections.abc import Callable, Collection, Container, Iterable, Mapping
 from itertools import chain
 from math import inf
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from cluster.base._members import MemberState
 from cluster.base.ids import NodeId
 from cluster.base.structs import replace
-from cluster.gossip.view import MemberView
-from cluster.node.host import ClusterHost
 from cluster.node.member_state import state_of
 from cluster.rack._feeds import FeedReading, newest_readings
 from cluster.rack.conditions import GATE_CLOSED_PREFIX, ConditionKind
@@ -34,12 +32,16 @@ from esnode.power.measure.external_meters.rack_total import RackNode
 from esnode.power.rack._fallbacks import Fallbacks, Member
 from esnode.power.rack._limit_clock import LimitClock
 from esnode.power.rack.node_racks import NodeRacks
-from esnode.power.rack.offline import OfflineHost
 from esnode.power.report._fallback import fallback_limits
 from esnode.power.report.shadow import is_observing
 from esnode.power.report.status import PeerPowerReport, RowFact
 from esnode.readings._features import Feature, Release, lacks
 from esnode.readings._feedback import feedback_source
+
+if TYPE_CHECKING:
+    from cluster.gossip.view import MemberView
+    from cluster.node.host import ClusterHost
+    from esnode.power.rack.offline import OfflineHost
 
 Rows = list[tuple[PowerDomainId, AccountReport]]
 _REMOVED_WATTS_MIN = WATTS_MAX // 3
@@ -117,7 +119,7 @@ class RackStateCache:
         self.own_id: NodeId | None = None
 
     def read_domain_configs(
-        self, host: ClusterHost | OfflineHost, rack_domain_id: PowerDomainId
+        self, host: "ClusterHost | OfflineHost", rack_domain_id: PowerDomainId
     ) -> None:
         """Rebuild the domain configurations from the operator log."""
         identity = host.keys.identity
@@ -258,7 +260,7 @@ class RackStateCache:
                 reports += ((meter, age) for meter in decode_meters(node.load.domain_meters))
         return newest_readings(reports)
 
-    def record_peer_states(self, host: ClusterHost, now: float) -> Rows:
+    def record_peer_states(self, host: "ClusterHost", now: float) -> Rows:
         """Record rack peers' states and return the ledger rows of those that changed."""
         new: Rows = []
         for member in host.rack_peers():
@@ -520,5 +522,5 @@ def _gate_reason(state: NodeState) -> str:
     return next(closed, "").removeprefix(GATE_CLOSED_PREFIX)
 
 
-def _reported_seconds(member: MemberView, now: float) -> float:
+def _reported_seconds(member: "MemberView", now: float) -> float:
     return now - (member.state_age_seconds or 0.0)

@@ -13,11 +13,14 @@ it. A reset replaces every member's ledger by way of two signed operator records
 
 import random
 from collections.abc import Mapping
+from typing import TYPE_CHECKING
 
 from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.ledger.state import LedgerState
-from cluster.rack.power_effects import PowerView
 from cluster.rack.units import SHARES_TOTAL, Epoch, PowerDomainId
+
+if TYPE_CHECKING:
+    from cluster.rack.power_effects import PowerView
 
 _INCARNATIONS_PER_EPOCH = 2**16
 """A new ledger starts above every incarnation that peers remember of a lost one."""
@@ -31,7 +34,7 @@ class ResetTokens:
         self._issued: dict[PowerDomainId, str] = {}
 
     def issue(
-        self, configs: Mapping[PowerDomainId, DomainConfig], view: PowerView | None
+        self, configs: Mapping[PowerDomainId, DomainConfig], view: "PowerView | None"
     ) -> dict[PowerDomainId, str]:
         """Return a token for each domain whose reset this node is ready for."""
         tokens = {}

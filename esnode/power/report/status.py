@@ -10,6 +10,7 @@ is a node's gossiped report of its ledger. The *gate* says whether work may star
 from collections.abc import Callable, Mapping
 from dataclasses import field
 from math import ceil
+from typing import TYPE_CHECKING
 
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass
@@ -19,11 +20,9 @@ from cluster.rack._unmet import NodeChecks
 from cluster.rack._work import WorkDigest
 from cluster.rack.ledger._portions import WHOLE
 from cluster.rack.ledger.domain_config import DomainConfig
-from cluster.rack.ledger.ledger import LedgerView
 from cluster.rack.limit_enforcer import LimitCompliance
 from cluster.rack.limit_schedule import RackLimit
 from cluster.rack.meter import MeterReport
-from cluster.rack.power_effects import PowerView
 from cluster.rack.regulator import BudgetControl
 from cluster.rack.rows import AccountReport
 from cluster.rack.units import PowerDomainId
@@ -35,7 +34,6 @@ from esnode.power.measure.demand.serving_reserve import ReserveView
 from esnode.power.measure.external_meters.rack_total import RackTotal
 from esnode.power.measure.settling import ObservedSettleTime
 from esnode.power.report._fixed_racks import FixedRack
-from esnode.power.report._gossiped import ShadowRack
 from esnode.readings._feedback import FeedbackSource
 from esnode.readings.limits import LimitRange
 from esnode.readings.meters import MeterStatus, Pue
@@ -47,6 +45,11 @@ from esnode.readings.schemas.power import (
     NodeMeterStatus,
     ServingReserveStatus,
 )
+
+if TYPE_CHECKING:
+    from cluster.rack.ledger.ledger import LedgerView
+    from cluster.rack.power_effects import PowerView
+    from esnode.power.report._gossiped import ShadowRack
 
 SCHEMA = "esnode.power/1"
 
@@ -166,7 +169,7 @@ class PowerStatus:
     """Lowest enforceable cap."""
     highest_watts: int | None = None
     """Maximum draw."""
-    shadow_rack: Callable[[], ShadowRack | None] = lambda: None
+    shadow_rack: "Callable[[], ShadowRack | None]" = lambda: None
     """Returns the input of the predictions, while this node is in shadow mode."""
     may_raise_limits: bool = False
     is_raise_waiting: bool = False
@@ -189,7 +192,7 @@ class PowerStatus:
     draw_source: str = ""
     is_draw_measured: bool = False
     """Whether a reading confirms that every device respects its current limit."""
-    view: PowerView | None = field(repr=False, default=None)
+    view: "PowerView | None" = field(repr=False, default=None)
     """The state of the node's ledgers and cap; None while it enforces no budget."""
     devices: tuple[DeviceFact, ...] = ()
 
@@ -253,12 +256,12 @@ class PowerStatus:
     wiring_mismatch: str | None = field(repr=False, default=None)
     """Set while those contradict the stated wiring."""
 
-    def ledger(self, domain_id: PowerDomainId) -> LedgerView | None:
+    def ledger(self, domain_id: PowerDomainId) -> "LedgerView | None":
         """Return this node's ledger for a power domain."""
         views = () if self.view is None else self.view.ledgers
         return next((view for view in views if view.domain_id == domain_id), None)
 
-    def _share_cap_watts(self, ledger: LedgerView) -> int | None:
+    def _share_cap_watts(self, ledger: "LedgerView") -> int | None:
         """Return the cap that this node's shares of one domain are worth."""
         config = self.domain_configs.get(ledger.domain_id)
         portion = WHOLE if config is None else config.portions.of(self.node_id)

@@ -12,6 +12,7 @@ Either may be missing or stale, and an unknown figure is None, never 0.
 """
 
 from collections.abc import Iterable, Iterator
+from typing import TYPE_CHECKING
 
 from msgspec import to_builtins
 
@@ -30,7 +31,6 @@ from cluster.rack.ledger._portions import WHOLE, Portion
 from cluster.rack.ledger.commands import MILLION, Slot
 from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.ledger.layout import change_text
-from cluster.rack.ledger.ledger import LedgerView
 from cluster.rack.ledger.nesting import contained_racks, fixed_racks
 from cluster.rack.ledger.state import NO_VERSION
 from cluster.rack.limit_schedule import _cap_levels, levels
@@ -39,7 +39,6 @@ from cluster.rack.regulator import BudgetControl
 from cluster.rack.units import SHARES_TOTAL, PowerDomainId, watts_of
 from esnode.inputs.errors import shortened_list
 from esnode.power._unmet.rack import UnmetCondition, unmet_conditions
-from esnode.power._wiring.coverage import circuit_coverage_text, coverage_text, reliance_text
 from esnode.power._wiring.ids import is_circuit_domain
 from esnode.power.measure.external_meters.rack_total import RackTotal, RackTotalTracker
 from esnode.power.report._cause import absence_cause
@@ -54,7 +53,6 @@ from esnode.power.report._reported_compliance import (
     reported_compliance,
     silent_cap_watts,
 )
-from esnode.power.report._unmet import rack_facts
 from esnode.power.report._verdict import fallback_problem
 from esnode.power.report.domain_total import domain_total
 from esnode.power.report.guarantee import Guarantee, current_guarantee
@@ -79,6 +77,9 @@ from esnode.readings.schemas._draw import DomainDraw
 from esnode.readings.schemas._power_parts import Decommissioning, PendingChange
 from esnode.readings.schemas._verdict import VerdictCause, VerdictWork
 from esnode.readings.schemas.power import DomainStatus, NodePowerStatus, SlotStatus
+
+if TYPE_CHECKING:
+    from cluster.rack.ledger.ledger import LedgerView
 
 _NAMES_MAX = 8
 
@@ -126,6 +127,8 @@ def describe_power(status: PowerStatus) -> NodePowerStatus:
 
 def _unmet_conditions(status: PowerStatus, config: DomainConfig) -> list[UnmetCondition]:
     """Return the conditions of the guarantee that the status's own rack does not meet."""
+    from esnode.power.report._unmet import rack_facts
+
     outside = frozenset(_nodes_outside(status, config))
     return unmet_conditions(rack_facts(status, config, outside, FRESH_SECONDS))
 
@@ -186,6 +189,8 @@ def _carried(report: PeerPowerReport, portion: Portion) -> PeerPowerReport:
 
 def describe_domain(status: PowerStatus, domain_id: PowerDomainId) -> DomainStatus:
     """Return one power domain as JSON."""
+    from esnode.power._wiring.coverage import circuit_coverage_text, coverage_text, reliance_text
+
     config = status.domain_configs[domain_id]
     noun = domain_kind(domain_id)
     status = scoped_to(status, config)
@@ -955,7 +960,7 @@ def _is_quarantined(fact: RowFact | None, report: PeerPowerReport | None) -> boo
 
 
 def _describe_closing(
-    status: PowerStatus, config: DomainConfig, ledger: LedgerView | None
+    status: PowerStatus, config: DomainConfig, ledger: "LedgerView | None"
 ) -> Decommissioning | None:
     """Describe a retirement in progress; None if there is none."""
     if ledger is None or not ledger.is_closing or ledger.epoch is None:

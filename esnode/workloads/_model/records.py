@@ -47,6 +47,9 @@ class StopPurpose(StrEnum):
     """Stopped for migration."""
 
 
+TERMINAL_PURPOSES = (StopPurpose.CANCEL, StopPurpose.END)
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class JobHistory:
     """A job's totals on all nodes so far."""

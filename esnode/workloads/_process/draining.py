@@ -9,7 +9,6 @@ from functools import partial
 import trio
 
 from esnode.runtime.clock import monotonic_seconds
-from esnode.telemetry.collectors.app import AppCollector
 from esnode.telemetry.collectors.app_http import NoResponse
 from esnode.telemetry.collectors.base import CollectFailed
 from esnode.workloads._inventory.metering import metrics_url_of
@@ -24,6 +23,8 @@ IDLE_MIN = 2
 
 async def drain(job: Job) -> None:
     """Return once the server is idle. The caller must apply a timeout."""
+    from esnode.telemetry.collectors.app import AppCollector
+
     assert job.spec is not None
     url = metrics_url_of(job.spec)
     assert url is not None  # an engine's spec has its URL

@@ -14,7 +14,7 @@ import os
 from collections.abc import Mapping, Sequence
 from functools import lru_cache
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from cluster.base.structs import dataclass
 from esnode._instrument import RESUME_ARGUMENTS
@@ -32,7 +32,9 @@ from esnode.workloads._process.inheritance import Inheritance
 from esnode.workloads._process.ports import on_own_port
 from esnode.workloads._process.resume_arguments import resume_launch
 from esnode.workloads._process.terminal import SUPERVISOR_SILENCE_SECONDS
-from esnode.workloads._process.training_hook import TrainingHook
+
+if TYPE_CHECKING:
+    from esnode.workloads._process.training_hook import TrainingHook
 
 LAUNCH_SCHEMA = "esnode.job_launch/1"
 STATE_SCHEMA = "esnode.job_state/1"
@@ -198,8 +200,10 @@ def launch_document(
     }
 
 
-def training_hook(job: Job, folder: Path) -> TrainingHook:
+def training_hook(job: Job, folder: Path) -> "TrainingHook":
     """Return the hook of an instrumented job."""
+    from esnode.workloads._process.training_hook import TrainingHook
+
     assert job.spec is not None
     return TrainingHook(job, folder, Path(job.spec.workdir or folder / WORK))
 

@@ -16,6 +16,7 @@ import sys
 import time
 from collections.abc import Mapping
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from cluster.base import system
 from cluster.base._reserve import reserve_of
@@ -33,7 +34,6 @@ from esnode.workloads._process.adapters import (
     JobAllocation,
     StartRefused,
 )
-from esnode.workloads._process.checkpointing import Checkpointer
 from esnode.workloads._process.containers.arguments import container_name
 from esnode.workloads._process.containers.container import RECORD_FILE, Container
 from esnode.workloads._process.containers.wrappers import wrap_container_programs
@@ -50,6 +50,9 @@ from esnode.workloads._process.output import mark_epoch, output_size
 from esnode.workloads._process.ports import JobPorts
 from esnode.workloads._process.resume_arguments import added_arguments
 from esnode.workloads._process.signal_handlers import flatten, process_tree
+
+if TYPE_CHECKING:
+    from esnode.workloads._process.checkpointing import Checkpointer
 
 SUPERVISOR = Path(__file__).parents[1] / "supervisor" / "main.py"
 START_SECONDS = 10.0
@@ -344,7 +347,9 @@ class LocalProcesses:
         """
         return self._checkpointer(job).refresh(self._state(job))
 
-    def _checkpointer(self, job: Job) -> Checkpointer:
+    def _checkpointer(self, job: Job) -> "Checkpointer":
+        from esnode.workloads._process.checkpointing import Checkpointer
+
         key = job.id, job.attempt, job.started_unix_seconds
         known = self._checkpointers.get(key)
         return known or self._checkpointers.setdefault(

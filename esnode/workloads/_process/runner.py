@@ -39,7 +39,7 @@ from esnode.workloads._model.outcome import (
     is_requeued,
     shutdown_record,
 )
-from esnode.workloads._model.records import AnyRecord, StopPurpose, StopRequested
+from esnode.workloads._model.records import TERMINAL_PURPOSES, AnyRecord, StopPurpose, StopRequested
 from esnode.workloads._model.time_limits import time_limit_reason
 from esnode.workloads._process.adapters import (
     Adapter,
@@ -71,8 +71,6 @@ _SHUTDOWN_SAVE_SECONDS = 100.0
 """At a shutdown, the stop signal is sent after this long at the latest."""
 
 _NO_SAVE_IN_TIME = "no checkpoint within checkpoint.timeout"
-
-TERMINAL_PURPOSES = (StopPurpose.CANCEL, StopPurpose.END)
 
 T = TypeVar("T")
 

@@ -10,7 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from esnode.metrics import ALIASES, METRICS, MetricsView
+from esnode.metrics import METRICS, MetricsView
+from esnode.metrics._alias_sets import ALIASES
 from esnode.metrics.alias_rows import SUCCESSORS
 from esnode.metrics.aliases_system import NOT_SERVED
 from esnode.readings.sample import Reading

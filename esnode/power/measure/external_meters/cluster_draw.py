@@ -1,21 +1,24 @@
 """The whole cluster's draw from gossip: the IT power of a site without IT meters."""
 
 from collections.abc import Iterable
+from typing import TYPE_CHECKING
 
 from cluster.base._members import DEPARTED_STATES
 from cluster.base.errors import Malformed
-from cluster.gossip.view import RackView
-from cluster.node.host import ClusterHost
 from cluster.rack._summary_pace import summary_age_seconds_max
 from cluster.rack.rebalancing import ROW_ALIVE_SECONDS
 from cluster.rack.wire import decode_rack_state
 from esnode.power.measure.external_meters.rack_total import RackNode, RackTotal
 
+if TYPE_CHECKING:
+    from cluster.gossip.view import RackView
+    from cluster.node.host import ClusterHost
+
 SUMMARY_AGE_SECONDS_MAX = 60.0
 
 
 def cluster_watts(
-    host: ClusterHost | None, nodes: Iterable[RackNode], rack: RackTotal | None
+    host: "ClusterHost | None", nodes: Iterable[RackNode], rack: RackTotal | None
 ) -> float | None:
     """Sum the local rack, metered if it has meters, and the other racks. None if incomplete."""
     parts = [rack.watts] if rack else list(map(_node_watts, nodes))
@@ -36,7 +39,7 @@ def _node_watts(node: RackNode) -> float | None:
     return node.state.power_draw_watts if node.age_seconds <= ROW_ALIVE_SECONDS else None
 
 
-def _rack_watts(view: RackView | None, age_seconds_max: float) -> float | None:
+def _rack_watts(view: "RackView | None", age_seconds_max: float) -> float | None:
     """Return another rack's draw from its summary; None unless that is recent and complete."""
     if view is None or view.age_seconds > age_seconds_max:
         return None

@@ -4,7 +4,8 @@ import dataclasses
 import re
 from collections import Counter
 
-from esnode.metrics import ALIASES, GROUPS, METRICS, PROFILES, Metric, served_metrics
+from esnode.metrics import GROUPS, METRICS, PROFILES, Metric, served_metrics
+from esnode.metrics._alias_sets import ALIASES
 from esnode.metrics.alias_rows import NO_EQUIVALENT_HELP
 from esnode.metrics.aliases import DCGM, ESNODE_CORE, KUBERNETES
 from esnode.metrics.render import UNITS, unit_of
