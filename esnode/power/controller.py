@@ -388,6 +388,7 @@ class PowerController:
         """Update what is tracked about the devices with or without a budget."""
         if self.deps.is_released():
             devices.release()
+        self._discovery.observe(snapshot)
         self.uncapped_draws.observe(snapshot)
         self._gpu_labels = {
             gpu.uuid: f"GPU {gpu.reading.identity.index}, {gpu.reading.identity.name}"

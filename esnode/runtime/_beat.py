@@ -71,6 +71,12 @@ def wake_agent() -> None:
         beat.wake()
 
 
+def is_agent_resting() -> bool:
+    """Whether the present task belongs to an agent that only waits for new readings."""
+    beat = _BEAT.get()
+    return beat is not None and beat.is_resting
+
+
 @contextmanager
 def until_snapshot(seconds: float) -> Iterator[None]:
     """End the block at the agent's next snapshot, but about every `seconds` at most.

@@ -5,8 +5,6 @@ throttle reasons, temperature and memory use. It reads other values only if one 
 in a way that suggests they have too, and copies the rest from the last reading.
 """
 
-import pynvml
-
 from cluster.base.structs import replace
 from esnode.drivers._call_stats import NVML_CALLS
 from esnode.drivers.nvml import activity
@@ -33,7 +31,8 @@ def refreshed(last: GpuReading, fields: NvmlFieldReader, read_name: ReadName) ->
     if values["memory_used_bytes"] != last.memory_used_bytes:
         values["processes"] = read_processes(fields, read_name, last.memory_total_bytes)
     if not NVML_CALLS.is_slow and ("processes" in values or not _is_steady(last, values)):
-        values |= _read_utilization(fields) | activity.read_limits_in_force(gpu, fields)
+        values |= activity._read_core_utilization(gpu, fields)
+        values |= activity.read_limits_in_force(gpu, fields)
         values["clock_sm_hertz"] = to_hertz(activity.read_sm_megahertz(fields))
     if any((value is None) != (getattr(last, name) is None) for name, value in values.items()):
         return None
@@ -47,12 +46,3 @@ def _is_steady(last: GpuReading, values: Values) -> bool:
     watts = values[name] or 0.0
     is_close = abs(watts - before) < _STEADY_RATIO * before
     return is_close and values["throttle_reasons"] == last.throttle_reasons
-
-
-def _read_utilization(fields: NvmlFieldReader) -> Values:
-    rates = fields.take("utilization_ratio", pynvml.nvmlDeviceGetUtilizationRates, fields.handle)
-    parts = {"utilization_ratio": "gpu", "memory_utilization_ratio": "memory"}
-    return {
-        name: activity._to_ratio(name, getattr(rates, part, None), fields)
-        for name, part in parts.items()
-    }

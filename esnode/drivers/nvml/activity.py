@@ -80,15 +80,13 @@ def violation_fields(driver_version: str | None) -> dict[str, FieldId]:
 
 def read_utilization(identity: GpuIdentity, fields: NvmlFieldReader) -> Values:
     """Read engine utilization ratios."""
+    return _read_core_utilization(identity, fields) | _read_video_utilization(identity, fields)
+
+
+def _read_core_utilization(identity: GpuIdentity, fields: NvmlFieldReader) -> Values:
     rates = fields.take("utilization_ratio", pynvml.nvmlDeviceGetUtilizationRates, fields.handle)
     if rates is None:
         fields.leave_out_too("memory_utilization_ratio")
-    encoder = fields.take(
-        "encoder_utilization_ratio", pynvml.nvmlDeviceGetEncoderUtilization, fields.handle
-    )
-    decoder = fields.take(
-        "decoder_utilization_ratio", pynvml.nvmlDeviceGetDecoderUtilization, fields.handle
-    )
     return {
         "utilization_ratio": _to_ratio(
             "utilization_ratio", None if rates is None else rates.gpu, fields
@@ -96,13 +94,18 @@ def read_utilization(identity: GpuIdentity, fields: NvmlFieldReader) -> Values:
         "memory_utilization_ratio": _to_ratio(
             "memory_utilization_ratio", None if rates is None else rates.memory, fields
         ),
-        "encoder_utilization_ratio": _to_ratio(
-            "encoder_utilization_ratio", None if encoder is None else encoder[0], fields
-        ),
-        "decoder_utilization_ratio": _to_ratio(
-            "decoder_utilization_ratio", None if decoder is None else decoder[0], fields
-        ),
     }
+
+
+def _read_video_utilization(identity: GpuIdentity, fields: NvmlFieldReader) -> Values:
+    values: Values = {}
+    for what, function in (
+        ("encoder_utilization_ratio", pynvml.nvmlDeviceGetEncoderUtilization),
+        ("decoder_utilization_ratio", pynvml.nvmlDeviceGetDecoderUtilization),
+    ):
+        sample = fields.take(what, function, fields.handle)
+        values[what] = _to_ratio(what, None if sample is None else sample[0], fields)
+    return values
 
 
 def read_memory(identity: GpuIdentity, fields: NvmlFieldReader) -> Values:

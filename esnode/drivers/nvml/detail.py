@@ -26,6 +26,7 @@ from esnode.drivers.nvml.identity import MODULE_POWER
 from esnode.drivers.nvml.links import LinkCache, read_links
 from esnode.drivers.nvml.mig import read_instances
 from esnode.readings.gpu_detail import GpuDetail, GpuFabric, GpuNeighbour, PcieErrors
+from esnode.readings.host import Absence
 
 NEIGHBOUR_READS = 60
 """Number of reads for which GPU topology is cached; only a reboot changes it."""
@@ -76,6 +77,9 @@ class DetailCache:
     neighbours: tuple[GpuNeighbour, ...] = ()
     neighbour_reads_left: int = 0
     """How many more reads may reuse `neighbours`."""
+    other_count: int = 0
+    """The number of other GPUs when `neighbours` was read."""
+    neighbours_absent: tuple[Absence, ...] = ()
 
     def sampler(self, gpu_instance: int | None) -> Sampler:
         """Return an instance's sampler, creating it on first use."""
@@ -235,10 +239,12 @@ def _read_neighbours(
 ) -> tuple[GpuNeighbour, ...]:
     """Return paths to other GPUs, refreshed periodically or when their number changes."""
     cache.neighbour_reads_left -= 1
-    is_same = len(cache.neighbours) == len(others)
-    if is_same and cache.neighbour_reads_left >= 0:
+    has_error = any(absence.is_passing for absence in cache.neighbours_absent)
+    if cache.other_count == len(others) and cache.neighbour_reads_left >= 0 and not has_error:
+        fields.absent.extend(cache.neighbours_absent)
         return cache.neighbours
     cache.neighbour_reads_left = NEIGHBOUR_READS
+    first_absent = len(fields.absent)
     fields = fields.of_parts()
     links = []
     for uuid, handle in others.items():
@@ -262,4 +268,6 @@ def _read_neighbours(
             )
         )
     cache.neighbours = tuple(links)
+    cache.other_count = len(others)
+    cache.neighbours_absent = tuple(fields.absent[first_absent:])
     return cache.neighbours

@@ -48,6 +48,23 @@ def read_ecc(identity: GpuIdentity, fields: NvmlFieldReader) -> Values:
     }
 
 
+def _read_volatile_errors(identity: GpuIdentity, fields: NvmlFieldReader) -> Values:
+    """Read the two counts that every new ECC error raises. `read_ecc` explains missing ones."""
+    first_absent = len(fields.absent)
+    counts = tuple(
+        fields.take(
+            f"ecc.total.{error}.volatile",
+            pynvml.nvmlDeviceGetTotalEccErrors,
+            fields.handle,
+            error_type,
+            pynvml.NVML_VOLATILE_ECC,
+        )
+        for error, error_type in _ERRORS
+    )
+    del fields.absent[first_absent:]
+    return {"ecc": counts}
+
+
 def read_ecc_by_location(identity: GpuIdentity, fields: NvmlFieldReader) -> Values:
     """Read ECC error counts by location, which takes 28 calls."""
     counts: list[EccCount] = []

@@ -5,7 +5,7 @@ reads, `refreshed` updates the last reading with fewer calls. `NVML_CALLS` times
 whether the driver is slow.
 """
 
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Mapping
 from contextlib import AbstractContextManager
 from dataclasses import field
 from functools import partial
@@ -29,6 +29,7 @@ from esnode.drivers.nvml._capabilities import (
 )
 from esnode.drivers.nvml._refresh import refreshed
 from esnode.drivers.nvml.activity import (
+    _read_core_utilization,
     read_clocks,
     read_draw,
     read_draw_now,
@@ -37,7 +38,6 @@ from esnode.drivers.nvml.activity import (
     read_memory,
     read_sm_megahertz,
     read_temperatures,
-    read_utilization,
     violation_fields,
 )
 from esnode.drivers.nvml.bounds import read_limit_range
@@ -50,7 +50,7 @@ from esnode.drivers.nvml.faults import (
     explain_unavailable,
     raise_if_gone,
 )
-from esnode.drivers.nvml.fields import NvmlFieldReader, UnsupportedFields, from_milli
+from esnode.drivers.nvml.fields import NvmlFieldReader, UnsupportedFields, Values, from_milli
 from esnode.drivers.nvml.identity import MODULE_LIMIT, read_identity
 from esnode.drivers.nvml.library import (
     _installed_version,
@@ -74,12 +74,14 @@ IDENTITY_ROUNDS = 60
 # On a slow driver, about one GPU gets a full read in this time.
 _TURN_SECONDS = 2.0
 _MILLIWATTS = 1000
+_UNUSED_BYTES_MAX = 16 << 20
+"""Less memory than a CUDA or video context takes."""
 
 _MILLIWATTS_MAX = 2**32 - 1
 """NVML takes an unsigned 32-bit number, and the binding would wrap a larger one."""
 
 _STEPS = (
-    read_utilization,
+    _read_core_utilization,
     read_memory,
     read_temperatures,
     read_draw,
@@ -120,6 +122,8 @@ class Device:
     """The monotonic time of the last full read."""
     had_sensor_values: bool = False
     """Whether any earlier reading had sensor values."""
+    has_answered: bool = False
+    """Whether the latest read since the last discovery has succeeded."""
 
 
 def open_session(module_version: Callable[[], str | None]) -> "Session":
@@ -183,7 +187,7 @@ class Session:
         """List the devices, reporting unresponsive ones in `lost`.
 
         Each device is opened in its own thread because it may hang. `counted` spans that call,
-        which can outlast the discovery.
+        which can outlast the discovery. No device is opened while all of them answer reads.
 
         Raises:
             DeviceGone: the session is invalid.
@@ -201,7 +205,9 @@ class Session:
             with counted():
                 return self._find(index)
 
-        answers = calls.run({f"gpu:{index}": partial(find, index) for index in range(count)})
+        answers: Mapping[str, Device | Exception] = self._claim_answers(count) or calls.run(
+            {f"gpu:{index}": partial(find, index) for index in range(count)}
+        )
         self.has_void_handles = False
         if self._is_driver_busy(answers.values()) and len(self._devices) == count:
             devices = self._devices  # no GPU is lost
@@ -231,6 +237,20 @@ class Session:
                 *check_driver_age(self._driver_version),
             ),
         )
+
+    def _claim_answers(self, count: int) -> dict[str, Device]:
+        """Return the known devices if reads since the last discovery show that none has changed."""
+        devices = list(self._devices.values())
+        are_current = len(devices) == count and all(
+            device.has_answered and device.identity_rounds_left > 1 for device in devices
+        )
+        for device in devices:
+            device.has_answered = False
+        if not are_current:
+            return {}
+        for device in devices:
+            device.identity_rounds_left -= 1
+        return {f"gpu:{device.identity.index}": device for device in devices}
 
     def _is_driver_busy(self, answers: Collection[Device | Exception]) -> bool:
         """Whether a busy driver explains every device that could not be opened."""
@@ -263,15 +283,17 @@ class Session:
             DeviceGone: the device or the session is invalid.
         """
         device = self._lookup_device(gpu)
+        device.has_answered = False
         last = device.last
         now = monotonic_seconds()
         if last and not self._claim_full_read(device, reuse_seconds, now):
             fields = NvmlFieldReader(device.handle, device.unsupported)
             if reading := refreshed(last, fields, read_name):
                 device.last = reading
+                device.has_answered = True
                 return reading
         fields = NvmlFieldReader(device.handle, device.unsupported)
-        values = device.seldom.recall(device.identity, fields)
+        values = device.seldom._recall_hardware(device.identity, fields)
         device.is_mig_enabled = values["is_mig_enabled"]
         device.unsupported.take_mode(device.is_mig_enabled)
         for step in _STEPS:
@@ -279,6 +301,8 @@ class Session:
         processes = read_processes(fields, read_name, values["memory_total_bytes"])
         values |= read_limit_control(fields)
         values["are_memory_owners_hidden"] |= are_owners_hidden(fields, processes)
+        is_in_use = processes != () or _shows_use(values)
+        values |= device.seldom._recall_usage(device.identity, fields, is_in_use=is_in_use)
         reading = GpuReading(
             identity=gpu, processes=processes, absent=tuple(fields.absent), **values
         )
@@ -291,6 +315,7 @@ class Session:
             raise
         device.had_sensor_values |= has_sensor_values(reading)
         device.last = reading
+        device.has_answered = True
         device.full_read_seconds = now
         return reading
 
@@ -491,6 +516,7 @@ class Session:
             raise_if_gone(function, error.value)
             raise DeviceGone(describe(function, error.value), is_session_void=False) from error
         device = self._device(handle, gpu)
+        device.identity_rounds_left = 1  # the index may differ in this session
         self._devices[gpu.uuid] = device
         return device
 
@@ -522,6 +548,12 @@ class Session:
         return replace(
             known, handle=handle, identity=identity, identity_rounds_left=IDENTITY_ROUNDS
         )
+
+
+def _shows_use(values: Values) -> bool:
+    """Whether a process may use the GPU although NVML lists none, as in a container."""
+    used_bytes = values["memory_used_bytes"]
+    return used_bytes is None or used_bytes > _UNUSED_BYTES_MAX or values["utilization_ratio"] != 0
 
 
 def _call(function: Callable[..., T], *arguments: object) -> T:

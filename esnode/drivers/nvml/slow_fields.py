@@ -1,7 +1,8 @@
 """Caches slowly changing NVML values, which account for most calls of a full read.
 
-There are two groups. Counters and modes expire after `CACHE_SECONDS`, and static values such as
-thresholds last `STATIC_CACHE_FACTOR` times as long.
+Counters and modes expire after `CACHE_SECONDS`. Static values such as thresholds last
+`STATIC_CACHE_FACTOR` times as long, and so do values whose change a cheaper read would reveal: the
+details of ECC errors, and what only a process can change.
 """
 
 from collections.abc import Callable, Sequence
@@ -9,10 +10,16 @@ from dataclasses import field
 
 from cluster.base.structs import dataclass
 from esnode.drivers.nvml._capabilities import read_driver_model
-from esnode.drivers.nvml.activity import read_bar1, read_fans, read_violations
+from esnode.drivers.nvml.activity import (
+    _read_video_utilization,
+    read_bar1,
+    read_fans,
+    read_violations,
+)
 from esnode.drivers.nvml.bounds import read_highest_clocks, read_limit_range, read_thresholds
 from esnode.drivers.nvml.fields import FieldId, NvmlFieldReader, Values
 from esnode.drivers.nvml.health import (
+    _read_volatile_errors,
     read_best_pcie,
     read_ecc,
     read_ecc_by_location,
@@ -83,10 +90,8 @@ class SlowFieldCache:
         """`violations` maps throttle policies to their counters' field IDs."""
         self._changing = _CachedGroup(
             (
-                read_bar1,
-                read_fans,
                 lambda _, fields: read_violations(fields, violations),
-                read_ecc,
+                _read_volatile_errors,
                 read_lost_memory,
                 read_pcie,
                 read_modes,
@@ -99,12 +104,15 @@ class SlowFieldCache:
                 read_limit_range,
                 read_best_pcie,
                 read_driver_model,
-                read_ecc_by_location,
+                _read_all_ecc,
             ),
             times=STATIC_CACHE_FACTOR,
         )
+        self._fans = _CachedGroup((read_fans,))
+        self._usage = _CachedGroup((read_bar1, _read_video_utilization), times=STATIC_CACHE_FACTOR)
+        self._was_in_use = False
         self._errors: object = None
-        """The ECC totals at the previous call."""
+        """The volatile ECC totals at the previous call."""
 
     def recall(self, identity: GpuIdentity, fields: NvmlFieldReader) -> Values:
         """Return the values, refreshing them if expired.
@@ -112,9 +120,34 @@ class SlowFieldCache:
         Raises:
             DeviceGone: the device or the session is invalid.
         """
+        usage = self._recall_usage(identity, fields, is_in_use=True)
+        return usage | self._recall_hardware(identity, fields)
+
+    def _recall_hardware(self, identity: GpuIdentity, fields: NvmlFieldReader) -> Values:
+        """Return the values that do not depend on a process."""
         values = self._changing.recall(identity, fields)
-        if values["ecc"] != self._errors:  # totals changed: refresh per-location counts
+        if values["ecc"] != self._errors:  # totals changed: refresh the other counts
             self._errors = values["ecc"]
             self._lasting.asked_at_seconds = None
         lasting = self._lasting.recall(identity, fields)
-        return lasting | values | {"ecc": values["ecc"] + lasting["ecc"]}
+        fans = self._fans.recall(identity, fields)
+        has_no_fan = fans.get("fan_speed_ratios") == ()
+        self._fans.times = STATIC_CACHE_FACTOR if has_no_fan else 1
+        return lasting | values | fans | {"ecc": lasting["ecc"]}
+
+    def _recall_usage(
+        self, identity: GpuIdentity, fields: NvmlFieldReader, *, is_in_use: bool
+    ) -> Values:
+        """Return the use of BAR1 and the video engines, which is constant on an unused GPU."""
+        if is_in_use or self._was_in_use:
+            self._usage.asked_at_seconds = None
+        values = self._usage.recall(identity, fields)
+        # The video engines report a mean, which outlasts the process.
+        is_video_busy = values["encoder_utilization_ratio"] or values["decoder_utilization_ratio"]
+        self._was_in_use = is_in_use or bool(is_video_busy)
+        return values
+
+
+def _read_all_ecc(identity: GpuIdentity, fields: NvmlFieldReader) -> Values:
+    totals = read_ecc(identity, fields)
+    return totals | {"ecc": totals["ecc"] + read_ecc_by_location(identity, fields)["ecc"]}

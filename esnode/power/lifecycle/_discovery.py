@@ -7,13 +7,13 @@ load late or be reloaded, which is why discovery repeats.
 
 from collections.abc import Callable
 
-import trio
-
 from esnode.power.dependencies import MachineHardware, NoPowerHardware, PowerDependencies
 from esnode.power.enforce.boot_records import (
     check_gpu_count,
 )
 from esnode.power.enforce.cap_writer import CapWriter
+from esnode.readings.snapshot import Snapshot
+from esnode.runtime._beat import is_agent_resting, next_snapshot
 
 
 class DeviceDiscovery:
@@ -31,6 +31,17 @@ class DeviceDiscovery:
         self._on_found = on_found
         self.unsettable_reason = ""
         """Why no device supports limits; otherwise empty."""
+        self._seen_limits: object = None
+        self._polled_limits: object = None
+        """The limits that telemetry showed at the last poll."""
+
+    def observe(self, snapshot: Snapshot) -> None:
+        """Note the GPUs' limits, so that a resting agent polls them only after a change."""
+        self._seen_limits = [
+            (reading.power_limit_enforced_watts, reading.power_limit_requested_watts)
+            for gpu in snapshot.gpus
+            if gpu.is_up and (reading := gpu.reading)
+        ]
 
     async def discover(self) -> None:
         """Discover the devices once."""
@@ -69,10 +80,12 @@ class DeviceDiscovery:
         while not isinstance(writer, NoPowerHardware):
             due = self._deps.clock() + seconds
             while self._deps.clock() < due:
-                await trio.sleep(retry_seconds)
+                await next_snapshot(retry_seconds)
                 is_silent = writer.devices.in_force_watts is None and not writer.is_driver_busy
                 if self.unsettable_reason or writer.is_any_missing or is_silent:
                     break
-                if not is_polled():
+                is_current = is_agent_resting() and self._polled_limits == self._seen_limits
+                if not (is_polled() or is_current):
+                    self._polled_limits = self._seen_limits
                     await writer.poll()
             await self.discover()
