@@ -96,9 +96,13 @@ def is_site_limited(power: PowerController, snapshot: Snapshot) -> bool:
     writer = power.limits.writer
     if governor is None or writer is None or governor.freeze:
         return False
-    site_limited = {view.range.device for view in writer.devices.views() if view.held_by == "site"}
-    readings = (gpu.reading for gpu in snapshot.gpus if gpu.uuid in site_limited and gpu.reading)
-    if not any(SW_POWER_CAP in (reading.throttle_reasons or ()) for reading in readings):
+    throttled = {
+        gpu.uuid
+        for gpu in snapshot.gpus
+        if gpu.reading and SW_POWER_CAP in (gpu.reading.throttle_reasons or ())
+    }
+    views = writer.devices.views() if throttled else ()
+    if not any(view.held_by == "site" and view.range.device in throttled for view in views):
         return False
     status = power_status_of(power)
     for domain_id, config in status.domain_configs.items():

@@ -19,11 +19,11 @@ from esnode.control.priority_throttling import PriorityThrottler
 from esnode.power._held_back import is_fallback_binding, temporary_limit_of
 from esnode.power.controller import PowerController
 from esnode.power.dependencies import NoPowerHardware
-from esnode.power.report.headroom import spare_watts
+from esnode.power.report.headroom import _Accounts, spare_watts
 from esnode.power.view import (
     _is_peak_binding,
     binding_domain_of,
-    power_status_of,
+    observable_configs,
     throttle_watts_of,
 )
 from esnode.runtime.clock import monotonic_seconds, unix_seconds
@@ -154,10 +154,17 @@ def _power_headroom(power: PowerController) -> PowerHeadroom:
     if power.governor is None or isinstance(power.hardware, NoPowerHardware):
         return PowerHeadroom()
     devices = power.hardware.devices
+    now = power.now()
+    lowest_watts = devices.lowest_watts
+    accounts = _Accounts(
+        rows=power.rack_state.rows(now),
+        domain_configs=observable_configs(power),
+        view=power.governor.power.view(now),
+        floor_watts=power.governor.floor_watts,
+        lowest_watts=lowest_watts if devices.names else None,
+    )
     return PowerHeadroom(
-        cap_watts=devices.cap_watts,
-        lowest_watts=devices.lowest_watts,
-        spare_watts=spare_watts(power_status_of(power)),
+        cap_watts=devices.cap_watts, lowest_watts=lowest_watts, spare_watts=spare_watts(accounts)
     )
 
 

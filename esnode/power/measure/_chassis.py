@@ -38,6 +38,9 @@ class NodeChassis(UncappedLoadBound):
         self._may_be_workstation = may_be_workstation
         self._modules: dict[str, _Module] = {}
         """The module of each GPU that is part of a superchip."""
+        self._default_inputs: object = None
+        self._default_watts = 0
+        """The default reserve, which is read many times per tick and changes with the devices."""
 
     def record_devices(self, ranges: Ranges) -> None:
         """Scale the default bound to the devices. Large GPUs are added by `for_devices`."""
@@ -99,10 +102,13 @@ class NodeChassis(UncappedLoadBound):
         """Return what the default reserve adds for GPUs above 700 W. Modules have no big fans."""
         if self.is_configured:
             return 0
-        whole_watts = default_reserve_watts(
-            ranges.values(), self._modules, may_be_workstation=self._may_be_workstation
-        )
-        return whole_watts - self.nominal_watts
+        inputs = (tuple(ranges.values()), tuple(self._modules))
+        if inputs != self._default_inputs:
+            self._default_inputs = inputs
+            self._default_watts = default_reserve_watts(
+                *inputs, may_be_workstation=self._may_be_workstation
+            )
+        return self._default_watts - self.nominal_watts
 
     def needed_floor_watts(self, ranges: Ranges, floor_watts: int | None) -> int | None:
         """Return the floor that the scaled reserve needs, if the slot's is lower; otherwise None.

@@ -237,12 +237,12 @@ class DeviceStates:
     @property
     def lowest_watts(self) -> int:
         """Lowest enforceable cap, allowing for fans and CPUs at full load."""
-        return floor_watts(self.parts(), self.chassis)
+        return floor_watts(self._bounds(), self.chassis)
 
     @property
     def floor_parts(self) -> FloorParts:
         """The floor that this node needs. A GPU that idles above its lowest limit raises it."""
-        parts = tuple(map(self._with_idle_draw, self.parts()))
+        parts = tuple(map(self._with_idle_draw, self._bounds()))
         chassis = self.chassis
         lowest = {"gpu": 0, "cpu": 0}
         for part in parts:
@@ -270,13 +270,13 @@ class DeviceStates:
         """`highest_watts` if no module had a limit; None without modules."""
         if (chassis := self.chassis).load_watts_max is None:
             return None
-        unclaimed = tuple(self._part(entry, ignore_claims=True) for entry in self._ranges.values())
+        unclaimed = self._bounds(ignore_claims=True)
         return maximum_watts(unclaimed, replace(chassis, load_watts_max=None))
 
     @property
     def highest_watts(self) -> int:
         """Maximum node draw, ignoring this agent's claims."""
-        unclaimed = tuple(self._part(entry, ignore_claims=True) for entry in self._ranges.values())
+        unclaimed = self._bounds(ignore_claims=True)
         return maximum_watts(unclaimed, self.chassis)
 
     @property
@@ -285,7 +285,7 @@ class DeviceStates:
         limits_watts = 0
         for limits in self._ranges.values():  # as `bound_watts`; `parts` is too slow for each poll
             if not self._is_settable(limits):
-                limits_watts += self._part(limits).range.maximum_watts
+                limits_watts += self._counted_range(limits).maximum_watts
             elif (watts := self.upper_bound_watts(limits.device)) is None:
                 return None
             else:
@@ -460,34 +460,58 @@ class DeviceStates:
     def _is_settable(self, limits: LimitRange) -> bool:
         return not (self.external_writers.is_contested(limits.device) or self._is_locked(limits))
 
-    def _part(
-        self, limits: LimitRange, *, ignore_claims: bool = False, ignore_contest: bool = False
-    ) -> NodePart:
-        """Describe a device for `split`.
-
-        `ignore_claims` omits this agent's claims and the original limit. `ignore_contest` treats a
-        contested device as settable.
+    def _bounds(self, *, ignore_claims: bool = False) -> list[NodePart]:
+        """Like `parts`, without the demands, on which the node's lowest and highest draw do not
+        depend. `ignore_claims` omits this agent's claims and the original limits.
         """
-        device = limits.device
-        is_locked = self._is_locked(limits)
-        demand = self.draws.demand_watts(device)
-        if (self.external_writers.is_contested(device) and not ignore_contest) or is_locked:
-            # The limit is beyond this agent's control, so count the most that it may become.
-            found = max(limits.minimum_watts, self._enforced(device) or limits.maximum_watts)
-            raised = self.external_writers.raised_watts(device)  # may be set again at any moment
-            upper = self.upper_bound_watts(device) or limits.maximum_watts
-            worst = limits.maximum_watts if is_locked else max(found, raised, upper)
-            counted = replace(limits, maximum_watts=max(limits.minimum_watts, worst))
-            return NodePart(
-                range=counted, demand_watts=demand, is_settable=False, enforced_watts=found
+        parts = []
+        for limits in self._ranges.values():
+            if is_settable := self._is_settable(limits):
+                reach = self._reachable_range(limits, ignore_claims=ignore_claims)
+            else:
+                reach = self._counted_range(limits)
+            parts.append(
+                NodePart(
+                    range=reach, demand_watts=None, is_settable=is_settable, enforced_watts=None
+                )
             )
+        return parts
+
+    def _found_watts(self, limits: LimitRange) -> int:
+        return max(limits.minimum_watts, self._enforced(limits.device) or limits.maximum_watts)
+
+    def _counted_range(self, limits: LimitRange) -> LimitRange:
+        """For a limit beyond this agent's control, count the most that it may become."""
+        worst = limits.maximum_watts
+        if not self._is_locked(limits):
+            # A limit that another program has raised may be set again at any moment.
+            raised = self.external_writers.raised_watts(limits.device)
+            upper = self.upper_bound_watts(limits.device) or limits.maximum_watts
+            worst = max(self._found_watts(limits), raised, upper)
+        return replace(limits, maximum_watts=max(limits.minimum_watts, worst))
+
+    def _reachable_range(self, limits: LimitRange, *, ignore_claims: bool = False) -> LimitRange:
         allowed = self._allowed(limits, ignore_claims=ignore_claims)
-        if (lowest := self.draws.compliance.lowest_draw_watts(device)) is not None:
-            # The device cannot reach its minimum limit, so it needs the watts that it draws.
-            highest = max(lowest, allowed.maximum_watts)
-            allowed = replace(allowed, minimum_watts=lowest, maximum_watts=highest)
+        if (lowest := self.draws.compliance.lowest_draw_watts(limits.device)) is None:
+            return allowed
+        # The device cannot reach its minimum limit, so it needs the watts that it draws.
+        highest = max(lowest, allowed.maximum_watts)
+        return replace(allowed, minimum_watts=lowest, maximum_watts=highest)
+
+    def _part(self, limits: LimitRange, *, ignore_contest: bool = False) -> NodePart:
+        """Describe a device for `split`. `ignore_contest` treats a contested one as settable."""
+        device = limits.device
+        demand = self.draws.demand_watts(device)
+        is_contested = self.external_writers.is_contested(device) and not ignore_contest
+        if is_contested or self._is_locked(limits):
+            return NodePart(
+                range=self._counted_range(limits),
+                demand_watts=demand,
+                is_settable=False,
+                enforced_watts=self._found_watts(limits),
+            )
         return NodePart(
-            range=allowed,
+            range=self._reachable_range(limits),
             demand_watts=demand,
             is_settable=True,
             enforced_watts=self.upper_bound_watts(device),

@@ -4,16 +4,32 @@
 by trading. `HeadroomParts` says what the rest of the headroom is kept for.
 """
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
+from typing import TYPE_CHECKING, NamedTuple
 
+from cluster.base.ids import NodeId
+from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.rebalancing import ROW_ALIVE_SECONDS
 from cluster.rack.rows import AccountReport
 from cluster.rack.units import PowerDomainId, watts_of
-from esnode.power.report.status import PowerStatus
+from esnode.power.report.status import PowerStatus, RowFact
 from esnode.readings._older_power import draw_of_domain
 from esnode.readings._power_states import VACANT_SLOTS
 from esnode.readings.schemas._power_parts import HeadroomParts
 from esnode.readings.schemas.power import DomainStatus
+
+if TYPE_CHECKING:
+    from cluster.rack.power_effects import PowerView
+
+
+class _Accounts(NamedTuple):
+    """The fields of a `PowerStatus` that `spare_watts` needs at every tick."""
+
+    rows: Mapping[tuple[PowerDomainId, NodeId], RowFact]
+    domain_configs: Mapping[PowerDomainId, DomainConfig]
+    view: "PowerView"
+    floor_watts: int
+    lowest_watts: int | None
 
 
 def unclaimed_watts(reports: Iterable[AccountReport]) -> int | None:
@@ -29,7 +45,7 @@ def unclaimed_watts(reports: Iterable[AccountReport]) -> int | None:
     return max(0, sum(surplus_by_node)) if surplus_by_node else None
 
 
-def live_reports(status: PowerStatus, domain: PowerDomainId) -> list[AccountReport]:
+def live_reports(status: PowerStatus | _Accounts, domain: PowerDomainId) -> list[AccountReport]:
     """Return the reports of a power domain's reachable nodes."""
     return [
         fact.row
@@ -38,7 +54,7 @@ def live_reports(status: PowerStatus, domain: PowerDomainId) -> list[AccountRepo
     ]
 
 
-def spare_watts(status: PowerStatus) -> int:
+def spare_watts(status: PowerStatus | _Accounts) -> int:
     """Return the power above the lowest limits that a new job on this node can count on.
 
     This is what the node can obtain by trading in the tightest of its domains. A node with a
