@@ -3,11 +3,12 @@
 A *row* is a node's report of its account in a power budget. Its *promises* and *credits* describe
 the node's transfers to and from each peer, so the row grows with the number of peers.
 
-Only promises and credits, which are advisory, are dropped. A row that is still too large is not
-sent.
+Only promises, credits and the gang, which are advisory, are dropped. A row that is still too large
+is not sent.
 """
 
 from cluster.base.structs import replace
+from cluster.rack.domain_ids import is_rack_domain
 from cluster.rack.ledger.messages import (
     MESSAGE_BYTES_MAX,
     AccountUpdate,
@@ -53,7 +54,17 @@ def fit_state(state: NodeState, rows: tuple[tuple[PowerDomainId, AccountReport],
         longest = max(reporting, key=lambda meter: len(meter.currents))
         meters = (replace(one, currents=b"") if one is longest else one for one in state.meters)
         return fit_state(replace(state, meters=tuple(meters)), rows)
+    if any(row.demand.gang for _, row in rows):
+        # The gang only fine-tunes a job's watts, whereas a node without a row counts as silent.
+        return fit_state(state, tuple((domain_id, _without_gang(row)) for domain_id, row in rows))
+    if rows:
+        rack_first = sorted(rows, key=lambda entry: not is_rack_domain(entry[0]))
+        return fit_state(state, tuple(rack_first[:-1]))
     return state
+
+
+def _without_gang(row: AccountReport) -> AccountReport:
+    return replace(row, demand=replace(row.demand, gang=""))
 
 
 def truncate_row(row: AccountReport, count: int) -> AccountReport:

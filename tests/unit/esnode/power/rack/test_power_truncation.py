@@ -75,10 +75,15 @@ def test_a_state_of_16_gpus_still_carries_the_account() -> None:
     assert row.shares == 10**9
 
 
-def test_full_state_omits_ledger_rows() -> None:
-    rows = tuple((PowerDomainId(f"feed-{at}:" + "r" * 30), crowded_row(1)) for at in range(8))
+def test_full_state_keeps_the_racks_account_and_as_many_others_as_fit() -> None:
+    rows = tuple((PowerDomainId(f"feed-{at}:" + "r" * 30), crowded_row(1)) for at in range(7))
+    meters = tuple(meter_report(f"pdu-{name}", {"l1": 15.0}) for name in "abcdefgh")
 
-    assert fit_state(full_state(), rows).power_rows == ()
+    state = fit_state(replace(full_state(), meters=meters), (*rows, (RACK, crowded_row(1))))
+
+    assert len(encode_node_state(state)) <= STATE_BYTES_MAX
+    assert RACK in dict(state.power_rows)
+    assert 5 <= len(state.power_rows) < 8
 
 
 def test_currents_fit_beside_eight_accounts_and_never_displace_one() -> None:
@@ -97,6 +102,7 @@ def test_currents_fit_beside_eight_accounts_and_never_displace_one() -> None:
     without_currents = tuple(replace(meter, currents=b"") for meter in meters)
     for length in range(41):
         gang = "g" * length
+        assert len(sent(gang, meters).power_rows) == 8
         assert sent(gang, meters).power_rows == sent(gang, without_currents).power_rows
 
 
