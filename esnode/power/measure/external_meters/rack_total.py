@@ -197,6 +197,8 @@ class RackTotalTracker:
         """When the nodes' sum was last close to the baseline's."""
         self._is_frozen = False
         self._sum = SamePeriodSum()
+        self._believable_watts = 0.0
+        """The latest sum of one period that was not below the nodes' sum."""
         self._other_load = OtherLoad()
 
     def update(
@@ -309,6 +311,8 @@ class RackTotalTracker:
         if highest_watts is not None and watts > HIGH_RATIO * highest_watts:
             reason = "the total is over twice the rack's maximum draw; check the scale and role"
             return replace(total, state=MeterState.IMPLAUSIBLE, reason=reason)
+        if proven_watts >= minimum:
+            self._believable_watts = proven_watts
         if len(failed) < len(total.meters):
             total = replace(total, lower_bound_watts=proven_watts, age_seconds=age)
         if failed:
@@ -325,10 +329,12 @@ class RackTotalTracker:
         if watts < minimum:
             reason = "the total is below the nodes' sum; check for a missing feed or a wrong scale"
             return replace(total, state=MeterState.IMPLAUSIBLE, reason=reason)
+        # While load moves between feeds, the readings of one period prove only a part of it.
+        watts = max(proven_watts, min(watts, self._believable_watts))
         unaccounted_watts = (
-            None if nodes_sum.watts is None else proven_watts - nodes_sum.watts - total.static_watts
+            None if nodes_sum.watts is None else watts - nodes_sum.watts - total.static_watts
         )
-        return replace(total, watts=proven_watts, unaccounted_watts=unaccounted_watts)
+        return replace(total, watts=watts, unaccounted_watts=unaccounted_watts)
 
     def _lowest_believable_watts(
         self, nodes_sum: MeterReading, now: float, window_seconds: float

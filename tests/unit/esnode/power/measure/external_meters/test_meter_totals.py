@@ -241,3 +241,15 @@ def test_undeclared_load_counts_while_its_meter_is_lost():
     assert last.is_lost
     assert last.watts == pytest.approx(2000, abs=5)
     assert last.assumed_watts == pytest.approx(2000, abs=5)
+
+
+@pytest.mark.parametrize("lost", [report("a", 0), report("a", 1000, age=600)])
+def test_returning_feed_does_not_halve_the_total(lost):
+    tracker = RackTotalTracker()
+    for now in range(30):
+        total(node(lost, report("b", 2000 + now % 2), draw=2000), tracker=tracker, now=now)
+
+    for now in range(30, 40):
+        meters = (report(name, 1000 + now % 2) for name in "ab")
+        shown = total(node(*meters, draw=2000), tracker=tracker, now=now)
+        assert shown.watts == pytest.approx(2000, abs=5)
