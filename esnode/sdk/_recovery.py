@@ -45,7 +45,12 @@ from esnode.sdk._nodes import PREFIX_DIGITS_MIN
 from esnode.sdk._plan import Plan, Run
 from esnode.sdk._progress import POLL_SECONDS
 from esnode.sdk._recovery_missing import missing_jobs
-from esnode.sdk._recovery_power import PowerRecovery, plan_power_recovery, recover_power
+from esnode.sdk._recovery_power import (
+    PowerRecovery,
+    plan_power_recovery,
+    recover_power,
+    wait_for_replacements,
+)
 from esnode.sdk._session import Session
 
 SCHEMA = "esnode.recovery/1"
@@ -132,6 +137,8 @@ class RecoveryPlan(Plan):
         errors = recover_power(run, steps, self.evidence, seconds)
         _remove_nodes(run, dead, self.context)
         _wait_for_jobs(run.session, jobs, seconds)
+        if not errors:
+            wait_for_replacements(run, steps)
         run.document = document | {"power_errors": errors}
         problems = [f"power was NOT recovered: {error}" for error in errors]
         problems += [

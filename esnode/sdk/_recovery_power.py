@@ -8,6 +8,7 @@ which must all acknowledge that. The floor of its slot stays reserved, for a rep
 import math
 import time
 from collections.abc import Callable, Sequence, Set
+from contextlib import suppress
 from functools import partial
 
 from cluster.base.ids import NodeId
@@ -29,8 +30,11 @@ from esnode.sdk._context import PowerContext, fetch_context, member_state
 from esnode.sdk._errors import EsnodeError
 from esnode.sdk._plan import Run
 from esnode.sdk._progress import POLL_SECONDS
+from esnode.sdk._rollout import MemberGoal
 from esnode.sdk._session import Session
 from esnode.sdk._text import reserved_floor_hint
+
+_CONFIRM_SECONDS = 15.0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -173,6 +177,20 @@ def recover_power(
     if not any(errors):
         errors = [_admit_to_circuits(run, step) for step in steps]
     return list(dict.fromkeys(filter(None, [*errors, *(step.misfit for step in steps)])))
+
+
+def wait_for_replacements(run: Run, steps: Sequence[PowerRecovery]) -> None:
+    """Give each replacement time to confirm its cap; until then, its rack is not enforced."""
+    goals = [
+        MemberGoal(
+            step.domain_id, str(step.replacement.machine.node_id), step.replacement.machine.name
+        )
+        for step in steps
+        if step.replacement is not None and is_rack_domain(step.domain_id)
+    ]
+    # The recovery is complete either way, and the status names a node that lacks its cap.
+    with suppress(EsnodeError):
+        run.wait_for(*goals, failure="{}", seconds=min(run.step_timeout_seconds, _CONFIRM_SECONDS))
 
 
 def _admit_to_circuits(run: Run, step: PowerRecovery) -> str:

@@ -280,7 +280,18 @@ def _layout(goal: LayoutGoal, domain: DomainStatus) -> Rollout:
     excused = {*goal.covered, *observing}
     if names := [name for name in change["waiting_for"] if name not in excused]:
         nodes = dict.fromkeys(names, NodeProgress.PENDING)
-        return Rollout(nodes=nodes, reason=f"waiting for {', '.join(names)} to acknowledge")
+        reason = f"waiting for {', '.join(names)} to acknowledge"
+        quarantined = [
+            name
+            for name, slot in _node_slots(domain)
+            if name in names and slot["state"] == SlotState.QUARANTINED
+        ]
+        if quarantined:
+            reason += (
+                f"; the ledger of {shortened_list(quarantined)} is quarantined, so first run "
+                f"`esnode power reset {domain_argument(goal.domain_id)}`"
+            )
+        return Rollout(nodes=nodes, reason=reason)
     if observing:
         return Rollout(is_shadow=True, reason="nodes in shadow mode need not acknowledge")
     return Rollout(holds=True, reason="all nodes acknowledged the change")

@@ -12,6 +12,7 @@ import traceback
 from contextlib import contextmanager
 from pathlib import Path
 
+from esnode.drivers.simulated.machine import FaultInjected
 from esnode.sdk import Agent, Operator
 from simulations.life import operations
 from simulations.life._operator_operations import forked, second_operator
@@ -333,6 +334,33 @@ def peers_show_a_quarantined_node():
     site.wait(10)
     for name in ("n1", "n3"):
         assert re.search(r"n2 .*quarantined", site.run(name, "power status r01").output)
+
+    timed_out = words(site.sign("n1", "power margin set r01 5% --timeout 10s", 1))
+    assert "the ledger of n2 is quarantined" in timed_out.partition("timed out")[2]
+    site.sign("n1", re.search(r"first run `esnode (.*?)`", timed_out)[1])
+    site.sign("n1", "power margin set r01 5%")
+
+
+def peers_name_the_node_with_a_lost_gpu():
+    site = BusySite("r01", "r01", "r01")
+    site.sign("n1", "power budget set r01 2.4kW --peak 3.2kW")
+    hardware = site.life.servers["n2"].hardware
+    hardware.apply(FaultInjected(gpu=hardware.gpus[0].uuid, kind="lost"))
+    site.wait(30)
+    assert "`esnode power explain n2` names the cause" in words(site.run("n1", "power explain"))
+    explained = words(site.run("n1", "power explain n2"))
+    assert "gpu:0" in explained
+    assert "n2 is enforcing" not in explained
+
+
+def replacement_enforces_when_the_recovery_ends():
+    site = BusySite("r01", "r01", "r01")
+    site.sign("n1", "power budget set r01 3kW")
+    operations.power_off(site.life, "n2")
+    site.life.add("n4", "r01")
+    site.wait(30)
+    site.sign("n1", "cluster recover n2 --powered-off --replace-with n4")
+    assert "NOT enforced" not in words(site.run("n1", "power status"))
 
 
 def exit_codes_match_the_hardware(fault):

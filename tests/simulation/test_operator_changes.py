@@ -36,6 +36,14 @@ def test_first_preview_fits_one_screen():
     play("first_preview_fits_one_screen")
 
 
+def test_peers_name_the_node_with_a_lost_gpu():
+    play("peers_name_the_node_with_a_lost_gpu")
+
+
+def test_replacement_enforces_when_the_recovery_ends():
+    play("replacement_enforces_when_the_recovery_ends")
+
+
 def test_join_advice_names_the_failed_node():
     play("join_advice_names_the_failed_node")
 

@@ -248,8 +248,11 @@ def _domain_notes(domain: DomainStatus) -> list[str]:
     observed = {slot["slot"] for slot in slots if slot.get("is_observing")}
     lines = []
     # An observing slot has no cap on purpose, so it is not listed as missing.
+    nodes = {slot["slot"]: slot["node"] for slot in slots}
     missing = [
-        cell_text(name) for name in domain.get("missing_slots") or () if name not in observed
+        cell_text(nodes.get(name) or name)
+        for name in domain.get("missing_slots") or ()
+        if name not in observed
     ]
     missing += [f"a slot for {cell_text(name)}" for name in domain.get("outside_nodes") or ()]
     if missing:

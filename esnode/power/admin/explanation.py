@@ -14,8 +14,9 @@ from esnode.inputs.errors import shortened_list
 from esnode.power.admin._floors import explain_floor, is_reserve_contradicted
 from esnode.power.admin.errors import PowerCommandError
 from esnode.power.admin.quantities import percent_text, watts_text
+from esnode.readings._faulty_nodes import faulty_nodes
 from esnode.readings._feedback import UNCONFIRMED, draw_prefix
-from esnode.readings._power_states import SlotState
+from esnode.readings._power_states import NodePowerState, SlotState
 from esnode.readings.schemas.power import (
     CapStatus,
     DeviceStatus,
@@ -43,8 +44,7 @@ OUT_OF_SLOTS = (
     "cannot run jobs. Add it with `esnode power join {node}`."
 )
 STATE_SENTENCES: dict[str, str] = {
-    SlotState.STATIC: "Static load: the node is charged at its maximum, is not capped and does not "
-    "trade power.",
+    SlotState.STATIC: "Static load: the node is charged at its maximum, and does not trade power.",
     SlotState.OFF: "An operator declared the node powered off; it must not draw power.",
     SlotState.MISSING: (
         "The node is not known to enforce a cap, so the rack budget is NOT enforced."
@@ -215,6 +215,16 @@ def _explain_domain(
             f"Each unreachable node ({shortened_list(domain['absent_nodes'])}) counts against the "
             "budget at its full share of the peak, which leaves less for the others."
         )
+    if (
+        domain.get("peak_watts")
+        and state == SlotState.ENFORCING
+        and (faulty := faulty_nodes(domain))
+    ):
+        sentences.append(
+            f"Each node that cannot confirm its cap ({shortened_list(faulty)}) counts against the "
+            "budget at its full share of the peak, which leaves less for the others. "
+            f"`esnode power explain {faulty[0]}` names the cause."
+        )
     if slot.get("is_behind") is True:
         sentences.append(
             f"The node has not applied budget version {domain.get('version')} yet; until it does, "
@@ -278,14 +288,18 @@ def _explain_hardware(document: NodePowerStatus, name: str) -> list[str]:
     cap = document.get("cap") or _NO_CAP
     sentences = []
     detail = document.get("detail")
-    if detail and detail != cap.get("reason"):
+    # A fault that closes the gate is named below, without calling the node enforcing.
+    gate = document["gate"]
+    closes_gate = not gate["is_open"] and detail == gate["reason"]
+    is_fault = closes_gate and document["state"] == NodePowerState.ENFORCING
+    if detail and detail != cap.get("reason") and not is_fault:
         sentences.append(f"{name} is {document['state']}: {detail}.".replace("..", "."))
     sentences += _explain_cap(document, cap)
     sentences += _explain_devices(document)
     sentences += _explain_draw(cap)
     sentences += _explain_lowest_cap(document, cap, name)
-    if not document["gate"]["is_open"]:
-        sentences.append(f"No jobs can start on the node: {document['gate']['reason']}.")
+    if not gate["is_open"]:
+        sentences.append(f"No jobs can start on the node: {gate['reason']}.")
     return sentences
 
 

@@ -2,13 +2,12 @@
 
 from collections.abc import Sequence
 
-from esnode.readings._power_states import SlotState
+from esnode.readings._faulty_nodes import faulty_nodes
 from esnode.readings.schemas._verdict import VerdictCause
 from esnode.readings.schemas.power import DomainStatus
 
 NOTABLE_RATIO = 0.03
 """Of a budget. Releasing less would not change a job's speed noticeably."""
-_UNCAPPED_SLOTS = (SlotState.MISSING, SlotState.UNREAD, SlotState.REFUSING, SlotState.QUARANTINED)
 
 
 def absence_cause(
@@ -35,14 +34,6 @@ def cause_in(domain: DomainStatus) -> VerdictCause | None:
         domain["currency"], domain["budget_watts"], domain["stranded_watts"], absent
     ):
         return cause
-    faulty = [
-        slot["node"]
-        for slot in domain["slots"]
-        if slot["state"] in _UNCAPPED_SLOTS
-        and slot["node"] is not None
-        and slot["node"] not in absent
-        and not slot.get("is_observing")
-    ]
-    if not faulty:
+    if not (faulty := faulty_nodes(domain)):
         return None
     return {"kind": "faulty_nodes", "domain": domain["currency"], "nodes": faulty, "watts": None}

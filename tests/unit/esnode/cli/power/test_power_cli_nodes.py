@@ -295,7 +295,7 @@ def test_another_rack_is_shown_by_its_slots(machine: Machine, other: PretendedAg
 
     assert result.exit_code == 1
     assert "RACK r02, as reported to rack r01" in result.stdout
-    assert " no cap    u02" in result.stdout
+    assert " no cap    gpu-02" in result.stdout
     assert "SLOT" in result.stdout
     assert document["rack"]["power"]["currencies"][0]["missing_slots"] == ["u02"]
 
