@@ -63,6 +63,7 @@ def render_capacity(document: RackCapacity) -> str:
     chart = f"{_speed_heading(document)}:\n{ratio_bars(bars)}" if bars else ""
     sections = [
         _lines(f"CAPACITY of {_subject(document)}"),
+        _lines(*_second_feed_lines(document)),  # present only if asked for
         "\n".join(filter(None, (_lines(answer), chart, _lines(*advice)))),
         _lines(*verdict.what_was_read(document)),
         table(head, cells, right=range(len(head) - 1)),
@@ -70,7 +71,6 @@ def render_capacity(document: RackCapacity) -> str:
             *verdict.recorded_draw(document),
             *verdict.comparisons(document),
             *_fallback_lines(document),
-            *_second_feed_lines(document),
         ),
         _lines(*_demand_lines(document)),
         labelled(_legend(document)),
