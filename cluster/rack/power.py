@@ -136,6 +136,7 @@ class RackPower:
         """The domains that apply to every machine in the rack, member or not."""
         self._circuits: Collection[PowerDomainId] = ()
         """The phases, banks and busway lines that this node is plugged into, member or not."""
+        self._has_static_slot = False
         self._retired_from: PowerDomainId | None = None
 
         # The cap, and the timers of trading
@@ -521,6 +522,11 @@ class RackPower:
         The `limits` at `unix_seconds` apply in the same step, so no cap follows a budget alone.
         """
         was_parked = self._is_parked
+        had_static_slot = self._has_static_slot
+        rack_config = configs.get(self._rack_domain_id)
+        self._has_static_slot = rack_config is not None and any(
+            slot.is_static and slot.node_id == self._own for slot in rack_config.slots
+        )
         self._awaits_configs = False
         self._circuits = circuits
         rack = domain_argument(self._rack_domain_id)
@@ -551,7 +557,8 @@ class RackPower:
         is_changed = was_parked != self._is_parked and (
             was_parked or self._retired_from or self._unlisted_in != self._rack_domain_id
         )
-        if is_changed and self._actuator.view(now).is_gate_open:
+        has_new_reason = had_static_slot != self._has_static_slot
+        if (is_changed or has_new_reason) and self._actuator.view(now).is_gate_open:
             self._queue_hardware_effects([hardware.GateOpened()])
         return self._settle(now)
 
@@ -902,7 +909,8 @@ class RackPower:
         if self._retired_from:
             claims.append((0, f"retired from {self._retired_from}"))
         elif self._is_parked:
-            claims.append((0, f"it has no slot in {self._unlisted_in}"))
+            slot = "only a static slot" if self._has_static_slot else "no slot"
+            claims.append((0, f"it has {slot} in {self._unlisted_in}"))
         if self._constraint is not None:
             claims.append((self._constraint.watts, self._constraint.reason))
         if any(domain.ledger.is_checking_rollback for domain in self._domains.values()):
@@ -967,6 +975,12 @@ class RackPower:
                     reason = (
                         f"this node has no slot in {self._unlisted_in}, which the rack's wiring "
                         "requires; run `esnode power site apply`"
+                    )
+                    self._effects.append(hardware.GateClosed(reason=reason))
+                case hardware.GateOpened() if self._is_parked and self._has_static_slot:
+                    reason = (
+                        "this node is a static load, but its agent enforces, and so holds the "
+                        'lowest limits; set `power_control = "observe"`, and reboot the node'
                     )
                     self._effects.append(hardware.GateClosed(reason=reason))
                 case hardware.GateOpened() if self._is_parked:

@@ -29,7 +29,7 @@ _WORKING_METER_STATES = (MeterState.OK, MeterState.DISABLED, MeterState.PENDING,
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RackNodeFacts:
-    """A node that the budget must cap. Static loads are left out."""
+    """A node of the rack. A static load has only the findings that concern its wiring."""
 
     name: str
     findings: Sequence[Finding] = ()

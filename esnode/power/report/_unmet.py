@@ -21,7 +21,7 @@ from esnode.power.report.status import PowerStatus
 def rack_facts(
     status: PowerStatus, config: DomainConfig, outside: frozenset[NodeId], fresh_seconds: float
 ) -> RackFacts:
-    """Describe the nodes with capped slots, and those that are `outside` the budget."""
+    """Describe the nodes with slots, and those that are `outside` the budget."""
     floors = {
         slot.node_id: slot.floor_watts
         for slot in config.slots
@@ -36,7 +36,7 @@ def rack_facts(
         if node_id in static
     }
     for node_id, report in status.peer_reports.items():
-        if report.age_seconds is None or not (node_id in floors or node_id in outside):
+        if report.age_seconds is None or not (node_id in floors or node_id in static | outside):
             continue
         is_reporting = report.age_seconds <= fresh_seconds
         if node_id in floors:
@@ -45,10 +45,18 @@ def rack_facts(
         # Gossip carries only the kinds of a peer's findings. This node has its own in full.
         unmet = report.checks.unmet if report.checks else frozenset()
         gossiped = [Finding(kind) for kind in UnmetKind if kind in unmet]
+        findings = status.findings if node_id == status.node_id else gossiped
+        if node_id in static:
+            # A static load needs no cap, but a failed supply still shifts its draw between cords.
+            failed = [one for one in findings if one.kind is UnmetKind.SUPPLIES_FAILED]
+            nodes.append(
+                RackNodeFacts(name=report.name, findings=failed, is_reporting=is_reporting)
+            )
+            continue
         nodes.append(
             RackNodeFacts(
                 name=report.name,
-                findings=status.findings if node_id == status.node_id else gossiped,
+                findings=findings,
                 is_older_agent=report.checks is None,
                 is_reporting=is_reporting,
                 is_observing=report.is_observing,
