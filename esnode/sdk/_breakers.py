@@ -58,6 +58,7 @@ from esnode.sdk._circuits import (
     steps_for_layout,
 )
 from esnode.sdk._context import PowerContext, fetch_context
+from esnode.sdk._domain_growth import DomainGrowthPlan
 from esnode.sdk._errors import InvalidRequest, translated
 from esnode.sdk._plan import Plan, Run
 from esnode.sdk._rollout import BudgetGoal
@@ -261,7 +262,7 @@ def _following_circuits(
 @translated()
 def plan_breaker(
     session: Session,
-    budget: FirstBudgetPlan | BudgetChangePlan,
+    budget: FirstBudgetPlan | BudgetChangePlan | DomainGrowthPlan,
     wiring: Wiring | None,
     *,
     states_feeds: bool = False,
@@ -271,7 +272,11 @@ def plan_breaker(
     If the command `states_feeds` or removes the fallback, the circuits follow that too.
     """
     context = budget.context
-    domain, setting = planned_setting(budget)
+    if isinstance(budget, DomainGrowthPlan):
+        domain, setting = planned_setting(budget.budget)
+        setting = setting._replace(layout=budget._grown_layout())
+    else:
+        domain, setting = planned_setting(budget)
     domain_id = domain.domain_id
     name = domain_argument(domain_id)
     layout, budget_watts, peak_watts = setting
@@ -294,10 +299,10 @@ def plan_breaker(
         warnings += (f"the breaker can trip: {line}" for line in excess)
 
     # A plain change of the watts, which may answer an emergency, must not depend on the circuits.
-    is_new = domain_id not in context.domain_configs
+    has_new_loads = domain_id not in context.domain_configs or isinstance(budget, DomainGrowthPlan)
     changes_feeds = states_feeds and step is not None and not is_circuit_domain(name)
     changes_feeds &= any(one and one.restores_rating for one in (fallback, step and step.before))
-    if wiring == Wiring() or (wiring == signed and not (is_new or changes_feeds)):
+    if wiring == Wiring() or (wiring == signed and not (has_new_loads or changes_feeds)):
         return BreakerPlan(steps=(), warnings=tuple(warnings))
     racks = {rack_of_slot(slot.name) for slot in layout.slots} - {""}
     planned = Planned(

@@ -18,6 +18,7 @@ from cluster.rack.units import PowerDomainId
 from esnode.power.admin.inventory import InventoryNode
 from esnode.power.admin.layout_changes import ChangePlan
 from esnode.power.admin.nested_domains import fixed_slot, nested_slots, racks_in
+from esnode.power.site.changes import occupied_layout
 from esnode.sdk._budgets import BudgetChangePlan
 from esnode.sdk._context import PowerContext, fetch_context, poll_context
 from esnode.sdk._errors import Rejected
@@ -51,6 +52,17 @@ class DomainGrowthPlan(PlanWithFallback):
     def _domain(self) -> tuple[PowerDomainId, Layout]:
         layout = self.budget.config.layout
         return self.domain_id, layout.applying(self.effect.change) if self.effect else layout
+
+    def _grown_layout(self) -> Layout:
+        """Return the slots with the nodes that they will have after this plan."""
+        _, layout = self._domain()
+        joining = {slot: machine.node_id for machine, slot in self.joins}
+        slots = (
+            replace(slot, node_id=joining.get(slot.name, slot.node_id))
+            for slot in occupied_layout(self.budget.config, layout).slots
+            if slot.name not in self.unfixed
+        )
+        return replace(layout, slots=tuple(slots))
 
     def _execute_budget(self, run: Run) -> bool:
         session = run.session

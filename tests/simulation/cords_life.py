@@ -20,6 +20,7 @@ from esnode.sdk._errors import Unreachable
 from simulations._phasors.currents import breaker_amperes
 from simulations._phasors.peaks import BreakerPeaks
 from simulations._phasors.wiring import WYE, Bank, Busway, Cord, Feed, Load, Site, rotated
+from simulations.life import operations
 from simulations.life.cluster import Cluster
 from simulations.life.invariants import limit_watts, wall_watts
 from tests.simulation.row_life import SEED
@@ -363,7 +364,53 @@ def failed_supply(folder):
     racks.until(lambda: not racks.unmet("n1") and racks.is_healthy("n3"))
 
 
-SCENARIOS = (options, reserved_slot, interrupted, busway, three_feeds, failed_supply)
+def static_supply(folder):
+    """A node that is never capped also shifts its draw to its remaining cords."""
+    racks = CordedRacks(folder, {"n1": "r01"})
+    racks.sign("n1", "power budget set r01 --breaker 16A --volts 400 --phases 3 --cords 6")
+    racks.life.add("n2", "r01")
+    racks.wait(5)
+    racks.sign("n1", "power slot add r01 storage --static 1500W --node n2")
+    hardware = racks.life.servers["n2"].hardware
+    hardware.apply(FaultInjected(gpu=hardware.gpus[0].uuid, kind="supply-failed"))
+    racks.until(lambda: list(racks.unmet("n1")) == ["supplies_failed"])
+
+    assert 'set `power_control = "observe"`' in racks.run("n2", "power status").output
+    racks.life.servers["n2"].is_observing = True
+    operations.power_off(racks.life, "n2")
+    operations.up(racks.life, "n2")
+    racks.until(lambda: racks.is_open("n2") and racks.limit("n2") == 700)
+
+
+def growing_row(folder):
+    """The command that adds a rack to a row records its breaker, and extends its lines."""
+    racks = CordedRacks(folder, {"n1": "r01", "n2": "r02", "n3": "r03"})
+    tables = (
+        f"[racks.r0{number}]\nbreaker = {{ amps = 16, volts = 400, phases = 3 }}\n"
+        f'phases = {{ L1 = "n{number}" }}\nlines = "L1, L2, L3"\n'
+        for number in (1, 2, 3)
+    )
+    Path("site.toml").write_text("\n".join(tables))
+    racks.apply()
+    racks.sign("n1", "power budget set row:a 6kW --racks r01")
+    command = "power budget set row:a 6kW --breaker 12A --volts 400 --phases 3 --racks r01,r02"
+    for name, line in (("n2", command), ("n3", "power budget set row:a 6kW --racks r01,r02,r03")):
+        racks.sign("n1", line)
+        racks.until(partial(racks.is_healthy, name))
+        assert "row:a at 12 A" in " ".join(racks.run(name, "power status").output.split())
+        assert racks.life.config("line:row-a.l1").holders == racks.life.config("row:a").holders
+
+
+SCENARIOS = (
+    options,
+    reserved_slot,
+    interrupted,
+    busway,
+    three_feeds,
+    failed_supply,
+    static_supply,
+    growing_row,
+)
 
 
 def main(name):

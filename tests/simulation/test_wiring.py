@@ -22,6 +22,8 @@ def test_wiring_keeps_the_limits_within_every_phase_and_bank(scenario):
         "reserved_slot",
         "interrupted",
         "failed_supply",
+        "static_supply",
+        "growing_row",
         *slow_cases(["busway", "three_feeds"]),
     ],
 )

@@ -14,11 +14,19 @@ from esnode.cli.shared.groups import CommandGroup
 from esnode.cli.shared.options import confirm, exits_on_error, note, with_yes
 from esnode.cli.shared.plans import apply_plan, open_operator, print_result
 from esnode.cli.shared.text import echo, fitted
+from esnode.inputs._phases import phase_count_text
 from esnode.sdk._text import budget_text
 
 if TYPE_CHECKING:
     from esnode.power._wiring.ratings import Rating
     from esnode.power._wiring.table import StatedWiring
+
+
+class _PhaseCount(click.Choice[str]):
+    """Also accepts a nameplate's spelling, such as 3PH."""
+
+    def convert(self, value: str, param: click.Parameter | None, ctx: click.Context | None) -> str:
+        return super().convert(phase_count_text(value), param, ctx)
 
 
 @click.group(cls=CommandGroup)
@@ -40,7 +48,7 @@ def budget() -> None:
     metavar="VOLTS",
     help="With --breaker: 208, 400LL (line to line), 230LN (line to neutral) or 230/400.",
 )
-@click.option("--phases", type=click.Choice(["1", "3"]), help="With --breaker: number of phases.")
+@click.option("--phases", type=_PhaseCount(["1", "3"]), help="With --breaker: number of phases.")
 @click.option("--banks", metavar="BANKS", help="With --breaker: a PDU's banks, as 6x20A or none.")
 @click.option(
     "--cords",
@@ -169,7 +177,6 @@ def set_(
     from esnode.cli.power.slowdown import _fallback_effect, budget_slowdown, genesis_slowdown
     from esnode.power._wiring.coverage import rack_arithmetic, rating_summary, unused_banks_note
     from esnode.sdk._breakers import (
-        BreakerPlan,
         plan_breaker,
         rating_of_wiring,
         recorded_rating,
@@ -260,11 +267,7 @@ def set_(
     reader = endpoint if dry_run or not is_sure else None  # a cut must not wait for other racks
     rating = rating or recorded_rating(context, rack)
     rating_watts = rating.full_watts if rating else None
-    wiring = BreakerPlan(steps=())
-    if not isinstance(plan, DomainGrowthPlan):
-        wiring = plan_breaker(
-            operator._session, plan, new_wiring, states_feeds=bool(feeds or fallback)
-        )
+    wiring = plan_breaker(operator._session, plan, new_wiring, states_feeds=bool(feeds or fallback))
     warnings = (*kept_warnings, *wiring.warnings)
     # Preview the plan, and choose the question to confirm.
     if isinstance(plan, FirstBudgetPlan):
@@ -287,7 +290,7 @@ def set_(
         text = budget_text(requested_watts, plan.peak_watts)
         question = f"Create a budget of {text} for {subject}?"
     elif isinstance(plan, DomainGrowthPlan):
-        echo(str(plan), err=is_stderr)
+        echo("\n".join((*wiring.steps, str(plan))), err=is_stderr)
         question = f"Extend {plan.domain_id}?"
     elif plan.effect is None and plan.steps:
         question = f"Change the fallback of {plan.config.domain_id}?"

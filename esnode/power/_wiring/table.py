@@ -8,6 +8,7 @@ from dataclasses import field
 
 from cluster.base.structs import dataclass, replace
 from cluster.identity.operator_records import BODY_BYTES_MAX
+from esnode.inputs._phases import phase_count_text
 from esnode.inputs.errors import BadValue
 from esnode.inputs.names import fold_name
 from esnode.inputs.scalars import scalar_text
@@ -190,7 +191,7 @@ def _read_breaker(table: object) -> Breaker:
         texts[key] = text
     if missing := [key for key in ("amps", "volts", "phases") if key not in texts]:
         raise BadValue(f"breaker needs {' and '.join(missing)}, as in {_BREAKER_EXAMPLE}")
-    phases = texts["phases"].strip().removesuffix(".0")
+    phases = phase_count_text(texts["phases"])
     if phases not in ("1", "3"):
         raise BadValue("breaker.phases must be 1 or 3")
     try:

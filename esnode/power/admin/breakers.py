@@ -21,6 +21,10 @@ _NAMEPLATE = re.compile(r"([0-9]{2,3}) *(?:V|Y)? */ *([0-9]{2,3})(?: *Y)?(?: *V 
 """Both voltages of a system, as on a nameplate: ``230/400``, ``208Y/120`` or ``415/240 V AC``."""
 _NAMEPLATE_RATIOS = (Decimal("1.7"), Decimal(2))
 """The two differ by 1.73 in a wye system, and by 2 in a delta system with a centre tap."""
+_VOLTAGE_RANGE = re.compile(r"(?<![0-9.])([0-9]{2,3}) *V? *[-\u2013] *([0-9]{3})(?![0-9.])", re.I)
+"""The voltages that a PDU accepts, as on its nameplate: ``200-240V``."""
+_RANGE_RATIO_MAX = 1.25
+"""A wider range spans several systems, and so does not tell which one the rack has."""
 _SQRT_3 = Decimal(3).sqrt()
 
 
@@ -123,13 +127,14 @@ def read_breaker(
     breaker_factor: str | None = None,
     low_voltage: str | None = None,
 ) -> Breaker:
-    """Parse the options that describe a breaker. `volts` may end in LL or LN, or be a pair.
+    """Parse a breaker's options. `volts` may end in LL or LN, or be a pair or range.
 
     Raises:
         PowerCommandError: a value is invalid, or the voltage is ambiguous.
     """
     # A suffix such as "LL", "L-N" or "line to neutral" says where the voltage is measured.
     current = _read("--breaker", amps, parse_amps, "1", "6300")
+    volts = _VOLTAGE_RANGE.sub(_lowest_of_range, volts)
     if phases == 3:  # a delta system has only the voltage between its lines
         volts = _DELTA.sub("LL", volts.strip())
     volts = _nameplate_volts(volts, phases)
@@ -155,6 +160,12 @@ def read_breaker(
             else _read("--low-voltage", low_voltage, parse_ratio, "0", "0.2")
         ),
     )
+
+
+def _lowest_of_range(match: re.Match[str]) -> str:
+    """Return the voltage that gives the fewest watts, so that the breaker holds at all of them."""
+    low, high = sorted(map(int, match.groups()))
+    return str(low) if high <= _RANGE_RATIO_MAX * low else match[0]
 
 
 def _nameplate_volts(text: str, phases: int) -> str:

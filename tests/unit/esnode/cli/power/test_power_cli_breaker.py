@@ -107,3 +107,20 @@ def test_breaker_factor_replaces_the_80_percent_rule(rack):
 
     assert charter(agent).budget_watts == 22_170
     assert "22,170 W x 100% = 22,170 W\n" in result.stderr
+
+
+@pytest.mark.parametrize(
+    ("options", "watts"),
+    [
+        ("--volts 200-240V --phases 3PH", 16_627),
+        ("--volts 380-415VAC --phases 3-phase", 31_592),
+        ("--volts 220-240/380-415V --phases 3", 31_592),
+        ("--volts 200-240 --phases 1ph", 9_600),
+    ],
+)
+def test_nameplate_range_counts_at_its_lowest_voltage(rack, options, watts):
+    run, agent = rack
+
+    result = run(f"--breaker 60A {options}")
+
+    assert charter(agent).budget_watts == watts, result.output

@@ -297,3 +297,9 @@ def test_unstated_wiring_warns_unless_one_phase_carries_the_whole_rack():
     assert not phase_warnings(Wiring(breaker=breaker), 4400, 2900, None)
     assert not phase_warnings(Wiring(breaker=breaker, is_spread=True), 4400, 8868, 11_085)
     assert not phase_warnings(Wiring(), 4400, 8868, 11_085)
+
+
+def test_site_file_accepts_the_spellings_of_a_nameplate():
+    wiring = wiring_of('breaker = { amps = "60A", volts = "200-240V", phases = "3PH" }')
+
+    assert wiring.breaker == read_breaker("60", "200", 3)
