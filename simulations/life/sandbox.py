@@ -94,7 +94,7 @@ def install(seed: int, servers: Mapping[str, Server], on_error: Callable[[str], 
         "esnode.telemetry.registry:_with_gpu_detail": lambda planned, *_: tuple(planned),
         "esnode.power.governor:POLL_SECONDS": 0.5,
         "esnode.control.executor:POLL_SECONDS": 1.0,
-        "esnode.federation.service:HostSettings": partial(HostSettings, gossip=_GOSSIP),
+        "cluster.node.host:HostSettings": partial(HostSettings, gossip=_GOSSIP),
         "esnode.control.cooling.policy:ThermalSettings": lambda: _THERMAL,
         "cluster.node.member_state:decode_node_state": lru_cache(64)(decode_node_state),
     }
