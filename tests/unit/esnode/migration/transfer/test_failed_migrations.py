@@ -34,3 +34,15 @@ def test_a_node_that_keeps_refusing_is_asked_every_five_minutes():
     assert not failures.why_paused(JOB, 900)
     failures.keep_only(())
     assert not failures.why_avoided(JOB, HOLDER, 900)
+
+
+def test_failures_are_kept_only_while_the_job_is_here():
+    failures = FailedMigrations()
+    failures.add(JOB, HOLDER, "no space", 0, is_costly=True)
+    failures.add(JOB, HOLDER, "busy", 0, is_costly=False)
+    assert not failures.why_avoided(JOB, HOLDER, 0)
+
+    for jobs in ({JOB}, set()):
+        failures.keep_only(jobs)
+        assert failures.has_refused(JOB, HOLDER) == bool(jobs)
+        assert bool(failures.why_paused(JOB, 0)) == bool(jobs)

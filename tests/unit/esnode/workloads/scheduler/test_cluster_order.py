@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 
 from cluster.base.errors import Malformed
 from cluster.rack.migration._queue_rules import QueueChange, QueueRules
-from esnode.workloads.scheduler._cluster_order import plan_queue
+from esnode.workloads.scheduler._cluster_order import QueueState, plan_queue
 from esnode.workloads.scheduler._queue_report import (
     Allocation,
     Envelope,
@@ -211,3 +211,115 @@ def test_wide_job_prefers_a_node_that_time_limits_will_free(ends, held):
     }
 
     assert [turn.node for turn in plan_queue(reports, FAIR).turns] == [held]
+
+
+@pytest.mark.parametrize("resource", ["cpu_count", "memory_bytes"])
+def test_jobs_start_until_a_resource_is_used_up(resource):
+    busy = Allocation("a", "bob", 1, **{resource: 1})
+    report = node(group("ada", count=9, **{resource: 1}), size=8, running=[busy], **{resource: 3})
+
+    assert len(starts({"n1": report})) == 2
+
+
+@pytest.mark.parametrize(
+    ("own_size", "nodes", "chosen"), [(4, None, "n1"), (0, None, "n3"), (4, ("n2",), "n2")]
+)
+def test_job_starts_on_its_own_node_or_the_fullest_that_it_allows(own_size, nodes, chosen):
+    reports = {
+        "n1": node(group("ada", nodes=nodes), size=own_size),
+        "n2": node(size=3),
+        "n3": node(),
+    }
+
+    assert starts(reports) == [("ada", chosen)]
+
+
+@pytest.mark.parametrize(("has_waited_long", "held"), [(False, "b"), (True, "bcde")])
+def test_only_jobs_that_have_waited_long_hold_further_nodes(has_waited_long, held):
+    wide = group("bob", gpus=2, count=9, nodes=tuple("bcdef"))
+    wide = msgspec.structs.replace(wide, jobs=(WaitingJob("wide", 0.0, 4, has_waited_long),))
+    reports = {name: node(running=[running(name)]) for name in "abcdef"} | {"z": node(wide, size=0)}
+
+    assert "".join(turn.node for turn in plan_queue(reports, FAIR).turns) == held
+
+
+def test_hold_counts_the_end_that_frees_the_last_missing_gpu():
+    reports = {
+        "n1": node(size=3, running=[running("a", ends=10.0), running("b", ends=900.0)]),
+        "n2": node(size=3, running=[running("c", ends=50.0), running("d", ends=60.0)]),
+        "n3": node(group("bob", gpus=3), size=0),
+    }
+
+    assert plan_queue(reports, FAIR).turns[0].node == "n2"
+
+
+@pytest.mark.parametrize("has_arrived", [False, True])
+def test_departed_job_is_neither_queued_nor_counted_twice(has_arrived):
+    queued = group("ada")
+    moved = running("ada", queued.key)
+    reports = {
+        "n1": node(queued, size=0, departures=(("n2", moved), ("unknown", running("bob")))),
+        "n2": node(running=[moved] if has_arrived else []),
+    }
+
+    plan = plan_queue(reports, FAIR)
+
+    assert (plan.turns, plan.held_gpus, plan.spare_gpus) == ((), {"ada": 1}, {"n2": 1})
+
+
+def test_priority_stops_counting_once_its_job_has_started():
+    groups = group("cy", priority=9), group("ada", priority=5), group("bob")
+
+    order = starts({"n1": node(*groups, size=4, running=[running("ada")])})
+
+    assert [user for user, _ in order] == ["cy", "ada", "bob"]
+
+
+@pytest.mark.parametrize("size", [0, 1, 4])
+def test_forecast_lets_users_take_turns_after_the_latest_start(size):
+    groups = group("ada", count=2), group("bob", 10.0, count=2)
+    reports = {"n1": node(*groups, size=size, last_starts=(("ada", 90.0), ("bob", 50.0)))}
+
+    order = [(key[:3], index) for _, key, index in forecast_starts(reports, FAIR, 100.0)]
+
+    assert order == [("bob", 0), ("ada", 0), ("bob", 1), ("ada", 1)]
+
+
+def test_gpu_that_other_work_occupies_is_not_assigned():
+    report = QueueReport(free_gpu_count=1, gpu_count=4, groups=(group("ada", count=4),))
+
+    assert starts({"n1": report}) == [("ada", "n1")]
+
+
+def test_listed_jobs_of_a_group_keep_their_own_ages():
+    jobs = WaitingJob("first", 0.0, 4), WaitingJob("second", 20.0, 4)
+    reports = {
+        "n1": node(msgspec.structs.replace(group("ada"), jobs=jobs), group("bob", 10.0), size=3)
+    }
+
+    assert [user for user, _ in starts(reports, QueueRules(is_fair=False))] == ["ada", "bob", "ada"]
+
+
+def test_job_in_transit_counts_as_the_latest_start():
+    reports = {
+        "n1": node(
+            group("ada"),
+            group("bob", 10.0),
+            running=[Allocation("b", "bob", 1, 90.0)],
+            last_starts=(("ada", 5.0), ("bob", 90.0)),
+            departures=(("n2", running("ada")),),
+        ),
+        "n2": node(size=1),
+    }
+
+    assert starts(reports) == [("bob", "n1")]
+
+
+def test_end_returns_what_a_start_has_taken():
+    state = QueueState({"n1": node(group("ada"), running=[running("ada")])}, FAIR)
+
+    started = state.start(next(state.take_turns()), 5.0)
+    assert state.held_gpus == {"ada": 2}
+    state.end("n1", started)
+
+    assert (state.held_gpus, state.allocations) == ({"ada": 1}, {"n1": [running("ada")]})
