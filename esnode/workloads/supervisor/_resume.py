@@ -7,7 +7,6 @@ of the job's user, and where a hung file system cannot block the supervisor.
 import contextlib
 import json
 import os
-import shlex
 from pathlib import Path
 from typing import Any
 
@@ -35,7 +34,7 @@ def add_arguments(launch: dict[str, Any], record: int | None) -> None:
             resume["words"], folder, workdir, resume["since_unix_seconds"]
         )
         if not added:
-            _log_omission(resume["words"], folder)
+            _log_omission(folder)
     launch["argv"] += added
     if RESUME_ARGUMENTS in launch["environment"]:
         launch["environment"][RESUME_ARGUMENTS] = json.dumps(added)
@@ -44,10 +43,10 @@ def add_arguments(launch: dict[str, Any], record: int | None) -> None:
             os.write(record, json.dumps(added).encode())
 
 
-def _log_omission(words: list[str], folder: Path) -> None:
+def _log_omission(folder: Path) -> None:
     """Write to the job's log, which is this process's standard error."""
     line = (
-        f"esnode: starting without the arguments {shlex.join(words)}, because they match no "
+        "esnode: starting without the resume arguments, because they match no "
         f"checkpoint that this job has written in {folder}\n"
     )
     with contextlib.suppress(OSError):

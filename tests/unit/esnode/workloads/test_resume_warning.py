@@ -4,6 +4,7 @@ from dataclasses import replace
 
 import pytest
 
+from esnode.cli.job.views import _facts
 from esnode.workloads._inventory.pace import Training
 from esnode.workloads._model.spec_parser import spec_of
 from esnode.workloads._model.state import JobTable
@@ -37,3 +38,18 @@ def test_steps_that_are_counted_before_the_hook_has_reported_give_no_warning(
     document = describe_job(JobView(job=job, seen=seen, training=training))
 
     assert (document["resume_warning"] is not None) == is_warned
+
+
+@pytest.mark.parametrize(
+    ("attempt", "added", "is_warned"),
+    [(1, "", False), (2, "", True), (2, "-r", False), (2, None, False)],
+)
+def test_later_start_without_its_resume_arguments_is_shown(attempt, added, is_warned):
+    checkpoint = {"class": "app", "resume_args": "-r"}
+    spec = spec_of({"name": "a", "command": ["train"], "checkpoint": checkpoint})
+    job = replace(JobTable([submitted(), starting()]).get(JOB), spec=spec, attempt=attempt)
+    seen = AttemptStatus(is_supervised=True, is_running=True, is_ended=False, added_arguments=added)
+
+    facts = _facts(describe_job(JobView(job=job, seen=seen)))
+
+    assert ("matched no checkpoint" in str(facts)) == is_warned

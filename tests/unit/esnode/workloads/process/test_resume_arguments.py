@@ -83,7 +83,7 @@ def test_arguments_wait_for_a_checkpoint(tmp_path, capfd, arguments, file, age, 
     added = resume_arguments(job_with(arguments, attempt=attempt), tmp_path)
 
     assert added == (arguments.split() if is_added else [])
-    is_logged = f"starting without the arguments {arguments}" in capfd.readouterr().err
+    is_logged = "starting without the resume arguments" in capfd.readouterr().err
     assert is_logged == (attempt > 1 and not is_added)
 
 
