@@ -38,7 +38,7 @@ from esnode.readings.schemas._migrations import (
     RecoveryResult,
 )
 from esnode.runtime.clock import monotonic_seconds
-from esnode.sdk._context import PowerContext, fetch_context
+from esnode.sdk._context import PowerContext, fetch_context, poll_context
 from esnode.sdk._errors import Incomplete, InvalidRequest, Rejected, Unreachable
 from esnode.sdk._log import log_heads
 from esnode.sdk._nodes import PREFIX_DIGITS_MIN
@@ -183,6 +183,12 @@ def plan_recovery(
     dead = list(dict.fromkeys(_find_dead(known_nodes, text) for text in nodes))
     off = {node.id for node in (*dead, *(_find_dead(known_nodes, text) for text in also_off))}
     context = _wait_until_failed(session, off, timeout_seconds)
+    # A replacement in another rack is a member some seconds before its first report arrives.
+    context = poll_context(
+        session,
+        context,
+        lambda latest: all(_is_heard(_replacement(latest, node, replace_with)) for node in dead),
+    )
     plan = _fetch_plan(session, dead)
     _check_silent(plan, off)
     power = {
@@ -222,6 +228,13 @@ def plan_recovery(
         missing=missing,
         evidence=evidence,
     )
+
+
+def _is_heard(replacement: InventoryNode | None) -> bool:
+    """Whether a replacement has reported, or waiting for that would be pointless."""
+    if replacement is None or replacement.is_queried or not replacement.is_reporting:
+        return True
+    return replacement.last_contact_seconds is not None
 
 
 def _fetch_plan(session: Session, dead: Sequence[KnownNode]) -> JobRecoveryPlan:

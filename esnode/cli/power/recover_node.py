@@ -25,10 +25,7 @@ from esnode.sdk._progress import Progress
 from esnode.sdk._recovery import KnownNode, job_action
 from esnode.sdk._recovery_power import PowerRecovery
 
-_REPLACEMENT_NOTE = (
-    "until the new node confirms its cap, some seconds after this command ends, the budget\n"
-    "           shows as not enforced"
-)
+_REPLACEMENT_NOTE = "until the new node confirms its cap, the budget shows as not enforced"
 
 
 @click.command()
