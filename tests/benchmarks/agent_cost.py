@@ -1,7 +1,8 @@
-"""`python -m tests.benchmarks.agent_cost [monitoring] [rack] [commands] [--seconds 90]`.
+"""`python -m tests.benchmarks.agent_cost [monitoring] [rack] [row] [commands] [--seconds 120]`.
 
 Compares the agent with 0.7.0, node_exporter and nvitop, side by side. Everything reads eight idle
 H100s from the stand-in NVML library, with default settings, and is scraped every 5 s with gzip.
+The agent in a row has simulated GPUs, among 399 stand-in members.
 """
 
 import argparse
@@ -13,7 +14,9 @@ from contextlib import ExitStack
 from pathlib import Path
 from statistics import fmean, median
 from typing import NamedTuple
+from urllib.parse import urlsplit
 
+from tests.benchmarks.large_site.site import Site
 from tests.benchmarks.measuring import cpu_seconds, memory_mib
 from tests.compat.release import install
 from tests.support.fakes.nvml_library.library import NvmlLibrary
@@ -46,15 +49,16 @@ class Cost(NamedTuple):
     resident_mib: float
 
 
-def counting_library(folder):
+def make_library(folder, *, is_counting=False):
     folder.mkdir()
     library = NvmlLibrary(folder, gpu_count=8)
-    library.change({"count_calls_every": 10})
+    if is_counting:
+        library.change({"count_calls_every": 10})
     return library
 
 
-def start_agent(folder, stack, name, checkout):
-    library = counting_library(folder / f"{name}-library")
+def start_agent(folder, stack, name, checkout, *, is_counting=False):
+    library = make_library(folder / f"{name}-library", is_counting=is_counting)
     environment = {"PYTHONPATH": str(checkout), **library.environment}
     agent = stack.enter_context(
         running_agent(folder, "--enable-ipmi=false", name=name, **environment)
@@ -95,7 +99,8 @@ def measure(groups, seconds):
         for name, group in groups.items()
     }
     for name, (core_ratio, calls, resident) in costs.items():
-        print(f"{name}: {core_ratio:.2%} of a core, {calls:.0f} NVML calls/s, {resident:.1f} MiB")
+        counted = f", {calls:.0f} NVML calls/s" if calls else ""
+        print(f"{name}: {core_ratio:.2%} of a core, {resident:.1f} MiB{counted}")
     return costs
 
 
@@ -106,10 +111,13 @@ def print_ratio(what, ours, theirs, target):
 def start_monitoring(folder, stack, checkouts):
     groups = {}
     for name, checkout in checkouts.items():
-        agent, library = start_agent(folder, stack, name, checkout)
-        groups[f"monitoring, {name}"] = [Server(agent.port, agent.pid, library)]
+        agent, _ = start_agent(folder, stack, name, checkout)
+        groups[f"monitoring, {name}"] = [Server(agent.port, agent.pid)]
+        # The library counts calls by rewriting a file, which costs its caller CPU time.
+        agent, library = start_agent(folder, stack, f"counted-{name}", checkout, is_counting=True)
+        groups[f"counted, {name}"] = [Server(agent.port, agent.pid, library)]
     groups["node_exporter"] = [Server(*stack.enter_context(node_exporter(folder)))]
-    library = counting_library(folder / "nvitop-library")
+    library = make_library(folder / "nvitop-library", is_counting=True)
     exporter = nvitop_exporter(folder, library.environment, interval_seconds=SCRAPE_SECONDS)
     groups["nvitop-exporter"] = [Server(*stack.enter_context(exporter), library)]
     return groups
@@ -125,6 +133,16 @@ def start_racks(folder, stack, checkouts):
             Server(agent.port, agent.pid, rack.libraries[node])
             for node, agent in rack.agents.items()
         ]
+    return groups
+
+
+def start_rows(stack, checkouts):
+    groups = {}
+    for name, checkout in checkouts.items():
+        site = stack.enter_context(Site(400))
+        site.env["PYTHONPATH"] = str(checkout)
+        site.start()
+        groups[f"row, {name}"] = [Server(urlsplit(site.url).port, site.agent.pid)]
     return groups
 
 
@@ -154,14 +172,16 @@ def compare_commands(folder, stack, checkouts):
 
 def main():
     parser = argparse.ArgumentParser(prog="python -m tests.benchmarks.agent_cost")
-    parser.add_argument("parts", nargs="*", default=["monitoring", "rack", "commands"])
-    parser.add_argument("--seconds", type=float, default=90)
+    parser.add_argument("parts", nargs="*", default=["monitoring", "rack", "row", "commands"])
+    parser.add_argument("--seconds", type=float, default=120)
     options = parser.parse_args()
     with tempfile.TemporaryDirectory() as name:
         folder = Path(name)
         checkouts = {"old": install(folder, "0.7.0").path, "new": REPOSITORY}
         with ExitStack() as stack:
             groups = {}
+            if "row" in options.parts:
+                groups |= start_rows(stack, checkouts)
             if "monitoring" in options.parts:
                 groups |= start_monitoring(folder, stack, checkouts)
             if "rack" in options.parts:
@@ -172,7 +192,9 @@ def main():
                 "CPU / node_exporter", new.core_ratio, costs["node_exporter"].core_ratio, 2.5
             )
             calls = costs["nvitop-exporter"].calls_per_second
-            print_ratio("NVML calls / nvitop-exporter", new.calls_per_second, calls, 2)
+            print_ratio(
+                "NVML calls / nvitop-exporter", costs["counted, new"].calls_per_second, calls, 2
+            )
             print_ratio(
                 "memory / 0.7.0", new.resident_mib, costs["monitoring, old"].resident_mib, 0.85
             )
@@ -180,6 +202,8 @@ def main():
             print_ratio(
                 "CPU in a rack / 0.7.0", new.core_ratio, costs["rack, old"].core_ratio, 0.85
             )
+        if new := costs.get("row, new"):
+            print_ratio("CPU in a row / 0.7.0", new.core_ratio, costs["row, old"].core_ratio, 1)
         if "commands" in options.parts:
             with ExitStack() as stack:
                 compare_commands(folder, stack, checkouts)

@@ -13,7 +13,6 @@ from statistics import fmean
 
 from cluster.rack.ledger.commands import Slot
 from cluster.rack.ledger.layout import Layout
-from esnode.drivers.simulated.demand_traces import read_demand_trace
 from esnode.drivers.simulated.parts import H100
 from esnode.drivers.simulated.sensors import parse_sensors
 from esnode.power.admin.genesis_file import MARGIN_PPM_DEFAULT
@@ -22,15 +21,12 @@ from esnode.power.capacity._forecast import forecast
 from simulations.power.runs import PEAK_RATIO
 from simulations.power.trace_node import inlet_watts
 from simulations.power.trace_rack import TraceRack
-from simulations.replay._generated_demand import LEVEL_SECONDS, generate_demand
-from tests.benchmarks import short_jobs
+from simulations.replay._generated_demand import LEVEL_SECONDS
 from tests.benchmarks.capacity import recorded_demand
-from tests.benchmarks.more_nodes import USABLE_RATIO, scores
+from tests.benchmarks.more_nodes import USABLE_RATIO, make_trace, name_of, scores
 
 SENSORS = parse_sensors("realistic,gpu-mean=1,flicker=0.1")
 GENERATED = (*LEVEL_SECONDS, "short")
-GENERATED_JOBS = 16
-GENERATED_SECONDS = 1200
 DEFAULT_CASES = ("day:138", "day:150", "short:145", "pauses:145", "idle:145")
 
 
@@ -58,14 +54,8 @@ def predicted_scores(trace, budget_watts, peak_watts):
 
 def compare(demand, nodes, seed, options):
     """Print one row, and return the prediction's error in points."""
-    name = f"{demand}, seed {seed}"
-    if demand == "short":
-        trace = short_jobs.generate_trace(seed)
-    elif demand in GENERATED:
-        trace = generate_demand(GENERATED_JOBS, demand, seed, seconds=GENERATED_SECONDS)
-    else:
-        trace = read_demand_trace(Path(demand))
-        name = Path(demand).name.partition(".")[0]
+    name = f"{demand}, seed {seed}" if demand in GENERATED else name_of(demand)
+    trace = make_trace(demand, seed)
     gpus = len(trace.columns)
     budget = round(inlet_watts(H100.limit_max_watts * gpus, gpus) / USABLE_RATIO * 100 / nodes)
     peak = None if options.strict else round(PEAK_RATIO * budget)

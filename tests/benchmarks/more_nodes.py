@@ -1,6 +1,6 @@
 """`python -m tests.benchmarks.more_nodes`: the nodes that fit one budget at a 2% slowdown.
 
-For generated demand, this finds the lowest budget at which each method keeps 98% of the uncapped
+For each kind of demand, this finds the lowest budget at which each method keeps 98% of the uncapped
 work. The number of nodes is inversely proportional to that budget. Without caps, the budget must
 cover the metered draw of a fully busy rack. 64 jobs run in a row of four racks.
 """
@@ -11,8 +11,10 @@ from bisect import bisect_left
 from collections import Counter
 from itertools import repeat
 from math import sqrt
+from pathlib import Path
 
 from cluster.rack.units import PowerDomainId
+from esnode.drivers.simulated.demand_traces import read_demand_trace
 from esnode.drivers.simulated.sensors import REALISTIC
 from esnode.power.capacity._work_tally import WorkTally
 from esnode.readings._speed_curves import DEFAULT
@@ -24,13 +26,14 @@ from simulations.power.trace_rack import node_watts
 from simulations.replay import demand, demand_score, site
 from simulations.replay._generated_demand import JOB_COUNTS, LEVEL_SECONDS, generate_demand
 from simulations.replay.site_file import SiteLayout
+from tests.benchmarks import short_jobs
 
 SLOWDOWN_POINTS = 2.0
 TOLERANCE_POINTS = 0.1
 REPLAYS_MAX = 6
 USABLE_RATIO = 0.97
 ROW_JOBS, ROW_RACKS, RACK_NODES = 64, 4, 4
-ROW_SECONDS = 1200
+GENERATED_SECONDS = 1200
 RACK_RATIO = 1.25
 """A rack of the row may draw this many times its equal part."""
 UNUSED_WATTS_MAX, IDLE_WATTS = 77, 135
@@ -116,12 +119,23 @@ def search(trace, budget, uncapped_watts, seed, has_peak):
     return budget, result, limits
 
 
+def make_trace(kind, seed, jobs=16):
+    """Return the demand of a generated pattern, of short jobs, or of a trace file."""
+    if kind == "short":
+        return short_jobs.generate_trace(seed)
+    if kind not in LEVEL_SECONDS:
+        return read_demand_trace(Path(kind))
+    nodes_max = ROW_RACKS * RACK_NODES if jobs == ROW_JOBS else RACK_NODES
+    return generate_demand(jobs, kind, seed, nodes_max=nodes_max, seconds=GENERATED_SECONDS)
+
+
+def name_of(kind):
+    return Path(kind).name.partition(".")[0]
+
+
 def table_row(case):
     jobs, pattern, seed, has_peak, first_nodes = case
-    shape = (
-        {"nodes_max": ROW_RACKS * RACK_NODES, "seconds": ROW_SECONDS} if jobs == ROW_JOBS else {}
-    )
-    trace = generate_demand(jobs, pattern, seed, **shape)
+    trace = make_trace(pattern, seed, jobs)
     gpus = len(trace.columns)
     uncapped_watts = round(inlet_watts(700 * gpus, gpus) / USABLE_RATIO)
     tuned_watts, fixed_watts, (_, fixed_busiest, fixed_worst) = fixed_budgets(trace)
@@ -131,7 +145,7 @@ def table_row(case):
     watts, result, limits = search(trace, first_watts, uncapped_watts, seed, has_peak)
     mean, busiest, worst = scores(trace, limits)
     cells = (
-        f"{jobs} | `{pattern}`",
+        f"{len({column.job for column in trace.columns})} | `{name_of(pattern)}`",
         *(f"{100 * uncapped_watts / budget:.0f}" for budget in (tuned_watts, fixed_watts, watts)),
         f"{mean:.1f}%",
         f"{busiest:.1f}% ({fixed_busiest:.1f}%)",
@@ -144,8 +158,8 @@ def table_row(case):
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
     option = parser.add_argument
-    option("--loads", type=int, nargs="+", choices=(*JOB_COUNTS, ROW_JOBS), default=(1, 16, 64))
-    option("--patterns", nargs="+", choices=LEVEL_SECONDS, default=tuple(LEVEL_SECONDS))
+    option("--loads", type=int, nargs="+", choices=(*JOB_COUNTS, ROW_JOBS), default=(16,))
+    option("--patterns", nargs="+", default=(*LEVEL_SECONDS, "short"), help="or trace files")
     option("--strict", action="store_true", help="allow no peak")
     option("--start", type=float, metavar="NODES", help="begin each search with this result")
     option("--seed", type=int, default=1)

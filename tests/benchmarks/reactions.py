@@ -1,0 +1,150 @@
+"""`python -m tests.benchmarks.reactions`: how soon an agent reacts, side by side with 0.7.0.
+
+Agents read the stand-in NVML library. Faults and loads begin at times that are spread evenly over
+the agent's period, so that a mean does not depend on when the agent started.
+"""
+
+import re
+import tempfile
+import time
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
+from pathlib import Path
+from statistics import fmean
+
+from tests.benchmarks.agent_cost import SCRAPE_SECONDS, WARM_UP_SECONDS, start_agent
+from tests.compat.release import install
+from tests.support.fakes.nvml_library.library import uuid_of
+from tests.support.harness.agents import REPOSITORY, ask, run_esnode
+from tests.support.harness.nvml_racks import SteadyRack
+
+TRIALS = 8
+XID_EVENT = 0x8
+STEADY_SECONDS = 13
+"""An agent polls its limits less often after 10 s without a change."""
+
+
+def seconds_until(condition):
+    started = time.perf_counter()
+    while not condition():
+        assert time.perf_counter() - started < 60, "no reaction within a minute"
+        time.sleep(0.02)
+    return time.perf_counter() - started
+
+
+def wait_for_phase(trial, period_seconds=1):
+    time.sleep((trial / TRIALS * period_seconds - time.perf_counter()) % period_seconds)
+
+
+def has_sample(agent, metric, gpu, value):
+    pattern = rf"^{metric}{{[^}}]*{uuid_of(gpu)}[^}}]*}} {value}\b"
+    return re.search(pattern, ask(agent.port, "/metrics").text, re.MULTILINE)
+
+
+def fault_seconds(agent, cause, metric, value):
+    """Cause a fault on each GPU in turn, and yield the time until a scrape shows it."""
+    for gpu in range(TRIALS):
+        wait_for_phase(gpu, SCRAPE_SECONDS)
+        cause(gpu)
+        yield seconds_until(lambda gpu=gpu: has_sample(agent, metric, gpu, value))
+
+
+def job_seconds(folder, agent, checkout):
+    for trial in range(TRIALS):
+        marker = folder / f"started-{trial}"
+        wait_for_phase(trial)
+        started = time.perf_counter()
+        done = run_esnode(
+            folder,
+            *("job", "submit", "--gpus", "1", "--", "touch", str(marker)),
+            ESNODE_STATE_DIR=str(agent.state_dir),
+            PYTHONPATH=str(checkout),
+        )
+        assert done.returncode == 0, done.stderr
+        seconds_until(marker.exists)
+        yield time.perf_counter() - started
+
+
+def lone_agent_reactions(folder, checkout):
+    """Each agent is resting when its first trial begins."""
+    with ExitStack() as stack:
+        heated, sensors = start_agent(folder, stack, "heated", checkout)
+        faulty, events = start_agent(folder, stack, "faulty", checkout)
+        submitted, _ = start_agent(folder, stack, "jobs", checkout)
+        time.sleep(WARM_UP_SECONDS)
+        trials = {
+            "a new temperature": fault_seconds(
+                heated,
+                lambda gpu: sensors.change({"temperature.0": 55}, gpu=gpu),
+                "esnode_gpu_temperature_celsius",
+                55,
+            ),
+            "a lost GPU": fault_seconds(heated, sensors.lose, "esnode_gpu_up", 0),
+            "an Xid": fault_seconds(
+                faulty,
+                lambda gpu: events.happen(gpu, XID_EVENT, 31),
+                "esnode_gpu_xid_errors_total",
+                1,
+            ),
+            "a job's start": job_seconds(folder, submitted, checkout),
+        }
+        return {name: list(seconds) for name, seconds in trials.items()}
+
+
+def load_step_seconds(library, gpu):
+    time.sleep(STEADY_SECONDS)
+    wait_for_phase(gpu)
+    watts = library.limits_watts()[gpu]
+    library.set_load(gpu, watts, is_throttled=True, megahertz=1400)
+    return seconds_until(lambda: library.limits_watts()[gpu] > watts)
+
+
+def budget_seconds(rack, ratio, trial):
+    """Return the time from a budget's signature until a peer's limits have moved towards it."""
+    library, log = rack.libraries[rack.names[1]], rack.state_dir(rack.names[0]) / "operator.log"
+    time.sleep(SCRAPE_SECONDS)
+    wait_for_phase(trial)
+    size, before = log.stat().st_size, sum(library.limits_watts())
+    words = ("power", "budget", "set", "r01", str(round(ratio * rack.budget_watts)), "--yes")
+    sign = -1 if ratio < 1 else 1
+    with ThreadPoolExecutor() as pool:
+        command = pool.submit(rack.run, *words)
+        seconds_until(lambda: log.stat().st_size > size or (command.done() and command.result()))
+        seconds = seconds_until(lambda: sign * (sum(library.limits_watts()) - before) > 100)
+        command.result()
+    return seconds
+
+
+def rack_reactions(folder, checkout):
+    with ExitStack() as stack:
+        rack = SteadyRack(folder / "rack", stack, checkout=checkout)
+        rack.form()
+        rack.create_budget()
+        cuts, raises = [], []
+        for trial in range(TRIALS):
+            cuts.append(budget_seconds(rack, 0.85, trial))
+            raises.append(budget_seconds(rack, 1, trial))
+        libraries = list(rack.libraries.values())
+        steps = [load_step_seconds(libraries[gpu % len(libraries)], gpu) for gpu in range(TRIALS)]
+        return {"a lower budget": cuts, "a higher budget": raises, "a step in load": steps}
+
+
+def main():
+    with tempfile.TemporaryDirectory() as name, ThreadPoolExecutor(4) as pool:
+        checkouts = (install(Path(name), "0.7.0").path, REPOSITORY)
+        runs = [
+            [pool.submit(part, Path(tempfile.mkdtemp(dir=name)), path) for path in checkouts]
+            for part in (lone_agent_reactions, rack_reactions)
+        ]
+        for old, new in runs:
+            for what, before in old.result().items():
+                after = new.result()[what]
+                print(
+                    f"{what}: mean {fmean(after):.2f} s (0.7.0: {fmean(before):.2f}), "
+                    f"longest {max(after):.2f} s ({max(before):.2f})",
+                    flush=True,
+                )
+
+
+if __name__ == "__main__":
+    main()
