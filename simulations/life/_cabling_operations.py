@@ -201,6 +201,8 @@ def why_cabling_remains(life: Cluster) -> str:
     """Try to replace every breaker by a plain budget, after the faults have ended."""
     racks = sorted({server.rack for server in life.servers.values()})
     budgeted = [rack for rack in racks if life.expected.budget(rack).watts < inf]
+    # A busway outlasts the budgets of its racks, and a site file must have a rack.
+    budgeted = budgeted or racks
     tables = (f"[racks.{rack}]\nbudget = {rack_watts(life, rack, 1.2)}" for rack in budgeted)
     life.site_file.write_text("\n".join(tables))
     why = "a node lacks records"
