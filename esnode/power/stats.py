@@ -17,7 +17,7 @@ from esnode.power.controller import PowerController
 from esnode.power.report._observed import is_only_observed
 from esnode.power.report.guarantee import Guarantee
 from esnode.power.report.status import PowerStatus
-from esnode.power.report.status_rack import describe_domain, grade, stranded_watts
+from esnode.power.report.status_rack import describe_domain, stranded_watts
 from esnode.power.view import power_status_of
 from esnode.readings.schemas.limits import LimitDocument
 from esnode.readings.schemas.power import DomainStatus
@@ -96,8 +96,8 @@ def count_power(
             status, lambda config: sum(slot.floor_watts for slot in config.slots)
         ),
         grades=tuple(
-            ((domain_id, letter), letter == grade(status, config).grade)
-            for domain_id, config in sorted(status.domain_configs.items())
+            ((domain_id, letter), letter == domain["grade"])
+            for domain_id, domain in domains.items()
             for letter in GRADES
         ),
         stranded_watts=_per_domain(status, lambda config: stranded_watts(status, config)),

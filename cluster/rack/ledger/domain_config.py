@@ -206,7 +206,8 @@ class DomainConfig:
     @property
     def slots(self) -> tuple[Slot, ...]:
         """The committed slots, each with its current node and the floor that the node may use."""
-        placed = self.placed
+        if not (placed := self.placed):
+            return tuple(self.layout.usable_slots)
         return tuple(
             slot.filled_by(placed[slot.name]) if slot.name in placed else slot
             for slot in self.layout.usable_slots

@@ -457,7 +457,7 @@ def _older_agent_alarms(status: PowerStatus, config: DomainConfig) -> list[str]:
     older = [
         report.name
         for node_id, report in status.peer_reports.items()
-        if node_id in config.holders and is_fresh(report) and not report.supports_nested_domains
+        if not report.supports_nested_domains and is_fresh(report) and node_id in config.holders
     ]
     line = "an older agent ignores this domain's throttle, peak and temporary limits"
     return [f"upgrade {', '.join(older)}: {line}"] if older else []

@@ -242,6 +242,8 @@ class StandIns:
         if kind == "view":
             own = NodeReport(node_id=one.id, status="alive", view_digest=self.digest)
             return [encode_report(own), *(part for node, part in self.view if node != one.id)]
+        if kind == "clock/1":
+            return [str(unix_seconds()).encode()]
         raise PeerFault("a stand-in does not serve this request")
 
     @functools.cached_property
