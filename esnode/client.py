@@ -12,21 +12,22 @@ import ssl
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Any, cast
+from typing import TYPE_CHECKING, Any, cast
 
 import httpx
 
 from cluster.base import system
 from cluster.base.structs import dataclass
 from esnode.config.values import BadValue, parse_url, without_credentials
-from esnode.readings._routes.cluster import CLUSTER_STATUS
-from esnode.readings._routes.route import Query
-from esnode.readings.schemas.status import NodeStatus
 from esnode.runtime._socket_access import why_denied
 from esnode.runtime.clock import monotonic_seconds
 from esnode.runtime.gate_socket import read_gate_reason
 from esnode.runtime.http_deadline import DeadlineTransport
 from esnode.runtime.tls import client_context
+
+if TYPE_CHECKING:
+    from esnode.readings._routes.route import Query
+    from esnode.readings.schemas.status import NodeStatus
 
 TIMEOUT_SECONDS = 5.0
 FORWARD_PATH = "/v1/control/jobs/forward"
@@ -129,7 +130,7 @@ def fetch(base_url: str | AgentEndpoint, path: str, **headers: str) -> httpx.Res
     return response
 
 
-def fetch_status(base_url: str | AgentEndpoint) -> NodeStatus:
+def fetch_status(base_url: str | AgentEndpoint) -> "NodeStatus":
     """Fetch the node's status document.
 
     Raises:
@@ -183,7 +184,7 @@ def request_document(
     return _read_document(endpoint, response, schema)
 
 
-def _problems_query(*names: str) -> Query:
+def _problems_query(*names: str) -> "Query":
     """Return the query of a cluster status that may omit the nodes of healthy racks not named."""
     if len(names) > 64:  # the agent's limit
         return {}
@@ -191,6 +192,8 @@ def _problems_query(*names: str) -> Query:
 
 
 def _problems_path(*names: str) -> str:
+    from esnode.readings._routes.cluster import CLUSTER_STATUS
+
     return CLUSTER_STATUS.target(query=_problems_query(*names))
 
 

@@ -7,10 +7,12 @@ kind.
 """
 
 from enum import StrEnum
+from typing import TYPE_CHECKING
 
-from cluster.base.codec import Value
 from cluster.base.structs import dataclass
-from cluster.rack.migration.messages import printable
+
+if TYPE_CHECKING:
+    from cluster.base.codec import Value
 
 _SUMMARIES_MAX = 4
 _NAMES_MAX = 3
@@ -71,7 +73,7 @@ class UnmetSummary:
     """Gossip carries only the first names."""
 
 
-def encode_checks(checks: NodeChecks | None) -> Value:
+def encode_checks(checks: NodeChecks | None) -> "Value":
     """Encode as bits: the lowest is `requires_budget`, and the kinds follow."""
     if checks is None:
         return None
@@ -79,7 +81,7 @@ def encode_checks(checks: NodeChecks | None) -> Value:
     return sum(bits) + checks.requires_budget
 
 
-def decode_checks(value: Value) -> NodeChecks | None:
+def decode_checks(value: "Value") -> NodeChecks | None:
     """Return None for an agent before 0.7.0. The kinds of a newer agent are ignored."""
     if type(value) is not int or value < 0:
         return None
@@ -87,7 +89,7 @@ def decode_checks(value: Value) -> NodeChecks | None:
     return NodeChecks(unmet=frozenset(unmet), requires_budget=bool(value & 1))
 
 
-def encode_summaries(summaries: tuple[UnmetSummary, ...]) -> Value:
+def encode_summaries(summaries: tuple[UnmetSummary, ...]) -> "Value":
     """Encode the first conditions, each with as many names as fit."""
     return tuple(
         (summary.kind, summary.is_fault, summary.node_count, _first_names(summary.nodes))
@@ -102,13 +104,15 @@ def _first_names(nodes: tuple[str, ...]) -> tuple[str, ...]:
     return names
 
 
-def decode_summaries(value: Value) -> tuple[UnmetSummary, ...]:
+def decode_summaries(value: "Value") -> tuple[UnmetSummary, ...]:
     """Decode the valid entries."""
     entries = value[:_SUMMARIES_MAX] if isinstance(value, tuple) else ()
     return tuple(filter(None, map(_decode_summary, entries)))
 
 
-def _decode_summary(entry: Value) -> UnmetSummary | None:
+def _decode_summary(entry: "Value") -> UnmetSummary | None:
+    from cluster.rack.migration.messages import printable
+
     match entry:
         case (str() as kind, bool() as is_fault, int() as count, tuple() as names, *_):
             nodes = tuple(

@@ -83,6 +83,7 @@ NAMES: dict[str, dict[str, str]] = {
     "esnode.cli.cluster.status": {
         "wish_of": "parse_status_options",
         "with_looks": "with_table_options",
+        "Command": "esnode.cli.shared._table_options:Command",
     },
     "esnode.cli.control": {"word_line": "verdict_line"},
     "esnode.cli.demo": {"OneWish": "SingleNodeOptions", "told_in_one_line": "exit_on_demo_error"},

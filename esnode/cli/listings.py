@@ -10,10 +10,10 @@ from typing import TYPE_CHECKING, Any, TypeVar
 import click
 
 from cluster.base import system
-from esnode.cli.cluster import status as cluster_status
 from esnode.cli.job.client import fetch_jobs
 from esnode.cli.job.cluster_jobs import job_table
 from esnode.cli.job.views import LocalJobsScreen
+from esnode.cli.shared._table_options import usage_errors, with_table_options
 from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_USAGE, fail
 from esnode.cli.shared.interrupts import until_interrupted
 from esnode.cli.shared.options import (
@@ -68,7 +68,7 @@ _with_watch = click.option("--watch", "-w", "is_watching", is_flag=True, help="R
 @click.option("--rack", metavar="RACK", help="Only the nodes of this rack.")
 @_with_watch
 @click.option("--json", "as_json", is_flag=True, help="As JSON (esnode.cluster_status/1).")
-@cluster_status.with_table_options
+@with_table_options
 @click.pass_context
 @exits_on_error
 def nodes(
@@ -133,7 +133,7 @@ def nodes(
     is_flag=True,
     help="As JSON (esnode.cluster_status/1; with RACK, esnode.rack_status/1).",
 )
-@cluster_status.with_table_options
+@with_table_options
 @click.pass_context
 def racks(ctx: click.Context, /, rack: str | None, is_watching: bool, **options: Any) -> None:
     """List the racks with their draw and budget, or show RACK and its nodes.
@@ -157,6 +157,8 @@ def racks(ctx: click.Context, /, rack: str | None, is_watching: bool, **options:
 
 def _cluster_table(ctx: click.Context, part: str, is_watching: bool, **options: Any) -> None:
     """Print one table of `esnode cluster status`."""
+    from esnode.cli.cluster import status as cluster_status
+
     watch = f"{_REFRESH_SECONDS}s" if is_watching else None
     ctx.invoke(cluster_status.status, part=part, watch=watch, **options)
 
@@ -335,7 +337,7 @@ def gpus(
     esnode gpus gpu-05 --watch
     esnode gpus --filter 'state=capped' --sort -temp
     """
-    with cluster_status.usage_errors():
+    with usage_errors():
         condition = parse_filter(expression, CLUSTER_GPU_COLUMNS) if expression else None
         order = parse_order(sort, CLUSTER_GPU_COLUMNS) if sort else None
     names = tuple(expand_names(nodes if node is None else (node, *nodes)))

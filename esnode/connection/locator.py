@@ -23,7 +23,6 @@ from esnode.config.sockets import check_socket_url, is_remote_socket
 from esnode.config.values import BadValue
 from esnode.connection.errors import AgentNotFound, InvalidTarget
 from esnode.connection.relay_client import ConnectPolicy
-from esnode.connection.remote import connect
 
 
 @contextmanager
@@ -199,6 +198,8 @@ class AgentLocator:
         return f"{origin.where}: socket" if origin.source == "file" else origin.where
 
     def _connect(self, target: str) -> AgentEndpoint:
+        from esnode.connection.remote import connect
+
         if not is_remote_socket(target):
             return socket_endpoint(Path(target))
         if target not in self._remote:

@@ -8,13 +8,15 @@ marked as estimated, and has a source such as ``nodes 2/3``.
 import datetime
 from collections.abc import Callable, Mapping
 from enum import StrEnum
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import click
 
 from esnode.display.text import UNKNOWN, one_line
 from esnode.readings.older_agents import _partial_counts
-from esnode.readings.schemas.cluster import Quantity
+
+if TYPE_CHECKING:
+    from esnode.readings.schemas.cluster import Quantity
 
 STALE_AFTER_SECONDS = 20.0
 """Three collection rounds at the default 5 s, plus gossip delay."""
@@ -74,7 +76,7 @@ def whole_figure(given: object) -> float | None:
     return None if find(given, "estimated") is True else figure(find(given, "value"))
 
 
-def _partial_count(total: Quantity) -> str:
+def _partial_count(total: "Quantity") -> str:
     """Return ``2/3`` for a total over two of three nodes; empty for a complete one."""
     counts = _partial_counts(total)
     return f"{counts[0]}/{counts[1]}" if counts else ""

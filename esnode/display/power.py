@@ -5,9 +5,13 @@ state to the name of a colour class. Grades A and B mean that the budget is enfo
 is not.
 """
 
+from typing import TYPE_CHECKING
+
 from cluster.rack._unmet import UnmetKind
-from esnode.readings.schemas._verdict import RackVerdict
-from esnode.readings.schemas.power import DomainStatus, SlotStatus
+
+if TYPE_CHECKING:
+    from esnode.readings.schemas._verdict import RackVerdict
+    from esnode.readings.schemas.power import DomainStatus, SlotStatus
 
 GRADE_WORDS = {"A": "healthy", "B": "healthy", "C": "critical"}
 STATE_WORDS = {
@@ -25,23 +29,23 @@ def slot_state(state: str) -> str:
     return "unenforced" if state == "missing" else state
 
 
-def state_of_slot(slot: SlotStatus) -> str:
+def state_of_slot(slot: "SlotStatus") -> str:
     """As `slot_state`, but a node in shadow mode is `observing`."""
     return "observing" if slot.get("is_observing") else slot_state(str(slot.get("state") or "-"))
 
 
-def _is_reserve_low(verdict: RackVerdict | None) -> bool:
+def _is_reserve_low(verdict: "RackVerdict | None") -> bool:
     """Whether a node's meter shows load that the rack's usable watts do not allow for yet."""
     conditions = verdict.get("unmet_conditions") if verdict else None
     return any(unmet["kind"] == UnmetKind.RESERVE_TOO_LOW for unmet in conditions or ())
 
 
-def _usable_prefix(*verdicts: RackVerdict | None) -> str:
+def _usable_prefix(*verdicts: "RackVerdict | None") -> str:
     """Return the words that precede the usable watts of these racks, if any."""
     return "at most " if any(map(_is_reserve_low, verdicts)) else ""
 
 
-def headroom_parts(domain: DomainStatus) -> list[tuple[str, int, str]]:
+def headroom_parts(domain: "DomainStatus") -> list[tuple[str, int, str]]:
     """Return (name, watts, purpose) of the usable headroom, then of each reserve that exists."""
     if not (parts := domain.get("headroom")):  # older agents do not report it
         return []

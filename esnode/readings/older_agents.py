@@ -10,21 +10,23 @@ releases: never change them along with a message. Each function prefers a code t
 
 import re
 from collections.abc import Mapping
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from esnode.readings.codes import INTENDED_LIMITS, EventCode, ReasonCode, default_event_code
-from esnode.readings.schemas._aiops import IncidentCause
-from esnode.readings.schemas._jobs import (
-    CheckpointProgress,
-    HeldJobBackup,
-    JobCheck,
-    JobPowerCap,
-    ListedJobRow,
-)
-from esnode.readings.schemas._migrations import DrainStepRow, MigrationRow
-from esnode.readings.schemas._policies import PolicyRuleState
-from esnode.readings.schemas.cluster import Quantity
-from esnode.readings.schemas.events import ClusterEvent
+
+if TYPE_CHECKING:
+    from esnode.readings.schemas._aiops import IncidentCause
+    from esnode.readings.schemas._jobs import (
+        CheckpointProgress,
+        HeldJobBackup,
+        JobCheck,
+        JobPowerCap,
+        ListedJobRow,
+    )
+    from esnode.readings.schemas._migrations import DrainStepRow, MigrationRow
+    from esnode.readings.schemas._policies import PolicyRuleState
+    from esnode.readings.schemas.cluster import Quantity
+    from esnode.readings.schemas.events import ClusterEvent
 
 _LIMIT = r"temporary limit (\S+) of rack (\S+)"
 _EVENTS = {
@@ -58,7 +60,7 @@ _CAUSES = {
 }
 
 
-def _partial_counts(total: Quantity) -> tuple[int, int] | None:
+def _partial_counts(total: "Quantity") -> tuple[int, int] | None:
     """Return how many nodes a partial sum has, and how many it should have; None if complete."""
     if "known_count" in total:
         return total["known_count"], total["node_count"]
@@ -71,7 +73,7 @@ def _is_spec_rejection(reason: str) -> bool:
     return reason.startswith("the destination rejects the job spec")
 
 
-def event_code(event: ClusterEvent) -> str:
+def event_code(event: "ClusterEvent") -> str:
     """Return the code of a timeline event."""
     if code := event.get("code"):
         return str(code)
@@ -103,7 +105,7 @@ def job_step(event: Mapping[str, Any]) -> str:
     return step
 
 
-def cause_code(cause: IncidentCause) -> str | None:
+def cause_code(cause: "IncidentCause") -> str | None:
     """Return the code of a slowdown's cause, if it has one."""
     return cause.get("code") or _decode_cause(str(cause.get("evidence", "")))
 
@@ -117,19 +119,19 @@ def is_intended_capping(evidence: str) -> bool:
     return _decode_cause(evidence) in INTENDED_LIMITS
 
 
-def is_program_missing(check: JobCheck) -> bool:
+def is_program_missing(check: "JobCheck") -> bool:
     """Whether a job check found that the asked node lacks the job's program."""
     reason = check["unable"].get(check["asked"], "")
     return bool(check.get("is_program_missing", reason.startswith("the job's program is not")))
 
 
-def has_own_limit(job: ListedJobRow) -> bool:
+def has_own_limit(job: "ListedJobRow") -> bool:
     """Whether a row of the cluster's job listing runs with a power limit that it asked for."""
     flag = job.get("has_own_limit")
     return "own power limit " in job["why"] if flag is None else bool(flag)
 
 
-def migration_cause(migration: MigrationRow) -> str:
+def migration_cause(migration: "MigrationRow") -> str:
     """Return why a migration began. The journal keeps only the reason, which starts with that."""
     cause = str(migration.get("cause", "resumed"))
     return str(migration["reason"]).partition(":")[0] if cause == "resumed" else cause
@@ -187,22 +189,22 @@ def _allocated_gpu_count(refusal: str) -> int | None:
     return int(found[1]) if found else None
 
 
-def _is_alert(rule: PolicyRuleState) -> bool:
+def _is_alert(rule: "PolicyRuleState") -> bool:
     """Whether a policy only alerts. Agents before 0.8.0 omit the flag, as they do the next ones."""
     return rule.get("is_alert", str(rule.get("action")).startswith("alert"))
 
 
-def _is_fallback(cap: JobPowerCap) -> bool:
+def _is_fallback(cap: "JobPowerCap") -> bool:
     """Whether the limit that caps a job is the fallback for a lost feed."""
     return cap.get("is_fallback", cap.get("limit", "").startswith("the fallback"))
 
 
-def _is_external(step: DrainStepRow) -> bool:
+def _is_external(step: "DrainStepRow") -> bool:
     """Whether a drain's step is a GPU that work outside esnode uses."""
     return step.get("is_external", not step["job"] and step["name"].startswith("GPU "))
 
 
-def _checkpoint_parts(checkpoint: CheckpointProgress) -> tuple[str, list[str]]:
+def _checkpoint_parts(checkpoint: "CheckpointProgress") -> tuple[str, list[str]]:
     """Return the status of a job's checkpoint, and its warnings."""
     if "status" in checkpoint:
         return checkpoint["status"], checkpoint["warnings"]
@@ -210,7 +212,7 @@ def _checkpoint_parts(checkpoint: CheckpointProgress) -> tuple[str, list[str]]:
     return status, warnings
 
 
-def _held_backup(job: ListedJobRow) -> HeldJobBackup:
+def _held_backup(job: "ListedJobRow") -> "HeldJobBackup":
     """Return what the backup of an unreachable node's job allows."""
     if "backup" in job:
         return job["backup"]

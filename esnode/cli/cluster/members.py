@@ -9,7 +9,8 @@ import click
 
 from esnode.cli.cluster.health import exit_code
 from esnode.cli.cluster.screen import StatusOptions, _verdicts, selected_rows, table_of, warnings
-from esnode.cli.cluster.status import parse_status_options, usage_errors, with_table_options
+from esnode.cli.cluster.status import parse_status_options
+from esnode.cli.shared._table_options import usage_errors, with_table_options
 from esnode.cli.shared.context import EXIT_DEGRADED, wants_color
 from esnode.cli.shared.options import exits_on_error, parsing_response, query_endpoint
 from esnode.cli.shared.text import echo, echo_colored, terminal_width

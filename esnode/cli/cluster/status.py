@@ -4,9 +4,8 @@ import dataclasses
 import json
 import re
 import sys
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
-from typing import TYPE_CHECKING, Any, TypeVar
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -14,13 +13,14 @@ from esnode.cli.cluster.health import exit_code, parse_conditions
 from esnode.cli.cluster.node import render_node
 from esnode.cli.cluster.screen import StatusOptions, render, selected_rows
 from esnode.cli.shared._durations import seconds_of
-from esnode.cli.shared.context import EXIT_USAGE, fail, wants_color
+from esnode.cli.shared._table_options import usage_errors, with_table_options
+from esnode.cli.shared.context import wants_color
 from esnode.cli.shared.node_lookup import find_node
 from esnode.cli.shared.options import exits_on_error, parsing_response, query_endpoint
 from esnode.cli.shared.text import echo, echo_colored, terminal_width
 from esnode.cli.watch import refresh
 from esnode.display.cluster_text import Units, colored, plain
-from esnode.display.filter import BadExpression, find_column, parse_filter, parse_order
+from esnode.display.filter import find_column, parse_filter, parse_order
 from esnode.display.table import TableStyle
 from esnode.readings._routes.route import Query
 from esnode.readings.schemas.cluster import ClusterStatus
@@ -30,37 +30,8 @@ if TYPE_CHECKING:
 
 SCHEMA = "esnode.cluster_status/"
 WATCH_SECONDS_MIN = 0.2
-Command = TypeVar("Command", bound=Callable[..., Any])
 _ONE_RACK = re.compile(r"rack=([\w.-]+)")
 _PARTS = {"nodes": ("nodes",), "racks": ("racks",), "summary": ("summary",)}
-
-
-def with_table_options(command: Command) -> Command:
-    """Add the options that select rows and columns."""
-    for option in reversed(
-        (
-            click.option("--wide", "is_wide", is_flag=True, help="Show all columns."),
-            click.option("--columns", metavar="A,B", help="Show these columns, in this order."),
-            click.option(
-                "--sort",
-                "--sort-by",
-                metavar="COLUMN",
-                help="Sort by COLUMN; -COLUMN for descending.",
-            ),
-            click.option(
-                "--filter", "expression", metavar="EXPR", help="Filter rows, e.g. 'state!=alive'."
-            ),
-            click.option("--no-header", "--no-headers", is_flag=True, help="Omit the header line."),
-            click.option(
-                "--units",
-                type=click.Choice([unit.value for unit in Units]),
-                default=Units.AUTO.value,
-                help="Unit of power values; auto shows three significant digits.",
-            ),
-        )
-    ):
-        command = option(command)
-    return command
 
 
 @click.command()
@@ -194,15 +165,6 @@ def parse_status_options(
         condition=None if expression is None else parse_filter(expression, known),
         order=None if sort is None else parse_order(sort, known),
     )
-
-
-@contextmanager
-def usage_errors() -> Iterator[None]:
-    """Report an invalid expression as a usage error."""
-    try:
-        yield
-    except BadExpression as error:
-        fail(str(error), code=EXIT_USAGE)
 
 
 def _at_width(options: StatusOptions, width: int | None) -> StatusOptions:
