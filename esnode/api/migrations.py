@@ -45,8 +45,8 @@ from esnode.readings.schemas._migrations import (
     StayingJobList,
     StayingJobRow,
 )
+from esnode.workloads._model.program import NO_PROGRAM
 from esnode.workloads._model.spec_parser import submitted_spec
-from esnode.workloads._placement.requirements import NO_PROGRAM
 from esnode.workloads.manager import WorkloadManager
 
 if TYPE_CHECKING:

@@ -25,9 +25,9 @@ from esnode.sdk._job_search import JobNode, LocatedJob, held_jobs, locate_job
 from esnode.sdk._jobs import explain_if_migrated, fetch_job, only_job
 from esnode.sdk._plan import Plan, Run
 from esnode.sdk._session import Session
+from esnode.workloads._model.program import NO_PROGRAM
 from esnode.workloads._model.spec import JobSpec
 from esnode.workloads._model.spec_parser import SpecRefused, document_of, spec_notes, submitted_spec
-from esnode.workloads._placement.requirements import NO_PROGRAM
 
 TRIES = 3
 _CHECK_SECONDS = 30.0

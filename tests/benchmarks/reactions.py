@@ -42,7 +42,10 @@ def has_sample(agent, metric, gpu, value):
 
 
 def fault_seconds(agent, cause, metric, value):
-    """Cause a fault on each GPU in turn, and yield the time until a scrape shows it."""
+    """Cause a fault on each GPU in turn, and yield the time until a scrape shows it.
+
+    The trials are 0.6 s apart within a round of readings, so two equal agents can differ by that.
+    """
     for gpu in range(TRIALS):
         wait_for_phase(gpu, SCRAPE_SECONDS)
         cause(gpu)

@@ -16,8 +16,8 @@ from esnode.cli.job._caller_directory import local_references, shell_scripts
 from esnode.cli.job._secrets import is_secret
 from esnode.workloads._model.container_command import container_command, is_client_variable
 from esnode.workloads._model.gpu_options import GPU_VARIABLES, _without_comments
+from esnode.workloads._model.program import PATH
 from esnode.workloads._model.spec_values import RESERVED, RESERVED_PREFIX
-from esnode.workloads._process.launch import PATH
 
 _PASSED = (
     # Which programs and libraries run

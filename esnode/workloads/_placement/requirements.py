@@ -3,14 +3,11 @@
 import os
 from collections import Counter
 
+from esnode.workloads._model.program import NO_PROGRAM, PATH
 from esnode.workloads._model.spec import JobSpec
-from esnode.workloads._process.launch import PATH
 from esnode.workloads.scheduler._model_choice import matches_model
 from esnode.workloads.scheduler.filters import GIB
 from esnode.workloads.scheduler.machine import GpuCapacity, NodeCapacity
-
-NO_PROGRAM = "the job's program is not installed, or not on the job's PATH"
-"""Shown in public job lists, so it must not quote the command."""
 
 
 def is_selected(spec: JobSpec, node_id: str, name: str, rack: str) -> bool:

@@ -23,6 +23,7 @@ from esnode.workloads._model.container_command import container_command
 from esnode.workloads._model.gpu_options import on_own_gpus
 from esnode.workloads._model.job import Job
 from esnode.workloads._model.outcome import may_restart_after_interruption
+from esnode.workloads._model.program import PATH
 from esnode.workloads._model.spec import JobSpec
 from esnode.workloads._process.adapters import JobAllocation, StartRefused
 from esnode.workloads._process.containers.arguments import run_arguments
@@ -47,7 +48,6 @@ STOP_REQUEST = "stop-request"
 """Tells the supervisor that its SIGTERM comes from the agent, and not from a shutdown."""
 WORK = "work"
 """The job's default working directory."""
-PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 _OUTPUT_VARIABLES = {"PYTHONUNBUFFERED": "1", "TERM": "dumb", "PAGER": "cat", "GIT_PAGER": "cat"}
 """Unbuffers the job's output, and keeps pagers from waiting for a keyboard that it lacks."""
 RESTART_BACKOFF_SECONDS_MAX = 60.0

@@ -14,8 +14,8 @@ from collections.abc import Iterator, Sequence
 from itertools import pairwise
 
 from esnode.workloads._model.container_command import container_command
+from esnode.workloads._model.program import PATH
 from esnode.workloads._model.spec import JobSpec
-from esnode.workloads._process.launch import PATH
 
 PATHS_MAX = 32
 _SHELLS = ("sh", "bash", "dash", "zsh")
