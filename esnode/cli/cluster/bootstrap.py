@@ -20,15 +20,17 @@ from esnode.cli.cluster.enrolment import _warn_of_settings, default_node_name, r
 from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_USAGE, agent_options, fail
 from esnode.cli.shared.linux_only import require_linux
 from esnode.cli.shared.options import (
+    _locked_identity_folder,
+    as_owner_of,
     config_home,
     control_endpoint,
     exits_on_error,
     identity_folder,
     load_operator_folder,
-    locked_state_folder,
     note,
     parsing_response,
     query_endpoint,
+    state_folder,
     with_operator_folder,
 )
 from esnode.cli.shared.params import folded
@@ -99,7 +101,9 @@ def init(
     folder = Path(operator_dir) if operator_dir else authority_folder(config_home(), cluster)
     if node_name is not None and remote is None:
         require_linux(ctx, "pass --keys-only, or select a node with --socket ssh://NODE")
-        check_no_node(identity_folder(ctx))
+        identity = identity_folder(ctx)
+        with as_owner_of(state_folder(ctx)):
+            check_no_node(identity)
     if found_again:
         keys = _authority_of(*load_operator_folder(str(folder), cluster))
     else:
@@ -148,8 +152,8 @@ def _enrol_first_node(
             joined = request_join(control_endpoint(ctx), token, node)
             is_running = True
         except AgentStopped:
-            with locked_state_folder(ctx):
-                joined = save_stopped_node(identity_folder(ctx), token, node)
+            with _locked_identity_folder(ctx) as folder:
+                joined = save_stopped_node(folder, token, node)
             is_running = False
     except (AgentForbids, PeerFault, CredentialsError, StateUnusable, EsnodeError, SystemExit):
         _delete_keys(new_folder)

@@ -15,6 +15,7 @@ from esnode.cli.cluster.enrolment import (
 )
 from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_USAGE, fail
 from esnode.cli.shared.options import (
+    _locked_identity_folder,
     as_owner_of,
     confirm,
     control_endpoint,
@@ -150,8 +151,8 @@ def _rejoin(ctx: click.Context, node: str | None) -> tuple[JoinResult, bool]:
     except AgentStopped:
         if is_remote(ctx):
             raise
-        with locked_state_folder(ctx):
-            return save_stopped_return(identity_folder(ctx)), False
+        with _locked_identity_folder(ctx) as folder:
+            return save_stopped_return(folder), False
 
 
 def _read_token(token: str | None, token_file: str | None) -> str | None:
@@ -260,8 +261,8 @@ def renew(ctx: click.Context, token: str | None, token_file: str | None, as_json
                 "alternatively, pass the TOKEN of an invite"
             ) from None
         is_refused = False  # unknown until the agent starts
-        with locked_state_folder(ctx):
-            renewed = renew_stopped_node(identity_folder(ctx), invite)
+        with _locked_identity_folder(ctx) as folder:
+            renewed = renew_stopped_node(folder, invite)
     if invite is not None and "node" in renewed and "admitted" in renewed:
         renewed = _with_approval_hint(renewed, invite)  # older agents omit both keys
     if as_json:

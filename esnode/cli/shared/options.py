@@ -208,6 +208,14 @@ def locked_state_folder(ctx: click.Context) -> Iterator[Path]:
             locked.close()
 
 
+@contextlib.contextmanager
+def _locked_identity_folder(ctx: click.Context) -> Iterator[Path]:
+    """Like `locked_state_folder`. Inside the block, root has another user's default directory."""
+    folder = identity_folder(ctx)
+    with locked_state_folder(ctx):
+        yield folder
+
+
 config_home = exiting(_keys.config_home)
 load_operator_folder = exiting(_keys.load_keys)
 

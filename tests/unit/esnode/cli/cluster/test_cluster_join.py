@@ -3,6 +3,7 @@
 import json
 import os
 import tempfile
+from importlib import import_module
 from pathlib import Path
 from typing import Any
 
@@ -283,6 +284,24 @@ def test_root_writes_a_state_folder_as_its_owner(founded: Machine) -> None:
         assert result.exit_code == 0, result.output
         identity = second.state / "identity"
         assert {path.stat().st_uid for path in (identity, *identity.iterdir())} == {12345}
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root writes as another user")
+def test_root_creates_a_cluster_in_the_stopped_services_default_folder(founded, monkeypatch):
+    with tempfile.TemporaryDirectory() as folder:
+        os.chmod(folder, 0o755)
+        second = Machine(Path(folder) / "second")
+        second.state.mkdir(mode=0o700)
+        os.chown(second.state, 12345, 12345)
+        monkeypatch.setattr(import_module("esnode.config.load"), "_SYSTEM_STATE_DIR", second.state)
+
+        first = second.run("init", "other", "--name", "gpu-02", ESNODE_STATE_DIR=None)
+        again = second.run("init", "other", "--name", "gpu-02", ESNODE_STATE_DIR=None)
+
+        assert first.exit_code == 0, first.output
+        assert (second.state / "identity").stat().st_uid == 12345
+        assert "gpu-02" in again.output
+        assert "chown" not in again.output
 
 
 def test_join_with_name_but_no_token_asks_for_the_token(machine: Machine) -> None:
