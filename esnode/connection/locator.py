@@ -3,7 +3,7 @@
 import os
 import shlex
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, suppress
 from functools import cache
 from pathlib import Path
 
@@ -165,19 +165,24 @@ class AgentLocator:
 
         `known` is the previous URL, used while an agent with a dynamic port restarts.
         """
+        from esnode.runtime.state_dir import announced_address
+
         if named := self._agent_url or self._environment.get("ESNODE_AGENT"):
             return (named if "://" in named else f"http://{named}").rstrip("/")
         loaded = self._load_config()
         config = loaded.config
         # With a custom state directory or a dynamic port, prefer the agent's announced address.
         if loaded.origins["state_dir"].source != "default" or config.listen_address.port == 0:
-            from esnode.runtime.state_dir import announced_address
-
             url = announced_address(self._folder(loaded)) or known
             if url:
                 return url
             if _may_be_another_agent(loaded):
                 raise _not_announced(state_directory(config, self._environment))
+        elif loaded.origins["listen_address"].source == "default":
+            # The agent may have got another address as a flag.
+            with suppress(InvalidTarget):
+                if url := announced_address(self._folder(loaded)):
+                    return url
         host, port = config.listen_address
         # An agent that listens on all interfaces is reached through loopback.
         host = {"0.0.0.0": "127.0.0.1", "::": "::1"}.get(host, host)

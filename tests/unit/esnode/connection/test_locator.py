@@ -121,3 +121,15 @@ def test_stopped_agent_with_state_stays_selected_and_the_error_names_the_other(
 
     assert f"your own agent has {state}." in str(raised.value)
     assert f"`--state-dir {own_folder.parent}/system`" in str(raised.value)
+
+
+def test_reads_find_an_agent_in_the_default_folder_on_another_port(tmp_path, monkeypatch):
+    folder = tmp_path / "esnode"
+    monkeypatch.setattr(import_module("esnode.config.load"), "_SYSTEM_STATE_DIR", folder)
+    (tmp_path / "empty.toml").touch()
+    environment = {"XDG_STATE_HOME": str(tmp_path), "ESNODE_CONFIG": str(tmp_path / "empty.toml")}
+
+    with closing(StateDirectory(folder)) as state:
+        state.announce(["http://127.0.0.1:9200"], "0.8.0")
+        with open_endpoint(environment=environment, read_only=True) as endpoint:
+            assert endpoint.base_url == "http://127.0.0.1:9200"
