@@ -45,6 +45,8 @@ SPEED_ERROR_MAX = 0.1
 METER_DELAY_SECONDS_MAX = 60.0
 SYNC_SECONDS_MAX = 1.0
 
+_LOWEST_CLOCK_RATIO = 0.3
+"""Of the maximum. Equal clocks below this can be the bottom of the range instead of a lock."""
 _THROTTLING_LIMIT_RATIO = 0.85
 """A limit below this part of a GPU's uncapped draw certainly throttles it."""
 _REACHED_RATIO = 0.95
@@ -341,6 +343,8 @@ def _check_clocks(readings: Readings, result: Result | None) -> Finding:
         high, fast = points[-1]
         # A limit that is 20% higher must give a higher clock.
         if high > 1.2 * low and fast <= slow:
+            if result.is_capped and slow < _LOWEST_CLOCK_RATIO * fastest:
+                return None, "the run was capped, and a GPU stayed near its lowest clock"
             return (
                 False,
                 f"a GPU ran at {slow:,.0f} MHz at {low} W, and {fast:,.0f} at {high} W",

@@ -221,6 +221,10 @@ def test_defect_fails_its_check_and_no_other(name, defect):
         ({"pulse_ratio": 0.2}, ["pulses"]),
         ({"step_noise": 0.08}, ["overhead"]),
         ({"site_limit": 400}, ["speed", "clocks", "reserve"]),
+        (
+            {"site_limit": 400, "clock_curve": ((0, 0.25), (1, 0.25))},
+            ["speed", "clocks", "reserve"],
+        ),
         ({"gpus": 2, "rest": 700, "has_older_helper": True}, ["gpu_calls"]),
         ({"module_limit": 1000, "has_module_sensor": False}, ["module"]),
     ],
