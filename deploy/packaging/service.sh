@@ -152,7 +152,10 @@ case ${1:-} in
         resume_drop_ins
         if is_masked; then exit 0; fi
         enable_agent
-        may_start || exit 0
+        if ! may_start; then
+            echo "note: policy-rc.d forbids starting the agent. Start it with: systemctl start esnode" >&2
+            exit 0
+        fi
         if_running restart esnode.service
         warn_if_agent_exits
         warn_of_host ;;
@@ -166,6 +169,8 @@ case ${1:-} in
         if_running try-restart esnode.service
         if [ -d /run/systemd/system ] && ! systemctl --quiet is-active esnode.service; then
             echo "warning: the agent is not running. Run: sudo systemctl start esnode" >&2
+        else
+            warn_if_agent_exits  # also waits, because the next command is usually a job's submission
         fi
         echo "The agent now runs as root, and starts each job as the user who submits it."
         echo "To let a user submit jobs, run: sudo usermod -aG esnode-users USER" ;;
