@@ -187,7 +187,9 @@ def plan_recovery(
     context = poll_context(
         session,
         context,
-        lambda latest: all(_is_heard(_replacement(latest, node, replace_with)) for node in dead),
+        lambda latest: all(
+            _has_reported(_replacement(latest, node, replace_with)) for node in dead
+        ),
     )
     plan = _fetch_plan(session, dead)
     _check_silent(plan, off)
@@ -230,7 +232,7 @@ def plan_recovery(
     )
 
 
-def _is_heard(replacement: InventoryNode | None) -> bool:
+def _has_reported(replacement: InventoryNode | None) -> bool:
     """Whether a replacement has reported, or waiting for that would be pointless."""
     if replacement is None or replacement.is_queried or not replacement.is_reporting:
         return True
