@@ -68,6 +68,13 @@ def agent(place):
             seconds=20,
             why="its GPUs, which are read by themselves",
         )
+        wait_until(
+            lambda: all(
+                one["state"] != "pending" for one in running.get("/status").json()["sources"]
+            ),
+            seconds=20,
+            why="the first readings, before which the agent places no job",
+        )
         yield running
     end_all(place / "agent-state")
 

@@ -119,7 +119,7 @@ def read_commands(rack, views, *, power_code, cluster_code):
     return text
 
 
-def compare_views(rack, *, power_code, cluster_code=0):
+def compare_views(rack, *, power_code, cluster_code=0, reporting=()):
     """Wait until all views agree; return the figures, and what two of the views printed."""
     agent, result = rack.agents[BUSY], {}
 
@@ -138,6 +138,9 @@ def compare_views(rack, *, power_code, cluster_code=0):
         assert all(len(set(values.values())) == 1 for values in views.values()), views
 
         result.update({name: next(iter(values.values())) for name, values in views.items()})
+        if reporting:  # the views can also agree on a draw that has just changed
+            expected_watts = nodes_watts(rack, *reporting) + STATIC_WATTS
+            assert result["draw"] == pytest.approx(expected_watts, abs=5)
         assert figures(page)["r01 draw"].endswith("~" + long_watts(result["draw"]))
         result["page"] = visible_text(page)
 
@@ -165,8 +168,7 @@ def test_every_view_has_one_draw_headroom_and_slowdown(tmp_path):
         rack.run("job", "submit", "--gpus=2", "--name=train", "-w", BUSY, "--", "sleep", "3600")
         wait_until(lambda: job_watts(rack) > 1000, seconds=60, why="the job draws its demand")
 
-        shadow = compare_views(rack, power_code=1)
-        assert shadow["draw"] == pytest.approx(nodes_watts(rack, BUSY, IDLE) + STATIC_WATTS, abs=5)
+        compare_views(rack, power_code=1, reporting=(BUSY, IDLE))
 
         rack.control = "enforce"
         for name in rack.names:
@@ -194,7 +196,6 @@ def test_every_view_has_one_draw_headroom_and_slowdown(tmp_path):
             seconds=60,
             why="the node is silent",
         )
-        silent = compare_views(rack, power_code=0, cluster_code=1)
-        assert silent["draw"] == pytest.approx(nodes_watts(rack, BUSY) + STATIC_WATTS, abs=5)
+        silent = compare_views(rack, power_code=0, cluster_code=1, reporting=(BUSY,))
         assert f"while {IDLE} is not reporting and holds" in " ".join(silent["status"].split())
         assert f"Rack r01 is protected, but {IDLE} is not reporting" in silent["page"]

@@ -17,16 +17,20 @@ import itertools, os, sys, time, esnode_hook
 
 name = sys.argv[1]
 
+def report(text):
+    # One write, so that the other process cannot split the line.
+    os.write(1, f"{name} {text}\\n".encode())
+
 def save():
     if os.path.exists(f"{name}.full"):
         raise OSError(28, "No space left on device")
-    print(name, "saved")
+    report("saved")
 
 for step in itertools.count():
     esnode_hook.checkpoint_if_requested(step, save)
-    print(name, "trains")
+    report("trains")
     while os.path.exists(f"{name}.slow"):
-        print(name, "is slow")
+        report("is slow")
         time.sleep(0.05)
     time.sleep(0.02)
 """
