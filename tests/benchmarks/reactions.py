@@ -54,7 +54,7 @@ def fault_seconds(agent, cause, metric, value):
 
 def job_seconds(folder, agent, checkout):
     for trial in range(TRIALS):
-        marker = folder / f"started-{trial}"
+        marker = folder / f"started-{agent.pid}-{trial}"
         wait_for_phase(trial)
         started = time.perf_counter()
         done = run_esnode(
@@ -73,7 +73,6 @@ def lone_agent_reactions(folder, checkout):
     with ExitStack() as stack:
         heated, sensors = start_agent(folder, stack, "heated", checkout)
         faulty, events = start_agent(folder, stack, "faulty", checkout)
-        submitted, _ = start_agent(folder, stack, "jobs", checkout)
         time.sleep(WARM_UP_SECONDS)
         trials = {
             "a new temperature": fault_seconds(
@@ -89,7 +88,6 @@ def lone_agent_reactions(folder, checkout):
                 "esnode_gpu_xid_errors_total",
                 1,
             ),
-            "a job's start": job_seconds(folder, submitted, checkout),
         }
         return {name: list(seconds) for name, seconds in trials.items()}
 
@@ -132,6 +130,26 @@ def rack_reactions(folder, checkout):
         return {"a lower budget": cuts, "a higher budget": raises, "a step in load": steps}
 
 
+def print_times(what, before, after):
+    print(
+        f"{what}: mean {fmean(after):.2f} s (0.7.0: {fmean(before):.2f}), "
+        f"longest {max(after):.2f} s ({max(before):.2f})",
+        flush=True,
+    )
+
+
+def compare_job_starts(folder, checkouts):
+    """The versions take turns, because a start is mostly CPU time, for which they would compete."""
+    with ExitStack() as stack:
+        trials = [
+            job_seconds(folder, start_agent(folder, stack, f"jobs-{number}", path)[0], path)
+            for number, path in enumerate(checkouts)
+        ]
+        time.sleep(WARM_UP_SECONDS)
+        pairs = zip(*trials, strict=True)
+        print_times("a job's start", *zip(*pairs, strict=True))
+
+
 def main():
     with tempfile.TemporaryDirectory() as name, ThreadPoolExecutor(4) as pool:
         checkouts = (install(Path(name), "0.7.0").path, REPOSITORY)
@@ -141,12 +159,8 @@ def main():
         ]
         for old, new in runs:
             for what, before in old.result().items():
-                after = new.result()[what]
-                print(
-                    f"{what}: mean {fmean(after):.2f} s (0.7.0: {fmean(before):.2f}), "
-                    f"longest {max(after):.2f} s ({max(before):.2f})",
-                    flush=True,
-                )
+                print_times(what, before, new.result()[what])
+        compare_job_starts(Path(name), checkouts)
 
 
 if __name__ == "__main__":
