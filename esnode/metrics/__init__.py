@@ -3,6 +3,7 @@
 from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
+from esnode.metrics._read_intervals import with_read_intervals
 from esnode.metrics.agent import AGENT, DROPPED
 from esnode.metrics.cluster import CLUSTER
 from esnode.metrics.control import CONTROL
@@ -45,7 +46,7 @@ if TYPE_CHECKING:
     # At run time, `_aliases` imports this name on first use.
     from esnode.metrics._alias_sets import ALIASES  # noqa: TC004
 
-METRICS: tuple[Metric, ...] = (
+METRICS: tuple[Metric, ...] = with_read_intervals(
     *HOST,
     *HUGE,
     *NETWORK_DETAIL,
