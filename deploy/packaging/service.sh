@@ -49,7 +49,6 @@ delete_units() {
 # systemd does not run while an image is being built.
 if_running() { if [ -d /run/systemd/system ]; then systemctl "$@"; fi; }
 is_masked() { [ "$(systemctl is-enabled esnode.service 2> /dev/null)" = masked ]; }
-agent_property() { systemctl show --value -p "$1" esnode.service; }
 may_start() { [ ! -x /usr/sbin/policy-rc.d ] || /usr/sbin/policy-rc.d esnode start; }
 
 enable_agent() {
@@ -92,19 +91,10 @@ resume_drop_ins() {
     if [ -e $drop_ins/control.conf ]; then keep_shared_memory; fi
 }
 
-# systemd calls the start a success before the agent has bound its port, which node_exporter often
-# holds. This only warns, because an error would leave a package half-installed.
-warn_if_agent_exits() {
-    [ -d /run/systemd/system ] || return 0
-    this_start=_SYSTEMD_INVOCATION_ID=$(agent_property InvocationID)
-    for _ in 1 2 3 4 5 6 7 8 9 10; do
-        sleep 1
-        if [ "$(agent_property SubState) $(agent_property NRestarts)" != "running 0" ]; then
-            echo "warning: the agent exited at its start; see: journalctl -u esnode -n 20" >&2
-            return 0
-        fi
-        if journalctl -q "$this_start" 2> /dev/null | grep -q agent_started; then return 0; fi
-    done
+# The start fails if the configuration is invalid, or if node_exporter holds the port. This only
+# warns, because an error would leave a package half-installed.
+warn_of_failed_start() {
+    echo "warning: the agent exited at its start; see: journalctl -u esnode -n 20" >&2
 }
 
 # Otherwise these would show only when a second node joins, or as missing GPUs.
@@ -156,8 +146,7 @@ case ${1:-} in
             echo "note: policy-rc.d forbids starting the agent. Start it with: systemctl start esnode" >&2
             exit 0
         fi
-        if_running restart esnode.service
-        warn_if_agent_exits
+        if_running restart esnode.service || warn_of_failed_start
         warn_of_host ;;
     allow-jobs)
         check_allow_jobs "$@"
@@ -166,11 +155,10 @@ case ${1:-} in
         install -D -m 644 -t $drop_ins "$here/systemd/control.conf"
         if_running daemon-reload
         keep_shared_memory
-        if_running try-restart esnode.service
-        if [ -d /run/systemd/system ] && ! systemctl --quiet is-active esnode.service; then
+        if ! if_running try-restart esnode.service; then
+            warn_of_failed_start
+        elif [ -d /run/systemd/system ] && ! systemctl --quiet is-active esnode.service; then
             echo "warning: the agent is not running. Run: sudo systemctl start esnode" >&2
-        else
-            warn_if_agent_exits  # also waits, because the next command is usually a job's submission
         fi
         echo "The agent now runs as root, and starts each job as the user who submits it."
         echo "To let a user submit jobs, run: sudo usermod -aG esnode-users USER" ;;
@@ -178,7 +166,7 @@ case ${1:-} in
         prepare
         # Creates the alias esnode-core.service, which releases before 0.3.0 did not have.
         if [ "$(systemctl is-enabled esnode.service 2> /dev/null)" = enabled ]; then enable_agent; fi
-        is_masked || if_running try-restart esnode.service ;;
+        is_masked || if_running try-restart esnode.service || warn_of_failed_start ;;
     remove)
         rm -f $logind_settings
         # Disable the gate first: stopping it would also stop the services that require it.

@@ -31,6 +31,7 @@ from esnode.daemon._assembly.endpoints import make_endpoints, make_publisher
 from esnode.daemon._assembly.observations import gossiped_state
 from esnode.daemon._collection import CollectionLoop, needs_every_second
 from esnode.daemon._listening import Listener, open_or_substitute, open_when_usable
+from esnode.daemon._readiness import NOTIFY_VARIABLE, SystemdReadiness
 from esnode.daemon.controller import Controller
 from esnode.power._departure import Stop
 from esnode.readings.snapshot import Snapshot
@@ -442,11 +443,15 @@ def run_agent(
         log.warning("key_has_no_effect", key=name)
     for warning in loaded.warnings:
         log.warning("variable_ignored", detail=warning)
+    readiness = SystemdReadiness()
+    environment = {name: value for name, value in environment.items() if name != NOTIFY_VARIABLE}
     node = Node(loaded, reload=reload, environment=environment, show=show)
     # Exclude start-up objects from garbage collection, at the cost of about 0.5 MiB.
     gc.freeze()
     gc.enable()  # `esnode agent` disables it during imports
-    run_with_graceful_shutdown(node.run, is_stopping=lambda: node.is_stopping)
+    run_with_graceful_shutdown(
+        lambda: node.run(task_status=readiness), is_stopping=lambda: node.is_stopping
+    )
 
 
 def log_state_change(change: TelemetryChange) -> None:

@@ -15,6 +15,11 @@ pytestmark = [pytest.mark.slow, pytest.mark.process]
 SOURCES = ("cluster", "esnode", "simulations", "deploy", "pyproject.toml", "README.md", "LICENSE")
 CONTROL_CONF = "/etc/systemd/system/esnode.service.d/control.conf"
 UNITS = "'esnode*'"
+# Only the main process may notify, and an unprivileged `systemd-notify` cannot speak for it.
+READY_AGENT = (
+    'exec perl -MSocket -e "socket(S, AF_UNIX, SOCK_DGRAM, 0); '
+    'send(S, q(READY=1), 0, pack_sockaddr_un(q($NOTIFY_SOCKET))); sleep 3600"'
+)
 SET_UP = """
 useradd --create-home --shell /bin/bash op
 printf 'Defaults !fqdn, env_keep += "PIP_*"\\nop ALL=(ALL) NOPASSWD: ALL\\n' > /etc/sudoers.d/op
@@ -134,7 +139,7 @@ def test_environment_that_the_units_cannot_run_is_rejected(host, prefix, error):
 
 @pytest.mark.parametrize(
     ("agent", "is_warned"),
-    [("echo agent_started; exec sleep 1h", False), ("sleep 1; exit 1", True)],
+    [(READY_AGENT, False), ("sleep 1; exit 1", True)],
 )
 def test_installation_warns_if_the_agent_exits(host, agent, is_warned):
     host.run(f"""
@@ -158,7 +163,7 @@ def test_reinstallation_reports_root_and_a_purge_ends_it(host):
         install -D /tmp/deploy/packaging/service.sh {script}
         cp -r /tmp/deploy/systemd /usr/lib/esnode
         cp /tmp/deploy/systemd/*.service /tmp/deploy/systemd/*.socket /usr/lib/systemd/system
-        printf '#!/bin/sh\\nexec sleep 1h\\n' | install /dev/stdin /usr/bin/esnode
+        printf '#!/bin/sh\\n{READY_AGENT}\\n' | install /dev/stdin /usr/bin/esnode
         {script} install; {script} allow-jobs; {script} remove; {postrm} remove
     """)
 

@@ -116,13 +116,12 @@ def test_a_job_outlives_the_restart_of_the_service_that_we_ship(machine):
         return None
 
     machine.run("/bin/systemctl", "start", "esnode")
-    wait_until(lambda: jobs() == [], seconds=20, why="the service's start")
+    assert jobs() == []
     ask("job", "submit", "--gpus", "1", "--", "sleep", "600")
     wait_until(lambda: "running" in str(jobs()), seconds=20, why="the job's start")
     before = jobs()
 
     machine.run("/bin/systemctl", "restart", "esnode")
-    wait_until(jobs, seconds=20, why="the second start of the service")
 
     assert jobs() == before
 
