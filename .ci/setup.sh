@@ -107,7 +107,7 @@ install_programs() {
     [ "${PINS:-}" != off ] || variant=newest
     if [ -z "${TRAINING_ENV:-}" ]; then
         export TRAINING_ENV=$work/training
-        .ci/training-env "$TRAINING_ENV" $variant &
+        PYTHON=$python .ci/training-env "$TRAINING_ENV" $variant &
         training=$!
     fi
     export TORCH_PYTHON=$TRAINING_ENV/bin/python
