@@ -367,5 +367,7 @@ def _site(goal: SiteGoal, status: ClusterStatus) -> Rollout:
     if waiting := [name for name in unenforced if name not in in_shadow_mode]:
         return Rollout(reason=f"{summary}; waiting for {shortened_list(waiting)}")
     if in_shadow_mode:
+        if len(in_shadow_mode) == len(states):
+            summary = "all budgets are set"  # "0 of 4 are enforced" would read as a failure
         summary += f"; in shadow mode, and so not enforced: {shortened_list(in_shadow_mode, 8)}"
     return Rollout(holds=not in_shadow_mode, is_shadow=bool(in_shadow_mode), reason=summary)

@@ -47,9 +47,7 @@ class Watch:
             for goal, result in zip(self.goals, self.results, strict=True)
             if not result.is_final
         ]
-        count = (
-            f"{sum(result.holds for result in self.results)} of {len(self.goals)} {self._summary}"
-        )
+        count = self._count_text()
         if not waiting:
             return True, count if self._summary else self.results[-1].reason
         goal, result = waiting[0]
@@ -57,6 +55,17 @@ class Watch:
             return False, result.reason
         name = "" if isinstance(goal, ClusterGoal) else f"{name_in_file(goal.domain_id)}: "
         return False, f"{count}; {name}{result.reason}"
+
+    def _count_text(self) -> str:
+        """Count the goals that hold. Those in shadow mode are not meant to, so they stand apart."""
+        expected = [result for result in self.results if result.holds or not result.is_shadow]
+        held = f"{sum(result.holds for result in expected)} of {len(expected)}"
+        shadow_count = len(self.results) - len(expected)
+        if not shadow_count:
+            return f"{held} {self._summary}"
+        subject = "1 budget is" if shadow_count == 1 else f"{shadow_count} budgets are"
+        shadow = f"{subject} set in shadow mode (observed, not enforced)"
+        return f"{shadow}; {held} other {self._summary}" if expected else shadow
 
     def _read_power(self, name: str) -> PowerDocument:
         """Fetch the power document of a rack or domain or, for "", that of the agent's own node."""
