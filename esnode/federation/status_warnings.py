@@ -14,6 +14,7 @@ from cluster.base.structs import dataclass
 from cluster.identity.chains import NodeIdentity, OperatorIdentity
 from cluster.identity.validity import Validity, certificate_status
 from cluster.rack.conditions import KIND_TRAITS, Condition, ConditionKind, Severity
+from cluster.rack.domain_ids import rack_domain_id
 from cluster.rack.freeze import Freeze
 from cluster.rack.model import NodeState
 from esnode.federation._key_expiry import key_warnings
@@ -218,8 +219,13 @@ def _rack_warnings(
         caps_watts = rack.state.power_cap_watts.value
         if bound_watts is not None and (caps_watts or 0.0) > bound_watts:
             text = f"caps total {caps_watts:,.0f} W, above the {bound} of {bound_watts:,.0f} W"
+            severity = "critical"
+            pending_watts = sum(_pending_cap_watts(row) for row in rows if row.rack == rack.rack)
+            if (caps_watts or 0.0) - pending_watts <= bound_watts:
+                severity = "warning"
+                text += ", while nodes set their first caps"
             yield _warning(
-                WarningCode.RACK_CAPS_OVER_BUDGET, "critical", rack.rack, text, uncapped_age
+                WarningCode.RACK_CAPS_OVER_BUDGET, severity, rack.rack, text, uncapped_age
             )
         for unmet in power.unmet:
             severity = severity_of(is_fault=unmet.is_fault)
@@ -238,6 +244,25 @@ def _rack_warnings(
             if count := observing[rack.rack]:
                 text = f"power budget not enforced: shadow mode on {count} node(s); see {where}"
             yield _warning(WarningCode.RACK_UNPROTECTED, "warning", rack.rack, text, uncapped_age)
+
+
+def _pending_cap_watts(row: NodeRow) -> float:
+    """Return the cap that a node reports while it sets its first one; otherwise 0.
+
+    That figure can stem from the limits before the budget. A node that takes too long reports its
+    closed gate as a condition, and then no longer counts as pending.
+    """
+    state = row.state
+    if state is None or row.status not in PRESUMED_UP_STATES:
+        return 0.0
+    if (row.state_age_seconds or 0.0) > STALE_SECONDS:
+        return 0.0
+    if any(condition.kind == ConditionKind.POWER_GATE_CLOSED for condition in conditions_of(state)):
+        return 0.0
+    account = dict(state.power_rows).get(rack_domain_id(row.rack))
+    if account is None or account.version.sequence or account.is_refusing:
+        return 0.0
+    return state.power_cap_watts or 0.0
 
 
 def _shadow_text(cap_min_watts: float | None, cap_max_watts: float | None) -> str:

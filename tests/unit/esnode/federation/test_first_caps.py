@@ -1,0 +1,46 @@
+"""Caps above a budget are critical, unless the nodes are just setting their first caps."""
+
+from dataclasses import replace
+
+import pytest
+
+from cluster.rack.conditions import Condition, ConditionKind
+from cluster.rack.ledger.state import NO_VERSION
+from cluster.rack.model import RackBudgetSummary
+from esnode._aliases._retired.status import describe_cluster
+from esnode.federation.status import ReportedNodeState
+from tests.support.builders.cluster_known import STATE, known, member
+from tests.support.builders.rack_documents import RACK, B, row_of
+
+FIRST = row_of(B, version=NO_VERSION)
+
+
+def severity(row=FIRST, *, conditions=(), age_seconds=0.5, other_cap_watts=900.0):
+    rows = ((RACK, row),) if row else ()
+    state = replace(STATE, power_cap_watts=1500.0, power_rows=rows, conditions=conditions)
+    seen = replace(
+        known(member(2), reported={2: ReportedNodeState(state=state, age_seconds=age_seconds)}),
+        own_state=replace(STATE, power_cap_watts=other_cap_watts),
+        power=RackBudgetSummary(budget_watts=2000.0, grade="C"),
+    )
+    severities = {one["code"]: one["severity"] for one in describe_cluster(seen)["warnings"]}
+    return severities["rack-caps-over-budget"]
+
+
+def test_limits_from_before_the_first_cap_are_a_warning():
+    assert severity() == "warning"
+
+
+@pytest.mark.parametrize(
+    "facts",
+    [
+        pytest.param({"row": row_of(B)}, id="confirmed cap"),
+        pytest.param({"row": None}, id="no slot"),
+        pytest.param({"row": replace(FIRST, is_refusing=True)}, id="refusing"),
+        pytest.param({"conditions": (Condition.of(ConditionKind.POWER_GATE_CLOSED),)}, id="late"),
+        pytest.param({"age_seconds": 11.0}, id="silent"),
+        pytest.param({"other_cap_watts": 2100.0}, id="another node's excess"),
+    ],
+)
+def test_any_other_excess_is_critical(facts):
+    assert severity(**facts) == "critical"
