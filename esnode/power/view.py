@@ -10,7 +10,9 @@ from collections.abc import Mapping
 from functools import partial
 from typing import TYPE_CHECKING
 
+from cluster.base._members import RESPONDING_STATES
 from cluster.base.ids import NodeId, RackId
+from cluster.base.structs import replace
 from cluster.rack.domain_ids import is_rack_domain
 from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.limit_schedule import levels
@@ -22,10 +24,10 @@ from esnode.power._unmet.kinds import TRAITS
 from esnode.power._wiring.signed import NO_WIRING, signed_wiring
 from esnode.power.controller import PowerController, rack_domain
 from esnode.power.dependencies import NoPowerHardware
-from esnode.power.report._draw import domain_draw
+from esnode.power.report._draw import domain_draw, is_fresh
 from esnode.power.report._fixed_racks import gossiped_fixed_racks
 from esnode.power.report._observed import is_only_observed
-from esnode.power.report.status import DeviceFact, PowerStatus
+from esnode.power.report.status import DeviceFact, PeerPowerReport, PowerStatus
 from esnode.power.report.status_rack import (
     FRESH_SECONDS,
     _draw_of,
@@ -156,7 +158,7 @@ def power_status_of(controller: PowerController) -> PowerStatus:
             role: deps.rack_state.feed_readings(role, now) for role in ("rack", "domain")
         },
         limit_compliance=None if governor is None else governor.power.limit_compliance,
-        remote_reports=deps.rack_state.remote_reports(now),
+        remote_reports=_remote_reports(controller, now),
         remote_metered_watts={
             rack: draw.watts for rack, draw in deps.rack_state.remote_meters(now).items()
         },
@@ -173,6 +175,25 @@ def power_status_of(controller: PowerController) -> PowerStatus:
         if discovered_devices is None
         else tracker.describe_meter(discovered_devices, now),
     )
+
+
+def _remote_reports(controller: PowerController, now: float) -> dict[NodeId, PeerPowerReport]:
+    """Return other racks' reports. As in its own rack, a retired node is off unless it answers."""
+    rack_state = controller.deps.rack_state
+    host = controller.host
+    reports = rack_state.remote_reports(now)
+    retired = {
+        node_id
+        for config in rack_state.domain_configs.values()
+        for node_id in config.retired_nodes - config.released
+        if node_id in reports and is_fresh(reports[node_id])
+    }
+    if host is None or not retired:
+        return reports
+    for member, state in host.peer.gossip.queries.statuses(host.now):
+        if member.node_id in retired and state not in RESPONDING_STATES:
+            reports[member.node_id] = replace(reports[member.node_id], is_off=True)
+    return reports
 
 
 def _name_of(controller: PowerController, node_id: NodeId) -> str:

@@ -546,6 +546,38 @@ def last_peer_removed(row):
     assert "no-stream" not in row.run("n1", "cluster alerts --json").output
 
 
+def first_budget(row):
+    """The limits from before a budget are no emergency while the nodes replace them."""
+    for name in ("n5", "n6"):
+        row.life.add(name, "r03")
+    row.wait(8)
+    row.sign("n5", "power budget set r03 1.9kW --wait 0s")
+
+    seen = set()
+    for _ in range(10):
+        for node in ("n5", "n1"):
+            warnings = row.run(node, "cluster status --json").document["warnings"]
+            seen |= {(warning["code"], warning["severity"]) for warning in warnings}
+        row.wait(0.4)
+
+    assert ("rack-unprotected", "warning") in seen
+    assert [code for code, severity in seen if severity == "critical"] == []
+
+
+def recovery_seen_from_another_rack(row):
+    """The last report of a node that was recovered at once does not show that it still runs."""
+    row.sign("n1", "power budget set row:a 3.2kW --racks r01,r02")
+    row.wait(5)
+    row.life.servers.pop("n4").power_off()
+    row.wait(4)
+    row.sign("n3", "cluster recover n4 --powered-off")
+
+    for _ in range(5):
+        domain = row.domain("n1")
+        assert domain["grade"] != "C", domain["grade_reason"]
+        row.wait(1)
+
+
 def main(scenario):
     with tempfile.TemporaryDirectory() as folder:
         os.chdir(folder)

@@ -32,6 +32,8 @@ from tests.support.harness.forked_commands import run_life
         "floor_above_a_low_reserve",
         "job_that_waits_for_a_failed_node",
         "last_peer_removed",
+        "first_budget",
+        "recovery_seen_from_another_rack",
     ],
 )
 def test_fault_shows_and_its_remedy_works(scenario):
