@@ -373,7 +373,12 @@ def _explain_lowest_cap(document: NodePowerStatus, cap: CapStatus, name: str) ->
             "or it is parked."
         )
     elif cap.get("is_refusing") is True:
-        sentences.append("The hardware rejects a lower cap; see `esnode power status --gpus`.")
+        cause = "The hardware rejects a lower cap"
+        floor_watts = cap.get("floor_watts")
+        # A refusal lasts until the next write, even if the cap that was too low no longer applies.
+        if lowest is not None and floor_watts is not None and floor_watts < lowest:
+            cause = "The slot's floor is too low, or the hardware rejects a lower cap"
+        sentences.append(f"{cause}; see `esnode power status --gpus`.")
     return sentences
 
 

@@ -306,6 +306,9 @@ def test_explain_includes_rack_wide_blockers(more: dict[str, Any], says: str) ->
         ),
         pytest.param({"wanted_watts": 1900}, "cannot be capped below 2,400 W", id="low-floor"),
         pytest.param({"is_refusing": True}, "rejects a lower cap", id="refusing"),
+        pytest.param(
+            {"is_refusing": True, "floor_watts": 1900}, "floor is too low", id="after-a-limit"
+        ),
         pytest.param({"is_settled": False}, "the cap has not settled yet", id="unsettled"),
     ],
 )
