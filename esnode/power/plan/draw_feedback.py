@@ -60,6 +60,8 @@ class NodeDrawTracker:
         """The part of the reserve that the estimate shows to be unused."""
         self.unconfirmed_watts: int | None = None
         """What the node's meter suggests, while neither the reserve nor recent load explains it."""
+        self._is_unconfirmed = False
+        """The meter shows more than the reported draw, even if only because it is very late."""
         self._unread_watts = 0
         """The limits of the CPUs that report no draw."""
         self._settled_cap_watts: int | None = None
@@ -101,7 +103,8 @@ class NodeDrawTracker:
         self._unread_watts = unread_watts
         gpu_watts = sum(draws.get(gpu.uuid, 0.0) for gpu in snapshot.gpus)
         self._cpu_watts = sum(draws.values()) - gpu_watts
-        was_unconfirmed = self.unconfirmed_watts is not None
+        was_unconfirmed = self._is_unconfirmed
+        self._is_unconfirmed = False
         self.unconfirmed_watts = None
         if estimate is None or total is None:
             return self._observe_unmetered(snapshot, devices, total, gpu_watts, now)
@@ -116,15 +119,15 @@ class NodeDrawTracker:
         )
         metered_watts = estimate.watts
         estimate = estimate.within(self.bound_watts)
-        recent_watts = max(self.meter.estimator.history.since(now - _LATE_METER_SECONDS))
-        recent_bound_watts = chassis.efficiency.wall_watts(
-            recent_watts + unread_watts + chassis.rest_watts
-        )
         # The fit alone can overshoot after a rise, so only a reading can begin this state.
-        threshold_watts = _UNCONFIRMED_RATIO * recent_bound_watts
+        threshold_watts = self._explained_watts(chassis, now - _LATE_METER_SECONDS)
         is_read = was_unconfirmed or (reading is not None and reading.power_watts > threshold_watts)
         is_unconfirmed = is_read and metered_watts > threshold_watts
-        if is_unconfirmed:
+        self._is_unconfirmed = is_unconfirmed
+        # Blame the reserve only if no load that this meter may still be showing explains it.
+        if is_unconfirmed and metered_watts > self._explained_watts(
+            chassis, now - self._meter_reach_seconds()
+        ):
             self.unconfirmed_watts = round(metered_watts)
         self._set_feedback("node_meter", estimate.high_watts, total, chassis)
         return NodeDraw(
@@ -133,6 +136,17 @@ class NodeDrawTracker:
             is_estimated=is_unconfirmed,
             age_seconds=total.age_seconds,
         )
+
+    def _explained_watts(self, chassis: Chassis, since_seconds: float) -> float:
+        """Return the highest reading that the reserve and the devices' draw since then explain."""
+        devices_watts = max(self.meter.estimator.history.since(since_seconds))
+        load_watts = devices_watts + self._unread_watts + chassis.rest_watts
+        return _UNCONFIRMED_RATIO * chassis.efficiency.wall_watts(load_watts)
+
+    def _meter_reach_seconds(self) -> float:
+        """Return how old the load may be that the meter's present value describes."""
+        timing = self.meter.estimator.timing
+        return timing.longest_seconds + (timing.period_seconds or timing.longest_seconds)
 
     def _observe_unmetered(
         self,

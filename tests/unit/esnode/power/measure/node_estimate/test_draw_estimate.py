@@ -270,6 +270,19 @@ def test_fit_that_overshoots_after_the_first_rise_is_not_taken_for_a_low_reserve
         assert node.estimator.tracker.unconfirmed_watts is None
 
 
+@pytest.mark.parametrize("busy_seconds", [40, 400])
+@pytest.mark.parametrize(
+    "sensors", ["lag=60,mean=60", "mean=300", "period=120", "period=300,mean=300"]
+)
+def test_meter_that_is_minutes_late_is_not_taken_for_a_low_reserve(sensors, busy_seconds):
+    node = Node(sensors)
+    node.run(busy_seconds, BUSY)
+
+    for _ in range(400):
+        node.run(1, IDLE)
+        assert node.estimator.tracker.unconfirmed_watts is None
+
+
 def test_low_reserve_stays_shown_while_a_late_meter_catches_up_with_a_rise():
     node = Node("period=60,mean=60,lag=5")
     node.other_watts = 3100
