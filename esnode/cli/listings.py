@@ -58,7 +58,7 @@ _STANDALONE_COLUMNS = (
     fields.text("NODE", "name"),
     fields.text("STATE", "state"),
     fields.numeric("GPUS", "gpu_count"),
-    fields.watts("DRAW", "draw_watts"),
+    fields._draw_column(),
 )
 _with_watch = click.option("--watch", "-w", "is_watching", is_flag=True, help="Refresh every 2 s.")
 
@@ -111,11 +111,13 @@ def nodes(
         return
 
     def render(document: NodeStatus) -> tuple[str, list[str]]:
+        reading = document.get("node_power")
         row = {
             "name": document["hostname"],
             "state": "standalone",
             "gpu_count": len(document["gpus"]),
             "draw_watts": document["node_power_watts"],
+            "is_draw_estimated": reading is not None and reading["estimated"],
         }
         style = TableStyle(has_header=not table_options["no_header"])
         return lay_out([row], _STANDALONE_COLUMNS, style).text, []

@@ -1,6 +1,6 @@
 """A draw and its headroom as text, with the same marks in every view."""
 
-from esnode.display.cluster_text import Units, long_watts
+from esnode.display.cluster_text import Units, find, long_watts
 from esnode.display.text import UNKNOWN
 from esnode.readings.schemas._draw import DomainDraw
 
@@ -26,3 +26,9 @@ def headroom_text(draw: DomainDraw, units: Units = Units.AUTO) -> str:
         return UNKNOWN
     mark = "at most " if draw["is_headroom_upper_bound"] else ""
     return f"{mark}{long_watts(draw['headroom_watts'], units)}"
+
+
+def draw_mark(row: object) -> str:
+    """Return ``~`` if a table row's `draw_watts` is an estimate or a partial sum."""
+    is_inexact = find(row, "is_draw_estimated") or find(row, "is_draw_complete") is False
+    return "~" if is_inexact and find(row, "draw_watts") is not None else ""

@@ -9,7 +9,9 @@ from datetime import datetime
 from functools import partial
 from typing import Any
 
+from cluster.base.structs import replace
 from esnode.display import measures
+from esnode.display._draw import draw_mark
 from esnode.display._rows import RowT
 from esnode.display.cluster_text import cell_text, figure, find, short_duration
 from esnode.display.columns import Column, Row
@@ -111,3 +113,9 @@ celsius = partial(numeric, write=partial(number, unit="°C"), measure=measures.C
 seconds = partial(numeric, write=short_duration, measure=measures.SECONDS)
 milliseconds = partial(numeric, write=partial(number, unit=" ms", digits=1), scale=1000)
 byte_size = partial(numeric, write=size)
+
+
+def _draw_column() -> Column[Any]:
+    """The column of a node's or domain's `draw_watts`, with the mark of an estimate."""
+    plain: Column[Any] = watts("DRAW", "draw_watts")
+    return replace(plain, write=lambda row, units: draw_mark(row) + plain.write(row, units))

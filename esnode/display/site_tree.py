@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any
 
 from cluster.rack.domain_ids import domain_argument, is_rack_domain, rack_domain_id
+from esnode.display._draw import draw_mark
 from esnode.display._folding import TROUBLED_MAX, names_line
 from esnode.display.cluster_text import cell_text, long_watts, whole_figure
 from esnode.display.text import UNKNOWN, table
@@ -101,6 +102,7 @@ def _rack(rack: RackStatus) -> Any:
         "limit_watts": None,
         "draw_watts": power["draw_watts"]["value"],
         "is_draw_complete": whole_figure(power["draw_watts"]) is not None,
+        "is_draw_estimated": power["draw_watts"].get("estimated", False),
         "caps_watts": power["cap_watts"]["value"],
         "grade": power.get("grade") or "",
         "is_binding": False,
@@ -228,11 +230,10 @@ def overview_rows(cluster: ClusterStatus) -> list[SiteRow]:
 
 
 def _cells(row: SiteRow) -> list[str]:
-    is_partial = row["draw_watts"] is not None and not row["is_draw_complete"]
     draw = long_watts(row["draw_watts"])
     return [
         indented_name(row),
-        f"~{draw}" if is_partial else draw,
+        draw_mark(row) + draw,
         long_watts(row["caps_watts"]),
         long_watts(row["budget_watts"]),
         cell_text(row["grade"]) or UNKNOWN,

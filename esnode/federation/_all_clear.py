@@ -144,6 +144,7 @@ def cleared(
         latest = confirmations[min(confirmations, key=lambda rack: ages[rack])]
         # Grades are letters, so the highest is the worst.
         worst_grade = max(clear.grade for clear in confirmations.values())
+        has_estimates = any(fresh[rack].power_draw_watts.is_estimated for rack in racks)
         is_circuit = is_circuit_domain(domain_id)
         before_cut_watts = snapshot.cuts.get(domain_id, 0)
         return {
@@ -154,6 +155,7 @@ def cleared(
             "limit_watts": latest.limit_watts,
             "draw_watts": latest.draw_watts,
             "is_draw_complete": latest.is_draw_complete,
+            "is_draw_estimated": has_estimates and worst_grade != "A",  # grade A is metered
             "caps_watts": latest.caps_watts,
             "grade": worst_grade,
             "is_binding": latest.is_binding,

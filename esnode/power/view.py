@@ -132,6 +132,7 @@ def power_status_of(controller: PowerController) -> PowerStatus:
         settle_seconds=deps.settings.settle_seconds,
         draw_watts=draw.watts,
         draw_source=draw.source,
+        is_draw_estimated=draw.is_estimated,
         is_draw_measured=devices is not None and devices.is_draw_measured,
         settle_seen=None if devices is None else devices.draws.settling.observed,
         view=view,

@@ -19,9 +19,9 @@ The draw is then held near the devices' draw plus the reserve, so it counts as a
 _DRAW_PREFIXES = {"bound": "at most ", "model": "~", UNCONFIRMED: "~"}
 
 
-def draw_prefix(source: str | None) -> str:
-    """Return the mark of a node's draw from this source; empty if a meter backs the draw."""
-    return _DRAW_PREFIXES.get(source or "", "")
+def draw_prefix(source: str | None, *, is_estimated: bool = False) -> str:
+    """Return the mark of a node's draw from this source; empty if the draw is measured."""
+    return _DRAW_PREFIXES.get(source or "", "~" if is_estimated else "")
 
 
 def feedback_source(state: NodeState) -> FeedbackSource | None:

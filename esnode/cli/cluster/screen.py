@@ -19,6 +19,7 @@ from typing import Any, cast
 from cluster.base._members import ALL_STATES, RESPONDING_STATES, SILENT_STATES
 from cluster.base.structs import dataclass
 from esnode.cli.shared.text import UNKNOWN, at_width, table
+from esnode.display._draw import draw_mark
 from esnode.display._folding import (
     ROWS_MAX,
     TROUBLED_MAX,
@@ -186,7 +187,6 @@ def _domains(domains: Sequence[SiteRow], style: TableStyle) -> str:
     """Render the tree of the budgets above racks."""
 
     def cells(domain: SiteRow) -> list[str]:
-        is_partial = domain["draw_watts"] is not None and not domain["is_draw_complete"]
         watts = [domain["draw_watts"], domain["caps_watts"], domain["budget_watts"]]
         draw, caps, budget = (long_watts(value, style.units) for value in watts)
         notes = notes_of(domain, lambda value: long_watts(value, style.units))
@@ -195,7 +195,7 @@ def _domains(domains: Sequence[SiteRow], style: TableStyle) -> str:
         return [
             indented_name(domain),
             cell_text(names) or UNKNOWN,
-            f"~{draw}" if is_partial else draw,
+            draw_mark(domain) + draw,
             caps,
             budget,
             cell_text(domain["grade"]),

@@ -122,7 +122,9 @@ def _node_line(document: NodePowerStatus, style: TableStyle) -> str:
             cap_text = f", with a node cap{cap_text}"
         if state == NodePowerState.OBSERVING and gate["is_open"]:
             cap_text = ", not capped by esnode"
-        parts.append(f"draws {draw_prefix(cap.get('draw_source'))}{draw}{cap_text}{reason}")
+        is_estimated = cap.get("is_draw_estimated", False) or bool(_differing_reading(document))
+        mark = draw_prefix(cap.get("draw_source"), is_estimated=is_estimated)
+        parts.append(f"draws {mark}{draw}{cap_text}{reason}")
         parts.append(gate_text(document))
     detail = document.get("detail")
     if state == NodePowerState.UNAVAILABLE and not gate["is_open"] and gate["reason"] != detail:
@@ -322,7 +324,8 @@ def _slot_draw_column() -> Column[SlotStatus]:
     column: Column[SlotStatus] = _watts_column("DRAW", "draw_watts", keeps=15)
 
     def write(row: SlotStatus, units: Units) -> str:
-        return ("~" if row.get("is_draw_modelled") else "") + column.write(row, units)
+        is_estimated = row.get("is_draw_estimated") or row.get("is_draw_modelled")
+        return ("~" if is_estimated else "") + column.write(row, units)
 
     return replace(column, write=write)
 

@@ -19,7 +19,8 @@ def status(ctx: click.Context, domain: str | None, as_json: bool) -> None:
     """Show the tree of budgets below DOMAIN, or all of it, and which budgets hold nodes back.
 
     Exits with 1 if `esnode power status` would for any of these domains.
-    `-` means unknown, `~` a partial sum. Above 40 budgets, the lower levels are folded.
+    `-` means unknown, `~` an estimate or a partial sum. Above 40 budgets, the lower levels are
+    folded.
 
     \b
     esnode power site status

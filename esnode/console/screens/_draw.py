@@ -15,4 +15,7 @@ def with_current_draw(view: View) -> NodeStatus:
     draw = find(power, "cap", "draw_watts")
     if draw is None or find(power, "cap", "in_force_watts") is None:
         return status
-    return {**status, "node_power_watts": draw}
+    reading = status.get("node_power")
+    if reading and find(power, "cap", "is_draw_estimated"):
+        reading = {**reading, "estimated": True}
+    return {**status, "node_power_watts": draw, "node_power": reading}

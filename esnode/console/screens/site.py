@@ -13,7 +13,7 @@ from esnode.display.site_tree import indented_name, needs_attention, notes_of, o
 
 _COLUMNS = (
     replace(fields.text("DOMAIN", "name", keeps=ALWAYS), write=lambda row, _: row["name"]),
-    fields.watts("DRAW", "draw_watts"),
+    fields._draw_column(),
     fields.watts("CAPS", "caps_watts", keeps=1),
     fields.watts("BUDGET", "budget_watts"),
     fields.text("GRADE", "grade", keeps=2),

@@ -332,8 +332,9 @@ def _explain_draw(cap: CapStatus) -> list[str]:
     sentences = []
     if draw is not None and in_force:
         source = cap.get("draw_source") or "unknown source"
+        mark = draw_prefix(source, is_estimated=cap.get("is_draw_estimated", False))
         sentences.append(
-            f"The node draws {draw_prefix(source)}{watts_text(round(draw))}, "
+            f"The node draws {mark}{watts_text(round(draw))}, "
             f"{percent_text(draw / in_force)} of its cap (source: {source})."
         )
         if source == UNCONFIRMED:

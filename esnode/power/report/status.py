@@ -255,6 +255,8 @@ class PowerStatus:
     """The currents of the rack's meters."""
     wiring_mismatch: str | None = field(repr=False, default=None)
     """Set while those contradict the stated wiring."""
+    is_draw_estimated: bool = False
+    """Whether `draw_watts` is an estimate."""
 
     def ledger(self, domain_id: PowerDomainId) -> "LedgerView | None":
         """Return this node's ledger for a power domain."""
@@ -307,6 +309,8 @@ def describe_cap(status: PowerStatus) -> CapStatus:
     if status.binding_domain:
         cap["binding_domain"] = status.binding_domain
         cap["is_peak_binding"] = status.is_peak_binding
+    if status.is_draw_estimated and status.draw_watts is not None:
+        cap["is_draw_estimated"] = True
     if status.floor_parts:
         cap["floor_parts"] = status.floor_parts
     if status.highest_without_modules_watts:

@@ -825,6 +825,7 @@ def _describe_slot(
         "is_observing": is_observing,
         "is_site_limited": fresh_report is not None and fresh_report.is_site_limited,
         "is_draw_modelled": _is_modelled(report),
+        "is_draw_estimated": draw is not None and report is not None and report.is_draw_estimated,
         "budget_control": control and control.value,
         "feedback_source": report.feedback_source if report and control else None,
     }

@@ -185,6 +185,7 @@ class _DomainTotals(TypedDict):
     limit_watts: int | None
     draw_watts: int | None
     is_draw_complete: bool
+    is_draw_estimated: NotRequired[bool]
     caps_watts: int | None
     grade: str
     is_binding: bool

@@ -65,6 +65,7 @@ class CapStatus(TypedDict):
     bound_source: str | None
     draw_watts: int | None
     draw_source: str | None
+    is_draw_estimated: NotRequired[bool]
     demand_watts: int | None
     borrowed_watts: NotRequired[int]
     """What the node may draw above its allowance, on loan from model servers."""
@@ -167,6 +168,8 @@ class SlotStatus(TypedDict):
     is_site_limited: NotRequired[bool]
     is_draw_modelled: NotRequired[bool]
     """No meter backs the draw."""
+    is_draw_estimated: NotRequired[bool]
+    """The draw is modelled, or is the node's part of the rack's meter."""
     predicted_cap_watts: NotRequired[int | None]
 
 
