@@ -18,12 +18,12 @@ def start_unix_seconds(job: AnyJob) -> float | None:
 
 
 def start_text(job: AnyJob) -> str:
-    """Return the expected start in local time; empty if unknown."""
+    """Return the expected start in local time, with its zone; empty if unknown."""
     if (seconds := start_unix_seconds(job)) is None:
         return ""
     start = datetime.fromtimestamp(seconds).astimezone()
     is_today = start.date() == datetime.fromtimestamp(unix_seconds()).astimezone().date()
-    return f"{start:%H:%M}" if is_today else f"{start:%Y-%m-%d %H:%M}"
+    return f"{start:%H:%M %Z}" if is_today else f"{start:%Y-%m-%d %H:%M %Z}"
 
 
 def queue_columns(jobs: Sequence[AnyJob]) -> list[Column[AnyJob]]:

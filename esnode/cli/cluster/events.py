@@ -178,7 +178,7 @@ class EventLines:
     @property
     def header(self) -> str:
         """The header line."""
-        return self._line("TIME", "NODE", "EVENT", "REASON")
+        return self._line("TIME (UTC)", "NODE", "EVENT", "REASON")
 
     def make_room(self, events: Sequence[ClusterEvent]) -> None:
         """Widen the columns to fit these events."""

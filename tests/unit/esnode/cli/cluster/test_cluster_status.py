@@ -295,7 +295,7 @@ def test_events_show_time_node_event_and_reason(machine: Machine, agent: Pretend
     result = machine.run("events")
 
     assert result.stdout.splitlines() == [
-        "TIME                 NODE      EVENT             REASON",
+        "TIME (UTC)           NODE      EVENT             REASON",
         "2026-11-30 12:04:31  n05       alive -> suspect  no answer to n01",
         "2026-11-30 12:04:33  n03       pause             stood still for 3.2 s",
     ]

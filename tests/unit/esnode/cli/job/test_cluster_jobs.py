@@ -1,6 +1,7 @@
 """`esnode cluster jobs` against documents of an agent."""
 
 import json
+import time
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -113,6 +114,20 @@ def test_terminal_shows_the_front_of_a_long_queue_and_each_users_first_job(monke
     assert [row.split()[1] for row in rows[-2:]] == ["sweep15", "thesis"]
     assert next_step == "24 more waiting: `esnode jobs --wide` lists them"
     assert len(cluster_jobs.job_table(jobs, is_wide=True).splitlines()) == 41
+
+
+@pytest.mark.parametrize(
+    ("zone", "text"), [("CET-1", "15:12 CET"), ("UTC0", "14:12 UTC"), ("<+04>-4", "18:12 +04")]
+)
+def test_expected_start_names_its_time_zone(monkeypatch, zone, text):
+    waiting = job("sweep", "n1") | {"expected_start_at": "2027-01-05T14:12:00Z"}
+    try:
+        with monkeypatch.context() as patch:
+            patch.setenv("TZ", zone)
+            time.tzset()
+            assert text in cluster_jobs.job_table([waiting], is_wide=True)
+    finally:
+        time.tzset()
 
 
 def run_job(machine, *words):
