@@ -55,7 +55,14 @@ class CapabilityProber:
             self.all = await trio.to_thread.run_sync(self.probe, abandon_on_cancel=True)
             for capability in self.all:
                 if capability.reason and before.get(capability.name) != capability.reason:
-                    log.info("cannot", what=capability.name, detail=capability.reason)
+                    # Log filters may rely on the documented event name and its keys.
+                    log.info(
+                        "cannot",
+                        what=capability.name,
+                        detail=capability.reason,
+                        summary=f"the capability {capability.name} is missing, so the agent "
+                        "skips the actions that need it",
+                    )
             has_failure = any(capability.reason for capability in self.all)
             await trio.sleep(retry_seconds if has_failure else PROBE_INTERVAL_SECONDS)
             retry_seconds = min(2 * retry_seconds, PROBE_INTERVAL_SECONDS)

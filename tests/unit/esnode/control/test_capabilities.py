@@ -3,6 +3,7 @@
 from types import SimpleNamespace
 
 import trio
+from structlog.testing import capture_logs
 
 from esnode.control.capabilities import INITIAL_DELAY_SECONDS, CapabilityProber
 from esnode.control.claimed_limits import ClaimedLimits
@@ -39,7 +40,10 @@ async def test_failed_probe_is_repeated_within_a_minute(autojump_clock, nursery,
     prober = CapabilityProber((("set-power-limits", (), reasons.pop),))
     nursery.start_soon(prober.run)
 
-    await trio.sleep(INITIAL_DELAY_SECONDS + 1)
+    with capture_logs() as logs:
+        await trio.sleep(INITIAL_DELAY_SECONDS + 1)
+    assert (logs[0]["event"], logs[0]["what"]) == ("cannot", "set-power-limits")
+    assert "the capability set-power-limits is missing" in logs[0]["summary"]
     assert prober.all[0].reason == "no answer yet"
     await trio.sleep(60)
     assert prober.all[0].reason == ""
