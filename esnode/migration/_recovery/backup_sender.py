@@ -52,6 +52,8 @@ _WAIT_SECONDS = 3.0
 """How long a submission waits for the backup; shorter than the client's timeout."""
 _STOP_WAIT_SECONDS = 2.0
 """How long a stop waits for a peer to store it; shorter than the client's timeout."""
+_AVOID_SECONDS = 30.0
+"""How long a peer that failed to store a closing record is avoided as a witness."""
 _RUNNING_SECONDS = 60.0
 """Refresh interval of a running job's backup, which carries its energy."""
 _QUEUED_SECONDS = 600.0
@@ -119,6 +121,7 @@ class BackupSender:
     _closing: dict[JobId, _Closing] = field(default_factory=dict)
     _woken: trio.Event = field(default_factory=trio.Event)
     _finished: trio.Event = field(default_factory=trio.Event)
+    _avoided_until: dict[NodeId, float] = field(default_factory=dict)
     _has_stop_timed_out: bool = False
     """Until a peer answers again, stops do not wait: each of a thousand would time out in turn."""
 
@@ -239,12 +242,14 @@ class BackupSender:
         self._closing = dict(pending[-_CLOSING_MAX:])
 
         # A closing is due only if a node that needs it is present. Any node can be the witness.
-        return [
+        due = [
             closing
             for closing in self._closing.values()
             if closing.due_at <= trio.current_time()
             and (present if closing.needs_witness else closing.holders & present)
-        ][:_BATCH]
+        ]
+        # A stop may be waiting for a record that no peer has yet.
+        return sorted(due, key=lambda closing: closing.is_stored)[:_BATCH]
 
     async def _close(self, closing: _Closing, peers: Sequence[PeerNode]) -> None:
         """Tell a job's holders that it is over, and one more peer as a witness if that is needed.
@@ -252,9 +257,13 @@ class BackupSender:
         Each attempt picks the next peer as the witness. `_request` returns "" on success.
         """
         own = self.peers.own()
-        witness = peers[closing.attempts % len(peers)].node_id
+        # A faulty peer can count as live, and every stop would wait for its second attempt.
+        now = trio.current_time()
+        working = [peer for peer in peers if self._avoided_until.get(peer.node_id, now) <= now]
+        witnesses = working or peers
+        witness = witnesses[closing.attempts % len(witnesses)].node_id
         closing.attempts += 1
-        closing.due_at = trio.current_time() + _POLL_SECONDS / 2
+        closing.due_at = now + _POLL_SECONDS / 2
         if own is None:
             return
         record = msgspec.structs.replace(closing.record, node=own.node_id.hex())
@@ -263,6 +272,10 @@ class BackupSender:
             refusal = await self._request(node, record)
             if refusal == ALREADY_ENDED:  # the peer has a later record
                 refusal = ""
+            if refusal:
+                self._avoided_until[node] = trio.current_time() + _AVOID_SECONDS
+            else:
+                self._avoided_until.pop(node, None)
             # An older holder stores a stopped backup as a plain closing record.
             if not refusal or (refusal == _UNSUPPORTED and node in closing.holders):
                 closing.is_stored = True

@@ -508,3 +508,33 @@ async def test_isolated_node_confirms_no_stop_and_waits_only_once(tmp_path, auto
         holder.peer = replace(holder.peer, is_live=True)
         await trio.sleep(10)
         assert await owner.sender.confirm_stop(ended)
+
+
+@pytest.mark.parametrize("fault", ["none", "declared failed", "refuses", "hangs"])
+async def test_many_stops_do_not_each_wait_for_a_faulty_holder(tmp_path, autojump_clock, fault):
+    jobs = [job(id=f"{number:026}") for number in range(50)]
+    request_seconds = 0.02
+
+    async def answer(sender, body):
+        if fault == "hangs":
+            await trio.sleep_forever()
+        raise PeerRequestFailed("connection refused")
+
+    async with cluster(tmp_path) as (owner, holder, _):
+        for queued in jobs:
+            owner.put(queued)
+        await trio.sleep(11)
+        if fault != "none":
+            holder.store = SimpleNamespace(answer=answer)
+        holder.peer = replace(holder.peer, is_live=fault != "declared failed")
+        started_at = trio.current_time()
+
+        confirmed = []
+        for queued in jobs:
+            await trio.sleep(request_seconds)
+            owner.put(replace(queued, phase=Phase.ENDED))
+            confirmed.append(await owner.sender.confirm_stop(queued))
+
+        assert trio.current_time() - started_at < len(jobs) * request_seconds + 10
+        if fault != "hangs":  # a hung request delays the next batch, so those stops only warn
+            assert confirmed[-1]
