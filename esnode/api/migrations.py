@@ -120,7 +120,9 @@ def add_migration_controls(
         spec = submitted_spec((await json_body(request)).get("spec"))
         owner = await owner_of(request_caller(request))
         assert migration_service.scheduler.checker is not None
-        result = await migration_service.scheduler.checker.check(spec, owner, is_fresh=True)
+        result = await migration_service.scheduler.checker.check(
+            spec, owner, is_fresh=True, needs_backup=True
+        )
         own_name = migration_service.scheduler.local_scheduler.node().name
         document: JobCheck = {
             "schema": CHECK_JOB.schema,

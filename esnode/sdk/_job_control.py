@@ -18,7 +18,7 @@ from esnode.readings._routes.jobs import (
     SUBMIT_JOB,
 )
 from esnode.readings.older_agents import is_program_missing
-from esnode.readings.schemas._jobs import CancelledJob, ClusterJob, JobDocument
+from esnode.readings.schemas._jobs import CancelledJob, ClusterJob, JobCheck, JobDocument
 from esnode.runtime.clock import monotonic_seconds, unix_seconds
 from esnode.sdk._errors import InvalidRequest, Rejected, TimedOut, Unreachable
 from esnode.sdk._job_search import JobNode, LocatedJob, held_jobs, locate_job
@@ -41,6 +41,8 @@ class JobPlan(Plan):
     spec: JobSpec
     notes: tuple[str, ...]
     """The warnings about the spec itself, which are the last of `warnings`."""
+    _only_peer: str = ""
+    """The only node that is known to be able to run the job, unless that is the queried node."""
 
     @property
     def uncertainty(self) -> str:
@@ -194,13 +196,15 @@ def plan_job(session: Session, spec: Mapping[str, Any] | JobSpec, *, force: bool
         raise InvalidRequest(*refused.lines) from None
     job_id = make_job_id(unix_seconds(), random.Random(secrets.randbits(128)))
     notes = spec_notes(job)
-    warnings = () if force else _check_feasible(session.endpoint, job)
+    check = None if force else _fetch_check(session.endpoint, job)
+    warnings = _check_feasible(check, job) if check else ()
     return JobPlan(
         steps=(f"submit job {job_id} ({job.name})",),
         warnings=(*warnings, *notes),
         job_id=job_id,
         spec=job,
         notes=notes,
+        _only_peer=_only_peer(check) if check else "",
     )
 
 
@@ -276,14 +280,22 @@ def _wait_until_stopped(
     return document
 
 
-def _check_feasible(endpoint: AgentEndpoint, spec: JobSpec) -> list[str]:
-    """Raise if certainly no node can run the job; otherwise return warnings."""
+def _fetch_check(endpoint: AgentEndpoint, spec: JobSpec) -> JobCheck | None:
     try:
-        result = fetch(
+        return fetch(
             endpoint, CHECK_JOB, body={"spec": document_of(spec)}, timeout_seconds=_CHECK_SECONDS
         )
     except (AgentRefused, AgentUnreachable):  # an older agent, or the submission fails too
-        return []
+        return None
+
+
+def _only_peer(check: JobCheck) -> str:
+    able = check["able"]
+    return able[0] if len(able) == 1 and check["asked"] not in ("", able[0]) else ""
+
+
+def _check_feasible(result: JobCheck, spec: JobSpec) -> list[str]:
+    """Raise if certainly no node can run the job; otherwise return warnings."""
     no_program = f"{spec.command[0]!r} is not installed, or not on the job's PATH"
     reason = result["reason"].replace(NO_PROGRAM, no_program)
     if result["is_impossible"]:

@@ -190,7 +190,7 @@ def submit(
 
         session = forwarding_session(ctx, operator.agent.endpoint)
         sys.exit(attach(session, job_id, whole_environment()))
-    if (unprotected := _why_unprotected(spec, document)) and not as_json:
+    if (unprotected := _why_unprotected(spec, document, plan._only_peer)) and not as_json:
         reason = one_line(unprotected)
         echo(f"note: the job is unprotected, and is lost if its node dies: {reason}", err=True)
     if is_waiting:
@@ -212,10 +212,12 @@ def submit(
         sys.exit(EXIT_DEGRADED)
 
 
-def _why_unprotected(spec: "JobSpec", document: JobDocument) -> str | None:
+def _why_unprotected(spec: "JobSpec", document: JobDocument, only_peer: str) -> str | None:
     # A job for one other node has a backup there while it waits, and none once it has moved.
     if len(set(spec.nodes)) == 1:
         return f"the job may run only on {spec.nodes[0]} (--node or placement.nodes)"
+    if only_peer:
+        return f"only {only_peer} is known to be able to run it"
     return document.get("unprotected_reason")
 
 

@@ -124,9 +124,18 @@ class FeasibilityChecker:
         return json_parts(await self._own_verdict(job.spec, job.paths))
 
     async def check(
-        self, spec: JobSpec, owner: Owner, *, include: Collection[str] = (), is_fresh: bool = False
+        self,
+        spec: JobSpec,
+        owner: Owner,
+        *,
+        include: Collection[str] = (),
+        is_fresh: bool = False,
+        needs_backup: bool = False,
     ) -> Feasibility:
-        """Query this node and the nodes named in `include`, then others until one is able."""
+        """Query this node and the nodes named in `include`, then others until one is able.
+
+        With `needs_backup`, a job that must leave this node needs a second able peer.
+        """
         own = self._admission.scheduler.node()
         members = self._members()
         result = Feasibility(placement_error=self._placement_error(spec, members))
@@ -144,11 +153,14 @@ class FeasibilityChecker:
         unasked = [peer for peer in unasked if peer.name not in include]
         if not batch and (result.able or not unasked):
             return result
+        wanted_count = 2 if needs_backup else 1
         with trio.move_on_after(_ALL_SECONDS):
             request = await encode_for_check(spec, owner)
-            while request and (batch or (unasked and not result.able)):
+            while request and (batch or (unasked and len(result.able) < wanted_count)):
                 await self._query(result, batch, request, spec, is_fresh=is_fresh)
-                batch = [] if result.able else unasked[:CONCURRENT_REQUESTS_MAX]
+                batch = (
+                    [] if len(result.able) >= wanted_count else unasked[:CONCURRENT_REQUESTS_MAX]
+                )
                 unasked = unasked[CONCURRENT_REQUESTS_MAX:]
         if not result.able:
             result.unknown |= {peer.name: "not queried" for peer in (*batch, *unasked)}
