@@ -89,19 +89,28 @@ def locate_job(session: Session, text: str, *, with_history: bool = False) -> Lo
 
 def held_jobs(endpoint: "AgentEndpoint", text: str) -> list[ClusterJob]:
     """Return the matching jobs whose node is down, and which are known from their backups."""
+    return _held_among(_all_jobs(endpoint), text)
+
+
+def _all_jobs(endpoint: "AgentEndpoint") -> list[ClusterJob]:
     from esnode.client import AgentRefused
 
     try:
         listing = fetch_cluster_jobs(endpoint, is_all=True, timeout_seconds=LOCATE_SECONDS)
     except AgentRefused:
         return []
-    held = [job for job in listing["jobs"] if job["state"] == JobState.HELD]
+    return listing["jobs"]
+
+
+def _held_among(jobs: list[ClusterJob], text: str) -> list[ClusterJob]:
+    held = [job for job in jobs if job["state"] == JobState.HELD]
     return matching_jobs(held, text)
 
 
 def check_not_held(endpoint: "AgentEndpoint", text: str) -> None:
     """Raise with all that the cluster knows of a job, if the job's node is down."""
-    for job in held_jobs(endpoint, text):
+    jobs = _all_jobs(endpoint)
+    for job in _held_among(jobs, text):
         state = job.get("stopped_state", "queued or running")
         backup = _held_backup(job)
         holder = "" if backup["is_unprotected"] else "a peer has its spec; "
@@ -111,6 +120,10 @@ def check_not_held(endpoint: "AgentEndpoint", text: str) -> None:
             f"user {job['user']} at {job['submitted_at'] or 'an unknown time'}",
             f"backup: {holder}{backup['advice']}",
         )
+    # No node has a record of a removed node's cancelled job, but the list shows it.
+    cancelled = [job for job in jobs if job.get("is_cancelled") and not job.get("scheduler")]
+    for job in matching_jobs(cancelled, text):
+        raise Rejected(f"job {job['id']} ({job['name']}) was on {job['node_name']}: {job['why']}")
 
 
 def held_job(endpoint: "AgentEndpoint", job_id: str) -> ClusterJob | None:

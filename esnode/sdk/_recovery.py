@@ -36,6 +36,7 @@ from esnode.readings.schemas._migrations import (
     RecoveredNode,
     RecoveryJob,
     RecoveryResult,
+    StrandedJob,
 )
 from esnode.runtime.clock import monotonic_seconds
 from esnode.sdk._context import PowerContext, fetch_context, poll_context
@@ -108,6 +109,7 @@ class RecoveryPlan(Plan):
     missing: Mapping[str, str]
     """By node ID: a warning that the node had more jobs than are known."""
     evidence: str
+    _stranded_jobs: tuple[StrandedJob, ...] = ()
 
     @property
     def preview(self) -> RecoveryResult:
@@ -123,6 +125,7 @@ class RecoveryPlan(Plan):
             "is_dry_run": True,
             "nodes": nodes,
             "jobs": jobs,
+            "stranded_jobs": list(self._stranded_jobs),
             "power_errors": errors,
         }
 
@@ -209,6 +212,7 @@ def plan_recovery(
         for job in plan["jobs"]
     ]
     power_steps = [step for steps in power.values() for step in steps]
+    stranded_jobs = tuple(plan.get("stranded_jobs", ()))
     return RecoveryPlan(
         steps=(
             *(line for to_node, line in jobs if to_node),
@@ -220,6 +224,7 @@ def plan_recovery(
             *(line for to_node, line in jobs if not to_node),
             *(step.error for step in power_steps if step.error),
             *missing.values(),
+            *map(stranded_text, stranded_jobs),
         ),
         log_heads=log_heads(context.log),
         context=context,
@@ -229,6 +234,16 @@ def plan_recovery(
         jobs=tuple(plan["jobs"]),
         missing=missing,
         evidence=evidence,
+        _stranded_jobs=stranded_jobs,
+    )
+
+
+def stranded_text(job: StrandedJob) -> str:
+    """Say why a job on a live node cannot start, and what to do."""
+    return (
+        f"job {job['name']} ({job['id']}, {job['user']}) is queued on {job['node_name']} and may "
+        f"run only on {', '.join(job['waits_for'])}. Unless a new node takes that name, run "
+        f"`esnode job cancel {job['id']}` and submit it to another node"
     )
 
 

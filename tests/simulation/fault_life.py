@@ -115,6 +115,21 @@ def pinned_job(row):
     assert "is cancelled" in row.life.sign(operator, "job cancel pinned").output
     row.wait(3)
     assert "pinned" not in row.run("n3", "jobs").output
+    job = listed_job(row, "pinned")
+    assert (job["phase"], job["is_cancelled"], job["node_name"]) == ("ended", True, "n4")
+    assert "was then cancelled" in words(row.run("n1", "job show pinned"))
+
+
+def job_that_only_one_other_node_can_run(row):
+    assert "unprotected" not in words(
+        row.run("n1", "job submit --node n3 --node n4 --gpus 1 -- true")
+    )
+    row.life.servers.pop("n3").power_off()
+    row.wait(15)
+
+    submission = words(row.run("n1", "job submit --node n3 --node n4 --gpus 1 -- true"))
+
+    assert re.search(r"the job is unprotected.* only n4 is known to be able to run it", submission)
 
 
 def job_sent_to_its_only_node(row):
@@ -167,7 +182,9 @@ def job_that_waits_for_a_failed_node(row):
         assert re.search(r"n4: .*down", listed_job(row, "second")["why"])
 
     removed_id = NodeId.parse(member(row, "n4")["id"])
-    row.sign("n1", "cluster recover n4 --powered-off", exit_code=1)
+    for node, option in (("n3", "--dry-run"), ("n1", "--powered-off")):
+        recovery = words(row.sign(node, f"cluster recover n4 {option}", exit_code=1))
+        assert re.search(r"job second .* is queued on n1 and may run only on n4", recovery)
     survivor = row.life.servers["n1"]
     survivor.stop()
     row.life.start(survivor)

@@ -14,6 +14,7 @@ from tests.support.harness.forked_commands import run_life
         "capped_work_without_a_job",
         "expiring_key",
         "pinned_job",
+        "job_that_only_one_other_node_can_run",
         "job_sent_to_its_only_node",
         "recovered_jobs",
         "stopped_job_of_a_removed_node",

@@ -36,6 +36,7 @@ from esnode.migration._recovery.backup_store import BackupStore
 from esnode.migration._recovery.backups import BACKUP_RPC
 from esnode.migration._recovery.reclaim import OWNERSHIP_RPC, OwnershipMonitor
 from esnode.migration._recovery.recovery import BACKUPS_RPC, RecoveryPlanner
+from esnode.migration._recovery.stranded import STRANDED_RPC, answer_stranded
 from esnode.migration._transfer.admission import JobAdmission, LocalAccounts
 from esnode.migration._transfer.checkpoint_receiver import CheckpointReceiver
 from esnode.migration._transfer.checkpoint_sender import CheckpointSender
@@ -276,8 +277,12 @@ def _backups(
             raise PeerFault("the node's certificate does not allow it to run jobs")
         return [await store.answer(requester.node_id, body)]
 
+    async def list_stranded(requester: NodeIdentity, body: bytes) -> Iterable[bytes]:
+        return answer_stranded(ownership, body)
+
     cluster.rpc_handlers[BACKUP_RPC] = back_up
     cluster.rpc_handlers[BACKUPS_RPC] = lambda requester, body: planner.answer(body)
+    cluster.rpc_handlers[STRANDED_RPC] = list_stranded
     return sender, planner
 
 

@@ -30,7 +30,7 @@ from esnode.readings.totals import sum_if_complete
 from esnode.workloads._inventory.holders import allocation_source
 from esnode.workloads._inventory.workloads import OWN, Workload
 from esnode.workloads._model.ids import JobId
-from esnode.workloads._model.job import LIVE
+from esnode.workloads._model.job import LIVE, Phase
 from esnode.workloads._placement.learned_curves import LearnedCurves
 from esnode.workloads._placement.running_curve import running_curve
 from esnode.workloads.manager import WorkloadManager
@@ -265,7 +265,7 @@ class JobLister:
         backups = [
             held
             for held in (await self.held_jobs(silent_node_ids) if self.held_jobs else ())
-            if is_all or held.backup.stopped_state not in (JobState.STOPPED, JobState.FAILED)
+            if is_all or not _has_ended(held)
         ]
         owners = {held.backup.node for held in backups}
         answering_after_all = await self._query_failed_nodes(
@@ -280,7 +280,11 @@ class JobLister:
             removed = PeerNode(node_id=node_id, name=held.backup.node_name, rack="", is_live=False)
             node = jobs_by_node.get(node_id) or NodeJobs(node=removed, error=_REMOVED)
             if held.has_spec or is_all or node.error != _REMOVED:
-                row = _held_job(held, is_removed=node.error == _REMOVED)
+                row = (
+                    _cancelled_job(held)
+                    if held.is_cancelled
+                    else _held_job(held, is_removed=node.error == _REMOVED)
+                )
                 jobs_by_node[node_id] = replace(node, jobs=(*node.jobs, row))
 
         # A replaced or removed node is listed only while it has jobs.
@@ -342,6 +346,23 @@ def _observed_job(workload: Workload) -> ListedJob:
         why=allocation_source(workload),
         scheduler=workload.manager,
         gpu_uuids=workload.gpus,
+    )
+
+
+def _has_ended(held: HeldBackup) -> bool:
+    return held.is_cancelled or held.backup.stopped_state in (JobState.STOPPED, JobState.FAILED)
+
+
+def _cancelled_job(held: HeldBackup) -> ListedJob:
+    """Return the row of a job that an operator cancelled after its node's removal."""
+    return replace(
+        _held_job(held),
+        phase=Phase.ENDED.value,
+        state=JobState.STOPPED.value,
+        is_cancelled=True,
+        why="the node was removed, and the job was then cancelled",
+        stopped_state="",
+        backup=None,
     )
 
 

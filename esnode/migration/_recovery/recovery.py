@@ -35,6 +35,7 @@ from esnode.migration._recovery.backups import (
     why_only_on,
 )
 from esnode.migration._recovery.reclaim import PeerJobRecord
+from esnode.migration._recovery.stranded import stranded_jobs
 from esnode.migration._transfer.admission import FILES_SECONDS, JobAdmission
 from esnode.migration._transfer.job_wire import decode_job
 from esnode.readings.schemas._migrations import JobRecoveryPlan, RecoveryJob, RecoveryMember
@@ -70,6 +71,8 @@ class HeldBackup(msgspec.Struct, frozen=True, kw_only=True):
     """``checkpoint``, ``start``, or ``interrupted`` if only its user may restart the job."""
     waiting: str = ""
     """Why the holder has not applied a reclaim of the job yet."""
+    is_cancelled: bool = False
+    """Set by `held_jobs` from the operator log; a holder's value is ignored."""
 
     @property
     def refusal_text(self) -> str:
@@ -217,7 +220,10 @@ class RecoveryPlanner:
         return json_parts(await self._held(query))
 
     async def held_jobs(self, down: Collection[NodeId]) -> list[HeldBackup]:
-        """Return the latest backup of each unfinished job on these nodes or on removed nodes."""
+        """Return the latest backup of each unfinished job on these nodes or on removed nodes.
+
+        A job that an operator cancelled after its node's removal is included, and marked.
+        """
         roster = self.store.roster()
         up = [peer for peer in roster if peer.is_live and peer.node_id not in down]
         local_node = self.store.ownership.peers.own()
@@ -231,7 +237,16 @@ class RecoveryPlanner:
             if copy.is_confirmed and copy.backup.is_unfinished and copy.backup.node not in skipped
         ]
         recovered = await self._recovered([copy.backup for copy in unfinished], up)
-        return [copy for copy in unfinished if copy.backup.job not in recovered]
+        cancelled = self._cancelled()
+        return [
+            msgspec.structs.replace(copy, is_cancelled=copy.backup.job in cancelled)
+            for copy in unfinished
+            if copy.backup.job not in recovered
+        ]
+
+    def _cancelled(self) -> set[str]:
+        reclaims = self.store.ownership.peers.decrees().reclaimed
+        return {job for job, reclaim in reclaims.items() if is_cancellation(reclaim)}
 
     async def _recovered(self, backups: Iterable[JobBackup], up: Iterable[PeerNode]) -> set[str]:
         """Return the jobs that a new node has taken. Their backups stay open until a poll."""
@@ -269,6 +284,8 @@ class RecoveryPlanner:
         by_job, errors = await self._collect(
             asked, _Query(nodes=powered_off, is_checked=bool(powered_off))
         )
+        cancelled = self._cancelled()
+        by_job = {job: held for job, held in by_job.items() if job not in cancelled}
         latest = {job: _latest(backup for _, backup in held).backup for job, held in by_job.items()}
 
         # Without `nodes`, the document describes only the members.
@@ -292,6 +309,7 @@ class RecoveryPlanner:
             )
             for job, held in sorted(by_job.items())
         ]
+        responding = [peer for peer in asked if peer.node_id not in errors]
         # Reclaims are signed in this order, and the stopped jobs can wait.
         plans.sort(key=lambda plan: bool(plan and plan.backup.stopped_state))
         return {
@@ -302,6 +320,7 @@ class RecoveryPlanner:
                 backup.node: backup.node_name for backup in latest.values() if backup.node_name
             },
             "jobs": [_describe_job(plan, ownership.peers.name_of) for plan in plans if plan],
+            "stranded_jobs": await stranded_jobs(ownership, nodes, responding),
         }
 
     async def _collect(
@@ -328,11 +347,7 @@ class RecoveryPlanner:
                     by_job.setdefault(copy.backup.job, []).append((node, copy))
             elif not result.is_refused:  # an older agent holds no backups
                 errors[node] = str(result)
-        reclaims = cluster.decrees().reclaimed
-        uncancelled = {
-            job: held for job, held in by_job.items() if not is_cancellation(reclaims.get(job))
-        }
-        return uncancelled, errors
+        return by_job, errors
 
     async def _held(self, query: _Query) -> list[HeldBackup]:
         """Return this node's backups of jobs whose node is down or is named in the query."""

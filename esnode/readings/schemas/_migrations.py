@@ -252,6 +252,16 @@ class RecoveryJob(TypedDict):
     recovered_as: NotRequired[str | None]
 
 
+class StrandedJob(TypedDict):
+    """A job that is queued on a live node, and may run only on nodes that are powered off."""
+
+    id: str
+    name: str
+    user: str
+    node_name: str
+    waits_for: list[str]
+
+
 class JobRecoveryPlan(TypedDict):
     """How the jobs of nodes that are powered off would be recovered."""
 
@@ -260,6 +270,7 @@ class JobRecoveryPlan(TypedDict):
     members: list[RecoveryMember]
     names: NotRequired[dict[str, str]]
     jobs: list[RecoveryJob]
+    stranded_jobs: NotRequired[list[StrandedJob]]
 
 
 class SchedulerCondition(TypedDict):
@@ -321,4 +332,5 @@ class RecoveryResult(TypedDict):
     is_dry_run: bool
     nodes: list[RecoveredNode]
     jobs: list[RecoveredJob]
+    stranded_jobs: NotRequired[list[StrandedJob]]
     power_errors: list[str]
