@@ -61,7 +61,10 @@ def _source_conditions(snapshot: Snapshot) -> Iterator[Condition]:
     """
     kinds = {"failed": ConditionKind.FAILED_SOURCE, "stalled": ConditionKind.STALLED_SOURCE}
     failing: dict[tuple[str, str], list[str]] = {}
+    lost_gpus = {fault.gpu for fault in snapshot.faults if fault.is_lost}
     for source in snapshot.sources:
+        if source.state == "failed" and source.target in lost_gpus:
+            continue  # the GPU's own fault names the cause and the remedy
         if source.state in kinds:
             failing.setdefault((source.collector, source.state), []).append(source.target)
     names = gpu_names(snapshot)

@@ -246,7 +246,7 @@ def list_alerts(status: ClusterStatus) -> list[Alert]:
         is_once = is_rack and alert["code"] != WarningCode.RACK_CONDITION_UNMET
         key = alert["code"], alert["node"], alert["rack"], alert["subject"]
         unique.setdefault(key if is_once else (*key, alert["message"]), alert)
-    return list(unique.values())
+    return _without_implied(list(unique.values()))
 
 
 def standalone_alerts(
@@ -263,7 +263,19 @@ def standalone_alerts(
         )
         alert["next_step"] = _STANDALONE_STEPS.get(code, alert["next_step"])
         alerts.append(alert)
-    return sorted(alerts, key=_importance)
+    return sorted(_without_implied(alerts), key=_importance)
+
+
+def _without_implied(alerts: list[Alert]) -> list[Alert]:
+    """Drop the notice that a faulty GPU gets no jobs, which repeats the fault's message."""
+    implied = {
+        (warning_code_of(_K.GPU_EXCLUDED), alert["node"], alert["subject"])
+        for alert in alerts
+        if alert["code"] == warning_code_of(_K.GPU_FAULT)
+    }
+    return [
+        alert for alert in alerts if (alert["code"], alert["node"], alert["subject"]) not in implied
+    ]
 
 
 def _node_alerts(node: MemberStatus, now: float) -> Iterator[Alert]:

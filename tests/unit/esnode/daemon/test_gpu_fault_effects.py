@@ -10,6 +10,7 @@ from esnode.readings.events import GpuFault
 from esnode.readings.gpu import EccCount
 from esnode.readings.gpu_detail import GpuDetail, GpuFabric
 from esnode.schedulers.decisions import drain_reason
+from esnode.sdk._alerts import standalone_alerts
 from tests.support.builders.samples import source
 from tests.support.harness.ticked_agent import GPU, IDLE_GPU, TickedAgent
 
@@ -164,3 +165,17 @@ def test_gpu_that_needs_no_registration_is_healthy(tmp_path, reading):
     agent.tick(**reading, seconds=100)
 
     assert effects(agent) == HEALTHY
+
+
+@pytest.mark.parametrize("is_lost", [True, False])
+def test_alert_of_a_lost_gpu_stands_for_its_collectors_and_its_exclusion(tmp_path, is_lost):
+    agent = make_agent(tmp_path)
+    sources = tuple(source(f"{name}:{GPU}", "failed", "error") for name in ("gpu", "gpu_detail"))
+
+    agent.tick(sources=sources, troubles=(GpuFault(gpu=GPU, line="Xid", is_lost=is_lost),))
+
+    conditions = agent.node._components.condition_monitor.conditions
+    alerts = standalone_alerts("n1", (condition.describe() for condition in conditions), 0.0)
+    others = [] if is_lost else ["failed-source"] * 2
+    assert [alert["code"] for alert in alerts] == ["gpu-fault", *others]
+    assert GPU in agent.node.executor.status_sections["unusable_gpus"]()

@@ -134,3 +134,11 @@ def test_standalone_node_is_never_told_to_drain():
     alerts = standalone_alerts("vm", [Condition.of(kind).describe() for kind in KIND_TRAITS], NOW)
 
     assert not [alert for alert in alerts if "cluster drain" in (alert["next_step"] or "")]
+
+
+def test_exclusion_is_listed_only_for_a_gpu_without_a_fault():
+    excluded = [Condition.of("gpu_excluded", subject=gpu) for gpu in ("faulty", "hot")]
+
+    alerts = alerts_of(Condition.of("gpu_fault", subject="faulty"), *excluded)
+
+    assert {alert["subject"] for alert in alerts if alert["code"] == "gpu-excluded"} == {"hot"}
