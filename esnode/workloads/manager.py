@@ -115,7 +115,7 @@ class WorkloadManager:
         self._nursery: trio.Nursery | None = None
         self._woken = trio.Event()
         self._pass_finished = trio.Event()
-        self._has_new_jobs = False
+        self._has_queue_changed = False
         self.why_closed = ""
         """Why the node accepts no job although it is healthy; empty if it does."""
         self._shutdown_monotonic_seconds: float | None = None
@@ -279,9 +279,9 @@ class WorkloadManager:
         for _ in range(min(IDLE_BEATS_MAX, 1 + len(self.waits) // LONG_QUEUE_COUNT)):
             with until_snapshot(DECIDE_SECONDS):
                 await self._woken.wait()
-            if self._woken.is_set() or self._has_new_jobs:
+            if self._woken.is_set() or self._has_queue_changed:
                 break
-        self._has_new_jobs = False
+        self._has_queue_changed = False
 
     async def _load_journal(self) -> None:
         """Load the journal and kill processes of jobs that this node does not own."""
@@ -403,7 +403,7 @@ class WorkloadManager:
             )  # concurrent duplicate submission
         job = self.find(job_id)
         self._notify("submitted", job, f"by {owner.user or owner.uid}")
-        self._has_new_jobs = True
+        self._has_queue_changed = True
         if len(self.waits) < LONG_QUEUE_COUNT:  # otherwise submissions are scheduled in batches
             self.wake()
         return job
@@ -458,7 +458,11 @@ class WorkloadManager:
         self._notify("stopping" if job.is_live else "ended", job, job.reason)
         if job.id in self.runners:
             self.runners[job.id].wake()
-        self.wake()
+        if job.id in self.runners or len(self.waits) < LONG_QUEUE_COUNT:
+            self.wake()
+        else:  # like submissions, cancellations in a long queue are scheduled in batches
+            self.waits.pop(job.id, None)
+            self._has_queue_changed = True
         return job
 
     async def resume(self, job_id: JobId, *, by: str, may_restart: bool = False) -> Job:
@@ -506,7 +510,7 @@ class WorkloadManager:
             await self.deps.journal.add_made(make_records)
         except StorageError as failed:
             raise JobRefused(f"The priority of job {job_id} was not changed: {failed}") from None
-        self._has_new_jobs = True
+        self._has_queue_changed = True
         return self.find(job_id)
 
     async def _check_usable(self) -> None:

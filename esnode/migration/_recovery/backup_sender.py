@@ -43,7 +43,7 @@ from esnode.workloads._model.ids import JobId
 from esnode.workloads._model.job import HELD, Job, Phase
 from esnode.workloads._model.records import TERMINAL_PURPOSES
 from esnode.workloads._process.runnable import named_paths
-from esnode.workloads.manager import WorkloadManager
+from esnode.workloads.manager import LONG_QUEUE_COUNT, WorkloadManager
 
 _POLL_SECONDS = 5.0
 _PEER_SECONDS = 4.0
@@ -54,6 +54,8 @@ _STOP_WAIT_SECONDS = 2.0
 """How long a stop waits for a peer to store it; shorter than the client's timeout."""
 _AVOID_SECONDS = 30.0
 """How long a peer that failed to store a closing record is avoided as a witness."""
+_RESCAN_SECONDS = 1.0
+"""The shortest interval at which the unchanged jobs of a long queue are examined."""
 _RUNNING_SECONDS = 60.0
 """Refresh interval of a running job's backup, which carries its energy."""
 _QUEUED_SECONDS = 600.0
@@ -121,6 +123,10 @@ class BackupSender:
     _closing: dict[JobId, _Closing] = field(default_factory=dict)
     _woken: trio.Event = field(default_factory=trio.Event)
     _finished: trio.Event = field(default_factory=trio.Event)
+    _settled: dict[JobId, Job] = field(default_factory=dict)
+    """The jobs that were not due while `_settled_peers` were present."""
+    _settled_peers: frozenset[NodeId] = frozenset()
+    _settled_until: float = 0.0
     _avoided_until: dict[NodeId, float] = field(default_factory=dict)
     _has_stop_timed_out: bool = False
     """Until a peer answers again, stops do not wait: each of a thousand would time out in turn."""
@@ -212,7 +218,9 @@ class BackupSender:
 
     def _due_closings(self, present: frozenset[NodeId]) -> list[_Closing]:
         """Start closing the jobs that are over, and return the records to send now."""
-        for job_id, sent in list(self._sent.items()):
+        queued = {job.id for job in self.work.job_table.held(Phase.QUEUED)}
+        for job_id in [job_id for job_id in self._sent if job_id not in queued]:
+            sent = self._sent[job_id]
             job = self.work.job_table.get(job_id)
             has_ended = job is not None and _has_ended(job)
             if job is not None and stopped_state(job):
@@ -295,14 +303,15 @@ class BackupSender:
 
     async def _send_batch(self) -> bool:
         """Send the most urgent backups; return whether there were any."""
-        jobs = list(filter(_needs_backup, self.work.job_table)) if self.peers.has_others() else []
-        if not (jobs or self._sent or self._closing):
+        jobs = list(self.work.job_table) if self.peers.has_others() else []
+        if not (self._sent or self._closing or any(map(_needs_backup, jobs))):
+            self._settled = {}
             self._wake_waiters()
             return False
         peers = self._ranked_peers()
         present = frozenset(peer.node_id for peer in peers)
         remote = frozenset(peer.node_id for peer in peers if self._is_remote(peer))
-        due = [job for job in jobs if self._is_due(job, present, remote)]
+        due = self._due_jobs(jobs, present, remote)
         # Stopped jobs come last. Otherwise, jobs without a backup come first, and among them those
         # with the highest priority.
         due.sort(
@@ -336,6 +345,26 @@ class BackupSender:
         finished = self._finished
         self._finished = trio.Event()
         finished.set()
+
+    def _due_jobs(
+        self, jobs: Sequence[Job], present: frozenset[NodeId], remote: frozenset[NodeId]
+    ) -> list[Job]:
+        """Return the jobs to back up now. Each stop calls this, so a long queue must be cheap."""
+        now = trio.current_time()
+        is_short = len(jobs) < LONG_QUEUE_COUNT
+        if is_short or now >= self._settled_until or present != self._settled_peers:
+            self._settled = {}
+            self._settled_peers = present
+            self._settled_until = now + _RESCAN_SECONDS
+        due = []
+        for job in jobs:
+            if self._settled.get(job.id) is job:  # a change replaces the object
+                continue
+            if _needs_backup(job) and self._is_due(job, present, remote):
+                due.append(job)
+            else:
+                self._settled[job.id] = job
+        return due
 
     def _is_due(self, job: Job, present: frozenset[NodeId], remote: frozenset[NodeId]) -> bool:
         sent = self._current(job)

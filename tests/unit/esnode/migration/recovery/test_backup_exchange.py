@@ -538,3 +538,29 @@ async def test_many_stops_do_not_each_wait_for_a_faulty_holder(tmp_path, autojum
         assert trio.current_time() - started_at < len(jobs) * request_seconds + 10
         if fault != "hangs":  # a hung request delays the next batch, so those stops only warn
             assert confirmed[-1]
+
+
+async def test_stop_does_not_examine_a_long_queue_again(tmp_path, autojump_clock, monkeypatch):
+    jobs = [job(id=f"{number:026}") for number in range(120)]
+    examined = []
+    is_due = BackupSender._is_due
+
+    def counted(sender, queued, *peers):
+        examined.append(queued)
+        return is_due(sender, queued, *peers)
+
+    async with cluster(tmp_path) as (owner, holder, other):
+        for queued in jobs:
+            owner.put(queued)
+        await trio.sleep(11)
+        monkeypatch.setattr(BackupSender, "_is_due", counted)
+
+        for queued in jobs[:10]:
+            owner.put(replace(queued, phase=Phase.ENDED))
+            assert await owner.sender.confirm_stop(queued)
+
+        assert len(examined) <= len(jobs)
+        holder.peer = replace(holder.peer, is_live=False)
+        owner.sender.wake()
+        await trio.sleep(0.1)
+        assert other.store.latest(jobs[-1].id).work
