@@ -32,7 +32,8 @@ COUNTER = shlex.join([sys.executable, str(LOOP_COUNTER)])
 
 @pytest.fixture(scope="module")
 def slurm():
-    with slurm_cluster(f"KillWait={TIMEOUT_SECONDS}") as cluster:
+    # MinJobAge=0 keeps an ended job's state while a test waits for another job.
+    with slurm_cluster(f"KillWait={TIMEOUT_SECONDS}", "MinJobAge=0") as cluster:
         yield cluster
 
 
@@ -128,7 +129,8 @@ def test_only_a_job_that_resumes_outlasts_its_time_limit(slurm, folder):
         idle += "        time.sleep(0.1)\n        continue\n"
         program = LOOP_COUNTER.read_text().replace("    step += 1\n", f"{idle}    step += 1\n")
         (folder / module / "train.py").write_text(program.replace("esnode_hook", module))
-        options = ("--time=1", "--signal=USR1@20")
+        # With one minute, the warning could come after 10 s, before a busy machine has started it.
+        options = ("--time=2", "--signal=USR1@20")
         jobs[module] = BatchJob(slurm, folder / module, f"{sys.executable} train.py", *options)
         jobs[module].log.release("step 5")
 
