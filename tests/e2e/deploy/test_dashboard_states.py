@@ -61,6 +61,14 @@ def test_dashboards_and_alerts_show_each_state(tmp_path):
         rack.form()
         for name in rack.names:
             rack.run("simulated", "limit", "all", "400", on=name)
+        # A load that starts before the limit has settled would reveal its demand to the forecast.
+        wait_until(
+            lambda: (
+                set(rack.agents[BUSY].samples("esnode_gpu_power_limit_watts").values()) == {400}
+            ),
+            seconds=60,
+            why="the site's limit is in force",
+        )
         rack.load(BUSY, 1)
         rack.run("power", "budget", "set", "r01", "3200W", "--yes")
         with discovering_prometheus(tmp_path, rack.agents[BUSY].address) as server:
