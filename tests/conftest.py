@@ -30,7 +30,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption(
         "--thorough",
         action="store_true",
-        help="run the quick tier with every property example, and with its costly tests",
+        help="also run the tier's costly tests, and every property example of the quick tier",
     )
     parser.addoption(
         "--promises", action="store_true", help="also run one slow case of each safety promise"
@@ -73,7 +73,8 @@ def pytest_configure(config: pytest.Config) -> None:
         signal.signal(signal.SIGINT, signal.default_int_handler)
     # Common where containers are built; with it each of hundreds of agents would compile itself.
     os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
-    if _is_abridged(config) and not config.getoption("--hypothesis-profile"):
+    is_quick_run = _tier(config) == "quick" and _is_abridged(config)
+    if is_quick_run and not config.getoption("--hypothesis-profile"):
         settings.load_profile("quick")
 
 
@@ -114,7 +115,12 @@ def _tier(config: pytest.Config) -> str:
 
 
 def _is_abridged(config: pytest.Config) -> bool:
-    return _tier(config) == "quick" and not config.getoption("--thorough")
+    return _tier(config) != "all" and not config.getoption("--thorough")
+
+
+def _is_costly(item: pytest.Item) -> bool:
+    """The slow cases of a costly test are selected like all other slow cases."""
+    return bool(item.get_closest_marker("costly")) and not item.get_closest_marker("slow")
 
 
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
@@ -163,8 +169,8 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     if tier == "e2e":
         items.sort(key=lambda item: item.path.name not in LONGEST)
     if _is_abridged(config):
-        costly = [item for item in items if item.get_closest_marker("costly")]
-        items[:] = [item for item in items if not item.get_closest_marker("costly")]
+        costly = [item for item in items if _is_costly(item)]
+        items[:] = [item for item in items if not _is_costly(item)]
         config.hook.pytest_deselected(items=costly)
     for item in items:
         if item.nodeid.startswith("tests/e2e/"):  # the tests of a file share their agents

@@ -18,6 +18,8 @@ jobs:
             command: SLOW_PART="$(date -u +%-V)" .ci/run agents simulations
           - name: Newest dependencies
             command: PINS=off .ci/run
+          - name: Newest dependencies, costly tests
+            command: PINS=off .ci/slow costly
           - name: Lowest dependencies
             command: .ci/lowest -n 3 --dist loadgroup
           - name: Newest and oldest training frameworks

@@ -29,6 +29,7 @@ def test_chaos_never_duplicates_or_loses_a_job(first: int) -> None:
         assert report.is_ok, report.table()
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("seed", [*range(3), *slow_cases(range(3, 10))])
 def test_combined_chaos_keeps_job_and_power_invariants(seed: int) -> None:
     report = play(6, seed, has_power=True)

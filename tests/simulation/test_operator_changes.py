@@ -10,6 +10,7 @@ def play(*scenario):
     assert done.returncode == 0, done.stdout[-3000:] + done.stderr
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("node", ["healthy", "dead", "partitioned", "observing", "older"])
 def test_exit_code_of_every_change_matches_the_hardware(node):
     play("exit_codes_match_the_hardware", node)
@@ -20,6 +21,7 @@ def test_site_file_applies_in_shadow_mode(observing):
     play("site_applies_in_shadow_mode", *observing.split())
 
 
+@pytest.mark.costly
 def test_raise_under_a_full_row_predicts_no_gain():
     play("raise_under_a_full_row_predicts_no_gain")
 

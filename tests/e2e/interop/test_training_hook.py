@@ -59,6 +59,7 @@ def assert_stops_change_nothing(job, steps, *command):
     assert job.status().resumed_step == saved_step == stopped[-1].steps[-1]
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize(
     ("script", "ranks_count"),
     [

@@ -2,12 +2,15 @@
 
 from contextlib import ExitStack
 
+import pytest
+
 from tests.support.harness.agents import needs_root, wait_until
 from tests.support.harness.nvml_racks import SteadyRack
 
 NODE = "gpu-01"
 
 
+@pytest.mark.costly
 @needs_root
 def test_busy_driver_is_no_hardware_fault_and_keeps_its_limits(tmp_path):
     with ExitStack() as stack:

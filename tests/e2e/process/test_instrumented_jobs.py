@@ -82,6 +82,7 @@ class InstrumentedJob:
         return printed_weights(output)
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize(
     ("script", "launcher"),
     [

@@ -43,6 +43,7 @@ def cluster_jobs(rack):
     return {job["name"]: job for job in json.loads(rack.run("cluster", "jobs", "--json"))["jobs"]}
 
 
+@pytest.mark.costly
 def test_reimaged_node_is_replaced_and_its_jobs_resume(rack):
     rack.create_budget()
     job = submit_counter(rack, ONE)
@@ -91,6 +92,7 @@ def test_reimaged_node_is_replaced_and_its_jobs_resume(rack):
     assert len(rack.judge()) == 3
 
 
+@pytest.mark.costly
 def test_concurrent_recoveries_and_the_returning_node_start_one_copy(rack):
     job = submit_counter(rack, THREE)
     rack.power_off(THREE)
@@ -121,6 +123,7 @@ def test_concurrent_recoveries_and_the_returning_node_start_one_copy(rack):
     wait_until(lambda: not backups(), seconds=60, why="the spec is dropped")
 
 
+@pytest.mark.costly
 def test_job_whose_backup_died_too_is_reported_as_missing(rack):
     submit_file(rack, "lost", "idempotent: true\n")
     job = cluster_jobs(rack)["lost"]["id"]

@@ -92,6 +92,7 @@ def in_mounts_of(rack: PowerRack, *command: str) -> None:
     subprocess.run(["nsenter", mounts, *command], check=True)
 
 
+@pytest.mark.costly
 @needs_root
 def test_read_only_state_fails_closed_tells_peers_and_recovers(rack: PowerRack) -> None:
     state = rack.state_dir(NODE)
@@ -136,6 +137,7 @@ def test_full_disk_fails_closed_tells_peers_and_recovers(rack: PowerRack) -> Non
     wait_recovered(rack)
 
 
+@pytest.mark.costly
 def test_node_is_capped_although_another_program_holds_its_port(rack: PowerRack) -> None:
     with socket.create_server(("127.0.0.1", 0)) as holder:
         port = holder.getsockname()[1]
@@ -203,6 +205,7 @@ def test_unreadable_state_fails_closed_and_recovers(rack: PowerRack) -> None:
     wait_recovered(rack)
 
 
+@pytest.mark.costly
 def test_missing_state_fails_closed_if_a_budget_is_required(rack: PowerRack) -> None:
     shutil.rmtree(rack.state_dir(NODE))
     rack.start(NODE, ESNODE_POWER_BUDGET_RACKS="R01")
@@ -308,6 +311,7 @@ def write_machine(sysfs: Path, gpu_count: int) -> Path:
     return zone / "constraint_0_power_limit_uw"
 
 
+@pytest.mark.costly
 @needs_root
 @pytest.mark.parametrize(
     ("state", "reason"),

@@ -100,6 +100,7 @@ def rack(tmp_path):
         yield MeteredRack(tmp_path, stack)
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("recovered", [0.25, pytest.param(1, marks=pytest.mark.slow)])
 def test_an_undeclared_load_lowers_the_caps_until_it_goes(rack, recovered):
     for name in NAMES:
@@ -147,6 +148,7 @@ def test_an_undeclared_load_lowers_the_caps_until_it_goes(rack, recovered):
     assert rack.check_budget().violation_count == 0
 
 
+@pytest.mark.costly
 def test_killing_a_pdu_or_its_only_reader_is_survived_and_shown(rack):
     *others, reader = rack.by_id  # the reader is not one of the two witnesses
     rack.configure(reader)
@@ -279,6 +281,7 @@ gc.freeze()  # as the command does, which shortens the exit
 """
 
 
+@pytest.mark.costly
 def test_an_exit_while_a_poll_loads_certificates_is_clean():
     for _ in range(3):
         subprocess.run([sys.executable, "-c", EXIT_WHILE_LOADING], check=True, timeout=60)

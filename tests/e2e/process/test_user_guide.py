@@ -55,6 +55,7 @@ def form_cluster(machine, nodes):
         machine.run("root", on(node, f"{wait}\n{join} --name n{node}"))
 
 
+@pytest.mark.costly
 @needs_root
 @pytest.mark.skipif(not all(map(shutil.which, ("sudo", "ip"))), reason="needs sudo and ip")
 @pytest.mark.parametrize("nodes_count", [2, pytest.param(4, marks=pytest.mark.slow)])
