@@ -103,9 +103,9 @@ def run_on_virtual_clock():
     SimulatedGpus.read = lambda self, gpu: hang() if STARTED and gpu.index else read_gpu(self, gpu)
     CpuCollector.read = lambda self: hang() if STARTED else read_cpu(self)
 
-    async def run_and_exercise(node):
+    async def run_and_exercise(node, *, task_status):
         trio.lowlevel.spawn_system_task(exercise, node)
-        await node_run(node)
+        await node_run(node, task_status=task_status)
 
     trio.run, Node.run = lambda main: real_run(main, clock=VIRTUAL.clock), run_and_exercise
     sys.argv = ["esnode", "agent", *FLAGS]

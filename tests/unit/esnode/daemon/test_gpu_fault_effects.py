@@ -172,7 +172,7 @@ def test_alert_of_a_lost_gpu_stands_for_its_collectors_and_its_exclusion(tmp_pat
     agent = make_agent(tmp_path)
     sources = tuple(source(f"{name}:{GPU}", "failed", "error") for name in ("gpu", "gpu_detail"))
 
-    agent.tick(sources=sources, troubles=(GpuFault(gpu=GPU, line="Xid", is_lost=is_lost),))
+    agent.tick(sources=sources, faults=(GpuFault(gpu=GPU, line="Xid", is_lost=is_lost),))
 
     conditions = agent.node._components.condition_monitor.conditions
     alerts = standalone_alerts("n1", (condition.describe() for condition in conditions), 0.0)
