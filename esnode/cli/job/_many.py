@@ -3,7 +3,7 @@
 import json
 import time
 from collections import Counter
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from typing import TYPE_CHECKING, NamedTuple
 
 import click
@@ -19,6 +19,7 @@ from esnode.cli.shared.text import echo, one_line
 from esnode.readings._job_states import LIVE_PHASES, Phase
 from esnode.readings._routes.jobs import SET_JOB_PRIORITY, STOP_JOB
 from esnode.readings.schemas._jobs import JobDocument
+from esnode.runtime.clock import monotonic_seconds
 from esnode.sdk._errors import EsnodeError, NotAllowed, translated
 from esnode.sdk._job_search import LocatedJob, locate_job
 
@@ -29,6 +30,7 @@ _STATES = {"queued": "queued", "pending": "queued", "running": "running"}
 _MOVING_SECONDS = 1.0
 """The wait before a job that was moving between nodes is looked up again."""
 _ERRORS_SHOWN = 5
+_PROGRESS_SECONDS = 5.0
 
 
 class Selector(NamedTuple):
@@ -143,7 +145,7 @@ def _change(
     changed_count = 0
     errors = []
     warnings: Counter[str] = Counter()
-    for job in jobs:
+    for job in _with_progress(jobs):
         try:
             document = _send_where_it_is(session, job, send, selector)
         except EsnodeError as error:
@@ -162,6 +164,16 @@ def _change(
         failed = f", and {len(errors)} not" if errors else ""
         echo(f"{changed_count} {'job' if changed_count == 1 else 'jobs'} {outcome}{failed}")
     ctx.exit(exit_code(errors[0]) if errors else code)
+
+
+def _with_progress(jobs: Sequence[LocatedJob]) -> Iterator[LocatedJob]:
+    """Yield the jobs, and report every few seconds how many are left."""
+    reported_at = monotonic_seconds()
+    for done_count, job in enumerate(jobs):
+        if monotonic_seconds() - reported_at >= _PROGRESS_SECONDS:
+            reported_at = monotonic_seconds()
+            note(f"{len(jobs) - done_count:,} of {len(jobs):,} jobs left")
+        yield job
 
 
 def _selected(session: "Session", selector: Selector) -> tuple[list[LocatedJob], int]:

@@ -149,3 +149,32 @@ async def test_job_that_is_still_being_restored_does_not_start_once_the_agent_st
         await until(lambda: work.deps.adapter.starts or JOB not in work.runners)
         assert work.deps.adapter.starts == []
         assert work.find(JOB).phase is Phase.QUEUED
+
+
+async def test_cancellations_in_a_long_queue_share_one_scheduling_pass(tmp_path, mock_clock):
+    queue_lengths = []
+
+    def decide(*_):
+        queued = list(work.job_table.held(Phase.QUEUED))
+        queue_lengths.append(len(queued))
+        return SchedulingResult(waits={job.id: ("there is no room",) for job in queued})
+
+    scheduler = SimpleNamespace(decide=lambda *_: SchedulingResult())
+    job_ids = [f"{number:026}" for number in range(manager.LONG_QUEUE_COUNT + 20)]
+    async with working(tmp_path, scheduler) as work:
+        await work.deps.journal.add_made(lambda: [submitted(job_id) for job_id in job_ids])
+        scheduler.decide = decide
+        work.wake()
+        while not work.waits:
+            await work._pass_finished.wait()
+        queued_count = queue_lengths.pop()
+        queue_lengths.clear()
+
+        for job_id in job_ids[:10]:
+            await work.stop(job_id, StopPurpose.CANCEL, by="alice", reason="")
+        assert queue_lengths == []
+
+        next_pass = work._pass_finished
+        mock_clock.jump(2 * manager.DECIDE_SECONDS)
+        await next_pass.wait()
+        assert queue_lengths == [queued_count - 10]
