@@ -23,6 +23,7 @@ from cluster.rack.domain_ids import rack_domain_id
 from cluster.rack.migration.commands import TEXT_CHARACTERS_MAX, Reclaim, encode_workload_command
 from esnode._fetch import fetch
 from esnode.client import AgentRefused
+from esnode.inputs.errors import shortened_list
 from esnode.inputs.names import fold_name
 from esnode.power.admin.errors import PowerCommandError
 from esnode.power.admin.inventory import InventoryNode
@@ -110,6 +111,7 @@ class RecoveryPlan(Plan):
     """By node ID: a warning that the node had more jobs than are known."""
     evidence: str
     _stranded_jobs: tuple[StrandedJob, ...] = ()
+    _stranded_jobs_unknown_on: tuple[str, ...] = ()
 
     @property
     def preview(self) -> RecoveryResult:
@@ -126,6 +128,7 @@ class RecoveryPlan(Plan):
             "nodes": nodes,
             "jobs": jobs,
             "stranded_jobs": list(self._stranded_jobs),
+            "stranded_jobs_unknown_on": list(self._stranded_jobs_unknown_on),
             "power_errors": errors,
         }
 
@@ -212,7 +215,6 @@ def plan_recovery(
         for job in plan["jobs"]
     ]
     power_steps = [step for steps in power.values() for step in steps]
-    stranded_jobs = tuple(plan.get("stranded_jobs", ()))
     return RecoveryPlan(
         steps=(
             *(line for to_node, line in jobs if to_node),
@@ -224,7 +226,7 @@ def plan_recovery(
             *(line for to_node, line in jobs if not to_node),
             *(step.error for step in power_steps if step.error),
             *missing.values(),
-            *map(stranded_text, stranded_jobs),
+            *stranded_job_notes(plan),
         ),
         log_heads=log_heads(context.log),
         context=context,
@@ -234,11 +236,23 @@ def plan_recovery(
         jobs=tuple(plan["jobs"]),
         missing=missing,
         evidence=evidence,
-        _stranded_jobs=stranded_jobs,
+        _stranded_jobs=tuple(plan.get("stranded_jobs", ())),
+        _stranded_jobs_unknown_on=tuple(plan.get("stranded_jobs_unknown_on", ())),
     )
 
 
-def stranded_text(job: StrandedJob) -> str:
+def stranded_job_notes(document: JobRecoveryPlan | RecoveryResult) -> list[str]:
+    """Describe the jobs that wait for a dead node, and the nodes that may have more of them."""
+    notes = [_stranded_text(job) for job in document.get("stranded_jobs", ())]
+    if unchecked := document.get("stranded_jobs_unknown_on"):
+        notes.append(
+            f"{shortened_list(unchecked)} did not say whether queued jobs wait for a dead node. "
+            "Check `esnode jobs` after the recovery"
+        )
+    return notes
+
+
+def _stranded_text(job: StrandedJob) -> str:
     """Say why a job on a live node cannot start, and what to do."""
     return (
         f"job {job['name']} ({job['id']}, {job['user']}) is queued on {job['node_name']} and may "

@@ -22,7 +22,7 @@ from esnode.cli.shared.text import echo, one_line
 from esnode.inputs._ranges import expand_names
 from esnode.readings.schemas._migrations import RecoveredJob, RecoveryJob, RecoveryResult
 from esnode.sdk._progress import Progress
-from esnode.sdk._recovery import KnownNode, job_action, stranded_text
+from esnode.sdk._recovery import KnownNode, job_action, stranded_job_notes
 from esnode.sdk._recovery_power import PowerRecovery
 
 _REPLACEMENT_NOTE = "until the new node confirms its cap, the budget shows as not enforced"
@@ -103,8 +103,8 @@ def recover(
     )
     echo(_preview(plan.known, plan.power, plan.jobs, plan.missing), err=as_json or not dry_run)
     document = plan.preview
-    for stranded in document["stranded_jobs"]:
-        note(f"note: {one_line(stranded_text(stranded))}")
+    for text in stranded_job_notes(document):
+        note(f"note: {one_line(text)}")
     if not dry_run:
         names = ", ".join(node.label for node in plan.known if node.id in plan.off)
         confirm(f"Confirm that {names} is powered off, and recover?", is_sure=is_sure)

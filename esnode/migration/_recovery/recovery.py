@@ -310,6 +310,7 @@ class RecoveryPlanner:
             for job, held in sorted(by_job.items())
         ]
         responding = [peer for peer in asked if peer.node_id not in errors]
+        stranded = await stranded_jobs(ownership, nodes, responding)
         # Reclaims are signed in this order, and the stopped jobs can wait.
         plans.sort(key=lambda plan: bool(plan and plan.backup.stopped_state))
         return {
@@ -320,7 +321,8 @@ class RecoveryPlanner:
                 backup.node: backup.node_name for backup in latest.values() if backup.node_name
             },
             "jobs": [_describe_job(plan, ownership.peers.name_of) for plan in plans if plan],
-            "stranded_jobs": await stranded_jobs(ownership, nodes, responding),
+            "stranded_jobs": stranded.jobs,
+            "stranded_jobs_unknown_on": stranded.unchecked_nodes,
         }
 
     async def _collect(

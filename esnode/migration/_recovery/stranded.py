@@ -1,14 +1,14 @@
 """Finds *stranded* jobs: those that are queued on a live node, and may run only on dead ones."""
 
 from collections.abc import Sequence
-from typing import Annotated
+from typing import Annotated, NamedTuple
 
 import msgspec
 
 from cluster.base.errors import Malformed
 from cluster.base.ids import NodeId
-from esnode.federation.fanout import ask_all, json_parts
-from esnode.federation.peers import PeerNode
+from esnode.federation.fanout import ask_peers, json_parts
+from esnode.federation.peers import PeerNode, PeerRequestFailed
 from esnode.migration._recovery.reclaim import OwnershipMonitor
 from esnode.readings.schemas._migrations import StrandedJob
 from esnode.workloads._model.job import Phase
@@ -16,6 +16,15 @@ from esnode.workloads._model.job import Phase
 STRANDED_RPC = "job-stranded/1"
 """The request is a JSON list of the dead nodes' names and IDs."""
 _Request = Annotated[list[str], msgspec.Meta(max_length=2000)]
+_CONCURRENT_REQUESTS_MAX = 64
+
+
+class StrandedJobs(NamedTuple):
+    """The result of a search for stranded jobs."""
+
+    jobs: list[StrandedJob]
+    unchecked_nodes: list[str]
+    """The names of the peers that gave no list, and so may have more such jobs."""
 
 
 def answer_stranded(ownership: OwnershipMonitor, body: bytes) -> list[bytes]:
@@ -29,22 +38,32 @@ def answer_stranded(ownership: OwnershipMonitor, body: bytes) -> list[bytes]:
 
 async def stranded_jobs(
     ownership: OwnershipMonitor, nodes: Sequence[NodeId], responding: Sequence[PeerNode]
-) -> list[StrandedJob]:
-    """Return the jobs that wait for `nodes`. Those of agents before 0.8.0 are left out."""
+) -> StrandedJobs:
+    """Find the jobs that wait for `nodes`, within a deadline so that a recovery is not held up."""
     if not nodes:
-        return []
+        return StrandedJobs([], [])
     peers = ownership.peers
     dead = {text for node in nodes for text in (node.hex(), peers.name_of(node))}
     # A replacement with the same name can run the job.
     dead -= {peer.name for peer in (peers.own(), *responding) if peer}
     request = msgspec.json.encode(sorted(dead))
-    replies, _ = await ask_all(peers, responding, STRANDED_RPC, request, list[StrandedJob])
+    asked = [peer for peer in responding if not peer.is_replaced]
+    decode = msgspec.json.Decoder(list[StrandedJob]).decode
+    replies = await ask_peers(
+        peers, asked, STRANDED_RPC, request, decode, concurrency=_CONCURRENT_REQUESTS_MAX
+    )
     jobs = _own_jobs(ownership, dead)
-    for peer, reply in replies:
+    unchecked_nodes = []
+    for peer in asked:
+        reply = replies[peer.node_id]
+        if isinstance(reply, PeerRequestFailed):
+            if not reply.is_refused:  # a refusing agent runs no jobs, or is older than 0.8.0
+                unchecked_nodes.append(peer.name)
+            continue
         for job in reply:
             job["node_name"] = peer.name  # no node speaks for another
             jobs.append(job)
-    return jobs
+    return StrandedJobs(jobs, sorted(unchecked_nodes))
 
 
 def _own_jobs(ownership: OwnershipMonitor, dead: set[str]) -> list[StrandedJob]:

@@ -271,6 +271,8 @@ class JobRecoveryPlan(TypedDict):
     names: NotRequired[dict[str, str]]
     jobs: list[RecoveryJob]
     stranded_jobs: NotRequired[list[StrandedJob]]
+    stranded_jobs_unknown_on: NotRequired[list[str]]
+    """The nodes that did not list their stranded jobs."""
 
 
 class SchedulerCondition(TypedDict):
@@ -333,4 +335,6 @@ class RecoveryResult(TypedDict):
     nodes: list[RecoveredNode]
     jobs: list[RecoveredJob]
     stranded_jobs: NotRequired[list[StrandedJob]]
+    stranded_jobs_unknown_on: NotRequired[list[str]]
+    """The nodes that did not list their stranded jobs."""
     power_errors: list[str]
