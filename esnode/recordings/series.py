@@ -167,7 +167,7 @@ class SeriesSet:
         gpu.model = gpu.model or metrics.model_of(labels)
         valid = [(at, watts) for at, watts in points if GPU_WATTS_MIN <= watts <= GPU_WATTS_MAX]
         if (
-            quantity is not Quantity.DRAW
+            quantity not in (Quantity.DRAW, Quantity.INFO)
             and not valid
             and (warning := ignored_limits_warning([watts for _, watts in points]))
         ):

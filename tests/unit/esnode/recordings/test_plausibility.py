@@ -7,6 +7,7 @@ from esnode.cli import cli
 from esnode.recordings._log_files import LogFile
 from esnode.recordings._log_table import LogOptions, LogTable
 from esnode.recordings._logs import LogSource
+from esnode.recordings.metrics import Quantity
 from esnode.recordings.rack import RackOptions, RecordedRack
 from esnode.recordings.series import SeriesSet
 from tests.support.builders.power_logs import estimate_of, run_on
@@ -164,3 +165,12 @@ def test_limit_in_another_unit_gets_a_warning(tmp_path, column, limit, units):
     warnings = " ".join(rack_of(tmp_path, files).warnings())
 
     assert [unit for unit in ("[mW]", "[kW]") if unit in warnings] == units
+
+
+@pytest.mark.parametrize(("quantity", "warns"), [(Quantity.INFO, False), (Quantity.LIMIT, True)])
+def test_value_of_an_info_series_is_not_taken_for_a_limit_in_kilowatts(quantity, warns):
+    series = SeriesSet()
+
+    series.add(quantity, {"Hostname": "n1", "gpu": "0"}, [(1000 * START, 1.0)])
+
+    assert bool(series.warnings) is warns
