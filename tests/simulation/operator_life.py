@@ -431,6 +431,13 @@ def first_preview_fits_one_screen():
     assert brief.count("\n! ") == wide.count("\n! ") >= 2
     assert "no failed supply in a node; assumes power factor 1" in brief
     assert "10,807 W x 80% = 8,645 W" in wide
+    assert "extrapolated" not in brief
+
+    site.load(0.0, *site.life.servers)
+    site.wait(10)
+    idle = site.sign("n1", command).output
+    assert "Full load is extrapolated from idle nodes" in idle
+    assert sum(len(textwrap.wrap(line, 78)) or 1 for line in idle.splitlines()) < 24
 
 
 def new_node_is_counted_once():

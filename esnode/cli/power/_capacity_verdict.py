@@ -145,6 +145,9 @@ def _growth(outlook: CapacityOutlook) -> Iterator[str]:
         setup += f" ({strict_count or 'none'} with a strict budget)"
     nodes = "1 more node fits" if best_count == 1 else f"{best_count or 'No'} more nodes fit"
     baseline = _baseline(outlook)
+    if best_count and added[baseline] == best_count:  # the nodes must not read as a gain of esnode
+        yield f"{nodes} at {speed} speed, both with {NAMES[baseline]} and with {setup}."
+        return
     yield (
         f"{nodes} at {speed} speed with {setup}; {NAMES[baseline]} fit "
         f"{added[baseline] or 'no'} more at that speed."

@@ -317,7 +317,8 @@ def _legend(document: RackCapacity) -> list[tuple[str, str]]:
     methods = _methods(document)
     peak = verdict.kilowatts(outlook["peak_watts"] or 0)
     legend = [(_COLUMNS[name], _MEANINGS[name].format(peak=peak)) for name in methods]
-    shown = NAMES[outlook.get("method", methods[-1])]
+    method = outlook.get("method", methods[-1])
+    shown = "esnode without a peak" if method == "strict" else NAMES[method]
     return [
         *legend,
         ("GPU WATTS", "The mean draw of a busy GPU"),

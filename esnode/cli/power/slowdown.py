@@ -224,6 +224,8 @@ def _describe(
         )
     if after.peak_watts and not is_metered(present_demands):
         lines.append("Without a node or rack meter, fans and CPUs count at their assumed maximum.")
+    elif after.peak_watts and expected.is_idle:
+        lines.append("Full load is extrapolated from idle nodes. A preview under load is closer.")
     unrecorded = [
         reading.name for reading in readings.values() if reading.demand and not reading.period_ms
     ]

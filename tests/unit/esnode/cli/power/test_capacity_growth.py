@@ -1,0 +1,27 @@
+"""The first sentence of an estimate presents added nodes as a gain only if they are one."""
+
+import pytest
+
+from esnode.cli.power._capacity_verdict import _growth
+
+
+@pytest.mark.parametrize(
+    ("fixed_count", "comparison"),
+    [
+        (11, "at 98% speed, both with the best fixed limits and with a peak of 31.2 kW"),
+        (10, "; the best fixed limits fit 10 more at that speed"),
+    ],
+)
+def test_added_nodes_are_compared_with_fixed_limits(fixed_count, comparison):
+    added = {"strict": 9, "peak": 11, "best_fixed": fixed_count}
+    outlook = {
+        "added_nodes": added,
+        "nodes_that_fit": {method: count + 1 for method, count in added.items()},
+        "growth_speed_ratio": 0.98,
+        "peak_watts": 31_200,
+    }
+
+    (sentence,) = _growth(outlook)
+
+    assert sentence.startswith("11 more nodes fit")
+    assert comparison in sentence
