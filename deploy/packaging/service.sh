@@ -160,7 +160,7 @@ case ${1:-} in
         elif [ -d /run/systemd/system ] && ! systemctl --quiet is-active esnode.service; then
             echo "warning: the agent is not running. Run: sudo systemctl start esnode" >&2
         fi
-        echo "The agent now runs as root, and starts each job as the user who submits it."
+        echo "The agent is now set to run as root, and to start each job as the user who submits it."
         echo "To let a user submit jobs, run: sudo usermod -aG esnode-users USER" ;;
     upgrade)
         prepare

@@ -78,7 +78,8 @@ def explain(error: OSError, address: Address) -> str:
         free = Address(address.host, address.port + 1 if address.port < 65535 else 9101)
         return (
             f"listen_address: port {address.port} {who}; stop it, or move this agent with "
-            f"--listen-address {free}"
+            f"--listen-address {free}. For the service, run `sudo esnode config set "
+            f"listen_address={free}`"
         )
     if error.errno == errno.EACCES:
         return (

@@ -95,7 +95,8 @@ def test_port_in_use_error_names_the_owning_process(tmp_path: Path) -> None:
         assert refused.returncode == 1
         assert refused.stderr == (
             f"esnode: listen_address: port {port} is held by {name} (pid {holder.pid}); stop it, "
-            f"or move this agent with --listen-address 127.0.0.1:{port + 1}\n"
+            f"or move this agent with --listen-address 127.0.0.1:{port + 1}. For the service, "
+            f"run `sudo esnode config set listen_address=127.0.0.1:{port + 1}`\n"
         )
     finally:
         holder.communicate("\n", timeout=5)

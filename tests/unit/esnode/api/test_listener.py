@@ -34,9 +34,11 @@ def test_a_port_that_is_taken_names_its_holder_and_the_next_port() -> None:
         holder = port_holder(port)
     assert holder is not None
     assert f"(pid {os.getpid()})" in holder
+    free = f"127.0.0.1:{port + 1 if port < 65535 else 9101}"
     assert str(caught.value) == (
         f"listen_address: port {port} is held by {holder}; stop it, or move this agent with "
-        f"--listen-address 127.0.0.1:{port + 1 if port < 65535 else 9101}"
+        f"--listen-address {free}. For the service, run "
+        f"`sudo esnode config set listen_address={free}`"
     )
 
 
