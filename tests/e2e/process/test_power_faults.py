@@ -216,9 +216,20 @@ def test_node_keeps_trading_after_a_job_has_filled_its_disk(
     inside = Path(f"/proc/{agent.pid}/root{at}")
     (tmp_path / "inside").symlink_to(inside)
     state = f"--state-dir={tmp_path / 'inside'}"
-    fill = "for i in $(seq 2000); do cat /dev/zero >> big; sleep 0.05; done 2> /dev/null"
+    # The size limit, in KiB, protects the host's disk if the job runs in another directory.
+    fill = f"ulimit -f {disks.DISK_BYTES // 1024}; "
+    fill += "for i in $(seq 2000); do cat /dev/zero >> big; sleep 0.05; done 2> /dev/null"
     try:
-        submit = ("job", "submit", f"--node={WORKER}", "--", "bash", "-c", fill)
+        submit = (
+            "job",
+            "submit",
+            f"--node={WORKER}",
+            "--private-workdir",
+            "--",
+            "bash",
+            "-c",
+            fill,
+        )
         assert run_esnode(tmp_path, state, *submit).returncode == 0
         wait_until(lambda: not os.statvfs(inside).f_bavail, seconds=60, why="the disk is full")
 

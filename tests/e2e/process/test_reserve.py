@@ -21,9 +21,10 @@ from tests.support.harness.job_agents import end_all, jobs, order, submit, wait_
 
 pytestmark = [pytest.mark.process, needs_root]
 
+# The bounds are beyond the small disk, and protect the host's if the job runs in another directory.
 FILL = {
-    "disk": "cat /dev/zero >> big",
-    "inodes": "while : > file$((++count)); do :; done",
+    "disk": "ulimit -f 100000; cat /dev/zero >> big",
+    "inodes": "while ((count < 100000)) && : > file$((++count)); do :; done",
 }
 PIDS_MOUNTS = (cgroups.ROOT / "pids", cgroups.ROOT)
 FORKER = """
