@@ -94,6 +94,7 @@ def absence_note(fallback: Fallback, limit_watts: int, layout: Layout) -> str:
             f"At equal shares, the caps fit while at most {tolerated(fallback.peak_watts)} of "
             f"{node_count} agents are absent; the mean draw fits "
             + (f"while at most {tolerated_count} are" if tolerated_count else "only while all run")
+            + ". A phase or bank with few nodes tolerates fewer absent agents"
         )
     if limit_watts > BREAKER_RATIO * fallback.watts:
         # A lost feed would take the others beyond their breakers' full rating. The agents then do

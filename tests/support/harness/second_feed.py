@@ -3,6 +3,7 @@
 import re
 import time
 
+from esnode.drivers.simulated.parts import H100
 from esnode.drivers.simulated.store import Store
 from simulations._phasors.currents import breaker_amperes
 from simulations._phasors.wiring import DELTA, Bank, Busway, Cord, Feed, Load, Site
@@ -16,6 +17,8 @@ CONTINUOUS_RATIO = 0.8
 METER_SECONDS = SENSORS.period_seconds + SENSORS.mean_seconds + SENSORS.lag_seconds
 """The PDUs' own delay, which the preview tells the site to add."""
 SETTLE_SECONDS = 10
+FLOOR_LIMIT_WATTS = H100.limit_min_watts + 2
+"""A floor is rounded up, so a GPU can stay just above its lowest limit."""
 SITE_FILE = """
 [racks.r01]
 breaker = { amps = 20, volts = 208, phases = 3 }
@@ -68,7 +71,7 @@ class FedRack(PowerRack):
         self.form()
         (folder / "site.toml").write_text(SITE_FILE + keys)
         command = ("power", "site", "apply", str(folder / "site.toml"), "--yes")
-        preview = " ".join(self.run(*command, with_stderr=True).split())
+        self.preview = preview = " ".join(self.run(*command, with_stderr=True).split())
         stated = re.search(r"(\d+)% of their full rating, for about (\d+) s, or (\d+) s", preview)
         percent, self.usual_seconds, self.longest_seconds = map(int, stated.groups())
         self.overload_ratio = percent / 100
@@ -82,15 +85,19 @@ class FedRack(PowerRack):
     def fallback(self):
         return self.power(NAMES[0])["currencies"][0]["fallback"]
 
-    def caps_ratio(self):
-        """Return the highest current that the GPUs' limits allow on feed B alone, of its rating."""
-        caps = {
-            name: wall_watts(map(limit_watts, Store(self.machine_path(name)).read_now().gpus))
-            for name in NAMES
-        }
+    def caps_ratio(self, at_floor=()):
+        """Return the highest current that the GPUs' limits allow on feed B alone, of its rating.
+
+        The nodes in `at_floor` count as if their caps were at their floors.
+        """
+        caps = {}
+        for name in NAMES:
+            gpus = Store(self.machine_path(name)).read_now().gpus
+            limits = [FLOOR_LIMIT_WATTS if name in at_floor else limit_watts(gpu) for gpu in gpus]
+            caps[name] = wall_watts(limits)
         return highest_ratio(breaker_amperes(WIRING.with_failed_feed("a"), caps))
 
-    def lose_feed(self, lowest_minute_ratio=0.7):
+    def lose_feed(self, lowest_minute_ratio=0.7, highest_minute_ratio=1):
         """Fail feed A as all GPUs become busy, when the caps are highest, and watch the currents.
 
         Returns the last times at which the caps and the current were above a full rating.
@@ -118,6 +125,6 @@ class FedRack(PowerRack):
             f"{current_seconds:.1f} s, later minute {minute:.0%}"
         )
         assert highest <= self.overload_ratio
-        assert lowest_minute_ratio < minute <= 1
+        assert lowest_minute_ratio < minute <= highest_minute_ratio
         assert self.fallback()["are_caps_met"]
         return caps_seconds, current_seconds
