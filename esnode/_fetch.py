@@ -9,6 +9,9 @@ from esnode.readings._routes.route import Query, Route
 
 _Document = TypeVar("_Document")
 
+_WRITE_TIMEOUT_SECONDS = 30.0
+"""A change waits for the agent's disk, and giving up on it leaves its outcome unknown."""
+
 
 def fetch(
     endpoint: client.AgentEndpoint,
@@ -17,17 +20,21 @@ def fetch(
     query: Query | None = None,
     body: Mapping[str, object] | None = None,
     node_id: str | None = None,
-    timeout_seconds: float = client.TIMEOUT_SECONDS,
+    timeout_seconds: float | None = None,
 ) -> _Document:
     """Call a route. Only the document's schema name is checked, so a newer agent's keys survive.
 
     Args:
         segments: the values of the path's parameters, in order.
         node_id: read that member's document through the agent, instead of the agent's own.
+        timeout_seconds: by default, a change may take longer than a read.
 
     Raises:
         AgentUnreachable, AgentRefused: as `client.request_document`.
     """
+    is_read = route.method == "GET"
+    if timeout_seconds is None:
+        timeout_seconds = client.TIMEOUT_SECONDS if is_read else _WRITE_TIMEOUT_SECONDS
     target = route.target(*segments, query=query)
     if node_id is not None:
         target = READ_FROM_NODE.target(node_id, query={"path": target})
@@ -35,7 +42,7 @@ def fetch(
         endpoint,
         target,
         schema=route.schema.rstrip("0123456789"),  # any version
-        order=None if route.method == "GET" else body or {},
+        order=None if is_read else body or {},
         timeout_seconds=timeout_seconds,
     )
     return cast("_Document", document)

@@ -35,6 +35,8 @@ _BUSY_PAUSE_SECONDS = 0.1
 _IDLE_PAUSE_SECONDS = 0.3
 _RETRY_SECONDS = 0.5
 _CANCEL_SECONDS = 5.0
+_EXCHANGE_SECONDS = 5.0
+"""An exchange is safe to repeat, so a stalled one is given up early."""
 _QUIET_FAILURE_SECONDS = 3.0
 _REPORT_SECONDS = 10.0
 """The least time between two lines about the wait."""
@@ -131,7 +133,13 @@ class _Client:
         while monotonic_seconds() < deadline:
             body = {"purpose": "cancel", "reason": reason}
             with contextlib.suppress(*_FAILURES):
-                fetch(self._endpoint, STOP_JOB, self._job_id, body=body)
+                fetch(
+                    self._endpoint,
+                    STOP_JOB,
+                    self._job_id,
+                    body=body,
+                    timeout_seconds=_CANCEL_SECONDS,
+                )
                 return True
             with contextlib.suppress(*_FAILURES):
                 if self._locate() == Phase.ENDED:
@@ -152,7 +160,13 @@ class _Client:
         is_reported = False
         while True:
             try:
-                reply = fetch(self._endpoint, JOB_TERMINAL, self._job_id, body=self._request())
+                reply = fetch(
+                    self._endpoint,
+                    JOB_TERMINAL,
+                    self._job_id,
+                    body=self._request(),
+                    timeout_seconds=_EXCHANGE_SECONDS,
+                )
                 if reply["phase"] == Phase.ENDED and not reply["is_open"]:
                     raise _Ended(EXIT_DEGRADED, f"the job has ended: {reply['reason']}")
                 if reply["phase"] != Phase.GONE:
