@@ -32,7 +32,7 @@ from esnode.sdk._log import log_heads
 from esnode.sdk._plan import Plan, Run
 from esnode.sdk._rollout import MemberGoal, RetirementGoal
 from esnode.sdk._session import Session
-from esnode.sdk._slot_lock import absent_holders, lock_slot, unlock_slot
+from esnode.sdk._slot_lock import absent_holders, is_still_locked, lock_slot, unlock_slot
 from esnode.sdk._slots import LayoutPlan, apply_change, configs_above, plan_layout
 from esnode.sdk._text import reserved_floor_hint
 
@@ -53,6 +53,8 @@ class JoinPlan(Plan):
     """
     can_lock: bool = False
     """False if an agent is too old to acknowledge a claim."""
+    _is_signed: bool = False
+    """An earlier command has signed the join, so only its claim is left to end."""
 
     def _execute(self, run: Run) -> bool:
         context = self.context
@@ -73,7 +75,7 @@ class JoinPlan(Plan):
         session = run.session
         command = self.command
         step = f"join {self.command.domain_id}"
-        if run.accepted_record(step, session.read_log()):
+        if self._is_signed or run.accepted_record(step, session.read_log()):
             unlock_slot(run, command)
             return
         if self.layout is not None:
@@ -121,12 +123,12 @@ def plan_join(
     above: list[DomainConfig] = []
     if not domain:
         containing = domains_above(machine.rack, context.domain_configs.values(), context.machines)
-        above = [config for config in containing if not config.has_slot(machine.node_id)]
+        above = [config for config in containing if not _has_joined(config, machine)]
     rack = context.domain_configs.get(rack_domain_id(machine.rack))
 
     # Each domain to join, with the slot's name there. The rack or the named domain is last.
     places = []
-    if not above or (rack is not None and not rack.has_slot(machine.node_id)):
+    if not above or (rack is not None and not _has_joined(rack, machine)):
         config = find_domain_config(domain or machine.rack, context.domain_configs, context.racks)
         places.append((config, slot_name(config, slot)))
     if above and rack is not None:
@@ -173,6 +175,33 @@ def plan_join(
     )
 
 
+def _has_joined(config: DomainConfig, machine: InventoryNode) -> bool:
+    return config.has_slot(machine.node_id) and not is_still_locked(config, machine.node_id)
+
+
+def _plan_unlock(
+    session: Session, context: PowerContext, config: DomainConfig, machine: InventoryNode
+) -> JoinPlan:
+    """Plan the last step of an interrupted join. Its open claim blocks other changes of slots."""
+    slot = next(slot.name for slot in config.slots if slot.node_id == machine.node_id)
+    epoch = memberships._epoch_of(config, _domain_state(session, context, config))
+    step = f"finish the interrupted join of {machine.name} to slot {slot} of {config.domain_id}"
+    note = f"this will {step}"
+    return JoinPlan(
+        steps=(step,),
+        warnings=(*context.warnings, note),
+        log_heads=log_heads(context.log),
+        context=context,
+        machine=machine,
+        command=JoinCommand(
+            domain_id=config.domain_id, node_id=machine.node_id, slot=slot, epoch=epoch
+        ),
+        layout=None,
+        notes=(note,),
+        _is_signed=True,
+    )
+
+
 def plan_one_join(
     session: Session,
     context: PowerContext,
@@ -182,6 +211,8 @@ def plan_one_join(
     floor_watts: int | None,
 ) -> JoinPlan:
     """Plan a node's entry into one domain."""
+    if is_still_locked(config, machine.node_id):
+        return _plan_unlock(session, context, config, machine)
     command = _join_command(session, context, config, machine, slot, creates_slot=True)
     existing = config.layout.slot(slot)
     layout = None

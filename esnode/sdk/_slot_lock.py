@@ -85,6 +85,12 @@ def lock_slot(run: Run, context: PowerContext, join: JoinCommand) -> PowerContex
     return context
 
 
+def is_still_locked(config: DomainConfig, node_id: NodeId) -> bool:
+    """Whether the node has its slot, but its join was interrupted before the claim ended."""
+    claimants = map(claimant_of, config.layout.pending.values())
+    return node_id in config.holders and node_id in claimants
+
+
 def unlock_slot(run: Run, join: JoinCommand) -> None:
     """End the node's claim, if it has one."""
     context = fetch_context(run.session)

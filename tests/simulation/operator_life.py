@@ -440,6 +440,31 @@ def first_preview_fits_one_screen():
     assert sum(len(textwrap.wrap(line, 78)) or 1 for line in idle.splitlines()) < 24
 
 
+def interrupted_join_is_finished_by_repeating_it():
+    site = BusySite("r01", "r02")
+    site.declare(rack_watts=2200, a=(4000, "r01", "r02"))
+    site.apply()
+    site.sign("n1", "power slot add r01 u03 --floor 560W")
+    site.life.add("n3", "r01")
+    site.wait(10)
+
+    def interrupt():
+        raise KeyboardInterrupt
+
+    # The row and the rack each take a claim, the join, and the end of the claim.
+    command = "power join n3 --slot u03"
+    for _ in range(5):
+        with second_operator(site.life, 1, interrupt):
+            assert site.keyed("n1", f"{command} --yes").exit_code != 0
+        site.wait(2)
+    assert "finish the interrupted join" in words(site.sign("n1", command))
+
+    for domain, member_count in (("r01", 2), ("row:a", 3)):
+        config = site.life.config(domain)
+        assert (len(config.holders), len(config.layout.pending)) == (member_count, 0)
+    assert "is already a member" in words(site.sign("n1", command, exit_code=1))
+
+
 def new_node_is_counted_once():
     site = BusySite("r01", "r01")
     site.sign("n1", "power budget set r01 2.2kW")

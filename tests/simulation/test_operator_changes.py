@@ -34,6 +34,10 @@ def test_new_node_and_its_empty_slot_are_counted_once():
     play("new_node_is_counted_once")
 
 
+def test_interrupted_join_is_finished_by_repeating_it():
+    play("interrupted_join_is_finished_by_repeating_it")
+
+
 def test_first_preview_fits_one_screen():
     play("first_preview_fits_one_screen")
 
