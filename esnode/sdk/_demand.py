@@ -58,7 +58,13 @@ from esnode.readings.schemas.power import DeviceStatus, NodePowerStatus
 from esnode.runtime.clock import unix_seconds
 from esnode.sdk._errors import parsing_response
 from esnode.sdk._node_reader import NodeReader
-from esnode.sdk._present_work import RECENT_MS, STEP_MS, present_work, repeated
+from esnode.sdk._present_work import (
+    RECENT_MS,
+    STEP_MS,
+    present_work,
+    repeated,
+    through_present_work,
+)
 
 _JOB_INFO = "esnode_gpu_job_info"
 _METRICS = f'{NODE_DRAW},{_JOB_INFO},{JOB},{DRAW},{LIMIT},{THROTTLE}{{reason="sw_power_cap"}}'
@@ -458,12 +464,13 @@ def _meter_line(node: _Node) -> MeterLine | None:
 
     # Otherwise fit a line to the recorded (GPU draw, node draw) pairs, or to the present pair.
     gpus = node.recording.values()
-    pairs = [
-        (sum(samples[time_ms].draw_watts for samples in gpus), watts)
+    pairs = {
+        time_ms: (sum(samples[time_ms].draw_watts for samples in gpus), watts)
         for time_ms, watts in node.metered.items()
         if all(time_ms in samples for samples in gpus)
-    ] or [(gpu_watts, present_watts)]
-    return fit_meter(*zip(*pairs, strict=True))
+    } or {0: (gpu_watts, present_watts)}
+    line = fit_meter(*zip(*pairs.values(), strict=True))
+    return through_present_work(line, pairs, node.work.values())
 
 
 def _gpu_demand(

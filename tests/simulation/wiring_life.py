@@ -14,7 +14,9 @@ from pathlib import Path
 from esnode.api.control_socket import NAME as SOCKET_NAME
 from esnode.client import socket_endpoint
 from esnode.drivers.simulated.physics import chassis_power_watts
+from esnode.power.capacity.model import SPEED_CURVE
 from esnode.power.site.file import declared_racks, load_site
+from esnode.readings.interpolation import interpolate
 from esnode.sdk._reconciler import Reconciler
 from esnode.sdk._session import Session
 from simulations.life.cluster import ADMIN, Cluster
@@ -173,7 +175,12 @@ def operate(folder):
     assert "phase:r01.l1" in rack.run("n6", "power explain n1").output
     assert rack.run("n6", "power status phase:r01.l1").exit_code == 0
     preview = rack.keyed("n6", "power budget set r01 4kW --peak 5kW --dry-run").output
-    assert re.search(r"phase:r01.l1 +[34]\d% +[34]\d%\nphase:r01.l2 +idle", preview)
+    predicted = re.search(r"phase:r01.l1 +(\d+)% +(\d+)%\nphase:r01.l2 +idle", preview).groups()
+    # The GPUs were never seen uncapped, so their present demand counts as 630 of 700 W.
+    actual_watts = (rack.limit("n1") + rack.limit("n2")) / 2
+    for percent, demand_watts in zip(predicted, (630, 700), strict=True):
+        speed_ratio = interpolate(SPEED_CURVE, actual_watts / demand_watts)
+        assert abs(int(percent) - 100 * (1 - speed_ratio)) <= 3
     assert "includes the present budgets of" in rack.run("n6", "power capacity r01").output
     assert rack.run("n6", "power capacity phase:r01.l1").exit_code == 0
 

@@ -8,11 +8,11 @@ from esnode.power.admin.inventory import InventoryNode
 from esnode.power.capacity import record
 from esnode.power.capacity._domain_part import Setting
 from esnode.power.capacity._forecast import forecast
-from esnode.power.capacity.demand import GpuSample
+from esnode.power.capacity.demand import GpuSample, fit_meter
 from esnode.readings._routes.node import DEMAND
 from esnode.readings._routes.power import NODE_POWER
 from esnode.sdk import _demand
-from esnode.sdk._present_work import present_work
+from esnode.sdk._present_work import present_work, through_present_work
 from esnode.workloads.scheduler._job_curve import job_curve
 from tests.support.builders.capacity_nodes import layout
 from tests.support.builders.cluster_known import node_id
@@ -44,6 +44,17 @@ def test_young_job_and_stale_record_give_one_reading():
 
 def test_unlabelled_work_ends_when_the_gpu_is_unused():
     assert work([690] * 9, [""] * 9, 70) == [70]
+
+
+@pytest.mark.parametrize("late_count", [0, 2, 5])
+def test_late_meter_does_not_understate_the_node_under_a_young_job(late_count):
+    draws = [100] * 10 + [600] * 12
+    metered = [400 + 1.2 * watts for watts in [100] * late_count + draws][: len(draws)]
+    pairs = ending_now(list(zip(draws, metered, strict=True)))
+
+    line = through_present_work(fit_meter(draws, metered), pairs, [[GpuSample(600, 700)] * 12])
+
+    assert line.base_watts + line.slope * 600 == pytest.approx(400 + 1.2 * 600)
 
 
 def previewed(monkeypatch, draws, **device):
