@@ -32,7 +32,13 @@ from esnode.sdk._log import log_heads
 from esnode.sdk._plan import Plan, Run
 from esnode.sdk._rollout import MemberGoal, RetirementGoal
 from esnode.sdk._session import Session
-from esnode.sdk._slot_lock import absent_holders, is_still_locked, lock_slot, unlock_slot
+from esnode.sdk._slot_lock import (
+    absent_holders,
+    has_joined,
+    is_still_locked,
+    lock_slot,
+    unlock_slot,
+)
 from esnode.sdk._slots import LayoutPlan, apply_change, configs_above, plan_layout
 from esnode.sdk._text import reserved_floor_hint
 
@@ -123,12 +129,12 @@ def plan_join(
     above: list[DomainConfig] = []
     if not domain:
         containing = domains_above(machine.rack, context.domain_configs.values(), context.machines)
-        above = [config for config in containing if not _has_joined(config, machine)]
+        above = [config for config in containing if not has_joined(config, machine.node_id)]
     rack = context.domain_configs.get(rack_domain_id(machine.rack))
 
     # Each domain to join, with the slot's name there. The rack or the named domain is last.
     places = []
-    if not above or (rack is not None and not _has_joined(rack, machine)):
+    if not above or (rack is not None and not has_joined(rack, machine.node_id)):
         config = find_domain_config(domain or machine.rack, context.domain_configs, context.racks)
         places.append((config, slot_name(config, slot)))
     if above and rack is not None:
@@ -173,10 +179,6 @@ def plan_join(
         warnings=tuple(dict.fromkeys(line for plan in plans for line in plan.warnings)),
         above=plans[:-1],
     )
-
-
-def _has_joined(config: DomainConfig, machine: InventoryNode) -> bool:
-    return config.has_slot(machine.node_id) and not is_still_locked(config, machine.node_id)
 
 
 def _plan_unlock(

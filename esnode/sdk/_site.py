@@ -71,6 +71,7 @@ from esnode.sdk._rollout import (
 )
 from esnode.sdk._session import Session
 from esnode.sdk._site_wiring import plan_site_wiring, within_signed_ratings
+from esnode.sdk._slot_lock import has_joined
 from esnode.sdk._slots import plan_slot
 from esnode.sdk._text import budget_text
 
@@ -556,7 +557,7 @@ def next_nested_plan(session: Session, context: PowerContext, site: Site) -> Pla
                         exists=None,
                     )
                 node_id = slot.node_id
-                if node_id and node_id in rack.holders and not above.has_slot(node_id):
+                if node_id and node_id in rack.holders and not has_joined(above, node_id):
                     return plan_join(session, node_id.hex(), slot.name, None, None)
     return plan_site(session, site, undo_cuts=False, prune=False, has_racks=False)
 

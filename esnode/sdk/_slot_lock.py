@@ -91,6 +91,11 @@ def is_still_locked(config: DomainConfig, node_id: NodeId) -> bool:
     return node_id in config.holders and node_id in claimants
 
 
+def has_joined(config: DomainConfig, node_id: NodeId) -> bool:
+    """Whether nothing is left of the node's join."""
+    return config.has_slot(node_id) and not is_still_locked(config, node_id)
+
+
 def unlock_slot(run: Run, join: JoinCommand) -> None:
     """End the node's claim, if it has one."""
     context = fetch_context(run.session)

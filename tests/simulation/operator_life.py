@@ -9,14 +9,19 @@ import sys
 import tempfile
 import textwrap
 import traceback
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
+from esnode.api.control_socket import NAME as SOCKET_NAME
+from esnode.client import socket_endpoint
 from esnode.drivers.simulated.machine import FaultInjected
+from esnode.power.site.file import declared_racks, load_site
 from esnode.sdk import Agent, Operator
+from esnode.sdk._reconciler import Reconciler
+from esnode.sdk._session import Session
 from simulations.life import operations
 from simulations.life._operator_operations import forked, second_operator
-from simulations.life.cluster import Cluster
+from simulations.life.cluster import ADMIN, Cluster
 from simulations.life.sandbox import patch
 from tests.simulation.row_life import SEED
 from tests.simulation.site_life import Site
@@ -440,6 +445,10 @@ def first_preview_fits_one_screen():
     assert sum(len(textwrap.wrap(line, 78)) or 1 for line in idle.splitlines()) < 24
 
 
+def press_ctrl_c():
+    raise KeyboardInterrupt
+
+
 def interrupted_join_is_finished_by_repeating_it():
     site = BusySite("r01", "r02")
     site.declare(rack_watts=2200, a=(4000, "r01", "r02"))
@@ -448,13 +457,10 @@ def interrupted_join_is_finished_by_repeating_it():
     site.life.add("n3", "r01")
     site.wait(10)
 
-    def interrupt():
-        raise KeyboardInterrupt
-
     # The row and the rack each take a claim, the join, and the end of the claim.
     command = "power join n3 --slot u03"
     for _ in range(5):
-        with second_operator(site.life, 1, interrupt):
+        with second_operator(site.life, 1, press_ctrl_c):
             assert site.keyed("n1", f"{command} --yes").exit_code != 0
         site.wait(2)
     assert "finish the interrupted join" in words(site.sign("n1", command))
@@ -463,6 +469,58 @@ def interrupted_join_is_finished_by_repeating_it():
         config = site.life.config(domain)
         assert (len(config.holders), len(config.layout.pending)) == (member_count, 0)
     assert "is already a member" in words(site.sign("n1", command, exit_code=1))
+
+
+def other_operator_finishes_a_join_on_banks():
+    site = BusySite("r01", "r01")
+    Path("site.toml").write_text(
+        "[racks.r01]\nbudget = 3000\n"
+        'banks.b1 = { nodes = "n1", budget = 900 }\n'
+        'banks.b2 = { nodes = "n[2-3]", budget = 1700 }\n'
+    )
+    site.apply()
+    operations.add_key(site.life, "n1")
+    site.sign("n1", "power slot add r01 u03 --floor 560W")
+    site.life.add("n3", "r01")
+    site.wait(10)
+
+    command = "power join n3 --slot u03 --yes"
+
+    def signs_the_join():
+        with second_operator(site.life, 1, press_ctrl_c):
+            assert site.keyed("n1", command).exit_code != 0
+        site.wait(2)
+        return len(site.life.config("r01").holders) == 3
+
+    assert any(signs_the_join() for _ in range(20))
+    outcome = site.life.sign(site.life.servers["n2"], command, "ops")
+    assert outcome.exit_code == 0
+    assert "finish the interrupted join" in words(outcome)
+    banks = [site.life.config(domain) for domain in site.life.circuits]
+    assert sorted(len(bank.holders) for bank in banks) == [1, 2]
+    assert not any(config.layout.pending for config in (site.life.config("r01"), *banks))
+
+
+def signer_finishes_its_interrupted_joins():
+    site = BusySite("r01", "r02")
+    site.declare(rack_watts=2200, static="nodes = 2", a=(4000, "r01", "r02"))
+    site.apply()
+    site.life.add("n3", "r01")
+    site.wait(10)
+    declared = load_site("site.toml")
+    endpoint = socket_endpoint(site.life.servers["n1"].folder / SOCKET_NAME)
+
+    for _ in range(20):  # each signer ends after its first record
+        session = Session(endpoint, operator_dir=site.life.key_folder(ADMIN))
+        reconciler = Reconciler(session, declared_racks(declared), declared)
+        with suppress(KeyboardInterrupt), second_operator(site.life, 1, press_ctrl_c):
+            reconciler.step()
+        site.wait(2)
+
+    site.keyed("n1", "cluster operator list")  # lets the model read the log
+    for domain, member_count in (("r01", 2), ("row:a", 3)):
+        config = site.life.config(domain)
+        assert (len(config.holders), len(config.layout.pending)) == (member_count, 0), domain
 
 
 def new_node_is_counted_once():

@@ -38,6 +38,16 @@ def test_interrupted_join_is_finished_by_repeating_it():
     play("interrupted_join_is_finished_by_repeating_it")
 
 
+@pytest.mark.costly
+def test_other_operator_finishes_an_interrupted_join_on_banks():
+    play("other_operator_finishes_a_join_on_banks")
+
+
+@pytest.mark.costly
+def test_signer_that_restarts_after_every_record_leaves_no_claim_open():
+    play("signer_finishes_its_interrupted_joins")
+
+
 def test_first_preview_fits_one_screen():
     play("first_preview_fits_one_screen")
 
