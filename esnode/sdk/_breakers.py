@@ -16,7 +16,7 @@ from cluster.rack.ledger.nesting import rack_of_slot
 from cluster.rack.units import PowerDomainId
 from esnode.inputs.errors import BadValue
 from esnode.power._unmet.rack import UnmetCondition
-from esnode.power._wiring.advice import check_fits, rack_warnings
+from esnode.power._wiring.advice import absent_agent_warnings, check_fits, rack_warnings
 from esnode.power._wiring.busway import Busway, busway_rating
 from esnode.power._wiring.conditions import (
     WiredNode,
@@ -35,7 +35,7 @@ from esnode.power._wiring.second_feed import permitted_rating, second_feed_of
 from esnode.power._wiring.signed import SignedBusway, SignedWiring, signed_wiring
 from esnode.power._wiring.steps import CircuitPlan, WiringStep, record_step, removal_step
 from esnode.power._wiring.table import StatedWiring, check_wiring
-from esnode.power._wiring.wanted import Planned
+from esnode.power._wiring.wanted import Planned, PlannedSite
 from esnode.power.admin.breakers import Breaker
 from esnode.power.admin.cuts import budgets_before_cuts
 from esnode.power.site.changes import budget_of, occupied_layout
@@ -242,19 +242,18 @@ def _follow_second_feed(run: Run, circuit: CircuitPlan) -> None:
 
 
 def _following_circuits(
-    session: Session, context: PowerContext, domain_id: PowerDomainId, planned: Planned
+    context: PowerContext, site: PlannedSite, owner: str, plans: Iterable[CircuitPlan]
 ) -> list[CircuitPlan]:
     """Return the circuits whose use of the second feed changes. What was set by hand stays."""
-    site = planned_site(context, {domain_id: planned})
     cuts = budgets_before_cuts(context.log.log)
     following = []
-    for plan in plan_owner(session, context, site, domain_argument(domain_id)).plans:
+    for plan in plans:
         if (config := plan.existing) is None or config.domain_id in cuts:
             continue
         is_follower = config.fallback.follows if config.fallback else plan.wanted.fallback
         present = (budget_of(config), config.fallback)
         if is_follower and present != (plan.wanted.budget, plan.wanted.fallback):
-            check_fits(site, domain_argument(domain_id), plan, plan.wanted.budget[0])
+            check_fits(site, owner, plan, plan.wanted.budget[0])
             following.append(plan)
     return following
 
@@ -313,10 +312,13 @@ def plan_breaker(
         second_feed=second_feed_of(domain_id, fallback, budget_watts, peak_watts),
     )
     steps = steps_for(session, context, domain_id, planned)
+    site = planned_site(context, {domain_id: planned})
     if is_rack_domain(domain_id):
-        warnings += rack_warnings(planned_site(context, {domain_id: planned}), name)
+        warnings += rack_warnings(site, name)
     record = None if wiring == signed else record_step(name, wiring)
-    following = _following_circuits(session, context, domain_id, planned) if changes_feeds else []
+    plans = plan_owner(session, context, site, name).plans if changes_feeds else []
+    following = _following_circuits(context, site, name, plans)
+    warnings += absent_agent_warnings(plans)
     lines = (
         *(
             f"set the budget of {one.domain_id} to {budget_text(*one.wanted.budget)}, and its "

@@ -17,7 +17,12 @@ from cluster.rack.ledger.layout import Layout
 from cluster.rack.units import PowerDomainId
 from esnode.inputs._placeholders import only_name
 from esnode.inputs.errors import BadValue, first_errors
-from esnode.power._wiring.advice import busway_warnings, check_fits, rack_warnings
+from esnode.power._wiring.advice import (
+    absent_agent_warnings,
+    busway_warnings,
+    check_fits,
+    rack_warnings,
+)
 from esnode.power._wiring.electrical import rack_rating
 from esnode.power._wiring.model import NODE_DOMAINS_MAX, Wiring
 from esnode.power._wiring.record import wiring_of, wirings_of
@@ -239,6 +244,7 @@ def _plan_table(
         check_fits(site, owner, plan, allowed.watts)
     _try_steps(session, context, steps, undo_cuts=state.undo_cuts)
 
+    warnings += absent_agent_warnings(plans)
     if is_rack and table is not None:
         warnings += rack_warnings(site, owner)
         busways = [

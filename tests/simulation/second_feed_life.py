@@ -43,6 +43,10 @@ SITE = Site(
     ),
 )
 ONE_FEED = SITE.with_failed_feed("a")
+SIX_CORDS = [(pdu, phase) for pdu in "ab" for phase in WYE]
+SIX_CORDS_ON_ONE_FEED = Site(
+    feeds=SITE.feeds, loads=tuple(server(name, *SIX_CORDS) for name in NODES)
+).with_failed_feed("a")
 
 
 class FedRacks(CordedRacks):
@@ -116,6 +120,7 @@ def without_reaction(folder):
     racks.keep_sites(ONE_FEED)
     assert "no breaker relies on a reaction" in preview
     assert "OVERLOAD" not in preview
+    assert "returns within its full rating" not in preview
     assert racks.domains() == {"phase:r01.a.l1", "phase:r01.a.l3"}
     assert racks.busy_minute_ratio(ONE_FEED) > 1.05
     assert "if one is lost, the caps still fit the full ratings" in racks.text("power status")
@@ -173,6 +178,10 @@ def with_reaction(folder):
     preview = racks.begin(*FORM_B)
     assert "up to 3,463 W, 125% of their full rating, for about 6 s, or 12 s" in preview
     assert "trip curve, the UPS and the cooling" in preview
+    # The rack as a whole tolerates an absent agent, but n3 has no peer on its phase.
+    assert "the total of the caps fits with at most 1 of 3 agents absent" in preview
+    assert re.search(r"L3[^,]*, returns within its full rating only while all agents run", preview)
+    assert "weakest circuit" not in " ".join(racks.apply().split())
     assert "relies on the agents' reaction" in racks.text("power status")
     assert racks.busy_minute_ratio(SITE) <= 1
     racks.check_export()
@@ -246,6 +255,23 @@ def without_evidence(folder):
     assert racks.reason() == "the agent of n3 is older than 0.8.0"
 
 
+def absent_agent(folder):
+    """With as many agents absent as the preview tolerates, the others keep the mean too."""
+    racks = FedRacks(folder)
+    racks.meter()
+    breaker = "breaker = { amps = 4, volts = 400, phases = 3 }"
+    racks.write(breaker, 'pdus = 2\ncords = "3+3"', FEEDS, "budget = 2769")
+    assert "the mean draw with at most 1 of 3 agents absent" in " ".join(racks.apply().split())
+    racks.until(lambda: not racks.reason())
+    racks.wait(15)
+    assert racks.busy_minute_ratio(SIX_CORDS_ON_ONE_FEED) > 1.05
+
+    racks.life.servers["n2"].kill()
+    racks.states["pdu-a"] = "lost"
+    racks.wait(16)
+    assert 0.9 < racks.busy_minute_ratio(SIX_CORDS_ON_ONE_FEED) <= 1
+
+
 def commands(folder):
     """`budget set` takes the same combination, its circuits follow, and a loss is rehearsed."""
     racks = FedRacks(folder)
@@ -269,15 +295,15 @@ def commands(folder):
     racks.sign("n1", "power slot add r01 switch --static 30W")
     assert "has no fallback" in racks.sign("n1", rehearse, exit_code=1).output
     (circuit,) = racks.domains()
-    assert "OVERLOAD" in racks.sign("n1", f"{command} --peak 3461").output
+    preview = " ".join(racks.sign("n1", f"{command} --peak 3461").output.split())
+    assert "OVERLOAD" in preview
+    assert "returns within its full rating with at most 1 of 3 agents absent" in preview
     config = racks.life.config(circuit)
     assert (config.budget_watts, config.peak_watts) == (923, 1153)
     assert config.fallback == (738, ("pdu-a", "pdu-b"), 923, "rack:r01")
     racks.check_export()
 
-    cords = [(pdu, phase) for pdu in "ab" for phase in WYE]
-    site = Site(feeds=SITE.feeds, loads=tuple(server(name, *cords) for name in NODES))
-    site = site.with_failed_feed("a")
+    site = SIX_CORDS_ON_ONE_FEED
     racks.lift(site)
     racks.until(racks.is_healthy)
     output = " ".join(racks.sign("n2", rehearse).output.split())
@@ -412,6 +438,7 @@ SCENARIOS = (
     unlisted_load,
     with_reaction,
     without_evidence,
+    absent_agent,
     commands,
     three_feeds,
     signer,

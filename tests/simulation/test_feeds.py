@@ -34,6 +34,7 @@ def test_fallback_follows_the_feeds(scenario):
         "commands",
         "without_evidence",
         "unlisted_load",
+        "absent_agent",
         *slow_cases(["without_reaction", "with_reaction", "three_feeds", "signer", "busways"]),
     ],
 )

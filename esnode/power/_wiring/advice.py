@@ -10,6 +10,7 @@ from esnode.power._wiring.loads import Load
 from esnode.power._wiring.model import Circuit, CircuitKind, Wiring
 from esnode.power._wiring.steps import CircuitPlan
 from esnode.power._wiring.wanted import PlannedSite
+from esnode.power.admin._fallback import tolerance
 from esnode.power.admin.errors import PowerCommandError
 from esnode.power.admin.quantities import watts_text
 
@@ -169,3 +170,35 @@ def busway_warnings(
             "ideal power; state them here too"
         )
     yield from _merge_warnings([plan.wanted.covers for plan in plans if plan.wanted.is_merged])
+
+
+def absent_agent_warnings(plans: Sequence[CircuitPlan]) -> Iterator[str]:
+    """Name the circuits that tolerate the fewest absent agents after a feed is lost.
+
+    Only the nodes of the same circuit can make up for an absent one, so a circuit usually
+    tolerates fewer than its rack or busway does.
+    """
+    if not any(map(_is_changing, plans)):
+        return
+    for is_mean, bound in ((False, "its full rating"), (True, "its continuous rating")):
+        limited = []
+        for plan in plans:
+            if fallback := plan.wanted.fallback:
+                budget_watts, peak_watts = plan.wanted.budget
+                watts = fallback.watts if is_mean else fallback.peak_watts
+                tolerated = tolerance(watts, peak_watts or budget_watts, plan.layout)
+                if tolerated.absent_count < tolerated.node_count:
+                    limited.append((tolerated, plan.wanted.circuit.label))
+        if limited:
+            tolerated, label = min(limited)
+            yield (
+                f"after a feed is lost, the weakest circuit, {label}, returns within {bound} "
+                f"{tolerated}"
+            )
+
+
+def _is_changing(plan: CircuitPlan) -> bool:
+    if (config := plan.existing) is None:
+        return plan.has_nodes
+    present = ((config.budget_watts, config.peak_watts), config.fallback)
+    return bool(plan.steps) or present != (plan.wanted.budget, plan.wanted.fallback)

@@ -19,6 +19,7 @@ rating.
 
 from collections.abc import Iterator, Mapping
 from math import ceil
+from typing import NamedTuple
 
 from cluster.rack._feeds import BREAKER_RATIO, INTERVAL_SECONDS_MAX, evidence_seconds, feed_problem
 from cluster.rack.ledger._fallback import Fallback
@@ -71,8 +72,20 @@ def read_feeds(feeds: object) -> tuple[str, ...]:
     return tuple(names)
 
 
-def absence_note(fallback: Fallback, limit_watts: int, layout: Layout) -> str:
-    """Say how many nodes can be absent while the others can still meet the fallback.
+class Tolerance(NamedTuple):
+    """How many of a domain's agents can be absent while the others still keep a bound."""
+
+    absent_count: int
+    node_count: int
+
+    def __str__(self) -> str:
+        if not self.absent_count:
+            return "only while all agents run"
+        return f"with at most {self.absent_count} of {self.node_count} agents absent"
+
+
+def tolerance(watts: int, limit_watts: int, layout: Layout) -> Tolerance:
+    """Return the tolerance of a fallback to `watts`.
 
     The *shared* watts of a budget are what remains above its margin and all floors. Assume that
     each of N nodes holds 1/N of the shared watts of `limit_watts`. An absent node keeps those
@@ -81,28 +94,27 @@ def absence_note(fallback: Fallback, limit_watts: int, layout: Layout) -> str:
     4 of 8 nodes can be absent.
     """
     node_count = sum(not slot.is_static for slot in layout.slots)
+    remaining_ratio = layout.shared_watts(watts) / max(1, layout.shared_watts(limit_watts))
+    return Tolerance(min(node_count, int(node_count * remaining_ratio)), node_count)
 
-    def tolerated(watts: int) -> int:
-        remaining_ratio = layout.shared_watts(watts) / max(1, layout.shared_watts(limit_watts))
-        return min(node_count, int(node_count * remaining_ratio))
 
-    tolerated_count = tolerated(fallback.watts)
-    consequence = "an alert says that a lost feed would leave the caps above the fallback"
+def absence_note(fallback: Fallback, limit_watts: int, layout: Layout) -> str:
+    """Say how many nodes can be absent while the others can still meet the fallback."""
+    tolerated = tolerance(fallback.watts, limit_watts, layout)
     if fallback.restores_rating:
         return (
             "the fallback also applies while a meter is silent, or any agent is absent or older. "
-            f"At equal shares, the caps fit while at most {tolerated(fallback.peak_watts)} of "
-            f"{node_count} agents are absent; the mean draw fits "
-            + (f"while at most {tolerated_count} are" if tolerated_count else "only while all run")
-            + ". A phase or bank with few nodes tolerates fewer absent agents"
+            "At equal shares, the total of the caps fits "
+            f"{tolerance(fallback.peak_watts, limit_watts, layout)}, and the mean draw {tolerated}"
         )
+    consequence = "an alert says that a lost feed would leave the caps above the fallback"
     if limit_watts > BREAKER_RATIO * fallback.watts:
         # A lost feed would take the others beyond their breakers' full rating. The agents then do
         # not wait for a feed to fail, and apply the fallback in advance.
         consequence = "the other nodes drop to their floors, even while every feed works"
     return (
-        f"the fallback tolerates {tolerated_count} of {node_count} nodes being absent with an "
-        f"equal share; beyond that, {consequence}"
+        f"the fallback tolerates {tolerated.absent_count} of {tolerated.node_count} nodes being "
+        f"absent with an equal share; beyond that, {consequence}"
     )
 
 

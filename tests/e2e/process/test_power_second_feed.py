@@ -39,16 +39,18 @@ def test_feed_is_lost_with_its_meter(rack):
 
 
 def test_feed_is_lost_while_an_agent_is_down(rack):
-    assert "at most 1 of 3 agents are absent; the mean draw fits only while all run" in rack.preview
+    assert "1 of 3 agents absent, and the mean draw only while all agents run" in rack.preview
 
     def lowest_possible_ratio():
         return rack.caps_ratio(at_floor=(NAMES[0], NAMES[2])) / CONTINUOUS_RATIO
 
-    # The worst case: the node keeps a cap for which its peers cannot make up in the mean.
+    # The node keeps a cap for which its peers cannot make up in the mean.
     wait_until(lambda: lowest_possible_ratio() > 1.01, seconds=120, why="the node's cap has risen")
     rack.agents[NAMES[1]].end(signal.SIGKILL)
     wait_until(lambda: rack.fallback()["are_caps_met"], seconds=60, why="the peers cover for it")
     assert rack.fallback()["reason"] == f"no report from the agent of {NAMES[1]}"
 
     assert rack.lose_feed(highest_minute_ratio=max(1, lowest_possible_ratio())) == (0, 0)
-    assert not all(domain["fallback"]["is_met"] for domain in rack.power(NAMES[0])["currencies"])
+    # Without the absent node's draw, the status may only be unable to tell.
+    verdicts = [domain["fallback"] for domain in rack.power(NAMES[0])["currencies"]]
+    assert any(verdict["cause"] and not verdict["is_met"] for verdict in verdicts)
