@@ -1,9 +1,11 @@
 """Changes to many jobs at once: `job cancel` with a selection, and `job priority`."""
 
 import json
+import sys
 import time
 from collections import Counter
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, NamedTuple
 
 import click
@@ -15,11 +17,10 @@ from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_USAGE, fail
 from esnode.cli.shared.exits import exit_code
 from esnode.cli.shared.forwarding import forwarding_session
 from esnode.cli.shared.options import Command, control_endpoint, exits_on_error, note
-from esnode.cli.shared.text import echo, one_line
+from esnode.cli.shared.text import echo, one_line, progress_line
 from esnode.readings._job_states import LIVE_PHASES, Phase
 from esnode.readings._routes.jobs import SET_JOB_PRIORITY, STOP_JOB
 from esnode.readings.schemas._jobs import JobDocument
-from esnode.runtime.clock import monotonic_seconds
 from esnode.sdk._errors import EsnodeError, NotAllowed, translated
 from esnode.sdk._job_search import LocatedJob, locate_job
 
@@ -30,7 +31,6 @@ _STATES = {"queued": "queued", "pending": "queued", "running": "running"}
 _MOVING_SECONDS = 1.0
 """The wait before a job that was moving between nodes is looked up again."""
 _ERRORS_SHOWN = 5
-_PROGRESS_SECONDS = 5.0
 
 
 class Selector(NamedTuple):
@@ -143,37 +143,67 @@ def _change(
             echo(json.dumps({"id": job.id, "name": record["name"]}) if as_json else one_line(line))
         ctx.exit(code)
     changed_count = 0
-    errors = []
     warnings: Counter[str] = Counter()
-    for job in _with_progress(jobs):
-        try:
-            document = _send_where_it_is(session, job, send, selector)
-        except EsnodeError as error:
-            errors.append(error)
-            continue
-        changed_count += document is not None
-        if document is not None and (warning := document.get("stop_warning")):
-            warnings[warning] += 1
-        if document is not None and as_json:
-            echo(json.dumps(without_values(document)))
+    sender = _Sender(session, send, selector)
+    with progress_line() as show:
+        for done_count, job in enumerate(jobs):
+            if not (as_json and sys.stdout.isatty()):  # the documents then show the progress
+                show(f"{len(jobs) - done_count:,} of {len(jobs):,} jobs left")
+            if (document := sender.change(job)) is None:
+                continue
+            changed_count += 1
+            if warning := document.get("stop_warning"):
+                warnings[warning] += 1
+            if as_json:
+                echo(json.dumps(without_values(document)))
     for text, count in warnings.items():
         note(f"warning: {count} of the jobs: {one_line(text)}")
-    for failure in errors[:_ERRORS_SHOWN]:
+    for failure in sender.errors[:_ERRORS_SHOWN]:
         note(f"esnode: {failure}")
+    for node, count in sender.skipped_counts.items():
+        note(f"esnode: skipped {count:,} more on {node or 'this node'}; run the command again")
     if not as_json:
-        failed = f", and {len(errors)} not" if errors else ""
+        failed_count = len(sender.errors) + sender.skipped_counts.total()
+        failed = f", and {failed_count} not" if failed_count else ""
         echo(f"{changed_count} {'job' if changed_count == 1 else 'jobs'} {outcome}{failed}")
-    ctx.exit(exit_code(errors[0]) if errors else code)
+    ctx.exit(exit_code(sender.errors[0]) if sender.errors else code)
 
 
-def _with_progress(jobs: Sequence[LocatedJob]) -> Iterator[LocatedJob]:
-    """Yield the jobs, and report every few seconds how many are left."""
-    reported_at = monotonic_seconds()
-    for done_count, job in enumerate(jobs):
-        if monotonic_seconds() - reported_at >= _PROGRESS_SECONDS:
-            reported_at = monotonic_seconds()
-            note(f"{len(jobs) - done_count:,} of {len(jobs):,} jobs left")
-        yield job
+@dataclass
+class _Sender:
+    """Sends each job's request, but none to a node that has failed to answer one."""
+
+    session: "Session"
+    send: Callable[[LocatedJob], JobDocument]
+    selector: Selector
+    errors: list[EsnodeError] = field(default_factory=list)
+    skipped_counts: Counter[str] = field(default_factory=Counter)
+    """By node name."""
+    _silent_nodes: set[str] = field(default_factory=set)
+
+    def change(self, job: LocatedJob) -> JobDocument | None:
+        """Return the job's new document, or None if it was not changed."""
+        from esnode.client import AgentRefused, AgentUnreachable
+
+        if job.owner.name in self._silent_nodes:
+            self.skipped_counts[job.owner.name] += 1
+            return None
+        unanswered = set()
+
+        def send(located: LocatedJob) -> JobDocument:
+            try:
+                return self.send(located)
+            except (AgentRefused, AgentUnreachable) as error:
+                if isinstance(error, AgentUnreachable) or error.code == "node-unreachable":
+                    unanswered.add(located.owner.name)
+                raise
+
+        try:
+            return _send_where_it_is(self.session, job, send, self.selector)
+        except EsnodeError as error:
+            self.errors.append(error)
+            self._silent_nodes |= unanswered
+            return None
 
 
 def _selected(session: "Session", selector: Selector) -> tuple[list[LocatedJob], int]:

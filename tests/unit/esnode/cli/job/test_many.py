@@ -1,19 +1,69 @@
-"""A change to many jobs shows its progress."""
+"""A change to many jobs shows its progress, and waits only once for a node that hangs."""
 
+from types import SimpleNamespace
+
+import click
 import pytest
 
 from esnode.cli.job import _many
+from esnode.cli.shared import text
+from esnode.client import AgentRefused, AgentUnreachable
+
+
+@pytest.fixture
+def cancel(monkeypatch, capsys):
+    def run(nodes, failures):
+        """Cancel a job on each of `nodes`. A request takes a second, and may fail."""
+        owners = (SimpleNamespace(name=node, record={"phase": "queued"}) for node in nodes)
+        jobs = [SimpleNamespace(id=number, owner=owner) for number, owner in enumerate(owners)]
+        asked = []
+
+        def send(job):
+            asked.append(job.owner.name)
+            if job.owner.name in failures:
+                raise failures[job.owner.name]
+            return {}
+
+        monkeypatch.setattr(text, "monotonic_seconds", lambda: len(asked))
+        monkeypatch.setattr(_many, "control_endpoint", lambda *_: None)
+        monkeypatch.setattr(_many, "forwarding_session", lambda *_: None)
+        monkeypatch.setattr(_many, "_selected", lambda *_: (jobs, 0))
+        monkeypatch.setattr(_many, "locate_job", lambda _, number: jobs[number])
+        selector = _many.Selector(["*"], (), is_own=True, state=None, is_dry_run=False)
+        with pytest.raises(click.exceptions.Exit) as ended:
+            _many._change(
+                click.Context(_many.priority), None, selector, send, "cancelled", as_json=False
+            )
+        out, err = capsys.readouterr()
+        return SimpleNamespace(asked=asked, exit_code=ended.value.exit_code, out=out, err=err)
+
+    return run
 
 
 @pytest.mark.parametrize(
-    ("job_count", "lines"), [(3, []), (12, ["7 of 12 jobs left", "2 of 12 jobs left"])]
+    ("job_count", "lines"), [(3, []), (22, ["12 of 22 jobs left", "2 of 22 jobs left"])]
 )
-def test_only_a_long_change_reports_progress(monkeypatch, capsys, job_count, lines):
-    changed = []
-    monkeypatch.setattr(_many, "monotonic_seconds", lambda: len(changed))  # a second for each job
+def test_only_a_long_change_reports_progress(cancel, job_count, lines):
+    done = cancel(["n1"] * job_count, {})
 
-    changed.extend(_many._with_progress(range(job_count)))
+    assert (done.exit_code, done.out) == (0, f"{job_count} jobs cancelled\n")
+    assert done.err.splitlines() == lines
 
-    printed = capsys.readouterr()
-    assert changed == list(range(job_count))
-    assert (printed.out, printed.err.splitlines()) == ("", lines)
+
+@pytest.mark.parametrize(
+    "failure",
+    [AgentUnreachable("no answer"), AgentRefused("no answer", status=502, code="node-unreachable")],
+)
+def test_node_that_does_not_answer_is_asked_once(cancel, failure):
+    done = cancel(["n1", "n2"] * 3, {"n2": failure})
+
+    assert done.asked == ["n1", "n2", "n1", "n1"]
+    assert done.out == "3 jobs cancelled, and 3 not\n"
+    assert "skipped 2 more on n2" in done.err
+    assert done.exit_code != 0
+
+
+def test_refusal_of_one_job_skips_no_other(cancel):
+    done = cancel(["n1"] * 3, {"n1": AgentRefused("the job is stopping", status=409)})
+
+    assert done.asked == ["n1"] * 3
