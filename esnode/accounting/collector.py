@@ -14,7 +14,7 @@ import trio
 from cluster.base.ids import NodeId
 from esnode.accounting.usage import HOUR_SECONDS, UsagePage, UsageQuery
 from esnode.federation.cluster_peers import ClusterPeers
-from esnode.federation.fanout import CONCURRENT_REQUESTS_MAX, ask_all, unique_name
+from esnode.federation.fanout import CONCURRENT_REQUESTS_MAX, _by_name, ask_all, unique_name
 from esnode.federation.peers import PeerNode
 from esnode.runtime.clock import unix_seconds
 from esnode.runtime.times import utc_text
@@ -99,9 +99,7 @@ async def collect_report(
                     answers.append((name, rack, merged))
                     return
 
-    namesakes: dict[str, list[PeerNode]] = {}
-    for peer in members:
-        namesakes.setdefault(peer.name, []).append(peer)
+    namesakes = _by_name(members)
     timeout_seconds = _ALL_SECONDS + min(_MORE_SECONDS_MAX, len(members) // _NODES_PER_SECOND)
     with trio.move_on_after(timeout_seconds):
         async with trio.open_nursery() as nursery:

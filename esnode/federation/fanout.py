@@ -67,7 +67,13 @@ async def ask_peers(
 
 
 async def ask_all(
-    cluster: MigrationPeers, peers: Sequence[PeerNode], kind: str, body: bytes, reply_type: type[T]
+    cluster: MigrationPeers,
+    peers: Sequence[PeerNode],
+    kind: str,
+    body: bytes,
+    reply_type: type[T],
+    *,
+    concurrency: int = CONCURRENT_REQUESTS_MAX,
 ) -> tuple[list[tuple[PeerNode, T]], dict[str, str]]:
     """Return the decoded JSON replies, and the reason for each missing reply by node name.
 
@@ -75,16 +81,25 @@ async def ask_all(
     """
     peers = [peer for peer in peers if not peer.is_replaced]
     decode: Callable[[bytes], T] = partial(msgspec.json.decode, type=reply_type)
-    results = await ask_peers(cluster, peers, kind, body, decode)
+    results = await ask_peers(cluster, peers, kind, body, decode, concurrency=concurrency)
     replies = []
     errors = {}
+    namesakes = _by_name(peers)
     for peer in peers:
         if isinstance(result := results[peer.node_id], PeerRequestFailed):
             reason = UNSUPPORTED if result.is_refused else result.code or str(result)
-            errors[unique_name(cluster, peer, peers)] = reason
+            errors[unique_name(cluster, peer, namesakes[peer.name])] = reason
         else:
             replies.append((peer, result))
     return replies, errors
+
+
+def _by_name(peers: Sequence[PeerNode]) -> dict[str, list[PeerNode]]:
+    """Group peers by name, so that `unique_name` need not scan a whole site for each of them."""
+    namesakes: dict[str, list[PeerNode]] = {}
+    for peer in peers:
+        namesakes.setdefault(peer.name, []).append(peer)
+    return namesakes
 
 
 def unique_name(cluster: MigrationPeers, peer: PeerNode, peers: Sequence[PeerNode]) -> str:

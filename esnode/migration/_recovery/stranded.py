@@ -7,8 +7,8 @@ import msgspec
 
 from cluster.base.errors import Malformed
 from cluster.base.ids import NodeId
-from esnode.federation.fanout import ask_peers, json_parts
-from esnode.federation.peers import PeerNode, PeerRequestFailed
+from esnode.federation.fanout import UNSUPPORTED, ask_all, json_parts
+from esnode.federation.peers import PeerNode
 from esnode.migration._recovery.reclaim import OwnershipMonitor
 from esnode.readings.schemas._migrations import StrandedJob
 from esnode.workloads._model.job import Phase
@@ -47,19 +47,18 @@ async def stranded_jobs(
     # A replacement with the same name can run the job.
     dead -= {peer.name for peer in (peers.own(), *responding) if peer}
     request = msgspec.json.encode(sorted(dead))
-    asked = [peer for peer in responding if not peer.is_replaced]
-    decode = msgspec.json.Decoder(list[StrandedJob]).decode
-    replies = await ask_peers(
-        peers, asked, STRANDED_RPC, request, decode, concurrency=_CONCURRENT_REQUESTS_MAX
+    replies, errors = await ask_all(
+        peers,
+        responding,
+        STRANDED_RPC,
+        request,
+        list[StrandedJob],
+        concurrency=_CONCURRENT_REQUESTS_MAX,
     )
+    # An agent that does not serve the request runs no jobs, or is older than 0.8.0.
+    unchecked_nodes = [name for name, reason in errors.items() if reason != UNSUPPORTED]
     jobs = _own_jobs(ownership, dead)
-    unchecked_nodes = []
-    for peer in asked:
-        reply = replies[peer.node_id]
-        if isinstance(reply, PeerRequestFailed):
-            if not reply.is_refused:  # a refusing agent runs no jobs, or is older than 0.8.0
-                unchecked_nodes.append(peer.name)
-            continue
+    for peer, reply in replies:
         for job in reply:
             job["node_name"] = peer.name  # no node speaks for another
             jobs.append(job)
