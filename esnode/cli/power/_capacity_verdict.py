@@ -143,15 +143,21 @@ def _growth(outlook: CapacityOutlook) -> Iterator[str]:
     if best_count > strict_count:
         setup = f"a peak of {kilowatts(outlook['peak_watts'])}"
         setup += f" ({strict_count or 'none'} with a strict budget)"
-    nodes = "1 more node fits" if best_count == 1 else f"{best_count or 'No'} more nodes fit"
     baseline = _baseline(outlook)
-    if best_count and added[baseline] == best_count:  # the nodes must not read as a gain of esnode
-        yield f"{nodes} at {speed} speed, both with {NAMES[baseline]} and with {setup}."
-        return
-    yield (
-        f"{nodes} at {speed} speed with {setup}; {NAMES[baseline]} fit "
-        f"{added[baseline] or 'no'} more at that speed."
-    )
+    fixed = NAMES[baseline]
+    fixed_count = added[baseline] or 0
+    # Lead with whatever fits most, so that the nodes do not falsely read as a gain of esnode.
+    most = max(best_count, fixed_count)
+    nodes = "1 more node fits" if most == 1 else f"{most or 'No'} more nodes fit"
+    if fixed_count > best_count:
+        yield f"{nodes} at {speed} speed with {fixed}, but {best_count or 'none'} with {setup}."
+    elif best_count and fixed_count == best_count:
+        yield f"{nodes} at {speed} speed, both with {fixed} and with {setup}."
+    else:
+        yield (
+            f"{nodes} at {speed} speed with {setup}; {fixed} fit {fixed_count or 'no'} more at "
+            "that speed."
+        )
 
 
 def _baseline(outlook: CapacityOutlook) -> Method:

@@ -298,7 +298,7 @@ class ClusterScheduler:
 
         is_restricted = job.spec is not None and (job.spec.nodes or job.spec.racks)
         unasked_count = 0 if is_restricted else max(0, search.not_asked_count - len(skipped))
-        unasked = f"{unasked_count} more full or not queried" if unasked_count else ""
+        unasked = f"other nodes, full or not asked: {unasked_count}" if unasked_count else ""
         summary = _describe_full_nodes(reasons) or _summarize_refusals(reasons)
         details = "; ".join(filter(None, (summary, unasked))) or "the nodes are full"
         return f"no node can start the job now: {details}"

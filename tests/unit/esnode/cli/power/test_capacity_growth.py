@@ -8,6 +8,7 @@ from esnode.cli.power._capacity_verdict import _growth
 @pytest.mark.parametrize(
     ("fixed_count", "comparison"),
     [
+        (12, "at 98% speed with the best fixed limits, but 11 with a peak of 31.2 kW"),
         (11, "at 98% speed, both with the best fixed limits and with a peak of 31.2 kW"),
         (10, "; the best fixed limits fit 10 more at that speed"),
     ],
@@ -23,5 +24,5 @@ def test_added_nodes_are_compared_with_fixed_limits(fixed_count, comparison):
 
     (sentence,) = _growth(outlook)
 
-    assert sentence.startswith("11 more nodes fit")
+    assert sentence.startswith(f"{max(11, fixed_count)} more nodes fit")
     assert comparison in sentence
