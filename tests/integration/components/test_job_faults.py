@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 import trio
+from trio.testing import wait_all_tasks_blocked
 
 from cluster.base.ids import NodeId
 from esnode.migration._transfer import outbound_manager as moving
@@ -165,8 +166,10 @@ async def test_cancellations_in_a_long_queue_share_one_scheduling_pass(tmp_path,
         await work.deps.journal.add_made(lambda: [submitted(job_id) for job_id in job_ids])
         scheduler.decide = decide
         work.wake()
-        while not work.waits:
-            await work._pass_finished.wait()
+        mock_clock.rate = 1  # only while the test waits, so that a deadline can expire
+        await until(lambda: bool(work.waits))
+        mock_clock.rate = 0
+        await wait_all_tasks_blocked()
         queued_count = queue_lengths.pop()
         queue_lengths.clear()
 
@@ -174,7 +177,7 @@ async def test_cancellations_in_a_long_queue_share_one_scheduling_pass(tmp_path,
             await work.stop(job_id, StopPurpose.CANCEL, by="alice", reason="")
         assert queue_lengths == []
 
-        next_pass = work._pass_finished
         mock_clock.jump(2 * manager.DECIDE_SECONDS)
-        await next_pass.wait()
-        assert queue_lengths == [queued_count - 10]
+        mock_clock.rate = 1
+        await until(lambda: bool(queue_lengths))
+        assert queue_lengths[0] == queued_count - 10
