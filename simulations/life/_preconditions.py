@@ -252,6 +252,30 @@ def _second_feed(life: Cluster, arguments: _Arguments) -> _Steps:
         yield f"second-feed {arguments['node']} dual 3 none feed b"
 
 
+def _first_rack(life: Cluster, arguments: _Arguments) -> _Steps:
+    """The node is in r01, which is the spare server's rack."""
+    if _rack(life, arguments) != "r01" and (servers := life.rack("r01")):
+        arguments["node"] = servers[0].name
+    yield from ()
+
+
+def _slots(life: Cluster, arguments: _Arguments) -> _Steps:
+    """Every server of the node's rack has a slot."""
+    for server in life.rack(_rack(life, arguments)):
+        if not life.has_slot(server):
+            yield f"give-slot {server.name} {arguments['node']}"
+
+
+def _crashing_job(life: Cluster, arguments: _Arguments) -> _Steps:
+    """The step names a job that has not ended, and no other work keeps that job waiting."""
+    choices = [str(job) for job in OPERATIONS["crash-loop"].choices["job"]]
+    if not _hosts(life).keys() & choices:
+        yield from _vacant(life, arguments)
+    usable = [job for job in choices if job in _hosts(life) or job not in life.expected.jobs]
+    if usable and arguments["job"] not in usable:
+        arguments["job"] = usable[0]
+
+
 def _stopped(life: Cluster, arguments: _Arguments) -> _Steps:
     """Prefers an agent that is down, and stops none: other operations do that often enough."""
     stopped = (name for name, server in life.servers.items() if server.agent is None)
@@ -314,9 +338,11 @@ _NEEDS: Mapping[str, tuple[Callable[[Cluster, _Arguments], _Steps], ...]] = {
     "spread": (_running, _after("wire {node} apart 0 15", lambda life, node: life.circuits)),
     **dict.fromkeys(("cable", "interrupt-cabling"), (_running, _busy)),
     "second-feed": (_running, _busy),
-    **dict.fromkeys(("lose-second-feed", "lose-agent", "rehearse"), (_connected, _second_feed)),
+    **dict.fromkeys(("lose-second-feed", "rehearse"), (_connected, _second_feed)),
+    "lose-agent": (_connected, _enforcing, _slots, _second_feed),
     "apply-cabling": (_running, _cabled),
-    "reserve-slot": (_budget,),
+    "reserve-slot": (_first_rack, _budget),
+    "crash-loop": (_running, _crashing_job),
     "replace-server": (_replacement,),
     "give-slot": (_budget, _newcomer),
     "destroy": (_connected,),

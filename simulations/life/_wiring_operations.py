@@ -79,8 +79,10 @@ def wire(life: Cluster, node: str, wiring: str, peak_ratio: float, wait_seconds:
     unlisted = [name for name in NODES if name not in listed]
     keys = ""
     phases = []
-    for number, names in enumerate(_PHASES[wiring], 1):
-        watts = round(node_watts * (len(names) + len(unlisted)))
+    elsewhere = {name for name, server in life.servers.items() if server.rack != _RACK}
+    for number, candidates in enumerate(_PHASES[wiring], 1):
+        names = tuple(name for name in candidates if name not in elsewhere)
+        watts = round(node_watts * (len(candidates) + len(unlisted)))
         peak_watts = round(watts * peak_ratio)
         peak = f", peak = {peak_watts}" if peak_watts else ""
         keys += f"phases.L{number} = {{ nodes = {list(names)}, budget = {watts}{peak} }}\n"

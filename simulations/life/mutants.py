@@ -9,7 +9,6 @@ import trio
 import trio.lowlevel
 
 from cluster.base.structs import replace
-from cluster.rack.migration.source import MigrationSource
 from esnode.power._mode import NOT_SET
 from esnode.workloads._model.records import Result
 from simulations.life.sandbox import _do_nothing, patch
@@ -139,9 +138,9 @@ def _need_ledger_and_slot() -> None:
 
 
 def _forget_stored_token() -> None:
-    patch(
-        "esnode.migration._transfer.ownership:MigrationSource",
-        lambda plan, **_: MigrationSource(plan),
+    _wrap(
+        "cluster.rack.migration.source:MigrationSource.__init__",
+        lambda initialize, source, plan, **_: initialize(source, plan),
     )
 
 

@@ -211,18 +211,24 @@ def transcript(seed, steps):
     return done.stderr
 
 
+shares_drawn_lives = pytest.mark.xdist_group("drawn-lives")
+"""The cache below belongs to one worker, and a second worker would run the lives again."""
+
+
 @cache
 def drawn_lives(first):
     done = life("--seed", first, "--seeds", 4, "--no-shrink", "--json")
     return [json.loads(line) for line in done.stdout.splitlines()]
 
 
+@shares_drawn_lives
 @pytest.mark.costly
 @pytest.mark.parametrize("first", [1, *slow_cases(range(5, 61, 4))])
 def test_drawn_lives_keep_every_invariant(first):
     assert [report["violation"] for report in drawn_lives(first)] == [None] * 4
 
 
+@shares_drawn_lives
 @pytest.mark.slow
 def test_no_operation_is_rare_in_the_drawn_lives():
     reports = (report for first in range(1, 41, 4) for report in drawn_lives(first))
