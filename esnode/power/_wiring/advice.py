@@ -195,6 +195,8 @@ def absent_agent_warnings(plans: Sequence[CircuitPlan]) -> Iterator[str]:
                 f"after a feed is lost, the weakest circuit, {label}, returns within {bound} "
                 f"{tolerated}"
             )
+            if not tolerated.absent_count:  # the lower rating can only repeat that
+                return
 
 
 def _is_changing(plan: CircuitPlan) -> bool:
