@@ -358,8 +358,8 @@ def _due_shared_watts(life: Cluster, server: Server, domain: str) -> float:
     shared = config.budget_watts * (1 - MARGIN_RATIO) - config.layout.charged_watts
     peers = [peer for peer in life.rack(domain) if peer is not server]
     rivals = sum(peer.serving_reserve not in ("auto", "off") for peer in peers)
-    if shared <= _DEADBAND_WATTS:  # no peer has enough to give, so the node keeps what it has
-        return 0.0
+    if shared <= _DEADBAND_WATTS:  # no peer has enough to give, so only an equal part is due
+        shared /= 1 + len(peers)
     part = shared / (1 + rivals)
     watts = min(_TRADED_RATIO * part, part - rivals * _DEADBAND_WATTS)
     return watts / config.portions.of(server.node_id).ratio

@@ -178,6 +178,5 @@ async def test_cancellations_in_a_long_queue_share_one_scheduling_pass(tmp_path,
         assert queue_lengths == []
 
         mock_clock.jump(2 * manager.DECIDE_SECONDS)
-        mock_clock.rate = 1
-        await until(lambda: bool(queue_lengths))
-        assert queue_lengths[0] == queued_count - 10
+        await wait_all_tasks_blocked()
+        assert queue_lengths == [queued_count - 10]
