@@ -13,15 +13,16 @@ import click
 from cluster.base import system
 from esnode.cli.job._secrets import without_values
 from esnode.cli.job.routing import with_routing
-from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_USAGE, fail
+from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_UNREACHABLE, EXIT_USAGE, fail
 from esnode.cli.shared.exits import exit_code
 from esnode.cli.shared.forwarding import forwarding_session
 from esnode.cli.shared.options import Command, control_endpoint, exits_on_error, note
 from esnode.cli.shared.text import echo, one_line, progress_line
+from esnode.inputs.errors import shortened_list
 from esnode.readings._job_states import LIVE_PHASES, Phase
 from esnode.readings._routes.jobs import SET_JOB_PRIORITY, STOP_JOB
 from esnode.readings.schemas._jobs import JobDocument
-from esnode.sdk._errors import EsnodeError, NotAllowed, translated
+from esnode.sdk._errors import EsnodeError, NotAllowed, Unreachable, translated
 from esnode.sdk._job_search import LocatedJob, locate_job
 
 if TYPE_CHECKING:
@@ -160,13 +161,19 @@ def _change(
         note(f"warning: {count} of the jobs: {one_line(text)}")
     for failure in sender.errors[:_ERRORS_SHOWN]:
         note(f"esnode: {failure}")
-    for node, count in sender.skipped_counts.items():
-        note(f"esnode: skipped {count:,} more on {node or 'this node'}; run the command again")
+    if skipped := sender.skipped_counts:
+        nodes = shortened_list([node or "this node" for node in skipped])
+        note(f"esnode: skipped {skipped.total():,} more on {nodes}; run the command again")
     if not as_json:
-        failed_count = len(sender.errors) + sender.skipped_counts.total()
-        failed = f", and {failed_count} not" if failed_count else ""
-        echo(f"{changed_count} {'job' if changed_count == 1 else 'jobs'} {outcome}{failed}")
-    ctx.exit(exit_code(sender.errors[0]) if sender.errors else code)
+        summary = f"{changed_count} {'job' if changed_count == 1 else 'jobs'} {outcome}"
+        if unconfirmed_count := sum(isinstance(error, Unreachable) for error in sender.errors):
+            summary += f", {unconfirmed_count} unconfirmed"
+        if failed_count := len(sender.errors) - unconfirmed_count + skipped.total():
+            summary += f", and {failed_count} not"
+        echo(summary)
+    if sender.errors:
+        ctx.exit(exit_code(sender.errors[0]))
+    ctx.exit(EXIT_UNREACHABLE if skipped else code)
 
 
 @dataclass
@@ -180,29 +187,62 @@ class _Sender:
     skipped_counts: Counter[str] = field(default_factory=Counter)
     """By node name."""
     _silent_nodes: set[str] = field(default_factory=set)
+    _is_local_agent_silent: bool = False
+    """That agent forwards the requests for all other nodes."""
 
     def change(self, job: LocatedJob) -> JobDocument | None:
-        """Return the job's new document, or None if it was not changed."""
-        from esnode.client import AgentRefused, AgentUnreachable
-
-        if job.owner.name in self._silent_nodes:
+        """Return the job's new document, or None if no change was confirmed."""
+        if self._is_local_agent_silent or job.owner.name in self._silent_nodes:
             self.skipped_counts[job.owner.name] += 1
             return None
-        unanswered = set()
-
-        def send(located: LocatedJob) -> JobDocument:
-            try:
-                return self.send(located)
-            except (AgentRefused, AgentUnreachable) as error:
-                if isinstance(error, AgentUnreachable) or error.code == "node-unreachable":
-                    unanswered.add(located.owner.name)
-                raise
-
         try:
-            return _send_where_it_is(self.session, job, send, self.selector)
+            return self._send_where_it_is(job)
         except EsnodeError as error:
             self.errors.append(error)
-            self._silent_nodes |= unanswered
+            return None
+
+    def _send_where_it_is(self, job: LocatedJob) -> JobDocument | None:
+        """Send a request, and again if the job has moved; None if it is no longer selected."""
+        try:
+            return self._send(job)
+        except NotAllowed:
+            raise
+        except EsnodeError as error:
+            first_error = error
+        if (moved := self._locate(job)) is None:
+            raise first_error
+        phase = moved.owner.record["phase"]
+        has_started = self.selector.state in ("queued", "pending") and phase in LIVE_PHASES
+        if self.selector.is_bulk and (phase == Phase.ENDED or has_started):
+            self._silent_nodes.discard(moved.owner.name or job.owner.name)  # it was only slow
+            return None
+        if phase in (Phase.HANDED, Phase.GONE):
+            time.sleep(_MOVING_SECONDS)
+            moved = self._locate(job)
+        elif moved.owner.name in ("", job.owner.name):
+            raise first_error
+        if moved is None:
+            raise first_error
+        return self._send(moved)
+
+    def _send(self, job: LocatedJob) -> JobDocument:
+        try:
+            with translated():
+                return self.send(job)
+        except Unreachable as error:
+            self._silent_nodes.add(job.owner.name)
+            raise Unreachable(f"job {job.id}: {error}") from error
+
+    def _locate(self, job: LocatedJob) -> LocatedJob | None:
+        """Return None if the search fails, because the error of the request itself says more."""
+        from esnode.client import AgentRefused, AgentUnreachable
+
+        try:
+            return locate_job(self.session, job.id)
+        except (AgentRefused, EsnodeError):
+            return None
+        except AgentUnreachable:  # a search asks only the local agent
+            self._is_local_agent_silent = True
             return None
 
 
@@ -226,33 +266,8 @@ def _selected(session: "Session", selector: Selector) -> tuple[list[LocatedJob],
     if not selection.jobs:
         kind = states[0] if states else "queued or running"
         named = f" named {' or '.join(selector.names)}" if selector.names else ""
-        fail(f"no {kind} job{named} belongs to {' or '.join(sorted(users))}", code=EXIT_DEGRADED)
-    return [job.located for job in selection.jobs], EXIT_DEGRADED if selection.unreachable else 0
-
-
-def _send_where_it_is(
-    session: "Session",
-    job: LocatedJob,
-    send: Callable[[LocatedJob], JobDocument],
-    selector: Selector,
-) -> JobDocument | None:
-    """Send a request, and again if the job has moved; None if the job is no longer selected."""
-    try:
-        with translated():
-            return send(job)
-    except NotAllowed:
-        raise
-    except EsnodeError as error:
-        first_error = error
-    with translated():
-        moved = locate_job(session, job.id)
-        phase = moved.owner.record["phase"]
-        has_started = selector.state in ("queued", "pending") and phase in LIVE_PHASES
-        if selector.is_bulk and (phase == Phase.ENDED or has_started):
-            return None
-        if phase not in (Phase.HANDED, Phase.GONE) and moved.owner.name in ("", job.owner.name):
-            raise first_error
-        if phase in (Phase.HANDED, Phase.GONE):
-            time.sleep(_MOVING_SECONDS)
-            moved = locate_job(session, job.id)
-        return send(moved)
+        problem = f"no {kind} job{named} belongs to {' or '.join(sorted(users))}"
+        if selection.unreachable:
+            fail(f"{problem} on the nodes that answered", code=EXIT_UNREACHABLE)
+        fail(problem, code=EXIT_DEGRADED)
+    return [job.located for job in selection.jobs], EXIT_UNREACHABLE if selection.unreachable else 0

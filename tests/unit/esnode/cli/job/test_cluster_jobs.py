@@ -161,4 +161,9 @@ def test_selection_names_the_nodes_that_it_could_not_search(machine, agent):
     done = run_job(machine, "cancel", "--user", "ada", "--dry-run", "SWEEP*")
 
     assert done.stdout == f"job {jobs[0]['id']} (sweep1, queued) would be cancelled\n"
-    assert (done.exit_code, done.stderr) == (1, "esnode: jobs on n3 are left out: no answer\n")
+    assert (done.exit_code, done.stderr) == (3, "esnode: jobs on n3 are left out: no answer\n")
+
+    done = run_job(machine, "cancel", "--user", "ada", "other*")
+
+    assert done.exit_code == 3
+    assert "belongs to ada on the nodes that answered" in done.stderr

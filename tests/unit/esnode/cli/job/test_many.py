@@ -8,11 +8,14 @@ import pytest
 from esnode.cli.job import _many
 from esnode.cli.shared import text
 from esnode.client import AgentRefused, AgentUnreachable
+from esnode.sdk._errors import Unreachable
+
+TIMEOUT = AgentUnreachable("no answer; the request may still take effect")
 
 
 @pytest.fixture
 def cancel(monkeypatch, capsys):
-    def run(nodes, failures):
+    def run(nodes, failures, lookup_error=None):
         """Cancel a job on each of `nodes`. A request takes a second, and may fail."""
         owners = (SimpleNamespace(name=node, record={"phase": "queued"}) for node in nodes)
         jobs = [SimpleNamespace(id=number, owner=owner) for number, owner in enumerate(owners)]
@@ -24,11 +27,16 @@ def cancel(monkeypatch, capsys):
                 raise failures[job.owner.name]
             return {}
 
+        def locate(_, number):
+            if lookup_error:
+                raise lookup_error
+            return jobs[number]
+
         monkeypatch.setattr(text, "monotonic_seconds", lambda: len(asked))
         monkeypatch.setattr(_many, "control_endpoint", lambda *_: None)
         monkeypatch.setattr(_many, "forwarding_session", lambda *_: None)
         monkeypatch.setattr(_many, "_selected", lambda *_: (jobs, 0))
-        monkeypatch.setattr(_many, "locate_job", lambda _, number: jobs[number])
+        monkeypatch.setattr(_many, "locate_job", locate)
         selector = _many.Selector(["*"], (), is_own=True, state=None, is_dry_run=False)
         with pytest.raises(click.exceptions.Exit) as ended:
             _many._change(
@@ -50,17 +58,24 @@ def test_only_a_long_change_reports_progress(cancel, job_count, lines):
     assert done.err.splitlines() == lines
 
 
-@pytest.mark.parametrize(
-    "failure",
-    [AgentUnreachable("no answer"), AgentRefused("no answer", status=502, code="node-unreachable")],
-)
-def test_node_that_does_not_answer_is_asked_once(cancel, failure):
-    done = cancel(["n1", "n2"] * 3, {"n2": failure})
+@pytest.mark.parametrize("lookup_error", [None, Unreachable("the job may be on n2")])
+def test_node_that_does_not_answer_is_asked_once(cancel, lookup_error):
+    done = cancel(["n1", "n2"] * 3, {"n2": TIMEOUT}, lookup_error)
 
     assert done.asked == ["n1", "n2", "n1", "n1"]
-    assert done.out == "3 jobs cancelled, and 3 not\n"
+    assert (done.exit_code, done.out) == (3, "3 jobs cancelled, 1 unconfirmed, and 2 not\n")
+    assert f"job 1: {TIMEOUT}" in done.err
     assert "skipped 2 more on n2" in done.err
-    assert done.exit_code != 0
+
+
+def test_local_agent_that_does_not_answer_is_asked_once(cancel):
+    nodes = ["n1", "n2", "n3"]
+
+    done = cancel(nodes, dict.fromkeys(nodes, TIMEOUT), AgentUnreachable("no answer"))
+
+    assert done.asked == ["n1"]
+    assert (done.exit_code, done.out) == (3, "0 jobs cancelled, 1 unconfirmed, and 2 not\n")
+    assert "skipped 2 more on n2, n3" in done.err
 
 
 def test_refusal_of_one_job_skips_no_other(cancel):
