@@ -20,6 +20,7 @@ from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass, replace
 from esnode.client import AgentEndpoint, AgentRefused, AgentUnreachable, request_document
 from esnode.power.admin.inventory import InventoryNode
+from esnode.power.capacity._meter_delay import aligned_with_meter
 from esnode.power.capacity._track import (
     NodeTracks,
     RackDraw,
@@ -63,7 +64,6 @@ from esnode.sdk._present_work import (
     STEP_MS,
     present_work,
     repeated,
-    through_present_work,
 )
 
 _JOB_INFO = "esnode_gpu_job_info"
@@ -464,13 +464,17 @@ def _meter_line(node: _Node) -> MeterLine | None:
 
     # Otherwise fit a line to the recorded (GPU draw, node draw) pairs, or to the present pair.
     gpus = node.recording.values()
-    pairs = {
-        time_ms: (sum(samples[time_ms].draw_watts for samples in gpus), watts)
-        for time_ms, watts in node.metered.items()
+    pairs = [
+        (sum(samples[time_ms].draw_watts for samples in gpus), watts)
+        for time_ms, watts in sorted(node.metered.items())
         if all(time_ms in samples for samples in gpus)
-    } or {0: (gpu_watts, present_watts)}
-    line = fit_meter(*zip(*pairs.values(), strict=True))
-    return through_present_work(line, pairs, node.work.values())
+    ] or [(gpu_watts, present_watts)]
+    gpu_draws, node_draws = zip(*pairs, strict=True)
+    # A preview's record is short and has no gaps. That of an estimate is a sample of a long period.
+    is_preview = bool(node.work)
+    return fit_meter(
+        aligned_with_meter(gpu_draws, node_draws) if is_preview else gpu_draws, node_draws
+    )
 
 
 def _gpu_demand(

@@ -4,11 +4,7 @@ One reading of a job that pauses shows either a pause or a burst. The job's last
 and the jobs that ran before it say nothing about the present load.
 """
 
-from collections.abc import Iterable, Mapping, Sequence
-from statistics import fmean
-
 from esnode.power.capacity.demand import GpuSample
-from esnode.power.capacity.model import MeterLine
 from esnode.power.capacity.sampling import resample
 from esnode.power.measure.demand._hold import HOLD_SECONDS
 from esnode.power.report._held_demand import present_work_count
@@ -41,23 +37,3 @@ def present_work(
 def repeated(samples: list[GpuSample], count: int) -> list[GpuSample]:
     """Extend the samples of a young job into the past, by repeating them."""
     return [samples[index % len(samples)] for index in range(-count, 0)]
-
-
-def through_present_work(
-    line: MeterLine, pairs: Mapping[int, tuple[float, float]], work: Iterable[Sequence[GpuSample]]
-) -> MeterLine:
-    """Shift a fitted line, so that it is right for the later half of the youngest recorded work.
-
-    `pairs` has the GPUs' draw and the node's, by time. A node's meter and fans follow a job's start
-    late, so a fit to a few minutes understates what the node draws under that job.
-    """
-    counts = [len(samples) for samples in work if len(samples) > 1]
-    if not counts:
-        return line
-    from_ms = max(pairs) - min(counts) * STEP_MS // 2
-    base_watts = fmean(
-        node_watts - line.slope * gpu_watts
-        for time_ms, (gpu_watts, node_watts) in pairs.items()
-        if time_ms >= from_ms
-    )
-    return line._replace(base_watts=base_watts)

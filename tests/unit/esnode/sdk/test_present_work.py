@@ -1,6 +1,8 @@
 """Previews read the last minutes of each GPU's present work."""
 
 from math import inf
+from statistics import fmean
+from types import SimpleNamespace
 
 import pytest
 
@@ -8,11 +10,11 @@ from esnode.power.admin.inventory import InventoryNode
 from esnode.power.capacity import record
 from esnode.power.capacity._domain_part import Setting
 from esnode.power.capacity._forecast import forecast
-from esnode.power.capacity.demand import GpuSample, fit_meter
+from esnode.power.capacity.demand import GpuSample
 from esnode.readings._routes.node import DEMAND
 from esnode.readings._routes.power import NODE_POWER
 from esnode.sdk import _demand
-from esnode.sdk._present_work import present_work, through_present_work
+from esnode.sdk._present_work import present_work
 from esnode.workloads.scheduler._job_curve import job_curve
 from tests.support.builders.capacity_nodes import layout
 from tests.support.builders.cluster_known import node_id
@@ -46,15 +48,29 @@ def test_unlabelled_work_ends_when_the_gpu_is_unused():
     assert work([690] * 9, [""] * 9, 70) == [70]
 
 
-@pytest.mark.parametrize("late_count", [0, 2, 5])
-def test_late_meter_does_not_understate_the_node_under_a_young_job(late_count):
-    draws = [100] * 10 + [600] * 12
-    metered = [400 + 1.2 * watts for watts in [100] * late_count + draws][: len(draws)]
-    pairs = ending_now(list(zip(draws, metered, strict=True)))
+@pytest.mark.parametrize(
+    "job", [[600] * 60, ([600] * 32 + [130] * 11) * 2], ids=["steady", "pausing"]
+)
+@pytest.mark.parametrize(("delay", "window"), [(0, 1), (3, 8), (10, 1), (12, 15), (25, 1), (0, 50)])
+def test_late_meter_does_not_misjudge_the_node_under_a_young_job(job, delay, window):
+    """The draws are a second apart, and every fifth is recorded."""
+    draws = [100] * 150 + job
+    ends = range(100, len(draws) + 1, 5)
+    recorded = [GpuSample(draws[end - 1], 700) for end in ends]
+    metered = [400 + 1.2 * fmean(draws[end - delay - window : end - delay]) for end in ends]
+    node = SimpleNamespace(
+        machine=SimpleNamespace(draw_watts=metered[-1], has_meter=True),
+        has_unknown_draw=False,
+        power={"cap": {}},
+        gpus=recorded[-1:],
+        recording={"gpu": ending_now(recorded)},
+        metered=ending_now(metered),
+        work={"gpu": recorded[-len(job) // 5 :]},
+    )
 
-    line = through_present_work(fit_meter(draws, metered), pairs, [[GpuSample(600, 700)] * 12])
+    line = _demand._meter_line(node)
 
-    assert line.base_watts + line.slope * 600 == pytest.approx(400 + 1.2 * 600)
+    assert line.base_watts + line.slope * 450 == pytest.approx(400 + 1.2 * 450, rel=0.04)
 
 
 def previewed(monkeypatch, draws, **device):
