@@ -38,7 +38,7 @@ from esnode.power._wiring.table import StatedWiring, check_wiring
 from esnode.power._wiring.wanted import Planned, PlannedSite
 from esnode.power.admin.breakers import Breaker
 from esnode.power.admin.cuts import budgets_before_cuts
-from esnode.power.site.changes import budget_of, occupied_layout
+from esnode.power.site.changes import occupied_layout
 from esnode.sdk._budgets import (
     BudgetChangePlan,
     BudgetRemovalPlan,
@@ -251,8 +251,7 @@ def _following_circuits(
         if (config := plan.existing) is None or config.domain_id in cuts:
             continue
         is_follower = config.fallback.follows if config.fallback else plan.wanted.fallback
-        present = (budget_of(config), config.fallback)
-        if is_follower and present != (plan.wanted.budget, plan.wanted.fallback):
+        if is_follower and plan.changes_bounds:
             check_fits(site, owner, plan, plan.wanted.budget[0])
             following.append(plan)
     return following
@@ -273,7 +272,7 @@ def plan_breaker(
     context = budget.context
     if isinstance(budget, DomainGrowthPlan):
         domain, setting = planned_setting(budget.budget)
-        setting = setting._replace(layout=budget._grown_layout())
+        setting = setting._replace(layout=budget._occupied_layout())
     else:
         domain, setting = planned_setting(budget)
     domain_id = domain.domain_id

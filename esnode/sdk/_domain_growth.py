@@ -53,8 +53,7 @@ class DomainGrowthPlan(PlanWithFallback):
         layout = self.budget.config.layout
         return self.domain_id, layout.applying(self.effect.change) if self.effect else layout
 
-    def _grown_layout(self) -> Layout:
-        """Return the slots with the nodes that they will have after this plan."""
+    def _occupied_layout(self) -> Layout:
         _, layout = self._domain()
         joining = {slot: machine.node_id for machine, slot in self.joins}
         slots = (

@@ -64,6 +64,12 @@ class PlanWithFallback(Plan):
     def _domain(self) -> tuple[PowerDomainId, Layout]:
         """Return the domain, and the slots that it will have."""
 
+    def _occupied_layout(self) -> Layout:
+        """Return the slots with the nodes that they will have after this plan."""
+        domain_id, layout = self._domain()
+        config = self.context.domain_configs.get(domain_id)
+        return occupied_layout(config, layout) if config else layout
+
     @abstractmethod
     def _execute_budget(self, run: Run) -> bool:
         """Carry out the other steps; return whether their effect was observed."""
@@ -143,13 +149,12 @@ def with_fallback(
         )
         racks = _racks(context, domain_id, layout)
         notes = check_feeds(session, context, domain_id, racks, after, limit_watts)
-    if after and after.watts < limit_watts:
-        notes.append(absence_note(after, limit_watts, layout))
     if not (before or after):
         return plan
-    step = FallbackStep(
-        domain_id, before, after, notes, occupied_layout(config, layout) if config else layout
-    )
+    occupied = plan._occupied_layout()
+    if after and after.watts < limit_watts:
+        notes.append(absence_note(after, limit_watts, occupied))
+    step = FallbackStep(domain_id, before, after, notes, occupied)
     own_steps = () if before == after else (str(step),)
 
     # Set a fallback before the budget changes, and remove one afterwards.

@@ -442,6 +442,8 @@ def _fallback_warnings(
                 notes.append(absence_note(planned.fallback, domain.limit_watts, planned.layout))
         elif config and config.fallback and key in raised:
             notes += fallback_notes(config.fallback, domain.limit_watts, {})
+            if (layout := plans[key].layout) and config.fallback.watts < domain.limit_watts:
+                notes.append(absence_note(config.fallback, domain.limit_watts, layout))
         warnings += (f"{domain.name}: {line}" for line in notes)
     raise_if_any(first_errors(errors))
     return warnings

@@ -320,7 +320,9 @@ def commands(folder):
     # An emergency cut keeps the fallback, and a raise beyond it is a fault.
     racks.sign("n1", "power budget set r01 2000")
     assert FEEDS in racks.keyed("n1", "power site export").stdout
-    assert "OVERLOAD" in racks.sign("n1", "power budget set r01 2900").output
+    preview = " ".join(racks.sign("n1", "power budget set r01 2900").output.split())
+    assert "OVERLOAD" in preview
+    assert "of 3 agents absent. A phase, bank or line can tolerate fewer" in preview
     assert "above_rating" in racks.unmet()
     assert "its feeds together allow 2,769 W" in racks.text("power status")
     racks.sign("n1", "power budget set r01 2214 --peak breaker --fallback none")

@@ -178,7 +178,7 @@ def absent_agent_warnings(plans: Sequence[CircuitPlan]) -> Iterator[str]:
     Only the nodes of the same circuit can make up for an absent one, so a circuit usually
     tolerates fewer than its rack or busway does.
     """
-    if not any(map(_is_changing, plans)):
+    if not any(plan.steps or plan.changes_bounds for plan in plans):
         return
     for is_mean, bound in ((False, "its full rating"), (True, "its continuous rating")):
         limited = []
@@ -192,15 +192,8 @@ def absent_agent_warnings(plans: Sequence[CircuitPlan]) -> Iterator[str]:
         if limited:
             tolerated, label = min(limited)
             yield (
-                f"after a feed is lost, the weakest circuit, {label}, returns within {bound} "
-                f"{tolerated}"
+                f"at equal shares and after a feed is lost, the weakest circuit, {label}, returns "
+                f"within {bound} {tolerated}"
             )
             if not tolerated.absent_count:  # the lower rating can only repeat that
                 return
-
-
-def _is_changing(plan: CircuitPlan) -> bool:
-    if (config := plan.existing) is None:
-        return plan.has_nodes
-    present = ((config.budget_watts, config.peak_watts), config.fallback)
-    return bool(plan.steps) or present != (plan.wanted.budget, plan.wanted.fallback)

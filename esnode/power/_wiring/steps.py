@@ -118,6 +118,14 @@ class CircuitPlan:
         """Whether the circuit will have a domain."""
         return self.existing is not None or any(map(_has_node, self.layout.slots))
 
+    @property
+    def changes_bounds(self) -> bool:
+        """Whether the present domain's budget, peak or fallback differs from the wanted one."""
+        if (config := self.existing) is None:
+            return False
+        budget = (config.budget_watts, config.peak_watts)
+        return budget != self.wanted.budget or config.fallback != self.wanted.fallback
+
 
 def ordered_steps(
     owner: str,

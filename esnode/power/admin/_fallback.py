@@ -18,6 +18,7 @@ rating.
 """
 
 from collections.abc import Iterator, Mapping
+from itertools import accumulate
 from math import ceil
 from typing import NamedTuple
 
@@ -85,17 +86,25 @@ class Tolerance(NamedTuple):
 
 
 def tolerance(watts: int, limit_watts: int, layout: Layout) -> Tolerance:
-    """Return the tolerance of a fallback to `watts`.
+    """Return the tolerance of a fallback to `watts`. The layout must name each slot's node.
 
     The *shared* watts of a budget are what remains above its margin and all floors. Assume that
     each of N nodes holds 1/N of the shared watts of `limit_watts`. An absent node keeps those
     watts, and the others can fall to their floors. So the fallback is met while the absent nodes'
     watts fit into the shared watts of the fallback. For example, if that is 6 kW instead of 10 kW,
     4 of 8 nodes can be absent.
+
+    On a circuit, a node holds watts in proportion to its portion, so the worst case is that the
+    nodes with the largest portions are absent.
     """
-    node_count = sum(not slot.is_static for slot in layout.slots)
-    remaining_ratio = layout.shared_watts(watts) / max(1, layout.shared_watts(limit_watts))
-    return Tolerance(min(node_count, int(node_count * remaining_ratio)), node_count)
+    nodes = (slot.node_id for slot in layout.slots if slot.node_id and not slot.is_static)
+    parts = sorted((layout.portions.of(node_id).parts for node_id in nodes), reverse=True)
+    if watts >= limit_watts:
+        return Tolerance(len(parts), len(parts))
+    remaining_parts = (
+        sum(parts) * layout.shared_watts(watts) // max(1, layout.shared_watts(limit_watts))
+    )
+    return Tolerance(sum(kept <= remaining_parts for kept in accumulate(parts)), len(parts))
 
 
 def absence_note(fallback: Fallback, limit_watts: int, layout: Layout) -> str:
@@ -105,7 +114,8 @@ def absence_note(fallback: Fallback, limit_watts: int, layout: Layout) -> str:
         return (
             "the fallback also applies while a meter is silent, or any agent is absent or older. "
             "At equal shares, the total of the caps fits "
-            f"{tolerance(fallback.peak_watts, limit_watts, layout)}, and the mean draw {tolerated}"
+            f"{tolerance(fallback.peak_watts, limit_watts, layout)}, and the mean draw "
+            f"{tolerated}. A phase, bank or line can tolerate fewer"
         )
     consequence = "an alert says that a lost feed would leave the caps above the fallback"
     if limit_watts > BREAKER_RATIO * fallback.watts:

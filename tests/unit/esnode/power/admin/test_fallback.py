@@ -10,12 +10,16 @@ from cluster.base.codec import encode_document
 from cluster.base.errors import Malformed
 from cluster.rack._feeds import FeedReading, FeedWatch, newest_readings
 from cluster.rack.ledger._fallback import Fallback, decode_fallback, encode_fallback
+from cluster.rack.ledger._portions import Portion, Portions
+from cluster.rack.ledger.commands import Slot
+from cluster.rack.ledger.layout import Layout
 from cluster.rack.meter import MeterReport, MeterState
 from cluster.rack.wire import decode_meters, encode_meters
 from esnode.inputs.errors import BadValue
-from esnode.power.admin._fallback import check_meters, fallback_notes, read_fallback
+from esnode.power.admin._fallback import check_meters, fallback_notes, read_fallback, tolerance
 from esnode.power.admin.errors import PowerCommandError
 from esnode.power.site.file import parse_site
+from tests.support.builders.cluster_known import node_id
 
 FALLBACK = Fallback(30_000, ("a", "b"))
 GOOD = [(5000, 5000)] * 20
@@ -119,3 +123,26 @@ def test_any_input_is_refused_or_survives_its_record(watts, feeds):
     with suppress(Malformed):
         _, decoded = decode_fallback(encode_document(("row:a", watts, feeds)))
         assert decoded is None or (decoded.watts >= 0 and decoded.feeds)
+
+
+@pytest.mark.parametrize(
+    ("sixths", "empty_count", "expected"),
+    [
+        ([6] * 8, 0, (3, 8)),
+        ([6] * 5, 0, (2, 5)),
+        ([6, 6], 6, (0, 2)),
+        ([1, 4, 1, 1, 1], 0, (0, 5)),
+        ([1, 3, 1, 2, 1], 0, (1, 5)),
+    ],
+)
+def test_tolerance_holds_for_any_absent_agents(sixths, empty_count, expected):
+    """The fallback keeps two fifths of the shared watts."""
+    portions = {node_id(1 + index): Portion.of(count, 6) for index, count in enumerate(sixths)}
+    slots = tuple(
+        Slot(name=f"s{index}", floor_watts=100, node_id=node)
+        for index, node in enumerate([*portions, *[None] * empty_count])
+    )
+    layout = Layout(margin_ppm=0, slots=slots, portions=Portions(by_node=portions))
+    floors_watts = 100 * len(slots)
+
+    assert tolerance(floors_watts + 400, floors_watts + 1000, layout) == expected
