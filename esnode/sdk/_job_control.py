@@ -243,7 +243,14 @@ def _plan_held_cancellation(session: Session, text: str, reason: str) -> StopPla
         return None
     only_job(text, [row["id"] for row in rows])
     row = rows[0]
-    revocations = session.read_log().log.revocations
+    try:
+        revocations = session.read_log().log.revocations
+    except InvalidRequest as no_key:  # a job's user usually has none
+        raise Unreachable(
+            f"job {row['id']} ({row['name']}) is on {row['node_name']}, which is unreachable; "
+            "cancel it when the node is back",
+            f"if the node is off for good, this needs an operator: {no_key}",
+        ) from None
     removed = revocations.node_ids | {node_id for node_id, _ in revocations.removals}
     if bytes.fromhex(row["node"] or "") not in removed:
         return None

@@ -111,6 +111,11 @@ def pinned_job(row):
     row.wait(15)
     operator = row.life.servers["n1"]
     assert row.life.sign(operator, "job cancel pinned").exit_code == 3
+    hidden = Path(".config").rename("hidden")
+    without_key = row.run("n1", "job cancel pinned")
+    hidden.rename(".config")
+    assert without_key.exit_code == 3, without_key.output
+    assert "is on n4, which is unreachable" in words(without_key)
     row.sign("n1", "cluster recover n4 --powered-off", exit_code=1)
     assert "is cancelled" in row.life.sign(operator, "job cancel pinned").output
     row.wait(3)

@@ -159,21 +159,23 @@ def _change(
                 echo(json.dumps(without_values(document)))
     for text, count in warnings.items():
         note(f"warning: {count} of the jobs: {one_line(text)}")
-    for failure in sender.errors[:_ERRORS_SHOWN]:
+    # A request with an unknown outcome matters more than a refused one.
+    errors = sorted(sender.errors, key=lambda error: not isinstance(error, Unreachable))
+    for failure in errors[:_ERRORS_SHOWN]:
         note(f"esnode: {failure}")
     if skipped := sender.skipped_counts:
         nodes = shortened_list([node or "this node" for node in skipped])
         note(f"esnode: skipped {skipped.total():,} more on {nodes}; run the command again")
     if not as_json:
         summary = f"{changed_count} {'job' if changed_count == 1 else 'jobs'} {outcome}"
-        if unconfirmed_count := sum(isinstance(error, Unreachable) for error in sender.errors):
+        if unconfirmed_count := sum(isinstance(error, Unreachable) for error in errors):
             summary += f", {unconfirmed_count} unconfirmed"
-        if failed_count := len(sender.errors) - unconfirmed_count + skipped.total():
+        if failed_count := len(errors) - unconfirmed_count + skipped.total():
             summary += f", and {failed_count} not"
         echo(summary)
-    if sender.errors:
-        ctx.exit(exit_code(sender.errors[0]))
-    ctx.exit(EXIT_UNREACHABLE if skipped else code)
+    if skipped:
+        code = EXIT_UNREACHABLE
+    ctx.exit(code or (exit_code(errors[0]) if errors else 0))
 
 
 @dataclass
@@ -214,7 +216,8 @@ class _Sender:
         phase = moved.owner.record["phase"]
         has_started = self.selector.state in ("queued", "pending") and phase in LIVE_PHASES
         if self.selector.is_bulk and (phase == Phase.ENDED or has_started):
-            self._silent_nodes.discard(moved.owner.name or job.owner.name)  # it was only slow
+            if isinstance(first_error, Unreachable):  # the request may have caused that
+                raise first_error
             return None
         if phase in (Phase.HANDED, Phase.GONE):
             time.sleep(_MOVING_SECONDS)

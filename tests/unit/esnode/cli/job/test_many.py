@@ -15,9 +15,9 @@ TIMEOUT = AgentUnreachable("no answer; the request may still take effect")
 
 @pytest.fixture
 def cancel(monkeypatch, capsys):
-    def run(nodes, failures, lookup_error=None):
+    def run(nodes, failures, lookup_error=None, phase="queued"):
         """Cancel a job on each of `nodes`. A request takes a second, and may fail."""
-        owners = (SimpleNamespace(name=node, record={"phase": "queued"}) for node in nodes)
+        owners = (SimpleNamespace(name=node, record={"phase": phase}) for node in nodes)
         jobs = [SimpleNamespace(id=number, owner=owner) for number, owner in enumerate(owners)]
         asked = []
 
@@ -82,3 +82,16 @@ def test_refusal_of_one_job_skips_no_other(cancel):
     done = cancel(["n1"] * 3, {"n1": AgentRefused("the job is stopping", status=409)})
 
     assert done.asked == ["n1"] * 3
+
+
+def test_unanswered_request_counts_although_its_job_has_ended(cancel):
+    done = cancel(["n1"], {"n1": TIMEOUT}, phase="ended")
+
+    assert (done.exit_code, done.out) == (3, "0 jobs cancelled, 1 unconfirmed\n")
+
+
+def test_refusals_do_not_hide_a_silent_node(cancel):
+    done = cancel(["n1"] * 6 + ["n2"], {"n1": AgentRefused("stopping", status=409), "n2": TIMEOUT})
+
+    assert done.exit_code == 3
+    assert f"job 6: {TIMEOUT}" in done.err
