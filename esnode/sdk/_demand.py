@@ -20,7 +20,7 @@ from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass, replace
 from esnode.client import AgentEndpoint, AgentRefused, AgentUnreachable, request_document
 from esnode.power.admin.inventory import InventoryNode
-from esnode.power.capacity._meter_delay import aligned_with_meter
+from esnode.power.capacity._meter_delay import fit_late_meter
 from esnode.power.capacity._track import (
     NodeTracks,
     RackDraw,
@@ -469,12 +469,9 @@ def _meter_line(node: _Node) -> MeterLine | None:
         for time_ms, watts in sorted(node.metered.items())
         if all(time_ms in samples for samples in gpus)
     ] or [(gpu_watts, present_watts)]
-    gpu_draws, node_draws = zip(*pairs, strict=True)
-    # A preview's record is short and has no gaps. That of an estimate is a sample of a long period.
-    is_preview = bool(node.work)
-    return fit_meter(
-        aligned_with_meter(gpu_draws, node_draws) if is_preview else gpu_draws, node_draws
-    )
+    # A preview reads the last minutes. An estimate reads separate windows of a long period.
+    fit = fit_late_meter if node.work else fit_meter
+    return fit(*zip(*pairs, strict=True))
 
 
 def _gpu_demand(

@@ -120,6 +120,7 @@ def without_reaction(folder):
     racks.keep_sites(ONE_FEED)
     assert "no breaker relies on a reaction" in preview
     assert "OVERLOAD" not in preview
+    assert "the total of the caps fits even if all agents are absent" in preview
     assert "returns within its full rating" not in preview
     assert racks.domains() == {"phase:r01.a.l1", "phase:r01.a.l3"}
     assert racks.busy_minute_ratio(ONE_FEED) > 1.05
@@ -270,6 +271,31 @@ def absent_agent(folder):
     racks.states["pdu-a"] = "lost"
     racks.wait(16)
     assert 0.9 < racks.busy_minute_ratio(SIX_CORDS_ON_ONE_FEED) <= 1
+
+
+def previews(folder):
+    """An empty slot is no agent, but a future load. A young record cannot show a meter's delay."""
+    racks = FedRacks(folder)
+    racks.meter()
+    racks.sign("n1", "power budget set r01 --breaker 16A --volts 230 --phases 1 --peak breaker")
+    racks.sign("n1", "power slot add r01 spare --floor 550W")
+    racks.wait(15)
+
+    def preview():
+        command = "power budget set r01 3680 --peak 4600 --feeds pdu-a,pdu-b --dry-run"
+        return " ".join(racks.keyed("n1", command).output.split())
+
+    assert "repeat this preview" in preview()
+    racks.wait(120)
+    settled = preview()
+    assert "repeat this preview" not in settled
+    assert "of 3 agents absent" in settled
+    # The fallback equals the present budget.
+    expected, _, lost = settled.partition("EXPECTED")[2].partition("WITH A FEED LOST")
+    predicted_watts = int(re.search(r"present load .*?\(was (\d+) W\)", expected)[1])
+    assert abs(predicted_watts / fmean(map(racks.limit, NODES)) - 1) < 0.05
+    present = re.search(r"empty slots filled .*?\(was (\d+%)\)", expected)[1]
+    assert re.search(r"empty slots filled .*? (\d+%)", lost)[1] == present
 
 
 def commands(folder):
@@ -441,6 +467,7 @@ SCENARIOS = (
     with_reaction,
     without_evidence,
     absent_agent,
+    previews,
     commands,
     three_feeds,
     signer,

@@ -35,6 +35,7 @@ def test_fallback_follows_the_feeds(scenario):
         "without_evidence",
         "unlisted_load",
         "absent_agent",
+        "previews",
         *slow_cases(["without_reaction", "with_reaction", "three_feeds", "signer", "busways"]),
     ],
 )

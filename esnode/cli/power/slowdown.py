@@ -31,7 +31,7 @@ from esnode.power.capacity.rack import (
     node_slots,
 )
 from esnode.power.site.changes import occupied_layout
-from esnode.sdk._demand import known_demands, power_documents, read_demand
+from esnode.sdk._demand import NodeReading, known_demands, power_documents, read_demand
 from esnode.sdk._slowdown import (
     floor_lines,
     read_slots,
@@ -40,6 +40,10 @@ from esnode.sdk._slowdown import (
 from esnode.sdk._unmet import planned_conditions, preview_lines, slot_floors
 
 _PRESENT_LOAD = "present load"
+_FULL_LOAD = "all GPUs busy"
+_FULL_RACK = f"{_FULL_LOAD}, empty slots filled"
+_SETTLE_MINUTES = 2
+"""In a shorter record, the meters' readings of an earlier load distort a prediction."""
 # Cells for (watts per GPU, slowdown).
 _IDLE = ("idle", UNKNOWN)
 _UNPREDICTED = ("unknown", UNKNOWN)
@@ -129,10 +133,12 @@ def _fallback_effect(
         return "Caps with a feed lost are unknown: no node reports GPUs with a power limit."
     rows = []
     busy = expected.at_full_load(fills_slots=False)
-    for label, load in ((_PRESENT_LOAD, expected), ("all GPUs busy", busy)):
+    for label, load in ((_PRESENT_LOAD, expected), (_FULL_LOAD, busy)):
         caps = load.caps().values()
         span = " to ".join(f"{cap:,}" for cap in sorted({min(caps), max(caps)}))
         rows.append([label, f"{span} W", *_compared(load, None)])
+    if empty_slot_count(layout):
+        rows.append([_FULL_RACK, UNKNOWN, *_compared(expected.at_full_load(), None)])
     return table(["WITH A FEED LOST", "NODE CAPS", "WATTS PER GPU", "SLOWDOWN"], rows)
 
 
@@ -188,9 +194,7 @@ def _describe(
         return "\n".join((unknown, *warnings))
 
     is_first_budget = before is None
-    full_label = "all GPUs busy" + (
-        ", empty slots filled" if empty_slot_count(after.layout) else ""
-    )
+    full_label = _FULL_RACK if empty_slot_count(after.layout) else _FULL_LOAD
     expected = forecast(after, present_demands)
     loads = {_PRESENT_LOAD: expected, full_label: expected.at_full_load()}
     earlier: list[Prediction | None] = [None, None]
@@ -226,13 +230,9 @@ def _describe(
         lines.append("Without a node or rack meter, fans and CPUs count at their assumed maximum.")
     elif after.peak_watts and expected.is_idle:
         lines.append("Full load is extrapolated from idle nodes. A preview under load is closer.")
-    unrecorded = [
-        reading.name for reading in readings.values() if reading.demand and not reading.period_ms
-    ]
-    if unrecorded and not expected.is_idle:
-        lines.append(
-            f"The present load of {shortened_list(unrecorded)} is one reading; use a steady load."
-        )
+    if not expected.is_idle:
+        uses_meters = bool(after.peak_watts) and is_metered(present_demands)
+        lines += _short_record_note(readings, uses_meters=uses_meters)
     slot_node_ids = {slot.node_id for slot in node_slots(after.layout)}
     if unread := len(slot_node_ids) - len(present_demands):
         lines.append(
@@ -263,6 +263,24 @@ def _describe(
         )
     lines += site_limit_warnings(expected, readings, rating_watts)
     return ("" if is_brief else _answer(loads)) + "\n".join((*lines, *warnings))
+
+
+def _short_record_note(readings: Mapping[NodeId, NodeReading], *, uses_meters: bool) -> list[str]:
+    """Warn if too little of the present load was recorded."""
+    read = [reading for reading in readings.values() if reading.demand]
+    if unrecorded := [reading.name for reading in read if not reading.period_ms]:
+        advice = (
+            f"keep it steady for {_SETTLE_MINUTES} minutes first"
+            if uses_meters
+            else "use a steady load"
+        )
+        return [f"The present load of {shortened_list(unrecorded)} is one reading; {advice}."]
+    periods = (reading.period_ms for reading in read if reading.period_ms)
+    if uses_meters and any(end - start < 60_000 * _SETTLE_MINUTES for start, end in periods):
+        return [
+            f"Meters lag, and little is recorded; repeat this preview in {_SETTLE_MINUTES} minutes."
+        ]
+    return []
 
 
 def _answer(loads: Mapping[str, Forecast]) -> str:

@@ -82,6 +82,8 @@ class Tolerance(NamedTuple):
     def __str__(self) -> str:
         if not self.absent_count:
             return "only while all agents run"
+        if self.absent_count == self.node_count:
+            return "even if all agents are absent"
         return f"with at most {self.absent_count} of {self.node_count} agents absent"
 
 
@@ -111,12 +113,14 @@ def absence_note(fallback: Fallback, limit_watts: int, layout: Layout) -> str:
     """Say how many nodes can be absent while the others can still meet the fallback."""
     tolerated = tolerance(fallback.watts, limit_watts, layout)
     if fallback.restores_rating:
-        return (
+        for_caps = tolerance(fallback.peak_watts, limit_watts, layout)
+        text = (
             "the fallback also applies while a meter is silent, or any agent is absent or older. "
-            "At equal shares, the total of the caps fits "
-            f"{tolerance(fallback.peak_watts, limit_watts, layout)}, and the mean draw "
-            f"{tolerated}. A phase, bank or line can tolerate fewer"
+            f"At equal shares, the total of the caps fits {for_caps}, and the mean draw {tolerated}"
         )
+        if any(0 < one.absent_count < one.node_count for one in (for_caps, tolerated)):
+            text += ". A phase, bank or line can tolerate fewer"
+        return text
     consequence = "an alert says that a lost feed would leave the caps above the fallback"
     if limit_watts > BREAKER_RATIO * fallback.watts:
         # A lost feed would take the others beyond their breakers' full rating. The agents then do
@@ -159,7 +163,8 @@ def _rating_notes(
     bound = "their full rating" if fallback.peak_watts > fallback.watts else "the fallback"
     if limit_watts > fallback.peak_watts:
         yield (
-            f"OVERLOAD (form B): after a feed is lost, the other breakers carry up to "
+            "OVERLOAD (form B): only the feeds together are rated for this peak. After a feed is "
+            "lost, the other breakers carry up to "
             f"{limit_watts:,} W, {percent_above(limit_watts / fallback.peak_watts)}% of {bound}, "
             f"for about {usual_seconds:.0f} s, or {longest_seconds:.0f} s if a meter or an agent "
             "goes silent, plus the meter's own delay. It lasts longer behind a stuck meter, and "
