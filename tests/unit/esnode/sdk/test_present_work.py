@@ -10,6 +10,7 @@ from esnode.power.admin.inventory import InventoryNode
 from esnode.power.capacity import record
 from esnode.power.capacity._domain_part import Setting
 from esnode.power.capacity._forecast import forecast
+from esnode.power.capacity._meter_delay import fit_late_meter
 from esnode.power.capacity.demand import GpuSample
 from esnode.readings._routes.node import DEMAND
 from esnode.readings._routes.power import NODE_POWER
@@ -46,6 +47,16 @@ def test_young_job_and_stale_record_give_one_reading():
 
 def test_unlabelled_work_ends_when_the_gpu_is_unused():
     assert work([690] * 9, [""] * 9, 70) == [70]
+
+
+@pytest.mark.parametrize("late_count", [0, 2, 5])
+def test_delay_of_whole_readings_is_corrected_exactly(late_count):
+    draws = [100] * 10 + [600] * 12
+    metered = [400 + 1.2 * watts for watts in [100] * late_count + draws][: len(draws)]
+
+    line = fit_late_meter(draws, metered)
+
+    assert line.base_watts + line.slope * 600 == pytest.approx(400 + 1.2 * 600)
 
 
 @pytest.mark.parametrize(
