@@ -69,30 +69,30 @@ FIELDS: dict[str, dict[str, dict[str, str]]] = {
         "MeterStats": {"currency": "domain_id"},
         "RackPowerStats": {"has_disk_trouble": "has_disk_error"},
     },
-    "esnode.migration._placement.blocked": {
+    "esnode._cluster_jobs.evacuation.blocked": {
         "BlockedJobs": {"neighbours": "peers"},
     },
-    "esnode.migration._placement.cluster_scheduler": {
+    "esnode._cluster_jobs.queue.cluster_scheduler": {
         "ClusterScheduler": {
             "mover": "outbound",
             "neighbours": "peers",
             "placer": "local_scheduler",
         },
     },
-    "esnode.migration._placement.evacuation": {
+    "esnode._cluster_jobs.evacuation.evacuation": {
         "Evacuator": {"mover": "outbound", "seeker": "scheduler"},
     },
-    "esnode.migration._queries.forwarding": {
+    "esnode._cluster_jobs.queries.forwarding": {
         "ForwardedRequests": {"judge": "admission", "neighbours": "peers"},
     },
-    "esnode.migration._queries.listing": {
+    "esnode._cluster_jobs.queries.listing": {
         "JobLister": {"neighbours": "peers"},
         "NodeJobs": {"trouble": "error"},
     },
-    "esnode.migration._queries.tracing": {
+    "esnode._cluster_jobs.queries.tracing": {
         "Trace": {"trouble": "error"},
     },
-    "esnode.migration._recovery.reclaim": {
+    "esnode._cluster_jobs.recovery.reclaim": {
         "OwnershipMonitor": {"neighbours": "peers", "tell": "notify"},
     },
     "esnode.migration._transfer.admission": {
@@ -126,7 +126,7 @@ FIELDS: dict[str, dict[str, dict[str, str]]] = {
     "esnode.migration.checkpoints.server": {
         "CheckpointOffer": {"taker_id": "destination_id"},
     },
-    "esnode.migration.service": {
+    "esnode._cluster_jobs.service": {
         "MigrationService": {
             "answering": "inbound",
             "luggage": "receiver",
@@ -189,10 +189,10 @@ FIELDS: dict[str, dict[str, dict[str, str]]] = {
     "esnode.readings.snapshot": {
         "Snapshot": {"troubles": "faults"},
     },
-    "esnode.sdk._context": {
+    "esnode.sdk._base.context": {
         "PowerContext": {"charters": "domain_configs", "currencies": "domains", "said": "log"},
     },
-    "esnode.sdk._job_search": {
+    "esnode.sdk._work.job_search": {
         "JobNode": {"door": "endpoint"},
     },
     "esnode.telemetry.event_watch.state_store": {

@@ -120,10 +120,10 @@ MEMBERS: dict[str, dict[str, dict[str, str]]] = {
             "trouble": "error",
         },
     },
-    "esnode.migration._placement.cluster_scheduler": {
+    "esnode._cluster_jobs.queue.cluster_scheduler": {
         "ClusterScheduler": {"look": "rank_nodes"},
     },
-    "esnode.migration._queries.listing": {
+    "esnode._cluster_jobs.queries.listing": {
         "JobLister": {"look": "list_jobs"},
     },
     "esnode.migration._transfer.admission": {
@@ -139,7 +139,7 @@ MEMBERS: dict[str, dict[str, dict[str, str]]] = {
     "esnode.migration._transfer.replicas": {
         "ReplacementJobs": {"why_not": "refusal_reason"},
     },
-    "esnode.migration.service": {
+    "esnode._cluster_jobs.service": {
         "MigrationService": {
             "hear": "handle_job_event",
             "look": "rank_nodes",

@@ -51,31 +51,31 @@ NAMES: dict[str, dict[str, str]] = {
         "with_orders": "with_signing_options",
     },
     "esnode.cli.cluster.bootstrap": {
-        "FIRST_OPERATOR": "esnode.sdk._authority:FIRST_OPERATOR",
+        "FIRST_OPERATOR": "esnode.sdk._membership.authority:FIRST_OPERATOR",
         "SEEDS_OF_A_TOKEN": "TOKEN_SEEDS_MAX",
     },
     "esnode.cli.cluster.certificate": {"Shown": "CertificateView"},
     "esnode.cli.cluster.drain": {
-        "COUNTED": "esnode.sdk._drains:COUNTED",
-        "DRAINED": "esnode.sdk._drains:DRAINED",
-        "DRAINING": "esnode.sdk._drains:DRAINING",
-        "STAYING_SCHEMA": "esnode.sdk._drains:STAYING_SCHEMA",
+        "COUNTED": "esnode.sdk._work.drains:COUNTED",
+        "DRAINED": "esnode.sdk._work.drains:DRAINED",
+        "DRAINING": "esnode.sdk._work.drains:DRAINING",
+        "STAYING_SCHEMA": "esnode.sdk._work.drains:STAYING_SCHEMA",
     },
     "esnode.cli.cluster.enrolment": {
         "ORDER_SECONDS": "REQUEST_TIMEOUT_SECONDS",
-        "approval_hint": "esnode.sdk._enrolment:approval_hint",
+        "approval_hint": "esnode.sdk._membership.enrolment:approval_hint",
         "check_no_node": "esnode._aliases._retired.cli:check_no_node",
-        "joined_document": "esnode.sdk._enrolment:joined_document",
+        "joined_document": "esnode.sdk._membership.enrolment:joined_document",
         "kept_name": "previous_name",
         "order_join": "request_join",
         "order_rejoin": "request_rejoin",
-        "previous_name": "esnode.sdk._enrolment:previous_name",
+        "previous_name": "esnode.sdk._membership.enrolment:previous_name",
         "renew_stopped_node": "esnode._aliases._retired.cli:renew_stopped_node",
-        "save_stopped_node": "esnode.sdk._enrolment:save_stopped_node",
+        "save_stopped_node": "esnode.sdk._membership.enrolment:save_stopped_node",
         "save_stopped_return": "esnode._aliases._retired.cli:save_stopped_return",
         "waiting_line": "approval_hint",
     },
-    "esnode.cli.cluster.issuer": {"ISSUER_DAYS": "esnode.sdk._authority:ISSUER_DAYS"},
+    "esnode.cli.cluster.issuer": {"ISSUER_DAYS": "esnode.sdk._membership.authority:ISSUER_DAYS"},
     "esnode.cli.cluster.screen": {
         "Wish": "StatusOptions",
         "STATES": "cluster.base._members:ALL_STATES",
@@ -101,30 +101,30 @@ NAMES: dict[str, dict[str, str]] = {
     "esnode.cli.demo.screen": {"ClusterWish": "ClusterDemoOptions"},
     "esnode.cli.job.client": {"LETTERS_MIN": "ID_CHARACTERS_MIN"},
     "esnode.cli.job.migrate": {
-        "COPY_OVER": "esnode.sdk._migration:COPY_OVER",
-        "FOLLOW_SECONDS": "esnode.sdk._migration:FOLLOW_SECONDS",
+        "COPY_OVER": "esnode.sdk._work.migration:COPY_OVER",
+        "FOLLOW_SECONDS": "esnode.sdk._work.migration:FOLLOW_SECONDS",
         "HELD_UP": "STALL_MESSAGES",
         "LOOK_SECONDS": "POLL_SECONDS",
-        "MOVES_PATH": "esnode.sdk._migration:MOVES_PATH",
-        "MOVES_SCHEMA": "esnode.sdk._migration:MOVES_SCHEMA",
-        "OPTIONS_SCHEMA": "esnode.sdk._migration:OPTIONS_SCHEMA",
-        "PLACE_SECONDS": "esnode.sdk._migration:PLACE_SECONDS",
+        "MOVES_PATH": "esnode.sdk._work.migration:MOVES_PATH",
+        "MOVES_SCHEMA": "esnode.sdk._work.migration:MOVES_SCHEMA",
+        "OPTIONS_SCHEMA": "esnode.sdk._work.migration:OPTIONS_SCHEMA",
+        "PLACE_SECONDS": "esnode.sdk._work.migration:PLACE_SECONDS",
     },
     "esnode.cli.job.reclaim": {
-        "EPOCHS_AHEAD": "esnode.sdk._reclaim:EPOCHS_AHEAD",
+        "EPOCHS_AHEAD": "esnode.sdk._work.reclaim:EPOCHS_AHEAD",
         "HAVING": "OWNING_PHASES",
-        "OWNING_PHASES": "esnode.sdk._reclaim:OWNING_PHASES",
-        "SCHEMA": "esnode.sdk._reclaim:WHEREABOUTS_SCHEMA",
+        "OWNING_PHASES": "esnode.sdk._work.reclaim:OWNING_PHASES",
+        "SCHEMA": "esnode.sdk._work.reclaim:WHEREABOUTS_SCHEMA",
     },
     "esnode.cli.job.routing": {
-        "JobNode": "esnode.sdk._job_search:JobNode",
-        "LOCATE_SECONDS": "esnode.sdk._job_search:LOCATE_SECONDS",
-        "LocatedJob": "esnode.sdk._job_search:LocatedJob",
-        "OWNED_PHASES": "esnode.sdk._job_search:OWNED_PHASES",
+        "JobNode": "esnode.sdk._work.job_search:JobNode",
+        "LOCATE_SECONDS": "esnode.sdk._work.job_search:LOCATE_SECONDS",
+        "LocatedJob": "esnode.sdk._work.job_search:LocatedJob",
+        "OWNED_PHASES": "esnode.sdk._work.job_search:OWNED_PHASES",
     },
     "esnode.cli.job.submit": {
-        "TRIES": "esnode.sdk._job_control:TRIES",
-        "WATCH_SECONDS": "esnode.sdk._jobs:WATCH_SECONDS",
+        "TRIES": "esnode.sdk._work.job_control:TRIES",
+        "WATCH_SECONDS": "esnode.sdk._work.jobs:WATCH_SECONDS",
     },
     "esnode.cli.job.views": {"SHORT": "esnode.display.jobs:SHORT"},
     "esnode.cli.power.budget": {
@@ -139,13 +139,13 @@ NAMES: dict[str, dict[str, str]] = {
         "fetch_domain": "esnode._aliases._retired.cli:fetch_domain",
     },
     "esnode.cli.power.client": {
-        "FOLLOW_SECONDS": "esnode.sdk._progress:POLL_SECONDS",
+        "FOLLOW_SECONDS": "esnode.sdk._base.progress:POLL_SECONDS",
         "Look": "PowerContext",
         "P": "esnode.cli.shared.options:P",
         "PATH": "esnode.cli.shared.slot_advice:PATH",
-        "PROGRESS_DELAY_SECONDS": "esnode.sdk._progress:QUIET_SECONDS",
+        "PROGRESS_DELAY_SECONDS": "esnode.sdk._base.progress:QUIET_SECONDS",
         "R": "esnode.cli.shared.options:R",
-        "REPORT_SECONDS": "esnode.sdk._context:REPORT_SECONDS",
+        "REPORT_SECONDS": "esnode.sdk._base.context:REPORT_SECONDS",
         "SCHEMA": "esnode.cli.shared.slot_advice:SCHEMA",
         "TOLD_SECONDS": "PROGRESS_DELAY_SECONDS",
         "exits_on_rejection": "esnode._aliases._retired.cli:exits_on_rejection",
@@ -164,9 +164,11 @@ NAMES: dict[str, dict[str, str]] = {
         "look": "query_gate",
     },
     "esnode.cli.power.genesis": {"enforcement": "esnode._aliases._retired.cli:enforcement"},
-    "esnode.cli.power.limit_preview": {"shortfalls": "esnode.sdk._limit_warnings:shortfalls"},
+    "esnode.cli.power.limit_preview": {
+        "shortfalls": "esnode.sdk._curtailment.limit_warnings:shortfalls"
+    },
     "esnode.cli.power.limit_report": {
-        "fetch_limits": "esnode.sdk._limit_status:fetch_limits",
+        "fetch_limits": "esnode.sdk._curtailment.limit_status:fetch_limits",
         "find_limit": "esnode._aliases._retired.cli:find_limit",
     },
     "esnode.cli.power.members": {
@@ -177,10 +179,12 @@ NAMES: dict[str, dict[str, str]] = {
     },
     "esnode.cli.power.meter_screen": {"Document": "esnode.display.columns:Row"},
     "esnode.cli.power.rack_reader": {
-        "layout_of": "esnode.sdk._capacity:layout_of",
-        "read_domain": "esnode.sdk._capacity:read_domain",
+        "layout_of": "esnode.sdk._forecast.capacity:layout_of",
+        "read_domain": "esnode.sdk._forecast.capacity:read_domain",
     },
-    "esnode.cli.power.shadow": {"predict_period": "esnode.sdk._predictions:predict_period"},
+    "esnode.cli.power.shadow": {
+        "predict_period": "esnode.sdk._forecast.predictions:predict_period"
+    },
     "esnode.cli.power.slowdown": {
         "present_slowdowns": "esnode._aliases._retired.cli:present_slowdowns"
     },
@@ -200,7 +204,7 @@ NAMES: dict[str, dict[str, str]] = {
         "config_of_asker": "client_config",
         "options_again": "agent_options",
     },
-    "esnode.cli.shared.forwarding": {"STATUS_SECONDS": "esnode.sdk._session:STATUS_SECONDS"},
+    "esnode.cli.shared.forwarding": {"STATUS_SECONDS": "esnode.sdk._base.session:STATUS_SECONDS"},
     "esnode.cli.shared.interrupts": {"saying_what_goes_on": "message_on_interrupt"},
     "esnode.cli.shared.kubectl": {
         "kubectl_endpoint": "esnode._aliases._retired.cli:kubectl_endpoint"
@@ -217,7 +221,7 @@ NAMES: dict[str, dict[str, str]] = {
     "esnode.cli.shared.slot_advice": {
         "ask_for_place": "fetch_slot_hint",
         "place_line": "slot_hint",
-        "reserved_floor_hint": "esnode.sdk._text:reserved_floor_hint",
+        "reserved_floor_hint": "esnode.sdk._base.text:reserved_floor_hint",
         "FREE": "esnode.readings._power_states:VACANT_SLOTS",
     },
     "esnode.cli.shared.text": {
@@ -437,13 +441,13 @@ NAMES: dict[str, dict[str, str]] = {
     "esnode.metrics.render": {"KEPT_SELECTIONS": "CACHED_SELECTIONS"},
     "esnode.metrics.system": {"LOST_TRACKS": "CONNTRACK_FAILURES"},
     "esnode.metrics.textfile": {"WRITTEN": "TEXTFILE", "written_blocks": "textfile_blocks"},
-    "esnode.migration._placement.blocked": {
+    "esnode._cluster_jobs.evacuation.blocked": {
         "STAYING": "BLOCKED_JOBS_RPC",
         "Stay": "BlockedJob",
         "Staying": "BlockedJobs",
         "TOLD_JOBS_MAX": "RESPONSE_JOBS_MAX",
     },
-    "esnode.migration._placement.cluster_scheduler": {
+    "esnode._cluster_jobs.queue.cluster_scheduler": {
         "AGAIN_SECONDS": "RETRY_SECONDS",
         "ASKED": "SEARCHING",
         "LOOKED_MAX": "SEARCH_RESULTS_MAX",
@@ -452,13 +456,13 @@ NAMES: dict[str, dict[str, str]] = {
         "MACHINE": "CAPACITY_RPC",
         "Seeker": "ClusterScheduler",
     },
-    "esnode.migration._placement.evacuation": {
+    "esnode._cluster_jobs.evacuation.evacuation": {
         "AGAIN_SECONDS": "RETRY_SECONDS",
         "LOOK_SECONDS": "POLL_SECONDS",
         "LeavingRules": "EvacuationGuardrails",
         "OWN_CAUSES": "AUTOMATIC_CAUSES",
     },
-    "esnode.migration._placement.node_selection": {
+    "esnode._cluster_jobs.queue.node_selection": {
         "ASKED_MAX": "QUERIED_NODES_MAX",
         "HEAR_SECONDS": "TRIGGER_INTERVAL_SECONDS",
         "Option": "NodeOption",
@@ -466,25 +470,25 @@ NAMES: dict[str, dict[str, str]] = {
         "room_makers": "preemption_nodes",
         "would_make_room": "can_preempt_on",
     },
-    "esnode.migration._queries.document": {
+    "esnode._cluster_jobs.queries.document": {
         "describe_held": "describe_blocked",
         "describe_place": "describe_reservation",
         "describe_trip": "describe_migration",
     },
-    "esnode.migration._queries.listing": {
+    "esnode._cluster_jobs.queries.listing": {
         "AT_ONCE": "CONCURRENT_REQUESTS_MAX",
         "KEPT_SECONDS": "CACHE_SECONDS",
         "Listing": "JobLister",
         "Told": "NodeJobs",
     },
-    "esnode.migration._queries.listing_wire": {
+    "esnode._cluster_jobs.queries.listing_wire": {
         "TOLD_BYTES_MAX": "RESPONSE_BYTES_MAX",
         "TOLD_JOBS_MAX": "RESPONSE_JOBS_MAX",
         "decode_told": "decode_job_list",
         "each_once": "merge_job_lists",
         "encode_told": "encode_job_list",
     },
-    "esnode.migration._recovery.reclaim": {
+    "esnode._cluster_jobs.recovery.reclaim": {
         "LOOK_SECONDS": "POLL_SECONDS",
         "STANDING": "OWNERSHIP_RPC",
         "Sighting": "PeerJobRecord",
@@ -624,7 +628,7 @@ NAMES: dict[str, dict[str, str]] = {
         "laid_since": "restore_times",
     },
     "esnode.migration.checkpoints.writer": {"Filling": "CheckpointWriter"},
-    "esnode.migration.service": {"Moves": "MigrationService", "NotMoved": "MigrationRefused"},
+    "esnode._cluster_jobs.service": {"Moves": "MigrationService", "NotMoved": "MigrationRefused"},
     "esnode.policy.job_actions": {
         "MIGRATION_COOLDOWN_SECONDS": "cluster.rack.migration.policy:COOL_DOWN_SECONDS"
     },
@@ -820,17 +824,17 @@ NAMES: dict[str, dict[str, str]] = {
         "ask_directory": "run_user_lookup",
     },
     "esnode.schedulers.health": {"GATE_SECONDS": "esnode.control.conditions:GATE_SECONDS"},
-    "esnode.sdk._capacity_document": {
+    "esnode.sdk._forecast.capacity_document": {
         "render_capacity": "esnode.cli.power.capacity_screen:render_capacity"
     },
-    "esnode.sdk._jobs": {
+    "esnode.sdk._work.jobs": {
         "OVER": "TERMINAL_PHASES",
         "SCHEMA": "TRACE_SCHEMA",
         "TIMEOUT_SECONDS": "TRACE_SECONDS",
         "saying_where": "explain_if_migrated",
         "there": "location_hint",
     },
-    "esnode.sdk._log": {
+    "esnode.sdk._base.log": {
         "SaidSoFar": "VerifiedLog",
         "fetch_log": "esnode._aliases._retired.status:fetch_log",
         "read_said": "verify_log",

@@ -246,22 +246,22 @@ PARAMETERS: dict[str, dict[str, dict[str, str]]] = {
     "esnode.metrics.gpu_detail": {
         "pcie_utilization_ratio": {"told": "detail"},
     },
-    "esnode.migration._placement.drain_plan": {
+    "esnode._cluster_jobs.evacuation.drain_plan": {
         "answer_peer": {"seeker": "scheduler"},
         "plan_drain": {"seeker": "scheduler"},
     },
-    "esnode.migration._queries.document": {
+    "esnode._cluster_jobs.queries.document": {
         "describe_reservation": {"neighbours": "peers"},
         "describe_whereabouts": {"neighbours": "peers"},
     },
-    "esnode.migration._queries.forwarding": {
+    "esnode._cluster_jobs.queries.forwarding": {
         "forward": {"neighbours": "peers"},
     },
-    "esnode.migration._queries.listing_wire": {
+    "esnode._cluster_jobs.queries.listing_wire": {
         "encode_job_list": {"told": "jobs"},
         "merge_job_lists": {"told": "jobs_by_node"},
     },
-    "esnode.migration._queries.locating": {
+    "esnode._cluster_jobs.queries.locating": {
         "locate": {"neighbours": "peers"},
     },
     "esnode.migration._transfer.backoff": {
@@ -283,7 +283,7 @@ PARAMETERS: dict[str, dict[str, dict[str, str]]] = {
         "is_token": {"taker_id": "destination_id"},
         "make_token": {"taker_id": "destination_id"},
     },
-    "esnode.migration.service": {
+    "esnode._cluster_jobs.service": {
         "why_closed": {"neighbours": "peers"},
     },
     "esnode.power.admin.budgets": {
@@ -414,14 +414,14 @@ PARAMETERS: dict[str, dict[str, dict[str, str]]] = {
     "esnode.runtime.user_directory": {
         "run_user_lookup": {"question": "lookup"},
     },
-    "esnode.sdk._jobs": {
+    "esnode.sdk._work.jobs": {
         "explain_if_migrated": {"door": "endpoint"},
         "fetch_trace": {"door": "endpoint"},
         "find_job": {"word": "text"},
         "location_hint": {"found": "trace"},
         "trace_line": {"found": "trace"},
     },
-    "esnode.sdk._log": {
+    "esnode.sdk._base.log": {
         "last_record": {"said": "verified"},
         "limit_records": {"folder": "credentials", "said": "verified"},
         "next_records": {"folder": "credentials", "said": "verified"},

@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import msgspec
 
+from esnode._cluster_jobs.queries.job_speed import Speed, estimate_speed
 from esnode.accounting.latency import LatencyMeter
 from esnode.accounting.usage import (
     HOUR_SECONDS,
@@ -29,7 +30,6 @@ from esnode.accounting.usage import (
     Rates,
     Usage,
 )
-from esnode.migration._queries.job_speed import Speed, estimate_speed
 from esnode.power.capacity.uncapped_draw import UncappedDraws
 from esnode.readings._speed_curves import Points
 from esnode.readings.gpu import GpuReading

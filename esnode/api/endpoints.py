@@ -11,6 +11,8 @@ import trio
 
 from cluster.base._standard_dataclass import dataclass
 from esnode import __version__
+from esnode._cluster_jobs.queries.forwarding import ForwardedRequests
+from esnode._cluster_jobs.service import MigrationService
 from esnode.api._access.guard import protect
 from esnode.api._access.recorder import AccessRecorder
 from esnode.api._access.requests import origin_of
@@ -47,8 +49,6 @@ from esnode.control.executor import ActionExecutor
 from esnode.drivers.release import GpuReleaseManager
 from esnode.federation.service import ClusterService
 from esnode.federation.view import ClusterView
-from esnode.migration._queries.forwarding import ForwardedRequests
-from esnode.migration.service import MigrationService
 from esnode.policy.service import PolicyService
 from esnode.power.controller import PowerController
 from esnode.readings._routes.route import Interface

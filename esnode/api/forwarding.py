@@ -11,6 +11,16 @@ import trio
 
 from cluster.base.ids import NodeId
 from cluster.identity.chains import NodeIdentity
+from esnode._cluster_jobs.queries.forwarding import FORWARD, ForwardedRequests, forward
+from esnode._cluster_jobs.queries.forwarding_wire import (
+    Envelope,
+    JobRequest,
+    Reply,
+    unseal,
+    verify_operator,
+)
+from esnode._cluster_jobs.queries.locating import LOCATE, locate, matching
+from esnode._cluster_jobs.service import MigrationService
 from esnode.api._access.recorder import AccessRecorder
 from esnode.api._access.requests import AUTHORIZED_AS, Origin
 from esnode.api.jobs import authorize, describe_power_cap, id_of, request_caller
@@ -20,16 +30,6 @@ from esnode.api.web import App, Receive, Request, Response, Scope, Send
 from esnode.control.audit.reader import entries_about
 from esnode.federation.peers import PeerRequestFailed
 from esnode.federation.service import ClusterService
-from esnode.migration._queries.forwarding import FORWARD, ForwardedRequests, forward
-from esnode.migration._queries.forwarding_wire import (
-    Envelope,
-    JobRequest,
-    Reply,
-    unseal,
-    verify_operator,
-)
-from esnode.migration._queries.locating import LOCATE, locate, matching
-from esnode.migration.service import MigrationService
 from esnode.readings._routes.jobs import JOB_AUDIT
 from esnode.readings._routes.route import Interface, Route
 from esnode.runtime.clock import unix_seconds

@@ -10,15 +10,8 @@ from typing import TYPE_CHECKING, TypedDict
 
 from cluster.base.errors import Malformed
 from cluster.base.ids import NodeId
-from esnode.api._access.requests import set_unchanged
-from esnode.api.jobs import _set_job_subject, authorize, id_of, owner_of, request_caller
-from esnode.api.request_body import BadRequest, json_body, optional_string
-from esnode.api.responses import error_response, json_response
-from esnode.api.web import App, Request, Response
-from esnode.federation.peers import PeerRequestFailed
-from esnode.inputs.names import fold_name
-from esnode.migration._placement.drain_plan import plan_drain
-from esnode.migration._queries.document import (
+from esnode._cluster_jobs.evacuation.drain_plan import plan_drain
+from esnode._cluster_jobs.queries.document import (
     MOVES_SCHEMA,
     describe_blocked,
     describe_cluster_jobs,
@@ -31,9 +24,16 @@ from esnode.migration._queries.document import (
     describe_trace,
     describe_whereabouts,
 )
-from esnode.migration._queries.tracing import trace
+from esnode._cluster_jobs.queries.tracing import trace
+from esnode._cluster_jobs.service import MigrationRefused, MigrationService
+from esnode.api._access.requests import set_unchanged
+from esnode.api.jobs import _set_job_subject, authorize, id_of, owner_of, request_caller
+from esnode.api.request_body import BadRequest, json_body, optional_string
+from esnode.api.responses import error_response, json_response
+from esnode.api.web import App, Request, Response
+from esnode.federation.peers import PeerRequestFailed
+from esnode.inputs.names import fold_name
 from esnode.migration._transfer.outbound import OutboundMigration
-from esnode.migration.service import MigrationRefused, MigrationService
 from esnode.readings._routes.jobs import CHECK_JOB
 from esnode.readings.schemas._migrations import (
     DrainStepRow,

@@ -11,13 +11,13 @@ import msgspec
 from cluster.base.errors import PeerFault
 from cluster.base.ids import NodeId
 from cluster.identity.chains import NodeIdentity
+from esnode._cluster_jobs.queries.forwarding_wire import Reply
 from esnode.api._access.recorder import AccessRecorder
 from esnode.api._access.requests import Origin
 from esnode.api.responses import error_response
 from esnode.api.web import App, Request, Response
 from esnode.federation.fanout import json_parts
 from esnode.federation.peers import MigrationPeers, PeerRequestFailed
-from esnode.migration._queries.forwarding_wire import Reply
 from esnode.readings._routes.route import Interface
 from esnode.readings._routes.table import is_readable_by_peers
 

@@ -39,7 +39,7 @@ from esnode.readings._routes.node import STATUS
 from esnode.readings.schemas._jobs import AnyJob, ClusterJobList, NodeJobList
 from esnode.readings.schemas.gpus import ClusterGpus, GpuRow
 from esnode.readings.schemas.status import NodeStatus
-from esnode.sdk._jobs import fetch_cluster_jobs
+from esnode.sdk._work.jobs import fetch_cluster_jobs
 
 if TYPE_CHECKING:
     from esnode.client import AgentEndpoint

@@ -30,11 +30,11 @@ from esnode.readings.schemas._history import HistoryDocument
 from esnode.readings.schemas._report import UsageReport
 from esnode.readings.schemas.cluster import ClusterStatus
 from esnode.readings.schemas.power import DomainStatus
-from esnode.sdk._capacity import read_domain
-from esnode.sdk._node_reader import NodeReader
-from esnode.sdk._predictions import predict_observed_racks
-from esnode.sdk._present_work import WORK_SECONDS_MIN
-from esnode.sdk._text import budget_text
+from esnode.sdk._base.node_reader import NodeReader
+from esnode.sdk._base.text import budget_text
+from esnode.sdk._forecast.capacity import read_domain
+from esnode.sdk._forecast.predictions import predict_observed_racks
+from esnode.sdk._forecast.present_work import WORK_SECONDS_MIN
 
 if TYPE_CHECKING:
     from esnode.display.html_page import Page

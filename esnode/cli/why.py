@@ -46,7 +46,7 @@ from esnode.readings.schemas._aiops import NodeIncident
 from esnode.readings.schemas._control import ControlDecision, ControlPause
 from esnode.readings.schemas._jobs import ClusterJob, JobPowerCap, ListedJobRow, SlowestJobGpu
 from esnode.readings.schemas._report import ReportRow, UsageReport
-from esnode.sdk._jobs import fetch_cluster_jobs
+from esnode.sdk._work.jobs import fetch_cluster_jobs
 from esnode.workloads._model.references import refers_to
 
 if TYPE_CHECKING:

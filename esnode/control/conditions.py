@@ -19,11 +19,11 @@ from cluster.rack.domain_ids import domain_argument, rack_domain_id
 from cluster.rack.migration.causes import Cause
 from cluster.rack.migration.policy import NodeConditions
 from cluster.rack.regulator import BudgetControl
+from esnode._cluster_jobs.service import MOVING, why_closed
 from esnode.control._hardware_conditions import braked_gpus
 from esnode.control.cooling.monitor import ThermalMonitor
 from esnode.control.status_conditions import gpu_names
 from esnode.federation.peers import MigrationPeers
-from esnode.migration.service import MOVING, why_closed
 from esnode.power.controller import PowerController
 from esnode.power.report.status_rack import describe_domain
 from esnode.power.view import power_status_of

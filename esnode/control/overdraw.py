@@ -17,6 +17,7 @@ import trio
 from cluster.rack.conditions import Condition, ConditionKind
 from cluster.rack.migration.causes import Cause
 from cluster.rack.migration.policy import EvictionRequest
+from esnode._cluster_jobs.evacuation.evictions import EvictionRefused, Evictions, MigrationBackend
 from esnode.control.conditions import ConditionMonitor
 from esnode.control.executor import ActionExecutor
 from esnode.control.guardrails.types import (
@@ -27,7 +28,6 @@ from esnode.control.guardrails.types import (
     Proposal,
     Ticket,
 )
-from esnode.migration._placement.evictions import EvictionRefused, Evictions, MigrationBackend
 from esnode.runtime._beat import next_snapshot
 from esnode.workloads._model.job import Job, Phase
 from esnode.workloads._model.records import StopPurpose

@@ -5,11 +5,11 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from cluster.base.structs import dataclass
+from esnode._cluster_jobs.service import MigrationService
 from esnode.config import Config
 from esnode.control.claimed_limits import ClaimedLimits
 from esnode.control.executor import ActionExecutor
 from esnode.federation.service import ClusterService
-from esnode.migration.service import MigrationService
 from esnode.power.controller import PowerController
 from esnode.workloads._placement.learned_curves import LearnedCurves
 from esnode.workloads.manager import WorkloadManager

@@ -14,7 +14,7 @@ import trio
 
 from cluster.rack.migration.causes import Cause
 from cluster.rack.migration.policy import EvictionRequest
-from esnode.migration._placement.evictions import EvictionRefused, MigrationBackend
+from esnode._cluster_jobs.evacuation.evictions import EvictionRefused, MigrationBackend
 from esnode.policy.authorizer import READ_BACK_SECONDS, NotDone, PolicyAuthorizer, wait_for
 from esnode.policy.dependencies import PolicyDependencies
 from esnode.policy.facts import GpuFacts

@@ -4,6 +4,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from cluster.base.structs import dataclass
+from esnode._cluster_jobs.evacuation.evictions import Evictions
 from esnode.config import Config
 from esnode.control.conditions import ConditionMonitor
 from esnode.control.executor import ActionExecutor
@@ -17,7 +18,6 @@ from esnode.control.guardrails.types import (
     Ticket,
 )
 from esnode.federation.peers import MigrationPeers
-from esnode.migration._placement.evictions import Evictions
 from esnode.schedulers.model import Backend, SchedulerError
 
 

@@ -10,14 +10,14 @@ from functools import partial
 
 from cluster.rack.migration.causes import Cause
 from cluster.rack.migration.policy import EvictionRequest, MigrationCandidate
-from esnode.control.guardrails.types import MIGRATION
-from esnode.migration._placement.evictions import (
+from esnode._cluster_jobs.evacuation.evictions import (
     Authorize,
     BackendLoad,
     EvictionRefused,
     Evictions,
     Outcome,
 )
+from esnode.control.guardrails.types import MIGRATION
 from esnode.runtime.clock import unix_seconds
 from esnode.schedulers.decisions import Conditions, migration_reason
 from esnode.schedulers.dependencies import SchedulerDependencies

@@ -10,7 +10,7 @@ from collections import Counter
 from cluster.rack.conditions import KIND_TRAITS
 from cluster.rack.migration.causes import Cause
 from cluster.rack.units import PowerDomainId, watts_of
-from esnode.migration.service import drain_reason_of
+from esnode._cluster_jobs.service import drain_reason_of
 from esnode.power.controller import rack_domain
 from esnode.power.readiness import power_gate_of
 from esnode.readings.snapshot import Snapshot

@@ -3,8 +3,8 @@
 from cluster.base.structs import replace
 from cluster.rack.migration.causes import Cause
 from cluster.rack.migration.messages import printable
-from esnode.migration._placement.drain_plan import DrainStep
-from esnode.migration._queries.listing_wire import ListedJob, describe_listed
+from esnode._cluster_jobs.evacuation.drain_plan import DrainStep
+from esnode._cluster_jobs.queries.listing_wire import ListedJob, describe_listed
 from esnode.readings._job_states import JobState, Phase
 from esnode.readings.schemas._migrations import SchedulerMigration, SchedulerStatus
 from esnode.readings.snapshot import Snapshot

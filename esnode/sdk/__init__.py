@@ -17,7 +17,7 @@ __all__ = [
 
 if TYPE_CHECKING:
     from esnode.sdk._agent import Agent
-    from esnode.sdk._errors import (
+    from esnode.sdk._base.errors import (
         EsnodeError,
         Incomplete,
         InvalidRequest,
@@ -27,24 +27,25 @@ if TYPE_CHECKING:
         TimedOut,
         Unreachable,
     )
+    from esnode.sdk._base.outcome import Outcome
+    from esnode.sdk._base.plan import Plan
+    from esnode.sdk._base.progress import Progress
     from esnode.sdk._operator import Operator
-    from esnode.sdk._outcome import Outcome
-    from esnode.sdk._plan import Plan
-    from esnode.sdk._progress import Progress
 else:
     _MODULES = {
         "Agent": "_agent",
         "Operator": "_operator",
-        "Outcome": "_outcome",
-        "Plan": "_plan",
-        "Progress": "_progress",
+        "Outcome": "_base.outcome",
+        "Plan": "_base.plan",
+        "Progress": "_base.progress",
     }
 
     def __getattr__(name):
         """Import on first use, because every CLI command loads this package."""
         if name not in __all__:
             raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-        return getattr(importlib.import_module(f"{__name__}.{_MODULES.get(name, '_errors')}"), name)
+        module = _MODULES.get(name, "_base.errors")
+        return getattr(importlib.import_module(f"{__name__}.{module}"), name)
 
     def __dir__():
         return __all__

@@ -15,9 +15,9 @@ from esnode.readings._routes.cluster import CLUSTER_EVENTS, CLUSTER_STATUS
 from esnode.readings._routes.jobs import CLUSTER_JOBS
 from esnode.readings.older_agents import event_code
 from esnode.runtime.clock import unix_seconds
-from esnode.sdk._context import read_power, read_rack_power
-from esnode.sdk._errors import InvalidRequest, Rejected, translated
-from esnode.sdk._progress import OnProgress, check_seconds
+from esnode.sdk._base.context import read_power, read_rack_power
+from esnode.sdk._base.errors import InvalidRequest, Rejected, translated
+from esnode.sdk._base.progress import OnProgress, check_seconds
 
 if TYPE_CHECKING:
     from esnode.readings.schemas._capacity import RackCapacity
@@ -118,7 +118,7 @@ class Agent:
     def limits(self, *, include_ended: bool = False) -> "list[LimitDocument]":
         """Return the temporary limits of all racks, oldest first."""
         from esnode.power.report.status_limits import OVER
-        from esnode.sdk._limit_status import fetch_limits
+        from esnode.sdk._curtailment.limit_status import fetch_limits
 
         limits = fetch_limits(self.endpoint)["limits"]
         return [limit for limit in limits if include_ended or limit["state"] not in OVER]
@@ -165,7 +165,7 @@ class Agent:
         """Return the document of ``esnode power capacity --json``. A `timedelta` is an age."""
         from cluster.rack.ledger.commands import SLOTS_MAX
         from cluster.rack.units import WATTS_MAX
-        from esnode.sdk._capacity import read_capacity
+        from esnode.sdk._forecast.capacity import read_capacity
 
         for name, value, lowest, highest in (
             ("budget_watts", budget_watts, 1, WATTS_MAX),
@@ -196,7 +196,7 @@ class Agent:
         job: str = "",
     ) -> dict[str, Any]:
         """Return the document of ``esnode report --json``. A `timedelta` is an age."""
-        from esnode.sdk._predictions import predict_observed_racks
+        from esnode.sdk._forecast.predictions import predict_observed_racks
 
         period = _period_ms(since, until)
         since_ms, until_ms = period
@@ -219,7 +219,7 @@ class Agent:
             TimedOut: it is not met yet; the error has a line for each such rack.
             Rejected: it has ended or was cancelled.
         """
-        from esnode.sdk._limit_status import wait_for_limit
+        from esnode.sdk._curtailment.limit_status import wait_for_limit
 
         check_seconds("timeout_seconds", timeout_seconds)
         return wait_for_limit(self.endpoint, limit_id, timeout_seconds, on_progress)

@@ -7,27 +7,27 @@ from fractions import Fraction
 from typing import TYPE_CHECKING, Any, Literal, cast
 
 from cluster.rack.domain_ids import domain_argument
-from esnode.sdk._errors import InvalidRequest, translated
-from esnode.sdk._job_search import locate_job
-from esnode.sdk._jobs import wait_until_ended
-from esnode.sdk._progress import POLL_SECONDS, OnProgress, check_seconds
-from esnode.sdk._session import Session
+from esnode.sdk._base.errors import InvalidRequest, translated
+from esnode.sdk._base.progress import POLL_SECONDS, OnProgress, check_seconds
+from esnode.sdk._base.session import Session
+from esnode.sdk._work.job_search import locate_job
+from esnode.sdk._work.jobs import wait_until_ended
 
 if TYPE_CHECKING:
     from esnode.sdk._agent import Agent
-    from esnode.sdk._budgets import BudgetChangePlan, BudgetRemovalPlan, FirstBudgetPlan
-    from esnode.sdk._domain_growth import DomainGrowthPlan
-    from esnode.sdk._drains import DrainPlan
-    from esnode.sdk._freeze import FreezePlan
-    from esnode.sdk._job_control import JobPlan, ResumePlan, StopPlan
-    from esnode.sdk._limits import LimitCancellationPlan, LimitPlan
-    from esnode.sdk._members import JoinPlan
-    from esnode.sdk._migration import MigrationPlan
-    from esnode.sdk._outcome import Outcome
-    from esnode.sdk._plan import Plan
-    from esnode.sdk._recovery import RecoveryPlan
-    from esnode.sdk._site import SitePlan
-    from esnode.sdk._slots import CancellationPlan, LayoutPlan
+    from esnode.sdk._base.outcome import Outcome
+    from esnode.sdk._base.plan import Plan
+    from esnode.sdk._curtailment.freeze import FreezePlan
+    from esnode.sdk._curtailment.limits import LimitCancellationPlan, LimitPlan
+    from esnode.sdk._membership.recovery import RecoveryPlan
+    from esnode.sdk._power.budgets import BudgetChangePlan, BudgetRemovalPlan, FirstBudgetPlan
+    from esnode.sdk._power.domain_growth import DomainGrowthPlan
+    from esnode.sdk._power.members import JoinPlan
+    from esnode.sdk._power.site import SitePlan
+    from esnode.sdk._power.slots import CancellationPlan, LayoutPlan
+    from esnode.sdk._work.drains import DrainPlan
+    from esnode.sdk._work.job_control import JobPlan, ResumePlan, StopPlan
+    from esnode.sdk._work.migration import MigrationPlan
     from esnode.sdk.documents import JobStatus
     from esnode.workloads._model.spec import JobSpec
 
@@ -91,7 +91,7 @@ class Operator:
             TimedOut: the effect was not observed; the error's `outcome` lists what stays in force.
             Incomplete: a recovery, a migration or a limit on all racks missed part of its goal.
         """
-        from esnode.sdk._plan import apply
+        from esnode.sdk._base.plan import apply
 
         return apply(
             self._session,
@@ -136,9 +136,9 @@ class Operator:
             feeds: the IDs of the feeds' meters. Without `fallback_watts`, the budget may exceed the
                 recorded breaker's continuous rating while every feed works.
         """
-        from esnode.sdk._breakers import breaker_peak
-        from esnode.sdk._budgets import plan_budget
-        from esnode.sdk._fallback import with_fallback
+        from esnode.sdk._power.breakers import breaker_peak
+        from esnode.sdk._power.budgets import plan_budget
+        from esnode.sdk._power.fallback import with_fallback
 
         if peak_watts == "breaker":
             peak_watts = breaker_peak(self._session, rack, _watts("watts", watts))
@@ -166,7 +166,7 @@ class Operator:
             plan: a plan from `plan_budget`.
             is_full_load: assume that all slots are filled and all GPUs are busy.
         """
-        from esnode.sdk._budgets import predict_slowdown
+        from esnode.sdk._power.budgets import predict_slowdown
 
         return predict_slowdown(self._session, plan, is_full_load)
 
@@ -198,8 +198,8 @@ class Operator:
             fallback_watts: as for `plan_budget`.
             feeds: as for `plan_budget`.
         """
-        from esnode.sdk._domains import plan_domain
-        from esnode.sdk._fallback import with_fallback
+        from esnode.sdk._power.domains import plan_domain
+        from esnode.sdk._power.fallback import with_fallback
 
         watts, peak = _budget(watts, peak_watts)
         plan = plan_domain(
@@ -225,7 +225,7 @@ class Operator:
             prune: remove the domains above racks that the file lacks.
         """
         from esnode.power.site.file import load_site
-        from esnode.sdk._site import plan_site
+        from esnode.sdk._power.site import plan_site
 
         site = load_site(os.fspath(file))
         with self._session.snapshot():
@@ -236,7 +236,7 @@ class Operator:
         """Return the present budgets as the text of a site file."""
         from esnode.power._wiring.record import wirings_of
         from esnode.power.site.export import site_text
-        from esnode.sdk._context import fetch_context
+        from esnode.sdk._base.context import fetch_context
 
         context = fetch_context(self._session)
         wirings = wirings_of(context.log.log)
@@ -245,7 +245,7 @@ class Operator:
     @translated()
     def plan_budget_removal(self, rack: str) -> "BudgetRemovalPlan":
         """Plan the removal of a rack's budget. Nothing then protects its breakers."""
-        from esnode.sdk._breakers import plan_removal_with_circuits
+        from esnode.sdk._power.breakers import plan_removal_with_circuits
 
         return plan_removal_with_circuits(self._session, rack)
 
@@ -270,8 +270,8 @@ class Operator:
             node: for a new static slot: the uncapped node in it.
             exists: fail unless the slot exists (True) or is new (False).
         """
-        from esnode.sdk._slots import plan_slot
-        from esnode.sdk._wired_slots import wired_layout
+        from esnode.sdk._power.slots import plan_slot
+        from esnode.sdk._power.wired_slots import wired_layout
 
         if (floor_watts is None) == (static_watts is None):
             raise InvalidRequest("a slot needs exactly one of floor_watts and static_watts")
@@ -288,22 +288,22 @@ class Operator:
     @translated()
     def plan_slot_removal(self, rack: str, slot: str) -> "LayoutPlan":
         """Plan the removal of an empty slot or a static load, which releases its watts."""
-        from esnode.sdk._slots import plan_slot_removal
-        from esnode.sdk._wired_slots import wired_layout
+        from esnode.sdk._power.slots import plan_slot_removal
+        from esnode.sdk._power.wired_slots import wired_layout
 
         return wired_layout(self._session, plan_slot_removal(self._session, rack, slot))
 
     @translated()
     def plan_margin(self, rack: str, ratio: float | Fraction) -> "LayoutPlan":
         """Plan the part of a rack's budget that is never allocated, e.g. 0.05."""
-        from esnode.sdk._slots import plan_margin
+        from esnode.sdk._power.slots import plan_margin
 
         return plan_margin(self._session, rack, _ratio("ratio", ratio))
 
     @translated()
     def plan_change_cancellation(self, rack: str) -> "CancellationPlan":
         """Plan the cancellation of a slot or margin change that timed out or was interrupted."""
-        from esnode.sdk._slots import plan_cancellation
+        from esnode.sdk._power.slots import plan_cancellation
 
         return plan_cancellation(self._session, rack)
 
@@ -316,8 +316,8 @@ class Operator:
         The slot is created if needed. For a rack that is in no other domain, the agent must be a
         member of its budget.
         """
-        from esnode.sdk._members import plan_join
-        from esnode.sdk._wired_slots import wired_join
+        from esnode.sdk._power.members import plan_join
+        from esnode.sdk._power.wired_slots import wired_join
 
         floor = None if floor_watts is None else _watts("floor_watts", floor_watts)
         return wired_join(self._session, plan_join(self._session, node, slot, floor, domain))
@@ -353,7 +353,7 @@ class Operator:
                 name; a `datetime` repeats in UTC.
             is_mean: limit each minute's metered mean draw instead of the caps.
         """
-        from esnode.sdk._limits import plan_limit
+        from esnode.sdk._curtailment.limits import plan_limit
 
         if (watts is None) == (reduce_ratio is None):
             raise InvalidRequest("a limit needs exactly one of watts and reduce_ratio")
@@ -382,7 +382,7 @@ class Operator:
         self, limit_ids: str | Sequence[str] | None
     ) -> "LimitCancellationPlan":
         """Plan to end limits now; None selects all of this key's. Ended ones are skipped."""
-        from esnode.sdk._limits import plan_limit_cancellation
+        from esnode.sdk._curtailment.limits import plan_limit_cancellation
 
         return plan_limit_cancellation(
             self._session, None if limit_ids is None else _names(limit_ids)
@@ -391,14 +391,14 @@ class Operator:
     @translated()
     def plan_drain(self, node: str, *, reason: str = "") -> "DrainPlan":
         """Plan to migrate all jobs off a node and keep new ones away. No job is killed."""
-        from esnode.sdk._drains import plan_drain
+        from esnode.sdk._work.drains import plan_drain
 
         return plan_drain(self._session, node, reason)
 
     @translated()
     def plan_undrain(self, node: str) -> "Plan":
         """Plan to let a drained node run jobs again."""
-        from esnode.sdk._drains import plan_undrain
+        from esnode.sdk._work.drains import plan_undrain
 
         return plan_undrain(self._session, node)
 
@@ -413,14 +413,14 @@ class Operator:
             rack: a rack, or a row, feed or site, whose present racks are frozen. Default: the
                 whole cluster, including racks that are added later.
         """
-        from esnode.sdk._freeze import plan_freeze
+        from esnode.sdk._curtailment.freeze import plan_freeze
 
         return plan_freeze(self._session, rack, reason)
 
     @translated()
     def plan_unfreeze(self, *, rack: str | None = None) -> "FreezePlan":
         """Plan to end every freeze of a rack or, without one, of all racks."""
-        from esnode.sdk._freeze import plan_unfreeze
+        from esnode.sdk._curtailment.freeze import plan_unfreeze
 
         return plan_unfreeze(self._session, rack)
 
@@ -446,7 +446,7 @@ class Operator:
             also_off: nodes that are powered off too, but stay members.
             timeout_seconds: how long to wait until the nodes are declared failed.
         """
-        from esnode.sdk._recovery import plan_recovery
+        from esnode.sdk._membership.recovery import plan_recovery
 
         check_seconds("timeout_seconds", timeout_seconds)
         return plan_recovery(
@@ -466,14 +466,14 @@ class Operator:
             spec: the fields of a job file.
             force: queue the job even if no node can run it.
         """
-        from esnode.sdk._job_control import plan_job
+        from esnode.sdk._work.job_control import plan_job
 
         return plan_job(self._session, spec, force=force)
 
     @translated()
     def plan_job_stop(self, job: str, *, requeue: bool = False, reason: str = "") -> "StopPlan":
         """Plan the graceful stop of a job on any node, by name or ID. It can be resumed."""
-        from esnode.sdk._job_control import plan_stop
+        from esnode.sdk._work.job_control import plan_stop
 
         return plan_stop(self._session, job, "requeue" if requeue else "end", reason)
 
@@ -485,7 +485,7 @@ class Operator:
 
         `delete_files` also deletes the job's private directory and logs, even if it has ended.
         """
-        from esnode.sdk._job_control import plan_file_deletion, plan_stop
+        from esnode.sdk._work.job_control import plan_file_deletion, plan_stop
 
         if delete_files:
             return plan_file_deletion(self._session, job, reason)
@@ -494,14 +494,14 @@ class Operator:
     @translated()
     def plan_job_resume(self, job: str, *, restart: bool = False) -> "ResumePlan":
         """Plan to queue a stopped or failed job again; `restart` lets it start over."""
-        from esnode.sdk._job_control import plan_resume
+        from esnode.sdk._work.job_control import plan_resume
 
         return plan_resume(self._session, job, restart=restart)
 
     @translated()
     def plan_migration(self, job: str, *, to: str | None = None) -> "MigrationPlan":
         """Plan the migration of a job to a node; default: the best-scoring one."""
-        from esnode.sdk._migration import plan_migration
+        from esnode.sdk._work.migration import plan_migration
 
         return plan_migration(self._session, job, to)
 

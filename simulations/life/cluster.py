@@ -22,7 +22,7 @@ from cluster.rack.ledger.nesting import contained_racks, fixed_racks
 from cluster.rack.units import PowerDomainId
 from esnode.cli import cli
 from esnode.power._wiring.ids import is_circuit_domain
-from esnode.sdk._log import POST_PATH
+from esnode.sdk._base.log import POST_PATH
 from simulations.life import sandbox
 from simulations.life.expectations import Budget, Expectations, StaticCap
 from simulations.life.hardware import Hardware, Process

@@ -72,8 +72,8 @@ def _back_up_in_the_same_rack() -> None:
     def rank(ranked_peers: Callable[..., list[Any]], sender: Any) -> list[object]:
         return sorted(ranked_peers(sender), key=lambda peer: peer.rack != sender.peers.own().rack)
 
-    patch("esnode.migration._recovery.backup_sender:BackupSender._is_remote", lambda *_: False)
-    _wrap("esnode.migration._recovery.backup_sender:BackupSender._ranked_peers", rank)
+    patch("esnode._cluster_jobs.recovery.backup_sender:BackupSender._is_remote", lambda *_: False)
+    _wrap("esnode._cluster_jobs.recovery.backup_sender:BackupSender._ranked_peers", rank)
 
 
 def _close_backups_once() -> None:
@@ -85,8 +85,8 @@ def _close_backups_once() -> None:
     async def skip(store: object) -> None:
         await trio.lowlevel.checkpoint()
 
-    _wrap("esnode.migration._recovery.backup_sender:BackupSender._due_closings", once)
-    patch("esnode.migration._recovery.backup_store:BackupStore._reconcile_appeared", skip)
+    _wrap("esnode._cluster_jobs.recovery.backup_sender:BackupSender._due_closings", once)
+    patch("esnode._cluster_jobs.recovery.backup_store:BackupStore._reconcile_appeared", skip)
 
 
 def _open_gate_at_start() -> None:
@@ -237,7 +237,7 @@ MUTANTS: Mapping[str, Mutant] = {
     ),
     "revocation-revives-limits": Mutant(
         summary="removing a key revives the limits that it cancelled",
-        inject=_returning("esnode.sdk._log:renewed_cancellations", ()),
+        inject=_returning("esnode.sdk._base.log:renewed_cancellations", ()),
     ),
     "gap-counts-as-met": Mutant(
         summary="a limit's record that stops early counts as complete",
@@ -255,7 +255,7 @@ MUTANTS: Mapping[str, Mutant] = {
     ),
     "stop-drops-backup": Mutant(
         summary="a job loses its backup when its user stops it",
-        inject=_returning("esnode.migration._recovery.backup_sender:stopped_state", ""),
+        inject=_returning("esnode._cluster_jobs.recovery.backup_sender:stopped_state", ""),
     ),
     "freeze-keeps-shares": Mutant(
         summary="frozen nodes keep the unequal shares that they have",
@@ -281,11 +281,11 @@ MUTANTS: Mapping[str, Mutant] = {
     ),
     "apply-undoes-cuts": Mutant(
         summary="site apply always undoes cuts",
-        inject=lambda: patch("esnode.sdk._site:within_cut", lambda *budget, **_: budget),
+        inject=lambda: patch("esnode.sdk._power.site:within_cut", lambda *budget, **_: budget),
     ),
     "apply-raises-early": Mutant(
         summary="site apply raises without waiting for its cuts",
-        inject=_returning("esnode.sdk._site:SitePlan._bounds_before_raising", ()),
+        inject=_returning("esnode.sdk._power.site:SitePlan._bounds_before_raising", ()),
     ),
     "lost-feed-unnoticed": Mutant(
         summary="a fallback stays lifted whatever the meters show",
@@ -328,7 +328,7 @@ MUTANTS: Mapping[str, Mutant] = {
     ),
     "intent-unsigned": Mutant(
         summary="a site file that is applied in part looks healthy",
-        inject=_returning("esnode.sdk._site:sign_intent", None),
+        inject=_returning("esnode.sdk._power.site:sign_intent", None),
     ),
     "stale-readings-added": Mutant(
         summary="a dead meter's last reading counts beside a new one", inject=_add_stale_readings
@@ -390,7 +390,7 @@ MUTANTS: Mapping[str, Mutant] = {
     "queues-not-shared": Mutant(
         summary="each node serves its own queue first",
         inject=lambda: patch(
-            "esnode.migration._placement.queue_exchange:QueueExchange._partners", lambda _: []
+            "esnode._cluster_jobs.queue.queue_exchange:QueueExchange._partners", lambda _: []
         ),
     ),
     "wide-job-holds-nothing": Mutant(

@@ -41,7 +41,8 @@ _SHRINK_RUNS_MAX = 60
 _PRELOADED = (
     "esnode.cli.cluster", "esnode.cli.job", "esnode.cli.policy", "esnode.cli.power",
     "esnode.cli.shared", "esnode.accounting", "esnode.policy", "esnode.power",
-    "esnode.telemetry.collectors", "esnode.migration", "esnode.workloads._process", "cluster.node",
+    "esnode.telemetry.collectors", "esnode._cluster_jobs", "esnode.migration",
+    "esnode.workloads._process", "cluster.node",
 )  # fmt: skip
 
 

@@ -7,7 +7,7 @@ from cluster.base.structs import replace
 from cluster.rack.migration.commands import Reclaim
 from cluster.rack.migration.destination import InboundResponse
 from cluster.rack.migration.effects import MigrationStep, OutboundRecordKind, WritePersisted
-from esnode.migration._recovery.reclaim import PeerJobRecord
+from esnode._cluster_jobs.recovery.reclaim import PeerJobRecord
 from esnode.migration._transfer.ownership import end_record
 from esnode.workloads._model.ids import JobId
 from esnode.workloads._model.job import Phase

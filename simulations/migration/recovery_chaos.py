@@ -9,7 +9,7 @@ from functools import partial
 from typing import cast
 
 from cluster.rack.migration.source import SETTLE_SECONDS
-from esnode.migration._recovery.backups import JobBackup
+from esnode._cluster_jobs.recovery.backups import JobBackup
 from esnode.workloads._model.ids import JobId
 from esnode.workloads._model.job import HELD, Phase
 from simulations.checkers import Violation

@@ -8,7 +8,7 @@ import hashlib
 from collections.abc import Iterator, Mapping, Sequence
 from typing import cast
 
-from esnode.migration._recovery.reclaim import may_take
+from esnode._cluster_jobs.recovery.reclaim import may_take
 from esnode.workloads._model.job import Phase
 from simulations.migration.bounded_model import JOB, MigrationModel, MigrationModelState, Plan
 from simulations.migration.recovery_node import RecoveryNode, recovery_plan

@@ -8,10 +8,15 @@ from msgspec.structs import replace
 
 from cluster.base.ids import NodeId
 from cluster.rack.migration.commands import Reclaim
-from esnode.migration._recovery.backup_store import sent_backup
-from esnode.migration._recovery.backups import JobBackup, backup_of, merged, recovery_records
-from esnode.migration._recovery.reclaim import PeerJobRecord, has_superseded, may_take, must_give_up
-from esnode.migration._recovery.recovery import HeldBackup, JobRecovery, plan_recovery
+from esnode._cluster_jobs.recovery.backup_store import sent_backup
+from esnode._cluster_jobs.recovery.backups import JobBackup, backup_of, merged, recovery_records
+from esnode._cluster_jobs.recovery.reclaim import (
+    PeerJobRecord,
+    has_superseded,
+    may_take,
+    must_give_up,
+)
+from esnode._cluster_jobs.recovery.recovery import HeldBackup, JobRecovery, plan_recovery
 from esnode.migration._transfer.job_wire import encode_job
 from esnode.workloads._model.ids import JobId
 from esnode.workloads._model.job import InvalidJobTransition, Job, Phase

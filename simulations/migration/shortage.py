@@ -10,8 +10,8 @@ from dataclasses import field
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass
 from cluster.rack.migration.policy import MigrationCandidate, NodeConditions, decide, why_not_worth
-from esnode.migration._placement.node_selection import rank
-from esnode.migration._placement.speeds import speed_there
+from esnode._cluster_jobs.evacuation.speeds import speed_there
+from esnode._cluster_jobs.queue.node_selection import rank
 from esnode.workloads.scheduler.curves import CURVES
 from esnode.workloads.scheduler.machine import GpuCapacity, NodeCapacity, PowerCapacity, RunningJob
 from esnode.workloads.scheduler.request import ResourceRequest

@@ -9,7 +9,7 @@ from tests.architecture.source_files import PACKAGES, ROOT, files, tree_of
 from tests.compat.interfaces import defined_names, is_private, read_frozen
 from tests.compat.release import COMMITS
 
-INTENDED_ADDITIONS: set[str] = set()
+INTENDED_ADDITIONS: set[str] = {"esnode.metrics.ALIASES"}  # moved, and still in `__all__`
 """Dotted paths of new public modules and names, and of new packages for released modules that
 moved. A path does not cover the names below it. Empty this after freezing a release."""
 WINDOWS_ONLY = {

@@ -4,7 +4,7 @@ from contextlib import ExitStack
 
 import pytest
 
-from esnode.migration._recovery.backups import encode_backup
+from esnode._cluster_jobs.recovery.backups import encode_backup
 from tests.compat.racks import ONE, THREE, TWO, UpgradingRack, eventually
 from tests.compat.release import install
 from tests.support.builders.job_backups import backup, stopped

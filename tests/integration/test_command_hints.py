@@ -178,8 +178,8 @@ UNKNOWN_TO_THE_MESSAGE = {
     "esnode/power/admin/reserved_slots.py": {"NODE"},  # the operator chooses the surplus nodes
     # An alert has no operator's name or role, and a Secret may cover racks without nodes.
     "esnode/sdk/_alerts.py": {"JOB", "NEW_NAME", "OLD_NAME", "RACKS", "ROLE"},
-    "esnode/sdk/_limit_warnings.py": {"NODE"},  # any node of the racks
-    "esnode/sdk/_operators.py": {"SERIAL"},  # of a certificate that the cluster has not seen
+    "esnode/sdk/_curtailment/limit_warnings.py": {"NODE"},  # any node of the racks
+    "esnode/sdk/_membership/operators.py": {"SERIAL"},  # of a certificate that no agent has seen
 }
 
 

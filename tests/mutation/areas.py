@@ -7,6 +7,7 @@ class Area(NamedTuple):
     modules: tuple[str, ...]
     tests: tuple[str, ...] = (
         "cluster",
+        "esnode/cluster_jobs",
         "esnode/migration",
         "esnode/power",
         "esnode/workloads",

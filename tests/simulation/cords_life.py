@@ -15,8 +15,8 @@ from pathlib import Path
 
 from esnode.drivers.simulated.machine import CLEAR, FaultInjected
 from esnode.drivers.simulated.physics import chassis_power_watts
-from esnode.sdk import _plan
-from esnode.sdk._errors import Unreachable
+from esnode.sdk._base import plan
+from esnode.sdk._base.errors import Unreachable
 from simulations._phasors.currents import breaker_amperes
 from simulations._phasors.peaks import BreakerPeaks
 from simulations._phasors.wiring import WYE, Bank, Busway, Cord, Feed, Load, Site, rotated
@@ -193,7 +193,7 @@ def interrupted(folder):
     """An apply that ends after any of its records is not healthy, and a second one completes it."""
     racks = CordedRacks(folder, {"n1": "r01", "n2": "r01", "n3": "r02"})
     Path("site.toml").write_text(BUSWAY_FILE.format(amps=8, lines='lines = "L2, L3, L1"'))
-    post_records = _plan.post_records
+    post_records = plan.post_records
     allowed = [0]
 
     def post_until_disconnected(endpoint, records):
@@ -202,7 +202,7 @@ def interrupted(folder):
         allowed[0] -= 1
         return post_records(endpoint, records)
 
-    _plan.post_records = post_until_disconnected
+    plan.post_records = post_until_disconnected
     for attempt in count(1):
         # The first record registers the key, and a creation begins again with its portions.
         allowed[0] = 1 + attempt % 2

@@ -12,7 +12,7 @@ from pathlib import Path
 from esnode.power._held_back import temporary_limit_of
 from esnode.power.admin.declared import read_declared_racks
 from esnode.sdk import Agent, Operator
-from esnode.sdk._reconciler import Reconciler
+from esnode.sdk._power.reconciler import Reconciler
 from simulations.life._feeds import wire
 from simulations.life.cluster import Cluster
 from tests.simulation.row_life import Row

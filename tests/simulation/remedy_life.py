@@ -279,9 +279,9 @@ def job_reclaim():
     site.wait(15)
     type_in(site, "job submit --name train --gpus 1 --preemptible -- true")
     wait_for(site, lambda: "state running" in shown(site, "job show train"))
-    sandbox.patch("esnode.migration._recovery.backup_store:BackupStore.latest", lambda *_: None)
+    sandbox.patch("esnode._cluster_jobs.recovery.backup_store:BackupStore.latest", lambda *_: None)
     sandbox.patch(
-        "esnode.migration._recovery.backup_store:BackupStore.__iter__", lambda _: iter(())
+        "esnode._cluster_jobs.recovery.backup_store:BackupStore.__iter__", lambda _: iter(())
     )
     type_in(site, "job migrate train --to n2")
     site.wait(10)

@@ -16,8 +16,8 @@ from esnode.api.control_socket import NAME as SOCKET_NAME
 from esnode.client import socket_endpoint
 from esnode.drivers.simulated.machine import CLEAR, FaultInjected
 from esnode.power.site.file import declared_racks, load_site
-from esnode.sdk._reconciler import Reconciler
-from esnode.sdk._session import Session
+from esnode.sdk._base.session import Session
+from esnode.sdk._power.reconciler import Reconciler
 from simulations._phasors.currents import breaker_amperes
 from simulations._phasors.wiring import WYE, Busway, Site
 from simulations.life._feeds import wire

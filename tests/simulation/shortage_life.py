@@ -12,8 +12,8 @@ from pathlib import Path
 from statistics import fmean
 
 from cluster.rack.migration import policy
+from esnode._cluster_jobs.evacuation import power_gain
 from esnode.cli.demo.gain import _work
-from esnode.migration._placement import power_gain
 from simulations.life._defect_operations import stall_driver
 from simulations.life.cluster import Cluster
 from simulations.life.server import Server

@@ -19,11 +19,11 @@ from esnode.api.control_socket import NAME as SOCKET_NAME
 from esnode.client import socket_endpoint
 from esnode.drivers.simulated.physics import chassis_power_watts
 from esnode.power.site.file import declared_racks, load_site
-from esnode.sdk._errors import Unreachable
-from esnode.sdk._plan import apply
-from esnode.sdk._reconciler import Reconciler
-from esnode.sdk._session import Session
-from esnode.sdk._site import plan_site
+from esnode.sdk._base.errors import Unreachable
+from esnode.sdk._base.plan import apply
+from esnode.sdk._base.session import Session
+from esnode.sdk._power.reconciler import Reconciler
+from esnode.sdk._power.site import plan_site
 from simulations.life.cluster import ADMIN, Cluster
 from simulations.life.invariants import MARGIN_RATIO, limit_watts, wall_watts
 from simulations.life.sandbox import patch

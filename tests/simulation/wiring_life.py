@@ -17,8 +17,8 @@ from esnode.drivers.simulated.physics import chassis_power_watts
 from esnode.power.capacity.model import SPEED_CURVE
 from esnode.power.site.file import declared_racks, load_site
 from esnode.readings.interpolation import interpolate
-from esnode.sdk._reconciler import Reconciler
-from esnode.sdk._session import Session
+from esnode.sdk._base.session import Session
+from esnode.sdk._power.reconciler import Reconciler
 from simulations.life.cluster import ADMIN, Cluster
 from simulations.life.invariants import limit_watts, wall_watts
 from tests.simulation.row_life import SEED

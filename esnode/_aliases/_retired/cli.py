@@ -26,27 +26,30 @@ from esnode.power.capacity.rack import node_slots
 from esnode.power.curtailment.plan import RackTarget
 from esnode.readings.schemas.cluster import ClusterStatus
 from esnode.readings.schemas.power import NodePowerStatus
-from esnode.sdk import _context, _enrolment, _limit_status, _recovery_power, _slots
-from esnode.sdk._capacity import part_of_domains
-from esnode.sdk._context import poll_context, read_power
-from esnode.sdk._demand import NodeReading, known_demands, power_documents
-from esnode.sdk._limit_status import Compliance
-from esnode.sdk._plan import Run
-from esnode.sdk._progress import Check, poll
-from esnode.sdk._recovery_power import PowerRecovery as PowerRecovery
-from esnode.sdk._rollout import BudgetGoal, Goal, MemberGoal, RetirementGoal, rollout
-from esnode.sdk._session import Session
-from esnode.sdk._unmet import blocks_work
+from esnode.sdk._base import context as sdk_context
+from esnode.sdk._base.context import poll_context, read_power
+from esnode.sdk._base.plan import Run
+from esnode.sdk._base.progress import Check, poll
+from esnode.sdk._base.rollout import BudgetGoal, Goal, MemberGoal, RetirementGoal, rollout
+from esnode.sdk._base.session import Session
+from esnode.sdk._curtailment import limit_status
+from esnode.sdk._curtailment.limit_status import Compliance
+from esnode.sdk._forecast.capacity import part_of_domains
+from esnode.sdk._forecast.demand import NodeReading, known_demands, power_documents
+from esnode.sdk._membership import enrolment, recovery_power
+from esnode.sdk._membership.recovery_power import PowerRecovery as PowerRecovery
+from esnode.sdk._power import slots
+from esnode.sdk._power.unmet import blocks_work
 
 _P = ParamSpec("_P")
 _R = TypeVar("_R")
 
-fetch_domain = exiting(_slots.fetch_domain)
-find_limit = exiting(_limit_status.find_limit)
-plan_power_recovery = exiting(_recovery_power.plan_power_recovery)
-check_no_node = exiting(_enrolment.check_no_node)
-renew_stopped_node = exiting(_enrolment.renew_stopped_node)
-save_stopped_return = exiting(_enrolment.save_stopped_return)
+fetch_domain = exiting(slots.fetch_domain)
+find_limit = exiting(limit_status.find_limit)
+plan_power_recovery = exiting(recovery_power.plan_power_recovery)
+check_no_node = exiting(enrolment.check_no_node)
+renew_stopped_node = exiting(enrolment.renew_stopped_node)
+save_stopped_return = exiting(enrolment.save_stopped_return)
 
 
 def exits_on_rejection(command: Callable[_P, _R]) -> Callable[_P, _R]:
@@ -101,7 +104,7 @@ def apply_change(
 ) -> list[str]:
     """Apply a validated change, or resume it if it is pending. Returns the commit's log lines."""
     run = Run(speaks, seconds_of("--timeout", timeout))
-    _slots.apply_change(run, look, change)
+    slots.apply_change(run, look, change)
     for line in run.records[:-1]:
         note(line)
     return run.records[-1:]
@@ -113,7 +116,7 @@ def recover_power(
 ) -> list[str]:
     """Apply the steps and wait for the acknowledgements; return an error for each failed step."""
     run = Run(session, seconds)
-    errors = _recovery_power.recover_power(run, steps, evidence, seconds)
+    errors = recovery_power.recover_power(run, steps, evidence, seconds)
     for line in run.records:
         note(line)
     return errors
@@ -159,7 +162,7 @@ def within_domains(
 @exiting
 def fetch_power_context(speaks: Session) -> PowerContext:
     """Fetch a snapshot."""
-    return PowerContext._of(_context.fetch_context(speaks))
+    return PowerContext._of(sdk_context.fetch_context(speaks))
 
 
 def present_slowdowns(

@@ -24,7 +24,7 @@ from esnode.readings.schemas._membership import RackDetail
 from esnode.readings.schemas.cluster import ClusterStatus
 from esnode.runtime._steps import at_once
 from esnode.runtime.documents import Document
-from esnode.sdk._log import LOG_PATH
+from esnode.sdk._base.log import LOG_PATH
 
 
 def describe_log(cluster_service: ClusterService, after: str | None = None) -> Document:

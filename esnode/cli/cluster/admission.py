@@ -25,13 +25,13 @@ from esnode.cli.shared.options import (
 )
 from esnode.cli.shared.params import folded
 from esnode.cli.shared.plans import ProgressPrinter, apply_plan, print_result
-from esnode.sdk._session import Session
+from esnode.sdk._base.session import Session
 
 if TYPE_CHECKING:
     from esnode.client import AgentEndpoint
-    from esnode.sdk._admission import NodePlan
-    from esnode.sdk._keys import OperatorCredentials
-    from esnode.sdk._plan import RecordPlan
+    from esnode.sdk._base.keys import OperatorCredentials
+    from esnode.sdk._base.plan import RecordPlan
+    from esnode.sdk._membership.admission import NodePlan
 
 Command = TypeVar("Command", bound=Callable[..., Any])
 
@@ -109,7 +109,7 @@ def approve(
     esnode cluster approve gpu-17
     esnode cluster approve 92f6b536450003e0529e37d86d9e69a6 --invite 1ac2817b7b6112c8
     """
-    from esnode.sdk._admission import plan_approval
+    from esnode.sdk._membership.admission import plan_approval
 
     session = operator_session(ctx, operator_dir, cluster_name, socket_path)
     apply_plan(session, plan_approval(session, node, invite), as_json=as_json)
@@ -139,7 +139,7 @@ def remove(
     esnode cluster remove gpu-09
     esnode cluster remove 92f6b536 --yes
     """
-    from esnode.sdk._admission import is_alive, node_label, plan_node_removal
+    from esnode.sdk._membership.admission import is_alive, node_label, plan_node_removal
 
     session = operator_session(ctx, operator_dir, cluster_name, socket_path)
     plan = plan_node_removal(session, node)
@@ -184,7 +184,7 @@ def forget(
     esnode cluster forget gpu-05
     esnode cluster forget gpu-05 --id 92f6b536 --yes
     """
-    from esnode.sdk._admission import node_label, plan_forgetting
+    from esnode.sdk._membership.admission import node_label, plan_forgetting
 
     session = operator_session(ctx, operator_dir, cluster_name, socket_path)
     plan = plan_forgetting(session, name, old_id)
@@ -223,7 +223,11 @@ def revoke(
     esnode cluster revoke gpu-09 --note stolen
     esnode cluster revoke --certificate 1ac2817b7b6112c8 --note "token in a chat"
     """
-    from esnode.sdk._admission import node_label, plan_certificate_revocation, plan_node_revocation
+    from esnode.sdk._membership.admission import (
+        node_label,
+        plan_certificate_revocation,
+        plan_node_revocation,
+    )
 
     if (node is None) == (certificate is None):
         fail("pass either NODE or --certificate SERIAL", code=EXIT_USAGE)

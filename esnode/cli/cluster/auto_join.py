@@ -17,7 +17,7 @@ from esnode.cli.shared.options import (
 )
 from esnode.cli.shared.remote import require_local_option
 from esnode.cli.shared.text import echo
-from esnode.sdk._enrolment import has_identity, invited_rack, save_stopped_node
+from esnode.sdk._membership.enrolment import has_identity, invited_rack, save_stopped_node
 
 
 @click.command("auto-join")

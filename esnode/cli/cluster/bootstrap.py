@@ -37,9 +37,9 @@ from esnode.cli.shared.params import folded
 from esnode.cli.shared.remote import is_remote
 from esnode.cli.shared.text import echo
 from esnode.readings.schemas._membership import JoinResult
-from esnode.sdk._enrolment import check_no_node, save_stopped_node
-from esnode.sdk._errors import EsnodeError
-from esnode.sdk._keys import require_authority
+from esnode.sdk._base.errors import EsnodeError
+from esnode.sdk._base.keys import require_authority
+from esnode.sdk._membership.enrolment import check_no_node, save_stopped_node
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -47,7 +47,7 @@ if TYPE_CHECKING:
     from cluster.base.ids import NodeName, RackId
     from cluster.identity.tokens import InviteToken
     from esnode.client import AgentRefused
-    from esnode.sdk._keys import AuthorityKeys, OperatorCredentials
+    from esnode.sdk._base.keys import AuthorityKeys, OperatorCredentials
 
 FOUNDING_TTL_SECONDS = 900
 TOKEN_SEEDS_MAX = 5
@@ -90,7 +90,7 @@ def init(
     """
     from cluster.base.files import authority_folder
     from cluster.base.ids import parse_cluster_name, parse_rack
-    from esnode.sdk._authority import create_cluster_keys
+    from esnode.sdk._membership.authority import create_cluster_keys
 
     cluster = parse_cluster_name(name)
     rack_id = parse_rack(rack)
@@ -144,7 +144,7 @@ def _enrol_first_node(
     from cluster.base.files import CredentialsError
     from esnode.client import AgentForbids, AgentRefused, AgentStopped, AgentUnreachable
     from esnode.runtime.state_dir import StateUnusable
-    from esnode.sdk._authority import create_invite
+    from esnode.sdk._membership.authority import create_invite
 
     token = create_invite(keys, rack, ttl_seconds=FOUNDING_TTL_SECONDS, uses=1, may_found=True)
     try:
@@ -264,7 +264,7 @@ def invite(
     from esnode.cli._setup_checks import invite_problems, warn
     from esnode.config._cluster_port import with_cluster_port
     from esnode.config.values import BadValue, parse_duration_seconds
-    from esnode.sdk._authority import create_invite
+    from esnode.sdk._membership.authority import create_invite
 
     try:
         ttl_seconds = int(parse_duration_seconds(ttl))
@@ -354,7 +354,7 @@ def _invite_summary(
     uses: int | None,
     prefix: str,
 ) -> str:
-    from esnode.sdk._authority import invite_serial
+    from esnode.sdk._membership.authority import invite_serial
 
     serial = invite_serial(token)
     count = "any number of machines"

@@ -18,7 +18,7 @@ from esnode.cli.shared.options import (
 )
 from esnode.cli.shared.text import echo, labelled
 from esnode.display.cluster_text import utc_time
-from esnode.sdk._enrolment import chain_pem, load_identity
+from esnode.sdk._membership.enrolment import chain_pem, load_identity
 
 if TYPE_CHECKING:
     from cluster.identity.certificates import ParsedCertificate

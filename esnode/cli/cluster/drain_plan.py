@@ -15,7 +15,7 @@ from esnode.readings._routes.cluster import CLUSTER_STATUS
 from esnode.readings._routes.migration import DRAIN_PLAN
 from esnode.readings.schemas._migrations import NodeDrainPreview
 from esnode.readings.schemas.cluster import MemberStatus
-from esnode.sdk._drains import fetch_node_jobs, stopped_job_lines, stopped_jobs
+from esnode.sdk._work.drains import fetch_node_jobs, stopped_job_lines, stopped_jobs
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence

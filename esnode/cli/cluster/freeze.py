@@ -11,7 +11,7 @@ from esnode.cli.shared.options import exits_on_error, note
 from esnode.cli.shared.plans import apply_plan, open_operator, print_result
 
 if TYPE_CHECKING:
-    from esnode.sdk._freeze import FreezePlan
+    from esnode.sdk._curtailment.freeze import FreezePlan
     from esnode.sdk._operator import Operator
 
 _with_rack = click.option(

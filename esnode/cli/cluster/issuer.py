@@ -23,7 +23,7 @@ from esnode.display.cluster_text import utc_time
 from esnode.inputs._ranges import expand_names
 from esnode.inputs.errors import BadDocument
 from esnode.inputs.files import read_file
-from esnode.sdk._keys import require_authority
+from esnode.sdk._base.keys import require_authority
 
 _TEXT_BYTES_MAX = 16_384
 
@@ -60,7 +60,7 @@ def make(
     esnode cluster issuer make --rack r01 --rack r02 > issuer.pem
     """
     from cluster.base.ids import parse_rack
-    from esnode.sdk._authority import create_issuer
+    from esnode.sdk._membership.authority import create_issuer
 
     path, credentials = load_operator_folder(operator_dir, cluster_name)
     authority = require_authority(path, credentials, "it is required to create an issuer")

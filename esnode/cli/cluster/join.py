@@ -32,7 +32,7 @@ from esnode.cli.shared.text import echo
 from esnode.inputs.errors import BadDocument
 from esnode.inputs.files import read_file
 from esnode.readings.schemas._membership import JoinResult, RenewalResult
-from esnode.sdk._enrolment import (
+from esnode.sdk._membership.enrolment import (
     approval_hint,
     previous_name,
     renew_stopped_node,

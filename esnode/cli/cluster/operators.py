@@ -87,7 +87,7 @@ def add(
     esnode cluster operator add ada --to /media/stick/ada
     esnode cluster operator add ups --role curtail --rack r01 --ttl 90d
     """
-    from esnode.sdk._operators import create_operator, parse_permissions
+    from esnode.sdk._membership.operators import create_operator, parse_permissions
 
     permissions = parse_permissions(role, racks)
     ttl_seconds = None if ttl is None else int(min(seconds_of("--ttl", ttl), _TTL_SECONDS_MAX))
@@ -125,7 +125,7 @@ def remove_operator(
     \b
     esnode cluster operator remove ada --note "left the company"
     """
-    from esnode.sdk._operators import plan_operator_removal
+    from esnode.sdk._membership.operators import plan_operator_removal
 
     session = operator_session(ctx, operator_dir, cluster_name, socket_path)
     plan = plan_operator_removal(session, name, reason)

@@ -33,11 +33,11 @@ from esnode.readings.codes import WarningCode
 from esnode.readings.schemas.cluster import ClusterStatus
 from esnode.runtime.clock import monotonic_seconds
 from esnode.runtime.state_dir import announced_address
-from esnode.sdk._authority import create_cluster_keys, create_invite
-from esnode.sdk._enrolment import save_stopped_node
+from esnode.sdk._membership.authority import create_cluster_keys, create_invite
+from esnode.sdk._membership.enrolment import save_stopped_node
 
 if TYPE_CHECKING:
-    from esnode.sdk._keys import AuthorityKeys
+    from esnode.sdk._base.keys import AuthorityKeys
 
 START_SECONDS = 30.0
 STOP_SECONDS = 5.0

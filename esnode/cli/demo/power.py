@@ -21,12 +21,12 @@ from esnode.cli.demo.load import FULL, IDLE, apply_load
 from esnode.readings._routes.power import NODE_POWER
 from esnode.readings.schemas.power import NodePowerStatus
 from esnode.runtime.clock import boottime_seconds
-from esnode.sdk._budgets import plan_custom_budget
-from esnode.sdk._context import fetch_context
-from esnode.sdk._domains import plan_domain
-from esnode.sdk._errors import EsnodeError, translated
-from esnode.sdk._plan import Plan, apply
-from esnode.sdk._session import Session
+from esnode.sdk._base.context import fetch_context
+from esnode.sdk._base.errors import EsnodeError, translated
+from esnode.sdk._base.plan import Plan, apply
+from esnode.sdk._base.session import Session
+from esnode.sdk._power.budgets import plan_custom_budget
+from esnode.sdk._power.domains import plan_domain
 
 if TYPE_CHECKING:
     from esnode.power.admin.genesis_file import RackSpec

@@ -23,9 +23,9 @@ from esnode.readings._job_states import Phase
 from esnode.readings._routes.jobs import JOB, JOB_TERMINAL, STOP_JOB
 from esnode.readings.schemas._jobs import JobTerminal
 from esnode.runtime.clock import monotonic_seconds
-from esnode.sdk._errors import EsnodeError
-from esnode.sdk._job_search import locate_job
-from esnode.sdk._session import Session
+from esnode.sdk._base.errors import EsnodeError
+from esnode.sdk._base.session import Session
+from esnode.sdk._work.job_search import locate_job
 from esnode.workloads._process.terminal import DISCONNECTED, SILENCE_SECONDS
 from esnode.workloads.supervisor._interactive import INPUT_BYTES_MAX, OUTPUT_BYTES_MAX, SIGNALS
 

@@ -79,7 +79,7 @@ def limits(
       esnode job limits --order submission
     """
     from esnode._fetch import fetch
-    from esnode.sdk._queue_settings import plan_queue_change
+    from esnode.sdk._work.queue_settings import plan_queue_change
 
     values = _parse_limits(gpus, priority, time_limit)
     if user is not None:

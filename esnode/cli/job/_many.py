@@ -22,11 +22,11 @@ from esnode.inputs.errors import shortened_list
 from esnode.readings._job_states import LIVE_PHASES, Phase
 from esnode.readings._routes.jobs import SET_JOB_PRIORITY, STOP_JOB
 from esnode.readings.schemas._jobs import JobDocument
-from esnode.sdk._errors import EsnodeError, NotAllowed, Unreachable, translated
-from esnode.sdk._job_search import LocatedJob, locate_job
+from esnode.sdk._base.errors import EsnodeError, NotAllowed, Unreachable, translated
+from esnode.sdk._work.job_search import LocatedJob, locate_job
 
 if TYPE_CHECKING:
-    from esnode.sdk._session import Session
+    from esnode.sdk._base.session import Session
 
 _STATES = {"queued": "queued", "pending": "queued", "running": "running"}
 _MOVING_SECONDS = 1.0
@@ -46,7 +46,7 @@ class Selector(NamedTuple):
     @property
     def is_bulk(self) -> bool:
         """Whether the jobs are selected by more than their exact names or IDs."""
-        from esnode.sdk._job_selection import is_pattern
+        from esnode.sdk._work.job_selection import is_pattern
 
         return bool(self.users or self.is_own or self.state or any(map(is_pattern, self.names)))
 
@@ -251,7 +251,7 @@ class _Sender:
 
 def _selected(session: "Session", selector: Selector) -> tuple[list[LocatedJob], int]:
     """Return the jobs, and the exit code that applies even if all of them are changed."""
-    from esnode.sdk._job_selection import select_jobs
+    from esnode.sdk._work.job_selection import select_jobs
 
     if not selector.is_bulk:
         if not selector.names:

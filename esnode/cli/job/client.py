@@ -5,32 +5,32 @@ from typing import TYPE_CHECKING
 from esnode.cli.shared.exits import exiting
 from esnode.display.jobs import LIVE_STATES as LIVE_STATES
 from esnode.readings.schemas._jobs import JobDocument, NodeJobList
-from esnode.sdk import _jobs
-from esnode.sdk._jobs import ID_CHARACTERS_MIN as ID_CHARACTERS_MIN
-from esnode.sdk._jobs import JOB_SCHEMA as JOB_SCHEMA
-from esnode.sdk._jobs import JOBS_SCHEMA as JOBS_SCHEMA
-from esnode.sdk._jobs import PATH as PATH
-from esnode.sdk._jobs import matching_jobs as matching_jobs
+from esnode.sdk._work import jobs
+from esnode.sdk._work.jobs import ID_CHARACTERS_MIN as ID_CHARACTERS_MIN
+from esnode.sdk._work.jobs import JOB_SCHEMA as JOB_SCHEMA
+from esnode.sdk._work.jobs import JOBS_SCHEMA as JOBS_SCHEMA
+from esnode.sdk._work.jobs import PATH as PATH
+from esnode.sdk._work.jobs import matching_jobs as matching_jobs
 
 if TYPE_CHECKING:
     from esnode.client import AgentEndpoint
 
 
-only_job = exiting(_jobs.only_job)
+only_job = exiting(jobs.only_job)
 
 
 @exiting
 def fetch_jobs(endpoint: "AgentEndpoint") -> NodeJobList:
     """Fetch all jobs of the agent's node."""
-    return _jobs.fetch_jobs(endpoint)
+    return jobs.fetch_jobs(endpoint)
 
 
 @exiting
 def find_job(endpoint: "AgentEndpoint", text: str) -> str:
     """Return the id of a job that this node has or had; exit unless exactly one matches."""
-    return _jobs.find_job(endpoint, text)
+    return jobs.find_job(endpoint, text)
 
 
 def fetch_job(endpoint: "AgentEndpoint", job_id: str) -> JobDocument:
     """Fetch the full document of a job."""
-    return _jobs.fetch_job(endpoint, job_id)
+    return jobs.fetch_job(endpoint, job_id)

@@ -13,7 +13,7 @@ from esnode.display.cluster_text import Units
 from esnode.display.jobs import SHORT, _speed_notes, cluster_job_columns, missing_jobs
 from esnode.display.table import TableStyle, lay_out, with_left_out
 from esnode.readings.schemas._jobs import ListedJobRow
-from esnode.sdk._jobs import fetch_cluster_jobs
+from esnode.sdk._work.jobs import fetch_cluster_jobs
 
 PATH = "/v1/cluster/jobs"
 SCHEMA = "esnode.cluster_jobs/"

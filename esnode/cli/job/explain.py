@@ -36,8 +36,8 @@ from esnode.readings.schemas._jobs import (
     ShownJob,
 )
 from esnode.readings.schemas._migrations import MigrationOptions
-from esnode.sdk._job_search import whereabouts
-from esnode.sdk._jobs import fetch_trace
+from esnode.sdk._work.job_search import whereabouts
+from esnode.sdk._work.jobs import fetch_trace
 
 if TYPE_CHECKING:
     from esnode.client import AgentEndpoint

@@ -19,8 +19,8 @@ from esnode.cli.shared.params import SIZE
 from esnode.cli.shared.text import one_line
 from esnode.readings._job_states import Phase
 from esnode.readings._routes.jobs import JOB_LOGS
-from esnode.sdk._job_search import JobNode
-from esnode.sdk._jobs import fetch_trace, location_hint
+from esnode.sdk._work.job_search import JobNode
+from esnode.sdk._work.jobs import fetch_trace, location_hint
 from esnode.workloads._process.output import split_epochs
 
 if TYPE_CHECKING:

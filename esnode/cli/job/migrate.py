@@ -30,11 +30,11 @@ from esnode.readings._job_states import ReplacementStage
 from esnode.readings._routes.migration import MIGRATIONS
 from esnode.readings.schemas._migrations import MigrationReport, MigrationRow, ReplacementRow
 from esnode.runtime.clock import monotonic_seconds, unix_seconds
-from esnode.sdk._progress import Progress
+from esnode.sdk._base.progress import Progress
 
 if TYPE_CHECKING:
-    from esnode.sdk._migration import MigrationPlan
     from esnode.sdk._operator import Operator
+    from esnode.sdk._work.migration import MigrationPlan
 
 POLL_SECONDS = 0.3
 SHORT = 8

@@ -27,7 +27,7 @@ def where(ctx: click.Context, job: str, socket_path: str | None, *, as_json: boo
     \b
       esnode job where ticker
     """
-    from esnode.sdk._reclaim import fetch_whereabouts
+    from esnode.sdk._work.reclaim import fetch_whereabouts
 
     located = locate_job(ctx, socket_path, job)
     # Any node that knows the job can query the others, also while the owner is down.
@@ -80,7 +80,7 @@ def reclaim(
 
     Exit codes: 0 queued on this node, 1 rejected, 2 usage error, 4 permission denied.
     """
-    from esnode.sdk._reclaim import plan_reclaim
+    from esnode.sdk._work.reclaim import plan_reclaim
 
     session = operator_session(ctx, keys["operator_dir"], keys["cluster_name"], keys["socket_path"])
     plan = plan_reclaim(session, job, off, evidence)

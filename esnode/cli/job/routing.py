@@ -11,8 +11,8 @@ from esnode.cli.shared.forwarding import OPERATOR_DIR, forwarding_session
 from esnode.cli.shared.options import Command, control_endpoint, with_socket
 from esnode.cli.shared.plans import open_operator
 from esnode.readings.schemas._jobs import JobLocation
-from esnode.sdk import _job_search
-from esnode.sdk._job_search import LocatedJob
+from esnode.sdk._work import job_search
+from esnode.sdk._work.job_search import LocatedJob
 
 if TYPE_CHECKING:
     from esnode.sdk._operator import Operator
@@ -35,7 +35,7 @@ def locate_job(
 ) -> LocatedJob:
     """Return the job that a name or id refers to; exit unless there is exactly one."""
     session = forwarding_session(ctx, control_endpoint(ctx, socket_path))
-    return _with_lost_nodes(_job_search.locate_job(session, text, with_history=with_history))
+    return _with_lost_nodes(job_search.locate_job(session, text, with_history=with_history))
 
 
 @exiting
@@ -47,7 +47,7 @@ def search_jobs(
     The second item is text for a message; it is empty if every node answered.
     """
     session = forwarding_session(ctx, control_endpoint(ctx, socket_path))
-    jobs, unreachable = _job_search.search_jobs(session, text, with_history=with_history)
+    jobs, unreachable = job_search.search_jobs(session, text, with_history=with_history)
     return [_with_lost_nodes(job) for job in jobs], unreachable
 
 

@@ -16,13 +16,13 @@ from esnode.cli.shared.options import exits_on_error, note
 from esnode.cli.shared.text import echo, one_line
 from esnode.display.jobs import job_state
 from esnode.readings.schemas._jobs import JobDocument
-from esnode.sdk._errors import EsnodeError, InvalidRequest
+from esnode.sdk._base.errors import EsnodeError, InvalidRequest
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from esnode.sdk._job_control import ResumePlan, StopPlan
     from esnode.sdk._operator import Operator
+    from esnode.sdk._work.job_control import ResumePlan, StopPlan
 
 
 POLL_SECONDS = 0.3

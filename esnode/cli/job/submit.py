@@ -28,7 +28,7 @@ from esnode.inputs.files import read_file
 from esnode.readings._job_states import JobState
 from esnode.readings.schemas._job_spec import SpecDocument
 from esnode.readings.schemas._jobs import JobDocument
-from esnode.sdk._jobs import WATCH_ELSEWHERE_SECONDS, wait_until_ended
+from esnode.sdk._work.jobs import WATCH_ELSEWHERE_SECONDS, wait_until_ended
 
 if TYPE_CHECKING:
     from esnode.client import AgentEndpoint

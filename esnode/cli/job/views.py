@@ -53,8 +53,8 @@ from esnode.readings.schemas._jobs import (
 )
 from esnode.readings.schemas._migrations import JobTrace
 from esnode.runtime.clock import unix_seconds
-from esnode.sdk._job_search import check_not_held, held_job, whereabouts
-from esnode.sdk._jobs import fetch_cluster_jobs, fetch_trace, trace_line
+from esnode.sdk._work.job_search import check_not_held, held_job, whereabouts
+from esnode.sdk._work.jobs import fetch_cluster_jobs, fetch_trace, trace_line
 from esnode.workloads._model.caller import CALLER_VARIABLES
 
 if TYPE_CHECKING:

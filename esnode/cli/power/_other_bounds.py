@@ -12,12 +12,12 @@ from esnode.inputs.errors import shortened_list
 from esnode.power._wiring.ids import is_circuit_domain
 from esnode.power.capacity._domain_part import Setting
 from esnode.power.site.names import name_in_file
-from esnode.sdk._bounds import pending_limits
-from esnode.sdk._context import PowerContext
-from esnode.sdk._slowdown import (
+from esnode.sdk._base.context import PowerContext
+from esnode.sdk._forecast.slowdown import (
     other_slowdowns,
     overlapping_domains,
 )
+from esnode.sdk._power.bounds import pending_limits
 
 
 def with_other_bounds(

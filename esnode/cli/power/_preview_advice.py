@@ -10,7 +10,7 @@ from esnode.cli.power.text import sentence_list
 from esnode.power.capacity._domain_part import Setting
 from esnode.power.capacity._forecast import Forecast, forecast, gain_over
 from esnode.power.capacity.rack import is_metered, node_slots
-from esnode.sdk._demand import NodeReading, known_demands
+from esnode.sdk._forecast.demand import NodeReading, known_demands
 
 _NOTABLE_RATIO = 0.03
 """Compute-bound work is mentioned if its slowdown exceeds the typical one by this much."""

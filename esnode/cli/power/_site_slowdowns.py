@@ -14,12 +14,12 @@ from esnode.power.capacity._domain_part import Setting
 from esnode.power.capacity._nested import JointPrediction
 from esnode.power.capacity.rack import node_slots
 from esnode.power.site.changes import Action
-from esnode.sdk._demand import NodeReading, known_demands, power_documents
-from esnode.sdk._slowdown import setting_of
-from esnode.sdk._unmet import blocks_work
+from esnode.sdk._forecast.demand import NodeReading, known_demands, power_documents
+from esnode.sdk._forecast.slowdown import setting_of
+from esnode.sdk._power.unmet import blocks_work
 
 if TYPE_CHECKING:
-    from esnode.sdk._site import SitePlan
+    from esnode.sdk._power.site import SitePlan
 
 
 class SiteSlowdowns:

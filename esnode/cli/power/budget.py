@@ -15,7 +15,7 @@ from esnode.cli.shared.options import confirm, exits_on_error, note, with_yes
 from esnode.cli.shared.plans import apply_plan, open_operator, print_result
 from esnode.cli.shared.text import echo, fitted
 from esnode.inputs._phases import phase_count_text
-from esnode.sdk._text import budget_text
+from esnode.sdk._base.text import budget_text
 
 if TYPE_CHECKING:
     from esnode.power._wiring.ratings import Rating
@@ -176,17 +176,17 @@ def set_(
     )
     from esnode.cli.power.slowdown import _fallback_effect, budget_slowdown, genesis_slowdown
     from esnode.power._wiring.coverage import rack_arithmetic, rating_summary, unused_banks_note
-    from esnode.sdk._breakers import (
+    from esnode.sdk._base.context import fetch_context
+    from esnode.sdk._base.errors import translated
+    from esnode.sdk._power.breakers import (
         plan_breaker,
         rating_of_wiring,
         recorded_rating,
         wiring_after,
     )
-    from esnode.sdk._budgets import BudgetChangePlan, FirstBudgetPlan, planned_setting
-    from esnode.sdk._context import fetch_context
-    from esnode.sdk._domain_growth import DomainGrowthPlan
-    from esnode.sdk._errors import translated
-    from esnode.sdk._fallback import with_fallback
+    from esnode.sdk._power.budgets import BudgetChangePlan, FirstBudgetPlan, planned_setting
+    from esnode.sdk._power.domain_growth import DomainGrowthPlan
+    from esnode.sdk._power.fallback import with_fallback
 
     stated = _read_wiring(
         watts,

@@ -114,7 +114,7 @@ def capacity(
     from esnode.cli.power.capacity_screen import capacity_page, render_capacity
     from esnode.cli.power.rack_reader import relay_endpoint
     from esnode.sdk import Agent
-    from esnode.sdk._capacity import DomainParts, check_bounds, read_capacity
+    from esnode.sdk._forecast.capacity import DomainParts, check_bounds, read_capacity
 
     watts = None if budget is None else watts_option("--budget", budget)
     peak_watts = None if peak is None else watts_option("--peak", peak)

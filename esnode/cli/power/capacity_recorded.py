@@ -215,9 +215,9 @@ def _describe(
     from cluster.rack.ledger.commands import Slot
     from cluster.rack.ledger.layout import Layout
     from esnode.recordings.rack import Assumption
-    from esnode.sdk._capacity import planned_rating
-    from esnode.sdk._capacity_document import describe_capacity
-    from esnode.sdk._demand import NodeReading
+    from esnode.sdk._forecast.capacity import planned_rating
+    from esnode.sdk._forecast.capacity_document import describe_capacity
+    from esnode.sdk._forecast.demand import NodeReading
 
     slots = []
     readings = {}

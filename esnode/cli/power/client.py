@@ -11,8 +11,8 @@ from esnode.cli.shared._durations import seconds_of
 from esnode.cli.shared.context import EXIT_USAGE, fail
 from esnode.cli.shared.exits import exiting
 from esnode.readings.schemas.power import NodePowerStatus
-from esnode.sdk import _context
-from esnode.sdk._session import Session
+from esnode.sdk._base import context as sdk_context
+from esnode.sdk._base.session import Session
 
 if TYPE_CHECKING:
     from cluster.rack.ledger.commands import PowerCommand
@@ -57,7 +57,7 @@ def watts_or_none(name: str, text: str | None) -> int | None:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class PowerContext(_context.PowerContext):
+class PowerContext(sdk_context.PowerContext):
     """A snapshot of the cluster state."""
 
     @exiting
@@ -66,7 +66,7 @@ class PowerContext(_context.PowerContext):
         return self.member_domain(domain_id)
 
     @classmethod
-    def _of(cls, context: _context.PowerContext) -> Self:
+    def _of(cls, context: sdk_context.PowerContext) -> Self:
         fields = dataclasses.fields(context)
         return cls(**{field.name: getattr(context, field.name) for field in fields})
 
@@ -74,17 +74,17 @@ class PowerContext(_context.PowerContext):
 @exiting
 def read_power(endpoint: "AgentEndpoint") -> NodePowerStatus:
     """Fetch the agent's power document; exit if the agent is too old."""
-    return _context.read_power(endpoint)
+    return sdk_context.read_power(endpoint)
 
 
-read_rack_power = exiting(_context.read_rack_power)
+read_rack_power = exiting(sdk_context.read_rack_power)
 
 
 @exiting
-def sign(session: Session, context: _context.PowerContext, command: "PowerCommand") -> list[str]:
+def sign(session: Session, context: sdk_context.PowerContext, command: "PowerCommand") -> list[str]:
     """Sign and submit a command; exit if the log has changed since the snapshot."""
-    from esnode.sdk._errors import LOG_CHANGED, LogChanged
-    from esnode.sdk._plan import Run
+    from esnode.sdk._base.errors import LOG_CHANGED, LogChanged
+    from esnode.sdk._base.plan import Run
 
     if session.read_log().log.heads != context.log.log.heads:
         raise LogChanged(LOG_CHANGED)

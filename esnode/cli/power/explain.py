@@ -77,7 +77,7 @@ def _other_circuits(
     contains a tag that identifies its rack.
     """
     from esnode.power._wiring.ids import rack_tag, rack_tag_in
-    from esnode.sdk._context import read_rack_power
+    from esnode.sdk._base.context import read_rack_power
 
     known = {domain["currency"] for domain in local["currencies"]}
     return [
@@ -96,8 +96,8 @@ def _document_of(
     from esnode.power.admin.errors import PowerCommandError
     from esnode.power.admin.inventory import read_machines
     from esnode.power.admin.node_lookup import find_machine
-    from esnode.sdk._capacity import read_domain
-    from esnode.sdk._demand import node_reader
+    from esnode.sdk._forecast.capacity import read_domain
+    from esnode.sdk._forecast.demand import node_reader
 
     try:
         cluster = fetch(endpoint, CLUSTER_STATUS)

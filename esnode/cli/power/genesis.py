@@ -23,7 +23,7 @@ from esnode.cli.shared.text import echo
 from esnode.inputs import limits
 from esnode.inputs.errors import BadDocument
 from esnode.inputs.files import load_document
-from esnode.sdk._context import fetch_context
+from esnode.sdk._base.context import fetch_context
 
 FILE_BYTES_MAX = limits.FILE_BYTES_MAX
 
@@ -70,7 +70,7 @@ def genesis(
     from esnode.cli.power._other_bounds import with_other_bounds
     from esnode.cli.power.previews import preview_genesis
     from esnode.cli.power.slowdown import genesis_slowdown
-    from esnode.sdk._budgets import explaining_floors, plan_custom_budget
+    from esnode.sdk._power.budgets import explaining_floors, plan_custom_budget
 
     if sum((file is not None, wizard, propose)) != 1:
         fail("pass exactly one of --file FILE, --wizard, or --propose", code=EXIT_USAGE)

@@ -18,7 +18,7 @@ from esnode.cli.shared.text import echo
 
 if TYPE_CHECKING:
     from esnode.sdk._operator import Operator
-    from esnode.sdk._slots import LayoutPlan
+    from esnode.sdk._power.slots import LayoutPlan
 
 
 def _change_command(make_plan: "Callable[..., LayoutPlan]") -> Callable[..., None]:

@@ -15,10 +15,10 @@ from esnode.cli.shared.groups import CommandGroup
 from esnode.cli.shared.options import confirm, exits_on_error, note, now_unix_seconds, with_yes
 from esnode.cli.shared.plans import apply_plan, open_operator, print_result
 from esnode.cli.shared.text import echo, fitted
-from esnode.sdk._errors import TimedOut
+from esnode.sdk._base.errors import TimedOut
 
 if TYPE_CHECKING:
-    from esnode.sdk._limits import LimitPlan
+    from esnode.sdk._curtailment.limits import LimitPlan
 
 
 @click.group(cls=CommandGroup)
@@ -112,7 +112,7 @@ def add(
     """
     from esnode.cli.power.limit_preview import preview_limit
     from esnode.power.curtailment.periods import plan_periods
-    from esnode.sdk._rehearsal import plan_rehearsal
+    from esnode.sdk._curtailment.rehearsal import plan_rehearsal
 
     if bool(racks) == is_all:
         fail("name the racks to limit, or pass --all, but not both", code=EXIT_USAGE)
@@ -205,7 +205,7 @@ def list_(ctx: click.Context, is_all: bool, as_json: bool) -> None:
     from esnode.cli.shared.options import query_endpoint
     from esnode.display.limits import limit_table
     from esnode.power.report.status_limits import OVER
-    from esnode.sdk._limit_status import fetch_limits
+    from esnode.sdk._curtailment.limit_status import fetch_limits
 
     document = fetch_limits(query_endpoint(ctx))
     all_limits = document["limits"]

@@ -24,9 +24,9 @@ from esnode.readings._domain_draw import complete_watts
 from esnode.readings._older_power import draw_of_domain
 from esnode.runtime.clock import unix_seconds
 from esnode.runtime.times import utc_text
-from esnode.sdk._context import PowerContext, read_domain_power, read_rack_power
-from esnode.sdk._limit_warnings import limit_notes, total_watts
-from esnode.sdk._session import Session
+from esnode.sdk._base.context import PowerContext, read_domain_power, read_rack_power
+from esnode.sdk._base.session import Session
+from esnode.sdk._curtailment.limit_warnings import limit_notes, total_watts
 
 
 def preview_limit(

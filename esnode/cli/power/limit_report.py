@@ -79,7 +79,7 @@ def report(
     from esnode.readings._routes.cluster import CLUSTER_STATUS
     from esnode.runtime.clock import unix_seconds
     from esnode.runtime.times import utc_text
-    from esnode.sdk._limit_status import fetch_limits, find_limit
+    from esnode.sdk._curtailment.limit_status import fetch_limits, find_limit
 
     endpoint = control_endpoint(ctx, socket_path)
     known = {entry["id"]: entry for entry in fetch_limits(endpoint)["limits"]}
@@ -163,8 +163,8 @@ def _read_rack(
     from esnode.power.admin.inventory import read_domains
     from esnode.power.curtailment.occurrence import Occurrence, report_rack
     from esnode.runtime.clock import unix_seconds
-    from esnode.sdk._context import read_rack_power
-    from esnode.sdk._demand import node_reader
+    from esnode.sdk._base.context import read_rack_power
+    from esnode.sdk._forecast.demand import node_reader
 
     records = []
     problems = []

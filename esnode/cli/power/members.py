@@ -172,7 +172,7 @@ def retire(
     esnode power retire gpu-07 --powered-off --replace-with gpu-17
     """
     from esnode.cli.power.previews import preview_retire
-    from esnode.sdk._members import plan_retirement
+    from esnode.sdk._power.members import plan_retirement
 
     if not powered_off:
         fail(

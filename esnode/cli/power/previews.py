@@ -14,7 +14,7 @@ from esnode.cli.power.text import change_of, figures, name_or, sentence_list, wh
 from esnode.cli.shared.text import UNKNOWN, fitted, table
 from esnode.inputs.errors import shortened_list
 from esnode.power.admin.quantities import percent_text, watts_text
-from esnode.sdk._text import budget_text, parked_warnings
+from esnode.sdk._base.text import budget_text, parked_warnings
 
 if TYPE_CHECKING:
     from cluster.base.ids import NodeId

@@ -16,9 +16,9 @@ from esnode.inputs.files import parse_document, read_file
 from esnode.power._wiring.model import Wiring
 from esnode.power.admin.declared import DeclaredRack, read_declared_racks
 from esnode.power.site.file import Site, SiteDomain, declared_racks, is_site_document, parse_site
-from esnode.sdk._progress import Progress
-from esnode.sdk._reconciler import Reconciler
-from esnode.sdk._text import budget_text
+from esnode.sdk._base.progress import Progress
+from esnode.sdk._base.text import budget_text
+from esnode.sdk._power.reconciler import Reconciler
 
 _QUICK_PASSES = 10
 """The passes after a signature that use the short interval, because most changes take several

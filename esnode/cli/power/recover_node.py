@@ -21,9 +21,9 @@ from esnode.cli.shared.plans import final_document, open_operator
 from esnode.cli.shared.text import echo, one_line
 from esnode.inputs._ranges import expand_names
 from esnode.readings.schemas._migrations import RecoveredJob, RecoveryJob, RecoveryResult
-from esnode.sdk._progress import Progress
-from esnode.sdk._recovery import KnownNode, job_action, stranded_job_notes
-from esnode.sdk._recovery_power import PowerRecovery
+from esnode.sdk._base.progress import Progress
+from esnode.sdk._membership.recovery import KnownNode, job_action, stranded_job_notes
+from esnode.sdk._membership.recovery_power import PowerRecovery
 
 _REPLACEMENT_NOTE = "until the new node confirms its cap, the budget shows as not enforced"
 

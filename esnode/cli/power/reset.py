@@ -13,8 +13,8 @@ from esnode.inputs._ranges import expand_names
 
 if TYPE_CHECKING:
     from cluster.rack.ledger.commands import RetireCommand
-    from esnode.sdk._context import PowerContext
-    from esnode.sdk._reset import Reports
+    from esnode.sdk._base.context import PowerContext
+    from esnode.sdk._power.reset import Reports
 
 
 @click.command()
@@ -55,7 +55,7 @@ def reset(
     esnode power reset r01
     esnode power reset r01 --powered-off gpu-07
     """
-    from esnode.sdk._reset import UNFINISHED, plan_reset
+    from esnode.sdk._power.reset import UNFINISHED, plan_reset
 
     seconds = seconds_of("--timeout", timeout)
     session = operator_session(ctx, keys["operator_dir"], keys["cluster_name"], keys["socket_path"])

@@ -7,7 +7,7 @@ from esnode.cli.power.rack_reader import relay_endpoint
 from esnode.client import AgentEndpoint, AgentRefused
 from esnode.readings._routes.cluster import CLUSTER_STATUS
 from esnode.readings.schemas.power import DomainStatus
-from esnode.sdk._predictions import predict_present
+from esnode.sdk._forecast.predictions import predict_present
 
 
 def _with_prediction(

@@ -21,7 +21,7 @@ from esnode.cli.shared.text import echo
 
 if TYPE_CHECKING:
     from esnode.sdk._operator import Operator
-    from esnode.sdk._site import SitePlan
+    from esnode.sdk._power.site import SitePlan
 
 _Command = TypeVar("_Command", bound=Callable[..., Any])
 

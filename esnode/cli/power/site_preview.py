@@ -13,11 +13,11 @@ from esnode.display.cluster_text import cell_text
 from esnode.inputs.errors import shortened_list
 from esnode.power.site.changes import SiteChange
 from esnode.readings.schemas.power import SitePlanDocument, SiteStep
-from esnode.sdk._demand import power_documents, read_demand, read_present_load
-from esnode.sdk._unmet import planned_conditions, preview_lines, slot_floors
+from esnode.sdk._forecast.demand import power_documents, read_demand, read_present_load
+from esnode.sdk._power.unmet import planned_conditions, preview_lines, slot_floors
 
 if TYPE_CHECKING:
-    from esnode.sdk._site import SitePlan
+    from esnode.sdk._power.site import SitePlan
 
 _NAMES_MAX = 6
 _BATCH = 64

@@ -31,13 +31,13 @@ from esnode.power.capacity.rack import (
     node_slots,
 )
 from esnode.power.site.changes import occupied_layout
-from esnode.sdk._demand import NodeReading, known_demands, power_documents, read_demand
-from esnode.sdk._slowdown import (
+from esnode.sdk._forecast.demand import NodeReading, known_demands, power_documents, read_demand
+from esnode.sdk._forecast.slowdown import (
     floor_lines,
     read_slots,
     setting_of,
 )
-from esnode.sdk._unmet import planned_conditions, preview_lines, slot_floors
+from esnode.sdk._power.unmet import planned_conditions, preview_lines, slot_floors
 
 _PRESENT_LOAD = "present load"
 _FULL_LOAD = "all GPUs busy"

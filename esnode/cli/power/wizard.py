@@ -24,7 +24,7 @@ from esnode.power.admin.quantities import (
 )
 
 if TYPE_CHECKING:
-    from esnode.sdk._context import PowerContext
+    from esnode.sdk._base.context import PowerContext
 
 T = TypeVar("T")
 

@@ -33,9 +33,9 @@ from esnode.cli.shared.remote import connecting, exiting_endpoint, require_local
 from esnode.cli.shared.text import echo
 from esnode.config.load import agent_folder, state_directory
 from esnode.runtime.clock import unix_seconds
-from esnode.sdk import _keys
-from esnode.sdk._errors import parsing_response as parsing_response
-from esnode.sdk._errors import translated
+from esnode.sdk._base import keys
+from esnode.sdk._base.errors import parsing_response as parsing_response
+from esnode.sdk._base.errors import translated
 
 if TYPE_CHECKING:
     from esnode.client import AgentEndpoint
@@ -216,8 +216,8 @@ def _locked_identity_folder(ctx: click.Context) -> Iterator[Path]:
         yield folder
 
 
-config_home = exiting(_keys.config_home)
-load_operator_folder = exiting(_keys.load_keys)
+config_home = exiting(keys.config_home)
+load_operator_folder = exiting(keys.load_keys)
 
 
 def confirm(question: str, *, is_sure: bool) -> None:

@@ -18,12 +18,12 @@ import structlog
 import trio
 
 from cluster.base.structs import dataclass, replace
+from esnode._cluster_jobs.service import why_closed
 from esnode.control.calibration import CalibrationError
 from esnode.control.claimed_limits import ClaimedLimits
 from esnode.control.executor import ActionExecutor
 from esnode.control.guardrails.rules import EVERYTHING
 from esnode.federation.peers import MigrationPeers
-from esnode.migration.service import why_closed
 from esnode.power.controller import PowerController
 from esnode.power.enforce.cap_writer import CapWriter
 from esnode.power.plan.arbiter import ClaimSource

@@ -7,10 +7,10 @@ import trio
 
 from cluster.base.ids import NodeId
 from cluster.rack.conditions import ConditionDocument
+from esnode._cluster_jobs.queries.forwarding_wire import Reply
 from esnode.api.peer_reads import READ
 from esnode.federation.cluster_peers import ClusterPeers
 from esnode.federation.fanout import ask_peers
-from esnode.migration._queries.forwarding_wire import Reply
 from esnode.readings.schemas.cluster import ClusterStatus, MemberStatus
 from esnode.sdk._alerts import _is_abridged
 

@@ -12,6 +12,7 @@ import trio
 from cluster.base import system
 from cluster.base.structs import replace
 from cluster.rack.model import NodeState
+from esnode._cluster_jobs.stats import count_jobs
 from esnode.control.stats import count_control
 from esnode.daemon import telemetry_only
 from esnode.daemon._assembly.components import Components
@@ -23,7 +24,6 @@ from esnode.daemon.controller import Controller
 from esnode.federation._clock_check import CLOCK_RPC, ClockCheck
 from esnode.federation.cluster_peers import ClusterPeers
 from esnode.federation.stats import cluster_stats
-from esnode.migration.stats import count_jobs
 from esnode.power.stats import count_power
 from esnode.readings.snapshot import Snapshot
 from esnode.runtime.clock import unix_seconds

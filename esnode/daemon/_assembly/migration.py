@@ -14,6 +14,23 @@ from cluster.base.structs import replace
 from cluster.identity.chains import NodeIdentity
 from cluster.rack.conditions import ConditionKind
 from cluster.rack.migration.destination import MigrationDestination
+from esnode._cluster_jobs.evacuation import drain_plan, power_gain
+from esnode._cluster_jobs.evacuation.blocked import BLOCKED_JOBS_RPC, BlockedJobs
+from esnode._cluster_jobs.evacuation.evacuation import Evacuator
+from esnode._cluster_jobs.evacuation.local_restarts import LocalRestarts
+from esnode._cluster_jobs.queries.free_gpus import FreeGpus
+from esnode._cluster_jobs.queries.gpu_listing import GPU_LIST_RPC, GpuLister
+from esnode._cluster_jobs.queries.listing import LISTING, JobLister
+from esnode._cluster_jobs.queue.cluster_scheduler import CAPACITY_RPC, ClusterScheduler
+from esnode._cluster_jobs.queue.feasibility import FEASIBILITY_RPC, FeasibilityChecker
+from esnode._cluster_jobs.queue.queue_exchange import QUEUE_RPC, QueueExchange
+from esnode._cluster_jobs.recovery.backup_sender import BackupSender
+from esnode._cluster_jobs.recovery.backup_store import BackupStore
+from esnode._cluster_jobs.recovery.backups import BACKUP_RPC
+from esnode._cluster_jobs.recovery.reclaim import OWNERSHIP_RPC, OwnershipMonitor
+from esnode._cluster_jobs.recovery.recovery import BACKUPS_RPC, RecoveryPlanner
+from esnode._cluster_jobs.recovery.stranded import STRANDED_RPC, answer_stranded
+from esnode._cluster_jobs.service import MigrationService, why_closed
 from esnode.config import Config
 from esnode.control.conditions import ConditionMonitor
 from esnode.control.cooling.monitor import ThermalMonitor
@@ -21,22 +38,6 @@ from esnode.control.eviction import EvictionAuthorizer
 from esnode.control.executor import ActionExecutor
 from esnode.federation.cluster_peers import ClusterPeers
 from esnode.federation.service import ClusterService
-from esnode.migration._placement import drain_plan, power_gain
-from esnode.migration._placement.blocked import BLOCKED_JOBS_RPC, BlockedJobs
-from esnode.migration._placement.cluster_scheduler import CAPACITY_RPC, ClusterScheduler
-from esnode.migration._placement.evacuation import Evacuator
-from esnode.migration._placement.feasibility import FEASIBILITY_RPC, FeasibilityChecker
-from esnode.migration._placement.local_restarts import LocalRestarts
-from esnode.migration._placement.queue_exchange import QUEUE_RPC, QueueExchange
-from esnode.migration._queries.free_gpus import FreeGpus
-from esnode.migration._queries.gpu_listing import GPU_LIST_RPC, GpuLister
-from esnode.migration._queries.listing import LISTING, JobLister
-from esnode.migration._recovery.backup_sender import BackupSender
-from esnode.migration._recovery.backup_store import BackupStore
-from esnode.migration._recovery.backups import BACKUP_RPC
-from esnode.migration._recovery.reclaim import OWNERSHIP_RPC, OwnershipMonitor
-from esnode.migration._recovery.recovery import BACKUPS_RPC, RecoveryPlanner
-from esnode.migration._recovery.stranded import STRANDED_RPC, answer_stranded
 from esnode.migration._transfer.admission import JobAdmission, LocalAccounts
 from esnode.migration._transfer.checkpoint_receiver import CheckpointReceiver
 from esnode.migration._transfer.checkpoint_sender import CheckpointSender
@@ -51,7 +52,6 @@ from esnode.migration.checkpoints.fetch_state import RATE_BYTES_PER_SECOND_MIN, 
 from esnode.migration.checkpoints.requests import CHECKPOINT_RPC, SECRET_BYTES
 from esnode.migration.checkpoints.server import CheckpointServer
 from esnode.migration.checkpoints.staging import StagingArea, StagingLimits
-from esnode.migration.service import MigrationService, why_closed
 from esnode.power._job_moves import JobMoves
 from esnode.power.controller import PowerController
 from esnode.runtime.clock import boottime_seconds, unix_seconds

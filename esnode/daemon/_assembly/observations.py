@@ -10,6 +10,7 @@ from cluster.base.structs import replace
 from cluster.rack.conditions import Condition, ConditionKind
 from cluster.rack.model import NodeState
 from esnode import __version__
+from esnode._cluster_jobs.stats import count_for_rack
 from esnode.control.status_conditions import (
     controller_conditions,
     gpu_conditions,
@@ -21,7 +22,6 @@ from esnode.federation.condition_flags import flags_of
 from esnode.federation.discovery import metrics_endpoint_of
 from esnode.federation.node_state import digest
 from esnode.federation.reports import membership_conditions
-from esnode.migration.stats import count_for_rack
 from esnode.power.capacity._declared_work import DeclaredWork
 from esnode.readings.snapshot import Snapshot
 from esnode.workloads._model.job import LIVE

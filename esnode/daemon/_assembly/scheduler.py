@@ -5,13 +5,13 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from esnode._cluster_jobs.service import MigrationService
 from esnode.config import Config, ConfigError
 from esnode.control.conditions import ConditionMonitor
 from esnode.control.cooling.monitor import ThermalMonitor
 from esnode.control.executor import ActionExecutor
 from esnode.control.guardrails.types import SCHEDULER
 from esnode.federation.service import ClusterService
-from esnode.migration.service import MigrationService
 from esnode.power.controller import PowerController
 from esnode.runtime.clock import boottime_seconds
 from esnode.schedulers import rack, status

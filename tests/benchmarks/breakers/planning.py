@@ -14,7 +14,7 @@ from esnode.power._wiring.wanted import Planned, PlannedSite
 from esnode.power.admin.errors import PowerCommandError
 from esnode.power.admin.genesis_file import MARGIN_PPM_DEFAULT
 from esnode.power.site.file import parse_site
-from esnode.sdk._site_wiring import final_layout
+from esnode.sdk._power.site_wiring import final_layout
 
 USABLE_RATIO = 1 - MARGIN_PPM_DEFAULT / 1e6
 _EMPTY_CLUSTER = Present(configs={}, is_in_shadow_mode=lambda config: False)

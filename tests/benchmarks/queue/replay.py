@@ -11,7 +11,7 @@ from collections.abc import Callable, Sequence
 from functools import lru_cache, partial
 
 from cluster.rack.migration._queue_rules import QueueRules
-from esnode.migration._placement.cluster_scheduler import AT_ONCE_MAX, RETRY_SECONDS
+from esnode._cluster_jobs.queue.cluster_scheduler import AT_ONCE_MAX, RETRY_SECONDS
 from esnode.workloads._placement.cluster_queue import _DEPARTURE_SECONDS
 from esnode.workloads.scheduler._cluster_order import Turn, listed_job, plan_queue
 from esnode.workloads.scheduler._queue_report import (

@@ -8,8 +8,8 @@ import pytest
 from cluster.base.errors import Malformed
 from cluster.base.ids import NodeId
 from cluster.rack.migration.policy import BlockedMigration, MigrationCause
+from esnode._cluster_jobs.evacuation.blocked import BlockedJob, BlockedJobs
 from esnode.federation.peers import PeerNode, PeerRequestFailed
-from esnode.migration._placement.blocked import BlockedJob, BlockedJobs
 from esnode.workloads._model.state import JobTable
 from tests.support.builders.job_records import JOB, submitted
 

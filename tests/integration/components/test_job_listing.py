@@ -8,10 +8,10 @@ import trio
 from trio.testing import MockClock
 
 from cluster.base.ids import NodeId
+from esnode._cluster_jobs.queries.listing import ALL_SECONDS, NODE_SECONDS, JobLister
+from esnode._cluster_jobs.recovery.recovery import HeldBackup
 from esnode.federation.fanout import CONCURRENT_REQUESTS_MAX
 from esnode.federation.peers import PeerNode, PeerRequestFailed
-from esnode.migration._queries.listing import ALL_SECONDS, NODE_SECONDS, JobLister
-from esnode.migration._recovery.recovery import HeldBackup
 from esnode.workloads._model.state import JobTable
 from esnode.workloads.document import JobView
 from tests.support.builders.job_backups import backup

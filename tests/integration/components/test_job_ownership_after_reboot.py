@@ -10,9 +10,9 @@ import trio
 
 from cluster.base.ids import NodeId
 from cluster.rack.migration.commands import Reclaim, WorkloadCommands
+from esnode._cluster_jobs.recovery import reclaim
+from esnode._cluster_jobs.recovery.reclaim import ASKED_JOBS_MAX, OwnershipMonitor
 from esnode.federation.peers import PeerNode
-from esnode.migration._recovery import reclaim
-from esnode.migration._recovery.reclaim import ASKED_JOBS_MAX, OwnershipMonitor
 from esnode.workloads._model.ids import JobId
 from esnode.workloads._model.state import JobTable
 from tests.support.builders.job_records import submitted

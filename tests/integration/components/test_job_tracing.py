@@ -6,9 +6,9 @@ from typing import Any
 
 from cluster.base.ids import NodeId
 from cluster.rack.migration.commands import WorkloadCommands
+from esnode._cluster_jobs.queries.tracing import trace
+from esnode._cluster_jobs.recovery.reclaim import OwnershipMonitor
 from esnode.federation.peers import PeerNode, PeerRequestFailed
-from esnode.migration._queries.tracing import trace
-from esnode.migration._recovery.reclaim import OwnershipMonitor
 from esnode.workloads._model.records import HandedOver, Released
 from esnode.workloads._model.state import JobTable
 from tests.support.builders.job_records import JOB, NOW, ended, starting, submitted

@@ -9,9 +9,9 @@ import pytest
 import trio
 
 from cluster.rack.migration.policy import MigrationCause, NodeConditions
+from esnode._cluster_jobs.evacuation.evacuation import Evacuator
+from esnode._cluster_jobs.evacuation.local_restarts import LocalRestarts
 from esnode.control.guardrails.types import Mode
-from esnode.migration._placement.evacuation import Evacuator
-from esnode.migration._placement.local_restarts import LocalRestarts
 from esnode.migration._transfer.outbound import CheckpointProvider
 from esnode.migration._transfer.outbound_manager import OutboundManager
 from esnode.workloads._placement.decisions import JobActionPermit

@@ -4,7 +4,7 @@ import msgspec
 
 from cluster.base.ids import NodeId
 from cluster.base.structs import replace
-from esnode.migration._recovery.backups import JobBackup, backup_of
+from esnode._cluster_jobs.recovery.backups import JobBackup, backup_of
 from esnode.migration._transfer.job_wire import encode_job
 from esnode.workloads._model.ids import JobId
 from esnode.workloads._model.job import Job, Owner, Phase

@@ -2,6 +2,8 @@
 
 import random
 
+from esnode._cluster_jobs.queries.listing import JobLister
+from esnode._cluster_jobs.queries.listing_wire import decode_job_list, encode_job_list, listed
 from esnode._instrument.esnode_hook.step_clock import StepClock
 from esnode._instrument.step_reports import StepReport
 from esnode.accounting.meter import MeterContext, UsageMeter
@@ -9,8 +11,6 @@ from esnode.aiops.analyzer import Analyzer
 from esnode.aiops.model import Observation
 from esnode.aiops.rates import CounterRates
 from esnode.aiops.sampling import sample_gpus
-from esnode.migration._queries.listing import JobLister
-from esnode.migration._queries.listing_wire import decode_job_list, encode_job_list, listed
 from esnode.power.capacity.uncapped_draw import UncappedDraws
 from esnode.readings.gpu import GpuIdentity, GpuReading
 from esnode.readings.interpolation import interpolate

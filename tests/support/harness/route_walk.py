@@ -20,7 +20,7 @@ import httpx
 import msgspec
 
 from cluster.identity.credentials import load_operator
-from esnode.migration._queries.forwarding_wire import JobRequest, seal
+from esnode._cluster_jobs.queries.forwarding_wire import JobRequest, seal
 from esnode.readings._routes.table import ROUTES
 from esnode.runtime.clock import unix_seconds
 

@@ -118,7 +118,7 @@ class InlineAgent:
         """Return the effects that `power budget set` shows for a budget that gives this cap."""
         document = describe_power(power_status_of(self.node.power))
         self._patch.setattr(
-            "esnode.sdk._node_reader.fetch",
+            "esnode.sdk._base.node_reader.fetch",
             lambda _, route, **__: document if route is NODE_POWER else {"series": []},
         )
         slot = Slot(name="u01", floor_watts=self.writer.devices.lowest_watts, node_id=NODE_ID)

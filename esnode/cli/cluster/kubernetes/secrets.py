@@ -21,13 +21,13 @@ from esnode.config._cluster_port import with_cluster_port
 from esnode.display.cluster_text import utc_time
 from esnode.inputs._ranges import expand_names
 from esnode.inputs.errors import shortened_list
-from esnode.sdk._helm_secrets import (
+from esnode.sdk._base.keys import require_authority
+from esnode.sdk._membership.helm_secrets import (
     check_invite_lifetime,
     invite_files,
     operator_files,
     split_files,
 )
-from esnode.sdk._keys import require_authority
 
 _CHART_SECRETS = 10
 """The default of `cluster.inviteSecretCount`."""

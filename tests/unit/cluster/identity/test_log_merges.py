@@ -28,7 +28,7 @@ from cluster.rack.ledger.commands import (
 from cluster.rack.ledger.domain_config import domain_configs_of, read_domain_configs
 from cluster.rack.units import SHARES_TOTAL
 from esnode.power.admin.cuts import budgets_before_cuts
-from esnode.sdk._log import _verify
+from esnode.sdk._base.log import _verify
 from tests.support.builders.identities import NOW
 from tests.support.builders.rosters import RosterBuilder, roster_of
 from tests.support.examples import examples

@@ -4,11 +4,11 @@ from dataclasses import replace
 
 import pytest
 
+from esnode._cluster_jobs.queries.listing_wire import ListedJob, decode_job_list, encode_job_list
 from esnode.accounting.meter import UsageMeter
 from esnode.accounting.report import build_report
 from esnode.accounting.usage import Consumer, Usage, UsagePage, UsageQuery, UsageRow
 from esnode.display._usage import unused_hours_text
-from esnode.migration._queries.listing_wire import ListedJob, decode_job_list, encode_job_list
 from esnode.workloads._inventory.pace import Training
 from esnode.workloads._inventory.unused import Unused, UnusedGpus
 from tests.support.harness.usage import HOUR, START, UsageNode, pod, slurm

@@ -4,9 +4,9 @@ import pytest
 from click.shell_completion import ShellComplete
 from click.testing import CliRunner
 
+from esnode._cluster_jobs.queue.cluster_scheduler import _describe_full_nodes, _summarize_refusals
 from esnode.cli import cli
 from esnode.display._budget_advice import budget_advice
-from esnode.migration._placement.cluster_scheduler import _describe_full_nodes, _summarize_refusals
 from esnode.workloads.scheduler.filters import _too_few
 from esnode.workloads.scheduler.request import ResourceRequest
 from tests.support.builders.power_documents import slot_document

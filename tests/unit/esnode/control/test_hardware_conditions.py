@@ -10,6 +10,9 @@ from cluster.base.structs import replace
 from cluster.rack.conditions import Condition
 from cluster.rack.migration.policy import NodeConditions
 from esnode._aliases._retired.telemetry import parse_supplies
+from esnode._cluster_jobs.queries.gpu_listing import GpuLister
+from esnode._cluster_jobs.queries.listing import JobLister
+from esnode._cluster_jobs.queries.listing_wire import ListedJob
 from esnode.api.events import _why_unusable
 from esnode.cli.status import _problem_lines
 from esnode.control.conditions import ConditionMonitor
@@ -19,9 +22,6 @@ from esnode.drivers.ipmi_supplies import _missing_supplies
 from esnode.drivers.nvml import NvmlDriver
 from esnode.drivers.nvml.faults import explain_unavailable
 from esnode.federation.node_state import digest
-from esnode.migration._queries.gpu_listing import GpuLister
-from esnode.migration._queries.listing import JobLister
-from esnode.migration._queries.listing_wire import ListedJob
 from esnode.readings.gpu import GpuIdentity, GpuReading
 from esnode.readings.gpu_detail import GpuDetail
 from esnode.readings.hardware import HardwareReading, MemoryErrorsReading, NvmeHealth, NvmeReading

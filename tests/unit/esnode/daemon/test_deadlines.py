@@ -170,7 +170,7 @@ def test_job_that_ignores_its_time_limit_is_killed_after_the_grace_period(monkey
         ("esnode.api.certificate:POLL_SECONDS", 60),
         ("esnode.federation.admission:ADMISSION_SECONDS", 10),
         ("esnode.inputs.files:PIPE_WRITER_SECONDS", 2),
-        ("esnode.migration._queries.listing:NODE_SECONDS", 2),
+        ("esnode._cluster_jobs.queries.listing:NODE_SECONDS", 2),
         ("esnode.overview.deadline:PROBE_SECONDS", 2),
         ("esnode.power.governor:POLL_SECONDS", 0.2),
         ("esnode.schedulers.slurm.client:_CHECK_SECONDS", 120),

@@ -6,11 +6,11 @@ from typing import NamedTuple
 
 import pytest
 
+from esnode._cluster_jobs.evacuation.drain_plan import _plan_local
+from esnode._cluster_jobs.queries.listing_wire import decode_job_list, encode_job_list
 from esnode.accounting.meter import UsageMeter
 from esnode.accounting.sources import UsageSources
 from esnode.aiops.engine import Engine
-from esnode.migration._placement.drain_plan import _plan_local
-from esnode.migration._queries.listing_wire import decode_job_list, encode_job_list
 from esnode.policy.engine import PolicyEngine
 from esnode.policy.job_limit_plan import plan_limits
 from esnode.readings.gpu import GpuProcess, ProcessOwner
@@ -261,7 +261,7 @@ def test_list_is_built_once_per_tick(tmp_path):
 
 
 def test_drain_is_incomplete_while_a_pod_holds_a_gpu(tmp_path, monkeypatch):
-    monkeypatch.setattr("esnode.migration.service.drain_reason_of", lambda peers: "repair")
+    monkeypatch.setattr("esnode._cluster_jobs.service.drain_reason_of", lambda peers: "repair")
     agent = TickedAgent(tmp_path)
 
     agent.tick(kubelet=allocated(agent, POD))

@@ -10,10 +10,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from cluster.rack.power_effects import EmergencyChanged
+from esnode._cluster_jobs.queries.listing_wire import ListedJob, decode_job_list, encode_job_list
 from esnode.display.event_filter import event_type
 from esnode.federation.events import ClusterEvents
 from esnode.history.timeline import Event, merge
-from esnode.migration._queries.listing_wire import ListedJob, decode_job_list, encode_job_list
 from esnode.power.enforce.setter.messages import RangesListed, decode_reply, encode_reply
 from esnode.power.governor import report_effect
 from esnode.readings.codes import EventCode, EventMessage

@@ -10,9 +10,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from esnode._cluster_jobs.queries.listing_wire import decode_job_list, encode_job_list, listed
 from esnode._instrument.esnode_hook import formats, step_targets
 from esnode._instrument.step_reports import StepReceiver, StepReport, parse_report
-from esnode.migration._queries.listing_wire import decode_job_list, encode_job_list, listed
 from esnode.workloads._inventory.pace import STEPS
 from esnode.workloads._inventory.pace_meter import PaceMeter
 from esnode.workloads._inventory.pace_sources import HookSource

@@ -6,8 +6,8 @@ from typing import Any
 import pytest
 
 from cluster.base.ids import NodeId
+from esnode._cluster_jobs.service import MigrationService
 from esnode.federation.peers import PeerNode
-from esnode.migration.service import MigrationService
 from esnode.workloads.dependencies import JobRefused
 
 C1 = PeerNode(node_id=NodeId(bytes.fromhex("ab" * 16)), name="c1", rack="r")

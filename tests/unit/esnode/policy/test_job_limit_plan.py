@@ -7,8 +7,8 @@ from types import SimpleNamespace
 import pytest
 
 from cluster.base.structs import replace
+from esnode._cluster_jobs.queries.job_speed import estimate_speed
 from esnode.api.jobs import describe_power_cap
-from esnode.migration._queries.job_speed import estimate_speed
 from esnode.migration._transfer.job_wire import encode_job
 from esnode.policy.job_limit_plan import has_left, plan_limits
 from esnode.readings.gpu import GpuProcess

@@ -10,8 +10,8 @@ from esnode.power.admin.inventory import InventoryNode
 from esnode.power.capacity._domain_part import Setting, rack_part
 from esnode.power.capacity._forecast import forecast
 from esnode.power.capacity.model import MeterLine
-from esnode.sdk._capacity_document import describe_capacity
-from esnode.sdk._demand import (
+from esnode.sdk._forecast.capacity_document import describe_capacity
+from esnode.sdk._forecast.demand import (
     NodeReading,
     _meter_line,
     _Node,
@@ -19,7 +19,7 @@ from esnode.sdk._demand import (
     _reading,
     known_demands,
 )
-from esnode.sdk._predictions import describe_effect
+from esnode.sdk._forecast.predictions import describe_effect
 from esnode.workloads.scheduler._job_curve import job_curve
 from tests.support.builders.capacity_nodes import layout, node
 from tests.support.builders.cluster_known import node_id

@@ -10,16 +10,16 @@ import trio
 
 from cluster.base.codec import decode_document
 from cluster.base.structs import replace
-from esnode.config import KEYS, Config
-from esnode.config.scheduler_keys import foreign_job_classes
-from esnode.config.values import BadValue
-from esnode.federation.peers import PeerNode, PeerRequestFailed
-from esnode.migration._queries.listing_wire import (
+from esnode._cluster_jobs.queries.listing_wire import (
     ListedJob,
     decode_job_list,
     encode_job_list,
     merge_job_lists,
 )
+from esnode.config import KEYS, Config
+from esnode.config.scheduler_keys import foreign_job_classes
+from esnode.config.values import BadValue
+from esnode.federation.peers import PeerNode, PeerRequestFailed
 from esnode.readings.thermal_severity import ThermalLevel
 from esnode.schedulers import decisions
 from esnode.schedulers.decisions import Conditions

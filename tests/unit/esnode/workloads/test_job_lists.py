@@ -5,7 +5,7 @@ import pytest
 from cluster.base.codec import encode_document
 from cluster.base.errors import Malformed
 from cluster.base.structs import replace
-from esnode.migration._queries.listing_wire import (
+from esnode._cluster_jobs.queries.listing_wire import (
     RESPONSE_BYTES_MAX,
     ListedJob,
     decode_job_list,

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from esnode.migration._queries.listing_wire import listed
+from esnode._cluster_jobs.queries.listing_wire import listed
 from esnode.workloads._model.job import Phase
 from esnode.workloads._model.records import (
     ReclaimedByPeer,

@@ -2,7 +2,7 @@
 
 import pytest
 
-from esnode.migration._placement.drain_plan import _read_step
+from esnode._cluster_jobs.evacuation.drain_plan import _read_step
 from esnode.readings.older_agents import (
     _checkpoint_parts,
     _held_backup,

@@ -8,7 +8,7 @@ import pytest
 from esnode.cli.job import _many
 from esnode.cli.shared import text
 from esnode.client import AgentRefused, AgentUnreachable
-from esnode.sdk._errors import Unreachable
+from esnode.sdk._base.errors import Unreachable
 
 TIMEOUT = AgentUnreachable("no answer; the request may still take effect")
 

@@ -5,7 +5,7 @@ from types import SimpleNamespace
 from esnode.cli.job.routing import _lost_nodes
 from esnode.cli.power.json_names import with_plainer_names
 from esnode.cli.power.recover_node import _outcome, _preview
-from esnode.sdk._recovery import KnownNode
+from esnode.sdk._membership.recovery import KnownNode
 
 
 def test_only_the_preview_of_a_replacement_announces_a_gap_in_enforcement():

@@ -32,8 +32,8 @@ from esnode.power.measure.demand._gpu_uses import GpuUse
 from esnode.power.measure.device_draws import DeviceLoad, DrawTracker
 from esnode.power.report._held_demand import demand_steps
 from esnode.readings.limits import LimitRange
-from esnode.sdk._capacity_document import describe_capacity
-from esnode.sdk._demand import NodeReading, _job_key
+from esnode.sdk._forecast.capacity_document import describe_capacity
+from esnode.sdk._forecast.demand import NodeReading, _job_key
 from tests.support.builders.capacity_nodes import layout, node
 from tests.support.builders.cluster_known import node_id
 

@@ -10,8 +10,8 @@ from esnode.power.capacity.demand import GpuSample
 from esnode.power.capacity.model import MeterLine
 from esnode.power.capacity.rack import thinned
 from esnode.power.report._held_demand import demand_steps
-from esnode.sdk._capacity_document import describe_capacity
-from esnode.sdk._demand import NodeReading
+from esnode.sdk._forecast.capacity_document import describe_capacity
+from esnode.sdk._forecast.demand import NodeReading
 from tests.support.builders.capacity_nodes import layout, node
 from tests.support.builders.cluster_known import node_id
 

@@ -7,7 +7,7 @@ from hypothesis import strategies as st
 from cluster.base.codec import encode_document
 from cluster.base.errors import Malformed
 from cluster.base.structs import replace
-from esnode.migration._placement.power_gain import decode_arrival
+from esnode._cluster_jobs.evacuation.power_gain import decode_arrival
 from esnode.power.capacity._domain_part import Setting
 from esnode.power.capacity._job_move import RackLoad
 from esnode.power.capacity.model import DemandStep

@@ -3,7 +3,7 @@
 import pytest
 
 from cluster.base.structs import replace
-from esnode.migration._queries.job_speed import estimate_speed
+from esnode._cluster_jobs.queries.job_speed import estimate_speed
 from esnode.power.capacity.demand import GpuSample
 from esnode.power.capacity.model import GpuDemand, NodeDemand, predict
 from esnode.power.capacity.uncapped_draw import UncappedDraws

@@ -18,7 +18,7 @@ from esnode.federation.status_domains import binding_budget_watts
 from esnode.power.measure.external_meters.poller import MeterPoller
 from esnode.power.rack.domain_draw import rack_reading
 from esnode.power.rack.rack_state import RackStateCache
-from esnode.sdk._capacity import part_of_domains
+from esnode.sdk._forecast.capacity import part_of_domains
 from simulations.power.site_operator import Domain, SiteOperator, rack_domain
 
 A, B = NodeId(b"a" * 16), NodeId(b"b" * 16)

@@ -23,7 +23,7 @@ from esnode.power._wiring.ratings import Rating, raised_rating
 from esnode.power._wiring.second_feed import SecondFeed, permitted_rating
 from esnode.power.admin.errors import PowerCommandError
 from esnode.power.site.file import parse_site
-from esnode.sdk._fallback import not_raised
+from esnode.sdk._power.fallback import not_raised
 from tests.support.harness.agents import REPOSITORY
 
 RACK = "[racks.r01]\nbreaker = { amps = 60, volts = 208, phases = 3 }\n"

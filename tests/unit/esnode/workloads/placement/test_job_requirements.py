@@ -7,14 +7,14 @@ from pathlib import Path
 import pytest
 
 from cluster.base.structs import replace
-from esnode.cli.job.options import apply_options
-from esnode.display.jobs import job_state
-from esnode.migration._queries.listing_wire import (
+from esnode._cluster_jobs.queries.listing_wire import (
     decode_job_list,
     describe_listed,
     encode_job_list,
     listed,
 )
+from esnode.cli.job.options import apply_options
+from esnode.display.jobs import job_state
 from esnode.migration._transfer.job_wire import decode_job, encode_job
 from esnode.workloads._model.records import Result, Resumed, StopPurpose
 from esnode.workloads._model.spec_parser import SpecRefused, document_of, read_spec, spec_of

@@ -3,7 +3,7 @@
 import pytest
 
 from cluster.base.structs import replace
-from esnode.migration._placement.speeds import speed_of
+from esnode._cluster_jobs.evacuation.speeds import speed_of
 from esnode.readings.gpu import GpuIdentity, GpuReading
 from esnode.readings.snapshot import GpuState, Snapshot
 from esnode.workloads._model.job import Job, Owner, Phase

@@ -6,13 +6,13 @@ import msgspec
 import pytest
 
 from cluster.base.structs import replace
+from esnode._cluster_jobs.queries.gpu_listing import _state
+from esnode._cluster_jobs.queries.listing_wire import _read_training, _training_fields
 from esnode._instrument.esnode_hook.step_clock import StepClock
 from esnode._instrument.step_reports import StepReport
 from esnode.accounting.report import build_report
 from esnode.accounting.usage import UsagePage, UsageQuery, UsageRow
 from esnode.display.jobs import _speed_notes
-from esnode.migration._queries.gpu_listing import _state
-from esnode.migration._queries.listing_wire import _read_training, _training_fields
 from esnode.policy.model import OptimizePower
 from esnode.policy.throughput import sample_of
 from esnode.policy.tuner import Tuner

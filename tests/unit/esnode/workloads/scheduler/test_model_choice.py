@@ -5,8 +5,8 @@ from types import SimpleNamespace
 import pytest
 
 from cluster.base.structs import replace
+from esnode._cluster_jobs.queue.node_selection import rank
 from esnode.cli.job.options import _apply_gpu_models
-from esnode.migration._placement.node_selection import rank
 from esnode.migration._transfer.machine_wire import decode_machine, encode_machine
 from esnode.readings.snapshot import GpuState, Snapshot
 from esnode.workloads._model.job import Owner, Phase

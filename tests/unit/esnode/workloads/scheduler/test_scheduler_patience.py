@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from esnode.migration._placement.node_selection import why_patient
+from esnode._cluster_jobs.queue.node_selection import why_patient
 from esnode.workloads.scheduler.decide import Placed, Waiting, decide
 from esnode.workloads.scheduler.machine import NodeCapacity
 from esnode.workloads.scheduler.preemption import PreemptionHistory

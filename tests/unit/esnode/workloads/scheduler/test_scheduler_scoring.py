@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from esnode.migration._placement.node_selection import better_nodes, rank
+from esnode._cluster_jobs.queue.node_selection import better_nodes, rank
 from esnode.workloads.scheduler.filters import fit
 from esnode.workloads.scheduler.machine import NodeCapacity, PowerCapacity
 from esnode.workloads.scheduler.request import ResourceRequest

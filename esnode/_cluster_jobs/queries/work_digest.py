@@ -1,0 +1,62 @@
+"""Condenses this node's rows of `esnode jobs` into the digest behind its rack's verdict."""
+
+from collections.abc import Iterable, Iterator
+
+from cluster.rack._work import NamedJob, WorkDigest, add_work
+from esnode._cluster_jobs.queries.listing_wire import ListedJob
+from esnode.readings._clock_causes import HARDWARE_CAUSES
+from esnode.readings.snapshot import Snapshot
+from esnode.workloads._inventory.capping import is_power_capped
+
+_OTHER_WORK = "other GPU work"
+
+
+def work_digest(jobs: Iterable[ListedJob]) -> WorkDigest:
+    """Return the digest of running jobs that have their usage."""
+    return add_work(map(_digest, jobs))
+
+
+def unlisted_work(snapshot: Snapshot, jobs: Iterable[ListedJob]) -> Iterator[ListedJob]:
+    """Yield one row for the capped GPUs that belong to no job, if there are any.
+
+    A budget also slows programs that users start by hand, which `esnode jobs` does not list.
+    """
+    held = {uuid for job in jobs for uuid in job.gpu_uuids}
+    capped = tuple(
+        gpu.uuid
+        for gpu in snapshot.gpus
+        if gpu.uuid not in held and gpu.reading and is_power_capped(gpu.reading)
+    )
+    if capped:
+        yield ListedJob(
+            job=_OTHER_WORK,
+            epoch=1,
+            phase="running",
+            state="running",
+            name=_OTHER_WORK,
+            user="",
+            priority=None,
+            gpu_count=len(capped),
+            submitted_unix_seconds=None,
+            started_unix_seconds=None,
+            ended_unix_seconds=None,
+            why="",
+            gpu_uuids=capped,
+        )
+
+
+def _digest(job: ListedJob) -> WorkDigest:
+    named = NamedJob(name=job.name or job.job, user=job.user)
+    is_capped = job.speed_percent is not None and job.speed_percent < 100
+    is_throttled = job.slowest_gpu is not None and job.slowest_gpu.cause in HARDWARE_CAUSES
+    return WorkDigest(
+        capped_job_count=int(is_capped),
+        lowest_speed_percent=job.speed_percent if is_capped else None,
+        is_speed_measured=job.is_speed_measured,
+        slowest_job=named if is_capped else None,
+        limited_by=job.limited_by,
+        throttled_job_count=int(is_throttled),
+        unused_gpu_count=job.unused_gpu_count or 0,
+        longest_unused_seconds=job.unused_seconds or None,
+        longest_unused_job=named if job.unused_seconds else None,
+    )

@@ -1,6 +1,0 @@
-"""Decides which node runs a job, and when a running job has to leave.
-
-`cluster_scheduler` places queued jobs on the nodes that `node_selection` ranks. `evictions` decides
-on automatic migrations, `evacuation` carries them out, and `drain_plan` previews a drain.
-`local_restarts` moves a job to other GPUs of this node if no peer can take it.
-"""

@@ -1,0 +1,1 @@
+"""What every operation needs: keys, the operator log, plans, waiting and errors."""

@@ -1,0 +1,1 @@
+"""Temporary limits, their rehearsals, and freezes."""

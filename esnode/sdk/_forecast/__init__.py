@@ -1,0 +1,1 @@
+"""Reads the agents' demand, and predicts what a budget costs."""

@@ -1,0 +1,499 @@
+"""The document of `esnode power capacity`.
+
+The document predicts the speed of a rack's work under a budget, for its present nodes and for added
+ones, under each method of `Outlook`.
+
+Speeds are ratios to the speed without caps, and a gain is their difference in percentage *points*.
+The top level of the document describes the rack as it is. The `outlook` describes the recommended
+set-up, and lists alternatives to it.
+"""
+
+import math
+import shlex
+from collections.abc import Callable, Mapping, Sequence
+from typing import get_args
+
+from cluster.base.ids import NodeId
+from cluster.base.structs import replace
+from cluster.rack._feeds import BREAKER_RATIO
+from cluster.rack.ledger.commands import SLOTS_MAX
+from cluster.rack.ledger.layout import Layout
+from esnode.power._wiring.ratings import Rating
+from esnode.power.capacity._domain_part import Setting
+from esnode.power.capacity._forecast import forecast
+from esnode.power.capacity._outlook import (
+    GROWTH_SPEED_RATIO,
+    Outlook,
+    calibrated,
+)
+from esnode.power.capacity._premises import lifted, with_meters
+from esnode.power.capacity._track import RackDraw
+from esnode.power.capacity.comparison import FULL_SPEED_RATIO, Comparison
+from esnode.power.capacity.model import NodeDemand
+from esnode.power.capacity.rack import (
+    Demands,
+    at_full_load,
+    is_metered,
+    node_slots,
+    thinned,
+    uncapped_watts,
+    with_room_for,
+)
+from esnode.power.capacity.sampling import spread
+from esnode.readings._speed_curves import MEASURED
+from esnode.readings.schemas._capacity import (
+    CapacityGain,
+    CapacityOutlook,
+    CapacityRow,
+    DemandSource,
+    FallbackCapacity,
+    Method,
+    MethodSpeeds,
+    RackCapacity,
+    RackSizes,
+    RecordedPeriod,
+)
+from esnode.runtime.times import utc_text
+from esnode.sdk._forecast.capacity_feeds import compare_forms
+from esnode.sdk._forecast.demand import NodeReading, known_demands
+
+_ROWS_MAX = 17
+_DRAWS_MAX = 400
+_CALIBRATION = (
+    "`esnode power calibrate --self-test --apply` on one drained node of each kind, and give the "
+    'printed settings to the others. That node needs `power_control = "enforce"`, no GPU caps, and '
+    "a circuit that carries its full load."
+)
+_PAIRS: tuple[tuple[Method, Method], ...] = (
+    ("strict", "static"),
+    ("strict", "tuned_static"),
+    ("peak", "tuned_static"),
+    ("peak", "best_fixed"),
+)
+"""The gains that the document reports, each as (method, baseline)."""
+
+
+def describe_capacity(
+    rack: str,
+    layout: Layout,
+    budget_watts: int,
+    peak_watts: int | None,
+    readings: Mapping[NodeId, NodeReading],
+    added: int | None,
+    enforcement_problem: str | None = None,
+    *,
+    on_progress: Callable[[str], None] = lambda line: None,
+    draw: RackDraw | None = None,
+    fallback_watts: int | None = None,
+    feeds: Sequence[str] = (),
+    is_present: bool = False,
+    feed_rating: Rating | None = None,
+) -> RackCapacity:
+    """Predict each number of nodes, up to `added` more or the first that does not fit.
+
+    `is_present` says that the rack has this budget, peak and fallback now. `feed_rating` is what
+    its breakers carry with a feed lost, and adds the forms of using all feeds.
+    """
+    demands = {node_id: reading.demand for node_id, reading in readings.items() if reading.demand}
+    instants_ms = max((reading.instants_ms for reading in readings.values()), key=len)
+    draws = list(zip(instants_ms, uncapped_watts(layout, demands), strict=False))
+    demands = dict(thinned(demands))
+
+    # An idle rack shows nothing about its demand, so assume that every GPU is busy.
+    is_idle = forecast(Setting(layout, budget_watts), demands).planned.speed_ratio is None
+    if is_idle:
+        demands = dict(at_full_load(demands))
+    nodes = [
+        readings.get(slot.node_id) or NodeReading(name=slot.name, reason="not in the cluster")
+        for slot in node_slots(layout)
+        if slot.node_id is not None
+    ]
+
+    # Predict the rack as it is configured, under its demand and under full load.
+    expected = Comparison(
+        layout,
+        budget_watts,
+        peak_watts,
+        demands,
+        lambda count: on_progress(f"predicting {count} nodes"),
+    )
+    busy = Comparison(layout, budget_watts, peak_watts, at_full_load(demands))
+
+    is_rated = feed_rating is not None and feed_rating.continuous_watts == fallback_watts
+    fallback_peak_watts = feed_rating.full_watts if feed_rating and is_rated else None
+
+    # Predict the best set-up that the site could reach.
+    best, outlook = _describe_outlook(
+        rack,
+        layout,
+        budget_watts,
+        peak_watts,
+        readings,
+        added,
+        is_idle,
+        on_progress,
+        fallback_watts,
+        feeds,
+        is_present,
+        fallback_peak_watts,
+    )
+    fallback = None
+    if fallback_watts:
+        feed_lost_watts = min(fallback_watts, budget_watts)
+        lost_peak_watts = min(fallback_peak_watts or 0, peak_watts or budget_watts)
+        setting = Setting(
+            best.layout,
+            feed_lost_watts,
+            lost_peak_watts if lost_peak_watts > feed_lost_watts else None,
+        )
+        fallback = _describe_fallback(setting, best.demands, added or 0)
+    method: Method = "peak" if expected.has_peak else "strict"
+    sizes = _describe_sizes(layout, budget_watts, expected, busy, added, method)
+    document: RackCapacity = {
+        "schema": "esnode.power_capacity/1",
+        "rack": rack,
+        "budget_watts": budget_watts,
+        "peak_watts": peak_watts,
+        "is_peak_usable": None if peak_watts is None else True,
+        "has_meters": is_metered(demands),
+        "added_nodes_max": max(_fitting(layout, budget_watts), default=None),
+        "is_full_load_assumed": is_idle,
+        "enforcement_problem": enforcement_problem,
+        "demand": [_describe_node(reading, draw) for reading in nodes],
+        "rows": sizes["rows"],
+        "nodes_that_fit": sizes["nodes_that_fit"],
+        "fit_speed_ratio": FULL_SPEED_RATIO,
+        "outlook": outlook,
+        "fallback": fallback,
+        "recording": _describe_recording(draw, layout, budget_watts, nodes) if draw else None,
+        "uncapped_draw": [
+            {"at": utc_text(time_ms / 1000), "watts": round(watts)}
+            for time_ms, watts in spread(draws, _DRAWS_MAX)
+        ],
+    }
+    if feed_rating is not None:
+        document["second_feed"] = compare_forms(
+            best.layout,
+            feed_rating,
+            best.demands,
+            lambda count: on_progress(f"predicting {count} nodes"),
+        )
+    return document
+
+
+def _describe_fallback(setting: Setting, demands: Demands, added: int) -> FallbackCapacity:
+    """Predict the speed with a feed lost."""
+    layout, watts, _ = setting
+    fitting = _fitting(layout, watts)
+
+    def speed(nodes: Demands, count: int) -> float | None:
+        if count not in fitting:
+            return None
+        return _rounded(forecast(setting, nodes, added=count).planned.speed_ratio)
+
+    return {
+        "watts": watts,
+        "lowest_watts": layout.lowest_budget_watts,
+        "speed_ratio": speed(demands, 0),
+        "full_load_speed_ratio": speed(at_full_load(demands), 0),
+        "added_nodes_max": max(fitting, default=None),
+        "added_nodes": added,
+        "added_speed_ratio": speed(demands, added) if added else None,
+    }
+
+
+def _fitting(layout: Layout, budget_watts: int) -> list[int]:
+    """Return the numbers of added nodes whose floors fit a budget."""
+    return [
+        count
+        for count in range(SLOTS_MAX)
+        if len((grown := with_room_for(layout, count)).slots) <= SLOTS_MAX
+        and grown.lowest_budget_watts <= budget_watts
+    ]
+
+
+def _describe_sizes(
+    layout: Layout,
+    budget_watts: int,
+    expected: Comparison,
+    busy: Comparison,
+    added: int | None,
+    method: Method,
+) -> RackSizes:
+    fitting = _fitting(layout, budget_watts)
+    counts = range((len(fitting) if added is None else added) + 1)
+    shown = {*spread(counts, _ROWS_MAX), *(count for count in fitting[-1:] if count in counts)}
+    return {
+        "rows": [
+            _row(layout, budget_watts, expected, busy, count, method) for count in sorted(shown)
+        ],
+        "nodes_that_fit": {name: expected.nodes_at_full_speed(name) for name in get_args(Method)},
+    }
+
+
+def _describe_outlook(
+    rack: str,
+    layout: Layout,
+    budget_watts: int,
+    peak_watts: int | None,
+    readings: Mapping[NodeId, NodeReading],
+    added: int | None,
+    is_idle: bool,
+    on_progress: Callable[[str], None],
+    fallback_watts: int | None,
+    feeds: Sequence[str],
+    is_present: bool,
+    fallback_peak_watts: int | None,
+) -> tuple[Outlook, CapacityOutlook]:
+    """Predict the rack with the site's limits lifted, and then under other premises.
+
+    Calibration is a premise only if the floors need it: the meters merely suggest its result.
+
+    Return the main prediction and the `outlook` section of the document.
+    """
+    prepare = at_full_load if is_idle else thinned
+    as_recorded = {key: reading.demand for key, reading in readings.items() if reading.demand}
+    demands = prepare(known_demands(readings))
+    uncalibrated = {
+        key: node
+        for key, node in demands.items()
+        if readings[key].is_calibrated is False and not readings[key].follows_rack_meter
+    }
+
+    calibrated_layout, _ = calibrated(layout, demands, uncalibrated)
+    lowest_watts = calibrated_layout.lowest_budget_watts
+    can_calibrate = lowest_watts < layout.lowest_budget_watts
+    must_calibrate = can_calibrate and budget_watts < layout.lowest_budget_watts
+
+    def outlook(
+        node_demands: Demands, peak: int | None, *, is_calibrated: bool = must_calibrate
+    ) -> Outlook:
+        slots, nodes = calibrated(layout, node_demands, uncalibrated if is_calibrated else {})
+        return Outlook(
+            slots, budget_watts, peak, nodes, lambda count: on_progress(f"predicting {count} nodes")
+        )
+
+    # Each alternative changes one premise of the main prediction.
+    best = outlook(lifted(demands), peak_watts)
+    alternatives = {}
+    if must_calibrate:
+        alternatives["uncalibrated"] = outlook(
+            lifted(demands), best.peak_watts, is_calibrated=False
+        )
+    elif can_calibrate:
+        alternatives["calibrated"] = outlook(lifted(demands), best.peak_watts, is_calibrated=True)
+    if any(map(_is_held_by_site_limits, demands.values())):
+        alternatives["limits_kept"] = outlook(demands, best.peak_watts)
+    if any(reading.is_limit_guessed for reading in readings.values()):
+        alternatives["never_capped"] = outlook(prepare(as_recorded), best.peak_watts)
+    if not is_metered(demands):
+        alternatives["metered"] = outlook(with_meters(lifted(demands)), peak_watts)
+    unmetered = {
+        key: replace(node, meter=None)
+        for key, node in demands.items()
+        if readings[key].is_meter_assumed
+    }
+    if unmetered:
+        alternatives["unmetered"] = outlook(lifted({**demands, **unmetered}), best.peak_watts)
+
+    # Build the command that sets the recommended budget.
+    chosen_method = best.best_method()
+    shown_method: Method = "peak" if peak_watts or chosen_method == "peak" else "strict"
+    busy = Comparison(best.layout, budget_watts, best.peak_watts, at_full_load(best.demands))
+    command = f"esnode power budget set {shlex.quote(rack or 'RACK')} {budget_watts}W"
+    breaker_command = f"{command} --breaker AMPS --volts V --phases N --peak breaker"
+    if chosen_method == "peak":
+        command += f" --peak {best.peak_watts}W"
+
+    # `limit_watts` is the most that the caps may total: the peak if one is chosen, or else the
+    # budget.
+    limit_watts = (chosen_method == "peak" and best.peak_watts) or budget_watts
+    lost_watts = min(fallback_watts or limit_watts, limit_watts)  # allowed with a feed lost
+    has_fallback = lost_watts < limit_watts
+    if has_fallback and fallback_peak_watts is None:  # a new budget keeps the breakers' ratings
+        fallback = f" --fallback {lost_watts}W --feeds {shlex.quote(','.join(feeds) or 'A,B')}"
+        command += fallback
+        breaker_command += fallback
+    is_feasible = chosen_method and lost_watts >= best.layout.lowest_budget_watts
+    chosen_peak_watts = best.peak_watts if chosen_method == "peak" else None
+    is_set = is_present and bool(chosen_method) and chosen_peak_watts == peak_watts
+
+    baseline: Method = "tuned_static" if chosen_method == "strict" else "best_fixed"
+
+    # List the operator's steps, in order.
+    steps = []
+    if must_calibrate:
+        steps.append(f"Run {_CALIBRATION}")
+    if chosen_method == "peak" and unmetered:
+        steps.append(
+            "Unless every node has a power meter, configure the rack's PDU as a meter with "
+            '`role = "rack"`. The prediction assumes one or the other.'
+        )
+    if has_fallback and not feeds:
+        steps.append("Configure a meter for each feed, and use their IDs for A,B below.")
+    if limit_watts > (fallback_peak_watts or BREAKER_RATIO * lost_watts):
+        steps.append(
+            f"Check that the breakers and UPSs can carry {limit_watts:,} W with a feed lost, until "
+            "the fallback applies."
+        )
+    if chosen_method == "peak" and not is_set and fallback_peak_watts is None:
+        steps.append(
+            f"Run `{breaker_command}`, with the figures of the circuit. The prediction needs a "
+            f"rating of {best.peak_watts:,} W or more; `--peak {best.peak_watts}W` in place of "
+            "those options sets exactly that."
+        )
+    elif not is_set:
+        steps.append(f"Run `{command}`.")
+    if "limits_kept" in alternatives:
+        steps.append(
+            'On every node, set `power_raise_limits = true` along with `power_control = "enforce"`.'
+        )
+    if can_calibrate and not must_calibrate:
+        steps.append(f"Later, to check the default reserve, run {_CALIBRATION}")
+
+    return best, {
+        "is_after_calibration": must_calibrate,
+        "are_limits_lifted": "limits_kept" in alternatives,
+        "peak_watts": best.peak_watts,
+        "method": shown_method,
+        **_describe_sizes(best.layout, budget_watts, best, busy, added, shown_method),
+        "growth_speed_ratio": GROWTH_SPEED_RATIO,
+        "added_nodes": _added_nodes(best, lost_watts),
+        "gains": [gain for pair in _PAIRS if (gain := _describe_gain(best, *pair))],
+        "recommendation": {
+            "method": chosen_method,
+            "gain": _describe_gain(best, chosen_method or "peak", "tuned_static"),
+            "best_fixed_gain": _describe_gain(best, chosen_method or "peak", baseline),
+            "command": command if is_feasible else None,
+            "steps": steps if is_feasible else [],
+            "is_set": is_set,
+        },
+        "alternatives": [
+            {
+                "case": case,
+                "missing_watts": max(0, other.layout.lowest_budget_watts - budget_watts),
+                **_speeds(other, 0),
+                "added_nodes": _added_nodes(other, lost_watts),
+            }
+            for case, other in alternatives.items()
+        ],
+    }
+
+
+def _is_held_by_site_limits(node: NodeDemand) -> bool:
+    """Whether a GPU would draw more than the limit that the site has set on it outside esnode."""
+    return any(step.watts > gpu.ceiling_watts for gpu in node.gpus for step in gpu.steps)
+
+
+def _added_nodes(outlook: Outlook, fallback_watts: int) -> dict[Method, int]:
+    """Count the nodes that each method can add. Their floors must also fit a fallback."""
+    room = max(_fitting(outlook.layout, fallback_watts), default=0)
+    counts = {method: outlook.added_nodes(method) for method in get_args(Method)}
+    return {method: count and min(count, room) for method, count in counts.items()}
+
+
+def _describe_gain(outlook: Outlook, method: Method, baseline: Method) -> CapacityGain | None:
+    if (gain := outlook.gain(method, baseline)) is None:
+        return None
+    by_curve = [round(points, 2) for points in gain.by_curve]
+    return {
+        "method": method,
+        "against": baseline,
+        "points": round(gain.points, 2),
+        "low_points": min(by_curve),
+        "high_points": max(by_curve),
+        "points_by_curve": dict(zip(MEASURED, by_curve, strict=True)),
+    }
+
+
+def _describe_recording(
+    draw: RackDraw, layout: Layout, budget_watts: int, nodes: list[NodeReading]
+) -> RecordedPeriod:
+    """Describe the whole period. Static loads count at their maximum."""
+    static = sum(slot.floor_watts for slot in layout.slots if slot.is_static)
+    watts = draw.watts
+    stride = math.ceil(len(watts) / _DRAWS_MAX)
+    recorded = [node.demand for node in nodes if node.demand and node.period_ms]
+    maxima = ((step, max(watts[step : step + stride])) for step in range(0, len(watts), stride))
+    steps_above_budget = sum(value > max(0, budget_watts - static) for value in watts)
+
+    def time(step: int) -> str:
+        return utc_text((draw.start_ms + step * draw.step_ms) / 1000)
+
+    return {
+        "nodes": len(recorded),
+        "gpus": sum(len(node.gpus) for node in recorded),
+        "from": time(0),
+        "to": time(len(watts)),
+        "coverage_ratio": round(sum(draw.coverage.values()) / len(nodes), 4),
+        "metered_ratio": round(draw.metered_ratio, 4),
+        "step_seconds": draw.step_ms // 1000,
+        "highest_watts": round(static + max(watts)),
+        "highest_at": time(watts.index(max(watts))),
+        "above_budget_seconds": steps_above_budget * draw.step_ms // 1000,
+        "highest_draws": [
+            {"at": time(step), "watts": round(static + highest) if highest else None}
+            for step, highest in maxima
+        ],
+    }
+
+
+def _describe_node(reading: NodeReading, draw: RackDraw | None) -> DemandSource:
+    start = end = None
+    if reading.period_ms:
+        start, end = (utc_text(time_ms / 1000) for time_ms in reading.period_ms)
+    gpus = reading.demand.gpus if reading.demand else ()
+    return {
+        "node": reading.name,
+        "source": reading.source,
+        "reason": reading.reason or None,
+        "from": start,
+        "to": end,
+        "estimated_ratio": _rounded(reading.capped_ratio),
+        "gpus": len(gpus) if reading.demand else None,
+        "coverage_ratio": _rounded(draw.coverage.get(reading.name) if draw else None),
+        "serving_gpus": sum(gpu.reserve_watts > 0 for gpu in gpus),
+    }
+
+
+def _row(
+    layout: Layout,
+    budget_watts: int,
+    expected: Comparison,
+    busy: Comparison,
+    added: int,
+    method: Method,
+) -> CapacityRow:
+    nodes = len(node_slots(layout)) + added
+    prediction = expected.predict(method, added)
+    speed = prediction.speed_ratio
+    watts = prediction.gpu_watts
+    return {
+        "nodes": nodes,
+        "added_nodes": added,
+        "missing_watts": max(0, with_room_for(layout, added).lowest_budget_watts - budget_watts),
+        "gpu_watts": None if watts is None else round(watts),
+        "speed_ratio": _rounded(speed),
+        "busiest_period_speed_ratio": _rounded(prediction.busiest_speed_ratio),
+        "worst_job_speed_ratio": _rounded(prediction.worst_job_speed_ratio),
+        "total_work_nodes": _rounded(None if speed is None else speed * nodes),
+        "full_load_speed_ratio": _rounded(busy.predict(method, added).speed_ratio),
+        **_speeds(expected, added),
+    }
+
+
+def _speeds(expected: Comparison, added: int) -> MethodSpeeds:
+    def speed(method: Method) -> float | None:
+        return _rounded(expected.predict(method, added).speed_ratio)
+
+    return {
+        "static_speed_ratio": speed("static"),
+        "strict_speed_ratio": speed("strict"),
+        "tuned_static_speed_ratio": speed("tuned_static"),
+        "best_fixed_speed_ratio": speed("best_fixed"),
+        "peak_speed_ratio": speed("peak"),
+    }
+
+
+def _rounded(value: float | None) -> float | None:
+    return None if value is None else round(value, 4)

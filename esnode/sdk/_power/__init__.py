@@ -1,0 +1,1 @@
+"""Changes to budgets, slots, circuits and sites."""

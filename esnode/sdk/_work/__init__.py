@@ -1,0 +1,1 @@
+"""Commands for jobs, the queue and drains."""

@@ -1,0 +1,218 @@
+"""Fetches jobs from an agent, resolves their names and IDs, and follows them to their end.
+
+A node keeps the record of a job that has migrated away. The job's *trace* follows such records from
+node to node, to the job's last known location.
+"""
+
+import contextlib
+import time
+from collections.abc import Callable, Iterator, Sequence
+from typing import TYPE_CHECKING, TypeVar
+
+from esnode.readings._job_states import FINISHED_PHASES, Phase
+from esnode.readings._routes.jobs import CLUSTER_JOBS, JOB, NODE_JOBS
+from esnode.readings._routes.migration import JOB_TRACE
+from esnode.readings.schemas._jobs import ClusterJobList, JobDocument, JobIdentity, NodeJobList
+from esnode.readings.schemas._migrations import JobTrace
+from esnode.runtime.clock import monotonic_seconds
+from esnode.sdk._base.errors import InvalidRequest, Rejected, TimedOut, Unreachable
+from esnode.sdk._base.progress import OnProgress, Progress
+
+if TYPE_CHECKING:
+    from esnode.client import AgentEndpoint
+
+
+JOB_SCHEMA = "esnode.job/"
+JOBS_SCHEMA = "esnode.jobs/"
+PATH = "/v1/jobs"
+ID_CHARACTERS_MIN = 3
+"""Shortest accepted id prefix or suffix."""
+_Job = TypeVar("_Job", bound=JobIdentity)
+TRACE_SCHEMA = "esnode.job_trace/"
+TRACE_SECONDS = 30.0
+"""The agent queries nodes in turn and waits for unresponsive ones."""
+TERMINAL_PHASES = (Phase.ENDED, "forgotten")
+_PHASE_TEXTS: dict[str | None, str] = {
+    Phase.QUEUED: "is queued on",
+    Phase.RUNNING: "is running on",
+    Phase.STOPPING: "is stopping on",
+    Phase.ENDED: "ended on",
+    Phase.HANDED: "is migrating from",
+}
+WATCH_SECONDS = 0.5
+WATCH_ELSEWHERE_SECONDS = 2.0
+"""Slower, because each poll queries other nodes."""
+
+
+def _is_finished_with_name(job: JobIdentity, text: str) -> bool:
+    return job["name"] == text and job["phase"] in FINISHED_PHASES
+
+
+_MATCHERS: tuple[Callable[[JobIdentity, str], bool], ...] = (
+    lambda job, text: job["id"] == text,
+    lambda job, text: job["name"] == text and job["phase"] not in FINISHED_PHASES,
+    _is_finished_with_name,
+    lambda job, text: len(text) >= ID_CHARACTERS_MIN and job["id"].endswith(text),
+    lambda job, text: len(text) >= ID_CHARACTERS_MIN and job["id"].startswith(text),
+)
+"""Matchers in order of precedence."""
+
+
+def fetch_jobs(endpoint: "AgentEndpoint") -> NodeJobList:
+    """Fetch all jobs of the agent's node."""
+    from esnode._fetch import fetch
+    from esnode.client import AgentRefused
+
+    try:
+        return fetch(endpoint, NODE_JOBS)
+    except AgentRefused as error:
+        if error.status == 404 and not error.code:
+            raise Unreachable(
+                f"the agent at {endpoint.shown} is too old to run jobs: update it"
+            ) from None
+        raise
+
+
+def fetch_cluster_jobs(
+    endpoint: "AgentEndpoint",
+    *,
+    is_all: bool,
+    timeout_seconds: float,
+    may_be_standalone: bool = False,
+) -> ClusterJobList:
+    """Return the jobs of all nodes.
+
+    Args:
+        is_all: include finished jobs.
+        may_be_standalone: outside a cluster, list this node's jobs instead of failing.
+    """
+    from esnode._fetch import fetch
+
+    query = {"standalone": may_be_standalone, "all": is_all}
+    return fetch(endpoint, CLUSTER_JOBS, query=query, timeout_seconds=timeout_seconds)
+
+
+def matching_jobs(jobs: Sequence[_Job], text: str) -> list[_Job]:
+    """Return the jobs that a name, an id or part of an id most likely refers to."""
+    text = text.lower()
+    for matches in _MATCHERS:
+        if not (matching := [job for job in jobs if matches(job, text)]):
+            continue
+        if matches is _is_finished_with_name:
+            # Ids begin with their time: of ended jobs with one name, the latest is meant.
+            return [max(matching, key=lambda job: job["id"])]
+        return matching
+    return []
+
+
+def only_job(text: str, ids: Sequence[str]) -> str:
+    """Return the single id that matched."""
+    if len(ids) > 1:
+        shown = ", ".join(ids[:5])
+        raise InvalidRequest(f"{text!r} names {len(ids)} jobs: {shown}; give more of the id")
+    return ids[0]
+
+
+def find_job(endpoint: "AgentEndpoint", text: str) -> str:
+    """Return the id of a job that this node has or had; exactly one must match."""
+    matches = matching_jobs(fetch_jobs(endpoint)["jobs"], text)
+    if not matches:
+        raise Rejected(f"no job {text!r} on this node; see `esnode jobs --all`")
+    return only_job(text, [job["id"] for job in matches])
+
+
+def fetch_job(endpoint: "AgentEndpoint", job_id: str) -> JobDocument:
+    """Fetch the full document of a job."""
+    from esnode._fetch import fetch
+
+    return fetch(endpoint, JOB, job_id)
+
+
+def fetch_trace(endpoint: "AgentEndpoint", job_id: str) -> JobTrace:
+    """Fetch the last known node and state of a job."""
+    from esnode._fetch import fetch
+
+    return fetch(endpoint, JOB_TRACE, job_id, timeout_seconds=TRACE_SECONDS)
+
+
+def trace_line(trace: JobTrace) -> str:
+    """Describe a job's location, to follow the words "the job"."""
+    node = trace["node_name"]
+    if trace["trouble"]:
+        return f"was sent to {node}: {trace['trouble']}"
+    return f"{_PHASE_TEXTS.get(trace['phase'], 'migrated away from')} {node}"
+
+
+def location_hint(trace: JobTrace, command: str) -> str:
+    """Describe a job's location and, if the trace succeeded, the command to run there."""
+    return trace_line(trace) + ("" if trace["trouble"] else f": run `{command}` there")
+
+
+@contextlib.contextmanager
+def explain_if_migrated(
+    endpoint: "AgentEndpoint", job_id: str, command: str, *, to: str | None = None
+) -> Iterator[None]:
+    """Add the job's location to the error if a request fails because the job migrated.
+
+    `command` is suggested unless the job has ended or is already on node `to`.
+    """
+    from esnode.client import AgentForbids, AgentRefused
+
+    try:
+        yield
+    except AgentForbids:
+        raise
+    except AgentRefused as refused:
+        if refused.status != 409 or fetch_job(endpoint, job_id)["phase"] != Phase.GONE:
+            raise
+        trace = fetch_trace(endpoint, job_id)
+        is_obeyed = trace["phase"] in TERMINAL_PHASES or to == trace["node_name"]
+        where = trace_line(trace) if is_obeyed else location_hint(trace, command)
+        line = f"job {job_id} ({trace['name']}) {where}"
+        raise AgentRefused(line, status=refused.status, code=refused.code) from None
+
+
+def wait_until_ended(
+    endpoint: "AgentEndpoint",
+    job_id: str,
+    seconds: float,
+    on_progress: OnProgress | None,
+    *,
+    fetch: "Callable[[AgentEndpoint, str], JobDocument]" = fetch_job,
+    elsewhere_seconds: float = WATCH_ELSEWHERE_SECONDS,
+) -> JobDocument:
+    """Wait until a job that the node has or had ends, on any node; return its document."""
+    from esnode.client import AgentUnreachable
+
+    deadline = monotonic_seconds() + seconds
+    reported = ""
+    while True:
+        pause_seconds = WATCH_SECONDS
+        try:
+            document = fetch(endpoint, job_id)
+            # The job has migrated away. Follow it, and report its state on the other node.
+            if document["phase"] == Phase.GONE:
+                pause_seconds = elsewhere_seconds
+                trace = fetch_trace(endpoint, job_id)
+                status_text = trace_line(trace)
+                document = {
+                    **document,
+                    "phase": trace["phase"] or Phase.GONE,
+                    "state": trace["result"] or "lost",
+                    "result": trace["result"],
+                    "reason": trace["reason"] or trace["trouble"],
+                    "to_node": trace["node_name"],
+                }
+            else:
+                status_text = document["state"]
+        except AgentUnreachable:  # jobs survive an agent restart
+            status_text = "the agent does not answer"
+        else:
+            if document["phase"] in TERMINAL_PHASES:
+                return document
+        if on_progress and status_text != reported:
+            on_progress(Progress(kind="waiting", message=status_text))
+            reported = status_text
+        if (remaining_seconds := deadline - monotonic_seconds()) <= 0:
+            raise TimedOut(f"job {job_id} has not ended within {seconds:g} s: {status_text}")
+        time.sleep(min(pause_seconds, remaining_seconds))

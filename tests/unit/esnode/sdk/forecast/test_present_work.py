@@ -1,0 +1,121 @@
+"""Previews read the last minutes of each GPU's present work."""
+
+from math import inf
+from statistics import fmean
+from types import SimpleNamespace
+
+import pytest
+
+from esnode.power.admin.inventory import InventoryNode
+from esnode.power.capacity import record
+from esnode.power.capacity._domain_part import Setting
+from esnode.power.capacity._forecast import forecast
+from esnode.power.capacity._meter_delay import fit_late_meter
+from esnode.power.capacity.demand import GpuSample
+from esnode.readings._routes.node import DEMAND
+from esnode.readings._routes.power import NODE_POWER
+from esnode.sdk._forecast import demand
+from esnode.sdk._forecast.present_work import present_work
+from esnode.workloads.scheduler._job_curve import job_curve
+from tests.support.builders.capacity_nodes import layout
+from tests.support.builders.cluster_known import node_id
+
+NOW_MS = 1_000_000_000
+PAUSING = [690, 690, 690, 120, 120, 120] * 10
+
+
+def ending_now(values, age_ms=5000):
+    return {NOW_MS - age_ms - 5000 * back: one for back, one in enumerate(reversed(values))}
+
+
+def work(draws, jobs, present_watts, **options):
+    samples = [GpuSample(watts, 700, job=job) for watts, job in zip(draws, jobs, strict=True)]
+    selected = present_work(
+        ending_now(samples, **options), GpuSample(present_watts, 700), 700, NOW_MS
+    )
+    return [sample.draw_watts for sample in selected]
+
+
+def test_earlier_job_and_the_ramp_are_left_out():
+    assert work([690] * 3 + [200, *[400] * 5], "aaabbbbbb", 410) == [*[400] * 5, 410]
+
+
+def test_young_job_and_stale_record_give_one_reading():
+    assert work([690] * 6 + [400] * 3, "aaaaaabbb", 410) == [410]
+    assert work([690] * 9, "a" * 9, 410, age_ms=120_000) == [410]
+
+
+def test_unlabelled_work_ends_when_the_gpu_is_unused():
+    assert work([690] * 9, [""] * 9, 70) == [70]
+
+
+@pytest.mark.parametrize("late_count", [0, 2, 5])
+def test_delay_of_whole_readings_is_corrected_exactly(late_count):
+    draws = [100] * 10 + [600] * 12
+    metered = [400 + 1.2 * watts for watts in [100] * late_count + draws][: len(draws)]
+
+    line = fit_late_meter(draws, metered)
+
+    assert line.base_watts + line.slope * 600 == pytest.approx(400 + 1.2 * 600)
+
+
+@pytest.mark.parametrize(
+    "job", [[600] * 60, ([600] * 32 + [130] * 11) * 2], ids=["steady", "pausing"]
+)
+@pytest.mark.parametrize(("delay", "window"), [(0, 1), (3, 8), (10, 1), (12, 15), (25, 1), (0, 50)])
+def test_late_meter_does_not_misjudge_the_node_under_a_young_job(job, delay, window):
+    """The draws are a second apart, and every fifth is recorded."""
+    draws = [100] * 150 + job
+    ends = range(100, len(draws) + 1, 5)
+    recorded = [GpuSample(draws[end - 1], 700) for end in ends]
+    metered = [400 + 1.2 * fmean(draws[end - delay - window : end - delay]) for end in ends]
+    node = SimpleNamespace(
+        machine=SimpleNamespace(draw_watts=metered[-1], has_meter=True),
+        has_unknown_draw=False,
+        power={"cap": {}},
+        gpus=recorded[-1:],
+        recording={"gpu": ending_now(recorded)},
+        metered=ending_now(metered),
+        work={"gpu": recorded[-len(job) // 5 :]},
+    )
+
+    line = demand._meter_line(node)
+
+    assert line.base_watts + line.slope * 450 == pytest.approx(400 + 1.2 * 450, rel=0.04)
+
+
+def previewed(monkeypatch, draws, **device):
+    """Return the slowdown under a budget of 400 W per GPU. The last draw is the present one."""
+    *earlier, present = draws
+    gpu = {"kind": "gpu", "device": "gpu", "draw_watts": present, "held_by": "vendor"}
+    gpu |= {"minimum_watts": 200, "maximum_watts": 700, **device}
+
+    def get(route, query=None, timeout_seconds=inf):
+        if route is NODE_POWER:
+            return {"cap": {"lowest_watts": 1000, "highest_watts": 1625}, "devices": [gpu]}
+        points = list(ending_now(earlier).items()) if route is DEMAND else []
+        return {"series": [{"name": record.DRAW, "labels": {"uuid": "gpu"}, "points": points}]}
+
+    monkeypatch.setattr(demand, "NodeReader", lambda *_: get)
+    monkeypatch.setattr(demand, "unix_seconds", lambda: NOW_MS / 1000)
+    machine = InventoryNode(node_id=node_id(1), name="n1", rack="r01", state="alive")
+    demands = demand.known_demands(demand.read_present_load(None, None, [machine]))
+    return forecast(Setting(layout(node_id(1)), 1250), demands).slowdown_ratio()
+
+
+@pytest.mark.parametrize("length", range(54, 60))
+def test_preview_does_not_depend_on_the_moment_in_a_jobs_cycle(monkeypatch, length):
+    steady = 1 - job_curve("mixed", 690 / 700).work_ratio(400 / 700)
+    assert previewed(monkeypatch, PAUSING[:length]) == pytest.approx(steady, abs=0.005)
+
+
+@pytest.mark.parametrize("load", ["compute", "mixed", "decode"])
+@pytest.mark.parametrize("readings_count", [1, 30])
+def test_preview_uses_the_curve_of_the_jobs_load(monkeypatch, load, readings_count):
+    slowdown = previewed(monkeypatch, [690] * readings_count, load=load)
+    assert slowdown == pytest.approx(1 - job_curve(load, 690 / 700).work_ratio(400 / 700))
+
+
+def test_declared_draw_stands_in_for_one_that_a_limit_has_always_hidden(monkeypatch):
+    slowdown = previewed(monkeypatch, [300], limit_watts=300, expected_watts=500)
+    assert slowdown == pytest.approx(1 - job_curve("mixed", 500 / 700).work_ratio(400 / 700))
