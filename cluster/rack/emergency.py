@@ -159,6 +159,18 @@ class EmergencyThrottle:
         self._released_at = -inf
         self._metered_until = inf
         """Cap changes before this time show in the rack's meters."""
+        self._is_restored = False
+        """The cut is from before a restart, and no report has confirmed it since."""
+
+    def _restore(self, cut_parts: int, now: float) -> list[Effect]:
+        """Continue a cut from before a restart, with a new hold."""
+        self._cut_parts = cut_parts
+        self._is_restored = True
+        self._hold(now)
+        return [self._changed("it was in force before the restart")]
+
+    def _hold(self, now: float) -> None:
+        self._release_at = now + self._uniform(HOLD_SECONDS_MIN, HOLD_SECONDS_MAX)
 
     def handle_summed_draw(
         self,
@@ -230,6 +242,9 @@ class EmergencyThrottle:
             cut_parts = min(deepest, self._deeper_cut(highest.watts, budget_watts))
         elif not cut_parts or highest.highest_watts + release_step_watts <= 0:
             return []  # there is no cut, or there is room for its next release step
+        elif self._is_restored:
+            self._hold(now)  # the peers may have released this cut long ago, so it is not sent
+            return []
         # Requesting an unchanged cut restarts its hold.
         is_corroborated = is_only_member and highest.is_corroborated
         return self._request(
@@ -356,7 +371,9 @@ class EmergencyThrottle:
         )
         if not is_honoured:
             return alerts
-        self._release_at = now + self._uniform(HOLD_SECONDS_MIN, HOLD_SECONDS_MAX)
+        self._hold(now)
+        if cut_parts >= self._cut_parts:
+            self._is_restored = False
         corroborated_parts = cut_parts if is_corroborated else self._corroborated_cut(now)
         if corroborated_parts <= self._cut_parts:
             return []

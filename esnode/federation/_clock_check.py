@@ -44,25 +44,32 @@ class Offset(NamedTuple):
         return abs(self.seconds) - self.error_seconds > OFFSET_SECONDS_MAX
 
 
-def describe_offset(offsets: Sequence[Offset], asked_count: int) -> str:
-    """Say how the local clock differs from most of the asked peers; empty if it does not."""
+def _majority_offsets(offsets: Sequence[Offset], asked_count: int) -> list[Offset]:
+    """Return the excessive offsets in one direction, if most of the asked peers have one."""
     excessive = [offset for offset in offsets if offset.is_excessive]
-    for direction, sign in (("ahead of", 1), ("behind", -1)):
+    for sign in (1, -1):
         differing = [offset for offset in excessive if offset.seconds * sign > 0]
         if 2 * len(differing) > asked_count:
-            seconds = abs(median(offset.seconds for offset in differing))
-            names = ", ".join(sorted(offset.name for offset in differing))
-            return f"{seconds:,.0f} s {direction} {names}"
-    return ""
+            return differing
+    return []
 
 
 class ClockCheck:
     """Reports a local clock that disagrees with the cluster."""
 
-    def __init__(self, peers: ClusterPeers, report: Callable[[str], None]) -> None:
-        """`report` receives the offset as text after each comparison; empty if there is none."""
+    def __init__(
+        self,
+        peers: ClusterPeers,
+        report: Callable[[str], None],
+        report_lead: Callable[[float], None] = lambda seconds: None,
+    ) -> None:
+        """`report` receives the offset as text after each comparison; empty if there is none.
+
+        `report_lead` receives it in seconds, but only if peers have answered.
+        """
         self._peers = peers
         self._report = report
+        self._report_lead = report_lead
         self._offset = ""
 
     async def run(self) -> None:
@@ -96,11 +103,21 @@ class ClockCheck:
         # One peer that agrees is the usual case, and needs only one request.
         offsets, _ = await self._measure(references[:1])
         if offsets and not offsets[0].is_excessive and not self._offset:
+            self._record([])
             return True
         offsets, asked_count = await self._measure(references)
-        if 2 * len(offsets) > asked_count or not asked_count:  # silence changes no verdict
-            self._offset = describe_offset(offsets, asked_count)
+        if not asked_count:
+            self._offset = ""
+        elif 2 * len(offsets) > asked_count:  # silence changes no verdict
+            self._record(_majority_offsets(offsets, asked_count))
         return bool(offsets) and not self._offset
+
+    def _record(self, differing: Sequence[Offset]) -> None:
+        seconds = median(offset.seconds for offset in differing) if differing else 0.0
+        self._report_lead(seconds)
+        direction = "ahead of" if seconds > 0 else "behind"
+        names = ", ".join(sorted(offset.name for offset in differing))
+        self._offset = f"{abs(seconds):,.0f} s {direction} {names}" if differing else ""
 
     def _references(self) -> list[PeerNode]:
         """Return the live members that follow this node by ID: a random but stable choice."""

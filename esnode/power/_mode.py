@@ -78,6 +78,8 @@ class NodeFacts:
     """Why the protocol core blocks work: the cap is unconfirmed, or the node is parked."""
     device_fault: str = ""
     disk_error: str = ""
+    contested: str = ""
+    """Set while another machine uses this node's key."""
     floor_watts: int = 0
     slot_arguments: str = "RACK SLOT"
     """Names the node's slot in a command."""
@@ -145,6 +147,8 @@ def governed_fault(facts: NodeFacts) -> str:
     """Return the fault that keeps a governed node from starting work; otherwise empty."""
     if facts.budget is not Budget.GOVERNED:
         return ""
+    if facts.contested:
+        return facts.contested
     if facts.disk_error:
         return f"the node cannot persist its state: {facts.disk_error}"
     if not facts.cap_problem:

@@ -53,6 +53,7 @@ from esnode.power.gate import PowerGate
 from esnode.power.lifecycle._discovery import DeviceDiscovery
 from esnode.power.lifecycle._ledger_loader import LedgerLoader
 from esnode.power.lifecycle._meter_history import keep_meter_history
+from esnode.power.lifecycle._restrictions import keep_restrictions
 from esnode.power.lifecycle.no_budget import NoBudgetHold, hold_lowest
 from esnode.power.limit_manager import LimitManager
 from esnode.power.measure.snapshot_loads import gpus_without_persistence
@@ -302,6 +303,7 @@ class PowerController:
         self.deps.rack_state.watch_feeds(now, self.deps.meters.frozen_domains)
         self._persistence.observe(gpus_without_persistence(snapshot))
         self._check_supplies(snapshot)
+        self._check_key()
         if writer := self.limits.writer:
             self._monitor_devices(writer.devices, snapshot)
             if governor := self.governor:
@@ -317,6 +319,13 @@ class PowerController:
             self._capped_boot_id = self.deps.read_boot_id()
         for alarm in self._ongoing_alarms():
             self.deps.alarm(alarm, is_standing=True)
+
+    def _check_key(self) -> None:
+        is_contested = self.host is not None and self.host.local_status().is_contested
+        if is_contested != bool(self.deps.facts.contested):
+            self.deps.record(contested=CONTESTED if is_contested else "")
+            if self.governor is not None:
+                self.governor._constrain()
 
     def _check_supplies(self, snapshot: Snapshot) -> None:
         self._failed_supplies = ""
@@ -454,7 +463,6 @@ class PowerController:
         """The conditions of the guarantee that this node does not meet, with or without budget."""
         deps = self.deps
         writer = self.limits.writer
-        is_contested = self.host is not None and self.host.local_status().is_contested
 
         # `static_reason` says why the node sets no limits; it is empty if the node sets them.
         static_reason = self.static_reason
@@ -464,7 +472,7 @@ class PowerController:
             static_reason = deps.release_reason() or GPUS_RELEASED
         evidence = NodeEvidence(
             rack=self._rack,
-            contested=CONTESTED if is_contested else "",
+            contested=deps.facts.contested,
             is_observing=deps.settings.is_observing,
             is_diskless=deps.settings.is_diskless,
             static_reason=static_reason,
@@ -528,6 +536,7 @@ class PowerController:
         async with trio.open_nursery() as nursery:
             await self._load_originals(nursery)
             nursery.start_soon(deps.audit.run)
+            await nursery.start(keep_restrictions, deps)
             tracker = deps.demand_estimator.tracker
             await nursery.start(keep_meter_history, tracker, store.folder, boot_id, deps.clock())
             nursery.start_soon(

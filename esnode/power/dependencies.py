@@ -104,6 +104,8 @@ class PowerDependencies:
     """Remembers outside the state directory that a budget applies."""
     _alarms: dict[str, float] = field(default_factory=dict)
     """Expiry time by message."""
+    _cuts_ppm: dict[str, int] = field(default_factory=dict)
+    """The emergency cut of each domain, for the next governor."""
 
     @property
     def mode(self) -> NodeMode:

@@ -207,6 +207,7 @@ class PowerGovernor:
                 try:
                     nursery.start_soon(deps.ledger_store.run, self._node_id, self._on_persisted)
                     self._execute_all(self.power.start(now))
+                    self._restore_cuts(now)
                     await self._start_cap()
                     nursery.start_soon(self._enforce_cap)
                     nursery.start_soon(self._timer_loop)
@@ -214,6 +215,15 @@ class PowerGovernor:
                     await self._input_loop()
                 finally:
                     self._nursery = None  # late callers must not start tasks
+
+    def _restore_cuts(self, now: float) -> None:
+        """Continue the last governor's emergency cuts, before any cap is chosen."""
+        domains = self.power._domains
+        cuts_ppm = {key: ppm for key, ppm in self._deps._cuts_ppm.items() if ppm and key in domains}
+        self._deps._cuts_ppm = cuts_ppm
+        for domain_id, cut_ppm in cuts_ppm.items():
+            domain = domains[domain_id]
+            domain._queue_emergency_effects(domain.emergency._restore(cut_ppm, now))
 
     async def _persist_confirmations(self) -> None:
         deps = self._deps
@@ -254,7 +264,7 @@ class PowerGovernor:
         self._execute_all(self.power.trade_now(self._deps.clock()))
 
     def _constrain(self) -> None:
-        """Bound the cap by the node's own limit and, if frozen, by each domain's static cap."""
+        """Bound the cap by the node's own limit, a freeze, and a copy of this node."""
         bounds: list[tuple[int, str]] = []
         if self.freeze is not None:
             for domain_id, config in self._deps.rack_state.domain_configs.items():
@@ -264,6 +274,8 @@ class PowerGovernor:
         if (limit_watts := self._deps.settings.limit_watts) is not None:
             watts = max(0, limit_watts - self.floor_watts)
             bounds.append((watts, "power_limit_watts of this node"))
+        if contested := self._deps.facts.contested:
+            bounds.append((0, contested))  # both machines would spend the same shares
         lowest = None
         if bounds:
             watts, reason = min(bounds)
@@ -600,6 +612,7 @@ def report_effect(effect: Effect, deps: PowerDependencies) -> None:
                 deps.audit.add(kind, currency=domain_id, **fields)
         case EmergencyChanged(domain_id=domain_id, cut_ppm=cut_ppm, reason=reason):
             deps.counts["emergencies"] += 1
+            deps._cuts_ppm[domain_id] = cut_ppm
             log.warning("power_emergency", currency=domain_id, cut_ppm=cut_ppm, detail=reason)
             deps.audit.add("emergency", currency=domain_id, cut_ppm=cut_ppm, reason=reason)
             percent = f"{cut_ppm / 10_000:.1f}"

@@ -110,7 +110,9 @@ def _power_and_job_controllers(components: Components) -> dict[str, Controller]:
     limit_recorder = components.limit_recorder
     speeds = SpeedMonitor(work.inventory, migration.scheduler.curves, components.state_folder)
     clocks = ClockCheck(
-        ClusterPeers(components.cluster, components.state_folder), power._record_clock_offset
+        ClusterPeers(components.cluster, components.state_folder),
+        power._record_clock_offset,
+        power.rack_state._limit_clock.record_lead,
     )
     components.cluster.rpc_handlers[CLOCK_RPC] = clocks.answer
     reboots = RebootMonitor(components.state_folder, power.read_boot_id, unix_seconds)

@@ -10,7 +10,9 @@ is then assumed to follow the draw of the throttled nodes.
 from collections import defaultdict, deque
 from collections.abc import Iterator, Mapping, Sequence
 from statistics import fmean
-from typing import NamedTuple
+from typing import Annotated, NamedTuple
+
+import msgspec
 
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass, replace
@@ -18,7 +20,8 @@ from cluster.rack._metered_current import MeteredCurrent
 from cluster.rack.continuous_budget import OverloadWindow
 from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.units import EMERGENCY_RATIO, PowerDomainId
-from esnode.power._currents.gauges import CurrentRating, Gauge, MeteredPdu
+from esnode.power._currents.gauges import CurrentRating, Gauge, MeteredPdu, stated_circuits
+from esnode.power._wiring.model import CircuitKind, Wiring
 from esnode.power._wiring.signed import SignedWiring
 
 ESCALATE_SECONDS = 30.0
@@ -31,6 +34,8 @@ _RECENT_COUNT = 10
 
 _Key = tuple[str, str]
 """A meter's ID and a gauge's name."""
+_RatedAmperes = Annotated[float, msgspec.Meta(gt=0)]
+_NodeIdBytes = Annotated[bytes, msgspec.Meta(min_length=16, max_length=16)]
 
 
 class _CurrentWindow:
@@ -103,6 +108,54 @@ class _Overload:
             self.is_escalated = True
 
 
+class StoredOverload(msgspec.Struct, kw_only=True):
+    """An `_Overload` for the next agent. Field names are stored."""
+
+    meter_id: str
+    name: str
+    label: str
+    kind: CircuitKind
+    amperes: float | None
+    rating_amperes: tuple[_RatedAmperes, _RatedAmperes] | None
+    circuit_keys: list[str]
+    draws_watts: list[tuple[_NodeIdBytes, float]]
+    was_over: bool
+    is_escalated: bool
+
+    @classmethod
+    def of(cls, meter_id: str, overload: _Overload) -> "StoredOverload":
+        """Describe an overload."""
+        gauge = overload.gauge
+        return cls(
+            meter_id=meter_id,
+            name=gauge.name,
+            label=gauge.label,
+            kind=gauge.kind,
+            amperes=gauge.amperes,
+            rating_amperes=gauge.rating,
+            circuit_keys=[circuit.key for circuit in gauge.circuits],
+            draws_watts=[(bytes(node_id), watts) for node_id, watts in overload.draws.items()],
+            was_over=overload.was_over,
+            is_escalated=overload.is_escalated,
+        )
+
+    def restored(self, wiring: Wiring) -> _Overload:
+        """Return the overload, on the circuits that the wiring still has."""
+        circuits = stated_circuits(wiring, self.kind)
+        gauge = Gauge(
+            name=self.name,
+            label=self.label,
+            kind=self.kind,
+            amperes=self.amperes,
+            rating=self.rating_amperes and CurrentRating(*self.rating_amperes),
+            circuits=tuple(one for one in circuits if one.key in self.circuit_keys),
+        )
+        draws = {NodeId(node_id): watts for node_id, watts in self.draws_watts}
+        return _Overload(
+            gauge=gauge, draws=draws, was_over=self.was_over, is_escalated=self.is_escalated
+        )
+
+
 class OverloadMonitor:
     """The overloaded circuits of a rack. Every node derives them from the same gossip."""
 
@@ -112,6 +165,15 @@ class OverloadMonitor:
         self.alarms: tuple[str, ...] = ()
         self._windows: dict[_Key, _CurrentWindow] = {}
         self._overloads: dict[_Key, _Overload] = {}
+
+    def stored(self) -> list[StoredOverload]:
+        """Return the overloads that are being followed."""
+        return [StoredOverload.of(meter_id, one) for (meter_id, _), one in self._overloads.items()]
+
+    def restore(self, stored: Sequence[StoredOverload], wiring: Wiring) -> None:
+        """Follow the last agent's overloads too. The next update drops those that have ended."""
+        for one in stored:
+            self._overloads.setdefault((one.meter_id, one.name), one.restored(wiring))
 
     def update(
         self,

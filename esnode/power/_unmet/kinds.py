@@ -37,8 +37,9 @@ class Traits(NamedTuple):
 _REQUIRE_BUDGET = "`esnode config set power_budget_racks={rack}` there, and restart the agent."
 TRAITS: dict[str, Traits] = {
     UnmetKind.KEY_CONTESTED: Traits(
-        Effect.VOIDS_GUARANTEE,
-        "another machine uses the node's key, and its draw is not counted",
+        Effect.BLOCKS_WORK,
+        "another machine uses the node's key, and its draw is not counted, so a budget holds both "
+        "at their floors, and no job starts",
         "Stop one of the two agents, then have it leave and join again with a token.",
         has_own_alert=True,
     ),
@@ -175,8 +176,8 @@ TRAITS: dict[str, Traits] = {
     ),
     UnmetKind.CLOCK_OFFSET: Traits(
         Effect.RISK,
-        "the node's clock disagrees with the cluster, so temporary limits start and end at the "
-        "wrong time there",
+        "the node's clock disagrees with the cluster, so temporary limits can start early or late "
+        "there, and end late",
         "Correct the clock; `timedatectl` shows whether it is synchronized.",
         has_own_alert=True,
     ),

@@ -5,6 +5,7 @@ table. Its *role* says what it measures, such as this node, a feed of the rack, 
 such as a row. Only some nodes poll a shared meter, and they gossip its readings to the others.
 """
 
+import math
 import socket
 from collections.abc import Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING
@@ -33,6 +34,7 @@ from esnode.power.measure.external_meters.rack_total import (
     RackTotalTracker,
     aged,
 )
+from esnode.power.rack._meter_memory import MeterMemory, StoredReader
 from esnode.power.rack.domain_draw import READERS
 from esnode.power.rack.rack_state import RackStateCache
 from esnode.power.report.domain_total import domain_total
@@ -55,6 +57,8 @@ HELD = (
 IGNORED = "not used: the reading does not fit this node; check the scale and list every feed"
 _SIMULATED = "not used: simulated hardware reports its own draw"
 NO_NODE_ID = NodeId(bytes(16))
+_RESTORE_SECONDS = 15.0
+"""A new agent first gives the meters this long to report. A restored cut holds for longer."""
 
 
 class MeterService:
@@ -91,6 +95,48 @@ class MeterService:
         self._tracker = RackTotalTracker(is_continuous=True)
         self._lower_peers: list[RackNode] = []
         """The peers with lower IDs, which have precedence in reading a shared meter."""
+        self._peer_readers: dict[NodeId, RackNode] = {}
+        self._silent_readers: dict[NodeId, RackNode] = {}
+        """The members that read meters before this agent started, and have not reported since."""
+        self._stored: MeterMemory | None = None
+        """The last agent's findings, until `_restore_at`."""
+        self._restore_at = math.inf
+
+    def _restore(self, memory: MeterMemory) -> None:
+        """Use the last agent's findings wherever the meters give no new ones."""
+        self._stored = None if memory == MeterMemory() else memory
+
+    def _memory(self) -> MeterMemory:
+        """Return the findings for the next agent."""
+        if self._stored is not None or not (self.rack or self.domains):
+            return self._stored or MeterMemory()
+        loads = {key: tracker._other_load.stored() for key, tracker in self._trackers().items()}
+        return MeterMemory(
+            loads={key: load for key, load in loads.items() if load is not None},
+            overloads=self.overloads.stored(),
+            readers=[StoredReader.of(key, node) for key, node in self._peer_readers.items()],
+        )
+
+    def _trackers(self) -> dict[str, RackTotalTracker]:
+        trackers = {domain_id: one for (domain_id, _), one in self._domain_trackers.items()}
+        return trackers | {rack_domain_id(self._rack_name): self._tracker}
+
+    def _adopt_stored(self, host: "ClusterHost", config: DomainConfig, now: float) -> None:
+        self._restore_at = min(self._restore_at, now + _RESTORE_SECONDS)
+        if (stored := self._stored) is None or now < self._restore_at:
+            return
+        self._stored = None
+        for domain_id, tracker in self._trackers().items():
+            if domain_id in stored.loads:
+                tracker._other_load.restore(stored.loads[domain_id], now)
+        wiring = signed_wiring(host.peer.roster.log, self._rack_name).wiring
+        self.overloads.restore(stored.overloads, wiring)
+        readers = {reader.node_id: reader for reader in stored.readers}
+        self._silent_readers = {
+            slot.node_id: readers[slot.node_id].silent_node()
+            for slot in config.slots
+            if slot.node_id is not None and slot.node_id in readers
+        }
 
     def configure(self, tables: Sequence[Mapping[str, object]]) -> None:
         """Start over with these tables, which also rereads secret files and certificates."""
@@ -164,7 +210,10 @@ class MeterService:
             )
         self.domain_reports = self._poller.reports("domain") if self._poller else ()
         self._update_domains(rack_state, now)
-        if self._poller is None and not rack_state.has_meters:
+        config = rack_state.domain_configs.get(rack_domain_id(self._rack_name))
+        if host is not None and config is not None:
+            self._adopt_stored(host, config, now)
+        if self._poller is None and not (rack_state.has_meters or self._silent_readers):
             self.rack = None
             self.pue = None
             self._check_currents(None, None, {}, now)
@@ -173,10 +222,18 @@ class MeterService:
 
         own_id = rack_state.own_id or NO_NODE_ID
         nodes = rack_state.nodes(now)
+        self._silent_readers = {
+            node_id: node
+            for node_id, node in self._silent_readers.items()
+            if node_id not in nodes and node_id not in rack_state._departed
+        }
+        nodes |= self._silent_readers
+        self._peer_readers = {
+            key: node for key, node in nodes.items() if node.state.meters and key != own_id
+        }
         own_state = self._own_state(snapshot, nodes.get(own_id))
         nodes[own_id] = RackNode(name=self._node_name, state=own_state, age_seconds=0.0)
         self._lower_peers = [node for node_id, node in nodes.items() if node_id < own_id]
-        config = rack_state.domain_configs.get(rack_domain_id(self._rack_name))
         self.rack = self._tracker.update(nodes, config, now, self._node_name)
         configs = rack_state.domain_configs.values()
         self.rack_sample = sample_rack(self.rack, nodes, own_id, configs, rack_state.racks)

@@ -15,6 +15,7 @@ from tests.soak import disks
 from tests.soak.faults import TORN_RECORD
 from tests.support.harness.agents import (
     AgentProcess,
+    eventually,
     needs_root,
     private_mounts,
     run_esnode,
@@ -267,6 +268,13 @@ def test_node_with_a_cloned_disk_makes_the_rack_unprotected(
     copy = rack.start("copy")
     wait_until(lambda: rack.grade(FIRST) == "C", seconds=30, why="it is noticed")
     output = rack.run("power", "status", code=1)
+
+    def are_both_gates_closed() -> bool:
+        files = (rack.state_dir(name) / "power" / "gate.json" for name in (OTHER, "copy"))
+        return all("another machine is using" in file.read_text() for file in files)
+
+    wait_until(are_both_gates_closed, seconds=60, why="neither machine starts work")
+    eventually(lambda: rack.run("power", "gate", on="copy", code=1))
     copy.end(signal.SIGKILL)
 
     assert "budget NOT enforced: no confirmed cap for gpu-02" in output

@@ -5,8 +5,10 @@ so adding their latest values would count a load twice while it moves between fe
 """
 
 from collections import deque
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Mapping, Set
 from typing import NamedTuple
+
+import msgspec
 
 from cluster.rack._feeds import RefreshPeriod
 from cluster.rack.meter import MeterReading
@@ -128,15 +130,24 @@ def _proven_watts(meters: Collection[_Meter]) -> float:
     return total_watts if is_alike else sum(earlier)
 
 
+class StoredLoad(msgspec.Struct, kw_only=True):
+    """An `OtherLoad` for the next agent. Field names are stored."""
+
+    lowest_watts: float
+    highest_watts: float
+    seen_seconds: float
+    reporters: list[bytes]
+
+
 class OtherLoad:
     """The load that the meters showed beyond the nodes' sum. It outlasts a failed meter."""
 
     def __init__(self) -> None:
         self._samples: deque[Poll] = deque()
-        self._reporters: object = None
+        self._reporters: Set[bytes] | None = None
         """The nodes in the sum. The draw of the others is a part of the load."""
 
-    def record(self, watts: float, reporters: object, now: float) -> None:
+    def record(self, watts: float, reporters: Set[bytes], now: float) -> None:
         """Record the load while every meter works."""
         if reporters != self._reporters:
             self._samples.clear()
@@ -145,7 +156,26 @@ class OtherLoad:
         while self._samples[0].at_seconds < now - _LOAD_SECONDS:
             self._samples.popleft()
 
-    def lowest_total_watts(self, nodes: MeterReading, reporters: object) -> float | None:
+    def stored(self) -> StoredLoad | None:
+        """Return None if the meters have never worked."""
+        if self._reporters is None:
+            return None
+        return StoredLoad(
+            lowest_watts=min(sample.watts for sample in self._samples),
+            highest_watts=max(sample.watts for sample in self._samples),
+            seen_seconds=self._samples[-1].at_seconds - self._samples[0].at_seconds,
+            reporters=sorted(map(bytes, self._reporters)),
+        )
+
+    def restore(self, stored: StoredLoad, now: float) -> None:
+        """Take over the last agent's load, unless the meters have worked since."""
+        if self._reporters is None:
+            self._reporters = set(stored.reporters)
+            seen_at = now - _LOAD_SECONDS  # so the next reading replaces both samples
+            self._samples.append(Poll(stored.lowest_watts, seen_at - stored.seen_seconds))
+            self._samples.append(Poll(stored.highest_watts, seen_at))
+
+    def lowest_total_watts(self, nodes: MeterReading, reporters: Set[bytes]) -> float | None:
         """Return the nodes' draw plus the load, if that was lasting and beyond their error."""
         if nodes.watts is None or reporters != self._reporters:
             return None
@@ -154,7 +184,7 @@ class OtherLoad:
         load_watts = min(sample.watts for sample in self._samples)
         return nodes.watts + load_watts if load_watts > nodes.accuracy_ratio * nodes.watts else None
 
-    def highest_total_watts(self, nodes: MeterReading, reporters: object) -> float | None:
+    def highest_total_watts(self, nodes: MeterReading, reporters: Set[bytes]) -> float | None:
         """Return the nodes' draw plus the highest recent load; None if that is unknown."""
         if nodes.watts is None or reporters != self._reporters:
             return None
