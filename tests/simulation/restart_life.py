@@ -41,7 +41,7 @@ def limited_rack(folder, count):
     racks = WiredRack(folder, count)
     racks.sign("n1", f"power budget set r01 {1200 * count}W")
     racks.load(1.0, *racks.life.servers)
-    racks.sign("n1", f"power limit add r01 {700 * count}W --for 150s --reason test")
+    racks.sign("n1", f"power limit add r01 --to {700 * count}W --for 150s --reason test")
     racks.wait(15)
     return racks
 

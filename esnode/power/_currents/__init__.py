@@ -3,6 +3,6 @@
 A *gauge* is one measured line or bank of a PDU.
 
 - `gauges` matches the gossiped currents to the stated circuits and their ratings.
-- `expected` derives the currents that the stated cords allow, and `mismatch` raises the alert.
+- `expected` bounds the currents by the stated cords, and `mismatch` raises the alert.
 - `overload` turns a current above its rating into an input of emergency throttling.
 """

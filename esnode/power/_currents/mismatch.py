@@ -17,6 +17,7 @@ from cluster.rack._unmet import UnmetKind
 from cluster.rack.conditions import ConditionKind
 from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.meter import METERED_ACCURACY_RATIO
+from cluster.rack.model import NodeState
 from cluster.rack.rebalancing import ROW_ALIVE_SECONDS
 from esnode.power._currents.gauges import Gauge, MeteredPdu
 from esnode.power._wiring.loads import Load, rack_loads
@@ -40,7 +41,7 @@ class _Timescale(NamedTuple):
 
     @property
     def evidence_seconds(self) -> float:
-        """Nothing explains a period that includes an allowed failure or its repair."""
+        """One brief event distorts the means for a whole period."""
         return 2 * self.mean_seconds
 
     @property
@@ -185,13 +186,16 @@ class MismatchMonitor:
             known = [mean for mean in means if mean is not None]
             volt_amperes = Range(0.0, state.power_highest_watts or config.limit_watts)
             if len(known) == len(means):
-                error = _ESTIMATE_RATIO if state.is_power_draw_estimated else METERED_ACCURACY_RATIO
-                reactive = _REACTIVE_RATIO * (state.power_highest_watts or max(known))
-                volt_amperes = Range(
-                    (1 - error) * min(known), math.hypot((1 + error) * max(known), reactive)
-                )
+                volt_amperes = Range(*apparent_power(state, known))
             unmet = state.power_checks.unmet if state.power_checks else frozenset()
             yield LoadDraw(load, volt_amperes, UnmetKind.SUPPLIES_FAILED in unmet)
+
+
+def apparent_power(state: NodeState, mean_watts: Sequence[float]) -> tuple[float, float]:
+    """Return the lowest and highest volt-amperes of a node that has reported any of these means."""
+    error = _ESTIMATE_RATIO if state.is_power_draw_estimated else METERED_ACCURACY_RATIO
+    reactive = _REACTIVE_RATIO * (state.power_highest_watts or max(mean_watts))
+    return (1 - error) * min(mean_watts), math.hypot((1 + error) * max(mean_watts), reactive)
 
 
 def _mean_currents(

@@ -158,10 +158,14 @@ def test_no_breaker_exceeds_its_bound_and_a_wrong_cord_raises_the_alert(tmp_path
         eventually(shows_the_true_currents)
 
         site.wiring = WIRING.with_moved_cord(FIRST, 0, Cord("r01", 2))
+        # Until the spare supplies fail, the bank stays within what its budget counts.
+        for name in (FIRST, ADDED):
+            site.fail_supply(name, 4)
+            site.fail_supply(name, 5)
         wait_until(lambda: mismatches(rack), seconds=240, why="the wrong cord raises the alert")
         alerts = " ".join(rack.run("cluster", "alerts", on=OTHER, code=1).split())
         print(alerts, rack.run("power", "status", on=ADDED, code=1))
-        assert re.search(r"Bank [12] of r01 carries [\d.]+ A, but the stated wiring gives", alerts)
+        assert re.search(r"Bank 2 of r01 carries [\d.]+ A, but the stated wiring gives", alerts)
         page = rack.agents[OTHER].get("/?rack=r01", Accept="text/html").text
         assert re.search(r'data-figure="r01 bank2">\d\.\d A<', page)
         assert "contradict the stated wiring" in page

@@ -33,6 +33,8 @@ _NO_LINE = 0xFFFE
 _TENTHS_MAX = 0xFFFD
 _CHANGE_RATIO = 0.05
 """The currents must show a change of the nodes' sum by this part, and by `FROZEN_CHANGE_WATTS`."""
+_STANDBY_RATIO = 0.25
+"""A PDU below this part of the PDUs' mean load feeds only supplies that sleep."""
 
 
 class Place(NamedTuple):
@@ -153,20 +155,29 @@ class CurrentReporter:
                 result.append(report)
                 continue
             amperes = amperes_by_place(currents)
-            repeated_seconds = self._repeated_seconds(report.id, amperes, rack, now)
+            repeated_seconds = self._repeated_seconds(report, amperes, rack, now)
             age_seconds = currents.age_seconds - report.age_seconds
             data = encode_currents(CurrentReport(amperes, age_seconds, repeated_seconds))
             result.append(replace(report, currents=data))
         return tuple(result)
 
     def _repeated_seconds(
-        self, meter_id: str, amperes: dict[Place, float | None], rack: RackTotal | None, now: float
+        self,
+        report: MeterReport,
+        amperes: dict[Place, float | None],
+        rack: RackTotal | None,
+        now: float,
     ) -> float:
         watts = (rack and rack.nodes_watts) or 0.0
         missing_count = rack.nodes_missing_count if rack else 0
-        baseline = self._baselines.get(meter_id)
-        # A PDU without power rightly shows the same values at any draw.
-        if baseline is None or baseline.amperes != amperes or not any(amperes.values()):
+        baseline = self._baselines.get(report.id)
+        # A PDU without power, or with only hot spares, rightly shows the same values at any draw.
+        # The draw when they last changed tells that from a meter that stuck in an idle rack.
+        is_unloaded = not any(amperes.values())
+        if baseline is not None and rack is not None and len(rack.meters) > 1:
+            mean_watts = (baseline.nodes_watts or watts) / len(rack.meters)
+            is_unloaded |= (report.watts or 0.0) < _STANDBY_RATIO * mean_watts
+        if baseline is None or baseline.amperes != amperes or is_unloaded:
             baseline = _Baseline(amperes, watts, missing_count, now)
         elif now - baseline.agreed_at <= FROZEN_SECONDS:  # after that, only a new value helps
             change_watts = max(FROZEN_CHANGE_WATTS, _CHANGE_RATIO * baseline.nodes_watts)
@@ -174,5 +185,5 @@ class CurrentReporter:
                 baseline = _Baseline(amperes, watts, missing_count, now)
             elif abs(watts - baseline.nodes_watts) <= change_watts:
                 baseline = baseline._replace(agreed_at=now)
-        self._baselines[meter_id] = baseline
+        self._baselines[report.id] = baseline
         return now - baseline.agreed_at

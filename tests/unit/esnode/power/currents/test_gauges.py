@@ -19,7 +19,8 @@ from esnode.power.measure.external_meters._current_reports import (
     encode_currents,
 )
 from esnode.power.measure.external_meters.rack_total import RackNode
-from tests.unit.esnode.power.currents.test_mismatch import DELTA_60, meter_report
+from tests.support.builders.current_reports import meter_report
+from tests.unit.esnode.power.currents.test_mismatch import DELTA_60
 from tests.unit.esnode.power.wiring.test_wiring import wiring_of
 
 READING = {"l1": 30.0, "l2": 50.0, "l3": None, "bank1": 0.0, "bank2": 21.0, "bank3": 8.0}

@@ -11,21 +11,16 @@ import pytest
 from cluster.base.ids import NodeId
 from cluster.rack.ledger.commands import Slot
 from cluster.rack.ledger.layout import Layout
-from cluster.rack.meter import MeterReport, MeterState
 from cluster.rack.model import NodeState
 from esnode.drivers.simulated.demand_traces import read_demand_trace
 from esnode.drivers.simulated.sensors import REALISTIC, SimulatedMeter
 from esnode.power._currents.gauges import metered_pdus
 from esnode.power._currents.mismatch import MismatchMonitor
-from esnode.power.measure.external_meters._current_reports import (
-    CurrentReport,
-    amperes_by_place,
-    encode_currents,
-)
 from esnode.power.measure.external_meters.rack_total import RackNode
-from esnode.readings._currents import CircuitCurrent, MeterCurrents
 from simulations._phasors.currents import breaker_amperes
 from simulations._phasors.wiring import DELTA, WYE, Bank, Busway, Cord, Feed, Load, Site
+from tests.benchmarks import wiring_alarms
+from tests.support.builders.current_reports import meter_report
 from tests.support.builders.demand_traces import SHARED
 from tests.support.fakes.banked_pdus import SENSORS, BankedPdu
 from tests.unit.esnode.power.wiring.test_wiring import wiring_of
@@ -75,6 +70,10 @@ RACKS = {
         (DELTA_60, "banks = { count = 6, amps = 20 }", 'cords = "4+2"'),
         site_of("a", 208, sorted(DELTA * 2), lambda _: [Cord("a", bank) for bank in range(1, 7)]),
     ),
+    "no spares": (
+        (DELTA_60, "banks = { count = 6, amps = 20 }", "cords = 6"),
+        site_of("a", 208, DELTA * 2, lambda _: [Cord("a", bank) for bank in range(1, 7)]),
+    ),
     "plugs": (
         (WYE_32, "pdus = 2", 'banks = { count = 6, amps = 20, phases = "L1, L2, L3" }', *PLUGS),
         site_of("ab", 415, WYE * 2, on_two_pdus),
@@ -88,14 +87,6 @@ RACKS = {
         site_of("a", 208, DELTA, lambda index: [Cord("a", 1 + index % 3)]),
     ),
 }
-
-
-def meter_report(meter_id, amperes, **more):
-    circuits = (CircuitCurrent(circuit=name, amperes=value) for name, value in amperes.items())
-    report = CurrentReport(amperes_by_place(MeterCurrents(circuits=tuple(circuits))), 0.0)
-    fields = {"state": MeterState.OK, "watts": 1000.0, "age_seconds": 1.0, "max_age_seconds": 10.0}
-    fields |= {"currents": encode_currents(report)} | more
-    return MeterReport(id=meter_id, fingerprint=sum(meter_id.encode()), **fields)
 
 
 class Rack:
@@ -186,7 +177,7 @@ def test_true_wiring_raises_no_alert_as_supplies_and_a_pdu_fail(kind, demand):
     seconds = 150 if rack.demand is changing_demand else 600
     assert rack.run(seconds) == []
     right = rack.site
-    if kind != "listed":
+    if kind not in ("listed", "no spares"):
         for node, supply in (("n1", 0), ("n1", 4), ("n3", 0), ("n4", 2)):
             rack.site = rack.site.with_failed_supply(node, supply)
     assert rack.run(seconds) == []
@@ -206,9 +197,9 @@ def test_true_wiring_raises_no_alert_as_supplies_and_a_pdu_fail(kind, demand):
 @pytest.mark.parametrize(
     ("kind", "cord", "named"),
     [
-        ("six banks", Cord("a", 2), "bank [12] of pdu-a"),
-        ("plugs", Cord("a", 4), "bank [14] of pdu-a"),
-        ("listed", Cord("a", 2), "line L[13] of pdu-a"),
+        ("no spares", Cord("a", 2), "bank 2 of pdu-a carries"),
+        ("plugs", Cord("a", 4), "bank 4 of pdu-a and 5 more carry"),
+        ("listed", Cord("a", 2), "line L3 of pdu-a carries"),
     ],
 )
 def test_wrong_cord_raises_the_alert_until_it_is_moved_back(kind, cord, named, demand):
@@ -221,7 +212,7 @@ def test_wrong_cord_raises_the_alert_until_it_is_moved_back(kind, cord, named, d
         alerts = rack.run(5)
     print(f"alert after {rack.now} s")
     assert alerts
-    assert re.fullmatch(rf"{named} carries [\d.]+ A, but the stated wiring gives .* A", alerts[0])
+    assert re.fullmatch(rf"{named} [\d.]+ A, but the stated wiring gives .* A", alerts[0])
     rack.site = right
     rack.run(330)
     assert rack.monitor.alert == ""
@@ -234,7 +225,7 @@ def test_loss_of_a_pdu_without_a_meter_raises_no_alert():
 
 
 def test_brief_contradiction_raises_no_alert():
-    rack = Rack("six banks", changing_demand)
+    rack = Rack("no spares", changing_demand)
     right = rack.site
     rack.run(60)
     rack.site = right.with_moved_cord("n1", 0, Cord("a", 2))
@@ -252,5 +243,18 @@ def test_wrong_voltage_raises_the_alert():
 
 def test_alert_names_the_bank_with_an_unlisted_load_and_not_its_twin():
     rack = Rack("plugs", steady_demand)
-    rack.site = rack.site.with_load(Load(name="heater", cords=(Cord("a", 1),), static_watts=2000))
-    assert rack.run(130)[0].startswith("bank 1 of pdu-a carries")
+    rack.site = rack.site.with_load(Load(name="heater", cords=(Cord("a", 1),), static_watts=3500))
+    assert rack.run(130)[0].startswith("bank 1 of pdu-a and 5 more carry")
+
+
+def test_wrong_cord_among_spare_supplies_raises_the_alert_once_it_exceeds_the_bound():
+    rack = Rack("six banks", steady_demand)
+    rack.site = rack.site.with_moved_cord("n1", 0, Cord("a", 2))
+    for name in NAMES:
+        rack.site = rack.site.with_failed_supply(name, 4).with_failed_supply(name, 5)
+    assert rack.run(130)[0].startswith("bank 2 of pdu-a carries")
+
+
+@pytest.mark.parametrize("count", [70, pytest.param(1000, marks=pytest.mark.slow)])
+def test_hot_spares_and_unequal_sharing_raise_no_alert(count):
+    assert wiring_alarms.alarms(wiring_alarms.Rack.stop_spares, range(count)).total() == 0

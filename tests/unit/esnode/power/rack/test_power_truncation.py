@@ -10,7 +10,7 @@ from cluster.rack.rows import AccountReport, Credit, PendingTransfer, PowerDeman
 from cluster.rack.units import FIRST_EPOCH, BudgetVersion, PowerDomainId
 from cluster.rack.wire import decode_node_state, encode_node_state
 from esnode.power.rack.truncation import STATE_BYTES_MAX, fit_message, fit_state
-from tests.unit.esnode.power.currents.test_mismatch import meter_report
+from tests.support.builders.current_reports import meter_report
 
 RACK = PowerDomainId("rack:" + "r" * 32)
 

@@ -1,0 +1,22 @@
+"""Currents that ignore the nodes' draw are stuck, unless their PDU feeds only hot spares."""
+
+from types import SimpleNamespace
+
+import pytest
+
+from esnode.power.measure.external_meters._current_reports import CurrentReporter, decode_currents
+from esnode.readings._currents import CircuitCurrent, MeterCurrents
+from tests.support.builders.current_reports import meter_report
+
+
+@pytest.mark.parametrize(("watts", "amperes", "is_stuck"), [(100, 0.8, False), (4000, 11, True)])
+def test_constant_currents_while_the_draw_rises_fivefold(watts, amperes, is_stuck):
+    reporter = CurrentReporter()
+    currents = MeterCurrents(circuits=(CircuitCurrent(circuit="l1", amperes=amperes),))
+    status = SimpleNamespace(id="b", role="rack", currents=currents)
+    for now in range(60):
+        nodes_watts = 8000 if now < 10 else 40_000
+        rack = SimpleNamespace(nodes_watts=nodes_watts, nodes_missing_count=0, meters=("a", "b"))
+        (report,) = reporter.add([meter_report("b", {}, watts=watts)], [status], rack, now)
+
+    assert decode_currents(report.currents).is_stuck == is_stuck
