@@ -50,6 +50,9 @@ class UnmetKind(StrEnum):
     SUPPLIES_FAILED = "supplies_failed"
     CLOCK_OFFSET = "clock_offset"
     WIRING_MISMATCH = "wiring_mismatch"
+    PDU_MISMATCH = "pdu_mismatch"
+    PDU_LOSS_UNCOVERED = "pdu_loss_uncovered"
+    WIRING_DOUBTFUL = "wiring_doubtful"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

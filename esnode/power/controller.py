@@ -485,6 +485,7 @@ class PowerController:
             meter_problem=self.governor.feedback_problem if self.governor else "",
             unconfirmed_watts=deps.demand_estimator.tracker.unconfirmed_watts,
             failed_supplies=self._failed_supplies,
+            pdu_conflicts=deps.meters._pdu_conflicts,
             clock_offset=self._clock_offset,
         )
         return tuple(check_node(evidence))

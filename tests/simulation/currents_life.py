@@ -59,7 +59,11 @@ class PduClient:
     def read_currents(self):
         self._measure()
         shown = self._pdu.shown_amperes
-        return [CircuitCurrent(circuit=name, amperes=amperes) for name, amperes in shown.items()]
+        ratings = self._racks.site.ratings_amperes()
+        return [
+            CircuitCurrent(circuit=name, amperes=amperes, rating_amperes=ratings["a", name])
+            for name, amperes in shown.items()
+        ]
 
     def close(self):
         pass
@@ -235,7 +239,21 @@ def stuck_meter(folder):
     assert racks.limit("n1") > 300
 
 
-SCENARIOS = (wrong_bank, one_bank, delta_line, stuck_meter)
+def smaller_pdu(folder):
+    """Every node reports a PDU below the stated breaker, until the file is corrected."""
+    racks = MeteredRacks(folder, one_node_per_bank(amperes=10), THREE_BANKS)
+    racks.until(lambda: all("pdu_mismatch" in racks.unmet(name) for name in RACK))
+    reader = min(racks.life.servers.values(), key=lambda server: server.node_id).name
+    status = racks.run(reader, "power status")
+    print(status.output, file=sys.__stdout__, flush=True)
+    assert status.exit_code == 1
+    assert "L1 of pdu-a is rated 10 A, but the site states 16 A" in " ".join(status.output.split())
+    racks.write(THREE_BANKS[0].replace("16", "10"), *THREE_BANKS[1:])
+    racks.apply()
+    racks.until(racks.is_healthy)
+
+
+SCENARIOS = (wrong_bank, one_bank, delta_line, stuck_meter, smaller_pdu)
 
 
 def main(name):

@@ -43,3 +43,10 @@ def test_measured_currents_throttle_the_nodes_on_their_circuit(scenario):
     done = run_life("tests.simulation.currents_life", scenario)
 
     assert done.returncode == 0, done.stdout[-3000:] + done.stderr
+
+
+@pytest.mark.costly
+def test_pdu_below_the_stated_rating_is_an_unmet_condition():
+    done = run_life("tests.simulation.currents_life", "smaller_pdu")
+
+    assert done.returncode == 0, done.stdout[-3000:] + done.stderr

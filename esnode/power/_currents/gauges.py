@@ -49,6 +49,7 @@ class Gauge:
     circuits: tuple[Circuit, ...] = ()
     """The stated circuits whose current it carries: two for a line of a delta PDU. Empty if
     the gauge has no match."""
+    place: Place | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -191,6 +192,7 @@ def _metered_pdu(
                 amperes=None if report.is_stuck else amperes,
                 rating=rating,
                 circuits=circuits,
+                place=place,
             )
         )
     return MeteredPdu(

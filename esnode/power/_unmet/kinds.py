@@ -155,6 +155,24 @@ TRAITS: dict[str, Traits] = {
         "Trace the cords on that circuit, and move the wrong one or correct the site file.",
         has_own_alert=True,
     ),
+    UnmetKind.PDU_MISMATCH: Traits(
+        Effect.EXPOSES_BREAKER,
+        "a PDU reports lower ratings or other phases than are recorded, so it can be overloaded",
+        "State the PDU's own figures in the site file, or with `esnode power budget set {rack} "
+        "--breaker ...`. `esnode power meter test` there shows them.",
+    ),
+    UnmetKind.PDU_LOSS_UNCOVERED: Traits(
+        Effect.RISK,
+        "if a PDU loses power, more supplies fail than the stated cords allow, and the other "
+        "breakers can trip",
+        "State the cords as a plain number, such as 6 for 4+2, in the site file or with --cords. "
+        "That allows for a lost PDU, and lowers the budget.",
+    ),
+    UnmetKind.WIRING_DOUBTFUL: Traits(
+        Effect.RISK,
+        "the stated wiring looks mistaken, so a budget may be above what its breaker carries",
+        "Check it, and correct the site file or the options of `esnode power budget set`.",
+    ),
     UnmetKind.ABOVE_RATING: Traits(
         Effect.EXPOSES_BREAKER,
         "a budget or peak is above the rating of its recorded breaker, which can therefore trip",

@@ -50,6 +50,8 @@ class NodeEvidence:
     clock_offset: str = ""
     failed_supplies: str = ""
     """Set if more power supplies have failed than the rack's wiring allows."""
+    pdu_conflicts: Sequence[str] = ()
+    """The stated ratings and phases that a PDU contradicts."""
 
 
 def check_node(node: NodeEvidence) -> Iterator[Finding]:
@@ -69,6 +71,7 @@ def check_node(node: NodeEvidence) -> Iterator[Finding]:
         yield Finding(UnmetKind.LEDGER_UNUSABLE, node.ledger_error)
     if node.failed_supplies:
         yield Finding(UnmetKind.SUPPLIES_FAILED, node.failed_supplies)
+    yield from (Finding(UnmetKind.PDU_MISMATCH, detail) for detail in node.pdu_conflicts)
 
     # These two findings apply only if the setting `budget_racks` does not list the node's rack.
     if node.rack not in node.budget_racks:

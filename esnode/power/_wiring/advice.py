@@ -5,7 +5,8 @@ from difflib import get_close_matches
 
 from cluster.rack.units import PowerDomainId
 from esnode.inputs.errors import shortened_list
-from esnode.power._wiring.electrical import cords_of, survives_lost_pdu
+from esnode.power._wiring.electrical import cords_of
+from esnode.power._wiring.hazards import busway_doubts
 from esnode.power._wiring.loads import Load
 from esnode.power._wiring.model import Circuit, CircuitKind, Wiring
 from esnode.power._wiring.steps import CircuitPlan
@@ -87,17 +88,9 @@ def _rack_remedy(wiring: Wiring, circuit: Circuit, loads: Sequence[Load]) -> str
     return None
 
 
-def _with_other_cord_count(wiring: Wiring, loads: Sequence[Load]) -> list[str]:
-    plugged = ((load, wiring.plugged_cords(load.names)) for load in loads if not load.is_equipment)
-    count = wiring.cords and wiring.cords.count
-    return [load.name for load, cords in plugged if cords and cords.count != count]
-
-
 def rack_warnings(site: PlannedSite, rack: str) -> Iterator[str]:
-    """Yield what a rack's wiring omits or may have wrong, and where that costs power."""
+    """Yield where a rack's wiring costs power. Its hazards are in `wiring_conditions`."""
     wiring = site.rack_of(rack).wiring
-    if wiring.breaker is not None and (warning := wiring.breaker._voltage_warning):
-        yield warning
     if not wiring.may_need_domains:
         return
     loads = site.loads(rack)
@@ -106,11 +99,6 @@ def rack_warnings(site: PlannedSite, rack: str) -> Iterator[str]:
         yield (
             f"{shortened_list(unlisted)}: on no listed phase or bank, so each of them counts the "
             "static load in full. List it like a node"
-        )
-    if wiring.cords and (unusual := _with_other_cord_count(wiring, loads)):
-        yield (
-            f"{shortened_list(unusual)}: `plugs` does not list the {wiring.cords.count} cords that "
-            "`cords` states. The list counts; check that it is right"
         )
     if absent := [load.name for load in loads if load.is_absent]:
         yield (
@@ -124,22 +112,10 @@ def rack_warnings(site: PlannedSite, rack: str) -> Iterator[str]:
 
 
 def _cord_warnings(wiring: Wiring, loads: Sequence[Load]) -> Iterator[str]:
-    all_cords = {load.name: cords_of(wiring, load) for load in loads}
-    if unplaced := [load.name for load in loads if load.is_static and not all_cords[load.name]]:
+    if unplaced := [load.name for load in loads if load.is_static and not cords_of(wiring, load)]:
         yield (
             f"{shortened_list(unplaced)}: every phase and bank counts the static load in full, "
             "unless the site file lists it under `plugs`"
-        )
-    exposed = [
-        name
-        for name, cords in all_cords.items()
-        if cords and len({outlet.pdu for outlet in cords.outlets} or wiring.pdus) > 1
-        if not survives_lost_pdu(wiring, cords)
-    ]
-    if exposed:
-        yield (
-            f"if a PDU loses power, more supplies of {shortened_list(exposed)} fail than `cords` "
-            "allows, and the other breakers can trip"
         )
 
 
@@ -158,17 +134,7 @@ def busway_warnings(
     """Yield what a busway's breaker may have wrong, and where its lines cost power."""
     if (busway := site.busway(domain_id)) is None:
         return
-    breaker = busway.breaker
-    if warning := breaker._voltage_warning:
-        yield warning
-    racks = [wiring.breaker for wiring in busway.racks.values() if wiring.breaker]
-    if (breaker.power_factor is None and any(rack.power_factor for rack in racks)) or (
-        breaker.low_voltage_ratio is None and any(rack.low_voltage_ratio for rack in racks)
-    ):
-        yield (
-            "a rack's breaker states `power_factor` or `low_voltage`, but this budget assumes "
-            "ideal power; state them here too"
-        )
+    yield from busway_doubts(busway)
     yield from _merge_warnings([plan.wanted.covers for plan in plans if plan.wanted.is_merged])
 
 

@@ -28,6 +28,7 @@ from esnode.power._wiring.electrical import (
     portion_on,
     rack_rating,
 )
+from esnode.power._wiring.hazards import busway_doubts, is_exposed_to_lost_pdu, rack_doubts
 from esnode.power._wiring.loads import Load, rack_loads
 from esnode.power._wiring.model import Circuit, Wiring
 from esnode.power._wiring.ratings import RaisedRating, Rating, phase_rating
@@ -72,6 +73,8 @@ def wiring_conditions(facts: WiringFacts) -> list[UnmetCondition]:
         _budgets_above_rating,
         _unlisted_nodes,
         _contradicted_wiring,
+        _uncovered_pdu_loss,
+        _doubtful_wiring,
     ]
     if not facts.is_planned:
         sources += (_nodes_outside, _unbounded_circuits)
@@ -229,6 +232,25 @@ def _contradicted_wiring(facts: WiringFacts) -> Iterator[UnmetCondition]:
     if facts.mismatch is not None:
         details = [facts.mismatch[0].lower() + facts.mismatch[1:]] if facts.mismatch else []
         yield _condition(facts.rack, UnmetKind.WIRING_MISMATCH, details=details)
+
+
+def _uncovered_pdu_loss(facts: WiringFacts) -> Iterator[UnmetCondition]:
+    wiring = facts.signed.wiring
+    names = [name for name, cords in wiring.plugs if is_exposed_to_lost_pdu(wiring, cords)]
+    if is_exposed_to_lost_pdu(wiring, wiring.cords):
+        names += (one.name for one in facts.nodes.values() if not wiring.plugged_cords([one.name]))
+    if names:
+        yield _condition(facts.rack, UnmetKind.PDU_LOSS_UNCOVERED, names)
+
+
+def _doubtful_wiring(facts: WiringFacts) -> Iterator[UnmetCondition]:
+    equipment = [one.name for one in facts.layout.slots if one.is_static and one.node_id is None]
+    details = list(rack_doubts(facts.signed.wiring, equipment))
+    if not facts.is_planned:  # a plan names a busway's doubts once, and not for each rack
+        for busway, *_ in facts.signed.busways:
+            details += (f"{busway.domain_id}: {doubt}" for doubt in busway_doubts(busway))
+    if details:
+        yield _condition(facts.rack, UnmetKind.WIRING_DOUBTFUL, details=details)
 
 
 def _unbounded_circuits(facts: WiringFacts) -> Iterator[UnmetCondition]:

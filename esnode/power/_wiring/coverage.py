@@ -4,6 +4,7 @@ from collections.abc import Iterator
 from math import ceil
 
 from cluster.base.structs import replace
+from cluster.rack._feeds import BREAKER_RATIO
 from cluster.rack.ledger._portions import Portions
 from cluster.rack.ledger.domain_config import DomainConfig
 from esnode.inputs.errors import shortened_list
@@ -16,6 +17,7 @@ from esnode.power._wiring.electrical import (
     spare_count,
     survives_lost_pdu,
 )
+from esnode.power._wiring.hazards import is_exposed_to_lost_pdu
 from esnode.power._wiring.model import CircuitKind, Wiring, circuit_label
 from esnode.power._wiring.ratings import Rating
 from esnode.power._wiring.signed import SignedWiring
@@ -40,6 +42,8 @@ def _assumptions(wiring: Wiring) -> list[str]:
             count, f"{count} failed supplies"
         )
         parts.append(f"allows {'up to ' if count else ''}{supplies} in a node")
+    if any(is_exposed_to_lost_pdu(wiring, cords) for cords in all_cords):
+        parts.append("does not cover a lost feed")
     if (breaker := wiring.breaker) is not None:
         voltage = "nominal voltage"
         if breaker.low_voltage_ratio:
@@ -62,6 +66,16 @@ def reliance_text(signed: SignedWiring, config: DomainConfig) -> str | None:
         if fallback and fallback.restores_rating
         if not Rating(fallback.watts, fallback.peak_watts).allows(budget_watts, peak_watts)
     ]
+    stated_ratios = [
+        (peak_watts or budget_watts) / fallback.watts
+        for budget_watts, peak_watts, fallback in budgets
+        if fallback and fallback.watts and not fallback.restores_rating
+    ]
+    if max(ratios, default=0) <= 1 and max(stated_ratios, default=0) > BREAKER_RATIO:
+        return (
+            "relies on the agents' reaction: until then, a lost feed loads the others with up to "
+            f"{percent_above(max(stated_ratios))}% of the fallback"
+        )
     if not ratios:
         return None
     if max(ratios) <= 1:

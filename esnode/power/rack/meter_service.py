@@ -22,6 +22,7 @@ from cluster.rack.model import NodeState
 from esnode.metrics.model import MeterStats
 from esnode.power._currents.gauges import MeteredPdu, metered_pdus
 from esnode.power._currents.mismatch import MismatchMonitor, fresh_draws
+from esnode.power._currents.nameplate import nameplate_conflicts
 from esnode.power._currents.overload import OverloadMonitor
 from esnode.power._wiring.signed import NO_WIRING, signed_wiring
 from esnode.power.measure._rack_sample import RackSample, sample_rack
@@ -84,6 +85,8 @@ class MeterService:
         self.overloads = OverloadMonitor()
         self.is_throttled = False
         """Set by the controller: whether an emergency cut lowers this node's cap."""
+        self._pdu_conflicts: tuple[str, ...] = ()
+        """The stated facts that a PDU which this node reads contradicts."""
         self._mismatch = MismatchMonitor()
         self._current_reporter = CurrentReporter()
         self._tables: Sequence[Mapping[str, object]] = ()
@@ -254,6 +257,8 @@ class MeterService:
         total = self.rack
         if total and total.state is MeterState.IMPLAUSIBLE and total.lower_bound_watts is None:
             pdus = ()  # a total far above the rack's maximum is that of other equipment
+        readings = {one.id: one.currents for one in self.local if one.currents is not None}
+        self._pdu_conflicts = tuple(nameplate_conflicts(signed.wiring, pdus, readings))
         self._mismatch.update(rack, signed.wiring, config, pdus, nodes, now)
         self.overloads.update(
             signed,

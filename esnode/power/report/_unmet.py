@@ -17,6 +17,8 @@ from esnode.power._unmet.rack import RackFacts, RackNodeFacts
 from esnode.power._wiring.conditions import WiredNode, WiringFacts, wiring_conditions
 from esnode.power.report.status import PowerStatus
 
+_WIRING_KINDS = (UnmetKind.SUPPLIES_FAILED, UnmetKind.PDU_MISMATCH)
+
 
 def rack_facts(
     status: PowerStatus, config: DomainConfig, outside: frozenset[NodeId], fresh_seconds: float
@@ -47,8 +49,8 @@ def rack_facts(
         gossiped = [Finding(kind) for kind in UnmetKind if kind in unmet]
         findings = status.findings if node_id == status.node_id else gossiped
         if node_id in static:
-            # A static load needs no cap, but a failed supply still shifts its draw between cords.
-            failed = [one for one in findings if one.kind is UnmetKind.SUPPLIES_FAILED]
+            # A static load needs no cap, but its supplies and its PDU readings still matter.
+            failed = [one for one in findings if one.kind in _WIRING_KINDS]
             nodes.append(
                 RackNodeFacts(name=report.name, findings=failed, is_reporting=is_reporting)
             )

@@ -20,7 +20,7 @@ from esnode.power.measure.external_meters.rack_total import (
     FROZEN_SECONDS,
     RackTotal,
 )
-from esnode.readings._currents import LINES, MeterCurrents
+from esnode.readings._currents import LINES, CircuitCurrent, MeterCurrents
 from esnode.readings.meters import MeterStatus
 
 CURRENTS_MAX = 48
@@ -68,14 +68,18 @@ class CurrentReport(NamedTuple):
         return self.repeated_seconds > FROZEN_SECONDS
 
 
+def place_of(current: CircuitCurrent) -> Place:
+    """Return where a meter measures a current."""
+    if current.circuit in LINES:
+        return Place(current.pdu, current.inlet or 1, LINES.index(current.circuit) + 1)
+    return Place(current.pdu, 0, int(current.circuit.removeprefix("bank")))
+
+
 def amperes_by_place(currents: MeterCurrents) -> dict[Place, float | None]:
     """Return the first `CURRENTS_MAX` currents of a reading."""
     amperes: dict[Place, float | None] = {}
     for one in currents.circuits:
-        if one.circuit in LINES:
-            place = Place(one.pdu, one.inlet or 1, LINES.index(one.circuit) + 1)
-        else:
-            place = Place(one.pdu, 0, int(one.circuit.removeprefix("bank")))
+        place = place_of(one)
         if max(place) <= CURRENTS_MAX and len(amperes) < CURRENTS_MAX:
             amperes[place] = one.amperes
     return amperes

@@ -1,0 +1,45 @@
+"""Statements that are valid, but can leave a breaker unprotected. Previews and status show them."""
+
+from collections.abc import Collection, Iterator
+
+from esnode.inputs.errors import shortened_list
+from esnode.power._wiring.busway import Busway
+from esnode.power._wiring.electrical import survives_lost_pdu
+from esnode.power._wiring.model import Cords, Wiring
+
+
+def is_exposed_to_lost_pdu(wiring: Wiring, cords: Cords | None) -> bool:
+    """Whether a lost PDU moves more load to the others than their budgets count."""
+    if cords is None or len({outlet.pdu for outlet in cords.outlets} or wiring.pdus) < 2:
+        return False
+    return not survives_lost_pdu(wiring, cords)
+
+
+def rack_doubts(wiring: Wiring, equipment: Collection[str]) -> Iterator[str]:
+    """Yield the probable mistakes of a rack. `equipment` names its loads that are no servers."""
+    if wiring.breaker is not None and (warning := wiring.breaker._voltage_warning):
+        yield warning
+    if wiring.cords is None:
+        return
+    count = wiring.cords.count
+    exempt = {name.casefold() for name in equipment}
+    if names := [name for name, one in wiring.plugs if one.count != count and name not in exempt]:
+        yield (
+            f"{shortened_list(names)}: `plugs` does not list the {count} cords that `cords` "
+            "states, and the list counts"
+        )
+
+
+def busway_doubts(busway: Busway) -> Iterator[str]:
+    """Yield the probable mistakes in a busway's breaker."""
+    breaker = busway.breaker
+    if warning := breaker._voltage_warning:
+        yield warning
+    racks = [wiring.breaker for wiring in busway.racks.values() if wiring.breaker]
+    if (breaker.power_factor is None and any(rack.power_factor for rack in racks)) or (
+        breaker.low_voltage_ratio is None and any(rack.low_voltage_ratio for rack in racks)
+    ):
+        yield (
+            "a rack's breaker states `power_factor` or `low_voltage`, but this budget assumes "
+            "ideal power; state them for its breaker too"
+        )

@@ -1,0 +1,69 @@
+"""A lasting hazard of a wiring is in the status, and not only in a preview."""
+
+from types import SimpleNamespace
+
+import pytest
+
+from cluster.base.ids import NodeId
+from cluster.rack.ledger._fallback import Fallback
+from cluster.rack.ledger.commands import Slot
+from cluster.rack.ledger.layout import Layout
+from esnode.power._wiring.busway import busway_of
+from esnode.power._wiring.conditions import WiredNode, WiringFacts, wiring_conditions
+from esnode.power._wiring.coverage import coverage_text, reliance_text
+from esnode.power._wiring.signed import NO_WIRING, SignedBusway, SignedWiring
+from tests.unit.esnode.power.wiring.test_wiring import wiring_of
+
+NODE = NodeId(bytes(16))
+BREAKER = "breaker = { amps = 20, volts = 208, phases = 3 }"
+
+
+def notices(signed, *, is_planned=False):
+    slots = (Slot(name="u01", floor_watts=500, node_id=NODE),)
+    facts = WiringFacts(
+        rack="r01",
+        signed=signed,
+        layout=Layout(margin_ppm=30_000, slots=slots),
+        budget_watts=1000,
+        peak_watts=None,
+        nodes={NODE: WiredNode("n1", 900)},
+        is_planned=is_planned,
+    )
+    return [one.kind for one in wiring_conditions(facts) if not one.is_fault]
+
+
+@pytest.mark.parametrize(
+    ("stated", "kinds"),
+    [
+        ((BREAKER, "pdus = 2", 'cords = "4+2"'), ["pdu_loss_uncovered"]),
+        ((BREAKER, "pdus = 2", 'cords = "5+1"', 'plugs.n1 = "in turn"'), ["pdu_loss_uncovered"]),
+        ((BREAKER, "pdus = 2", "cords = 6"), []),
+        ((BREAKER, "pdus = 3", 'cords = "4+2"'), []),
+        ((BREAKER, 'cords = "4+2"'), []),
+        ((BREAKER, "cords = 2", 'plugs.n1 = "L1-L2"'), ["wiring_doubtful"]),
+        ((BREAKER.replace("208", '"208LN"'), "cords = 3"), ["wiring_doubtful"]),
+    ],
+)
+def test_preview_and_status_have_the_same_notices(stated, kinds):
+    signed = SignedWiring(wiring=wiring_of(*stated))
+
+    assert notices(signed) == notices(signed, is_planned=True) == kinds
+    assert ("not cover a lost feed" in coverage_text(signed)) == ("pdu_loss_uncovered" in kinds)
+
+
+def test_busway_that_assumes_ideal_power_is_a_notice_of_its_racks():
+    rack = wiring_of(BREAKER.replace(" }", ", power_factor = 0.9 }"), "cords = 3")
+    busway = busway_of("row:a", wiring_of(BREAKER), {"r01": rack}, 0, [])
+    signed = SignedWiring(wiring=rack, busways=(SignedBusway(busway, 1000, None, {}),))
+
+    assert notices(signed) == ["wiring_doubtful"]
+
+
+def test_stated_fallback_far_below_the_budget_relies_on_the_reaction():
+    def text(watts):
+        fallback = Fallback(watts, ("a", "b"))
+        config = SimpleNamespace(budget_watts=4000, peak_watts=None, fallback=fallback)
+        return reliance_text(NO_WIRING, config)
+
+    assert text(3200) is None
+    assert text(2000).endswith("up to 200% of the fallback")
