@@ -5,10 +5,11 @@ from difflib import get_close_matches
 
 from cluster.rack.units import PowerDomainId
 from esnode.inputs.errors import shortened_list
-from esnode.power._wiring.electrical import cords_of
+from esnode.power._wiring.electrical import bank_limited_watts, cords_of, rack_rating
 from esnode.power._wiring.hazards import busway_doubts
 from esnode.power._wiring.loads import Load
 from esnode.power._wiring.model import Circuit, CircuitKind, Wiring
+from esnode.power._wiring.ratings import raised_rating
 from esnode.power._wiring.steps import CircuitPlan
 from esnode.power._wiring.wanted import PlannedSite
 from esnode.power.admin._fallback import tolerance
@@ -108,6 +109,7 @@ def rack_warnings(site: PlannedSite, rack: str) -> Iterator[str]:
         )
     if wiring.has_cords:
         yield from _cord_warnings(wiring, loads)
+        yield from _bank_warnings(wiring)
     yield from _merge_warnings([one.covers for one in site.rack_domains(rack) if one.is_merged])
 
 
@@ -117,6 +119,21 @@ def _cord_warnings(wiring: Wiring, loads: Sequence[Load]) -> Iterator[str]:
             f"{shortened_list(unplaced)}: every phase and bank counts the static load in full, "
             "unless the site file lists it under `plugs`"
         )
+
+
+def _bank_warnings(wiring: Wiring) -> Iterator[str]:
+    if not (watts := bank_limited_watts(wiring)) or not (total := rack_rating(wiring)):
+        return
+    text = (
+        f"after the allowed failures, the banks carry only {watts_text(watts)} of the rack's "
+        f"{watts_text(total.continuous_watts)}, and their own budgets hold it there"
+    )
+    if len(wiring.pdus) > 1:
+        text += (
+            ". With `feeds`, they rise only under a budget above the second figure, and most at "
+            f"{watts_text(raised_rating(total).continuous_watts)}"
+        )
+    yield text
 
 
 def _merge_warnings(merged: Sequence[Sequence[Circuit]]) -> Iterator[str]:

@@ -10,6 +10,7 @@ from cluster.rack.ledger.domain_config import DomainConfig
 from esnode.inputs.errors import shortened_list
 from esnode.power._wiring.electrical import (
     bank_breaker,
+    bank_limited_watts,
     cords_portion,
     derived_circuits,
     pdu_names,
@@ -44,6 +45,8 @@ def _assumptions(wiring: Wiring) -> list[str]:
         parts.append(f"allows {'up to ' if count else ''}{supplies} in a node")
     if any(is_exposed_to_lost_pdu(wiring, cords) for cords in all_cords):
         parts.append("does not cover a lost feed")
+    if watts := bank_limited_watts(wiring):
+        parts.append(f"the banks then carry {watts:,} watts continuously")
     if (breaker := wiring.breaker) is not None:
         voltage = "nominal voltage"
         if breaker.low_voltage_ratio:

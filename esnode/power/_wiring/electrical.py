@@ -230,6 +230,23 @@ def rack_rating(wiring: Wiring) -> Rating | None:
     return total
 
 
+def bank_limited_watts(wiring: Wiring) -> int | None:
+    """Return what the banks carry continuously, if spare supplies put that below `rack_rating`.
+
+    The rack's own budget stays higher on purpose. The banks have budgets of their own, and a lower
+    total would make a node compensate for a failed peer on other banks, which relieves no breaker.
+    """
+    bank = bank_breaker(wiring)
+    total = rack_rating(wiring)
+    if bank is None or total is None or not wiring.plugs:
+        return None
+    # A switch with one cord and no spare hardly changes the total, so the servers' cords count.
+    cords = max((cords for _, cords in wiring.plugs), key=lambda cords: cords.count)
+    all_watts = len(pdu_names(wiring)) * wiring.bank_count * bank.continuous_watts
+    watts = all_watts * (cords.count - spare_count(wiring, cords)) // cords.count
+    return watts if watts < total.continuous_watts else None
+
+
 def _pdu_portion(wiring: Wiring, pdu: str, cords: Cords) -> Portion:
     count = sum(outlet.pdu == pdu for outlet in cords.outlets)
     return _worst_portion(

@@ -8,10 +8,12 @@ from cluster.base.ids import NodeId
 from cluster.rack.ledger._fallback import Fallback
 from cluster.rack.ledger.commands import Slot
 from cluster.rack.ledger.layout import Layout
+from esnode.power._wiring.advice import rack_warnings
 from esnode.power._wiring.busway import busway_of
 from esnode.power._wiring.conditions import WiredNode, WiringFacts, wiring_conditions
 from esnode.power._wiring.coverage import coverage_text, reliance_text
 from esnode.power._wiring.signed import NO_WIRING, SignedBusway, SignedWiring
+from tests.unit.esnode.power.wiring.test_cords import planned_site
 from tests.unit.esnode.power.wiring.test_wiring import wiring_of
 
 NODE = NodeId(bytes(16))
@@ -67,3 +69,14 @@ def test_stated_fallback_far_below_the_budget_relies_on_the_reaction():
 
     assert text(3200) is None
     assert text(2000).endswith("up to 200% of the fallback")
+
+
+@pytest.mark.parametrize(("amps", "is_limited"), [(3, True), (20, False)])
+def test_banks_of_redundant_pdus_count_once_in_the_preview_and_the_status(amps, is_limited):
+    banks = f'banks = {{ count = 6, amps = {amps}, phases = "L1-L2, L2-L3, L3-L1" }}'
+    stated = (BREAKER, banks, "pdus = 2", "cords = 6", 'plugs."n[1-2]" = "in turn"')
+    site = planned_site("\n".join(("[racks.r01]", *stated)), {"r01": "n1 n2"})
+    watts = f"{6 * int(0.8 * amps * 208):,}"
+
+    assert (watts in "".join(rack_warnings(site, "r01"))) == is_limited
+    assert (watts in coverage_text(SignedWiring(wiring=wiring_of(*stated)))) == is_limited

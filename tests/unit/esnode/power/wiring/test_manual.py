@@ -16,7 +16,7 @@ SITE_FILES = [text for text in re.findall(r"(?s)```toml\n(.*?)```", PAGE) if "[r
 def test_site_files_of_the_manual_give_their_budgets():
     budgets = [parse_site(text, "site.toml")["rack:r01"].budget_watts for text in SITE_FILES]
 
-    assert budgets == [23_278, 17_292, 36_800]
+    assert budgets == [23_278, 17_292, 36_800, 138_009]
 
 
 @pytest.mark.parametrize(
