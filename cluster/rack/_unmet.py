@@ -52,7 +52,7 @@ class UnmetKind(StrEnum):
     WIRING_MISMATCH = "wiring_mismatch"
     PDU_MISMATCH = "pdu_mismatch"
     PDU_LOSS_UNCOVERED = "pdu_loss_uncovered"
-    WIRING_DOUBTFUL = "wiring_doubtful"
+    WIRING_UNUSUAL = "wiring_unusual"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

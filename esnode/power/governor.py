@@ -222,7 +222,7 @@ class PowerGovernor:
         cuts_ppm = {key: ppm for key, ppm in self._deps._cuts_ppm.items() if ppm and key in domains}
         self._deps._cuts_ppm = cuts_ppm
         for domain_id, cut_ppm in cuts_ppm.items():
-            domain = domains[domain_id]
+            domain = domains[PowerDomainId(domain_id)]
             domain._queue_emergency_effects(domain.emergency._restore(cut_ppm, now))
 
     async def _persist_confirmations(self) -> None:

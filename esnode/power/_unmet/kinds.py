@@ -168,7 +168,7 @@ TRAITS: dict[str, Traits] = {
         "State the cords as a plain number, such as 6 for 4+2, in the site file or with --cords. "
         "That allows for a lost PDU, and lowers the budget.",
     ),
-    UnmetKind.WIRING_DOUBTFUL: Traits(
+    UnmetKind.WIRING_UNUSUAL: Traits(
         Effect.RISK,
         "the stated wiring looks mistaken, so a budget may be above what its breaker carries",
         "Check it, and correct the site file or the options of `esnode power budget set`.",

@@ -6,7 +6,7 @@ from difflib import get_close_matches
 from cluster.rack.units import PowerDomainId
 from esnode.inputs.errors import shortened_list
 from esnode.power._wiring.electrical import bank_limited_watts, cords_of, rack_rating
-from esnode.power._wiring.hazards import busway_doubts
+from esnode.power._wiring.hazards import probable_busway_mistakes
 from esnode.power._wiring.loads import Load
 from esnode.power._wiring.model import Circuit, CircuitKind, Wiring
 from esnode.power._wiring.ratings import raised_rating
@@ -151,7 +151,7 @@ def busway_warnings(
     """Yield what a busway's breaker may have wrong, and where its lines cost power."""
     if (busway := site.busway(domain_id)) is None:
         return
-    yield from busway_doubts(busway)
+    yield from probable_busway_mistakes(busway)
     yield from _merge_warnings([plan.wanted.covers for plan in plans if plan.wanted.is_merged])
 
 

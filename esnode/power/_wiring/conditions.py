@@ -28,7 +28,11 @@ from esnode.power._wiring.electrical import (
     portion_on,
     rack_rating,
 )
-from esnode.power._wiring.hazards import busway_doubts, is_exposed_to_lost_pdu, rack_doubts
+from esnode.power._wiring.hazards import (
+    is_exposed_to_lost_pdu,
+    probable_busway_mistakes,
+    probable_rack_mistakes,
+)
 from esnode.power._wiring.loads import Load, rack_loads
 from esnode.power._wiring.model import Circuit, Wiring
 from esnode.power._wiring.ratings import RaisedRating, Rating, phase_rating
@@ -74,7 +78,7 @@ def wiring_conditions(facts: WiringFacts) -> list[UnmetCondition]:
         _unlisted_nodes,
         _contradicted_wiring,
         _uncovered_pdu_loss,
-        _doubtful_wiring,
+        _unusual_wiring,
     ]
     if not facts.is_planned:
         sources += (_nodes_outside, _unbounded_circuits)
@@ -243,14 +247,14 @@ def _uncovered_pdu_loss(facts: WiringFacts) -> Iterator[UnmetCondition]:
         yield _condition(facts.rack, UnmetKind.PDU_LOSS_UNCOVERED, names)
 
 
-def _doubtful_wiring(facts: WiringFacts) -> Iterator[UnmetCondition]:
+def _unusual_wiring(facts: WiringFacts) -> Iterator[UnmetCondition]:
     equipment = [one.name for one in facts.layout.slots if one.is_static and one.node_id is None]
-    details = list(rack_doubts(facts.signed.wiring, equipment))
-    if not facts.is_planned:  # a plan names a busway's doubts once, and not for each rack
+    details = list(probable_rack_mistakes(facts.signed.wiring, equipment))
+    if not facts.is_planned:  # a plan names a busway's mistakes once, and not for each rack
         for busway, *_ in facts.signed.busways:
-            details += (f"{busway.domain_id}: {doubt}" for doubt in busway_doubts(busway))
+            details += (f"{busway.domain_id}: {text}" for text in probable_busway_mistakes(busway))
     if details:
-        yield _condition(facts.rack, UnmetKind.WIRING_DOUBTFUL, details=details)
+        yield _condition(facts.rack, UnmetKind.WIRING_UNUSUAL, details=details)
 
 
 def _unbounded_circuits(facts: WiringFacts) -> Iterator[UnmetCondition]:

@@ -15,7 +15,7 @@ def is_exposed_to_lost_pdu(wiring: Wiring, cords: Cords | None) -> bool:
     return not survives_lost_pdu(wiring, cords)
 
 
-def rack_doubts(wiring: Wiring, equipment: Collection[str]) -> Iterator[str]:
+def probable_rack_mistakes(wiring: Wiring, equipment: Collection[str]) -> Iterator[str]:
     """Yield the probable mistakes of a rack. `equipment` names its loads that are no servers."""
     if wiring.breaker is not None and (warning := wiring.breaker._voltage_warning):
         yield warning
@@ -30,7 +30,7 @@ def rack_doubts(wiring: Wiring, equipment: Collection[str]) -> Iterator[str]:
         )
 
 
-def busway_doubts(busway: Busway) -> Iterator[str]:
+def probable_busway_mistakes(busway: Busway) -> Iterator[str]:
     """Yield the probable mistakes in a busway's breaker."""
     breaker = busway.breaker
     if warning := breaker._voltage_warning:

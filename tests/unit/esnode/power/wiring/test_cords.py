@@ -16,7 +16,7 @@ from esnode.inputs.errors import BadDocument
 from esnode.power._wiring.advice import _absent_names, rack_warnings
 from esnode.power._wiring.electrical import rack_rating
 from esnode.power._wiring.export import wiring_keys
-from esnode.power._wiring.hazards import rack_doubts
+from esnode.power._wiring.hazards import probable_rack_mistakes
 from esnode.power._wiring.intent import decode_intent, encode_intents
 from esnode.power._wiring.model import NODE_CIRCUITS_MAX
 from esnode.power._wiring.record import decode_wiring, encode_wiring
@@ -265,7 +265,7 @@ def test_bad_cabling_is_refused_with_its_line(lines, problem):
 def test_line_to_neutral_voltage_of_208_is_questioned():
     text = '[racks.r01]\nbreaker = { amps = 20, volts = "208LN", phases = 3 }'
 
-    (warning,) = rack_doubts(planned_site(text, {"r01": "n1"}).rack_of("r01").wiring, ())
+    (warning,) = probable_rack_mistakes(planned_site(text, {"r01": "n1"}).rack_of("r01").wiring, ())
 
     assert "write 208 without LN" in warning
 

@@ -42,8 +42,8 @@ def notices(signed, *, is_planned=False):
         ((BREAKER, "pdus = 2", "cords = 6"), []),
         ((BREAKER, "pdus = 3", 'cords = "4+2"'), []),
         ((BREAKER, 'cords = "4+2"'), []),
-        ((BREAKER, "cords = 2", 'plugs.n1 = "L1-L2"'), ["wiring_doubtful"]),
-        ((BREAKER.replace("208", '"208LN"'), "cords = 3"), ["wiring_doubtful"]),
+        ((BREAKER, "cords = 2", 'plugs.n1 = "L1-L2"'), ["wiring_unusual"]),
+        ((BREAKER.replace("208", '"208LN"'), "cords = 3"), ["wiring_unusual"]),
     ],
 )
 def test_preview_and_status_have_the_same_notices(stated, kinds):
@@ -58,7 +58,7 @@ def test_busway_that_assumes_ideal_power_is_a_notice_of_its_racks():
     busway = busway_of("row:a", wiring_of(BREAKER), {"r01": rack}, 0, [])
     signed = SignedWiring(wiring=rack, busways=(SignedBusway(busway, 1000, None, {}),))
 
-    assert notices(signed) == ["wiring_doubtful"]
+    assert notices(signed) == ["wiring_unusual"]
 
 
 def test_stated_fallback_far_below_the_budget_relies_on_the_reaction():
