@@ -44,6 +44,9 @@ class _Process(NamedTuple):
     def catches(self, *numbers: int) -> bool:
         return all(self.caught_mask >> (number - 1) & 1 for number in numbers)
 
+    def ignores(self, number: int) -> bool:
+        return bool(self.ignored_mask >> (number - 1) & 1)
+
     @property
     def is_python(self) -> bool:
         return (self.executable or self.name).startswith("python")
@@ -68,6 +71,10 @@ class ProcessRoles:
         """Whether the process is a shell."""
         return pid in self._processes and self._processes[pid].is_shell
 
+    def is_interactive_shell(self, pid: int) -> bool:
+        """Whether the process is a shell with job control, for which it ignores SIGTSTP."""
+        return self.is_shell(pid) and self._processes[pid].ignores(signal.SIGTSTP)
+
     def serves_files(self, pid: int) -> bool:
         """Whether the process is a FUSE daemon, such as the one that mounts an Apptainer image."""
         return pid in self._processes and _serves_files(pid, self._processes[pid])
@@ -86,7 +93,7 @@ class ProcessRoles:
             return not process.catches(signal.SIGABRT)
         # multiprocessing's fork server, whose workers exit with it.
         children = self._children[pid]
-        ignores_interrupt = process.ignored_mask >> (signal.SIGINT - 1) & 1
+        ignores_interrupt = process.ignores(signal.SIGINT)
         is_server = bool(children and ignores_interrupt) and not process.catches(signal.SIGTERM)
         return is_server and all(map(self.is_worker, children))
 
@@ -125,7 +132,7 @@ class ProcessRoles:
         trapping_shells = [
             pid
             for pid, process in self._processes.items()
-            if process.is_shell and process.catches(number)
+            if process.is_shell and process.catches(number) and not self.is_interactive_shell(pid)
         ]
         awaited: dict[int, set[int]] = {}
         for pid in self._processes.keys() - savers:
@@ -135,6 +142,9 @@ class ProcessRoles:
                 owners = [above for above in self._above(pid) if above in savers][:1]
             else:
                 owners = [below for below in self._below(pid) if below in savers]
+                # A launcher would relay the signal to a trap's commands, and so would a logout.
+                if pid not in trapping_shells and (self.is_launcher(pid) or self.is_shell(pid)):
+                    owners += [below for below in self._below(pid) if below in trapping_shells]
             if owners:
                 awaited[pid] = set(owners)
         return awaited

@@ -27,6 +27,7 @@ from esnode.workloads.supervisor.processes import (
     Cgroup,
     EnvironmentReader,
     ProcessSet,
+    _all_pids,
     descendants,
     is_log_filter,
     kill_everyone,
@@ -362,8 +363,11 @@ class JobSupervisor:
             self.send_stop_signal()
 
     def find_by_cgroup_and_ancestry(self) -> ProcessSet:
-        """Find the job's processes by cgroup and ancestry, which cannot hang."""
-        return {**self.cgroup.find(), **descendants()}
+        """Find the job's processes by cgroup and ancestry, which cannot hang.
+
+        Parents come first: a shell whose workers got a signal before it would skip its trap.
+        """
+        return {**descendants(), **self.cgroup.find()}
 
     def find_processes(self) -> ProcessSet:
         """Find all of the job's processes."""
@@ -380,7 +384,8 @@ class JobSupervisor:
     def send_stop_signal(self) -> None:
         """Send the stop signal, then start the grace period.
 
-        The launchers and workers of a process that may save get the signal after its exit.
+        The launchers and workers of a process that may save get the signal after its exit. A
+        process that starts after the signal is part of the clean-up, and gets only the final kill.
         """
         if self.launch["stop"].get("is_signalled_by_agent") and not self.state.get("is_time_up"):
             # A container's client would repeat the signal, or exit before its container.
@@ -394,10 +399,11 @@ class JobSupervisor:
         # A running shell would start its next command as soon as the saver exits.
         if shells := {pid: near[pid] for pid in deferred if roles.is_shell(pid)}:
             signal_each(shells, signal.SIGSTOP)
+        earlier_pids = _all_pids()
         self.ask({pid: ticks for pid, ticks in near.items() if pid not in deferred})
-        self.ask(self.find_by_environment(near))
-        if self._terminal:  # an interactive shell ignores SIGTERM, but not a logout
-            signal_each({pid: near[pid] for pid in near if roles.is_shell(pid)}, signal.SIGHUP)
+        # This search comes after the first signals, because a hung process delays it.
+        further = self.find_by_environment(near)
+        self.ask({pid: ticks for pid, ticks in further.items() if pid in earlier_pids})
         self.kill_at = monotonic_seconds() + self.grace_seconds
 
     def _signal_deferred(self) -> None:
@@ -417,6 +423,9 @@ class JobSupervisor:
         # In `train | tee log`, stopping tee would kill the trainer with SIGPIPE while it saves.
         workers = {pid: ticks for pid, ticks in found.items() if not is_log_filter(pid)}
         signal_each(workers, self.stop_signal)
+        if self._terminal:  # an interactive shell ignores SIGTERM, but not a logout
+            shells = filter(ProcessRoles(found, self.environments).is_interactive_shell, found)
+            signal_each({pid: found[pid] for pid in shells}, signal.SIGHUP)
         signal_each(found, signal.SIGCONT)
 
     def kill(self) -> None:

@@ -337,6 +337,11 @@ def tagged_processes(
     return processes
 
 
+def _all_pids() -> set[int]:
+    """Return the pids that exist now, without inspecting any process."""
+    return {int(name) for name in os.listdir("/proc") if name.isdecimal()}
+
+
 def _pids_of(uid: int) -> list[int]:
     """Return a user's pids, excluding this process."""
     pids = []

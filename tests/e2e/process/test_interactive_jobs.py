@@ -193,3 +193,22 @@ def test_jobs_of_a_killed_client_end_and_run_no_command_without_it(rack):
         assert "terminal disconnected" in ended(rack, name, seconds=120)["reason"]
     assert jobs_named(rack, "late")[0]["attempt"] == 1
     assert not marker.exists()
+
+
+@pytest.mark.costly
+@pytest.mark.parametrize("program", ["bash", "dash"])
+def test_a_stop_lets_a_script_in_the_shell_finish_its_trap(rack, program):
+    saved = rack.folder / f"saved-{program}"
+    (rack.folder / "trap.sh").write_text(
+        f"trap 'sleep 0.5; echo $? > {saved}; exit' TERM\n"
+        "sh -c 'echo working; exec sleep 280' & wait\n"
+    )
+    with submit_in_terminal(rack, f"trap-{program}", "--", program) as shell:
+        shell.expect("runs on")
+        shell.type("bash trap.sh\n")
+        shell.expect("working")
+
+        run(rack, "job", "stop", f"trap-{program}")
+
+        assert ended(rack, f"trap-{program}")["exit_signal"] != signal.SIGKILL
+        assert saved.read_text() == "0\n"
