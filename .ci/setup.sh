@@ -64,6 +64,7 @@ install_debian_programs() {
     command -v sudo >/dev/null || missing+=(sudo)
     command -v chromedriver >/dev/null || missing+=(chromium chromium-driver)
     command -v tmux >/dev/null || missing+=(tmux)
+    command -v screen >/dev/null || missing+=(screen)
     [ -x /usr/sbin/sshd ] || missing+=(openssh-server openssh-client)
     [ -x /lib/nut/dummy-ups ] || missing+=(nut-server nut-client)
     command -v nft >/dev/null || missing+=(nftables)

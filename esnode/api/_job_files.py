@@ -15,9 +15,11 @@ from esnode.workloads._model.caller import caller_process
 from esnode.workloads._model.ids import JobId
 from esnode.workloads._model.job import Job
 from esnode.workloads._process import launch, output
+from esnode.workloads._process.start_records import read_start_record
 from esnode.workloads.dependencies import JobRefused
 from esnode.workloads.manager import WorkloadManager
 from esnode.workloads.supervisor._interactive import END_FILE
+from esnode.workloads.supervisor._submitted_files import CHANGED_FILE
 
 SCHEMA = "esnode.job_files/1"
 WAIT_SECONDS = 2.0
@@ -67,6 +69,15 @@ class JobFiles:
             return await trio.to_thread.run_sync(
                 _used_directory, folder, job, planned, abandon_on_cancel=True
             )
+        return None
+
+    async def changed(self, job: Job) -> list[str] | None:
+        """Return the files that the job's last start on this node found changed."""
+        if job.spec is None or not caller_process(dict(job.spec.environment)).files:
+            return None
+        record = self._workloads.folder_of(job.id) / CHANGED_FILE
+        with trio.move_on_after(WAIT_SECONDS):
+            return await trio.to_thread.run_sync(read_start_record, record, abandon_on_cancel=True)
         return None
 
     async def check_resumable(self, job: Job) -> None:

@@ -27,6 +27,7 @@ from esnode.api.web import App, Request, Response
 from esnode.readings.schemas._jobs import JobFileDeletion, JobLogs, JobPowerCap, JobReadiness
 from esnode.runtime._service_script import allow_jobs_command
 from esnode.runtime.user_directory import UserLookupTimeout, name_of, run_user_lookup
+from esnode.workloads._model.conflicts import conflicts_of
 from esnode.workloads._model.ids import BadJobId, JobId, is_job_id, make_job_id, parse_job_id
 from esnode.workloads._model.job import Job, Owner
 from esnode.workloads._model.records import StopPurpose
@@ -115,7 +116,9 @@ def add_job_controls(app: App, workloads: WorkloadManager) -> None:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(workloads.wait_for_backup, job)
             nursery.start_soon(workloads.deps.wait_for_queue)
-        return json_response(describe_job(workloads.view(job.id)))
+        document = describe_job(workloads.view(job.id))
+        document["conflicts"] = conflicts_of(job, workloads.job_table)
+        return json_response(document)
 
     @app.get("/v1/jobs/{job}")
     async def show(request: Request) -> Response:
@@ -124,6 +127,7 @@ def add_job_controls(app: App, workloads: WorkloadManager) -> None:
         document = describe_job(workloads.view(job.id))
         document["are_files_deleted"] = await files.are_deleted(job)
         document["directory"] = await files.directory(job)
+        document["changed_files"] = await files.changed(job)
         return json_response(document)
 
     @app.post("/v1/jobs/{job}/stop")

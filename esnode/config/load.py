@@ -31,7 +31,13 @@ _LASTING_STATE = {
 }
 """Paths in a state directory that only a user's request creates."""
 CLIENT_VARIABLES = frozenset(
-    {"ESNODE_CONFIG", "ESNODE_AGENT", "ESNODE_NO_COLOR", "ESNODE_GPUS_IGNORE_FAULTS"}
+    {
+        "ESNODE_CONFIG",
+        "ESNODE_AGENT",
+        "ESNODE_NO_COLOR",
+        "ESNODE_GPUS_IGNORE_FAULTS",
+        "ESNODE_PRIVATE_JOB_DEFAULTS",
+    }
 )
 """``ESNODE_*`` variables that are not configuration keys."""
 

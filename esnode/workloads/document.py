@@ -195,6 +195,8 @@ def describe_job(view: JobView) -> JobDocument:
         "held_gpus": _describe_held_gpus(view.standing),
         "user_gpu_limit": view.standing.gpu_limit if view.standing else None,
         "directory": None,
+        "changed_files": None,
+        "conflicts": None,
     }
 
 

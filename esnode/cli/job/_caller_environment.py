@@ -5,17 +5,16 @@ A spec is stored on disk and sent to other nodes, so secrets are left out unless
 The job gets the variables on the list below, and those that the command's own scripts seem to read.
 """
 
-import contextlib
 import os
 import re
 from collections.abc import Collection, Sequence
 from fnmatch import fnmatchcase
 from typing import NamedTuple
 
-from esnode.cli.job._caller_directory import local_references, shell_scripts
+from esnode.cli.job._command_files import script_texts
 from esnode.cli.job._secrets import is_secret
 from esnode.workloads._model.container_command import container_command, is_client_variable
-from esnode.workloads._model.gpu_options import GPU_VARIABLES, _without_comments
+from esnode.workloads._model.gpu_options import GPU_VARIABLES
 from esnode.workloads._model.program import PATH
 from esnode.workloads._model.spec_values import RESERVED, RESERVED_PREFIX
 
@@ -48,7 +47,7 @@ _INTERACTIVE_ONLY = ("PYTHONSTARTUP", "PYTHONINSPECT", "CONDA_PROMPT_MODIFIER")
 _OF_THIS_LOGIN = (
     "SSH_*", "DISPLAY", "WAYLAND_DISPLAY", "XAUTHORITY", "DBUS_*", "XDG_RUNTIME_DIR",
     "XDG_SESSION_*", "XDG_SEAT*", "XDG_VTNR", "TMUX*", "STY", "WINDOW*", "GPG_TTY", "HOSTNAME",
-    "LINES", "COLUMNS", "VSCODE_*", "SUDO_*", "SLURM_*",
+    "LINES", "COLUMNS", "VSCODE_*", "SUDO_*", "SLURM_*", "SCREENDIR",
 )  # fmt: skip
 """These describe the caller's login or machine, and would mislead a program elsewhere."""
 _IRRELEVANT = (
@@ -60,11 +59,6 @@ _IRRELEVANT = (
     "BASH_FUNC_which%%", "which_declare",
 )  # fmt: skip
 """Settings of the shell, the terminal and the desktop, whose absence deserves no note."""
-_SCRIPT_NAME = re.compile(r"(?i)\.(py|sh|bash|sbatch|slurm|R|jl)$|makefile$|justfile$")
-_SCRIPT_CHARACTERS_MAX = 1_000_000
-_SCRIPTS_MAX = 16
-_INNER_SCRIPT = re.compile(r"(?<![\w./-])/?([\w.][\w./-]{0,200}\.(?:sh|py))\b")
-"""Matches a relative path, also after `$(dirname $0)/`. Installed software's scripts stay out."""
 _VARIABLE_USE = re.compile(
     r"""\$[{(]?(\w+)|["']([A-Z][A-Z0-9_]+)["']|(?:environ\[|environ\.get\(|getenv\()["'](\w+)["']"""
 )
@@ -149,30 +143,6 @@ def _names_in_scripts(command: Sequence[str]) -> set[str]:
     """Return the variables that the command's own scripts or Makefile may read."""
     texts = script_texts(command)
     return {"".join(match) for text in texts for match in _VARIABLE_USE.findall(text)}
-
-
-def script_texts(command: Sequence[str]) -> list[str]:
-    """Return the command's own scripts and Makefile, and the scripts that those name.
-
-    Those of a container are not here.
-    """
-    if container_command(command):
-        return []
-    texts = shell_scripts(command)
-    paths = [*local_references(command), *(word for word in command if os.path.isabs(word))]
-    read: set[str] = set()
-    while paths and len(read) < _SCRIPTS_MAX:
-        path = os.path.normpath(paths.pop(0))
-        if path in read or not _SCRIPT_NAME.search(path) or not os.path.isfile(path):
-            continue
-        read.add(path)
-        with contextlib.suppress(OSError), open(path, errors="replace") as file:
-            texts.append(file.read(_SCRIPT_CHARACTERS_MAX))
-            if not path.endswith(".py"):
-                names = dict.fromkeys(_INNER_SCRIPT.findall(_without_comments(texts[-1])))
-                folders = (os.curdir, os.path.dirname(path))
-                paths += [os.path.join(folder, name) for name in names for folder in folders]
-    return texts
 
 
 def _absolute(search_path: str) -> str:

@@ -10,7 +10,8 @@ import stat
 from collections.abc import Iterator, Sequence
 
 from cluster.base import system
-from esnode.cli.job._caller_environment import left_out_variables, script_texts
+from esnode.cli.job._caller_environment import left_out_variables
+from esnode.cli.job._command_files import script_texts
 from esnode.display.text import one_line
 from esnode.inputs.errors import shortened, shortened_list
 from esnode.workloads._model.caller import caller_process
@@ -95,13 +96,15 @@ def shell_differences(spec: JobSpec) -> Iterator[str]:
         yield f"`{code}` will fail, because a job cannot gain privileges."
     if "SSH_AUTH_SOCK" in os.environ and (code := _find(_USES_SSH, text)):
         yield f"`{code}` cannot use your ssh-agent in a job. It needs a key without a passphrase."
-    if code := _find(_LAUNCHERS, scripts):
+    # The parts of a training on several nodes need a fixed port.
+    is_alone = not caller_process(dict(spec.environment)).has_several_nodes
+    if is_alone and (code := _find(_LAUNCHERS, scripts)):
         option = "--master_port" if code == "deepspeed" else "--main_process_port"
         yield (
             f"`{code}` uses port 29500, which another job on the node may hold. In the script, "
             f'add {option} "$MASTER_PORT".'
         )
-    if not line.startswith("jupyter") and (code := _find(_FIXED_PORTS, text)):
+    if is_alone and not line.startswith("jupyter") and (code := _find(_FIXED_PORTS, text)):
         is_launcher = re.search("(?i)master.port|main.process|rdzv|tcp:", text)
         yield (
             f"`{code}` means a fixed port, which another job on the node may hold. Each job has a "

@@ -5,7 +5,6 @@ be placed on nodes without a shared file system, and gets a private directory th
 remote agent takes nothing from this machine's files or environment.
 """
 
-import contextlib
 import os
 import re
 import shutil
@@ -15,9 +14,9 @@ from pathlib import Path
 
 import click
 
-from cluster.base import system
 from esnode.cli.job._caller_directory import absent_script, local_references
-from esnode.cli.job._caller_environment import caller_environment, script_texts
+from esnode.cli.job._caller_environment import caller_environment
+from esnode.cli.job._command_files import script_texts
 from esnode.cli.job._logout import logout_warning
 from esnode.cli.job._submit_options import SubmitOptions
 from esnode.cli.shared.context import EXIT_USAGE, fail
@@ -27,7 +26,6 @@ from esnode.display.text import one_line
 from esnode.inputs._ranges import expand_names
 from esnode.inputs.errors import shortened
 from esnode.readings.schemas._job_spec import SpecDocument
-from esnode.workloads._model.caller import LIMIT_OPTIONS, PRIVATE_UMASK, CallerProcess
 from esnode.workloads._model.container_command import container_command
 from esnode.workloads._model.gpu_options import (
     UUIDS_VARIABLE,
@@ -78,22 +76,6 @@ def apply_options(document: SpecDocument, options: SubmitOptions) -> None:
         _warn_of_own_choice(document["command"])
         if warning := logout_warning():
             note(warning)
-
-
-def _add_caller_process(document: SpecDocument, *, may_use_directory: bool) -> None:
-    """Add this process's umask and limits, and its directory for the nodes that have it."""
-    if container_command(document["command"]):
-        return  # the engine starts the container's processes
-    umask = os.umask(PRIVATE_UMASK)
-    os.umask(umask)
-    limits = {name: system._resource_limits(name)[0] for name in LIMIT_OPTIONS}
-    # A checkpoint in the private directory moves with the job.
-    has_directory = "workdir" in document or document["checkpoint"].get("class") == "app"
-    directory = None
-    if may_use_directory and not has_directory and os.access(os.curdir, os.W_OK):
-        with contextlib.suppress(FileNotFoundError):  # the directory was deleted
-            directory = os.getcwd()
-    document["environment"] |= CallerProcess(umask, limits, directory).variables()
 
 
 def _apply_directories(document: SpecDocument, options: SubmitOptions, *, is_local: bool) -> None:

@@ -100,6 +100,13 @@ _unsupported = partial(click.option, hidden=True, expose_value=False, callback=_
     help="Run in a new, empty directory, which is deleted 7 days after the job ends.",
 )
 @click.option(
+    "--private-defaults",
+    is_flag=True,
+    envvar="ESNODE_PRIVATE_JOB_DEFAULTS",
+    help="Use umask 077, and a private directory unless the command uses a local file, as before "
+    "0.8.0. Also: ESNODE_PRIVATE_JOB_DEFAULTS=1.",
+)
+@click.option(
     "--env",
     "-e",
     multiple=True,
@@ -179,6 +186,8 @@ def submit(
             echo(f"{'note' if line in plan.notes else 'warning'}: {one_line(line)}", err=True)
         for line in _notes(ctx, spec, given):
             echo(f"note: {one_line(line)}", err=True)
+        for line in _warnings(ctx, spec, operator.agent.endpoint, document):
+            echo(f"warning: {one_line(line)}", err=True)
     job_id = document["id"]
     if warning := document.get("memory_limit_warning"):
         echo(f"warning: {one_line(warning)}", err=True)
@@ -282,6 +291,17 @@ def _notes(ctx: click.Context, spec: "JobSpec", given: SubmitOptions) -> list[st
     return list(filter(None, notes))
 
 
+def _warnings(
+    ctx: click.Context, spec: "JobSpec", endpoint: "AgentEndpoint", document: JobDocument
+) -> list[str]:
+    """Say why this job, or an earlier one, may succeed with a wrong result."""
+    from esnode.cli.job._conflicts import conflict_warnings
+    from esnode.cli.job._shell_functions import missing_functions
+
+    functions = missing_functions(spec) if _is_of_this_machine(ctx) else ()
+    return [*functions, *conflict_warnings(endpoint, document.get("conflicts") or ())]
+
+
 def _is_of_this_machine(ctx: click.Context) -> bool:
     return system.IS_LINUX and not is_remote(ctx)
 
@@ -333,14 +353,19 @@ def _spec_of_file(file: str | None, given: SubmitOptions) -> "JobSpec":
 
 
 def _build_spec(document: SpecDocument, given: SubmitOptions, file: str | None) -> "JobSpec":
-    from esnode.cli.job.options import _add_caller_process, apply_options
+    from esnode.cli.job._caller_process import add_caller_process
+    from esnode.cli.job.options import apply_options
     from esnode.workloads._model.spec_parser import SpecRefused, spec_of
 
     apply_options(document, given)
     if _is_of_this_machine(click.get_current_context()):
         # A job file has its own key for the directory, whose default is a private one.
         may_use_directory = file is None and not given.get("private_workdir")
-        _add_caller_process(document, may_use_directory=may_use_directory)
+        add_caller_process(
+            document,
+            may_use_directory=may_use_directory,
+            has_private_defaults=given.get("private_defaults", False),
+        )
     where = file or "command line"
     try:
         return spec_of(document)

@@ -389,6 +389,8 @@ def _facts(job: ShownJob) -> list[tuple[str, str]]:
         facts.append(("progress", "no step of a PyTorch optimizer has been reported"))
     if spec := job.get("spec"):
         facts.append(("directory", spec.get("workdir") or _directory_text(job)))
+    for path in job.get("changed_files") or ():
+        facts.append(("warning", f"{path} changed between the submission and the last start"))
     if limit := job.get("power_limit_status"):
         facts.append(("limit", limit))
     if warning := job.get("memory_limit_warning"):

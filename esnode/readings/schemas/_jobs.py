@@ -121,6 +121,15 @@ class JobDirectory(TypedDict):
     has_more: bool
 
 
+class JobConflict(JobIdentity):
+    """An earlier job of the same user. One in the phase `gone` may have started or ended since."""
+
+    changed_files: list[str]
+    """The waiting job's files that had other content at the new submission."""
+    shared_directory: str | None
+    """The new job's directory, if the earlier job got the same one by default."""
+
+
 class JobDocument(JobSummary):
     """One job, with what only its owner may read."""
 
@@ -138,6 +147,13 @@ class JobDocument(JobSummary):
     """The GPUs that the job's user may hold; null unless that limit keeps the job waiting."""
     directory: NotRequired[JobDirectory | None]
     """Null except in answer to `GET`, and if the node's disk does not answer."""
+    changed_files: NotRequired[list[str] | None]
+    """The scripts and configuration files that changed between the submission and the last start.
+
+    Null except in answer to `GET`, and if this node has compared none.
+    """
+    conflicts: NotRequired[list[JobConflict] | None]
+    """Up to five jobs; null except in answer to a submission."""
 
 
 class ShownJob(JobDocument):

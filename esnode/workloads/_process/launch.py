@@ -24,13 +24,14 @@ from esnode.workloads._model.gpu_options import on_own_gpus
 from esnode.workloads._model.job import Job
 from esnode.workloads._model.outcome import may_restart_after_interruption
 from esnode.workloads._model.program import PATH
+from esnode.workloads._model.several_nodes import spans_several_nodes
 from esnode.workloads._model.spec import JobSpec
 from esnode.workloads._process.adapters import JobAllocation, StartRefused
 from esnode.workloads._process.containers.arguments import run_arguments
 from esnode.workloads._process.gpu_environment import gpu_environment
 from esnode.workloads._process.gpu_environment import visible_devices as visible_devices
 from esnode.workloads._process.inheritance import Inheritance
-from esnode.workloads._process.ports import on_own_port
+from esnode.workloads._process.ports import MASTER_VARIABLES, on_own_port
 from esnode.workloads._process.resume_arguments import resume_launch
 from esnode.workloads._process.terminal import SUPERVISOR_SILENCE_SECONDS
 
@@ -134,6 +135,7 @@ def launch_document(
     hides_other_gpus: bool = False,
     inherited: Inheritance | None = None,
     ports: Mapping[str, str] | None = None,
+    sockets: Mapping[str, str] | None = None,
 ) -> dict[str, Any]:
     """Build the launch file's content. Raises `StartRefused` if the spec cannot run."""
     spec = job.spec
@@ -148,7 +150,12 @@ def launch_document(
     environment = _environment(job, spec, variables, home, workdir, agent_of(folder.parent))
     for name in (*CALLER_VARIABLES, *inherited.dropped_variables):
         environment.pop(name, None)
-    environment = {**(ports or {}), **environment}  # a port that the user has set stays
+    caller = caller_process(dict(spec.environment))
+    own = {**(ports or {}), **(sockets or {})}
+    # A job from the library or an older command has only its command line to judge by.
+    if caller.has_several_nodes or spans_several_nodes(" ".join(spec.command), environment):
+        own = {name: value for name, value in own.items() if name not in MASTER_VARIABLES}
+    environment = own | environment  # a value that the user has set stays
     if spec.is_instrumented:
         environment |= training_hook(job, folder).environment()
         environment[RESUME_ARGUMENTS] = "[]"
@@ -179,7 +186,8 @@ def launch_document(
         "cgroup": {"kind": kind, "paths": list(paths)},
         "cpus": list(given.cpus),
         "nice": 0,
-        "umask": caller_process(dict(spec.environment)).umask,
+        "umask": caller.umask,
+        "files": dict(caller.files),
         "limits": dict(inherited.limits),
         "notes": list(inherited.notes),
         "stop": {

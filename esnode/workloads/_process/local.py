@@ -46,6 +46,7 @@ from esnode.workloads._process.leftovers import (
     is_locked,
     read_state,
 )
+from esnode.workloads._process.multiplexers import create_socket_directory, remove_socket_directory
 from esnode.workloads._process.output import mark_epoch, output_size
 from esnode.workloads._process.ports import JobPorts
 from esnode.workloads._process.resume_arguments import added_arguments
@@ -141,6 +142,7 @@ class LocalProcesses:
                 hides_other_gpus=is_confined,
                 inherited=inherit(job, folder / launch.WORK),
                 ports=self._ports.assign(job.id),
+                sockets=None if command else create_socket_directory(folder, job.owner),
             )
             if command:
                 name = container_name(command, job)
@@ -401,6 +403,7 @@ class LocalProcesses:
             if key[0] == job.id:
                 self._checkpointers.pop(key, None)
         self._ports.release(job.id)
+        remove_socket_directory(self._folder / job.id, job.owner)
         self._leftovers.clean(_runs(job))
         spec = job.spec
         if job.result is Result.SUCCEEDED and spec and spec.is_instrumented:

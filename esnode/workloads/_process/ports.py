@@ -13,6 +13,7 @@ from esnode.workloads._model.gpu_options import _after
 from esnode.workloads._model.ids import JobId
 
 PORT_VARIABLE = "ESNODE_JOB_PORT"
+MASTER_VARIABLES = ("MASTER_PORT", "PET_MASTER_PORT")
 _PORTS = range(20000, 29000)
 """Below the kernel's ephemeral ports, which an outgoing connection could take before the job."""
 _TRIES = 50
@@ -40,7 +41,7 @@ class JobPorts:
                     ports.append(port)
                 if len(ports) == 2:
                     master, own = map(str, ports)
-                    return {"MASTER_PORT": master, "PET_MASTER_PORT": master, PORT_VARIABLE: own}
+                    return dict.fromkeys(MASTER_VARIABLES, master) | {PORT_VARIABLE: own}
         return {}
 
     def release(self, job: JobId) -> None:

@@ -3,18 +3,13 @@
 These arguments, such as `--resume ckpt/last.pt`, make a program load its own checkpoint.
 """
 
-import os
 import shlex
 from pathlib import Path
 from typing import Any
 
-import msgspec
-
-from cluster.base import system
 from esnode.workloads._model.job import Job
+from esnode.workloads._process.start_records import read_start_record
 from esnode.workloads.supervisor._resume import ADDED_FILE
-
-_BYTES_MAX = 65_536
 
 
 def resume_launch(job: Job) -> dict[str, Any] | None:
@@ -32,9 +27,5 @@ def resume_launch(job: Job) -> dict[str, Any] | None:
 
 def added_arguments(folder: Path) -> str | None:
     """Return the arguments that the job's last start has got, quoted; None if unknown. Blocks."""
-    try:
-        flags = os.O_RDONLY | system.NONBLOCK | system.NOFOLLOW
-        with open(os.open(folder / ADDED_FILE, flags), "rb") as file:
-            return shlex.join(msgspec.json.decode(file.read(_BYTES_MAX), type=list[str]))
-    except (OSError, TypeError, msgspec.DecodeError):
-        return None
+    added = read_start_record(folder / ADDED_FILE)
+    return None if added is None else shlex.join(added)

@@ -16,14 +16,6 @@ ADDED_FILE = "resume-arguments.json"
 """In the job's directory: the arguments that the last start has added."""
 
 
-def open_record() -> int | None:
-    """Open `ADDED_FILE`. Call this before changing the user and the directory."""
-    with contextlib.suppress(OSError):  # a full state disk must not prevent a start
-        flags = os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC | os.O_NOFOLLOW
-        return os.open(ADDED_FILE, flags, 0o600)
-    return None
-
-
 def add_arguments(launch: dict[str, Any], record: int | None) -> None:
     """Change the launch's command and environment, in the child's own copy."""
     resume = launch["resume"]

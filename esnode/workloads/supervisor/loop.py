@@ -94,6 +94,8 @@ class JobSupervisor:
         if launch.get("resume"):
             # Only these jobs need it, and an upgrade may replace its files before a restart.
             __import__("esnode.workloads.supervisor._resume")
+        if launch.get("files"):
+            __import__("esnode.workloads.supervisor._submitted_files")
         self.epoch = int(launch["epoch"])
         self.output = RotatingLog(launch)
         self.cgroup = Cgroup(launch)

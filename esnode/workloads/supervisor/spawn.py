@@ -39,13 +39,19 @@ def exec_job(launch: dict[str, Any], cgroup: Cgroup, output: int, told: int) -> 
         if launch.get("resume"):
             from esnode.workloads.supervisor import _resume  # the supervisor has imported it
 
-            record = _resume.open_record()
+            record = _open_record(_resume.ADDED_FILE)
+        if launch.get("files"):
+            from esnode.workloads.supervisor import _submitted_files  # likewise
+
+            changes_record = _open_record(_submitted_files.CHANGED_FILE)
         step = f"user {launch['uid']}"
         _take_user(launch)
         step = str(launch["workdir"])
         os.chdir(launch["workdir"])
         if launch.get("resume"):
             _resume.add_arguments(launch, record)
+        if launch.get("files"):
+            _submitted_files.report_changes(launch["files"], changes_record)
         step = launch["argv"][0]
         os.execvpe(launch["argv"][0], launch["argv"], launch["environment"])
     except OSError as error:
@@ -56,6 +62,15 @@ def exec_job(launch: dict[str, Any], cgroup: Cgroup, output: int, told: int) -> 
         os.write(error_fd, f"{step}: {error}".encode(errors="replace")[:ERROR_BYTES_MAX])
     finally:
         os._exit(EXIT_NOT_STARTED)
+
+
+def _open_record(name: str) -> int | None:
+    """Open a file in the job's directory. Call this before changing the user and the directory."""
+    flags = os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC | os.O_NOFOLLOW
+    try:
+        return os.open(name, flags, 0o600)
+    except OSError:
+        return None  # a full state disk must not prevent a start
 
 
 def _reset_signals() -> None:

@@ -4,10 +4,15 @@ import os
 import shlex
 
 import pytest
+from hypothesis import HealthCheck, given, settings
+from hypothesis import strategies as st
 
 from esnode.cli.job import _shell_differences
+from esnode.cli.job._caller_process import add_caller_process
 from esnode.cli.job._shell_differences import directory_note, shell_differences
-from esnode.cli.job.options import _add_caller_process, apply_options, command_document
+from esnode.cli.job._shell_functions import missing_functions
+from esnode.cli.job.options import apply_options, command_document
+from esnode.workloads._model.caller import caller_process
 from esnode.workloads._model.spec_parser import spec_of
 
 
@@ -31,7 +36,7 @@ def spec(command, **given):
     options = {"name": None, "gpus": 1, "priority": None, "preemptible": False, **given}
     document = command_document(shlex.split(command), options)
     apply_options(document, options | {"is_forced": True})
-    _add_caller_process(document, may_use_directory=True)
+    add_caller_process(document, may_use_directory=True)
     return spec_of(document)
 
 
@@ -106,3 +111,69 @@ def test_the_submission_says_when_files_may_be_deleted(tmp_path):
     assert f"runs in {tmp_path}. On a node without it" in directory_note(spec("tool"))
     assert "runs in a private directory" in directory_note(spec("tool", checkpoint="out"))
     assert directory_note(spec("tool", workdir=".")) == ""
+
+
+@pytest.mark.parametrize(
+    ("text", "is_warned"),
+    [
+        ("conda activate vision", True),
+        ("cd x && micromamba activate vision", True),
+        ("mamba activate vision", True),
+        ("pyenv activate vision", True),
+        ("workon vision", True),
+        ("spack load cuda", True),
+        ("module load cuda", True),
+        ("source ~/.bashrc; conda activate vision", True),
+        ("source ~/.bashrc; nvm use 20", False),
+        ("source /opt/conda/etc/profile.d/conda.sh; conda activate vision", False),
+        ("# cd x; conda activate vision", False),
+        ("echo conda activate vision", False),
+        ("conda run -n vision python a.py", False),
+    ],
+)
+def test_a_function_of_the_interactive_shell_is_named_with_its_remedy(tmp_path, text, is_warned):
+    os.environ |= {"HOME": str(tmp_path), "MODULEPATH": "/modules"}
+    (tmp_path / ".bashrc").write_text(". nvm.sh\ncase $- in *i*) ;; *) return;; esac\n. conda.sh")
+    (tmp_path / "run.sh").write_text(f"#!/bin/bash\n{text}")
+
+    warnings = list(missing_functions(spec("bash run.sh")))
+
+    assert ["(run.sh, line 2)" in warning for warning in warnings] == [True] * is_warned
+    assert any(missing_functions(spec(f"bash -c '{text}'"))) is is_warned
+    assert not any(missing_functions(spec("bash -i run.sh")))
+    for warning in warnings:
+        (tmp_path / "run.sh").write_text(f"{warning.split('`')[3]}\n{text}")
+        assert not any(missing_functions(spec("bash run.sh")))
+
+
+@pytest.mark.parametrize(
+    ("command", "options", "expected"),
+    [
+        ("python a.py --config=a.yaml data.bin", {}, {"a.py", "a.yaml"}),
+        ("python -m a 'my run.toml' --output-file old.json", {}, {"a.py", "my run.toml"}),
+        ("bash run.sh", {}, {"run.sh", "a.py", "a.yaml"}),
+        ("bash plain", {}, {"plain"}),
+        ("sh -c 'cd sub && python b.py'", {}, {"sub/b.py"}),
+        ("python b.py a.yaml", {"workdir": "sub"}, {"sub/b.py"}),
+        ("tool pipe.json large.json", {}, set()),
+    ],
+)
+def test_the_submission_records_the_files_that_the_job_reads(tmp_path, command, options, expected):
+    (tmp_path / "sub").mkdir()
+    for name in ("a.py", "a.yaml", "data.bin", "my run.toml", "old.json", "plain", "sub/b.py"):
+        (tmp_path / name).touch()
+    (tmp_path / "run.sh").write_text('python a.py -c "$HERE/a.yaml" >old.json')
+    (tmp_path / "large.json").write_bytes(bytes(5 * 1024**2))
+    os.mkfifo(tmp_path / "pipe.json")
+
+    files = caller_process(dict(spec(command, **options).environment)).files
+
+    assert files.keys() == {str(tmp_path / name) for name in expected}
+
+
+@settings(suppress_health_check=[HealthCheck.function_scoped_fixture])
+@given(st.lists(st.sampled_from(["cd ", "a.yaml", "conda activate", *"~/$ '>\n\0\x1b"])))
+def test_any_script_can_be_submitted(tmp_path, parts):
+    (tmp_path / "run.sh").write_text("".join(parts) + " ~\0/a.yaml")
+
+    assert all(map(str.isprintable, missing_functions(spec("bash run.sh"))))

@@ -18,6 +18,7 @@ from esnode.workloads._model.caller import (
     caller_process,
 )
 from esnode.workloads._model.job import Owner
+from esnode.workloads._model.several_nodes import spans_several_nodes
 from esnode.workloads._process import ports
 from esnode.workloads._process.adapters import JobAllocation
 from esnode.workloads._process.inheritance import inherit
@@ -118,6 +119,8 @@ def test_a_port_is_given_only_if_it_is_free_and_no_other_job_has_it(monkeypatch)
         st.integers(0, 0o777),
         st.dictionaries(st.sampled_from(list(LIMIT_OPTIONS)), st.integers(-1, 10**17)),
         st.none() | st.text().map("/{}".format),
+        st.dictionaries(st.text(max_size=50).map("/{}".format), st.just("0123abcd"), max_size=5),
+        st.booleans(),
     )
 )
 def test_the_callers_process_survives_its_encoding(caller):
@@ -130,3 +133,49 @@ def test_any_text_gives_valid_values(variables):
 
     assert 0 <= caller.umask <= 0o777
     assert all(-1 <= limit < 2**63 for limit in caller.limits.values())
+
+
+def test_files_that_do_not_fit_into_a_spec_are_left_out():
+    files = dict.fromkeys(["/" + "a" * 5000, "/\udcff.py", "/b.py"], "0123abcd")
+
+    assert list(caller_process(CallerProcess(0, {}, None, files).variables()).files) == ["/b.py"]
+
+
+@pytest.mark.parametrize(
+    ("code", "variables", "has_own_port"),
+    [
+        ("torchrun --nnodes 2 --node_rank 1 --master_addr host a.py", {}, False),
+        ("torchrun --nnodes=1:4 a.py", {}, False),
+        ("torchrun a.py", {"PET_NNODES": "2"}, False),
+        ("accelerate launch --num_machines 2 a.py", {}, False),
+        ("accelerate launch --config_file a.yaml --machine_rank 0 a.py", {}, False),
+        ("deepspeed --no_ssh --num_nodes 2 --node_rank 0 a.py", {}, False),
+        ("python a.py", {"RANK": "1", "WORLD_SIZE": "2"}, False),
+        ("python a.py --trainer.num_nodes=2", {"NODE_RANK": "0"}, False),
+        ("N=${N:-1}; torchrun --nnodes $N a.py", {"N": "2"}, False),
+        ("torchrun --nnodes $1 a.py", {}, False),
+        ("N=${N:-1}; torchrun --nnodes $N a.py", {}, True),
+        ("torchrun --nnodes $1 --master_port $MASTER_PORT a.py", {}, True),
+        ("torchrun --nnodes 1 --node_rank 0 a.py", {}, True),
+        ("torchrun --node_rank 0 a.py", {}, True),
+        ("WORLD_SIZE=4 torchrun --nproc_per_node 4 a.py", {}, True),
+        ("WORLD_SIZE=4 python spawns.py", {}, True),
+        ("python a.py", {"RANK": "0", "WORLD_SIZE": "1"}, True),
+        ("RANK=16; python lora.py", {}, True),
+        ("torchrun graph.py --num_nodes 1000", {}, True),
+    ],
+)
+def test_only_a_training_on_one_node_gets_its_own_port(tmp_path, code, variables, has_own_port):
+    document = launched(tmp_path, variables=variables, command=tuple(code.split()))
+
+    for name in ports.MASTER_VARIABLES:
+        assert (name in document["environment"]) is has_own_port
+    assert ports.PORT_VARIABLE in document["environment"]
+    assert not [word for word in document["argv"] if "_port=" in word]
+
+
+@given(st.lists(st.sampled_from(["--nnodes ", "N=", "$N", "${N:-", *"}1( \n"])).map("".join))
+def test_a_count_of_two_nodes_holds_in_any_script(code):
+    spans_several_nodes(code, {"N": code})
+
+    assert spans_several_nodes(f"torchrun --nnodes 2 a.py\n{code}", {})

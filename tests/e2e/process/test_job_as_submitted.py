@@ -1,0 +1,164 @@
+"""A job runs what was submitted, or says so. Scripts for 0.7.0 and for 0.8.0 both work."""
+
+import json
+import os
+import re
+from contextlib import ExitStack
+
+import pytest
+
+from tests.support.harness.agents import eventually, run_esnode, wait_until
+from tests.support.harness.forked_commands import forked_commands
+from tests.support.harness.migration_racks import MovingRack
+from tests.support.harness.power_racks import NAMES
+
+pytestmark = [pytest.mark.process, pytest.mark.xdist_group("as-submitted")]
+
+HERE, THERE = NAMES[:2]
+
+
+@pytest.fixture(scope="module")
+def rack(tmp_path_factory):
+    with ExitStack() as stack:
+        made = MovingRack(tmp_path_factory.mktemp("rack"), stack)
+        made.names = (HERE, THERE)
+        made.form()
+        yield made
+
+
+class User:
+    """Runs job commands in one directory."""
+
+    def __init__(self, rack, folder):
+        self._rack, self._folder = rack, folder
+        self.variables = {}
+        self.wait_for_go = f"until [ -e {folder}/go ]; do sleep 0.2; done"
+
+    @forked_commands()
+    def job(self, *words):
+        state = f"--state-dir={self._rack.state_dir(HERE)}"
+        done = run_esnode(self._folder, state, "job", *words, timeout_seconds=90, **self.variables)
+        assert done.returncode == 0, done.stderr
+        return done
+
+    def submit(self, *words, node=HERE):
+        """Return the job's ID, and the warnings of its submission."""
+        done = self.job("submit", f"--node={node}", *words)
+        return done.stdout.split()[1], re.findall("(?m)^warning: (.*)", done.stderr)
+
+    def wait_for(self, job, state, node=HERE):
+        wait_until(lambda: self._rack.job(node, job).get("state") == state, seconds=60, why=state)
+
+    def final_log(self, job, node=HERE):
+        self.wait_for(job, "succeeded", node)
+        return self.job("logs", job).stdout
+
+
+@pytest.fixture
+def user(rack, tmp_path):
+    umask = os.umask(0o022)
+    yield User(rack, tmp_path)
+    os.umask(umask)
+    (tmp_path / "go").touch()
+
+
+@pytest.mark.parametrize("node", [HERE, pytest.param(THERE, marks=pytest.mark.costly)])
+def test_a_script_that_is_edited_while_its_job_waits_is_named(user, tmp_path, node):
+    busy, _ = user.submit("--gpus=2", "--workdir=.", "--", "sh", "-c", user.wait_for_go, node=node)
+    user.wait_for(busy, "running", node)
+    script = tmp_path / "run.sh"
+    script.write_text("echo trains with 0.1")
+    first, no_warnings = user.submit("--gpus=1", "--", "bash", "run.sh", node=node)
+
+    script.write_text("echo trains with 0.01")
+    second, (warning,) = user.submit("--gpus=1", "--", "bash", "run.sh", node=node)
+    (tmp_path / "go").touch()
+
+    assert not no_warnings
+    assert f"job {first} (bash) still waits, and will get the changed {script}" in warning
+    assert f"'{script}' has changed since the submission" in user.final_log(first, node)
+    assert f"warning     {script} changed" in user.job("show", first).stdout
+    assert user.final_log(second, node) == "trains with 0.01\n"
+    assert json.loads(user.job("show", "--json", second).stdout)["changed_files"] == []
+    script.write_text("echo the others have ended")
+    assert user.submit("--", "bash", "run.sh")[1] == []
+
+
+@pytest.mark.costly
+def test_a_changed_configuration_is_named_after_a_migration(rack, user, tmp_path):
+    config = tmp_path / "config.yaml"
+    config.write_text("rate: 0.1\n")
+    (tmp_path / "run.sh").write_text(
+        f"trap 'sleep 0.5; echo trap ends with $?; exit' TERM\ncat config.yaml; {user.wait_for_go}"
+    )
+    words = ("--gpus=1", "--preemptible", "--", "bash", "run.sh")
+    job, _ = user.submit(*words, node=f"{HERE},{THERE}")
+
+    def running_node():
+        return [name for name in rack.names if rack.job(name, job).get("state") == "running"]
+
+    wait_until(running_node, seconds=60, why="the start")
+    wait_until(lambda: "rate" in user.job("logs", job).stdout, seconds=60, why="the first output")
+    (target,) = {HERE, THERE}.difference(running_node())
+    config.write_text("rate: 0.01\n")
+
+    eventually(lambda: user.job("migrate", job, "--to", target))
+    (tmp_path / "go").touch()
+
+    expected = rf"(?s)rate: 0.1\n.*trap ends with 0\n.*'{config}' has changed.*rate: 0.01\n"
+    assert re.search(expected, user.final_log(job, target))
+    assert json.loads(user.job("show", "--json", job).stdout)["changed_files"] == [str(config)]
+
+
+def test_conda_activate_is_named_and_its_remedy_works(user, tmp_path):
+    conda = tmp_path / "conda"
+    conda.write_text("#!/bin/sh\n[ $2 = hook ] && echo 'conda() { active=$2; }'")
+    conda.chmod(0o755)
+    user.variables["PATH"] = f"{tmp_path}:/usr/bin:/bin"
+    text = "conda activate vision\necho trains in ${active-base}"
+    (tmp_path / "job.sh").write_text(text)
+
+    _, (warning,) = user.submit("--", "bash", "job.sh")
+    (tmp_path / "repaired.sh").write_text(f"{warning.split('`')[3]}\n{text}")
+    job, warnings = user.submit("--", "bash", "repaired.sh")
+
+    assert warning.startswith("`conda activate vision` (job.sh, line 1)")
+    assert (user.final_log(job), warnings) == ("trains in vision\n", [])
+
+
+@pytest.mark.parametrize(
+    ("variables", "node", "results"),
+    [
+        ({"ESNODE_PRIVATE_JOB_DEFAULTS": "1"}, HERE, ["1 600\n", "2 600\n"]),
+        ({}, HERE, ["2 644\n", "2 644\n"]),
+        pytest.param({}, THERE, ["2 644\n", "2 644\n"], marks=pytest.mark.costly),
+    ],
+    ids=["0.7.0", "0.8.0", "0.8.0 on another node"],
+)
+def test_a_sweep_has_the_results_of_its_release(user, tmp_path, variables, node, results):
+    user.variables |= variables
+    jobs = {}
+    for seed in (1, 2):
+        code = f"echo {seed} > result; : > {tmp_path}/{seed}.done; {user.wait_for_go}; "
+        code += "echo $(cat result) $(stat -c %a result)"
+        job, warnings = user.submit("--gpus=1", "--", "sh", "-c", code, node=node)
+        jobs[job] = warnings
+        wait_until((tmp_path / f"{seed}.done").exists, seconds=60, why="the result")
+    (tmp_path / "go").touch()
+
+    assert [user.final_log(job, node) for job in jobs] == results
+    first, second = jobs.values()
+    assert not first
+    assert [f"also uses {tmp_path}" in line for line in second] == ([] if variables else [True])
+
+
+def test_two_jobs_of_one_training_get_the_same_port(user, tmp_path):
+    (tmp_path / "torchrun").write_text("#!/bin/sh\necho ${PET_MASTER_PORT-29500}")
+    (tmp_path / "torchrun").chmod(0o755)
+    line = "./torchrun --nnodes 2 --master_addr host --node_rank"
+    (tmp_path / "run.sh").write_text(f"{line} $1")
+
+    first, _ = user.submit("--", *line.split(), "0")
+    second, _ = user.submit("--", "bash", "run.sh", "1")
+
+    assert user.final_log(first) == user.final_log(second) == "29500\n"

@@ -1,0 +1,97 @@
+"""What real supervisors do about a job's changed files, and about tmux and screen."""
+
+import os
+import shutil
+import subprocess
+import tempfile
+from pathlib import Path
+
+import pytest
+
+from esnode.workloads._model.caller import CallerProcess
+from esnode.workloads.supervisor._submitted_files import checksum
+from tests.support.harness.agents import needs_root
+from tests.support.harness.job_processes import NOBODY, bench, is_alive
+
+pytestmark = pytest.mark.process
+
+
+@pytest.fixture
+def jobs(tmp_path):
+    with bench(tmp_path / "jobs") as made:
+        yield made
+
+
+@pytest.fixture
+def public():
+    """A directory with a short path, which every user can enter."""
+    with tempfile.TemporaryDirectory(dir="/tmp") as folder:
+        os.chmod(folder, 0o755)
+        yield Path(folder)
+
+
+def submitted(path):
+    path.write_text("rate: 0.1")
+    return CallerProcess(0o022, {}, None, {str(path): checksum(str(path))}).variables()
+
+
+def test_files_are_compared_again_at_a_restart(jobs, public):
+    config = public / "a\x1b[2J.yaml"
+    restart = {"policy": "on-failure", "maximum": 1, "backoff": "0.1s"}
+    script = f"echo start; echo >> '{config}'; exit 1"
+
+    job = jobs.bash(script, environment=submitted(config), restart=restart)
+
+    jobs.wait_for_end(job)
+    first, warning, second = jobs.output(job).splitlines()
+    assert first == second == "start"
+    assert r"a\x1b[2J.yaml' has changed" in warning
+
+
+@needs_root
+@pytest.mark.parametrize(("mode", "is_read"), [(0o644, True), (0o600, False)])
+def test_files_are_compared_with_the_rights_of_the_jobs_user(jobs, public, mode, is_read):
+    environment = submitted(public / "a.yaml")
+    (public / "a.yaml").chmod(mode)
+
+    job = jobs.bash(
+        'test -O "$TMUX_TMPDIR" && echo', uid=NOBODY, workdir="/", environment=environment
+    )
+
+    assert jobs.wait_for_end(job).exit_code == 0
+    assert ("cannot be read" not in jobs.output(job)) is is_read
+
+
+@pytest.mark.parametrize(
+    ("variable", "start", "window", "end"),
+    [
+        ("TMUX_TMPDIR", "tmux new -d", "tmux new -d", "tmux kill-server"),
+        ("SCREENDIR", "screen -dmS a", "screen -S a -X screen", "screen -S a -X quit"),
+    ],
+    ids=["tmux", "screen"],
+)
+def test_a_window_stays_in_the_job_beside_an_earlier_server(
+    jobs, public, variable, start, window, end
+):
+    if not shutil.which(start.split()[0]):
+        pytest.skip(f"needs {start.split()[0]}")
+    (default := public / "sockets").mkdir(mode=0o700)  # stands for the program's default
+    login = {"PATH": os.environ["PATH"], variable: str(default)}
+    (public / "probe").write_text(f"echo ${variable} $$ $ESNODE_JOB_ID > {public}/seen; sleep 280")
+    subprocess.run([*start.split(), "sleep", "280"], env=login, check=True)
+    try:
+        job = jobs.bash(
+            f"export {variable}=${{{variable}-{default}}}; "
+            f"{window} sh {public}/probe || {start} sh {public}/probe; sleep 280"
+        )
+        sockets, pid, *owner = jobs.wait_for_text(public / "seen").split()
+        assert owner == [job.id]
+
+        jobs.adapter.stop(job)
+        jobs.wait_for_end(job)
+        jobs.adapter.clean(job)
+
+        assert not is_alive(int(pid))
+        assert not os.path.exists(sockets)
+    finally:
+        subprocess.run(end.split(), env=login, check=True)
