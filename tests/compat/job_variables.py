@@ -78,6 +78,8 @@ class JobEnvironments:
             return "<user>"
         if name == "PATH":
             return re.sub("^/.+", "<directories>", value)
+        if name.endswith("_PORT"):
+            return re.sub("^2[0-8][0-9]{3}$", "<port>", value)
         if name == "ESNODE_JOB_AGENT":
             return re.sub("^[0-9a-f]{8}$", "<agent ID>", value)
         for index, gpu in enumerate(self._agent.status()["gpus"]):
