@@ -30,9 +30,8 @@ from esnode.power._wiring.model import PAIRS, Circuit, CircuitKind, Wiring
 
 _SHARING_RATIO = 1.1
 """A supply may carry this multiple of an equal part of its node's draw."""
-_SENSOR_RATIO = 0.03
-_PHASE_RATIO = 0.02
-"""How far one phase's voltage may differ from the others'."""
+_SENSOR_RATIO = 0.04
+"""A sensor errs by up to 3%, and the phases' voltages differ a little."""
 _ROUNDING_AMPERES = 0.05
 _THRESHOLD_AMPERES = 0.5
 """Some PDUs show any lower current as 0."""
@@ -140,13 +139,6 @@ def _with_standby(wiring: Wiring, draw: LoadDraw) -> Range:
     return Range(draw.volt_amperes.low, draw.volt_amperes.high + standby)
 
 
-def _true_amperes(mean: MeanCurrent, error_ratio: float) -> Range:
-    error_amperes = _ROUNDING_AMPERES + mean.sampling_error_amperes
-    lowest = max(0.0, mean.amperes - error_amperes) if mean.amperes > _THRESHOLD_AMPERES else 0.0
-    highest = max(_THRESHOLD_AMPERES, mean.amperes + error_amperes)
-    return Range(lowest / (1 + error_ratio), highest / (1 - error_ratio))
-
-
 class _Comparison:
     """The banks, or the lines, of all the rack's PDUs."""
 
@@ -160,7 +152,12 @@ class _Comparison:
         circuits = stated_circuits(wiring, kind)
         self._means = means
         self._volts = {circuit: _volts(wiring, circuit) for circuit in circuits}
-        self._loads = [_with_standby(wiring, draw) for draw in draws]
+        # A sleeping supply's current is reactive, so it shows only on a circuit without real load.
+        lowest = min(mean.amperes * self._volts[mean.gauge.circuits[0]] for mean in means)
+        may_sleep = lowest < 2 * _STANDBY_VOLT_AMPERES * len(draws)
+        self._loads = [
+            _with_standby(wiring, one) if may_sleep else one.volt_amperes for one in draws
+        ]
         self._portions = [
             {circuit: _highest_portion(wiring, circuit, draw) for circuit in circuits}
             for draw in draws
@@ -175,13 +172,11 @@ class _Comparison:
         self._supply_ratio_min = factor * voltage
 
     def excesses(self) -> Iterator[Contradiction]:
-        """Yield each gauge and group that is above its bound, whatever the sensors' errors."""
+        """Yield each gauge and group that is above its bound by more than the sensors' errors."""
         for group in self._groups():
-            # The phases' voltages average out in a group that has three circuits.
-            error_ratio = _SENSOR_RATIO + (_PHASE_RATIO if len(group) < 3 else 0.0)
-            inside = sum(self._volt_amperes(mean, error_ratio).low for mean in group)
-            others = (mean for mean in self._means if mean not in group)
-            total = inside + sum(self._volt_amperes(mean, _SENSOR_RATIO).high for mean in others)
+            inside = self._volt_amperes(group).low
+            others = [mean for mean in self._means if mean not in group]
+            total = inside + self._volt_amperes(others).high
             circuits = [circuit for mean in group for circuit in mean.gauge.circuits]
             if self._is_delta:
                 # The lines total at least the square root of 3 times the pairs' currents.
@@ -200,10 +195,20 @@ class _Comparison:
             )
         return filter(None, dict.fromkeys(groups))
 
-    def _volt_amperes(self, mean: MeanCurrent, error_ratio: float) -> Range:
-        volts = self._volts[mean.gauge.circuits[0]]
-        low, high = _true_amperes(mean, error_ratio)
-        return Range(low * volts, high * volts)
+    def _volt_amperes(self, means: Sequence[MeanCurrent]) -> Range:
+        """Return what gauges carry together. Their errors are independent, and partly cancel."""
+        total = hidden = 0.0
+        errors = []
+        for gauge, amperes, sampling_error_amperes in means:
+            volts = self._volts[gauge.circuits[0]]
+            if amperes <= _THRESHOLD_AMPERES:
+                hidden += volts * _THRESHOLD_AMPERES
+                continue
+            total += volts * amperes
+            error_amperes = _SENSOR_RATIO * amperes + _ROUNDING_AMPERES + sampling_error_amperes
+            errors.append(volts * error_amperes)
+        error = math.hypot(*errors)
+        return Range(max(0.0, total - error), total + error + hidden)
 
     def _bound(self, circuits: Collection[Circuit], measured_total: float) -> float:
         """Return the most volt-amperes, at the nominal voltage, that these circuits carry."""

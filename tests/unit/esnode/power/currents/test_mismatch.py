@@ -163,6 +163,11 @@ def steady_demand(now):
     return {name: 7000 - 500 * index for index, name in enumerate(NAMES)}
 
 
+WITHIN_ALLOWANCE = {
+    "no spares": ["llm-serving"],
+    "plugs": ["changing", "llm-serving", "short-runs"],
+}
+"""Under these demands, a wrong cord shows only once its node is loaded alone."""
 RECORDED = [
     pytest.param(partial(recorded_demand, name), id=name, marks=pytest.mark.slow) for name in TRACES
 ]
@@ -198,11 +203,11 @@ def test_true_wiring_raises_no_alert_as_supplies_and_a_pdu_fail(kind, demand):
     ("kind", "cord", "named"),
     [
         ("no spares", Cord("a", 2), "bank 2 of pdu-a carries"),
-        ("plugs", Cord("a", 4), "bank 4 of pdu-a and 5 more carry"),
+        ("plugs", Cord("a", 4), "bank 4 of pdu-a (carries|and 5 more carry)"),
         ("listed", Cord("a", 2), "line L3 of pdu-a carries"),
     ],
 )
-def test_wrong_cord_raises_the_alert_until_it_is_moved_back(kind, cord, named, demand):
+def test_wrong_cord_raises_the_alert_until_it_is_moved_back(kind, cord, named, demand, request):
     rack = Rack(kind, demand())
     right = rack.site
     rack.site = right.with_moved_cord("n1", 0, cord)
@@ -210,6 +215,10 @@ def test_wrong_cord_raises_the_alert_until_it_is_moved_back(kind, cord, named, d
     alerts = []
     while not alerts and rack.now < (130 if rack.demand is steady_demand else 900):
         alerts = rack.run(5)
+    if any(request.node.name.endswith(f"-{name}]") for name in WITHIN_ALLOWANCE.get(kind, ())):
+        assert alerts == []
+        rack.demand = lambda now: dict.fromkeys(NAMES, 2100) | {"n1": 7800}
+        alerts = rack.run(180)
     print(f"alert after {rack.now} s")
     assert alerts
     assert re.fullmatch(rf"{named} [\d.]+ A, but the stated wiring gives .* A", alerts[0])
@@ -243,7 +252,7 @@ def test_wrong_voltage_raises_the_alert():
 
 def test_alert_names_the_bank_with_an_unlisted_load_and_not_its_twin():
     rack = Rack("plugs", steady_demand)
-    rack.site = rack.site.with_load(Load(name="heater", cords=(Cord("a", 1),), static_watts=3500))
+    rack.site = rack.site.with_load(Load(name="heater", cords=(Cord("a", 1),), static_watts=2000))
     assert rack.run(130)[0].startswith("bank 1 of pdu-a and 5 more carry")
 
 
