@@ -1,31 +1,34 @@
-"""Saves the state that training has changed, restores it, and names what a resume has lost.
+"""Saves the numbers that training has changed, restores them, and names all other changes.
 
 A framework's checkpoint holds the model and the optimizer. Training may also change a reference
-model, a buffer of samples, a metric or a counter. The hook lists every *slot* that training can
-reach (see `reachable_state`) before training and at a save. For each slot that has changed, it
-stores a digest and, if the slot holds plain data, the value. After the framework has resumed, the
-hook puts the values back and compares the digests.
+model, a buffer of samples or a counter. The hook compares every *slot* that training can reach (see
+`reachable_state`) before training and at a save. It restores numbers, tensors and generators.
+A flag, a text or a set may stand for something that the new process lacks, so it is only compared,
+unless the script's code shows otherwise (see `guards`).
 """
 
 from __future__ import annotations
 
+import collections
 import contextlib
 import json
 import zipfile
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from . import plain_data
-from .reachable_state import DATA, FOREIGN, OBJECT, RESOURCE, WEIGHTS
+from . import guards, plain_data
+from .reachable_state import DATA, OBJECT, PROCESS, RESOURCE, UNKNOWN, WEIGHTS, Slot, name_of
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Collection, Iterable, Iterator
+    from collections.abc import Callable, Collection, Iterable
     from pathlib import Path
 
-    from .reachable_state import Slot
-
 _INDEX = "index.json"
+_KEPT = "kept.json"
+"""By slot, the positions of the parts that training has not replaced. 0.8.0 did not write this."""
 STORED_BYTES_MAX = 256 << 20
 """The limit of the stored values, beside twice the model's size. A cache must not delay a save."""
+_PORT_MIN = 1024
+_ABSENT = Slot(DATA, repr(None), "")
 
 
 class _Entry(NamedTuple):
@@ -37,7 +40,6 @@ class _Entry(NamedTuple):
     member: str | None = None
     """The file's member with the value. Slots that hold the same object share it."""
     is_same_object: bool = False
-    """Training has changed the value in place, and has not replaced it."""
 
 
 class ChangedState:
@@ -45,170 +47,237 @@ class ChangedState:
 
     def __init__(self, walk: Callable[[], dict[str, Slot]]) -> None:
         self._walk = walk
-        self._initial = {
-            path: (slot.digest, id(slot.value), _version(slot)) for path, slot in walk().items()
-        }
+        self._initial = self._started = self._snapshot()
         self._restored: set[str] = set()
+        self._unpicklable: set[str] = set()
         self._unconfirmed: dict[str, _Entry] = {}
         """The slots that differed from the checkpoint after the restore."""
+
+    def end_start_up(self) -> None:
+        """Note the state before the first epoch. Every attempt gets that far by itself."""
+        if self._started is self._initial:
+            self._started = self._snapshot()
 
     def write(self, file: Path, *, only_compared: Collection[str] = ()) -> None:
         """Store what has changed. The roots in `only_compared` get digests, but no values."""
         slots = self._walk()
         changed = self._changed(slots)
-        storable = _storable(changed, slots)
-        members: dict[int, str | None] = {}
+        storable = self._storable(changed, slots)
+        kept = {path: self._kept(path, slot) for path, slot in changed.items()}
+        members: dict[int, str] = {}
         entries = {}
         with zipfile.ZipFile(file, "w") as archive:
             for path, slot in changed.items():
-                member = None
-                if path in storable and _root_of(path, slots) not in only_compared:
-                    if id(slot.value) not in members:
-                        members[id(slot.value)] = _store(archive, str(len(members)), slot.value)
-                    member = members[id(slot.value)]
-                is_same_object = path in self._initial and self._initial[path][1] == id(slot.value)
-                entries[path] = _Entry(slot.kind, slot.digest, slot.owner, member, is_same_object)
+                is_stored = path in storable and slot.root not in only_compared
+                if is_stored and id(slot.value) not in members:
+                    members[id(slot.value)] = name = str(len(members))
+                    with archive.open(name, "w", force_zip64=True) as content:
+                        if not plain_data.dump(slot.value, content):
+                            self._unpicklable.add(path)
+                member = members[id(slot.value)] if is_stored else None
+                entries[path] = _Entry(slot.kind, slot.digest, slot.owner, member, "" in kept[path])
             archive.writestr(_INDEX, json.dumps(entries))
+            archive.writestr(_KEPT, json.dumps(kept))
 
     def restore(self, file: Path) -> None:
         """Put the stored values back. Call this at the point of the loop where they were saved."""
         slots = self._walk()
         with zipfile.ZipFile(file) as archive:
             entries = {
-                path: _Entry(*fields) for path, fields in json.loads(archive.read(_INDEX)).items()
+                path: _Entry(*fields)
+                for path, fields in json.loads(archive.read(_INDEX)).items()
+                if slots.get(path, _ABSENT).kind != PROCESS
             }
-            unprepared = _unprepared_owners(entries, slots)
-            values: dict[str, Any] = {}
+            kept = json.loads(archive.read(_KEPT)) if _KEPT in archive.namelist() else {}
+            values: dict[str | None, Any] = {}
+            restorable = []
             for path, entry in entries.items():
-                if entry.member is not None and entry.owner not in unprepared:
-                    with contextlib.suppress(Exception):  # the comparison below names the slot
-                        if entry.member not in values:
-                            present = slots[path].value if path in slots else None
-                            content = archive.read(entry.member)
-                            values[entry.member] = plain_data.loads(content, present)
-                        value = values[entry.member]
-                        values[entry.member] = _put(path, entry, value, slots)
+                slot = slots.get(path, _ABSENT)
+                with contextlib.suppress(Exception):  # the comparison below names the slot
+                    if entry.member is not None and entry.member not in values:
+                        with archive.open(entry.member) as content:
+                            values[entry.member] = plain_data.Loader(content, slot.value).load()
+                    # This start-up may have set other flags, and 0.8.0 has stored all flags.
+                    flags = plain_data.flags(values[entry.member])
+                    if slot.flags in (None, flags) or (kept and slot is _ABSENT):
+                        restorable.append(path)
+        weights = {part.memory for s in slots.values() if s.kind == WEIGHTS for part in s.parts}
+        withheld = _dependants(entries, restorable, slots, slots)
+        for path in sorted(restorable, key=lambda path: not entries[path].is_same_object):
+            entry = entries[path]
+            if path not in withheld:
+                with contextlib.suppress(Exception):
+                    values[entry.member] = _put(
+                        path, entry, values[entry.member], slots, kept, weights
+                    )
         self._restored = set(entries)
         self._unconfirmed = _differing(entries, self._walk())
 
-    def lost(self) -> list[str]:
+    def lost(self, *, replayed: Collection[str] = ()) -> list[str]:
         """Return the paths of the state that the restore has left different.
 
         Call this after the first step, if there is one: that step creates again whatever the
-        script creates at its first use.
+        script creates at its first use. Unreadable state in the `replayed` roots does not count.
         """
         unconfirmed, self._unconfirmed = self._unconfirmed, {}
-        return _shortest(_differing(unconfirmed, self._walk())) if unconfirmed else []
+        found = _differing(unconfirmed, self._walk()) if unconfirmed else {}
+        return _shortest(
+            path
+            for path, entry in found.items()
+            if entry.kind not in (RESOURCE, PROCESS)
+            and not (entry.kind == UNKNOWN and path.startswith(tuple(replayed)))
+        )
 
-    def unrestorable(self, *, ignored_roots: Collection[str]) -> list[str]:
-        """Return the paths of the changed state that a resume would lose."""
+    def unrestorable(self, *, only_compared: Collection[str] = ()) -> list[str]:
+        """Return the paths of the state that a resume would lose, or that the hook cannot read."""
         slots = self._walk()
         changed = self._changed(slots)
-        storable = _storable(changed, slots)
+        storable = self._storable(changed, slots)
+        storable -= _dependants(changed, storable, self._started, slots)
+        differing = _differing(changed, self._started)
         return _shortest(
             path
             for path, slot in changed.items()
-            if (slot.kind == FOREIGN or (slot.kind == DATA and path not in storable))
-            and _root_of(path, slots) not in ignored_roots
+            if (path in differing or (slot.kind == DATA and not slot.equals(self._started[path])))
+            and (path not in storable or slot.root in only_compared)
+            and slot.kind not in (RESOURCE, PROCESS)
+            and (slot.kind != WEIGHTS or path not in self._started)
+        )
+
+    def weights_set_by_start_up(self) -> list[str]:
+        """Return the weights that a resumed start-up would overwrite after they are loaded."""
+        return _shortest(
+            path
+            for path, slot in self._initial.items()
+            if slot.kind == WEIGHTS
+            and self._kept(path, slot)
+            and not slot.equals(self._started[path])
         )
 
     def beside_model(self) -> list[str]:
         """Return the paths of the changed data that a framework's checkpoint does not hold."""
         slots = self._walk()
-        model = slots["model"].value
-        held = {id(value) for value in model.state_dict(keep_vars=True).values()}
+        held = {id(value) for value in slots["model"].value.state_dict(keep_vars=True).values()}
         return _shortest(
             path
             for path, slot in self._changed(slots).items()
-            if slot.kind in (DATA, FOREIGN)
+            if slot.kind not in (OBJECT, RESOURCE, PROCESS)
             and path in self._initial
             and id(slot.value) not in held
             and not path.endswith(".training")
             and not path.startswith(("optimizer", "scheduler", "trainer.lr_scheduler"))
         )
 
+    def _snapshot(self) -> dict[str, Slot]:
+        """List the slots without their values, which training must be able to free."""
+        return {path: slot._replace(value=None, assign=None) for path, slot in self._walk().items()}
+
     def _changed(self, slots: dict[str, Slot]) -> dict[str, Slot]:
-        def has_changed(path: str, slot: Slot) -> bool:
-            digest, _, version = self._initial.get(path, (None, 0, None))
-            return path in self._restored or (slot.digest, _version(slot)) != (digest, version)
+        changed = {}
+        for path, slot in slots.items():
+            started = self._started.get(path)
+            initial = self._initial.get(path) if slot.root in self._initial else started
+            if path in self._restored or not (slot.equals(initial) and slot.equals(started)):
+                # Such as a temporary folder or a port, which the next start-up chooses again.
+                is_label = isinstance(slot.value, plain_data.TEXTS) or (
+                    type(slot.value) is int and slot.value >= _PORT_MIN
+                )
+                is_own = is_label and slot.equals(started)
+                changed[path] = slot._replace(kind=PROCESS) if is_own else slot
+        return changed
 
-        return {path: slot for path, slot in slots.items() if has_changed(path, slot)}
+    def _kept(self, path: str, slot: Slot) -> list[str]:
+        before = {(part.position, part.address) for part in self._started.get(path, _ABSENT).parts}
+        return [part.position for part in slot.parts if (part.position, part.address) in before]
+
+    def _storable(self, changed: dict[str, Slot], slots: dict[str, Slot]) -> set[str]:
+        """Return the paths of the data that is safe to restore and fits the limit."""
+        holders = collections.defaultdict(set)
+        written = set()
+        for path, slot in slots.items():
+            if path in changed or slot.kind != DATA:
+                kept = set(self._kept(path, slot))
+                for part in slot.parts:
+                    holders[part.memory].add(id(slot.value))
+                    if part.writes_count or part.position in kept:
+                        written.add(part.memory)
+        shared = {memory for memory in written if memory and len(holders[memory]) > 1}
+
+        model_bytes = sum(slot.size_bytes for slot in slots.values() if slot.kind == WEIGHTS)
+        free_bytes = STORED_BYTES_MAX + 2 * model_bytes
+        paths = set()
+        for path, slot in sorted(changed.items(), key=lambda pair: pair[1].size_bytes):
+            kept = set(self._kept(path, slot))
+            if (
+                slot.kind == DATA
+                and slot.flags in (None, self._started.get(path, _ABSENT).flags)
+                and slot.size_bytes <= free_bytes
+                # A copy of a view that training has created would no longer follow its original.
+                and all(part.position in kept or part.memory not in shared for part in slot.parts)
+            ):
+                free_bytes -= slot.size_bytes
+                paths.add(path)
+        return paths - self._unpicklable
 
 
-def _version(slot: Slot) -> int | None:
-    """Return a tensor's count of changes in place, which also shows those that a sample misses."""
-    if slot.kind == DATA and plain_data.is_tensor(slot.value) and not slot.value.is_inference():
-        return int(slot.value._version)
-    return None
+def _put(
+    path: str,
+    entry: _Entry,
+    value: Any,
+    slots: dict[str, Slot],
+    kept: dict[str, Any],
+    weights: set[int],
+) -> Any:
+    """Give a slot its saved value, and return the object that the slot then holds.
 
-
-def _storable(changed: dict[str, Slot], slots: dict[str, Slot]) -> set[str]:
-    """Return the paths of the plain data that fits the limit, smallest first."""
-    model_bytes = sum(slot.size_bytes for slot in slots.values() if slot.kind == WEIGHTS)
-    free_bytes = STORED_BYTES_MAX + 2 * model_bytes
-    paths = set()
-    for path, slot in sorted(changed.items(), key=lambda pair: pair[1].size_bytes):
-        if slot.kind == DATA and slot.size_bytes <= free_bytes:
-            free_bytes -= slot.size_bytes
-            paths.add(path)
-    return paths
-
-
-def _store(archive: zipfile.ZipFile, member: str, value: Any) -> str | None:
-    try:
-        content = plain_data.dumps(value)
-    except Exception:  # the comparison after the resume names the slot
-        return None
-    archive.writestr(member, content)
-    return member
-
-
-def _put(path: str, entry: _Entry, value: Any, slots: dict[str, Slot]) -> Any:
-    """Give a slot its saved value, and return the object that the slot then holds."""
+    Where `kept` does not say which parts to write, the memory of the `weights` is spared.
+    """
     slot = slots.get(path)
     if slot is None:  # an attribute that training has added
         name = path.removeprefix(f"{entry.owner}.")
         if name.isidentifier():
             vars(slots[entry.owner].value)[name] = value
-    elif slot.value is value:  # another slot shares it
         return value
-    elif (entry.is_same_object or slot.assign is None) and plain_data.overwrite(slot.value, value):
-        return slot.value
-    elif slot.assign is not None:
+    positions = dict.fromkeys(kept.get(path, ()), True)
+    if slot.assign is None or (not kept and (entry.is_same_object or slot.digest == entry.digest)):
+        positions = {part.position: part.memory not in weights for part in slot.parts}
+    value = plain_data.merge(slot.value, value, positions)
+    if value is not slot.value and slot.assign is not None:
         slot.assign(value)
     return value
 
 
-def _unprepared_owners(entries: dict[str, _Entry], slots: dict[str, Slot]) -> set[str]:
-    """Return the objects that lack a part which training had created, such as an open file.
+def _dependants(
+    saved: dict[str, Any],
+    restorable: Collection[str],
+    present: dict[str, Slot],
+    slots: dict[str, Slot],
+) -> set[str]:
+    """Return the slots to leave alone, because they belong to state that is not restored.
 
-    Their attributes are left alone: a restored flag would keep them from creating that part again.
+    A restored counter would keep its object from opening a file again. And a rate that is halved
+    once, under a flag, would be halved twice.
     """
     owners: set[str] = set()
-    for path, entry in _differing(entries, slots, with_resources=True).items():
+    names = set()
+    for path in _differing(saved, present).keys() - restorable:
+        entry = saved[path]
         if entry.kind in (OBJECT, RESOURCE):
-            owners.update((path, entry.owner), _owners(entry.owner, slots))
-    return owners
+            owners.update((path, owner := entry.owner))
+            while owner in slots and (owner := slots[owner].owner):
+                owners.add(owner)
+        elif entry.kind != PROCESS or present.get(path, _ABSENT).digest == _ABSENT.digest:
+            names.add(name_of(path))
+    tied = guards.tied_names(names, (slot.value for slot in slots.values()))
+    return {path for path in restorable if saved[path].owner in owners or name_of(path) in tied}
 
 
-def _differing(
-    entries: dict[str, _Entry], slots: dict[str, Slot], *, with_resources: bool = False
-) -> dict[str, _Entry]:
+def _differing(saved: dict[str, Any], slots: dict[str, Slot]) -> dict[str, Any]:
     return {
         path: entry
-        for path, entry in entries.items()
-        if (path not in slots or slots[path].digest != entry.digest)
-        and (with_resources or entry.kind != RESOURCE)
+        for path, entry in saved.items()
+        if entry.kind == UNKNOWN or path not in slots or slots[path].digest != entry.digest
     }
-
-
-def _owners(path: str, slots: dict[str, Slot]) -> Iterator[str]:
-    while path in slots and (path := slots[path].owner):
-        yield path
-
-
-def _root_of(path: str, slots: dict[str, Slot]) -> str:
-    return [path, *_owners(path, slots)][-1]
 
 
 def _shortest(paths: Iterable[str]) -> list[str]:

@@ -78,6 +78,19 @@ def base_names(value: object) -> set[str]:
     return {base.__name__ for base in type(value).__mro__}
 
 
+def own_attributes(value: object) -> dict[str, Any]:
+    """Return the attributes in an object's `__dict__` and `__slots__`."""
+    try:
+        own = dict(object.__getattribute__(value, "__dict__"))
+    except AttributeError:
+        own = {}
+    for base in type(value).__mro__:
+        for name, slot in vars(base).items() if "__slots__" in vars(base) else ():
+            if isinstance(slot, types.MemberDescriptorType) and hasattr(value, name):
+                own[name] = slot.__get__(value)
+    return own
+
+
 class Digester:
     """Hashes what a call starts from."""
 
@@ -121,15 +134,7 @@ class Digester:
         """Return an object's attributes, without the internals of its library."""
         kind: Any = type(value)
         bases = base_names(value)
-        try:
-            own = dict(object.__getattribute__(value, "__dict__"))
-        except AttributeError:
-            own = {}
-        # Attributes in `__slots__` are not in `__dict__`.
-        for base in kind.__mro__:
-            for name, slot in vars(base).items() if "__slots__" in vars(base) else ():
-                if isinstance(slot, types.MemberDescriptorType) and hasattr(value, name):
-                    own[name] = slot.__get__(value)
+        own = own_attributes(value)
         mentioned = user_code.mentioned_names(kind)
         is_data = bool(bases & {"Dataset", "_BaseExamplesIterable"})
         found = {

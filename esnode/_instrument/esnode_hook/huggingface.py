@@ -23,7 +23,6 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from . import evidence, huggingface_state, job_notes, older_records, seeds, user_code
-from .digest import base_names
 from .formats import APPROXIMATE
 from .messages import describe
 from .patching import missing_attribute, replaced, version_problem
@@ -121,6 +120,8 @@ class _Run:
     Evaluation, logging and periodic saves of the previous step are complete by then.
     """
 
+    reads_ahead = True
+
     def __init__(
         self, module: Any, settings: Settings, framework: str, bound: inspect.BoundArguments
     ) -> None:
@@ -129,7 +130,7 @@ class _Run:
         self._trainer = trainer = bound.args[0]
         self._callback = self._make_callback(module.TrainerCallback)
         self._is_epoch_start = False
-        self._has_probed_loader = False
+        self._epoch_marks: list[Any] = []
         self._first_step = 0
         self._batches: Any = None
         self._output_dir: str = trainer.args.output_dir
@@ -230,9 +231,9 @@ class _Run:
         best: str | None = self._trainer.state.best_model_checkpoint
         return best
 
-    def has_workers(self) -> bool:
-        """Return whether other processes load the training batches."""
-        return bool(self._trainer.args.dataloader_num_workers)
+    def loaders(self) -> list[Any]:
+        """Return the training loader."""
+        return [self._trainer.callback_handler.train_dataloader]
 
     def _choose_checkpoint(self) -> None:
         """Set `resume_from_checkpoint` to the hook's checkpoint, or repair the script's
@@ -277,31 +278,14 @@ class _Run:
 
     def _keep_batches(self, *arguments: Any, **keywords: Any) -> Any:
         """Wrap `get_batch_samples`, to remember the batches of the coming step."""
-        # An epoch's first fetch shuffles, which a resume repeats.
-        before = None
-        if not self._is_epoch_start and not self._has_probed_loader:
-            self._has_probed_loader = True
-            with self._call.responder.guard():
-                before = self._generator_states()
+        before = huggingface_state.generator_states(after_new_pass=self._is_epoch_start)
+        unmoved = huggingface_state.generator_states() if self._is_epoch_start else before
         result = self._get_batch_samples(*arguments, **keywords)
-        if before is not None:
-            with self._call.responder.guard():
-                after = self._generator_states()
-                if drawn := [name for name in before if before[name] != after.get(name)]:
-                    reason = f"the data loader draws random numbers from {evidence.listed(drawn)}"
-                    self._call.expect(APPROXIMATE, reason)
+        # The loader reads ahead, so a save finds the generators past the batches to load again.
+        if huggingface_state.generator_states() not in (before, unmoved):
+            self._call.expect(APPROXIMATE, "the data loader draws from a global random generator")
         self._batches = result[0]
         return result
-
-    def _generator_states(self) -> dict[str, object]:
-        """Return the positions of the generators that a resume cannot rewind, by name.
-
-        The loader reads ahead, so a save finds them past the batches that a resume must load again.
-        """
-        states: dict[str, object] = {"a global generator": huggingface_state.generator_states()}
-        # A resume reads a stream again up to its position, which also moves its own generators.
-        is_stream = "IterableDataset" in base_names(self._trainer.train_dataset)
-        return states if is_stream else {**states, **self._call.generator_digests()}
 
     def _finish(self, output: Any) -> Any:
         """Record the end of the call. A call that had finished before returns its stored result."""
@@ -367,6 +351,7 @@ class _Run:
 
     def _on_epoch_begin(self) -> None:
         self._progress.begin_epoch()
+        self._call.begin_epoch()
         self._require_own_checkpoint()
         self._is_epoch_start = True
         # The script's checkpoint at the end of an epoch precedes the next epoch's callbacks too.
@@ -374,9 +359,13 @@ class _Run:
         if (self._call.plan.details or {}).get("is_epoch_start") or is_between_epochs:
             self._call.restore_state()
         self._call.between_steps(self._trainer.state.global_step)
+        self._epoch_marks = huggingface_state.update_marks(self._trainer)
 
     def _on_step_begin(self) -> None:
         is_epoch_start, self._is_epoch_start = self._is_epoch_start, False
+        if is_epoch_start and self._epoch_marks != huggingface_state.update_marks(self._trainer):
+            reason = "a resume repeats `on_epoch_begin`, which changes weights or learning rates"
+            self._call.expect(APPROXIMATE, reason)
         self._call.restore_state()
         self._check_batch()
         # Starting an epoch draws random numbers, which a resume from here would draw again.

@@ -11,6 +11,7 @@ from __future__ import annotations
 import contextlib
 import functools
 import os
+import pickle
 import random
 import re
 import sys
@@ -19,6 +20,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from .patching import replaced
+from .plain_data import tensor_summary
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -239,11 +241,21 @@ def avoid_partial(chosen: Any, output_dir: str) -> Any:
     return next((str(folder) for folder in folders if (folder / _LAST_FILE).is_file()), None)
 
 
-def generator_states() -> list[Any]:
-    """Return the positions of the global random number generators."""
-    _, words, position, *_ = sys.modules["numpy"].random.get_state()
-    torch_state = sys.modules["torch"].get_rng_state().numpy()
-    return [random.getstate(), words.tobytes(), position, torch_state.tobytes()]
+def generator_states(*, after_new_pass: bool = False) -> bytes:
+    """Return the positions of the global generators, now or once a loader has drawn its seed."""
+    torch = sys.modules["torch"]
+    generator = torch.default_generator
+    if after_new_pass:
+        generator = torch.Generator().set_state(generator.get_state())
+        torch.empty((), dtype=torch.int64, device="cpu").random_(generator=generator)
+    numpy_state = sys.modules["numpy"].random.get_state(legacy=False)
+    return pickle.dumps([hash(random.getstate()), numpy_state, generator.get_state().numpy()])
+
+
+def update_marks(trainer: Any) -> list[Any]:
+    """Return values that change with the weights and with the learning rates."""
+    rates = [group.get("lr") for group in getattr(trainer.optimizer, "param_groups", ())]
+    return [rates, *(tensor_summary(weight, 64) for weight in trainer.model.parameters())]
 
 
 def flush_logs(trainer: Any) -> None:

@@ -65,5 +65,7 @@ _WATCHER = _Watcher()
 def after_import(name: str, action: Callable[[ModuleType], None]) -> None:
     """Call `action` with the module of that name, once the module has been imported."""
     _WATCHER.actions[name] = action
+    if name in sys.modules:
+        action(sys.modules[name])
     if _WATCHER not in sys.meta_path:
         sys.meta_path.insert(0, _WATCHER)

@@ -17,6 +17,8 @@ import random
 import sys
 from typing import TYPE_CHECKING, Any
 
+from .user_code import FRAMEWORKS, package_of
+
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
@@ -62,11 +64,24 @@ class DataPosition:
         fetcher = self._trainer.fit_loop._data_fetcher
         if prefetched := getattr(fetcher, "batches", None):
             return prefetched[0]
+        return (
+            next(fetcher, None) if hasattr(fetcher, "batches") and not self.has_stream() else None
+        )
+
+    def has_stream(self) -> bool:
+        """Return whether a loader's rows have no indexes."""
         data = sys.modules["torch.utils.data"]
         datasets = [getattr(loader, "dataset", None) for loader in self.loaders()]
-        if any(found is None or isinstance(found, data.IterableDataset) for found in datasets):
-            return None
-        return next(fetcher, None) if hasattr(fetcher, "batches") else None
+        return any(found is None or isinstance(found, data.IterableDataset) for found in datasets)
+
+    def has_custom_sampler(self) -> bool:
+        """Return whether the order of the rows may depend on more than the saved generators."""
+        known = (*FRAMEWORKS, "lightning_fabric", "builtins")
+        return any(
+            package_of(type(getattr(loader, name, None))) not in known
+            for loader in self.loaders()
+            for name in ("sampler", "batch_sampler")
+        )
 
     def loaders(self) -> list[Any]:
         """Return the training loaders."""

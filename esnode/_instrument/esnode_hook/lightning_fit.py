@@ -30,7 +30,7 @@ from typing import TYPE_CHECKING, Any
 
 from . import evidence, job_notes, lightning_run, older_records, seeds
 from .digest import Digester, optimizer_settings
-from .formats import EXIT_CODE, LIGHTNING_FILE
+from .formats import APPROXIMATE, EXIT_CODE, LIGHTNING_FILE
 from .leaving import leave
 from .lightning_data import DataPosition
 from .messages import describe
@@ -55,6 +55,7 @@ _REQUIRED = (
     "_CheckpointConnector._restore_modules_and_callbacks",
     "_CheckpointConnector.restore_callbacks",
     "_CheckpointConnector.restore_training_state",
+    "_FitLoop.on_advance_start",
     "_TrainingEpochLoop.advance",
     "call._call_setup_hook",
 )
@@ -88,6 +89,7 @@ def patch(module: Any) -> None:
     _wrap(module.Trainer, "_run", _run)
     _wrap(module.Trainer, "_run_stage", _run_stage)
     _wrap(module.Trainer, "save_checkpoint", _save_checkpoint)
+    _wrap(module._FitLoop, "on_advance_start", _begin_epoch)
     _wrap(module._TrainingEpochLoop, "advance", _advance)
     _wrap(module.call, "_call_setup_hook", functools.partial(_set_up, framework))
     _wrap(module._CheckpointConnector, "_restore_modules_and_callbacks", _restore)
@@ -240,6 +242,18 @@ def _run_stage(original: Any, trainer: Any, arguments: Any, keywords: Any) -> An
     return result
 
 
+def _begin_epoch(original: Any, loop: Any, arguments: Any, keywords: Any) -> Any:
+    fit = _fits.get(id(loop.trainer))
+    if fit is not None and fit.is_training:
+        with fit.call.responder.guard():
+            fit.call.begin_epoch()
+            if fit.position.has_stream():
+                fit.call.expect(APPROXIMATE, "the data is a stream, which may not repeat its rows")
+            elif fit.position.has_custom_sampler():
+                fit.call.expect(APPROXIMATE, "a custom sampler may not repeat its order")
+    return original(loop, *arguments, **keywords)
+
+
 def _advance(original: Any, loop: Any, arguments: Any, keywords: Any) -> Any:
     """Answer a save request before each training batch."""
     fit = _fits.get(id(loop.trainer))
@@ -263,6 +277,8 @@ def _save_checkpoint(original: Any, trainer: Any, arguments: Any, keywords: Any)
 
 class _Fit:
     """One call of `fit()`, in one rank."""
+
+    reads_ahead = False
 
     def __init__(self, trainer: Any, settings: Settings, framework: str) -> None:
         self._trainer = trainer
@@ -306,6 +322,9 @@ class _Fit:
             roots[f"optimizer {index}"] = Root(optimizer)
         for index, config in enumerate(trainer.lr_scheduler_configs):
             roots[f"scheduler {index}"] = Root(config.scheduler)
+        for index, loader in enumerate(self.loaders()):  # a method may have created its data set
+            if all(loader is not source for source in objects.values()):
+                roots[f"loader {index}"] = Root(loader, ("dataset", "collate_fn"))
         return evidence.Subject(
             model, settings, data, trainer.callbacks, self._folder, sources=objects, roots=roots
         )
@@ -344,9 +363,9 @@ class _Fit:
         callback = self._trainer.checkpoint_callback
         return str(callback.best_model_path) if getattr(callback, "monitor", None) else None
 
-    def has_workers(self) -> bool:
-        """Return whether other processes load the training batches."""
-        return any(getattr(loader, "num_workers", 0) for loader in self.position.loaders())
+    def loaders(self) -> list[Any]:
+        """Return the training loaders."""
+        return self.position.loaders()
 
     def reads_from(self, fetcher: Any) -> bool:
         """Return whether a fetcher delivers this call's training batches."""

@@ -11,18 +11,21 @@ import contextlib
 import dataclasses
 import enum
 import hashlib
-import io
 import itertools
 import marshal
 import pickle
 import sys
 import types
 from pathlib import PurePath
-from typing import Any, NamedTuple
+from typing import IO, Any, NamedTuple
 
 from . import sampling, user_code
 from .digest import base_names, short_hash
+from .volatile import may_be_clock
 
+TEXTS = (str, bytes, PurePath)
+_FLAGS = (*TEXTS, bool, enum.Enum, set, frozenset, types.FunctionType)
+_PARTS_MAX = 4096
 _SCALARS = (type(None), bool, int, float, complex, str, bytes, range, slice)
 _NUMBERS = {bool, int, float}
 _SEQUENCES = (list, tuple, collections.deque, set, frozenset)
@@ -42,6 +45,17 @@ class Summary(NamedTuple):
 
     digest: str
     size_bytes: int = 8
+
+
+class Part(NamedTuple):
+    """A tensor, an array, a generator or a collection within a value."""
+
+    position: str
+    address: int
+    memory: int
+    """The same for all views of one tensor or array."""
+    writes_count: int = 0
+    """A tensor's count of changes in place, which also shows those that a sample misses."""
 
 
 class _NotPlain(Exception):
@@ -150,16 +164,13 @@ def _spaced(items: Any, count: int) -> list[Any]:
     return list(itertools.islice(items, 0, None, max(1, -(-len(items) // count))))
 
 
-def dumps(value: Any) -> bytes:
-    """Serialize plain data. Raises an error if a part of it cannot be pickled."""
-    buffer = io.BytesIO()
-    _Pickler(buffer, protocol=5).dump(value)
-    return buffer.getvalue()
-
-
-def loads(content: bytes, present: Any) -> Any:
-    """Reverse `dumps`. `present` is the value that the restarted script has in the same place."""
-    return _Unpickler(content, present).load()
+def dump(value: Any, file: IO[bytes]) -> bool:
+    """Serialize plain data without a copy in memory. False if a part of it cannot be pickled."""
+    try:
+        _Pickler(file, protocol=5).dump(value)
+    except (pickle.PicklingError, AttributeError, TypeError, ValueError, RuntimeError):
+        return False
+    return True
 
 
 def _lambda_name(value: Any) -> str | None:
@@ -169,12 +180,15 @@ def _lambda_name(value: Any) -> str | None:
     return None
 
 
-class _Unpickler(pickle.Unpickler):
-    def __init__(self, content: bytes, present: Any) -> None:
-        super().__init__(io.BytesIO(content))
+class Loader(pickle.Unpickler):
+    """Reverses `dump`. `present` is the value that the restarted script has in the same place."""
+
+    def __init__(self, file: IO[bytes], present: Any) -> None:
+        super().__init__(file)
         self._present = present
 
     def persistent_load(self, name: Any) -> Any:
+        """Find a function that `_lambda_name` has named."""
         waiting = [self._present]
         for value in itertools.islice(waiting, _ITEMS):
             if _lambda_name(factory := getattr(value, "default_factory", None)) == name:
@@ -204,28 +218,87 @@ def _tensor(content: Any, dtype: Any, shape: tuple[int, ...], device: str) -> An
     return torch.tensor(content).view(dtype).reshape(shape).to(device)
 
 
-def overwrite(target: Any, value: Any) -> bool:
-    """Give an object another's content, so that every reference sees it. False if it cannot."""
-    if is_tensor(target) and is_tensor(value):
-        if (target.shape, target.dtype) == (value.shape, value.dtype):
-            target.data.copy_(value)
-        else:
-            target.data = value
-    elif isinstance(target, dict) and isinstance(value, dict):
-        base: Any = collections.OrderedDict if isinstance(target, collections.OrderedDict) else dict
+def flags(value: Any) -> str:
+    """Hash the flags, texts, sets and clock readings of a value; empty if it has none.
+
+    Those in the rows of a list or in a queue are samples, as in a replay buffer, and do not count.
+    """
+    if isinstance(value, _FLAGS) or may_be_clock(value):
+        return (summarize(value) or Summary(getattr(value, "__qualname__", str(value)))).digest
+    found = [
+        digest
+        for _, item in itertools.islice(_members(value), _PARTS_MAX)
+        if (isinstance(value, dict) or isinstance(item, _FLAGS)) and (digest := flags(item))
+    ]
+    return short_hash(repr(found)) if found and type(value) is not collections.deque else ""
+
+
+def parts(value: Any) -> tuple[Part, ...]:
+    """List the objects in a value to which the program may have other references."""
+    found, waiting = [], [("", value)]
+    for position, item in waiting:
+        if is_tensor(item) and is_whole(item):
+            writes_count = 0 if item.is_inference() else item._version
+            found.append(Part(position, item.data_ptr(), _memory(item), writes_count))
+        elif type(item) not in _SCALARS:
+            if not isinstance(item, (tuple, PurePath)):
+                found.append(Part(position, id(item), _memory(item)))
+            members = itertools.islice(_members(item), _PARTS_MAX - len(waiting))
+            waiting.extend((f"{position}/{key}", member) for key, member in members)
+    return tuple(found)
+
+
+def _memory(value: Any) -> int:
+    if is_tensor(value) and is_whole(value):
+        return int(value.untyped_storage().data_ptr())
+    if "ndarray" in base_names(value):
+        return int(value.ctypes.data) if value.base is None else _memory(value.base)
+    return id(value)
+
+
+def _members(value: Any) -> Any:
+    if isinstance(value, (list, tuple, collections.deque)):
+        return enumerate(value)
+    if dataclasses.is_dataclass(value) or isinstance(value, collections.UserDict):
+        value = getattr(value, "__dict__", None)
+    return dict.items(value) if isinstance(value, dict) else ()
+
+
+def merge(present: Any, saved: Any, kept: dict[str, bool], position: str = "") -> Any:
+    """Return the saved value, made of the present objects at the positions in `kept`.
+
+    Training has changed those objects in place, so every other reference must see their content.
+    A tensor whose position maps to False is never written: it is kept only if it is equal.
+    """
+    if is_tensor(present) and is_tensor(saved) and position in kept:
+        fits = (present.shape, present.dtype) == (saved.shape, saved.dtype)
+        if fits and present.equal(saved.to(present.device)):
+            return present
+        if not kept[position]:
+            return saved
+        present.data = present.data.copy_(saved) if fits else saved
+        return present
+    if type(present) is not type(saved) or present is saved:
+        return saved
+    target = present if position in kept else saved
+    earlier = dict(_members(present))
+    items = {
+        key: merge(earlier.get(key), item, kept, f"{position}/{key}")
+        for key, item in _members(saved)
+    }
+    if isinstance(saved, tuple):
+        return tuple.__new__(type(saved), items.values()) if kept else saved
+    if isinstance(saved, dict):
+        base: Any = collections.OrderedDict if isinstance(saved, collections.OrderedDict) else dict
         base.clear(target)
-        for key, item in value.items():
-            base.__setitem__(target, key, item)
-    elif type(target) is not type(value):
-        return False
-    elif isinstance(target, (list, collections.deque, bytearray)):
+        base.update(target, items)
+    elif isinstance(saved, (list, collections.deque)):
         target.clear()
-        target.extend(value)
-    elif isinstance(target, set):
-        target.clear()
-        target.update(value)
-    elif "ndarray" in base_names(target) and target.shape == value.shape:
-        target[...] = value
-    else:
-        return sampling.copy_generator_state(value, target)
-    return True
+        target.extend(items.values())
+    elif items:
+        vars(target).update(items)
+    elif "ndarray" in base_names(saved) and target.shape == saved.shape:
+        target[...] = saved
+    elif not isinstance(saved, set) or saved != target:
+        return target if sampling.copy_generator_state(saved, target) else saved
+    return target

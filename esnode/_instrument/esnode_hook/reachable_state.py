@@ -9,20 +9,19 @@ iterator advances.
 from __future__ import annotations
 
 import collections
-import contextlib
+import enum
 import functools
-import gc
+import io
 import operator
-import os
 import re
-import time
 import types
+from datetime import datetime
 from pathlib import PurePath
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from . import plain_data, user_code
-from .digest import base_names
-from .volatile import is_volatile_name
+from . import guards, plain_data, user_code
+from .digest import base_names, own_attributes
+from .volatile import is_unix_time
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterator
@@ -36,14 +35,18 @@ DATA = "data"
 WEIGHTS = "weights"
 """A parameter of the trained model, which the framework's checkpoint should hold."""
 FOREIGN = "foreign"
-"""State that can be compared but not copied, such as an iterator's position or a sharded tensor."""
+"""State that can be compared but not copied, such as a second optimizer or a sharded tensor."""
 OBJECT = "object"
 """An object whose content has slots of its own. Only its class and its length count."""
 RESOURCE = "resource"
 """A part of the process and not of the training, such as an open file or a progress bar."""
+PROCESS = "process"
+"""A value of which each attempt has its own, such as the time."""
+UNKNOWN = "unknown"
+"""State that the walk cannot read, such as an iterator's position. It counts as changed."""
 
 _RESOURCE_MODULES = re.compile(
-    r"(_?io|_?thread|threading|queue|logging|socket|ssl|asyncio|concurrent|multiprocessing|weakref"
+    r"(_?io|_?thread|threading|logging|socket|ssl|asyncio|concurrent|weakref"
     r"|subprocess|tempfile|contextlib|_?csv|sqlite3|tqdm|rich|IPython|jinja2|requests|httpx\d*|fsspec"
     r"|wandb|mlflow|comet_ml|clearml|neptune|trackio|tensorboardX?|optuna|omegaconf|accelerate"
     r"|deepspeed|datasets|torch\.(distributed|_dynamo|_inductor|cuda|profiler|utils\.(tensorboard|hooks))"
@@ -62,18 +65,21 @@ _INTERNALS = {
     "DataLoader": re.compile(r"_iterator$"),
 }
 """By class, the attributes that are listed in another form, or that describe one process."""
+_BOOKKEEPING = {
+    "PreTrainedModel": "_kernels_mode",
+    "PreTrainedTokenizerBase": "deprecation_warnings",
+    "BaseDataCollator": "_warned_columns",
+}
+"""By class, a flag of Hugging Face's libraries that each process sets for itself."""
+_DESCRIPTIONS = {"PreTrainedConfig", "PretrainedConfig", "CardData"}
+"""Their flags and texts only describe a model, so they are safe to restore."""
 _HOOKS = ("_forward_pre_hooks", "_forward_hooks", "_backward_hooks")
-_CLOCK_NAME = re.compile(
-    r"time|start|beg[aiu]n|last|prev|clock|deadline|_at$|\b_?(t\d?|tic)$", re.I
-)
-_DEADLINE_NAME = re.compile(r"deadline|end|stop|next")
-_PROCESS_NAME = re.compile(r"(\b|_)(pid|port|ptr)$")
+_STATELESS_PACKAGES = ("builtins", "re", "operator", "torch", "numpy", "tokenizers", "pyarrow")
+"""Their compiled objects, other than tensors, generators and iterators, are taken as constant."""
+_SWITCHES = (type(None), bool, str, enum.Enum, types.FunctionType)
 _ITEMS_MAX = 1024
 _SLOTS_MAX = 200_000
 _PARAMETER_ELEMENTS = 1024
-_DEADLINE_SECONDS_MAX = 30 * 86_400
-_IMPORTED_AT = {clock: clock() for clock in (time.time, time.monotonic)}
-_START_UP_SECONDS_MAX = 600
 
 
 class Root(NamedTuple):
@@ -95,11 +101,30 @@ class Slot(NamedTuple):
     assign: Callable[[Any], object] | None = None
     """Puts another value in this place; None if the value can only be changed in place."""
     size_bytes: int = 0
+    parts: tuple[plain_data.Part, ...] = ()
+    flags: str | None = ""
+    """See `plain_data.flags`. None for a flag that is known to be safe to restore."""
+    root: str = ""
+
+    def equals(self, other: Slot | None) -> bool:
+        """Return whether the value is known to be that of an earlier walk."""
+        is_same = other is not None and (self.digest, self.parts) == (other.digest, other.parts)
+        return is_same and self.kind != UNKNOWN
 
 
 def walk(roots: dict[str, Root], volatile: Volatile) -> dict[str, Slot]:
     """Return the slots by their paths. The root `model` is the model that is trained."""
-    return _Walk(roots, volatile).slots
+    slots = _Walk(roots, volatile).slots
+    plain_flags = guards.plain_flags(slot.value for slot in slots.values())
+    for path, slot in slots.items():
+        if name_of(path) in plain_flags and isinstance(slot.value, _SWITCHES):
+            slots[path] = slot._replace(flags=None)
+    return slots
+
+
+def name_of(path: str) -> str:
+    """Return the attribute or variable by which the script's code refers to a slot."""
+    return path.rpartition(".")[2].removeprefix("variable ")
 
 
 class _Walk:
@@ -112,60 +137,81 @@ class _Walk:
         model: Any = roots["model"].value if "model" in roots else None
         self._weights = set(map(id, model.parameters())) if hasattr(model, "_parameters") else ()
         for name, root in roots.items():
+            self._root = name
             # Breadth first, so that an object has its shortest path, which is the most stable.
             self._waiting = collections.deque([(name, root.value)])
             if root.names is None and plain_data.summarize(root.value) is not None:
                 self._waiting.clear()
                 self._add(name, "", root.value, None)
             else:
-                self.slots[name] = Slot(OBJECT, "", "", root.value)
-            while self._waiting and len(self.slots) < _SLOTS_MAX:
-                self._visit(*self._waiting.popleft(), root)
+                self._put(name, Slot(OBJECT, "", "", root.value))
+            while self._waiting:
+                path, value = self._waiting.popleft()
+                try:
+                    self._visit(path, value, root.names if value is root.value else None)
+                except Exception:  # too large, or an object of an unexpected make
+                    self.slots[path] = self.slots[path]._replace(kind=UNKNOWN)
 
-    def _visit(self, path: str, value: Any, root: Root) -> None:
-        children: list[_Child] = []
-        # An object of an unexpected make is known as far as it could be read.
-        with contextlib.suppress(Exception):
-            children.extend(self._children(value, root.names if value is root.value else None))
-        for suffix, child, assign in children:
-            with contextlib.suppress(Exception):
-                is_variable = suffix.startswith("variable ")
-                self._add(suffix if is_variable else path + suffix, path, child, assign)
+    def _visit(self, path: str, value: Any, names: Collection[str] | None) -> None:
+        if len(self.slots) > _SLOTS_MAX:
+            raise OverflowError
+        bases = base_names(value)
+        for suffix, child, assign in self._children(value, names):
+            child_path = suffix if suffix.startswith("variable ") else path + suffix
+            self._add(child_path, path, child, assign)
+            if bases & _DESCRIPTIONS or (suffix == ".training" and "Module" in bases):
+                self.slots[child_path] = self.slots[child_path]._replace(flags=None)
+        for base in bases & _BOOKKEEPING.keys():
+            self._put(f"{path}.{_BOOKKEEPING[base]}", Slot(PROCESS, "", path))
+
+    def _put(self, path: str, slot: Slot) -> None:
+        content = slot.value if slot.kind in (DATA, WEIGHTS) else None
+        if slot.kind == OBJECT and "Optimizer" in base_names(slot.value):
+            content = [(getattr(key, "grad", 0), state) for key, state in slot.value.state.items()]
+        self.slots[path] = slot._replace(parts=plain_data.parts(content), root=self._root)
 
     def _add(self, path: str, owner: str, value: Any, assign: Any) -> None:
         while path in self.slots:  # two modules have a variable of this name
             path += "'"
-        if _is_of_this_process(path.rpartition(".")[2], value):
-            return
         if plain_data.is_tensor(value) and "Parameter" in base_names(value):
             self._add_parameter(path, owner, value)
             return
         shown = self._volatile.text(str(value)) if isinstance(value, (str, PurePath)) else value
-        if (summary := plain_data.summarize(shown)) is not None:
-            self.slots[path] = Slot(DATA, summary.digest, owner, value, assign, summary.size_bytes)
-            return
-        kind, digest = (OBJECT, "root") if id(value) in self._roots else _describe(value)
-        self.slots[path] = Slot(kind, digest, owner, value, assign)
-        # A wrapper for distributed training is a resource, but the model in it is not.
-        has_content = kind in (OBJECT, DATA) or (kind == RESOURCE and "Module" in base_names(value))
-        if has_content and id(value) not in self._seen:
-            self._seen[id(value)] = value
-            self._waiting.append((path, value))
+        if isinstance(value, datetime) or (type(value) is float and is_unix_time(value)):
+            self._put(path, Slot(PROCESS, "time", owner))
+        elif (summary := plain_data.summarize(shown)) is not None:
+            digest, size_bytes = summary
+            flags = plain_data.flags(value)
+            self._put(path, Slot(DATA, digest, owner, value, assign, size_bytes, flags=flags))
+        else:
+            kind, digest = (OBJECT, "root") if id(value) in self._roots else _describe(value)
+            self._put(path, Slot(kind, digest, owner, value, assign))
+            # A wrapper for distributed training is a resource, but the model in it is not.
+            has_content = kind in (OBJECT, DATA) or "Module" in base_names(value)
+            if has_content and id(value) not in self._seen:
+                self._seen[id(value)] = value
+                self._waiting.append((path, value))
 
     def _add_parameter(self, path: str, owner: str, value: Any) -> None:
         if id(value) in self._seen:
+            self._put(path, Slot(OBJECT, "shared parameter", owner))
             return
         self._seen[id(value)] = value
         digest, size_bytes = plain_data.tensor_summary(value, _PARAMETER_ELEMENTS)
         kind = DATA if plain_data.is_whole(value) else FOREIGN
         kind = WEIGHTS if id(value) in self._weights else kind
-        self.slots[path] = Slot(kind, digest, owner, value, None, size_bytes)
-        self._add(f"{path}.requires_grad", owner, value.requires_grad, value.requires_grad_)
+        self._put(path, Slot(kind, digest, owner, value, None, size_bytes))
+        is_trained = value.requires_grad
+        switch = Slot(DATA, repr(is_trained), owner, is_trained, value.requires_grad_, flags=None)
+        self._put(f"{path}.requires_grad", switch)
 
     def _children(self, value: Any, names: Collection[str] | None) -> Iterator[_Child]:
         kind = type(value)
         if kind is types.FunctionType:
             yield from self._variables(value)
+            if user_code.is_user_file(value.__code__.co_filename):
+                yield ".__defaults__", value.__defaults__, None
+                yield from _attributes(value, None)
         elif kind is types.MethodType:
             yield from ((".__self__", value.__self__, None), (".__func__", value.__func__, None))
         elif kind is functools.partial:
@@ -199,48 +245,39 @@ def _item_setter(collection: Any, key: Any) -> Callable[[Any], object]:
 
 
 def _items(value: Any) -> Iterator[_Child]:
-    if isinstance(value, dict) and dict.__len__(value) <= _ITEMS_MAX:
-        for position, (key, item) in enumerate(list(dict.items(value))):
-            label = repr(key) if type(key) is str else f"#{position}"
-            yield f"[{label}]", item, _item_setter(value, key)
-    for base in (list, tuple, collections.deque):
-        if issubclass(type(value), base) and base.__len__(value) <= _ITEMS_MAX:
-            for position, item in enumerate(list(base.__iter__(value))):
-                yield (
-                    f"[{position}]",
-                    item,
-                    None if base is tuple else _item_setter(value, position),
-                )
+    for base in (dict, list, tuple, collections.deque):
+        if issubclass(type(value), base):
+            if base.__len__(value) > _ITEMS_MAX:
+                raise OverflowError
+            pairs = dict.items(value) if base is dict else enumerate(base.__iter__(value))
+            for position, (key, item) in enumerate(list(pairs)):
+                label = repr(key) if type(key) is str or base is not dict else f"#{position}"
+                yield f"[{label}]", item, None if base is tuple else _item_setter(value, key)
 
 
 def _attributes(value: Any, names: Collection[str] | None) -> Iterator[_Child]:
     kind: Any = type(value)
-    try:
-        own = object.__getattribute__(value, "__dict__")
-    except AttributeError:
-        own = {}
-    for group in ("_modules", "_parameters", "_buffers") if "_parameters" in own else ():
-        for name, item in list(own[group].items()):
+    own = own_attributes(value)
+    for group in ("_modules", "_parameters", "_buffers") if "_modules" in own else ():
+        for name, item in list(own.get(group, {}).items()):
             yield f".{name}", item, _item_setter(own[group], name)
-    if _is_resource(kind) and names is None:
-        return
-    for name, item in list(own.items()):
+    if _is_resource(kind) and names is None:  # only what the script's subclass adds
+        libraries = set(kind.__mro__).difference(user_code.user_classes(kind))
+        names = user_code.mentioned_names(kind).difference(
+            *map(user_code.names_in_class, libraries)
+        )
+    for name, item in {**own, **_hooks(own)}.items():
         # Lightning leaves a module's own `forward` behind as an attribute.
         is_own_method = type(item) is types.MethodType and item.__func__ is getattr(kind, name, 0)
-        if (
-            name in names if names is not None else not _is_internal(kind, name)
-        ) and not is_own_method:
-            yield f".{name}", item, _item_setter(own, name)
-    for name, slot in _slot_descriptors(kind):
-        if hasattr(value, name):
-            yield f".{name}", slot.__get__(value), functools.partial(slot.__set__, value)
+        is_listed = name in names if names is not None else not _is_internal(kind, name)
+        if is_listed and not is_own_method:
+            yield f".{name}", item, functools.partial(object.__setattr__, value, name)
 
 
-@functools.lru_cache(maxsize=1024)
-def _slot_descriptors(kind: Any) -> list[tuple[str, Any]]:
-    members = (vars(base).items() for base in kind.__mro__ if "__slots__" in vars(base))
-    pairs = (pair for found in members for pair in found)
-    return [pair for pair in pairs if isinstance(pair[1], types.MemberDescriptorType)]
+def _hooks(attributes: dict[str, Any]) -> dict[str, Any]:
+    """Return a layer's hooks by name, because libraries register the same hook again and again."""
+    hooks = (hook for name in _HOOKS for hook in attributes.get(name, {}).values())
+    return {getattr(hook, "__qualname__", type(hook).__name__): hook for hook in hooks}
 
 
 @functools.lru_cache(maxsize=16_384)
@@ -262,15 +299,18 @@ def _describe(value: Any) -> tuple[str, str]:
     kind: Any = type(value)
     if plain_data.is_tensor(value):
         return FOREIGN, plain_data.tensor_summary(value).digest
-    if _is_resource(kind):
+    is_read_file = isinstance(value, io.IOBase) and not value.closed and not value.writable()
+    if _is_resource(kind) and not is_read_file:
         return RESOURCE, kind.__name__
     if kind in (types.FunctionType, types.MethodType, types.BuiltinFunctionType):
         name = getattr(value, "__qualname__", "")
         # Pickle stores a module's function by its name.
         is_global = kind is types.FunctionType and name.isidentifier()
         return DATA if is_global else OBJECT, name
-    if hasattr(kind, "__next__") and not user_code.user_classes(kind):
-        return FOREIGN, _position(value)
+    package = user_code.package_of(kind)
+    is_iterator = hasattr(kind, "__next__") and not user_code.user_classes(kind)
+    if is_iterator or package in ("queue", "multiprocessing"):
+        return UNKNOWN, kind.__name__
     for base in (dict, list, tuple, set, collections.deque):
         if issubclass(kind, base):
             return OBJECT, f"{kind.__name__} {base.__len__(value)}"
@@ -280,51 +320,7 @@ def _describe(value: Any) -> tuple[str, str]:
         state = plain_data.summarize([groups, list(value.state.values())])
         return FOREIGN, state.digest if state else kind.__name__
     if "Module" in bases and "_parameters" in vars(value):
-        # Not their number: libraries register the same hook again and again.
-        hooks = (hook for name in _HOOKS for hook in vars(value).get(name, {}).values())
-        names = {getattr(hook, "__qualname__", type(hook).__name__) for hook in hooks}
-        return OBJECT, f"{kind.__name__} {sorted(names)}"
-    return OBJECT, kind.__name__
-
-
-def _position(iterator: Any, depth: int = 4) -> str:
-    """Describe how far an iterator has advanced, as far as that shows from outside."""
-    kind = type(iterator)
-    if kind.__name__ == "count":
-        return repr(iterator)
-    if hasattr(kind, "__length_hint__"):
-        return str(operator.length_hint(iterator))
-    parts = gc.get_referents(iterator)
-    if frame := getattr(iterator, "gi_frame", None):
-        parts += [frame.f_lasti, *frame.f_locals.values()]
-    if "_BaseDataLoaderIter" in base_names(iterator):
-        parts = [iterator._num_yielded]
-    found = []
-    for part in parts:
-        if hasattr(type(part), "__next__") and depth:
-            found.append(_position(part, depth - 1))
-        elif type(part) in (int, list):
-            found.append(str(part if type(part) is int else len(part)))
-    return f"{kind.__name__} {found}"
-
-
-def _is_of_this_process(name: str, value: Any) -> bool:
-    """Return whether a value describes this attempt, so that the next one must keep its own."""
-    if isinstance(value, (str, PurePath)):
-        return is_volatile_name(name) or (os.sep in str(value) and os.path.isabs(value))
-    if user_code.package_of(type(value)) == "datetime" and hasattr(value, "timestamp"):
-        return True
-    if type(value) not in (int, float):
-        return False
-    if type(value) is float and _IMPORTED_AT[time.time] <= value <= time.time():
-        return True
-    if _PROCESS_NAME.search(name):
-        return True
-    if value < _START_UP_SECONDS_MAX or not _CLOCK_NAME.search(name):
-        return False
-    ahead_seconds = _DEADLINE_SECONDS_MAX if _DEADLINE_NAME.search(name) else 0
-    clocks = [time.time] if float(value).is_integer() else [time.time, time.monotonic]
-    return any(
-        _IMPORTED_AT[clock] - _START_UP_SECONDS_MAX <= value <= clock() + ahead_seconds
-        for clock in clocks
-    )
+        return OBJECT, f"{kind.__name__} {sorted(_hooks(vars(value)))}"
+    is_readable = kind.__dictoffset__ or hasattr(kind, "__slots__")
+    is_constant = callable(value) or hasattr(kind, "__get__") or package in _STATELESS_PACKAGES
+    return OBJECT if is_readable or is_constant else UNKNOWN, kind.__name__

@@ -47,8 +47,8 @@ def tensor_sample(tensor: Any, elements_max: int = _BLOCK_ELEMENTS_MAX) -> str:
         values = tensor.detach()
         if values.numel() > elements_max:
             indexes = torch.tensor(_blocks(values.numel(), elements_max), device=values.device)
-            values = values.view(-1)[indexes] if values.is_contiguous() else values.take(indexes)
-        content = values.cpu().contiguous().view(-1).view(torch.uint8).numpy().tobytes()
+            values = _take(values, indexes)
+        content = values.cpu().contiguous().view(-1).view(torch.uint8).numpy()
     except (RuntimeError, TypeError):
         return shape
     return f"{shape} {hashlib.sha256(content).hexdigest()}"
@@ -56,14 +56,21 @@ def tensor_sample(tensor: Any, elements_max: int = _BLOCK_ELEMENTS_MAX) -> str:
 
 def spread_sample(tensor: Any, elements_max: int) -> str:
     """Like `tensor_sample`, but with single elements, which is faster and covers every row."""
-    if type(tensor) in (sys.modules["torch"].Tensor, sys.modules["torch"].nn.Parameter):
+    torch = sys.modules["torch"]
+    if type(tensor) in (torch.Tensor, torch.nn.Parameter):
         with contextlib.suppress(RuntimeError):
             stride = tensor.numel() // elements_max
             if stride > 1:
                 # An odd stride visits every column of the usual widths.
-                sample = tensor.detach().reshape(-1)[:: stride | 1]
+                indexes = torch.arange(0, tensor.numel(), stride | 1, device=tensor.device)
+                sample = _take(tensor.detach(), indexes)
                 return tensor_shape(tensor) + tensor_sample(sample, 2 * elements_max)
     return tensor_sample(tensor, 2 * elements_max)
+
+
+def _take(tensor: Any, indexes: Any) -> Any:
+    """Read elements without `reshape`, which copies all of a tensor that is not contiguous."""
+    return tensor.view(-1)[indexes] if tensor.is_contiguous() else tensor.take(indexes)
 
 
 def array_sample(array: Any, elements_max: int) -> list[Any]:

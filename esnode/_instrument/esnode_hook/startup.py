@@ -28,6 +28,7 @@ def start() -> None:
         after_import(name, _patch)
     if os.environ.get(environment.CHECKPOINT_FOLDER):
         take_out_state()
+        after_import("random", lambda module: _apply(".python_random", module))
         after_import("numpy.random", _seed_numpy)
         after_import("torch", _seed_torch)
         after_import("torch.distributed.distributed_c10d", lambda module: _apply(".ranks", module))
@@ -47,6 +48,7 @@ def take_out_state() -> None:
         from . import state_folder
 
         state_folder.take_out(Path(folder), job_id)
+        state_folder.hide_if_inside(Path(folder))
 
 
 def _seed_numpy(module: object) -> None:

@@ -9,8 +9,10 @@ hook look for them. Both moves are renames within one file system.
 from __future__ import annotations
 
 import contextlib
+import functools
 import os
 from pathlib import Path
+from typing import Any
 
 from .formats import STATE_FOLDER, job_folder_name
 
@@ -45,6 +47,18 @@ def take_out(checkpoint_folder: Path, job_id: str) -> None:
 def put_back(checkpoint_folder: Path, job_id: str) -> None:
     """Reverse `take_out`. Call this only when no process of the job will save again."""
     _move_job(beside(checkpoint_folder), inside(checkpoint_folder), job_id)
+
+
+def hide_if_inside(checkpoint_folder: Path) -> None:
+    """Keep files that cannot move out of `os.listdir`, by which scripts refuse a used folder."""
+    if not _has_room_beside(checkpoint_folder):
+        # A function would become a method where a class stores `os.listdir`.
+        vars(os)["listdir"] = functools.partial(_list_others, os.listdir)
+        os.supports_fd.add(os.listdir)
+
+
+def _list_others(original: Any, path: Any = None) -> list[Any]:
+    return [name for name in original(path) if name != STATE_FOLDER]
 
 
 def _has_room_beside(checkpoint_folder: Path) -> bool:

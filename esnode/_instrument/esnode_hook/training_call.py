@@ -25,7 +25,7 @@ import zipfile
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 
-from . import checkpoint_files, evidence, job_notes, older_records, random_weights, sampling
+from . import checkpoint_files, evidence, job_notes, older_records, python_random, random_weights
 from .call_matching import claim_record, discard_series, is_known_only_by_counter, upgrade_records
 from .changed_state import ChangedState
 from .digest import Digester
@@ -50,6 +50,9 @@ _places: set[str] = set()
 class Adapter(Protocol):
     """A framework's side of a call."""
 
+    reads_ahead: bool
+    """A resume loads a batch before the hook can restore the state of the data sets."""
+
     def subject(self) -> evidence.Subject:
         """Return the objects that define the training."""
 
@@ -65,8 +68,8 @@ class Adapter(Protocol):
     def best_checkpoint(self) -> str | None:
         """Return the path of the checkpoint that the script regards as its best."""
 
-    def has_workers(self) -> bool:
-        """Return whether other processes load the training batches."""
+    def loaders(self) -> list[Any]:
+        """Return the training loaders."""
 
 
 class Plan(NamedTuple):
@@ -237,6 +240,11 @@ class TrainingCall:
         if self.responder.is_active:
             self._state = ChangedState(self._walk)
 
+    def begin_epoch(self) -> None:
+        """Call this before the script's own callbacks for an epoch."""
+        if self._state is not None:
+            self._state.end_start_up()
+
     def start(self, step: int, *, has_resumed: bool) -> None:
         """Report the step at which the framework starts."""
         if not self.responder.is_active:
@@ -282,34 +290,38 @@ class TrainingCall:
         except (OSError, ValueError, KeyError, zipfile.BadZipFile) as error:
             self._lost = [f"its state beside the model ({describe(error)})"]
 
-    def _review_state(self, *, has_ended: bool = False) -> None:
-        """Give the verdict, once: name what the resume has lost, and what the next one would."""
+    def _review_resume(self) -> None:
+        """Name what the resume has lost, once."""
         if self._is_reviewed or self._state is None:
             return
         self._is_reviewed = True
-        lost, expected = self._lost + self._state.lost(), []
-        if not has_ended:
-            # A resume reads the data up to its position again, and the next batch checks that.
-            sources = self._adapter.subject().sources
-            expected = self._state.unrestorable(ignored_roots=sources)
+        # A resume reads the data up to its position again, and the next batch checks that.
+        lost = self._lost + self._state.lost(replayed=self._adapter.subject().sources)
         if self.has_own_checkpoint and self.plan.state is None:
             lost += self._state.beside_model()  # esnode 0.7.0 and 0.6.0 stored no such state
-        found = self.responder.ranks.gather([lost[:_PATHS_MAX], expected[:_PATHS_MAX]])
-        lost, expected = (sorted({path for rank in found for path in rank[i]}) for i in (0, 1))
-        if lost:
-            self.inexact(f"the checkpoint does not hold {evidence.listed(lost)}")
-        if expected:
-            self.expect(APPROXIMATE, f"no checkpoint can hold {evidence.listed(expected)}")
-        caveat = "unless the data loader's workers draw random numbers, which only a resume shows"
-        self.responder.status.set_verdict(EXACT, caveat if self._adapter.has_workers() else None)
+        if names := self._of_all_ranks(lost):
+            self.inexact(f"the checkpoint does not hold {names}")
 
-    def generator_digests(self) -> dict[str, str]:
-        """Return a digest of each random number generator that training can reach, by path."""
-        return {
-            path: slot.digest
-            for path, slot in self._walk().items()
-            if sampling.generator_state(slot.value) is not None
-        }
+    def _judge(self) -> None:
+        """Give the verdict on a resume from the present step."""
+        if self._state is None:
+            return
+        sources = self._adapter.subject().sources if self._adapter.reads_ahead else ()
+        if names := self._of_all_ranks(self._state.unrestorable(only_compared=sources)):
+            self.expect(APPROXIMATE, f"the hook cannot restore or check {names}")
+        # A resume, and the copy to the other ranks, write all weights.
+        is_original = self._first_step == 0 and self.responder.ranks.is_first
+        if is_original and (names := evidence.listed(self._state.weights_set_by_start_up())):
+            self.expect(APPROXIMATE, f"every start of the training overwrites {names}")
+        if any(getattr(loader, "num_workers", 0) for loader in self._adapter.loaders()):
+            self.expect(APPROXIMATE, "the data loader's workers may draw random numbers")
+        if python_random.was_used_unseeded():
+            self.expect(APPROXIMATE, python_random.CAVEAT)
+        self.responder.status.set_verdict(EXACT)
+
+    def _of_all_ranks(self, paths: list[str]) -> str:
+        found = self.responder.ranks.gather(paths[:_PATHS_MAX])
+        return evidence.listed(sorted({path for rank in found for path in rank}))
 
     def _walk(self) -> dict[str, Slot]:
         subject = self._adapter.subject()
@@ -347,8 +359,9 @@ class TrainingCall:
         if not self.responder.is_active:
             return
         with self.responder.guard():
-            if step > self._first_step:
-                self._review_state()
+            if step > self._first_step and not self._is_reviewed:
+                self._review_resume()
+                self._judge()
             self.responder.poll(step, lambda: self._save(step))
 
     def script_saved(self, path: Path, step: int, *, with_state: bool) -> None:
@@ -359,6 +372,7 @@ class TrainingCall:
             self.responder.ranks.gather(None)  # every rank has written its files
             try:
                 state = self._write_state(step, is_own=False) if with_state else None
+                self._judge()
                 self._add(path, step, state, is_own=False)
             except SaveFailed:
                 return
@@ -384,10 +398,10 @@ class TrainingCall:
                 older_records.remove_copy(self._settings, self._older_identity)
 
         with self.responder.guard():
-            self._review_state(has_ended=True)
+            self._review_resume()
             try:
                 if is_finished:
-                    self._save(step)
+                    self._save(step, is_end=True)
                 self._on_first_rank(mark_end)
             except SaveFailed as error:
                 self.responder.report_failed_save(step, error)
@@ -474,7 +488,7 @@ class TrainingCall:
             self._refusal = reason
             self.responder.status.warn(f"a training started over: {reason}")
 
-    def _save(self, step: int) -> None:
+    def _save(self, step: int, *, is_end: bool = False) -> None:
         if not self.has_unsaved_work:
             return
         # A new folder: the previous checkpoint stays intact until this one is recorded.
@@ -486,6 +500,8 @@ class TrainingCall:
             self.responder.on_all_ranks(lambda: checkpoint_files.appears(folder))
             # First, because the framework's save changes objects, such as a model card.
             state = self._write_state(step, is_own=True)
+            if not is_end:
+                self._judge()
             self.responder.on_all_ranks(lambda: written.append(self._adapter.write(folder)))
             self._on_first_rank(lambda _: checkpoint_files.flush(folder))
             self._add(written[0], step, state, is_own=True)

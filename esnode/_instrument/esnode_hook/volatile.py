@@ -20,6 +20,7 @@ if TYPE_CHECKING:
 _DAY_SECONDS = 86_400
 _JOB_DAYS_MAX = 400
 _IMPORTED_AT = time.monotonic()
+_IMPORTED_AT_UNIX_SECONDS = time.time()
 _START_UP_SECONDS_MAX = 600
 
 # Words in a setting's name that mark it as volatile: `output_dir`, `run_name`, `num_workers`.
@@ -46,6 +47,20 @@ _UNIX_TIME = re.compile(r"(?<![\d.])(\d{10})(\d{3}|\d{6}|\d{9}|\.\d+)?(?!\d)")
 def is_volatile_name(name: str) -> bool:
     """Return whether a name is that of a run's location or bookkeeping."""
     return _NAME.search(name) is not None
+
+
+def is_unix_time(value: float) -> bool:
+    """Return whether a number lies between this process's start and a deadline a month from now."""
+    earliest = _IMPORTED_AT_UNIX_SECONDS - _START_UP_SECONDS_MAX
+    return earliest <= value <= time.time() + 30 * _DAY_SECONDS
+
+
+def may_be_clock(value: object) -> bool:
+    """Return whether a value looks like a reading of this process's clocks, or a deadline."""
+    if type(value) is float and _IMPORTED_AT <= value <= time.monotonic() + _DAY_SECONDS:
+        # Unlike a sum of losses or a constant, the monotonic clock has whole nanoseconds.
+        return abs(value - round(value, 9)) <= math.ulp(value) < abs(value - round(value, 5))
+    return isinstance(value, (int, float)) and is_unix_time(value)
 
 
 class Volatile:

@@ -247,6 +247,8 @@ def test_notebook_resumes_although_its_kernel_has_another_command_line(job):
         (TRAINER_CASES, "plain", "exact"),
         (TRAINER_CASES, "noise", "approximate"),
         (TRAINER_CASES, "own-noise", "approximate"),
+        (TRAINER_CASES, "shuffled", "approximate"),
+        (LIGHTNING_CASES, "workers", "approximate"),
         (LIGHTNING_CASES, "average", "exact"),
         (LIGHTNING_CASES, "iterator", "approximate"),
         (PROGRAMS / "lightning_optuna.py", "", "starts_over"),

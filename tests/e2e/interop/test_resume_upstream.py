@@ -24,6 +24,8 @@ PEFT = "--base_model=decoder --output_dir=out --batch_size=4 --cutoff_len=8"
 SENTENCES = "sentence-transformers/examples/sentence_transformer/training"
 LIGHTNING = "pytorch-lightning/examples/pytorch"
 TEMPLATE = "lightning-hydra-template/src/train.py paths.log_dir=out extras.print_config=false"
+UNVERIFIED = "position could not be verified"
+"""A stream under Lightning may or may not repeat its rows."""
 
 # The command, the models that it loads, and the reason if its resume is not exact.
 CASES = {
@@ -94,6 +96,14 @@ CASES = {
         "",
         "",
     ),
+    "lora-fa": (
+        "peft/examples/lorafa_finetune/lorafa_finetuning.py --base_model_name_or_path=decoder"
+        " --dataset_name_or_path=answers --output_dir=out --cutoff_len=8 --lorafa",
+        "",
+        "",
+    ),
+    "q-network": (f"{LIGHTNING}/domain_templates/reinforce_learn_Qnet.py", "", UNVERIFIED),
+    "ppo": (f"{LIGHTNING}/domain_templates/reinforce_learn_ppo.py", "", UNVERIFIED),
 }
 STOPS = {"sweep": "step 27", "template": "step 9"}
 
@@ -129,10 +139,13 @@ def test_upstream_script(server, tmp_path, name):
 
         found = run_stopped(job, [STOPS.get(name, "step 3")], *words)
 
+    is_same = found.resumed.results == found.undisturbed.results
+    print(f"{name}: verdict: {found.attempts[0].verdict}, same results: {is_same}\n{found.log}")
     assert found.steps_count == len(job.attempts[-1].steps), found.log
+    found.assert_verdict_holds()
     if reason:
         assert found.has_warning(reason), found.log
-        assert found.resumed.results != found.undisturbed.results
+        assert reason == UNVERIFIED or found.resumed.results != found.undisturbed.results
     else:
         assert found.warnings == (), found.log
         assert found.resumed.results == found.undisturbed.results, found.log

@@ -8,7 +8,9 @@ from contextlib import ExitStack
 import pytest
 
 from esnode._instrument import read_status
+from tests.support.builders.stateful_scripts import StatefulScript
 from tests.support.harness.agents import wait_until
+from tests.support.harness.differential import Products
 from tests.support.harness.migration_racks import MovingRack
 from tests.support.harness.training_programs import (
     LIGHTNING,
@@ -105,6 +107,56 @@ def test_migration_repeats_no_step(tmp_path, script, launcher):
         log = job.finish(job.wait_until_training(2))
         assert printed_steps(log) == list(range(1, 201))
         assert len(printed_weights(log)) == 1
+
+
+WAITING = """
+class Waiting(transformers.TrainerCallback):
+    def on_step_end(self, args, state, control, **_):
+        print("step", state.global_step, flush=True)
+        while state.global_step == 4 and os.path.exists("pause"):
+            time.sleep(0.05)
+
+    def result(self):
+        return 0
+
+callbacks.append(Waiting())
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("features", "verdict"),
+    [("teacher ring nested_views phase", "exact"), ("teacher session copied_files", "approximate")],
+)
+def test_state_beside_the_model_survives_a_migration(tmp_path, features, verdict):
+    training = training_environment()
+    script = StatefulScript(dict.fromkeys(features.split(), "init"))
+    command = training.command("alone", script.write(tmp_path / "t.py", before_training=WAITING))
+    moved, undisturbed = tmp_path / "moved", tmp_path / "undisturbed"
+    moved.mkdir()
+    undisturbed.mkdir()
+    (moved / "pause").touch()
+    subprocess.run(command, cwd=undisturbed, env=os.environ | training.variables, check=True)
+    with ExitStack() as stack:
+        rack = MovingRack(tmp_path, stack, ("--jobs-to-peers=false",))
+        rack.form()
+        options = [f"--env={name}={value}" for name, value in training.variables.items()]
+        options += ["--gpus=2", "--instrument", "--checkpoint=out", f"--workdir={moved}"]
+        job = json.loads(rack.run("job", "submit", "--json", *options, "--", *command))["id"]
+
+        def log():
+            return rack.run("job", "logs", job, "--tail", "all")
+
+        wait_until(lambda: rack.running_at(job) and "step 4" in log(), seconds=600, why="step 4")
+        assert read_status(moved / "out", job).verdict == verdict, log()
+        rack.run("job", "migrate", job, "--to", TWO, "--no-wait")
+        wait_until(lambda: any(tmp_path.rglob("hook-request.json")), seconds=60, why="the request")
+        (moved / "pause").unlink()
+        wait_until(lambda: TWO in rack.running_at(job), seconds=600, why="the migration")
+        wait_until(lambda: rack.job(TWO, job)["phase"] == "ended", seconds=600, why="the end")
+
+        assert printed_steps(log()) == list(range(1, 10))
+        assert Products.of(moved).results == Products.of(undisturbed).results
 
 
 def set_budgets(rack, **budgets):

@@ -51,6 +51,10 @@ class Comparison:
     def has_warning(self, text: str) -> bool:
         return any(text in warning for warning in self.warnings)
 
+    def assert_verdict_holds(self) -> None:
+        if all(attempt.verdict == "exact" for attempt in self.attempts[:-1]):
+            assert self.resumed.results == self.undisturbed.results, self.log
+
     def assert_identical(self) -> None:
         assert self.resumed == self.undisturbed, self.log
         assert self.warnings == ()
@@ -84,6 +88,8 @@ def run_generated(job: HookedJob, script: Script, *, preamble: str = "") -> Comp
 
 def check_generated(script: Script, found: Comparison) -> None:
     """A difference needs a warning, and a script that can resume exactly gets none."""
+    if script.plans[0] == script.plans[-1]:
+        found.assert_verdict_holds()
     if found.has_warning(INEXACT):
         assert not script.is_exact, found.log
     else:

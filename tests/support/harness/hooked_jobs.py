@@ -41,6 +41,8 @@ class Attempt:
         """The working directory, once a fork server has started the program."""
         self.poll = lambda: None
         self.exit_code: int | None = None
+        self.verdict: str | None = None
+        """That of the hook when the attempt was stopped."""
         self.output_file = folder / "output"
         self._pauses = folder / "pauses"
         self._pauses.mkdir(parents=True)
@@ -176,6 +178,7 @@ def _imports(words: list[str]) -> list[str]:
         "trainer_trl": ["trl.trainer.sft_trainer"],
         "lightning": ["lightning"],
         "generated": [*TRAINER_MODULES, "lightning"],
+        "three_way": [*TRAINER_MODULES, "lightning", "pytorch_lightning"],
         "upstream": [*TRAINER_MODULES, "lightning", "pytorch_lightning", "trl.trainer.sft_trainer"],
         "training_": ["sentence_transformers"],
         "timed": ["transformers.trainer", "lightning"],
@@ -225,7 +228,10 @@ class HookedJob:
         folder.mkdir()
         for name in inputs:
             shutil.copy(self.folder / name, folder)
-        return self._start([str(script), *arguments], folder, {}, ()).finish()
+        return self.start_unhooked(folder, script, *arguments).finish()
+
+    def start_unhooked(self, folder: Path, script: Path, *arguments: str) -> Attempt:
+        return self._start([str(script), *arguments], folder, {}, ())
 
     def stopped_after(self, line: str, script: Path, *arguments: str) -> Attempt:
         """Run an attempt that is asked to save and exit when it has printed a line."""
@@ -235,6 +241,7 @@ class HookedJob:
         attempt.release(line)
         attempt.finish(143 if self.ranks_count == 1 else None)
         assert self.status().state == "exited", attempt.output
+        attempt.verdict = self.status().verdict
         return attempt
 
     def killed_after(self, line: str, script: Path, *arguments: str) -> Attempt:

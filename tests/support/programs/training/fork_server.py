@@ -33,6 +33,8 @@ def reseed():
 
     FIRST_SEED names a file that passes the seed of a job's first attempt to its undisturbed run.
     """
+    if watcher := sys.modules.get("esnode_hook.python_random"):
+        watcher.patch(sys.modules["random"])
     seeds = sys.modules.get("esnode_hook.seeds")
     if seeds is None:
         return

@@ -46,6 +46,7 @@ COLUMNS = {
     "prompts": ["prompt"],
     "preferences": ["prompt", "chosen", "rejected"],
     "unpaired": ["prompt", "completion", "label"],
+    "answers": ["query", "response"],
     "chats": ["messages"],
     "instructions": ["instruction", "input", "output"],
     "sentence-transformers/stsb": ["sentence1", "sentence2", "score"],
@@ -124,6 +125,20 @@ def replace_images():
     loader.__init__ = init_loader
 
 
+def seed_environments():
+    import gym
+
+    make = gym.make
+
+    def make_seeded(name):
+        environment = make(name)
+        environment.reset(seed=0)
+        environment.action_space.seed(0)
+        return environment
+
+    gym.make = make_seeded
+
+
 def shorten_trainer(trainers):
     check_arguments, init = (
         transformers.TrainingArguments.__post_init__,
@@ -187,6 +202,8 @@ def main():
         shorten_lightning(package, results)
     if importlib.util.find_spec("torchvision"):
         replace_images()
+    if "reinforce" in sys.argv[1]:
+        seed_environments()
     register_optimizer_step_post_hook(lambda *_: parts.tick())
     sys.argv = sys.argv[1:]
     sys.path.insert(0, os.path.dirname(sys.argv[0]))

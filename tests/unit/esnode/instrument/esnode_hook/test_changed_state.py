@@ -1,5 +1,6 @@
 """State that training has changed is restored, or else named, whoever wrote its class."""
 
+import array
 import collections
 import copy
 import itertools
@@ -107,12 +108,12 @@ def test_one_changed_number_among_many_is_found(resume):
 def test_position_of_an_iterator_is_named_before_and_after_a_stop(resume, create):
     trainer = SimpleNamespace(rows=create())
     state = watched(trainer)
-    assert state.unrestorable(ignored_roots=()) == []
+    assert state.unrestorable() == ["trainer.rows"]
     next(trainer.rows)
 
     *_, lost = resume(lambda: SimpleNamespace(rows=create()), lambda found: next(found.rows))
 
-    assert state.unrestorable(ignored_roots=()) == lost == ["trainer.rows"]
+    assert state.unrestorable() == lost == ["trainer.rows"]
 
 
 def test_flag_is_not_restored_without_the_file_that_it_stands_for(resume, tmp_path):
@@ -146,3 +147,40 @@ def test_state_above_the_size_limit_is_named_and_the_rest_restored(resume, monke
     )
 
     assert (resumed.count, lost) == (1, ["trainer.images"])
+
+
+@pytest.mark.parametrize("name", ["position", "ptr", "queue_ptr", "port", "pid", "last_time"])
+def test_name_of_a_counter_decides_nothing(resume, name):
+    _, resumed, lost = resume(
+        lambda: SimpleNamespace(**{name: 0}), lambda trainer: setattr(trainer, name, 5000)
+    )
+
+    assert (getattr(resumed, name), lost) == (5000, [])
+
+
+@pytest.mark.parametrize("value", [True, "/tmp/copy", {3}, ["a.jpg"], {"is_open": True, "n": 1}])
+def test_flags_texts_and_sets_are_named_and_not_restored(resume, value):
+    _, resumed, lost = resume(
+        lambda: SimpleNamespace(known=None), lambda trainer: setattr(trainer, "known", value)
+    )
+
+    assert (resumed.known, lost) == (None, ["trainer.known"])
+
+
+def test_nested_collections_keep_their_identity(resume):
+    rows = []
+
+    def create():
+        rows.append([])
+        return SimpleNamespace(table={"losses": (rows[-1],)})
+
+    resume(create, lambda trainer: trainer.table["losses"][0].append(0.5))
+
+    assert rows == [[0.5], [0.5]]
+
+
+@pytest.mark.parametrize(
+    "value", [[SimpleNamespace()] * 2000, array.array("i")], ids=["many-objects", "compiled"]
+)
+def test_state_that_the_walk_skips_is_named(value):
+    assert watched(SimpleNamespace(rows=value)).unrestorable() == ["trainer.rows"]
