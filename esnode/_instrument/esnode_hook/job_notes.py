@@ -36,9 +36,9 @@ def has_begun(settings: Settings) -> bool:
     return os.path.exists(settings.job_folder / _BEGAN_FILE)
 
 
-def begin(settings: Settings) -> float:
+def begin(settings: Settings, unix_seconds: float | None = None) -> float:
     """Persist and return the time of the job's first training call. Raises `OSError`."""
-    began = began_unix_seconds(settings)
+    began = unix_seconds or began_unix_seconds(settings)
     path = settings.job_folder / _BEGAN_FILE
     if not path.exists():
         path.parent.mkdir(parents=True, exist_ok=True)

@@ -74,6 +74,9 @@ def _run(command: list[str], variables: dict[str, str], folder: Path, words: lis
         state_folder.take_out(settings.checkpoint_folder, settings.job_id)
         settings = read_settings(variables) or settings
         progress = Progress(settings)
+        # A script may refuse a mount point that is not empty. Resume arguments must survive a kill.
+        if words or not settings.job_folder.is_relative_to(settings.checkpoint_folder):
+            progress.record_start()
         added = []
         if words and not progress.is_first_start:
             since = progress.began_unix_seconds
@@ -102,6 +105,7 @@ def _run(command: list[str], variables: dict[str, str], folder: Path, words: lis
     ending = supervisor.wait(child)
     if settings is None or progress is None:
         return ending.exit_code
+    progress.record_start()
     exit_code = _exit_code(ending, settings, progress)
     if exit_code == 0:
         cleanup.after_success(settings, is_whole_job=not is_slurm)

@@ -2,13 +2,15 @@
 
 Batch scripts and Kubernetes Jobs restart a command that exits with 143. That helps only if the next
 *attempt* (start) continues where this one has stopped. The evidence is the hook's reports, or else
-the files that the program itself has written to the checkpoint folder and read from it.
+the files that the program itself has written and read back.
 """
 
 from __future__ import annotations
 
 import contextlib
+import os
 import time
+from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
 from . import job_notes, process_reports
@@ -38,17 +40,24 @@ class Progress:
 
     def __init__(self, settings: Settings) -> None:
         self._settings = settings
-        self._started_unix_seconds = self.began_unix_seconds = time.time()
+        self._directory = Path.cwd()
+        self._started_unix_seconds = time.time()
         self.is_first_start = not job_notes.has_begun(settings)
-        with contextlib.suppress(OSError):  # the hook reports an unusable folder
-            self.began_unix_seconds = job_notes.begin(settings)
+        self.began_unix_seconds = job_notes.began_unix_seconds(settings)
         self._stalls = job_notes.stalls(settings)
         """None unless the job had a checkpoint at an earlier stop."""
         self._files = dict(saved_files(settings.checkpoint_folder))
         since = self.began_unix_seconds - CLOCK_SKEW_SECONDS
         own = (path for path, written in self._files.items() if written >= since)
         self._own_files = [] if self.is_first_start else list(own)
-        self._watch = ReadWatch(self._own_files)
+        self._watch = ReadWatch(
+            [] if self.is_first_start else self._own_files + self._written(since)
+        )
+
+    def record_start(self) -> None:
+        """Persist when the job began, which tells its files from those of earlier jobs."""
+        with contextlib.suppress(OSError):  # the hook reports an unusable folder
+            job_notes.begin(self._settings, self.began_unix_seconds)
 
     @property
     def has_own_files(self) -> bool:
@@ -72,6 +81,10 @@ class Progress:
         verdicts = (item for item in fields if item.get("verdict") == STARTS_OVER)
         why_starts_over = next((str(item.get("verdict_reason")) for item in verdicts), "")
         has_resumed = bool(calls) or any(item.get("resumed_step") for item in fields)
+        # Results that a program reads back and extends are its checkpoint, whatever their name.
+        written = [] if calls else self._written(self._started_unix_seconds)
+        if not why_starts_over and self._watch.read_paths().intersection(written):
+            return Assessment()
         if has_saved and not has_resumed and self._has_ignored_checkpoint(new_files):
             return Assessment(
                 "the program did not read its checkpoint; if it needs an option for that, "
@@ -86,11 +99,24 @@ class Progress:
             return Assessment(f"the job would start over: {why_starts_over}")
         has_exited = any(report.state == "exited" for report in reports)
         if self._stalls is None and not saved_at and not has_exited:
+            if written:  # only a restart shows whether the program reads them back
+                return Assessment(stalls=STALLS_MAX - 1)
             return Assessment(f"the job has saved nothing in {self._settings.checkpoint_folder}")
         stalls = (self._stalls or 0) + 1
         if stalls >= STALLS_MAX:
             return Assessment(f"the job has made no progress in {stalls} attempts", stalls)
         return Assessment(stalls=stalls)
+
+    def _written(self, since_unix_seconds: float) -> list[Path]:
+        """Return the newer files of the checkpoint folder and the working directory."""
+        output = {Path(os.path.realpath(f"/proc/self/fd/{number}")) for number in (1, 2)}
+        return [
+            path
+            for top in (self._settings.checkpoint_folder, self._directory)
+            if top != top.parent  # a container may start in `/`
+            for path, written in saved_files(top, with_logs=True)
+            if written >= since_unix_seconds and path not in output
+        ]
 
     def _new_files(self) -> list[str]:
         """Return the files that this attempt has saved. Settings count only if they came late."""
@@ -112,5 +138,5 @@ class Progress:
         return (
             bool(new_files)
             and earlier.issuperset(map(without_dates, new_files))
-            and not self._watch.has_read()
+            and set(self._own_files) <= set(self._watch.watched.values()) - self._watch.read_paths()
         )

@@ -1,4 +1,4 @@
-"""Tells whether any process of this node has read one of some files. Source: inotify(7)."""
+"""Tells which of some files any process of this node has read. Source: inotify(7)."""
 
 from __future__ import annotations
 
@@ -16,34 +16,30 @@ _IN_CLOSE_NOWRITE = 0x10
 """A file that is mapped into memory causes no access event."""
 _IN_ONESHOT = 0x80000000
 _EVENT = struct.Struct("iIII")
-"""An event of a watched file has no name after these fields. The second is its mask."""
+"""An event of a watched file has no name after these fields. They begin with watch and mask."""
 _FILES_MAX = 512
 
 
 class ReadWatch:
-    """Watches files from its creation on. If it cannot watch them all, they count as read."""
+    """Watches files from its creation on, as many as it can."""
 
     def __init__(self, paths: list[Path]) -> None:
-        self._descriptor = -1
-        self._has_read = len(paths) > _FILES_MAX
-        if paths and not self._has_read:
-            self._has_read = True
-            with contextlib.suppress(ImportError, AttributeError, OSError):
-                self._has_read = not self._watch(paths)
+        self.watched: dict[int, Path] = {}
+        self._read: set[Path] = set()
+        with contextlib.suppress(ImportError, AttributeError, OSError):
+            import ctypes
 
-    def has_read(self) -> bool:
-        """Return whether a file has been read, or may have been."""
-        while self._descriptor >= 0 and select.select([self._descriptor], [], [], 0)[0]:
-            for event in _EVENT.iter_unpack(os.read(self._descriptor, 256 * _EVENT.size)):
-                self._has_read |= bool(event[1] & (_IN_ACCESS | _IN_CLOSE_NOWRITE))
-        return self._has_read
+            libc = ctypes.CDLL(None)
+            self._descriptor = libc.inotify_init1(os.O_CLOEXEC) if paths else -1
+            mask = ctypes.c_uint32(_IN_ACCESS | _IN_CLOSE_NOWRITE | _IN_ONESHOT)
+            for path in paths[:_FILES_MAX]:
+                if (watch := libc.inotify_add_watch(self._descriptor, bytes(path), mask)) >= 0:
+                    self.watched[watch] = path
 
-    def _watch(self, paths: list[Path]) -> bool:
-        import ctypes
-
-        libc = ctypes.CDLL(None)
-        self._descriptor = libc.inotify_init1(os.O_CLOEXEC)
-        mask = ctypes.c_uint32(_IN_ACCESS | _IN_CLOSE_NOWRITE | _IN_ONESHOT)
-        return all(
-            libc.inotify_add_watch(self._descriptor, os.fsencode(path), mask) >= 0 for path in paths
-        )
+    def read_paths(self) -> set[Path]:
+        """Return the files that have been read."""
+        while self.watched and select.select([self._descriptor], [], [], 0)[0]:
+            for watch, mask, *_ in _EVENT.iter_unpack(os.read(self._descriptor, 256 * _EVENT.size)):
+                if mask & (_IN_ACCESS | _IN_CLOSE_NOWRITE):
+                    self._read.add(self.watched[watch])
+        return self._read

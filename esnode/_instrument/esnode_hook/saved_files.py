@@ -24,10 +24,10 @@ _PARTIAL_SUFFIXES = (".tmp", ".part", ".partial")
 _SKIPPED_FOLDERS = (".git", "__pycache__", "site-packages")
 
 
-def saved_files(top: Path) -> Iterator[tuple[Path, float]]:
+def saved_files(top: Path, *, with_logs: bool = False) -> Iterator[tuple[Path, float]]:
     """Yield the files that may be part of a checkpoint, with their modification times."""
     for path in islice(_files(top), SCANNED_FILES_MAX):
-        if not LOG_FILE.search(path.name) and path.suffix not in _PARTIAL_SUFFIXES:
+        if with_logs or not (LOG_FILE.search(path.name) or path.suffix in _PARTIAL_SUFFIXES):
             with contextlib.suppress(OSError):
                 yield path, path.stat().st_mtime_ns / 1e9
 

@@ -186,6 +186,44 @@ def test_job_with_a_checkpoint_is_given_up_after_three_stops_without_progress(ru
     assert [runs.evicted(LOADING, "loading").exit_code for _ in range(3)] == [143, 143, 137]
 
 
+APPENDING = """
+import pathlib, sys, time
+path = pathlib.Path(sys.argv[1])
+path.parent.mkdir(exist_ok=True)
+done = len(path.read_text()) if path.exists() and "skip" in sys.argv else 0
+with path.open("a") as file:
+    file.write("x")
+if done < 4:
+    print("written", flush=True)
+    time.sleep(3600)
+"""
+
+
+@pytest.mark.parametrize("path", ["out/results.jsonl", "out/results.csv", "elsewhere/state.pt"])
+def test_job_that_resumes_from_its_results_is_restarted_until_it_ends(runs, path):
+    command = [sys.executable, "-c", APPENDING, path, "skip"]
+
+    assert [runs.evicted(command, "written").exit_code for _ in range(4)] == [143] * 4
+    runs.start(command).finish()
+
+
+def test_job_that_never_reads_its_log_is_restarted_only_once(runs):
+    command = [sys.executable, "-c", APPENDING, "out/metrics.jsonl"]
+
+    assert [runs.evicted(command, "written").exit_code for _ in range(2)] == [143, 137]
+
+
+def test_folder_without_room_beside_it_looks_empty_to_the_script(runs):
+    # The hook treats a name that it cannot extend like a mount point, which would need root.
+    (folder := runs.folder / ("o" * 250)).mkdir()
+    runs.options[0] = f"--checkpoint={folder}"
+    listing = [sys.executable, "-c", f"import os; print(os.listdir({str(folder)!r}))"]
+
+    assert runs.start(["sh", "-c", f"ls -A {folder}; exit 1"]).finish(1).output == ""
+    assert (folder / STATE_FOLDER).is_dir()
+    assert runs.start(listing).finish().output == "[]\n"
+
+
 def test_program_can_still_terminate_its_own_children(runs):
     program = (
         "import multiprocessing, time\n"
