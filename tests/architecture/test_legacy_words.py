@@ -22,7 +22,7 @@ EXCEPTIONS = {
     r"|builders|simulation|aiops|local_scheduler",
     # Parameters, methods and attributes of released protocols.
     "book": r"preemption|_placement/(decisions|local_scheduler)",
-    "decrees": r"migration|federation|components",
+    "decrees": r"migration|cluster_jobs|federation|components",
     "giver": r"migration|rebalancing|fair_share",  # also a field of the named tuple `Transfer`
     "trouble_code": r"federation|policy/engine|joiner|cluster_membership|test_cut_off",
     "wish": r"eviction|evacuation",
