@@ -156,14 +156,15 @@ class CapWriter:
         lost = {
             absence.what: absence.reason for absence in absent if absence.what.startswith("gpu:")
         }
-        self.devices.record_discovery(reply.ranges, lost=lost)
+        silent = [absence.what.removeprefix("limit:") for absence in absent]
+        self.devices.record_discovery(reply.ranges, lost=lost, silent=silent)
         self.has_discovered = True
         self.devices.set_unlisted(self._unlisted(absent))
         self.nvml_problem = ""
         if any(absence.code == ReasonCode.NVML_MISSING for absence in absent):
             supported = [absence for absence in absent if not absence.what.startswith(UNSUPPORTED)]
             self.nvml_problem = next(self._unlisted(supported), "")
-        self.is_any_missing = bool(self.devices.unbounded)
+        self.is_any_missing = bool(lost or self.devices.unbounded)
         await self.poll()
         other_reasons = (
             f"{absence.what}: {absence.reason}"

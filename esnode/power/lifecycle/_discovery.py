@@ -7,13 +7,26 @@ load late or be reloaded, which is why discovery repeats.
 
 from collections.abc import Callable
 
+from cluster.base.structs import dataclass
 from esnode.power.dependencies import MachineHardware, NoPowerHardware, PowerDependencies
 from esnode.power.enforce.boot_records import (
     check_gpu_count,
 )
 from esnode.power.enforce.cap_writer import CapWriter
+from esnode.readings.limits import LimitRange
 from esnode.readings.snapshot import Snapshot
 from esnode.runtime._beat import is_agent_resting, next_snapshot
+from esnode.runtime.state_file import StateFile
+
+_RANGES_FILE = "gpu-ranges.json"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class _BootGpus:
+    """All GPUs of one boot. A lost GPU cannot tell a restarted agent its range."""
+
+    boot_id: str = ""
+    ranges: tuple[LimitRange, ...] = ()
 
 
 class DeviceDiscovery:
@@ -29,6 +42,8 @@ class DeviceDiscovery:
         self._deps = deps
         self._hardware = hardware
         self._on_found = on_found
+        self._ranges_file = StateFile(deps.ledger_store.folder / _RANGES_FILE, _BootGpus)
+        self._boot_gpus: _BootGpus | None = None
         self.unsettable_reason = ""
         """Why no device supports limits; otherwise empty."""
         self._seen_limits: object = None
@@ -50,6 +65,10 @@ class DeviceDiscovery:
             self.unsettable_reason = writer.reason
             self._on_found(False, False)
             return
+        if self._boot_gpus is None:
+            self._boot_gpus = await self._ranges_file.load()
+            if self._boot_gpus.boot_id == self._deps.read_boot_id():
+                writer.devices._inherit_gpus(self._boot_gpus.ranges)
         count = len(writer.devices.names)
         was_unsettable = bool(self.unsettable_reason)
         absent = await writer.discover()
@@ -69,6 +88,16 @@ class DeviceDiscovery:
         if message := await store.in_thread(check_gpu_count, store.folder, count, has_budget):
             writer.report_missing(message)
 
+    async def _persist_ranges(self, writer: CapWriter) -> None:
+        """Store the GPUs' ranges while a budget applies. Without the file, a node fails closed."""
+        if writer.is_any_missing or not self._deps.rack_state.domain_configs:
+            return
+        ranges = tuple(entry for entry in writer.devices._ranges.values() if entry.kind == "gpu")
+        found = _BootGpus(boot_id=self._deps.read_boot_id(), ranges=ranges)
+        if found != self._boot_gpus:
+            self._boot_gpus = found
+            await self._ranges_file.save(found)
+
     async def run(
         self, seconds: float, retry_seconds: float, is_polled: Callable[[], bool]
     ) -> None:
@@ -81,6 +110,7 @@ class DeviceDiscovery:
             due = self._deps.clock() + seconds
             while self._deps.clock() < due:
                 await next_snapshot(retry_seconds)
+                await self._persist_ranges(writer)
                 is_silent = writer.devices.in_force_watts is None and not writer.is_driver_busy
                 if self.unsettable_reason or writer.is_any_missing or is_silent:
                     break

@@ -8,8 +8,8 @@ Terms:
 - The *settle time* is how long a device may still draw at a limit after it was replaced.
 - The *peak* is the highest limit that a device has had within the settle time.
 - A device is *contested* if another program keeps raising its limit, and *locked* if it is a CPU
-  that rejects limits. Neither is *settable*: the first counts at the highest limit seen, and the
-  second at its maximum.
+  that rejects limits or a lost GPU. Neither is *settable*: the first counts at the highest limit
+  seen, and the second at its maximum.
 
 Invariant: no device that obeys its limit is counted below what it may draw, except that another
 program's raise counts only from the next poll. A raise counts from the moment it is requested, and
@@ -22,7 +22,7 @@ is the power set aside for parts without a limit, and the node's *floor* is its 
 device at its minimum.
 """
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from typing import TYPE_CHECKING, NamedTuple
 
 from cluster.base.structs import replace
@@ -33,6 +33,7 @@ from esnode.power.measure.device_draws import DeviceLoad, DrawTracker
 from esnode.power.measure.settling import was_lowered_unconfirmed
 from esnode.power.measure.supply import Chassis, Efficiency
 from esnode.power.measure.uncapped_estimate import UncappedLoadEstimator
+from esnode.power.plan._lost_gpus import LostGpus
 from esnode.power.plan._policy import CapPolicy, policy_field
 from esnode.power.plan.arbiter import ClaimSource, LimitClaim, arbitrate, narrow
 from esnode.power.plan.external_writers import ExternalWriters, Finding
@@ -100,6 +101,11 @@ class DeviceStates:
         """Whether each GPU reports that it supports no limits."""
         self._lost: Mapping[str, str] = {}
         """The reason for each GPU that did not respond to the last discovery."""
+        self._listed: Collection[str] = ()
+        """The devices that answered the last discovery."""
+        self._inherited: Mapping[str, LimitRange] = {}
+        """The GPUs that an earlier agent found in this boot, and this agent has not."""
+        self._lost_gpus = LostGpus()
         self._unknown_limits: Iterable[str] = ()
         self.unlisted: tuple[str, ...] = ()
         """One message per accelerator that this node has, but no driver lists."""
@@ -125,6 +131,12 @@ class DeviceStates:
     def set_unlisted(self, messages: Iterable[str]) -> None:
         """Record the accelerators that the node has, but no driver lists."""
         self.unlisted = tuple(messages)
+        if len(self.unlisted) <= len(self._inherited.keys() & self._ranges.keys()):
+            self.unlisted = ()  # they were listed earlier in this boot, so their ranges are known
+
+    def _inherit_gpus(self, ranges: Iterable[LimitRange]) -> None:
+        """Record, before discovery, the GPUs that were all of this boot's accelerators."""
+        self._inherited = {entry.device: entry for entry in ranges}
 
     def track_originals(self, originals: "OriginalLimits") -> None:
         """Respect and maintain the persisted original limits."""
@@ -153,11 +165,23 @@ class DeviceStates:
         return arbitrate(claim for (_, claimed), claim in self._claims.items() if claimed == device)
 
     def record_discovery(
-        self, ranges: Iterable[LimitRange], *, lost: Mapping[str, str] | None = None
+        self,
+        ranges: Iterable[LimitRange],
+        *,
+        lost: Mapping[str, str] | None = None,
+        silent: Collection[str] = (),
     ) -> None:
-        """Record discovery results. Devices are never dropped: lost ones may still draw power."""
+        """Record discovery results. Devices are never dropped: lost ones may still draw power.
+
+        A `silent` device did not answer, and its range is from an earlier discovery.
+        """
         self._lost = lost or {}
-        self._ranges = self._ranges | {entry.device: entry for entry in ranges}
+        found = {entry.device: entry for entry in ranges}
+        self._listed = found.keys() - silent
+        if not self._listed.isdisjoint(self._inherited):
+            self._ranges = {**self._inherited, **self._ranges}
+        self._ranges = self._ranges | found
+        self._inherited = {gpu: entry for gpu, entry in self._inherited.items() if gpu not in found}
         self.draws.track(self._ranges.values())
         if self._ranges:
             self._uncapped_load.record_devices(self._ranges)
@@ -173,14 +197,20 @@ class DeviceStates:
     @property
     def unbounded(self) -> tuple[str, ...]:
         """One message per GPU with unbounded draw. Any such GPU leaves the node unbounded."""
-        lost = (f"{gpu}: not responding ({reason})" for gpu, reason in self._lost.items())
+        lost = [f"{gpu}: not responding ({reason})" for gpu, reason in self._lost.items()]
+        # Discovery names a lost GPU only by its index, so the counts are compared.
+        missing_count = sum(gpu not in self._listed for gpu in self.gpu_names) if lost else 0
+        if len(lost) <= missing_count < len(self.gpu_names):
+            lost = []
         uncounted = self._uncapped_load.uncounted(self._gpus, self._ranges)
         # Without a cap, this shows in a preview that the gate would stay closed. Under a cap, such
         # a GPU keeps the limit that it has accepted, so the others need not fall to their lowest.
         unreadable = (
             f"{gpu}: its power limit cannot be read"
             for gpu in (self._unknown_limits if self.cap_watts is None else ())
-            if gpu in self._ranges and self.upper_bound_watts(gpu) is None
+            if gpu in self._ranges
+            and self.upper_bound_watts(gpu) is None
+            and gpu not in self._lost_gpus.names
         )
         return (*lost, *self.unlisted, *uncounted, *unreadable)
 
@@ -362,6 +392,8 @@ class DeviceStates:
             self.draws.compliance.record_limit(poll.device, poll.reported_watts, now, minimum)
             self.draws.compliance.record_driver_mean(poll.device, poll.mean_draw_watts, now)
         self.draws.record_poll(polls, now)
+        is_readable = {gpu: self.upper_bound_watts(gpu) is not None for gpu in self.gpu_names}
+        self._lost_gpus.update(is_readable, self._listed, now)
         return self.external_writers.detect(polls, now)
 
     def _with_throttle_flag(self, poll: EnforcedLimit) -> EnforcedLimit:
@@ -453,7 +485,9 @@ class DeviceStates:
         return self.originals.watts(device) if self.originals else None
 
     def _is_locked(self, limits: LimitRange) -> bool:
-        """Whether the device is a CPU that has rejected its last limit."""
+        """Whether the device is a lost GPU, or a CPU that has rejected its last limit."""
+        if limits.device in self._lost_gpus.names:
+            return True
         refused = self._refusals.get(limits.device)
         return limits.kind == "cpu" and refused is not None and not refused.is_postponed
 

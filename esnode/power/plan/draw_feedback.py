@@ -8,6 +8,7 @@ The estimate comes from the first plausible source: the node's own meter, its pa
 meter, or its devices' draw plus the whole reserve. The last assumes no more than a strict budget.
 """
 
+from collections.abc import Container
 from math import ceil, inf
 from typing import TYPE_CHECKING
 
@@ -82,18 +83,21 @@ class NodeDrawTracker:
             for part in parts
             if (load := loads.get(part.range.device)) and load.draw_watts is not None
         }
+        # The meter's fit learns how much less than its maximum a lost GPU draws.
+        lost = {gpu: devices._ranges[gpu].maximum_watts for gpu in devices._lost_gpus.names}
+        draws |= lost
         # A CPU's energy counter can be unreadable. The meter then shows that CPU as other load.
         unread = [part for part in parts if part.range.device not in draws]
         total = None
         if parts and all(part.range.kind == "cpu" for part in unread):
-            total = _devices_draw(snapshot, draws)
+            total = _devices_draw(snapshot, draws, lost)
         reading = self.meter.select(snapshot.power)
         is_measured = reading is not None and not reading.is_estimated
         self._reading_watts = round(reading.power_watts) if reading and is_measured else None
         estimate = self.meter.estimate(
             reading,
             total,
-            names=tuple(draws),
+            names=tuple(name for name in devices.names if name in draws),
             highest_watts=devices.highest_watts,
             now=now,
         )
@@ -101,7 +105,7 @@ class NodeDrawTracker:
         # An unread device may draw up to its limit.
         unread_watts = sum(part.enforced_watts or part.range.maximum_watts for part in unread)
         self._unread_watts = unread_watts
-        gpu_watts = sum(draws.get(gpu.uuid, 0.0) for gpu in snapshot.gpus)
+        gpu_watts = sum(draws.get(gpu.uuid, 0.0) for gpu in snapshot.gpus if gpu.uuid not in lost)
         self._cpu_watts = sum(draws.values()) - gpu_watts
         was_unconfirmed = self._is_unconfirmed
         self._is_unconfirmed = False
@@ -299,9 +303,13 @@ class NodeDrawTracker:
         )
 
 
-def _devices_draw(snapshot: Snapshot, draws: dict[str, float]) -> DevicesDraw:
-    """Sum the devices' draws, their range and their limits. CPUs count at their present draw."""
-    gpus = [gpu for gpu in snapshot.gpus if gpu.uuid in draws and gpu.reading is not None]
+def _devices_draw(snapshot: Snapshot, draws: dict[str, float], lost: Container[str]) -> DevicesDraw:
+    """Sum the devices' draws, their range and their limits. CPUs and lost GPUs have no range."""
+    gpus = [
+        gpu
+        for gpu in snapshot.gpus
+        if gpu.uuid in draws and gpu.uuid not in lost and gpu.reading is not None
+    ]
     readings = [gpu.reading for gpu in gpus if gpu.reading is not None]
     cpu_watts = sum(draws.values()) - sum(draws[gpu.uuid] for gpu in gpus)
     lowest = sum_if_complete(reading.capabilities.lowest_limit_watts for reading in readings)
