@@ -53,6 +53,7 @@ class UnmetKind(StrEnum):
     PDU_MISMATCH = "pdu_mismatch"
     PDU_LOSS_UNCOVERED = "pdu_loss_uncovered"
     WIRING_UNUSUAL = "wiring_unusual"
+    ABOVE_STATIC_SLOT = "above_static_slot"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -8,7 +8,8 @@ With a *peak*, the caps may total the peak, and the *continuous budget* bounds t
 
 A node's allowance is its highest cap times one ratio. Shares are conserved, so the allowances never
 total more than the budget, and no message is needed. A node that cannot be relied on to regulate
-counts at its highest cap, as do static loads and empty slots; that lowers the ratio for the others.
+counts at the most that it can draw, as do static loads and empty slots; that lowers the ratio for
+the others.
 """
 
 from collections import deque
@@ -18,6 +19,7 @@ from typing import NamedTuple, TypeVar
 
 from cluster.base.ids import NodeId
 from cluster.base.structs import replace
+from cluster.rack._highest_draw import Maxima, highest_draw_watts
 from cluster.rack.ledger._fallback import Fallback
 from cluster.rack.ledger.commands import MILLION
 from cluster.rack.ledger.domain_config import DomainConfig
@@ -38,7 +40,7 @@ def allowance_ratio(
 ) -> float:
     """Return allowance divided by highest cap, given the shares of the nodes that regulate."""
     shared_watts = config.version.watts
-    return _ratio_at_level(config, regulating, mean_limit_watts, shared_watts, shared_watts)
+    return _ratio_at_level(config, regulating, mean_limit_watts, shared_watts, shared_watts, {})
 
 
 def _ratio_at_level(
@@ -47,6 +49,7 @@ def _ratio_at_level(
     mean_limit_watts: int | None,
     total_watts: int,
     level_watts: int,
+    maxima: Maxima,
 ) -> float:
     """Return the same ratio while the caps total at most `total_watts` above the floors.
 
@@ -58,12 +61,20 @@ def _ratio_at_level(
         missing_ppm = max(0, _MARGIN_PPM_MIN - layout.charged_margin_ppm)
         mean_watts = min(mean_watts, mean_limit_watts * (MILLION - missing_ppm) // MILLION)
     floors = sum(slot.floor_watts for slot in config.slots if slot.node_id in regulating)
-    is_complete = all(node_id in regulating for node_id in config.holders)
-    shares = SHARES_TOTAL if is_complete else min(SHARES_TOTAL, sum(regulating.values()))
+    absent = {node_id for node_id in config.holders if node_id not in regulating}
+    shares = min(SHARES_TOTAL, sum(regulating.values())) if absent else SHARES_TOTAL
     caps_watts = floors + watts_of(shares, level_watts)
     # The regulating nodes' caps must absorb all that the peak allows beyond the mean.
     excess_watts = total_watts - layout.spare_watts(mean_watts)
-    return max(_RATIO_MIN, 1.0 - excess_watts / max(1, caps_watts))
+
+    held_watts = total_watts - watts_of(shares, level_watts)
+    drawn_watts = highest_draw_watts(held_watts, absent, maxima, config.slots, config.portions)
+    ratio = 1.0 - (excess_watts - (held_watts - drawn_watts)) / max(1, caps_watts)
+    if drawn_watts < held_watts:
+        # An absent node keeps its allowance, which it can use if it returns with more hardware.
+        floors += sum(slot.floor_watts for slot in config.slots if slot.node_id in absent)
+        ratio = min(ratio, 1.0 - excess_watts / max(1, floors + total_watts))
+    return max(_RATIO_MIN, ratio)
 
 
 def scaled_demand(

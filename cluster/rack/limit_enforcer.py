@@ -33,18 +33,19 @@ limit on the caps is in effect too, every limit bounds the caps. A limit on the 
 
 from collections import deque
 from collections.abc import Iterable, Mapping, Sequence
-from math import inf
+from math import ceil, inf
 from statistics import median_high
 from typing import NamedTuple
 
 from cluster.base.ids import NodeId
 from cluster.rack._feeds import FALLBACK_ID
+from cluster.rack._highest_draw import highest_draw_watts
 from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.ledger.state import LedgerState
 from cluster.rack.limit_schedule import RackLimit, _cap_levels, is_held_as_mean, levels
 from cluster.rack.rebalancing import GRACE_SECONDS, Rebalancer, holdings
 from cluster.rack.rows import AccountReport
-from cluster.rack.units import SHARES_TOTAL
+from cluster.rack.units import SHARES_TOTAL, watts_of
 
 _EARLY_SECONDS = 5.0
 """Caps have settled this long before a start, which allows for meter lag and small clock errors."""
@@ -232,6 +233,17 @@ class LimitEnforcer:
             return sum(shares[node] * node_levels[node] for node in nodes)
 
         unreported_shares = max(0, SHARES_TOTAL - sum(shares.values()))
+        if unreported_shares and self._required.keys() == {FALLBACK_ID}:
+            # A running agent applies a fallback by itself, whatever hardware it has by now.
+            drawn_watts = highest_draw_watts(
+                watts_of(unreported_shares, worst_level) + 1,
+                set(state.members).difference(rows),
+                self._rebalancer._maxima,
+                config.slots,
+                config.portions,
+            )
+            drawn_level = ceil(drawn_watts * SHARES_TOTAL / unreported_shares)
+            worst_level = max(required_level, min(worst_level, drawn_level))
         unreported_value = worst_level * unreported_shares
         # The proof must also allow for a live node that already uses them at a higher level.
         proof_level = worst_level

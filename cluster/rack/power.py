@@ -32,7 +32,7 @@ The node asks each domain only for what the others let it use, so that no watts 
 """
 
 import random
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from math import inf
 
 from cluster.base.ids import NodeId
@@ -41,8 +41,10 @@ from cluster.base.structs import replace
 from cluster.rack import actuator as hardware
 from cluster.rack._confirmed import Confirmations
 from cluster.rack._gangs import balanced_demand
+from cluster.rack._highest_draw import Maxima
 from cluster.rack._lending import Borrowing, divide_energy
 from cluster.rack._metered_current import MeteredCurrent
+from cluster.rack._recent_caps import RecentCaps, ReportedCap
 from cluster.rack.actuator import Actuator
 from cluster.rack.continuous_budget import scaled_demand
 from cluster.rack.domain_ids import domain_argument
@@ -356,6 +358,15 @@ class RackPower:
         """Record the members whose agents ignore a peak."""
         self.older_peers = peers
 
+    def _record_members(self, maxima: Maxima, caps: Mapping[NodeId, ReportedCap]) -> None:
+        """Record the hardware's maximum and the cap that each member last reported."""
+        for domain in self._domains.values():
+            domain.rebalancer._maxima = maxima
+            if domain.is_regulated:
+                domain._recent_caps.record(caps)
+            else:
+                domain._recent_caps = RecentCaps()
+
     def add_observers(self, peers: Collection[NodeId]) -> None:
         """Record members in shadow mode. They never trade, so they hold their initial shares."""
         for domain in self._domains.values():
@@ -522,7 +533,6 @@ class RackPower:
         The `limits` at `unix_seconds` apply in the same step, so no cap follows a budget alone.
         """
         was_parked = self._is_parked
-        had_static_slot = self._has_static_slot
         rack_config = configs.get(self._rack_domain_id)
         self._has_static_slot = rack_config is not None and any(
             slot.is_static and slot.node_id == self._own for slot in rack_config.slots
@@ -536,6 +546,8 @@ class RackPower:
             if domain_id == self._rack_domain_id or rack in contained_racks(config, self._racks)
         ]
         self._required_domains += circuits
+        if self._has_static_slot:  # rows and circuits count a rack's static loads without shares
+            self._required_domains = []
         for domain_id, config in configs.items():
             if domain_id not in self._domains:
                 if not _includes_node(config, self._own):
@@ -557,8 +569,7 @@ class RackPower:
         is_changed = was_parked != self._is_parked and (
             was_parked or self._retired_from or self._unlisted_in != self._rack_domain_id
         )
-        has_new_reason = had_static_slot != self._has_static_slot
-        if (is_changed or has_new_reason) and self._actuator.view(now).is_gate_open:
+        if is_changed and self._actuator.view(now).is_gate_open:
             self._queue_hardware_effects([hardware.GateOpened()])
         return self._settle(now)
 
@@ -635,7 +646,7 @@ class RackPower:
                     ratio=domain.allowance_ratio,
                 )
             if self._is_leaving:
-                reported = _at_most(reported, domain.equal_watts)
+                reported = _at_most(reported, domain._leaving_watts)
             reported = domain._carried_demand(reported)
             if reported.gpu_model and not self._is_leaving:
                 peers = {} if self.older_peers else domain.rebalancer.live_demands(now)
@@ -749,6 +760,8 @@ class RackPower:
         if not self._actuator.is_refusing or self._regulated_domain is None:
             return
         bound = self._actuator.bound_watts(now)
+        if bound is not None and bound <= self._demand.minimum_watts:
+            return  # the node needs more shares, and peers give none to a refusing node
         if bound is None or self._actuator.is_lower_wanted(bound):
             for domain in self._domains.values():
                 if domain.is_regulated:
@@ -906,11 +919,13 @@ class RackPower:
                 bound = "fallback"
             reason = f"the {bound} of {regulated.domain_id}"
             claims.append((max(0, cap - self._floor_watts), reason))
+            claims += self._isolation_claims()
         if self._retired_from:
             claims.append((0, f"retired from {self._retired_from}"))
         elif self._is_parked:
-            slot = "only a static slot" if self._has_static_slot else "no slot"
-            claims.append((0, f"it has {slot} in {self._unlisted_in}"))
+            claims.append((0, f"it has no slot in {self._unlisted_in}"))
+        elif self._has_static_slot:  # the floor is the slot's watts
+            claims.append((0, f"its static slot in {self._rack_domain_id}"))
         if self._constraint is not None:
             claims.append((self._constraint.watts, self._constraint.reason))
         if any(domain.ledger.is_checking_rollback for domain in self._domains.values()):
@@ -928,6 +943,15 @@ class RackPower:
             self._resumed_cap_watts = None  # a peak that is set later must not revive it
         watts, self._reason = min(claims)
         return watts
+
+    def _isolation_claims(self) -> Iterator[tuple[int, str]]:
+        """Yield the caps at which members that cannot hear this node count it."""
+        for domain in self._regulated_domains:
+            if domain._isolated_cap_watts is not None:
+                allowance = domain.allowance_watts(self._floor_watts, self._demand)
+                watts = max(domain._isolated_cap_watts, allowance) - self._floor_watts
+                reason = f"the continuous budget of {domain.domain_id}, while no peer answers"
+                yield max(0, watts), reason
 
     def _awaits_first_shares(self, now: float) -> bool:
         """Whether an uncapped node's first shares are about to be durable.
@@ -975,12 +999,6 @@ class RackPower:
                     reason = (
                         f"this node has no slot in {self._unlisted_in}, which the rack's wiring "
                         "requires; run `esnode power site apply`"
-                    )
-                    self._effects.append(hardware.GateClosed(reason=reason))
-                case hardware.GateOpened() if self._is_parked and self._has_static_slot:
-                    reason = (
-                        "this node is a static load, but its agent enforces, and so holds the "
-                        'lowest limits; set `power_control = "observe"`, and reboot the node'
                     )
                     self._effects.append(hardware.GateClosed(reason=reason))
                 case hardware.GateOpened() if self._is_parked:

@@ -31,8 +31,10 @@ from typing import NamedTuple
 
 from cluster.base.ids import NodeId
 from cluster.base.structs import replace
+from cluster.rack._highest_draw import Maxima
 from cluster.rack._lending import divide_energy
 from cluster.rack._metered_current import MeteredCurrent
+from cluster.rack._recent_caps import RecentCaps
 from cluster.rack.conservation import ConservationMonitor
 from cluster.rack.continuous_budget import OverloadWindow, _bounds_of, _ratio_at_level
 from cluster.rack.domain_ids import domain_kind, is_rack_domain
@@ -45,6 +47,7 @@ from cluster.rack.emergency import (
     UnconfirmedOverload,
 )
 from cluster.rack.emergency import Effect as EmergencyEffect
+from cluster.rack.equal_shares import static_watts
 from cluster.rack.ledger._fallback import Fallback
 from cluster.rack.ledger._portions import NO_PORTIONS, WHOLE
 from cluster.rack.ledger.account import AppendEntry, LedgerAlarm, SendLedgerMessage
@@ -156,6 +159,7 @@ class PowerDomain:
         self._portions = NO_PORTIONS
         self._portion = WHOLE
         """This node's own portion."""
+        self._recoverable_watts: int | None = None
         self.cover_watts = 0
         """The reduction of the cap that compensates for peers on an older, larger budget."""
         self.covered_changes: tuple[str, ...] = ()
@@ -173,6 +177,9 @@ class PowerDomain:
         self._minimum_watts: int | None = None
         """This node's minimum, while not all minima fit. Whatever it holds beyond that is already
         being drawn by a parked node."""
+        self._recent_caps = RecentCaps()
+        self._isolated_cap_watts: int | None = None
+        """While this node hears no member: the cap at the inlet at which they count it."""
         self._started_seconds = now
         self._summed_window = OverloadWindow()
         self._metered_window = OverloadWindow()
@@ -275,6 +282,7 @@ class PowerDomain:
             self._is_resumed = self.config is None and config.version == self.ledger.state.complied
             self._note_planned_cut(config, now)
         self.config = config
+        self._recoverable_watts = _recoverable_watts(config)
         self._portions = config.portions
         self._portion = config.portions.of(self.ledger.state.node_id)
         self.queue_ledger_effects(self.ledger.apply_config(config, now, is_kept=is_kept))
@@ -496,6 +504,9 @@ class PowerDomain:
     def ceiling_watts(self, demand: PowerDemand) -> int:
         """Return the highest cap above the floor that this domain allows."""
         allowed = self.ledger.allowance_watts - self.cover_watts - self._throttled_watts(demand)
+        if self._recoverable_watts is not None:
+            # This agent may die before a feed is lost, and nobody can then lower its cap.
+            allowed = min(allowed, self._recoverable_watts)
         return self._portion.at_node(max(0, allowed))
 
     def _set_bound(self, bound_watts: int | None, now: float) -> bool:
@@ -694,6 +705,13 @@ class PowerDomain:
         """The value of an equal share."""
         return self._portion.at_node(self._shared_watts // max(1, len(self.ledger.state.members)))
 
+    @property
+    def _leaving_watts(self) -> int:
+        """The most that a node keeps when it stops: its static cap, which no peak raises."""
+        if self.config is None or self.config.peak_watts is None:
+            return self.equal_watts
+        return min(self.equal_watts, self._portion.at_node(static_watts(self.config)))
+
     def _handover_transfers(self, row: AccountReport, now: float) -> tuple[ProposedTransfer, ...]:
         """Return the transfers with which a leaving node gives away its surplus."""
         members = self._trading_members
@@ -797,7 +815,7 @@ class PowerDomain:
             self.covered_changes = ledger.acknowledged
 
     def divide_budget(self, older_peers: Container[NodeId], now: float) -> None:
-        """Update `allowance_ratio`. Silent, refusing and older nodes count at their caps."""
+        """Update `allowance_ratio`. Nodes that do not regulate count at their highest draw."""
         config = self.config
         state = self.ledger.state
         own_row = self.ledger.row(now)
@@ -805,6 +823,7 @@ class PowerDomain:
         if config is None or (config.peak_watts is None and mean_watts is None) or own_row is None:
             self.allowance_ratio = 1.0
             self._minimum_watts = None
+            self._isolated_cap_watts = None
             return
 
         # A limit's peak takes the place of the domain's own, and coverage lowers the level further.
@@ -834,13 +853,42 @@ class PowerDomain:
         if mean_watts is None:  # a limit answers an emergency, so shadow mode does not excuse it
             observers = self.rebalancer.observers
             regulating |= {node: observers[node] for node in config.holders if node in observers}
-        ratio = _ratio_at_level(config, regulating, mean_watts, total_watts, level_watts)
+        maxima = self._follow_silent_members(now)
+        ratio = _ratio_at_level(config, regulating, mean_watts, total_watts, level_watts, maxima)
         self.budget_ratio = ratio
         if mean_watts is not None:
-            self.budget_ratio = _ratio_at_level(config, regulating, None, total_watts, level_watts)
+            self.budget_ratio = _ratio_at_level(
+                config, regulating, None, total_watts, level_watts, maxima
+            )
         is_small_increase = 0 <= ratio - self.allowance_ratio < _RATIO_STEP_MIN
         if not is_small_increase:
             self.allowance_ratio = ratio
+
+    def _follow_silent_members(self, now: float) -> Maxima:
+        """Update `_isolated_cap_watts`, and return the most that each member can draw."""
+        rebalancer = self.rebalancer
+        own_id = self.ledger.state.node_id
+        peers = [node_id for node_id in self.ledger.state.members if node_id != own_id]
+        silent = rebalancer.silent(peers, now)
+        ages = [age for peer in silent if (age := rebalancer.age_seconds(peer, now))]
+        # A node that has heard nobody since its start is held by the rollback check instead.
+        if len(silent) < len(peers) or not ages:
+            self._isolated_cap_watts = None
+        elif self._isolated_cap_watts is None:
+            self._isolated_cap_watts = int(
+                self._recent_caps.known_to_peers(own_id, now - min(ages))
+            )
+
+        if len(silent) != 1:
+            self._recent_caps.distrust(silent)  # they may hear each other, and raise their caps
+            return rebalancer._maxima
+        (node_id,) = silent
+        row = rebalancer.row(node_id)
+        cap_watts = self._recent_caps.of_peer(node_id)
+        if row is None or row.is_refusing or cap_watts is None:
+            return rebalancer._maxima
+        maximum_watts = rebalancer._maxima.get(node_id, math.inf)
+        return {**rebalancer._maxima, node_id: min(cap_watts, maximum_watts)}
 
     def _changing_epoch(self, own_row: AccountReport, now: float) -> dict[NodeId, int]:
         """Return the shares of the members that regulate, although a retirement hides that.
@@ -881,6 +929,14 @@ class PowerDomain:
         if row is not None:
             update = AccountUpdate(row=row, is_urgent=is_urgent)
             self._send(update, URGENT_COPIES if is_urgent else 1, is_relayed=is_relayed)
+
+
+def _recoverable_watts(config: DomainConfig) -> int | None:
+    """Return the highest cap beside which the peers alone can restore a breaker's full rating."""
+    fallback = config.fallback
+    if fallback and fallback.restores_rating and config.limit_watts > fallback.caps_watts:
+        return config.layout.shared_watts(fallback.caps_watts)
+    return None
 
 
 def row_of(message: object) -> AccountReport | None:

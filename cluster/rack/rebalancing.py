@@ -110,6 +110,8 @@ class Rebalancer:
         self._observers: dict[NodeId, int] = {}
         self.confirmed_sequences: Mapping[NodeId, int] = {}
         """The budget that each member had confirmed before this node restarted."""
+        self._maxima: Mapping[NodeId, float] = {}
+        """What each member's hardware can draw, at the inlet."""
         # Each cache is a result, and the inputs that it was computed from.
         self._targets: Mapping[NodeId, int] = {}
         self._targets_inputs: object = None

@@ -24,7 +24,7 @@ CAP_NOT_ENFORCED = (
 )
 _FLOOR_TOO_LOW = (
     "this node cannot be capped below {lowest} W, but its slot's floor is {floor} W; raise it with "
-    "`esnode power slot set {slot} --floor {suggested}W`"
+    "`esnode power slot set {slot} {suggested}W`"
 )
 
 
@@ -81,7 +81,7 @@ class NodeFacts:
     contested: str = ""
     """Set while another machine uses this node's key."""
     floor_watts: int = 0
-    slot_arguments: str = "RACK SLOT"
+    slot_arguments: str = "RACK SLOT --floor"
     """Names the node's slot in a command."""
     lowest_watts: int = 0
     """The lowest enforceable cap, if the wanted cap is below it; otherwise 0."""

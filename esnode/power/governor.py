@@ -199,7 +199,9 @@ class PowerGovernor:
         deps.record(budget=Budget.GOVERNED, cap_problem=NOT_SET, floor_watts=self._slot_floor or 0)
         if position := slot_of(deps.rack_state.rack_config, self._node_id):
             rack, slot, _ = position
-            deps.record(slot_arguments=f"{rack} {slot}")
+            holders = deps.rack_state.domain_configs[self._domain_id].holders
+            option = "--floor" if self._node_id in holders else "--static"
+            deps.record(slot_arguments=f"{rack} {slot} {option}")
         log.info("power_governed", rack=self._domain_id, floor_watts=self.floor_watts)
         with self._scope:
             async with trio.open_nursery() as nursery:
@@ -478,6 +480,7 @@ class PowerGovernor:
         deps = self._deps
         now = self._deps.clock()
         self._link.apply(self._policy())
+        self.power._record_members(deps.rack_state._maxima(), deps.rack_state._caps())
         for alarm in self._link.observe(snapshot):
             deps.alarm(alarm, is_standing=True)
         for domain_id, row in rows:

@@ -361,6 +361,8 @@ def _state(controller: PowerController, view: "PowerView | None") -> tuple[str, 
     for ledger in view.ledgers:
         if ledger.quarantine:
             return NodePowerState.QUARANTINED, ledger.quarantine
+    if not (view.is_parked or view.ledgers) and _has_static_slot(controller):
+        return NodePowerState.STATIC, "the node is capped at the watts of its static slot"
     if view.is_parked:
         if _has_static_slot(controller):
             return (

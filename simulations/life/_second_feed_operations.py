@@ -9,11 +9,9 @@ from simulations.life._breaker_checks import is_raised, overloads, possible_draw
 from simulations.life._cabling import CONTINUOUS_RATIO
 from simulations.life._cabling_operations import apply_file, sized_cabling
 from simulations.life._circuits import Circuits
-from simulations.life._draws import limit_watts
 from simulations.life._feed_operations import feed, restore_feeds
 from simulations.life._feeds import wire
 from simulations.life.cluster import Cluster, Skip
-from simulations.life.hardware import MODEL
 from simulations.life.operations import NODES, operation, wait
 
 RACK = "r01"
@@ -87,7 +85,7 @@ def _check_minute(life: Cluster, circuits: Circuits) -> None:
 
 @operation("second-feed", 5, node=("n1", "n2"), how=("stop", "kill"))
 def lose_agent(life: Cluster, node: str, how: str) -> None:
-    """End an agent of r01. The others must bring the caps within the ratings, or reach floors."""
+    """End an agent of r01, and then a feed. The others must bring the caps within the ratings."""
     circuits = _applied(life)
     servers = life.rack(RACK)
     if not _is_whole(life):
@@ -98,15 +96,12 @@ def lose_agent(life: Cluster, node: str, how: str) -> None:
     wait(life, _SETTLE_SECONDS)
     operations.down(life, node, how)
     wait(life, _ABSENT_SECONDS)
-    can_fall = {
-        f"{RACK}/{server.name}"
-        for server in servers
-        if server.agent and max(map(limit_watts, server.hardware.gpus)) > MODEL.limit_min_watts
-    }
+    with suppress(Skip):  # a feed is lost already
+        feed(life, node, "lost")
+    wait(life, _SETTLE_SECONDS)
     watts = possible_draws(life, circuits, life.has_slot)
-    for breaker, problem in overloads(circuits, watts, 1.0, restored=[RACK]).items():
-        if can_fall.intersection(circuits.worst_case.loads_on(breaker)):
-            life.fail("bound", f"the agent of {node} is absent, and {problem}")
+    for problem in overloads(circuits, watts, 1.0, restored=[RACK]).values():
+        life.fail("bound", f"the agent of {node} is absent, and {problem}")
 
 
 @operation("second-feed", 3, node=NODES)

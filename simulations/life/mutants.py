@@ -112,6 +112,11 @@ def _never_age_feed_readings() -> None:
     )
 
 
+def _raise_every_circuit() -> None:
+    patch("esnode.power._wiring.wanted:_tolerates_an_absent_agent", lambda *_: True)
+    patch("cluster.rack.power_domain:_recoverable_watts", lambda config: None)
+
+
 def _keep_circuits_raised() -> None:
     _wrap(
         "esnode.power.rack.rack_state:fallback_limits",
@@ -295,8 +300,8 @@ MUTANTS: Mapping[str, Mutant] = {
         summary="a gossiped reading of a feed stays fresh", inject=_never_age_feed_readings
     ),
     "absent-agent-keeps-second-feed": Mutant(
-        summary="a rack stays above its rating while an agent is absent",
-        inject=_returning("esnode.power.rack._fallbacks:Fallbacks._member_problem", ""),
+        summary="a circuit stays above its rating while an agent is absent",
+        inject=_raise_every_circuit,
     ),
     "circuits-ignore-lost-feed": Mutant(
         summary="phases and banks stay above their ratings after a lost feed",

@@ -1,12 +1,13 @@
 """Drives the real `RackPower` with a simulated disk, machine and network."""
 
 import random
-from collections.abc import Callable, Mapping
-from typing import Protocol
+from collections.abc import Callable, Iterable, Mapping
+from typing import NamedTuple, Protocol
 
 from cluster.base.ids import NodeId
 from cluster.base.signatures import Signer, Verifier
 from cluster.base.structs import dataclass
+from cluster.rack._recent_caps import ReportedCap
 from cluster.rack.actuator import Actuator, GateClosed, GateOpened, HardwareRefused
 from cluster.rack.domain_ids import rack_domain_id
 from cluster.rack.ledger.messages import Message
@@ -61,6 +62,16 @@ class RowGossip:
     rows: tuple[tuple[PowerDomainId, AccountReport], ...]
     records_count: int
     limits: tuple[RackLimit, ...] = ()
+    caps: tuple["_CapReport", ...] = ()
+
+
+class _CapReport(NamedTuple):
+    """What an agent gossips beside its rows, at the inlet."""
+
+    node_id: NodeId
+    stamp: int
+    cap_watts: int | None
+    maximum_watts: int
 
 
 Datagram = RowGossip | tuple[PowerDomainId, Message]
@@ -131,6 +142,7 @@ class PowerNode:
         self.clock_error_seconds = 0.0
         """Virtual time is the true Unix time, and this is the node's offset from it."""
         self.rows: dict[tuple[PowerDomainId, NodeId], AccountReport] = {}
+        self._caps: dict[NodeId, _CapReport] = {}
         self.peers: Callable[[], list[NodeId]] = list
         self.racks: Mapping[NodeId, str] = {}
         """Each node's rack; empty if there is only one."""
@@ -184,6 +196,7 @@ class PowerNode:
         self._incarnation += 1
         self.is_up = True
         self.rows = {}
+        self._caps = {}
         self._meter = NodeMeterCheck()
         self._wake_at = None
         if not self._is_same_boot:
@@ -318,6 +331,7 @@ class PowerNode:
             self.receive_records(datagram.records_count)
             self.receive_limits(datagram.limits)
             if self.power is not None:
+                self._record_caps(self.power, datagram.caps)
                 rows = [row for row in datagram.rows if self._is_newer(*row)]
                 self._carry_out(self.power.handle_reports(rows, self.now))
             return
@@ -326,6 +340,32 @@ class PowerNode:
         if isinstance(row, AccountReport):
             self._is_newer(domain_id, row)
         self._carry_out(self.power.receive(sender, domain_id, message, self.now))
+
+    def _record_caps(self, power: RackPower, reports: Iterable[_CapReport]) -> None:
+        """Pass the reports that are new to the core."""
+        new = {}
+        for report in reports:
+            known = self._caps.get(report.node_id)
+            if known is None or known.stamp < report.stamp:
+                self._caps[report.node_id] = report
+                new[report.node_id] = ReportedCap(report.cap_watts, self.now)
+        power._record_members({key: one.maximum_watts for key, one in self._caps.items()}, new)
+
+    def _gossiped_caps(
+        self, power: RackPower, own_rows: Iterable[tuple[PowerDomainId, AccountReport]]
+    ) -> tuple[_CapReport, ...]:
+        """Add this node's cap, and return every known one. Only feedback uses them."""
+        if power.equal_allowance_watts is None:
+            return ()
+        in_force = power._actuator.view(self.now).in_force_watts
+        own = _CapReport(
+            node_id=self.node_id,
+            stamp=max((row.stamp for _, row in own_rows), default=0),
+            cap_watts=None if in_force is None else power._floor_watts + in_force,
+            maximum_watts=power._floor_watts + power._actuator._maximum_watts,
+        )
+        self._record_caps(power, [own])
+        return tuple(self._caps.values())
 
     def _is_newer(self, domain_id: PowerDomainId, row: AccountReport) -> bool:
         """Store a peer's row if it is newer than the known one, and return whether it was."""
@@ -379,8 +419,13 @@ class PowerNode:
             self._gossip_by_rack(self.power)
         elif self.power is not None:
             received_rows = [(domain_id, row) for (domain_id, _), row in self.rows.items()]
-            rows = (*self.power.rows(self.now), *received_rows)
-            gossip = RowGossip(rows, self.records_count, self.limits if self.relays_limits else ())
+            own_rows = self.power.rows(self.now)
+            gossip = RowGossip(
+                (*own_rows, *received_rows),
+                self.records_count,
+                self.limits if self.relays_limits else (),
+                self._gossiped_caps(self.power, own_rows),
+            )
             for peer in self._some_peers(FANOUT):
                 self._send(peer, gossip)
         self._later(GOSSIP_SECONDS, self._gossip)

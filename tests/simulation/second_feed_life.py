@@ -181,7 +181,9 @@ def with_reaction(folder):
     assert "trip curve, the UPS and the cooling" in preview
     # The rack as a whole tolerates an absent agent, but n3 has no peer on its phase.
     assert "the total of the caps fits with at most 1 of 3 agents absent" in preview
-    assert re.search(r"L3[^,]*, returns within its full rating only while all agents run", preview)
+    assert "returns within its full rating only while all agents run" not in preview
+    assert racks.life.config("phase:r01.a.l3").limit_watts == 923
+    assert racks.life.config("phase:r01.a.l1").limit_watts > 923
     assert "weakest circuit" not in " ".join(racks.apply().split())
     assert "relies on the agents' reaction" in racks.text("power status")
     assert racks.busy_minute_ratio(SITE) <= 1
@@ -231,11 +233,14 @@ def without_evidence(folder):
     racks.lift()
 
     racks.life.servers["n2"].kill()
-    racks.fit("absent agent", 16)
-    assert racks.reason() == "no report from the agent of n2"
+    racks.life.servers["n3"].kill()
+    racks.fit("two absent agents", 16)
+    assert racks.reason().startswith("no report from the agents of n")
+    racks.states["pdu-a"] = "lost"
     racks.restart("n3")  # it has never heard n2
     racks.wait(20)
     racks.restart("n2")
+    racks.states["pdu-a"] = "ok"
     racks.lift()
 
     racks.life.network.isolated = {racks.life.servers["n1"].host}
@@ -271,6 +276,21 @@ def absent_agent(folder):
     racks.states["pdu-a"] = "lost"
     racks.wait(16)
     assert 0.9 < racks.busy_minute_ratio(SIX_CORDS_ON_ONE_FEED) <= 1
+
+
+def dead_agent_with_high_caps(folder):
+    """Whichever agent dies, and whatever it holds, a lost feed leaves no breaker overloaded."""
+    racks = FedRacks(folder)
+    racks.begin(*FORM_B)
+    for name in ("n3", "n2"):
+        racks.lift()
+        racks.life.servers[name].kill()
+        racks.wait(15)
+        assert not racks.reason()
+        racks.states["pdu-a"] = "lost"
+        racks.fit(f"lost feed without {name}", 6)
+        racks.restart(name)
+        racks.states["pdu-a"] = "ok"
 
 
 def previews(folder):
@@ -467,6 +487,7 @@ SCENARIOS = (
     with_reaction,
     without_evidence,
     absent_agent,
+    dead_agent_with_high_caps,
     previews,
     commands,
     three_feeds,

@@ -35,6 +35,7 @@ def test_fallback_follows_the_feeds(scenario):
         "without_evidence",
         "unlisted_load",
         "absent_agent",
+        "dead_agent_with_high_caps",
         "previews",
         *slow_cases(["without_reaction", "with_reaction", "three_feeds", "signer", "busways"]),
     ],

@@ -84,6 +84,12 @@ TRAITS: dict[str, Traits] = {
         "recover {node} --powered-off` instead.",
         has_own_alert=True,
     ),
+    UnmetKind.ABOVE_STATIC_SLOT: Traits(
+        Effect.EXPOSES_BREAKER,
+        "draws more than its static slot, so the rack can exceed its budget",
+        "Raise the slot with `esnode power slot set {rack} SLOT --static WATTS`, or let the agent "
+        "enforce, which caps the node at the slot's watts.",
+    ),
     UnmetKind.FLOOR_TOO_LOW: Traits(
         Effect.RISK,
         "the slot's floor is below what the node can draw at its lowest limits",

@@ -29,7 +29,7 @@ _WORKING_METER_STATES = (MeterState.OK, MeterState.DISABLED, MeterState.PENDING,
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RackNodeFacts:
-    """A node of the rack. A static load has only the findings that concern its wiring."""
+    """A node of the rack. A static load has only the findings about its wiring and its draw."""
 
     name: str
     findings: Sequence[Finding] = ()

@@ -155,7 +155,7 @@ def busway_warnings(
     yield from _merge_warnings([plan.wanted.covers for plan in plans if plan.wanted.is_merged])
 
 
-def absent_agent_warnings(plans: Sequence[CircuitPlan]) -> Iterator[str]:
+def absent_agent_warnings(site: PlannedSite, plans: Sequence[CircuitPlan]) -> Iterator[str]:
     """Name the circuits that tolerate the fewest absent agents after a feed is lost.
 
     Only the nodes of the same circuit can make up for an absent one, so a circuit usually
@@ -169,7 +169,7 @@ def absent_agent_warnings(plans: Sequence[CircuitPlan]) -> Iterator[str]:
             if fallback := plan.wanted.fallback:
                 budget_watts, peak_watts = plan.wanted.budget
                 watts = fallback.watts if is_mean else fallback.peak_watts
-                tolerated = tolerance(watts, peak_watts or budget_watts, plan.layout)
+                tolerated = tolerance(watts, peak_watts or budget_watts, plan.layout, site.maxima)
                 if tolerated.absent_count < tolerated.node_count:
                     limited.append((tolerated, plan.wanted.circuit.label))
         if limited:
@@ -178,5 +178,3 @@ def absent_agent_warnings(plans: Sequence[CircuitPlan]) -> Iterator[str]:
                 f"at equal shares and after a feed is lost, the weakest circuit, {label}, returns "
                 f"within {bound} {tolerated}"
             )
-            if not tolerated.absent_count:  # the lower rating can only repeat that
-                return

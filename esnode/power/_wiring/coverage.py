@@ -88,7 +88,7 @@ def reliance_text(signed: SignedWiring, config: DomainConfig) -> str | None:
         )
     return (
         "relies on the agents' reaction: until then, a lost feed loads the other breakers with up "
-        f"to {percent_above(max(ratios))}%"
+        f"to {percent_above(max(ratios))}%. An absent agent can leave its circuits at 100%"
     )
 
 

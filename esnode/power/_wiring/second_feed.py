@@ -34,17 +34,20 @@ class SecondFeed(NamedTuple):
     """What the caps may total."""
 
     def circuit(
-        self, total: Rating, rating: Rating, *, is_strict: bool
+        self, total: Rating, rating: Rating, *, is_strict: bool, may_overload: bool = True
     ) -> tuple[tuple[int, int | None], Fallback] | None:
         """Raise a circuit in the same ratio as its owner, whose breakers carry `total`.
 
         Returns the budget and peak with the fallback, or None if the circuit keeps its rating.
+        Unless it `may_overload`, the peak stays within the full rating.
         """
         highest = raised_rating(rating)
         budget_watts = rating.continuous_watts * self.budget_watts // total.continuous_watts
         budget_watts = min(max(budget_watts, rating.continuous_watts), highest.continuous_watts)
         limit_watts = rating.full_watts * self.limit_watts // total.full_watts
         limit_watts = min(max(limit_watts, rating.full_watts), highest.full_watts)
+        if not may_overload:
+            limit_watts = rating.full_watts
         peak_watts = None if is_strict or limit_watts <= budget_watts else limit_watts
         if rating.allows(budget_watts, peak_watts):
             return None

@@ -5,8 +5,10 @@ from functools import cache, partial
 
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass, replace
+from cluster.rack._highest_draw import Maxima
 from cluster.rack.ledger._fallback import Fallback
-from cluster.rack.ledger._portions import WHOLE, Portion
+from cluster.rack.ledger._portions import WHOLE, Portion, Portions
+from cluster.rack.ledger.commands import Slot
 from cluster.rack.ledger.layout import Layout
 from cluster.rack.units import PowerDomainId
 from esnode.power._wiring.busway import Busway, busway_of
@@ -24,6 +26,7 @@ from esnode.power._wiring.model import NODE_CIRCUITS_MAX, NODE_DOMAINS_MAX, Circ
 from esnode.power._wiring.ratings import Allowance, Rating, resolve_budget, within_rating
 from esnode.power._wiring.second_feed import SecondFeed
 from esnode.power._wiring.signed import outside_slots
+from esnode.power.admin._fallback import maxima_of, tolerance
 from esnode.power.admin.errors import PowerCommandError
 from esnode.power.admin.genesis_file import MARGIN_PPM_DEFAULT
 from esnode.power.admin.inventory import InventoryNode
@@ -78,6 +81,11 @@ class PlannedSite:
         self.loads = cache(self._loads)
         self.rack_domains = cache(self._rack_domains)
         self.busway = cache(self._busway)
+
+    @property
+    def maxima(self) -> Maxima:
+        """The maximum draw of each reporting node."""
+        return maxima_of(self._machines.values())
 
     def _loads(self, rack: str) -> list[Load]:
         planned = self.rack_of(rack)
@@ -225,8 +233,32 @@ def _raised(
     """Let a circuit use the second feed if its rack or busway does, whose rating is `total`."""
     if planned.second_feed is None or rating is None or total is None:
         return wanted
-    raised = planned.second_feed.circuit(total, rating, is_strict=planned.is_strict)
+    raise_circuit = partial(planned.second_feed.circuit, total, rating, is_strict=planned.is_strict)
+    raised = raise_circuit(may_overload=True)
+    if raised is not None and not _tolerates_an_absent_agent(wanted, *raised):
+        raised = raise_circuit(may_overload=False)
     if raised is None:
         return wanted
     budget, fallback = raised
     return replace(wanted, budget=budget, fallback=fallback)
+
+
+def _tolerates_an_absent_agent(
+    wanted: WantedDomain, budget: tuple[int, int | None], fallback: Fallback
+) -> bool:
+    """Whether the other nodes of a circuit can restore its full rating for any one node."""
+    slots = tuple(
+        Slot(
+            name=load.name,
+            floor_watts=portion.on_circuit(load.floor_watts),
+            node_id=load.node_id,
+            is_static=load.is_static,
+        )
+        for load, portion in wanted.portions.items()
+    )
+    by_node = {load.node_id: portion for load, portion in wanted.portions.items() if load.node_id}
+    layout = Layout(margin_ppm=wanted.margin_ppm, slots=slots, portions=Portions(by_node=by_node))
+    budget_watts, peak_watts = budget
+    # Without maxima: a signed peak outlasts the hardware, and a node too small to overload its
+    # circuit gains nothing from the raise.
+    return tolerance(fallback.peak_watts, peak_watts or budget_watts, layout, {}).absent_count > 0

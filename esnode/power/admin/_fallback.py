@@ -17,18 +17,20 @@ multiple of the fallback, a breaker that carries the fallback continuously stays
 rating.
 """
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from itertools import accumulate
 from math import ceil
 from typing import NamedTuple
 
 from cluster.rack._feeds import BREAKER_RATIO, INTERVAL_SECONDS_MAX, evidence_seconds, feed_problem
+from cluster.rack._highest_draw import Maxima, highest_draw_watts
 from cluster.rack.ledger._fallback import Fallback
 from cluster.rack.ledger.layout import Layout
 from cluster.rack.meter import METER_ID_CHARACTERS_MAX, RACK_METERS_MAX
 from esnode.inputs.errors import BadValue, shortened_list
 from esnode.inputs.scalars import scalar_text
 from esnode.power.admin.errors import PowerCommandError
+from esnode.power.admin.inventory import InventoryNode
 from esnode.power.admin.quantities import BadQuantity, read_watts
 from esnode.readings.schemas._fallback import FeedMeter
 
@@ -87,7 +89,7 @@ class Tolerance(NamedTuple):
         return f"with at most {self.absent_count} of {self.node_count} agents absent"
 
 
-def tolerance(watts: int, limit_watts: int, layout: Layout) -> Tolerance:
+def tolerance(watts: int, limit_watts: int, layout: Layout, maxima: Maxima) -> Tolerance:
     """Return the tolerance of a fallback to `watts`. The layout must name each slot's node.
 
     The *shared* watts of a budget are what remains above its margin and all floors. Assume that
@@ -96,27 +98,38 @@ def tolerance(watts: int, limit_watts: int, layout: Layout) -> Tolerance:
     watts fit into the shared watts of the fallback. For example, if that is 6 kW instead of 10 kW,
     4 of 8 nodes can be absent.
 
-    On a circuit, a node holds watts in proportion to its portion, so the worst case is that the
-    nodes with the largest portions are absent.
+    On a circuit, a node holds watts in proportion to its portion. The worst case is that the
+    nodes that can draw the most are absent.
     """
-    nodes = (slot.node_id for slot in layout.slots if slot.node_id and not slot.is_static)
-    parts = sorted((layout.portions.of(node_id).parts for node_id in nodes), reverse=True)
+    nodes = [slot.node_id for slot in layout.slots if slot.node_id and not slot.is_static]
     if watts >= limit_watts:
-        return Tolerance(len(parts), len(parts))
-    remaining_parts = (
-        sum(parts) * layout.shared_watts(watts) // max(1, layout.shared_watts(limit_watts))
-    )
-    return Tolerance(sum(kept <= remaining_parts for kept in accumulate(parts)), len(parts))
+        return Tolerance(len(nodes), len(nodes))
+    portions = layout.portions
+    all_parts = sum(portions.of(node_id).parts for node_id in nodes)
+    shared_watts = layout.shared_watts(limit_watts)
+    draws = []
+    for node_id in nodes:
+        share_watts = shared_watts * portions.of(node_id).parts // all_parts
+        draws.append(highest_draw_watts(share_watts, [node_id], maxima, layout.slots, portions))
+    remaining_watts = layout.shared_watts(watts)
+    totals = accumulate(sorted(draws, reverse=True))
+    return Tolerance(sum(total <= remaining_watts for total in totals), len(nodes))
 
 
-def absence_note(fallback: Fallback, limit_watts: int, layout: Layout) -> str:
+def maxima_of(machines: Iterable[InventoryNode]) -> Maxima:
+    """Return the maximum draw of each node that reports one."""
+    return {node.node_id: node.highest_watts for node in machines if node.highest_watts}
+
+
+def absence_note(fallback: Fallback, limit_watts: int, layout: Layout, maxima: Maxima) -> str:
     """Say how many nodes can be absent while the others can still meet the fallback."""
-    tolerated = tolerance(fallback.watts, limit_watts, layout)
+    tolerated = tolerance(fallback.watts, limit_watts, layout, maxima)
     if fallback.restores_rating:
-        for_caps = tolerance(fallback.peak_watts, limit_watts, layout)
+        for_caps = tolerance(fallback.peak_watts, limit_watts, layout, maxima)
         text = (
-            "the fallback also applies while a meter is silent, or any agent is absent or older. "
-            f"At equal shares, the total of the caps fits {for_caps}, and the mean draw {tolerated}"
+            "the fallback also applies while a meter is silent, two agents are absent, or an agent "
+            f"is older. At equal shares, the total of the caps fits {for_caps}, and the mean draw "
+            f"{tolerated}"
         )
         if any(0 < one.absent_count < one.node_count for one in (for_caps, tolerated)):
             text += ". A phase, bank or line can tolerate fewer"

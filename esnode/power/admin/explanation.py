@@ -44,7 +44,7 @@ OUT_OF_SLOTS = (
     "cannot run jobs. Add it with `esnode power join {node}`."
 )
 STATE_SENTENCES: dict[str, str] = {
-    SlotState.STATIC: "Static load: the node is charged at its maximum, and does not trade power.",
+    SlotState.STATIC: "Static load: the node does not trade power.",
     SlotState.OFF: "An operator declared the node powered off; it must not draw power.",
     SlotState.MISSING: (
         "The node is not known to enforce a cap, so the rack budget is NOT enforced."

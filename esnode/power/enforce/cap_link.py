@@ -278,6 +278,9 @@ class CapLink:
         if devices.cap_watts is None:
             # Adopt the limits in force as the cap. Without a cap, a claim could raise them.
             devices.set_cap(devices.in_force_watts)
+        elif devices.cap_watts < self.floor_watts and self.power._has_static_slot:
+            # The core counts watts above the floor, so it requests no write for this raise.
+            devices.set_cap(self.floor_watts)
         elif is_due and not should_wait:
             self._rebalanced_seconds = now
             self._arranged_revision = revision

@@ -5,8 +5,9 @@ is silent, or too old to know fallbacks, would not lower its cap. The other node
 ones, *cover* for it by lowering theirs further. A domain is *uncovered* if even that would not
 reach the fallback.
 
-A fallback that restores a breaker's ratings needs more evidence: every member must be able to
-react, and have all its power supplies. Its circuits follow the decision for the rack or busway.
+A fallback that restores a breaker's ratings needs more evidence: at most one member may be silent,
+and each must be able to react and have all its power supplies. Its circuits follow the decision for
+the rack or busway.
 """
 
 from collections.abc import Collection, Mapping
@@ -15,6 +16,7 @@ from typing import NamedTuple
 
 from cluster.base.ids import NodeId
 from cluster.rack._feeds import BREAKER_RATIO, START_SECONDS, FeedReading, FeedWatch
+from cluster.rack._highest_draw import Maxima, highest_draw_watts
 from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.rebalancing import ROW_ALIVE_SECONDS
 from cluster.rack.rows import AccountReport
@@ -89,6 +91,7 @@ class Fallbacks:
         is_frozen: bool,
         members: Collection[Member] = (),
         rehearsal_id: str | None = None,
+        maxima: Maxima | None = None,
     ) -> None:
         """Decide for one domain. `reacting` has the reports of the nodes that would follow."""
         domain_id = config.domain_id
@@ -96,7 +99,7 @@ class Fallbacks:
         assert fallback is not None
         self._first_seconds.setdefault(domain_id, now)
         reason = self.watches[domain_id].update(readings, now, is_frozen=is_frozen)
-        if _can_cover(config, reacting):
+        if _can_cover(config, reacting, maxima or {}):
             self._uncovered_seconds.pop(domain_id, None)
         else:
             self._uncovered_seconds.setdefault(domain_id, now)
@@ -135,8 +138,9 @@ class Fallbacks:
         }
         # A new member holds no shares before its first report.
         settled = [one for one in members if now - joined[one.node_id] > ROW_ALIVE_SECONDS]
-        if names := [one.name for one in settled if not one.is_reporting]:
-            return f"no report from the agent of {shortened_list(names)}"
+        # No node holds more than its peers can cover after a lost feed, so one may be silent.
+        if len(names := [one.name for one in settled if not one.is_reporting]) > 1:
+            return f"no report from the agents of {shortened_list(names)}"
         if names := [one.name for one in members if one.is_older]:
             return (
                 f"the agent of {shortened_list(names)} is older than {Feature.SECOND_FEED.version}"
@@ -159,7 +163,9 @@ class Fallbacks:
             self.active[domain_id] = reason, since
 
 
-def _can_cover(config: DomainConfig, reacting: Mapping[NodeId, AccountReport]) -> bool:
+def _can_cover(
+    config: DomainConfig, reacting: Mapping[NodeId, AccountReport], maxima: Maxima
+) -> bool:
     """Whether the reacting nodes alone could bring the domain within its fallback."""
     if config.fallback is None or not reacting:  # in shadow mode, no node has a ledger
         return True
@@ -167,5 +173,7 @@ def _can_cover(config: DomainConfig, reacting: Mapping[NodeId, AccountReport]) -
         report.shares + sum(promise.shares for promise in report.promises if promise.to in reacting)
         for report in reacting.values()
     )
-    fixed_watts = watts_of(max(0, SHARES_TOTAL - reacting_shares), config.version.watts)
+    held_watts = watts_of(max(0, SHARES_TOTAL - reacting_shares), config.version.watts)
+    absent = set(config.holders).difference(reacting)
+    fixed_watts = highest_draw_watts(held_watts, absent, maxima, config.slots, config.portions)
     return fixed_watts <= config.layout.shared_watts(config.fallback.watts)

@@ -15,6 +15,8 @@ from cluster.base.ids import NodeId
 from cluster.base.structs import replace
 from cluster.node.member_state import state_of
 from cluster.rack._feeds import FeedReading, newest_readings
+from cluster.rack._highest_draw import Maxima
+from cluster.rack._recent_caps import ReportedCap
 from cluster.rack.conditions import GATE_CLOSED_PREFIX, ConditionKind
 from cluster.rack.domain_ids import domain_argument, is_rack_domain
 from cluster.rack.ledger.domain_config import DomainConfig, domain_configs_of
@@ -198,6 +200,7 @@ class RackStateCache:
                 is_frozen=key in frozen,
                 members=self._members(config, reacting),
                 rehearsal_id=self._rehearsal_id(config),
+                maxima=self._maxima(),
             )
             self._merge_limits()
 
@@ -433,6 +436,24 @@ class RackStateCache:
             last = reports.get(node_id, unknown)
             reports[node_id] = replace(last, cap_watts=None, is_unset=True, gate_reason=reason)
         return reports
+
+    def _maxima(self) -> Maxima:
+        """Return the rack's last reported maxima. An uncapped node may have uncounted devices."""
+        return {
+            node_id: state.power_highest_watts
+            for node_id, (_, state, _) in self._rack_peers.items()
+            if state.power_highest_watts and not state.is_power_unset
+        }
+
+    def _caps(self) -> dict[NodeId, ReportedCap]:
+        """Return the last reported cap of each node, also of other racks."""
+        caps = {
+            node_id: ReportedCap(None if load.is_unset else load.cap_watts, at)
+            for node_id, (_, load, at) in self._remote.items()
+        }
+        for node_id, (_, state, at) in self._rack_peers.items():
+            caps[node_id] = ReportedCap(None if state.is_power_unset else state.power_cap_watts, at)
+        return caps
 
     def older_peers(self) -> frozenset[NodeId]:
         """Return the budget's members whose agents cannot be relied on to hold a mean.

@@ -18,6 +18,8 @@ from esnode.power._wiring.conditions import WiredNode, WiringFacts, wiring_condi
 from esnode.power.report.status import PowerStatus
 
 _WIRING_KINDS = (UnmetKind.SUPPLIES_FAILED, UnmetKind.PDU_MISMATCH)
+_METER_ERROR_RATIO = 1.03
+"""A node that is capped at its slot can read this much higher. The default margin covers that."""
 
 
 def rack_facts(
@@ -31,14 +33,16 @@ def rack_facts(
     }
     slot_names = {slot.node_id: slot.name for slot in config.slots}
     nodes = []
-    static = {slot.node_id for slot in config.slots if slot.is_static}
+    static = {slot.node_id: slot for slot in config.slots if slot.is_static}
     wired = {
         node_id: WiredNode(report.name, report.highest_watts)
         for node_id, report in status.peer_reports.items()
         if node_id in static
     }
     for node_id, report in status.peer_reports.items():
-        if report.age_seconds is None or not (node_id in floors or node_id in static | outside):
+        if report.age_seconds is None or not (
+            node_id in floors or node_id in static.keys() | outside
+        ):
             continue
         is_reporting = report.age_seconds <= fresh_seconds
         if node_id in floors:
@@ -51,6 +55,10 @@ def rack_facts(
         if node_id in static:
             # A static load needs no cap, but its supplies and its PDU readings still matter.
             failed = [one for one in findings if one.kind in _WIRING_KINDS]
+            slot = static[node_id]
+            if report.draw_watts and report.draw_watts > slot.floor_watts * _METER_ERROR_RATIO:
+                detail = f"{report.draw_watts:,.0f} W in slot {slot.name} of {slot.floor_watts:,} W"
+                failed.append(Finding(UnmetKind.ABOVE_STATIC_SLOT, detail))
             nodes.append(
                 RackNodeFacts(name=report.name, findings=failed, is_reporting=is_reporting)
             )

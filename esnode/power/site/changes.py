@@ -526,7 +526,11 @@ def occupied_layout(config: DomainConfig, layout: Layout | None = None) -> Layou
     """Put each slot's present node into it. A layout names only the nodes of the genesis."""
     layout = layout or config.layout
     holders = set(config.holders)
-    nodes = {slot.name: slot.node_id for slot in config.slots if slot.node_id in holders}
+    nodes = {
+        slot.name: slot.node_id
+        for slot in config.slots
+        if slot.is_static or slot.node_id in holders
+    }
     slots = tuple(replace(slot, node_id=nodes.get(slot.name)) for slot in layout.slots)
     return replace(layout, slots=slots)
 

@@ -317,7 +317,7 @@ def plan_breaker(
     record = None if wiring == signed else record_step(name, wiring)
     plans = plan_owner(session, context, site, name).plans if changes_feeds else []
     following = _following_circuits(context, site, name, plans)
-    warnings += absent_agent_warnings(plans)
+    warnings += absent_agent_warnings(site, plans)
     lines = (
         *(
             f"set the budget of {one.domain_id} to {budget_text(*one.wanted.budget)}, and its "

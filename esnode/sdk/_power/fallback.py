@@ -23,7 +23,7 @@ from esnode.power._wiring.model import Wiring
 from esnode.power._wiring.ratings import check_raised
 from esnode.power._wiring.record import wiring_of
 from esnode.power._wiring.second_feed import check_redundancy, read_rated_fallback
-from esnode.power.admin._fallback import absence_note, check_meters, fallback_notes
+from esnode.power.admin._fallback import absence_note, check_meters, fallback_notes, maxima_of
 from esnode.power.admin.errors import PowerCommandError
 from esnode.power.site.changes import occupied_layout
 from esnode.readings._features import Feature, lacks, who_lacks
@@ -153,7 +153,7 @@ def with_fallback(
         return plan
     occupied = plan._occupied_layout()
     if after and after.watts < limit_watts:
-        notes.append(absence_note(after, limit_watts, occupied))
+        notes.append(absence_note(after, limit_watts, occupied, maxima_of(context.machines)))
     step = FallbackStep(domain_id, before, after, notes, occupied)
     own_steps = () if before == after else (str(step),)
 

@@ -30,7 +30,7 @@ from cluster.rack.units import WATTS_MAX, PowerDomainId
 from esnode.inputs.errors import first_errors, shortened_list
 from esnode.power._wiring.ids import is_circuit_domain
 from esnode.power._wiring.intent import changing_racks
-from esnode.power.admin._fallback import absence_note, fallback_notes
+from esnode.power.admin._fallback import absence_note, fallback_notes, maxima_of
 from esnode.power.admin.budgets import oversized_notes
 from esnode.power.admin.cuts import _fallback_ceiling, within_cut
 from esnode.power.admin.errors import PowerCommandError, raise_if_any
@@ -422,6 +422,7 @@ def _fallback_warnings(
     errors = list[str]()
     changed = {change.domain_id for change in changes if change.action is Action.FALLBACK}
     raised = {change.domain_id for change in changes if change.action is Action.RAISE} - changed
+    maxima = maxima_of(context.machines)
     for key, domain in site.items():
         config = context.all_domain_configs.get(key)
         notes = list[str]()
@@ -439,11 +440,13 @@ def _fallback_warnings(
                 errors += map(domain.problem, error.lines)
             planned = plans[key]
             if planned.fallback and planned.layout:
-                notes.append(absence_note(planned.fallback, domain.limit_watts, planned.layout))
+                notes.append(
+                    absence_note(planned.fallback, domain.limit_watts, planned.layout, maxima)
+                )
         elif config and config.fallback and key in raised:
             notes += fallback_notes(config.fallback, domain.limit_watts, {})
             if (layout := plans[key].layout) and config.fallback.watts < domain.limit_watts:
-                notes.append(absence_note(config.fallback, domain.limit_watts, layout))
+                notes.append(absence_note(config.fallback, domain.limit_watts, layout, maxima))
         warnings += (f"{domain.name}: {line}" for line in notes)
     raise_if_any(first_errors(errors))
     return warnings

@@ -244,7 +244,7 @@ def _plan_table(
         check_fits(site, owner, plan, allowed.watts)
     _try_steps(session, context, steps, undo_cuts=state.undo_cuts)
 
-    warnings += absent_agent_warnings(plans)
+    warnings += absent_agent_warnings(site, plans)
     if is_rack and table is not None:
         warnings += rack_warnings(site, owner)
         busways = [

@@ -6,7 +6,7 @@ change final. In between, the change is *pending*. The `covered` nodes are down,
 acknowledge. The domains above a rack have copies of its slots, and change first.
 """
 
-from collections.abc import Collection
+from collections.abc import Collection, Iterator
 from dataclasses import dataclass, replace
 from fractions import Fraction
 
@@ -108,14 +108,31 @@ def plan_slot(
     others = _floors_to_raise_with(context, config, slot)
     change = ChangePrepared(domain_id=config.domain_id, slots=(slot, *others))
     plan = _plan_everywhere(session, context, change)
-    if not others:
-        return plan
-    note = (
-        f"the floors of {shortened_list([other.name for other in others])} are also too low and "
-        "rise too, because the budget has no room to raise one floor at a time"
-    )
-    effect = replace_fields(plan.effect, notes=(*plan.effect.notes, note))
-    return replace(plan, warnings=(*plan.warnings, note), effect=effect)
+    notes = list(_static_node_notes(context, plan.effect.after.slot(name)))
+    if others:
+        notes.append(
+            f"the floors of {shortened_list([other.name for other in others])} are also too low "
+            "and rise too, because the budget has no room to raise one floor at a time"
+        )
+    effect = replace_fields(plan.effect, notes=(*plan.effect.notes, *notes))
+    return replace(plan, warnings=(*plan.warnings, *notes), effect=effect)
+
+
+def _static_node_notes(context: PowerContext, slot: Slot | None) -> Iterator[str]:
+    """Warn if a static slot does not cover its node. Predictions leave such a node out."""
+    if slot is None or not slot.is_static:
+        return
+    for node in context.machines:
+        if node.node_id != slot.node_id or (node.highest_watts or 0) <= slot.floor_watts:
+            continue
+        result = "caps the node there; the predicted slowdown leaves the node out"
+        if (node.lowest_watts or 0) > slot.floor_watts:
+            result = f"cannot cap the node below {node.lowest_watts:,.0f} W, and starts no job"
+        yield (
+            f"{node.name} can draw {node.highest_watts:,.0f} W, and its slot has "
+            f"{slot.floor_watts:,} W. An enforcing agent {result}. Without one, the rack can "
+            "exceed its budget"
+        )
 
 
 def _floors_to_raise_with(

@@ -145,4 +145,7 @@ def test_tolerance_holds_for_any_absent_agents(sixths, empty_count, expected):
     layout = Layout(margin_ppm=0, slots=slots, portions=Portions(by_node=portions))
     floors_watts = 100 * len(slots)
 
-    assert tolerance(floors_watts + 400, floors_watts + 1000, layout) == expected
+    assert tolerance(floors_watts + 400, floors_watts + 1000, layout, {}) == expected
+    # Hardware that cannot use its share needs no cover.
+    small = dict.fromkeys(portions, 150)
+    assert tolerance(floors_watts + 400, floors_watts + 1000, layout, small)[0] == len(sixths)

@@ -23,6 +23,7 @@ from tests.unit.esnode.power.wiring.test_busway_lines import SPREAD, breaker, pl
 
 N1 = NodeId(b"1" * 16)
 NODE = Slot(name="u1", floor_watts=100, node_id=N1)
+PEER = Slot(name="u2", floor_watts=100, node_id=NodeId(b"2" * 16))
 SWITCH = Slot(name="switch", floor_watts=50, is_static=True)
 FEEDS = ("a", "b")
 RATING = Rating(800, 1000)
@@ -80,12 +81,21 @@ def test_listed_node_without_a_slot_has_its_floor_reserved(lowest_watts, floor_w
 def test_circuit_rises_with_its_rack_unless_its_budget_is_stated(
     wiring, raised, budget, has_fallback
 ):
-    rack = planned(wiring, NODE, second_feed=SecondFeed("rack:r0", FEEDS, *raised))
+    rack = planned(wiring, NODE, PEER, second_feed=SecondFeed("rack:r0", FEEDS, *raised))
 
     (domain,) = site(rack).rack_domains("r0")
 
     assert (domain.budget, domain.margin_ppm) == (budget, 30_000)
     assert domain.fallback == (RESTORING._replace(follows="rack:r0") if has_fallback else None)
+
+
+@pytest.mark.parametrize("others", [(), (SWITCH,), (replace(PEER, floor_watts=700),)])
+def test_circuit_that_tolerates_no_absent_agent_keeps_its_full_rating(others):
+    rack = planned(banks(1), NODE, *others, second_feed=SecondFeed("rack:r0", FEEDS, 900, 1200))
+
+    (domain,) = site(rack).rack_domains("r0")
+
+    assert domain.budget == (900, 1000)
 
 
 @pytest.mark.parametrize(
