@@ -55,7 +55,7 @@ def main(arguments: Sequence[str]) -> int:
     coverage = Coverage()
     for plan, result in zip(plans, run_all(play, plans, options.jobs), strict=True):
         failed_count += bool(result.invariant)
-        coverage.add(result.steps)
+        coverage.add(result.steps, result.lower_bound_checks)
         emit(json.dumps(_document(plan, result)) if options.json else _text(plan, result))
     if len(plans) > 1 and not options.json:
         emit(coverage.describe())
@@ -105,6 +105,7 @@ def _document(plan: Plan, result: Result) -> dict[str, object]:
         "servers": result.servers,
         "steps": [" ".join(step) for step in result.steps],
         "skipped_steps": [" ".join(step) for step in result.skipped],
+        "lower_bound_checks": result.lower_bound_checks,
         "virtual_seconds": result.virtual_seconds,
         "repeat": _repeat(plan, result),
     }

@@ -1,24 +1,36 @@
 """The lower bound: busy nodes get 90% of what the bounds and the absent nodes leave them.
 
-In a row, that is the lowest of a node's equal parts of its rack and of each domain above it.
+That is the lowest of a node's equal parts of its rack, its circuits and each domain above them.
 An absent node counts with its real shares, at the highest budget since all nodes were last in
-touch. `_exemptions` lists each case in which the bound does not apply.
+touch, and a lost GPU at its maximum. `_exemptions` lists where safety requires less.
 """
 
 from collections.abc import Iterator
 from math import inf
 
 from cluster.rack._feeds import BREAKER_RATIO
+from cluster.rack.domain_ids import domain_argument
 from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.ledger.ledger import LedgerView
 from cluster.rack.units import SHARES_TOTAL
+from esnode.drivers.simulated.machine import CLEAR, LOST, FaultInjected
 from simulations.life._wiring_operations import is_parked_by_wiring
-from simulations.life.cluster import Cluster
-from simulations.life.invariants import MARGIN_RATIO, static_limit_watts
+from simulations.life.cluster import Cluster, Skip
+from simulations.life.hardware import MODEL
+from simulations.life.invariants import (
+    _CONFIGURED_EFFICIENCY_RATIO,
+    MARGIN_RATIO,
+    static_limit_watts,
+)
 from simulations.life.operations import NODES, load, operation, wait
 from simulations.life.server import REST_WATTS_PER_GPU, Server
 
+CHECKED = "checked"
 _DUE_RATIO = 0.9
+_ORDERS_SECONDS = 8
+"""Earlier commands take effect first, because no agent can lower a lost GPU's limit."""
+_LOST_SECONDS = 12
+"""Peers have reacted to a node that refuses limits after this long."""
 _SETTLE_SECONDS = 55
 """Longer than a fallback outlasts its cause, and shorter than an emergency throttle."""
 _NOTICE_SECONDS = 5
@@ -36,11 +48,43 @@ def saturate(life: Cluster, node: str) -> None:
     wait(life, _NOTICE_SECONDS)
     if not life.wait_for(lambda: not _shortfall(life, rack), seconds=_SETTLE_SECONDS):
         life.fail("lower-bound", _shortfall(life, rack))
-    life.trace(f"lower bound of {rack}: {next(_exemptions(life, rack), 'checked')}")
+    count_check(life, rack)
+
+
+@operation("lost-gpus", 1, node=NODES)
+def lose_gpu(life: Cluster, node: str) -> None:
+    """Let a GPU fall off the bus, check the lower bound, and repair the GPU."""
+    hardware = life.running(node).hardware
+    gpu = hardware.gpus[0]
+    if gpu.faults:
+        raise Skip  # the repair would end another fault too
+    wait(life, _ORDERS_SECONDS)
+    hardware.apply(FaultInjected(gpu=gpu.uuid, kind=LOST))
+    wait(life, _LOST_SECONDS)
+    saturate(life, node)
+    hardware.apply(FaultInjected(gpu=gpu.uuid, kind=CLEAR))
+    life.disturb(seconds=_NOTICE_SECONDS)
+
+
+def count_check(life: Cluster, rack: str) -> None:
+    """Record whether a rack with a budget was checked or exempt."""
+    if life.expected.budget(rack).watts < inf:
+        outcome = next(_exemptions(life, rack), CHECKED)
+        life._lower_bound_checks.append(outcome)
+        life.trace(f"lower bound of {rack}: {outcome}")
 
 
 def _live(life: Cluster, rack: str) -> list[Server]:
-    return [server for server in life.rack(rack) if server.agent]
+    """Return the servers whose agent runs and can limit a GPU."""
+    return [
+        server
+        for server in life.rack(rack)
+        if server.agent and not all(gpu.is_lost for gpu in server.hardware.gpus)
+    ]
+
+
+def _circuits_of(life: Cluster, servers: list[Server]) -> list[str]:
+    return [key for key in life.circuits if any(life.has_slot(one, key) for one in servers)]
 
 
 def _domains_above(life: Cluster, rack: str) -> list[str]:
@@ -48,7 +92,7 @@ def _domains_above(life: Cluster, rack: str) -> list[str]:
 
 
 def _exemptions(life: Cluster, rack: str) -> Iterator[str]:
-    """Yield why safety, or another claim on the GPUs, may keep a rack lower."""
+    """Yield why safety may keep a rack lower."""
     expected = life.expected
     live = _live(life, rack)
     config = life.config(rack)
@@ -62,30 +106,26 @@ def _exemptions(life: Cluster, rack: str) -> Iterator[str]:
         yield "a node that was lost in shadow mode has confirmed no budget"
     if expected.needs_reset or expected.has_lost_ledger:
         yield "the shares of a lost ledger are unknown"
-    if rack in expected.frozen or any(view.is_closing for view in _ledgers(live, config)):
-        yield "a freeze or a retirement stops trading"
+    if any(view.is_closing for view in _ledgers(live, config)):
+        yield "a retirement stops trading until every member has signed"
     for domain in _domains_above(life, rack):
         if not all(life.has_slot(server, domain) for server in life.rack(rack)):
             yield "a node is parked until its row admits it, or the row counts its rack as fixed"
         elif _has_load_without_slot(life, domain):
             yield "a node of another rack draws from the row without a slot, and needs room"
-        elif any(map(expected.frozen.__contains__, life.racks_under(domain))):
-            yield "a freeze of one rack stops its trading with the row"
         else:
             yield from _exemptions(life, domain)
-    if any(life.has_slot(server, phase) for server in live for phase in life.circuits):
-        yield "a phase, bank or line also binds; the ending checks that it trades"
+    for circuit in () if ":" in rack else _circuits_of(life, live):
+        yield from _exemptions(life, circuit)
     if any(map(is_parked_by_wiring, live)):
         yield "a node is parked until its phase admits it"
-    is_complete = len([one for one in live if not one.old_version]) >= len(config.holders)
-    if config.fallback and config.fallback.restores_rating and not is_complete:
-        yield "an absent or older agent restores the ratings, and counts at its cap in the mean"
+    has_older = any(server.old_version for server in life.rack(rack))
+    if config.fallback and config.fallback.restores_rating and has_older:
+        yield "an older agent restores the ratings, and counts at its cap in the mean"
     if _is_regulated_alone(life, rack, config, live):
         yield "a restarted node that hears no peer cannot undo what its feedback has lowered"
     if _is_throttled_for_an_overload(life, rack):
         yield "the throttle after a real overload is released slowly"
-    if any(_has_other_claim(server) for server in live):
-        yield "heat, a policy, a job or a calibration limits a GPU"
 
 
 def _has_load_without_slot(life: Cluster, domain: str) -> bool:
@@ -109,10 +149,12 @@ def _is_regulated_alone(life: Cluster, rack: str, config: DomainConfig, live: li
     return "verify the ledger" in governor.power.view(agent.power.deps.clock()).reason
 
 
-def _has_other_claim(server: Server) -> bool:
+def _claimed_gpus(server: Server) -> set[str]:
+    """Return the GPUs that heat, a policy, a job or a calibration limits."""
     writer = server.agent.power.limits.writer if server.agent else None
-    holders = {view.held_by for view in writer.devices.views()} if writer else set()
-    return not holders.isdisjoint(("thermal", "policy", "job", "calibration"))
+    views = writer.devices.views() if writer else ()
+    holders = ("thermal", "policy", "job", "calibration")
+    return {view.range.device for view in views if view.held_by in holders}
 
 
 def _is_throttled_for_an_overload(life: Cluster, rack: str) -> bool:
@@ -157,36 +199,58 @@ def _bound_watts(life: Cluster, rack: str, config: DomainConfig) -> int:
         fixed_watts = _absent_watts(life, rack, config, reacting)
         is_uncovered = fixed_watts >= config.layout.shared_watts(fallback.watts)
         is_in_advance = is_uncovered and config.limit_watts > BREAKER_RATIO * fallback.watts
-        is_lost = life.expected.feed_lost_seconds.get(rack, inf) < inf
+        owner = domain_argument(fallback.follows or config.domain_id)
+        if fallback.restores_rating:
+            members = (life.config(owner) or config).holders
+            is_in_advance = len(members) - len(_live(life, owner)) > 1
+        is_lost = life.expected.feed_lost_seconds.get(owner, inf) < inf
         if is_lost or is_in_advance or not any(server.meter_tables for server in live):
             bounds.append(fallback.watts)
     return min(bounds)
 
 
-def _equal_part_watts(life: Cluster, domain: str) -> float:
-    """Return what a busy node of a rack or a row is due above its floor."""
+def _lost_watts(server: Server) -> float:
+    """Return what a server needs above its floor for its lost GPUs."""
+    range_watts = MODEL.limit_max_watts - MODEL.limit_min_watts
+    count = sum(gpu.is_lost for gpu in server.hardware.gpus)
+    return count * range_watts / _CONFIGURED_EFFICIENCY_RATIO
+
+
+def _equal_part_watts(life: Cluster, domain: str, server: Server) -> float:
+    """Return what a domain owes a busy node above its floor."""
     live = _live(life, domain)
     config = life.config(domain)
     assert config is not None
     shared_watts = config.layout.shared_watts(_bound_watts(life, domain, config))
-    return max(0.0, shared_watts - _absent_watts(life, domain, config, live)) / len(live)
+    free_watts = shared_watts - _absent_watts(life, domain, config, live)
+    parts = [free_watts / len(live)]
+    if server.rack in life.expected.frozen:
+        parts.append(shared_watts / len(config.holders))
+    for other in live:
+        if other is not server and (watts := _lost_watts(other)):
+            needed_watts = watts * config.portions.of(other.node_id).ratio
+            parts.append((free_watts - needed_watts) / (len(live) - 1))
+    return max(0.0, min(parts)) / config.portions.of(server.node_id).ratio
 
 
 def _shortfall(life: Cluster, rack: str) -> str:
     """Say how far a rack is below its lower bound; empty if it is not, or is exempt."""
     if any(_exemptions(life, rack)):
         return ""
-    live = _live(life, rack)
-    part_watts = min(
-        _equal_part_watts(life, domain) for domain in (rack, *_domains_above(life, rack))
-    )
     due_watts = 0.0
     watts = 0
-    for server in live:
+    for server in _live(life, rack):
+        domains = (rack, *_domains_above(life, rack), *_circuits_of(life, [server]))
+        part_watts = min(_equal_part_watts(life, domain, server) for domain in domains)
         equal_watts = static_limit_watts(life, server, part_watts) - learned_watts(server)
-        for gpu in server.hardware.gpus:
-            due_watts += min(equal_watts, server.hardware.original_watts(gpu))
-            watts += gpu.limit_in_force_watts
+        healthy = [gpu for gpu in server.hardware.gpus if not gpu.is_lost]
+        lost_count = len(server.hardware.gpus) - len(healthy)
+        equal_watts -= lost_count * max(0, MODEL.limit_max_watts - equal_watts) / len(healthy)
+        claimed = _claimed_gpus(server)
+        for gpu in healthy:
+            if gpu.uuid not in claimed:
+                due_watts += min(equal_watts, server.hardware.original_watts(gpu))
+                watts += gpu.limit_in_force_watts
     if watts >= _DUE_RATIO * due_watts:
         return ""
     return f"the busy GPUs of {rack} have {watts} W, although {due_watts:.0f} W would be safe"
@@ -202,7 +266,13 @@ def learned_watts(server: Server) -> float:
 
 def is_exempt(life: Cluster, rack: str) -> bool:
     """Whether a rack has no budget, or need not reach the lower bound of its own budget alone."""
-    return not has_lower_bound(life, rack) or bool(_domains_above(life, rack))
+    live = _live(life, rack)
+    return (
+        not has_lower_bound(life, rack)
+        or bool(_domains_above(life, rack) or _circuits_of(life, live))
+        or rack in life.expected.frozen
+        or any(map(_claimed_gpus, live))
+    )
 
 
 def has_lower_bound(life: Cluster, rack: str) -> bool:

@@ -99,6 +99,7 @@ class Cluster:
         """The phases that the operator last stated."""
         self._has_cabling = False
         """Whether any site file has stated breakers, which the ending must remove."""
+        self._lower_bound_checks: list[str] = []
         self._signing: Server | None = None
         self._records = dict[bytes, SignedRecord]()
         """Of every branch. Removing a key voids none of them."""

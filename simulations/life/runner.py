@@ -16,7 +16,7 @@ from importlib import import_module
 from pathlib import Path
 
 from simulations.driver import describe_exception
-from simulations.life._lower_bound import has_lower_bound
+from simulations.life._lower_bound import count_check, has_lower_bound
 from simulations.life._preconditions import with_preconditions
 from simulations.life.cluster import Cluster, Skip, Violation
 from simulations.life.ending import end_life
@@ -74,6 +74,8 @@ class Result:
     invariant: str = ""
     """The name of the violated invariant; empty if all held."""
     violation: str = ""
+    lower_bound_checks: tuple[str, ...] = ()
+    """For each check of the lower bound: ``checked``, or why the rack was exempt."""
 
 
 def run_life(plan: Plan) -> Result:
@@ -177,7 +179,13 @@ def _live(plan: Plan, folder: Path) -> Result:
         text = describe_exception(cause if isinstance(cause, Exception) else error)
         result = replace(result, invariant="no-error", violation=f"no-error: {text}")
     seconds = _lived_seconds(life)
-    return replace(result, steps=tuple(applied), skipped=tuple(skipped), virtual_seconds=seconds)
+    return replace(
+        result,
+        steps=tuple(applied),
+        skipped=tuple(skipped),
+        virtual_seconds=seconds,
+        lower_bound_checks=tuple(life._lower_bound_checks),
+    )
 
 
 def _lived_seconds(life: Cluster) -> float:
@@ -218,6 +226,8 @@ def _draw_life(life: Cluster, plan: Plan, apply: Callable[[Step], bool]) -> None
     for rack, name in {server.rack: name for name, server in life.servers.items()}.items():
         if has_lower_bound(life, rack):
             apply(("saturate", name))
+        else:
+            count_check(life, rack)
 
 
 def shrink(plan: Plan, failed: Result) -> Result:

@@ -26,6 +26,7 @@ _FEATURE_RATIO = 0.35
 _RARE_FEATURES = {
     "cabling": 0.3,
     "feeds": 0.2,
+    "lost-gpus": 0.2,
     "rack-meter": 0.15,
     "maintenance": 0.2,
     "node-faults": 0.2,
