@@ -67,8 +67,8 @@ class TraceRack(PowerRack):
         time.sleep(self.trace.seconds[-1] / 5)
         self.start(self.names[0])
 
-    def start_trace(self):
-        for name in self.names:
+    def start_trace(self, names=None):
+        for name in names or self.names:
             words = ("simulated", "load", "--trace", self.file, "--node", name, "--past-gate")
             player = subprocess.Popen(
                 [sys.executable, "-m", "esnode", *words, "--path", self.machine_path(name)],

@@ -1,0 +1,122 @@
+"""What follows a single failure, and static slots: whole agents in virtual time.
+
+Run as a program, like `single_failure_life`.
+"""
+
+import os
+import sys
+import tempfile
+import traceback
+from pathlib import Path
+
+from esnode.drivers.simulated.machine import CLEAR
+from simulations.life.hardware import Hardware
+from simulations.life.invariants import limit_watts, wall_watts
+from tests.simulation.single_failure_life import BusyRack, site_lines
+
+
+def grade(rack):
+    return rack.run("n1", "power status --json").document["currencies"][0]["grade"]
+
+
+def lost_gpu(folder):
+    """An idle node obtains the watts for its lost GPU, and a restart keeps that GPU's range."""
+    rack = BusyRack(folder, "one-pdu", 2, 20)
+    rack.keep_sites(rack.site)
+    rack.load(0.0, "n2")
+    rack.until(lambda: rack.limit("n2") < 250, seconds=90)
+    rack.fail("lost-gpu")
+    rack.wait(25)
+    assert rack.is_open("n2")
+    assert grade(rack) == "A"
+    rack.run("n2", "power status")
+
+    rack.load(1.0, "n2")
+    rack.victim.kill()
+    rack.life.start(rack.victim)
+    rack.wait(30)
+    assert rack.is_open("n2")
+    assert min(rack.limit("n1"), rack.limit("n2")) > 280
+
+    rack.inject(CLEAR)
+    rack.until(lambda: limit_watts(rack.victim.hardware.gpus[3]) > 280)
+    assert 0.9 < rack.highest_minute_ratio(rack.site) <= 1
+
+
+def isolated_node_dies(folder):
+    """A node that pauses while it is cut off must not raise the cap at which its peer counts it."""
+    rack = BusyRack(folder, "one-pdu", 2)
+    rack.feeds.states["pdu-a"] = "unreachable"  # or its emergency throttle would hide an excess
+    rack.life.network.isolated = {rack.victim.host}
+    rack.wait(12)  # or it would transfer its shares to the peer
+    rack.load(0.0, "n2")
+    rack.wait(45)
+    rack.victim.kill()
+    rack.load(1.0, "n2")
+    assert 0.93 < rack.highest_minute_ratio(rack.site) <= 1
+
+
+def more_hardware(folder):
+    """A node returns unheard with twice the GPUs that its peer remembers."""
+    rack = BusyRack(folder, "one-pdu", 2, 23, victim_gpus=4)
+    rack.feeds.states["pdu-a"] = "unreachable"
+    rack.victim.power_off()
+    rack.wait(20)
+    rack.life.network.isolated = {rack.victim.host}
+    rack.victim.hardware = Hardware("n2", 8, rack.life.loop.now)
+    rack._watch(rack.victim)
+    rack.life.start(rack.victim)
+    rack.wait(10)
+    rack.keep_sites(rack.site)
+    rack.load(1.0, "n2")
+    assert rack.highest_minute_ratio(rack.site) <= 1
+
+
+def static_slot(folder):
+    """The slot's watts cap an enforcing node, also behind banks. An observer can exceed them."""
+    rack = BusyRack(folder, "a-and-b", 2, 50)
+    rack.write(*site_lines("a-and-b", "n[1-3]", 100))
+    rack.apply()
+    rack.life.add("n3", "r01")
+    node = rack.life.servers["n3"]
+    rack.load(1.0, "n3")
+    rack.until(lambda: rack.limit("n3") == 200)
+
+    rack.sign("n1", "power slot add r01 u09 --static 9kW --node n3")
+    rack.until(lambda: rack.limit("n3") == 700 and rack.is_open("n3"))
+    rack.sign("n1", "power slot set r01 u09 --static 3kW")
+    rack.wait(20)
+    assert "slot set r01 u09 --static 4348W" in rack.run("n3", "power status").output
+    assert "n3 can draw 8,696 W" in rack.sign("n1", "power slot set r01 u09 --static 7kW").output
+    rack.until(lambda: 6700 < wall_watts(map(limit_watts, node.hardware.gpus)) <= 7000)
+    rack.wait(15)
+    assert rack.is_open("n3")
+    assert "above_static_slot" not in rack.unmet()
+    assert "capped at the watts of its static slot" in rack.run("n3", "power status").output
+    rack.run("n1", "power explain n3")
+
+    node.power_off()
+    node.is_observing = True
+    rack.life.start(node)
+    rack.load(1.0, "n3")
+    rack.until(lambda: "above_static_slot" in rack.unmet())
+    assert rack.run("n1", "power status").exit_code == 1
+
+
+SCENARIOS = (lost_gpu, isolated_node_dies, more_hardware, static_slot)
+
+
+def main(name):
+    with tempfile.TemporaryDirectory() as folder:
+        os.chdir(folder)
+        Path("esnode.toml").touch()
+        try:
+            next(scenario for scenario in SCENARIOS if scenario.__name__ == name)(Path(folder))
+        except Exception:
+            traceback.print_exc(file=sys.__stderr__)
+            return 1
+    return 0
+
+
+if __name__ == "__main__":
+    os._exit(main(sys.argv[1]))

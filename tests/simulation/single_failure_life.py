@@ -1,0 +1,237 @@
+"""One failure in a busy rack: whole agents and real commands, in virtual time.
+
+The baselines use only the phasors and the simulated hardware. Run as a program, because the sandbox
+cannot be undone: `python -m tests.simulation.single_failure_life WIRING NODES FAILURE [AMPERES]`.
+"""
+
+import json
+import os
+import sys
+import tempfile
+import traceback
+from bisect import bisect_left
+from math import sqrt
+from pathlib import Path
+from statistics import fmean
+
+from cluster.base.structs import replace
+from esnode.drivers.base import DeviceFault
+from esnode.drivers.simulated.machine import HANG, LOST, METER_LOST, FaultInjected
+from esnode.drivers.simulated.physics import chassis_power_watts, operate, performance_ratio
+from esnode.power._departure import Stop
+from simulations._phasors.currents import breaker_amperes
+from simulations._phasors.peaks import BreakerPeaks
+from simulations._phasors.wiring import DELTA, Bank, Busway, Feed, Site
+from simulations.life._feeds import wire
+from simulations.life.cluster import Cluster
+from simulations.life.hardware import MODEL
+from simulations.life.invariants import MARGIN_RATIO, wall_watts
+from simulations.life.sandbox import patch
+from tests.simulation.cords_life import CONTINUOUS_RATIO, CordedRacks, server
+from tests.simulation.row_life import SEED
+
+WIRINGS = ("one-pdu", "a-and-b", "two-feeds")
+FAILURES = (
+    "none",
+    "lost-gpu",
+    "hung-gpu",
+    "shutdown",
+    "crash",
+    "reboot",
+    "killed-agent",
+    "upgraded-agent",
+    "node-meter",
+    "pdu-meter",
+    "supply",
+)
+GPUS = 8
+VOLTS = 208
+AMPERES_PER_NODE = 25
+"""Tuned caps are then about 500 W for each GPU. The README's rack has 30."""
+VICTIM = "n2"
+_WARM_SECONDS = 45
+_GRACE_SECONDS = 30
+_MEASURED_SECONDS = 60
+_BOOT_SECONDS = 50
+_UPGRADE_SECONDS = 5
+
+
+def physical_site(wiring, names, amperes):
+    """Return delta PDUs with six banks. With two PDUs, the servers take three banks in turn."""
+    grid = Busway(name="grid", volts=VOLTS)
+    banks = tuple(Bank(connection=pair, rating_amperes=round(amperes / 3)) for pair in DELTA * 2)
+    pdus = "a" if wiring == "one-pdu" else "ab"
+    feeds = tuple(
+        Feed(name=pdu, busway=grid, rating_amperes=amperes, has_neutral=False, banks=banks)
+        for pdu in pdus
+    )
+    groups = [range(1, 7)] if wiring == "one-pdu" else [(1, 2, 3), (4, 5, 6)]
+    loads = tuple(
+        server(name, *((pdu, bank) for pdu in pdus for bank in groups[index % len(groups)]))
+        for index, name in enumerate(names)
+    )
+    return Site(feeds=feeds, loads=loads)
+
+
+def site_lines(wiring, nodes, amperes):
+    """State the same wiring. `nodes` is a pattern of names."""
+    yield f"breaker = {{ amps = {amperes}, volts = {VOLTS}, phases = 3 }}"
+    yield f'banks = {{ count = 6, amps = {round(amperes / 3)}, phases = "L1-L2, L2-L3, L3-L1" }}'
+    if wiring == "one-pdu":
+        yield "cords = 6"
+        return
+    yield f'pdus = 2\ncords = "3+3"\nplugs."{nodes}" = "in turn"'
+    if wiring == "two-feeds":
+        full_watts = int(sqrt(3) * VOLTS * amperes) - 10
+        yield f'feeds = ["pdu-a", "pdu-b"]\nbudget = {full_watts}\npeak = {full_watts * 5 // 4}'
+
+
+def highest_ratio(site, amperes):
+    """Return the highest of these currents, as a part of its breaker's full rating."""
+    ratings = site.ratings_amperes()
+    return max(current / ratings[breaker] for breaker, current in amperes.items())
+
+
+def tuned_limit_watts(site):
+    """Return the highest equal GPU limit within the continuous ratings, with esnode's margin."""
+
+    def is_too_high(watts):
+        draws = {load.name: wall_watts([watts] * GPUS) for load in site.loads}
+        ratio = highest_ratio(site, breaker_amperes(site, draws))
+        return ratio > CONTINUOUS_RATIO * (1 - MARGIN_RATIO)
+
+    limits = range(MODEL.limit_min_watts, MODEL.limit_max_watts + 1)
+    return limits[max(0, bisect_left(limits, True, key=is_too_high) - 1)]
+
+
+def speed(gpu, watts=None):
+    """Return a GPU's part of its uncapped work, under its own limit or under this one."""
+    if watts is not None:
+        gpu = replace(gpu, limit_in_force_watts=watts)
+    return performance_ratio(gpu, operate(gpu, 25.0))
+
+
+class BusyRack(CordedRacks):
+    """Servers with eight busy H100s behind metered PDUs."""
+
+    def __init__(self, folder, wiring, count, amperes_per_node=AMPERES_PER_NODE, victim_gpus=GPUS):
+        self.life = Cluster(SEED, folder, lambda line: print(line, file=sys.__stdout__, flush=True))
+        self.sites = []
+        self.life.on_join = self._watch
+        self.life._observing_ratio = 0
+        self.life._sensors = "realistic"
+        names = [f"n{number}" for number in range(1, count + 1)]
+        for name in names:
+            self.life._gpus_count = victim_gpus if name == VICTIM else GPUS
+            self.life.add(name, "r01")
+        self.victim = self.life.servers[VICTIM]
+        self.load(1.0, *names)
+        self.site = physical_site(wiring, names, count * amperes_per_node)
+        self.feeds = wire(self.life, "r01", [f"pdu-{feed.name}" for feed in self.site.feeds])
+        self.wait(5)
+        self.write(*site_lines(wiring, f"n[1-{count}]", count * amperes_per_node))
+        self.preview = " ".join(self.apply().split())
+        self.wait(_WARM_SECONDS)
+
+    def inject(self, kind):
+        hardware = self.victim.hardware
+        hardware.apply(FaultInjected(gpu=hardware.gpus[3].uuid, kind=kind))
+
+    def fail(self, failure):
+        """Cause a failure. Return after how many seconds the agent starts again, if it does."""
+        match failure:
+            case "lost-gpu":
+                self.inject(LOST)
+            case "hung-gpu":
+                _time_out_hung_calls()
+                self.inject(HANG)
+            case "shutdown" | "reboot":
+                self.victim.stop(Stop.MACHINE)
+                self.victim.power_off()
+            case "crash":
+                self.victim.power_off()
+            case "killed-agent":
+                self.victim.kill()
+            case "upgraded-agent":
+                self.victim.stop()
+            case "node-meter":
+                self.inject(METER_LOST)
+            case "pdu-meter":
+                self.feeds.states["pdu-a"] = "unreachable"
+            case "supply":
+                self.inject("supply-failed")
+        return {"reboot": _BOOT_SECONDS, "upgraded-agent": _UPGRADE_SECONDS}.get(failure)
+
+    def draws(self):
+        return {
+            name: chassis_power_watts(one.hardware.machine) if one.is_powered else 0.0
+            for name, one in self.life.servers.items()
+        }
+
+    def working_gpus(self):
+        """Yield each healthy, busy GPU with the name of its server."""
+        for name, one in self.life.servers.items():
+            for gpu in one.hardware.gpus:
+                if gpu.load.ratio and not {LOST, HANG}.intersection(gpu.faults):
+                    yield name, gpu
+
+
+def _time_out_hung_calls():
+    """The sandbox has no threads, so a call to a hung GPU fails as it does after its deadline."""
+
+    def answering(driver, identity):
+        gpu, _ = driver._advance_gpu(identity.uuid)
+        if HANG in gpu.faults:
+            raise DeviceFault("an earlier call has not returned")
+        return original(driver, identity)
+
+    original = patch("esnode.drivers.simulated.driver:SimulatedGpus._answering", answering)
+
+
+def measure(folder, wiring, count, failure, amperes_per_node=AMPERES_PER_NODE):
+    """Return the work in points above tuned caps, and the currents as parts of their bounds."""
+    rack = BusyRack(folder, wiring, int(count), int(amperes_per_node))
+    # Fixed limits cannot react, so they must allow for a lost PDU.
+    weakest = rack.site if wiring == "one-pdu" else rack.site.with_failed_feed("b")
+    tuned_watts = tuned_limit_watts(weakest)
+    checked = weakest if wiring == "a-and-b" else rack.site
+    if failure == "supply":  # a failed supply takes the place of the lost PDU
+        checked = rack.site.with_failed_supply(VICTIM, 0)
+    start_second = rack.fail(failure)
+
+    peaks = BreakerPeaks()
+    gains = {name: [] for name in rack.life.servers}
+    for second in range(_GRACE_SECONDS + _MEASURED_SECONDS):
+        if second == start_second:
+            rack.life.start(rack.victim)
+        rack.wait(1)
+        if rack.victim.agent and rack.is_open(VICTIM) and not rack.victim.hardware.background_ratio:
+            rack.load(1.0, VICTIM)
+        peaks.record(breaker_amperes(checked, rack.draws()), rack.life.now)
+        print(f"{second:3} s", *(rack.limit(name) for name in gains))
+        if second >= _GRACE_SECONDS:
+            for name, gpu in rack.working_gpus():
+                gains[name].append(100 * (speed(gpu) - speed(gpu, tuned_watts)))
+    return {
+        "tuned_watts": tuned_watts,
+        "points": fmean(gain for samples in gains.values() for gain in samples),
+        "worst_node_points": min(fmean(samples) for samples in gains.values() if samples),
+        "full_ratio": highest_ratio(checked, peaks.highest_amperes),
+        "minute_ratio": highest_ratio(checked, peaks.highest_minute_amperes) / CONTINUOUS_RATIO,
+    }
+
+
+def main(*arguments):
+    with tempfile.TemporaryDirectory() as folder:
+        os.chdir(folder)
+        Path("esnode.toml").touch()
+        try:
+            print(json.dumps(measure(Path(folder), *arguments)), flush=True)
+        except Exception:
+            traceback.print_exc(file=sys.__stderr__)
+            return 1
+    return 0
+
+
+if __name__ == "__main__":
+    os._exit(main(*sys.argv[1:]))

@@ -1,0 +1,37 @@
+"""Runs the scenarios of `single_failure_life` and `degraded_rack_life`."""
+
+import pytest
+
+from tests.benchmarks.single_failures import measure, meets_targets
+from tests.support.harness.forked_commands import run_life
+from tests.support.harness.slow_cases import slow_cases
+
+
+@pytest.mark.parametrize(
+    "case",
+    [
+        "one-pdu 2 crash",
+        *slow_cases(
+            [
+                "one-pdu 2 shutdown 30",
+                "a-and-b 2 lost-gpu",
+                "a-and-b 2 hung-gpu",
+                "a-and-b 4 killed-agent",
+                "two-feeds 2 killed-agent",
+            ]
+        ),
+    ],
+)
+def test_one_failure_costs_only_its_own_work(case):
+    result = measure(*case.split())
+
+    assert meets_targets(result), result
+
+
+@pytest.mark.parametrize(
+    "scenario", ["lost_gpu", "static_slot", *slow_cases(["isolated_node_dies", "more_hardware"])]
+)
+def test_degraded_rack_works_within_its_breakers(scenario):
+    done = run_life("tests.simulation.degraded_rack_life", scenario)
+
+    assert done.returncode == 0, done.stdout[-3000:] + done.stderr
