@@ -888,10 +888,8 @@ def _slot_state(
     reports. `graded_state` is the slot's state in the grading, which this function refines.
     """
     if graded_state == "static":
-        return (
-            SlotState.STATIC,
-            "counted at its slot's watts" if slot.node_id else "counted at its maximum",
-        )
+        basis = "its slot's watts" if slot.node_id else "its maximum"
+        return SlotState.STATIC, f"counted at {basis}"
     if graded_state == "proven_off":
         if slot.node_id is None:
             return SlotState.EMPTY, "declared empty by an operator"

@@ -30,7 +30,7 @@ BOOT_STATES = {
         BOOTING | {"floor_watts": 1310, "lowest_watts": 3700}, Mode.GOVERNED, "--floor 3700W",
     ),
     "floor of a named slot too low": (
-        BOOTING | {"floor_watts": 1310, "lowest_watts": 3700, "slot_arguments": "r01 u02"},
+        BOOTING | {"floor_watts": 1310, "lowest_watts": 3700, "slot_arguments": "r01 u02 --floor"},
         Mode.GOVERNED, "`esnode power slot set r01 u02 --floor 3700W`",
     ),
     "no network yet": (EXPECTED, Mode.GOVERNED, "not connected"),
