@@ -8,7 +8,7 @@ the files that the program itself has written and read back.
 from __future__ import annotations
 
 import contextlib
-import os
+import glob
 import time
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
@@ -109,13 +109,20 @@ class Progress:
 
     def _written(self, since_unix_seconds: float) -> list[Path]:
         """Return the newer files of the checkpoint folder and the working directory."""
-        output = {Path(os.path.realpath(f"/proc/self/fd/{number}")) for number in (1, 2)}
+        # Under `srun`, the job's log is the output of another process, perhaps on another node.
+        output = set()
+        for link in glob.glob("/proc/[0-9]*/fd/1") + glob.glob("/proc/[0-9]*/fd/2"):
+            with contextlib.suppress(OSError):
+                output.add(Path(link).readlink())
         return [
             path
             for top in (self._settings.checkpoint_folder, self._directory)
             if top != top.parent  # a container may start in `/`
             for path, written in saved_files(top, with_logs=True)
-            if written >= since_unix_seconds and path not in output
+            if written >= since_unix_seconds
+            and self._settings.report_folder not in path.parents
+            and path not in output
+            and path.suffix not in (".out", ".err")
         ]
 
     def _new_files(self) -> list[str]:

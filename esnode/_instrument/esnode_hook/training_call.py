@@ -302,7 +302,7 @@ class TrainingCall:
         if names := self._of_all_ranks(lost):
             self.inexact(f"the checkpoint does not hold {names}")
 
-    def _judge(self) -> None:
+    def _update_verdict(self) -> None:
         """Give the verdict on a resume from the present step."""
         if self._state is None:
             return
@@ -361,7 +361,7 @@ class TrainingCall:
         with self.responder.guard():
             if step > self._first_step and not self._is_reviewed:
                 self._review_resume()
-                self._judge()
+                self._update_verdict()
             self.responder.poll(step, lambda: self._save(step))
 
     def script_saved(self, path: Path, step: int, *, with_state: bool) -> None:
@@ -372,7 +372,7 @@ class TrainingCall:
             self.responder.ranks.gather(None)  # every rank has written its files
             try:
                 state = self._write_state(step, is_own=False) if with_state else None
-                self._judge()
+                self._update_verdict()
                 self._add(path, step, state, is_own=False)
             except SaveFailed:
                 return
@@ -501,7 +501,7 @@ class TrainingCall:
             # First, because the framework's save changes objects, such as a model card.
             state = self._write_state(step, is_own=True)
             if not is_end:
-                self._judge()
+                self._update_verdict()
             self.responder.on_all_ranks(lambda: written.append(self._adapter.write(folder)))
             self._on_first_rank(lambda _: checkpoint_files.flush(folder))
             self._add(written[0], step, state, is_own=True)
