@@ -112,9 +112,9 @@ def _never_age_feed_readings() -> None:
     )
 
 
-def _raise_every_circuit() -> None:
-    patch("esnode.power._wiring.wanted:_tolerates_an_absent_agent", lambda *_: True)
-    patch("cluster.rack.power_domain:_recoverable_watts", lambda config: None)
+def _ignore_absent_nodes() -> None:
+    for module in ("limit_enforcer", "continuous_budget"):
+        patch(f"cluster.rack.{module}:highest_draw_watts", lambda *_: 0)
 
 
 def _keep_circuits_raised() -> None:
@@ -300,8 +300,8 @@ MUTANTS: Mapping[str, Mutant] = {
         summary="a gossiped reading of a feed stays fresh", inject=_never_age_feed_readings
     ),
     "absent-agent-keeps-second-feed": Mutant(
-        summary="a circuit stays above its rating while an agent is absent",
-        inject=_raise_every_circuit,
+        summary="a rack stays above its rating while an agent is absent",
+        inject=_ignore_absent_nodes,
     ),
     "circuits-ignore-lost-feed": Mutant(
         summary="phases and banks stay above their ratings after a lost feed",

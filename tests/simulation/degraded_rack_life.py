@@ -12,6 +12,7 @@ from pathlib import Path
 from esnode.drivers.simulated.machine import CLEAR
 from simulations.life.hardware import Hardware
 from simulations.life.invariants import limit_watts, wall_watts
+from simulations.life.sandbox import patch
 from tests.simulation.single_failure_life import BusyRack, site_lines
 
 
@@ -72,6 +73,21 @@ def more_hardware(folder):
     assert rack.highest_minute_ratio(rack.site) <= 1
 
 
+def bank_raised_by_an_earlier_release(folder):
+    """A lone node keeps its bank's full rating, although the signed peak is higher."""
+    patch("esnode.power._wiring.wanted:_tolerates_an_absent_agent", lambda *_: True)
+    rack = BusyRack(folder, "two-feeds", 2, 18)
+    config = rack.life.config("bank:r01.a-4")
+    assert config.peak_watts > config.fallback.peak_watts
+    rack.load(0.0, "n1", "n2")
+    rack.wait(45)
+    rack.victim.kill()
+    rack.feeds.states["pdu-b"] = "lost"
+    rack.wait(12)
+    rack.keep_sites(rack.site.with_failed_feed("b"))
+    rack.wait(10)
+
+
 def static_slot(folder):
     """The slot's watts cap an enforcing node, also behind banks. An observer can exceed them."""
     rack = BusyRack(folder, "a-and-b", 2, 50)
@@ -103,7 +119,13 @@ def static_slot(folder):
     assert rack.run("n1", "power status").exit_code == 1
 
 
-SCENARIOS = (lost_gpu, isolated_node_dies, more_hardware, static_slot)
+SCENARIOS = (
+    lost_gpu,
+    isolated_node_dies,
+    more_hardware,
+    bank_raised_by_an_earlier_release,
+    static_slot,
+)
 
 
 def main(name):

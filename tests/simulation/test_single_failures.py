@@ -29,7 +29,12 @@ def test_one_failure_costs_only_its_own_work(case):
 
 
 @pytest.mark.parametrize(
-    "scenario", ["lost_gpu", "static_slot", *slow_cases(["isolated_node_dies", "more_hardware"])]
+    "scenario",
+    [
+        "lost_gpu",
+        "static_slot",
+        *slow_cases(["isolated_node_dies", "more_hardware", "bank_raised_by_an_earlier_release"]),
+    ],
 )
 def test_degraded_rack_works_within_its_breakers(scenario):
     done = run_life("tests.simulation.degraded_rack_life", scenario)

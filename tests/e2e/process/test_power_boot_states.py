@@ -1,5 +1,6 @@
 """Real agents in the boot states of docs/power-safety.md. Limits are read from the hardware."""
 
+import json
 import shutil
 import signal
 import socket
@@ -342,6 +343,8 @@ def test_unbounded_gpu_closes_the_gate_until_it_appears(
     with running_agent(tmp_path, **environment):
         esnode("power budget set r01 8kW --yes")
         esnode("power gate")
+        ranges_file = tmp_path / "agent-state/power/gpu-ranges.json"
+        wait_until(ranges_file.exists, seconds=30, why="the GPUs' ranges are stored")
     if state == "no driver":
         nvml.fail("nvmlInit_v2", DRIVER_NOT_LOADED)
     elif state == "one GPU lost":
@@ -351,6 +354,12 @@ def test_unbounded_gpu_closes_the_gate_until_it_appears(
     if state == "one GPU off the bus":
         shutil.rmtree(tmp_path / "sys/bus/pci/devices/0000:08:00.0")
 
+    if state != "no driver":  # within the boot, the GPU's range is known
+        with running_agent(tmp_path, **environment):
+            esnode("power gate")
+    stored = json.loads(ranges_file.read_text())
+    stored["data"]["boot_id"] = "an earlier boot"
+    ranges_file.write_text(json.dumps(stored))
     with running_agent(tmp_path, **environment) as agent:
 
         def is_closed() -> bool:

@@ -7,6 +7,7 @@ import pytest
 
 from cluster.rack._feeds import FeedReading
 from cluster.rack.ledger._fallback import Fallback
+from cluster.rack.ledger._portions import NO_PORTIONS
 from cluster.rack.ledger.layout import Layout
 from cluster.rack.units import SHARES_TOTAL
 from esnode.power.rack import _fallbacks
@@ -18,6 +19,7 @@ RATING = STRICT._replace(peak_watts=10_000)
 GOOD = dict.fromkeys("ab", FeedReading(4000, 0, 1, 2))
 LOST = GOOD | {"b": FeedReading(0, 0, 1, 2)}
 HEALTHY = Member(b"1", "n1", is_reporting=True, is_older=False, has_supply_fault=False)
+SILENT = HEALTHY._replace(node_id=b"3", name="n3", is_reporting=False)
 
 
 def config_of(fallback, limit_watts=16_000):
@@ -27,6 +29,9 @@ def config_of(fallback, limit_watts=16_000):
         limit_watts=limit_watts,
         version=SimpleNamespace(watts=limit_watts),
         layout=Layout(margin_ppm=0, slots=()),
+        holders=(b"1", b"silent"),
+        slots=(),
+        portions=NO_PORTIONS,
     )
 
 
@@ -86,7 +91,6 @@ def test_failure_and_its_start_outlast_a_change_of_watts_but_not_a_removal(monke
 @pytest.mark.parametrize(
     ("change", "text"),
     [
-        ({"is_reporting": False}, "no report"),
         ({"is_older": True}, "older"),
         ({"has_supply_fault": True}, "supply"),
     ],
@@ -98,14 +102,31 @@ def test_exceeding_a_rating_needs_every_member(change, text):
     assert Rack(STRICT).reason(100, members=members) == ""
 
 
+def test_exceeding_a_rating_allows_one_silent_member():
+    assert Rack(RATING).reason(100, members=[HEALTHY, SILENT]) == ""
+    both = [HEALTHY._replace(is_reporting=False), SILENT]
+    assert "no report" in Rack(RATING).reason(100, members=both)
+    assert Rack(STRICT).reason(100, members=both) == ""
+
+
+@pytest.mark.parametrize(("maximum_watts", "is_applied"), [(8000, False), (8001, True)])
+def test_silent_node_counts_at_most_at_its_hardwares_maximum(maximum_watts, is_applied):
+    rack = Rack(STRICT)
+    maxima = {b"silent": maximum_watts}
+
+    reasons = [rack.reason(now, GOOD, holding(10), maxima=maxima) for now in (100, 110)]
+
+    assert bool(reasons[-1]) == is_applied
+
+
 def test_new_member_has_eight_seconds_for_its_first_report():
     rack = Rack(RATING)
-    members = [HEALTHY, HEALTHY._replace(node_id=b"2", name="n2", is_reporting=False)]
-    assert rack.reason(100, members=[HEALTHY]) == ""
+    members = [HEALTHY, SILENT, HEALTHY._replace(node_id=b"2", name="n2", is_reporting=False)]
+    assert rack.reason(100, members=[HEALTHY, SILENT]) == ""
 
     reasons = [rack.reason(now, members=members) for now in (101, 109, 110)]
 
-    assert reasons == ["", "", "no report from the agent of n2"]
+    assert reasons == ["", "", "no report from the agents of n3, n2"]
 
 
 @pytest.mark.parametrize(
