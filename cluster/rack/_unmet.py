@@ -54,6 +54,7 @@ class UnmetKind(StrEnum):
     PDU_LOSS_UNCOVERED = "pdu_loss_uncovered"
     WIRING_UNUSUAL = "wiring_unusual"
     ABOVE_STATIC_SLOT = "above_static_slot"
+    GPU_LOST = "gpu_lost"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

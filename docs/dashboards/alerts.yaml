@@ -77,7 +77,7 @@ groups:
         # The other faults give grade C, and so fire EsnodeRackUnprotected.
         expr: |
           max by (cluster_id, currency, kind) (
-            esnode_rack_power_unmet_condition{severity="warning", kind=~"above_rating|.*_unstated|outside_circuit|circuit_unbounded|change_incomplete|supplies_failed|pdu_mismatch"}
+            esnode_rack_power_unmet_condition{severity="warning", kind=~"above_rating|above_static_slot|.*_unstated|outside_circuit|circuit_unbounded|change_incomplete|supplies_failed|pdu_mismatch"}
             * on (job, instance) group_left (cluster_id) esnode_cluster_info
           ) == 1
         for: 5m

@@ -149,7 +149,7 @@ def withheld_power(power: PowerController) -> Iterator[Condition]:
             condition = Condition.of(ConditionKind.POWER_WITHHELD, text, domain_id)
             yield replace(condition, severity=Severity.WARNING)
         elif names and is_short and watts > DEADBAND_WATTS_MIN:
-            text = f"Busy nodes lack {watts:,} W of {domain_id}, held by {names} (not reporting)"
+            text = f"{watts:,} W of {domain_id}, held by {names} (not reporting), cannot be traded"
             yield Condition.of(ConditionKind.POWER_WITHHELD, text, domain_id)
 
 

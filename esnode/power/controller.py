@@ -137,7 +137,7 @@ class PowerController:
         self._clock_offset = ""
         self._failed_supplies = ""
         """Set while more power supplies have failed than the rack's wiring allows."""
-        self._gpu_labels: Mapping[str, str] = {}
+        self._gpu_labels: dict[str, str] = {}
         """The index and model of each GPU, by UUID."""
         self.reset_tokens = ResetTokens(deps.rng)
         self._ledgers = LedgerLoader(deps, self.reset_tokens)
@@ -399,7 +399,7 @@ class PowerController:
             devices.release()
         self._discovery.observe(snapshot)
         self.uncapped_draws.observe(snapshot)
-        self._gpu_labels = {
+        self._gpu_labels |= {  # a lost GPU keeps its label
             gpu.uuid: f"GPU {gpu.reading.identity.index}, {gpu.reading.identity.name}"
             for gpu in snapshot.gpus
             if gpu.reading
@@ -478,6 +478,7 @@ class PowerController:
             static_reason=static_reason,
             overridden=HELD_ABOVE if writer and writer.devices.is_held_above else "",
             unbounded_gpus=writer.devices.unbounded if writer else (),
+            lost_gpus=tuple(writer.devices._lost_gpus.names) if writer else (),
             persistence_warnings=self._persistence_warnings,
             ledger_error=self.error,
             budget_racks=deps.settings.budget_racks,

@@ -362,6 +362,8 @@ def _state(controller: PowerController, view: "PowerView | None") -> tuple[str, 
         if ledger.quarantine:
             return NodePowerState.QUARANTINED, ledger.quarantine
     if not (view.is_parked or view.ledgers) and _has_static_slot(controller):
+        if not view.actuator.is_gate_open:
+            return NodePowerState.STATIC, "no cap within the node's static slot is confirmed"
         return NodePowerState.STATIC, "the node is capped at the watts of its static slot"
     if view.is_parked:
         if _has_static_slot(controller):

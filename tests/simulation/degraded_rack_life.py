@@ -30,7 +30,8 @@ def lost_gpu(folder):
     rack.wait(25)
     assert rack.is_open("n2")
     assert grade(rack) == "A"
-    rack.run("n2", "power status")
+    assert "(GPU 3, " in rack.run("n2", "power status").output
+    assert list(rack.unmet()) == ["gpu_lost"]
 
     rack.load(1.0, "n2")
     rack.victim.kill()

@@ -65,7 +65,7 @@ def missing_functions(spec: JobSpec) -> Iterator[str]:
         if not re.search(function.definition, code) and (call := _first_call(function, scripts)):
             yield (
                 f"{call} needs a function of your interactive shell, so the job may run in the "
-                f"wrong environment. Put `{function.remedy}` before it."
+                f"wrong environment. Put `{function.remedy}` before it. That line needs bash."
             )
 
 

@@ -66,6 +66,11 @@ TRAITS: dict[str, Traits] = {
         "For a card without power limits, set power_rest_watts to the node's reserve plus that "
         "card's maximum draw, and restart the agent. Otherwise repair the GPU or its driver.",
     ),
+    UnmetKind.GPU_LOST: Traits(
+        Effect.RISK,
+        "a GPU does not answer, so it counts at its maximum, and no cut can lower it",
+        "Reset or repair the GPU; `esnode gpus` there names the fault.",
+    ),
     UnmetKind.PERSISTENCE_OFF: Traits(
         Effect.VOIDS_GUARANTEE,
         "persistence mode is off, so the GPUs can lose their limits, and a budget does not count "
@@ -86,9 +91,9 @@ TRAITS: dict[str, Traits] = {
     ),
     UnmetKind.ABOVE_STATIC_SLOT: Traits(
         Effect.EXPOSES_BREAKER,
-        "draws more than its static slot, so the rack can exceed its budget",
-        "Raise the slot with `esnode power slot set {rack} SLOT --static WATTS`, or let the agent "
-        "enforce, which caps the node at the slot's watts.",
+        "the node draws more than its static slot, so the rack can exceed its budget",
+        "Raise the slot with `esnode power slot set {rack} SLOT --static WATTS`. An enforcing "
+        "agent caps the node at the slot's watts, as far as its lowest limits allow.",
     ),
     UnmetKind.FLOOR_TOO_LOW: Traits(
         Effect.RISK,

@@ -38,6 +38,7 @@ class NodeEvidence:
     """Set if another program keeps raising the GPUs' limits."""
     unbounded_gpus: Sequence[str] = ()
     """One text for each GPU whose draw cannot be limited."""
+    lost_gpus: Sequence[str] = ()
     persistence_warnings: Sequence[str] = ()
     ledger_error: str = ""
     budget_racks: Sequence[str] = ()
@@ -81,6 +82,7 @@ def check_node(node: NodeEvidence) -> Iterator[Finding]:
             yield Finding(
                 UnmetKind.BUDGET_RACKS_MISMATCH, f"it names {', '.join(node.budget_racks)}"
             )
+    yield from (Finding(UnmetKind.GPU_LOST, gpu) for gpu in node.lost_gpus)
     if node.clock_offset:
         yield Finding(UnmetKind.CLOCK_OFFSET, node.clock_offset)
     if node.meter_problem:

@@ -186,6 +186,8 @@ def _findings(node: RackNodeFacts) -> Iterator[Finding]:
         yield Finding(UnmetKind.OLDER_AGENT)
     if not node.has_slot:
         yield Finding(UnmetKind.NO_SLOT)
+    if any(finding.kind is UnmetKind.GPU_LOST for finding in node.findings):
+        return  # the node needs more than its floor only until the repair
     floor = node.slot_floor_watts
     needed = node.needed_floor_watts
     if floor is not None and needed is not None and needed > floor:

@@ -188,7 +188,7 @@ def unused_banks_note(wiring: Wiring) -> str | None:
     if cord_count >= wiring.bank_count or possible_watts <= total.continuous_watts:
         return None
     return (
-        "a node has fewer cords on a PDU than that has banks, so any nodes could share a bank. "
+        "a node has fewer cords on a PDU than the PDU has banks, so any nodes could share a bank. "
         "With each node's outlets under `plugs` in the site file, the rack can have up to "
         f"{watts_text(possible_watts)}"
     )

@@ -181,6 +181,8 @@ def _explain_domain(
     share = slot.get("share_watts")
     shared = domain.get("shared_watts")
     sentences = [_explain_allocation(name, slot["slot"], str(domain_id), floor, share, shared)]
+    if state == SlotState.STATIC and floor is not None:
+        sentences = [f"{name} is in slot {slot['slot']} of {domain_id} with {watts_text(floor)}."]
     if (ratio := slot.get("portion_ratio")) is not None and ratio < 1:
         sentences.append(
             f"{domain_id} carries at most {ratio:.0%} of the node's draw, and its figures are that "
@@ -213,7 +215,8 @@ def _explain_domain(
     if domain.get("peak_watts") and state == SlotState.ENFORCING and domain.get("absent_nodes"):
         sentences.append(
             f"Each unreachable node ({shortened_list(domain['absent_nodes'])}) counts against the "
-            "budget at its full share of the peak, which leaves less for the others."
+            "budget at its last cap. If several are unreachable, or that cap is unknown, each "
+            "counts at up to its share of the peak, which leaves less for the others."
         )
     if (
         domain.get("peak_watts")
@@ -222,7 +225,7 @@ def _explain_domain(
     ):
         sentences.append(
             f"Each node that cannot confirm its cap ({shortened_list(faulty)}) counts against the "
-            "budget at its full share of the peak, which leaves less for the others. "
+            "budget at up to its share of the peak, which leaves less for the others. "
             f"`esnode power explain {faulty[0]}` names the cause."
         )
     if slot.get("is_behind") is True:

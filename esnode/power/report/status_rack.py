@@ -867,8 +867,10 @@ def _limit_watts(status: PowerStatus, config: DomainConfig) -> int | None:
 
 def _peak_note(state: str, control: BudgetControl | None) -> str:
     """Say how a node counts against a continuous budget, unless feedback holds it."""
-    if state in (SlotState.SILENT, SlotState.REFUSING):
-        return "peers count it at its full share of the peak"
+    if state == SlotState.SILENT:
+        return "peers count it at its last cap if they can, and else at up to its share of the peak"
+    if state == SlotState.REFUSING:
+        return "peers count it at up to its share of the peak"
     if control is None and state != SlotState.MISSING:
         return "the agent ignores the peak, so peers count it at its full share; upgrade it"
     is_unknown = control is BudgetControl.CAP and state == SlotState.ENFORCING

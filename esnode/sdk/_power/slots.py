@@ -130,8 +130,8 @@ def _static_node_notes(context: PowerContext, slot: Slot | None) -> Iterator[str
             result = f"cannot cap the node below {node.lowest_watts:,.0f} W, and starts no job"
         yield (
             f"{node.name} can draw {node.highest_watts:,.0f} W, and its slot has "
-            f"{slot.floor_watts:,} W. An enforcing agent {result}. Without one, the rack can "
-            "exceed its budget"
+            f"{slot.floor_watts:,} W. An enforcing agent {result}. A node above its slot "
+            "can take the rack over its budget"
         )
 
 
