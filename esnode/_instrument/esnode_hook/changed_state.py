@@ -11,12 +11,23 @@ from __future__ import annotations
 
 import collections
 import contextlib
+import copy
 import json
 import zipfile
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from . import guards, plain_data
-from .reachable_state import DATA, OBJECT, PROCESS, RESOURCE, UNKNOWN, WEIGHTS, Slot, name_of
+from . import plain_data
+from .reachable_state import (
+    DATA,
+    OBJECT,
+    PROCESS,
+    RESOURCE,
+    UNKNOWN,
+    WEIGHTS,
+    Slot,
+    name_of,
+    script_of,
+)
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterable
@@ -28,6 +39,7 @@ _KEPT = "kept.json"
 STORED_BYTES_MAX = 256 << 20
 """The limit of the stored values, beside twice the model's size. A cache must not delay a save."""
 _PORT_MIN = 1024
+_SMALL_BYTES_MAX = 1024
 _ABSENT = Slot(DATA, repr(None), "")
 
 
@@ -79,8 +91,11 @@ class ChangedState:
             archive.writestr(_INDEX, json.dumps(entries))
             archive.writestr(_KEPT, json.dumps(kept))
 
-    def restore(self, file: Path) -> None:
-        """Put the stored values back. Call this at the point of the loop where they were saved."""
+    def restore(self, file: Path, *, sources: Collection[str] = ()) -> None:
+        """Put the stored values back. Call this at the point of the loop where they were saved.
+
+        The roots in `sources` keep what only a resume sets, such as a number of rows to skip.
+        """
         slots = self._walk()
         with zipfile.ZipFile(file) as archive:
             entries = {
@@ -88,7 +103,8 @@ class ChangedState:
                 for path, fields in json.loads(archive.read(_INDEX)).items()
                 if slots.get(path, _ABSENT).kind != PROCESS
             }
-            kept = json.loads(archive.read(_KEPT)) if _KEPT in archive.namelist() else {}
+            is_current = _KEPT in archive.namelist()
+            kept = json.loads(archive.read(_KEPT)) if is_current else {}
             values: dict[str | None, Any] = {}
             restorable = []
             for path, entry in entries.items():
@@ -101,6 +117,12 @@ class ChangedState:
                     flags = plain_data.flags(values[entry.member])
                     if slot.flags in (None, flags) or (kept and slot is _ABSENT):
                         restorable.append(path)
+        # As in `self.start = state.global_step`, which had left the first attempt's 0 unchanged.
+        for path in self._changed_by_resume(slots, sources) - entries.keys() if is_current else ():
+            initial = self._initial[path]
+            entries[path] = _Entry(DATA, initial.digest, initial.owner, member=path)
+            values[path], kept[path] = copy.copy(initial.value), self._kept(path, slots[path])
+            restorable.append(path)
         weights = {part.memory for s in slots.values() if s.kind == WEIGHTS for part in s.parts}
         withheld = _dependants(entries, restorable, slots, slots)
         for path in sorted(restorable, key=lambda path: not entries[path].is_same_object):
@@ -112,6 +134,12 @@ class ChangedState:
                     )
         self._restored = set(entries)
         self._unconfirmed = _differing(entries, self._walk())
+
+    def missing_names(self) -> list[str]:
+        """Return the variables that had a value at the save, and have none after the restore."""
+        slots = self._walk() if self._unconfirmed else {}
+        paths = (p for p in self._unconfirmed if slots.get(p, _ABSENT).digest == _ABSENT.digest)
+        return sorted(set(map(name_of, paths)))
 
     def lost(self, *, replayed: Collection[str] = ()) -> list[str]:
         """Return the paths of the state that the restore has left different.
@@ -135,14 +163,23 @@ class ChangedState:
         storable = self._storable(changed, slots)
         storable -= _dependants(changed, storable, self._started, slots)
         differing = _differing(changed, self._started)
-        return _shortest(
+        lost = [
             path
             for path, slot in changed.items()
             if (path in differing or (slot.kind == DATA and not slot.equals(self._started[path])))
             and (path not in storable or slot.root in only_compared)
             and slot.kind not in (RESOURCE, PROCESS)
             and (slot.kind != WEIGHTS or path not in self._started)
-        )
+        ]
+        script = script_of(slots)
+        beside_effects = script.assigned - script.plain
+        for path, slot in changed.items():
+            if name_of(path) in beside_effects:
+                # A restored flag does not repeat the effect, and a large integer may be no port.
+                is_flag = slot.flags is None and path in differing and plain_data.flags(slot.value)
+                if is_flag or (slot.kind == PROCESS and type(slot.value) is int):
+                    lost.append(path)
+        return _shortest(lost)
 
     def weights_set_by_start_up(self) -> list[str]:
         """Return the weights that a resumed start-up would overwrite after they are loaded."""
@@ -169,18 +206,40 @@ class ChangedState:
         )
 
     def _snapshot(self) -> dict[str, Slot]:
-        """List the slots without their values, which training must be able to free."""
-        return {path: slot._replace(value=None, assign=None) for path, slot in self._walk().items()}
+        """List the slots without their larger values, which training must be able to free."""
+        return {
+            path: slot._replace(
+                value=copy.copy(slot.value) if _is_small(slot) else None, assign=None
+            )
+            for path, slot in self._walk().items()
+        }
+
+    def _changed_by_resume(self, slots: dict[str, Slot], sources: Collection[str]) -> set[str]:
+        """Return the paths of the script's variables that can return to their initial values."""
+        assigned = script_of(slots).assigned
+        return {
+            path
+            for path, initial in _differing(self._initial, slots).items()
+            if name_of(path) in assigned
+            and (initial.value is not None or initial.digest == _ABSENT.digest)
+            and initial.root not in sources
+            and path in slots
+            and slots[path].kind == DATA
+            and slots[path].flags in (None, initial.flags)
+        }
 
     def _changed(self, slots: dict[str, Slot]) -> dict[str, Slot]:
         changed = {}
+        calculated = script_of(slots).plain
         for path, slot in slots.items():
             started = self._started.get(path)
             initial = self._initial.get(path) if slot.root in self._initial else started
             if path in self._restored or not (slot.equals(initial) and slot.equals(started)):
                 # Such as a temporary folder or a port, which the next start-up chooses again.
                 is_label = isinstance(slot.value, plain_data.TEXTS) or (
-                    type(slot.value) is int and slot.value >= _PORT_MIN
+                    type(slot.value) is int
+                    and slot.value >= _PORT_MIN
+                    and name_of(path) not in calculated
                 )
                 is_own = is_label and slot.equals(started)
                 changed[path] = slot._replace(kind=PROCESS) if is_own else slot
@@ -218,6 +277,12 @@ class ChangedState:
                 free_bytes -= slot.size_bytes
                 paths.add(path)
         return paths - self._unpicklable
+
+
+def _is_small(slot: Slot) -> bool:
+    """Return whether a slot has a scalar, or a short list or dictionary of scalars."""
+    is_flat = len(slot.parts) == (1 if type(slot.value) in (list, dict) else 0)
+    return slot.kind == DATA and is_flat and slot.size_bytes <= _SMALL_BYTES_MAX
 
 
 def _put(
@@ -268,7 +333,7 @@ def _dependants(
                 owners.add(owner)
         elif entry.kind != PROCESS or present.get(path, _ABSENT).digest == _ABSENT.digest:
             names.add(name_of(path))
-    tied = guards.tied_names(names, (slot.value for slot in slots.values()))
+    tied = script_of(slots).tied_names(names)
     return {path for path in restorable if saved[path].owner in owners or name_of(path) in tied}
 
 

@@ -1,103 +1,211 @@
-"""Reads the script's `if` statements, to find the variables that guard an action.
+"""Reads the script's functions, to find the variables that may stand for something outside it.
 
 In `if not self.calls: wandb.init()`, a restored counter would leave the new process without its
-session. In `if step == 100: model.is_frozen = True`, the flag stands for nothing else.
+session. In `if step == 100: model.is_frozen = True`, the flag stands for nothing else. An *effect*
+is a call or an assignment that may reach beyond the state that the hook can see.
 """
 
 from __future__ import annotations
 
 import ast
+import collections
 import functools
 import inspect
 import re
+import sys
 import textwrap
 import types
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+from .digest import base_names
 from .user_code import is_user_file
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
-_FIRST_USE = re.compile(
-    r"\bnot (?:in )?[\w.]*?(\w+)(?: |\)|$)|(?:^|and |or )[\w.]*?(\w+) == [01]\b"
+_COLLECTION_CHANGE = re.compile(r"add|(append|extend|pop)(left)?|update|remove|discard|clear")
+_HARMLESS_METHOD = re.compile(
+    r"\w+_|((named|reset)_)?parameters|(named_)?modules|children|train|eval|(un)?freeze|zero_grad"
+    r"|item|detach|clone|mean|std|items|values|keys|startswith|endswith"
 )
-"""Matches `not self.calls`, `key not in self.done` and `self.calls == 0`."""
-_CALCULATION = re.compile(
-    r"print|len|int|float|min|max|zip|range|enumerate|isinstance"
-    r"|.*\.(\w+_|(named_)?parameters|modules|train|eval|no_grad|item|detach|clone|mean|std|append)"
+_HARMLESS_FUNCTION = re.compile(
+    r"print|len|int|float|bool|abs|round|sum|min|max|any|all|zip|range|enumerate|sorted|isinstance"
+    r"|list|set|super|self|self\.(print|log|log_dict)|warnings\.warn|logging\.(debug|info|warning)"
 )
-"""Calls of Python and PyTorch that change only what the hook can see."""
+_CALCULATION = re.compile(r"(math|numpy|torch|torch\.nn\.functional)\.(?!load|from|memmap)[a-z]\w*")
+"""Functions that are harmless if the script uses their result."""
+# Comparisons of a counter `n` that single out its first values, and their opposites.
+_AT_FIRST = re.compile(r"n (==|<=?) (-1|0|1)|n < 2|(-1|0|1) (==|>=?) n")
+_LATER = re.compile(r"n (!=|>=?) (-1|0|1)|n >= 2|(-1|0|1) (!=|<=?) n")
 
 
 class _Block(NamedTuple):
     """An `if` statement, or a function."""
 
-    names: set[str]
+    nodes: frozenset[Any]
+    read: set[str]
     assigned: set[str]
-    has_effects: bool
-    """The block may change something that the hook cannot see."""
     is_conditional: bool
-    first_use_names: set[str]
-    """The variables that decide whether the block makes a call only for its effect."""
+    guards: list[tuple[set[str], set[Any]]]
+    """For each branch, the variables that limit it to a first use, and its unused expressions."""
 
 
-def plain_flags(values: Iterable[Any]) -> set[str]:
-    """Return the variables that the job's functions assign only where they do nothing else."""
-    blocks = _all_blocks(values)
-    assigned = {name for block in blocks for name in block.assigned}
-    return assigned.difference(*(block.assigned for block in blocks if block.has_effects))
+class Script:
+    """What the job's own functions do with their variables, which are known by name."""
+
+    def __init__(self, values: Iterable[tuple[str, Any]]) -> None:
+        self._values = collections.defaultdict(list)
+        self._functions = {}
+        for name, value in values:
+            self._values[name].append(value)
+            is_function = type(value) is types.FunctionType and value.__name__ != "__init__"
+            if is_function and is_user_file(value.__code__.co_filename):
+                self._functions[value.__code__] = value
+        self._effects: set[Any] = {None}  # see `_parse`
+        self._callees: dict[types.CodeType, set[types.CodeType]] = {}
+        for code in self._functions:
+            self._find_effects(code)
+        self._blocks = [block for code in self._functions for block in _parse(code)]
+        self.assigned = {name for block in self._blocks for name in block.assigned}
+        impure = [block for block in self._blocks if block.nodes & self._effects]
+        # As in `if self.is_new(path): copy(path)`, where the method keeps the set.
+        called = {name for block in impure if block.is_conditional for name in block.read}
+        impure += [b for code in self._functions if code.co_name in called for b in _parse(code)]
+        self.plain = self.assigned.difference(*(block.assigned for block in impure))
+        """The variables that are assigned only in blocks without effects."""
+
+    def harmless_names(self) -> set[str]:
+        """Return the variables that are plain, or that no effect produces or depends on."""
+        exposed: set[str] = set()
+        readers = [code for code in self._functions if _parse(code)[0].nodes & self._effects]
+        for code in readers:
+            readers.extend(self._callees[code].difference(readers))
+            exposed |= _parse(code)[0].read
+            for node in _parse(code)[0].nodes:
+                if isinstance(node, ast.Assign) and self._effects.intersection(ast.walk(node)):
+                    exposed.update(map(_name, node.targets))
+        return self.plain | (self.assigned - exposed)
+
+    def tied_names(self, unrestored: set[str]) -> set[str]:
+        """Return the variables whose restore would make the script skip or repeat a block."""
+        found: set[str] = set()
+        for block in self._blocks:
+            if block.is_conditional and unrestored & block.assigned:
+                found |= block.read | block.assigned
+            found.update(*(names for names, actions in block.guards if actions & self._effects))
+        return found
+
+    def _find_effects(self, code: types.CodeType) -> bool:
+        """Record a function's effects, and return whether it has any."""
+        nodes = _parse(code)[0].nodes
+        if code not in self._callees:
+            self._callees[code] = set()
+            unused = _actions(nodes)
+            self._effects.update([n for n in nodes if self._is_effect(n, code, n not in unused)])
+        return bool(nodes & self._effects)
+
+    def _is_effect(self, node: Any, code: types.CodeType, is_used: bool) -> bool:
+        is_call = isinstance(node, ast.Call)
+        if not is_call and not isinstance(getattr(node, "ctx", None), ast.Store):
+            return False
+        first, dot, rest = _source(node.func if is_call else node).partition(".")
+        module: Any = self._functions[code].__globals__.get(first)
+        is_in_module = inspect.ismodule(module) and bool(dot)
+        if not is_call:
+            return is_in_module  # as in `os.environ`
+        name, path = _name(node.func), (module.__name__ if is_in_module else first) + dot + rest
+        called = self._values[name]
+        codes = {item.__code__ for item in called if type(item) is types.FunctionType}
+        if path in (name, f"self.{name}") and codes and codes <= self._functions.keys():
+            self._callees[code] |= codes
+            return any(map(self._find_effects, codes))
+        if _HARMLESS_FUNCTION.fullmatch(path) or (dot and _HARMLESS_METHOD.fullmatch(name)):
+            return False
+        if is_in_module and "(" not in rest:
+            return not (is_used and _CALCULATION.fullmatch(path))
+        owners = self._values[_name(getattr(node.func, "value", None))]
+        if _are(owners, "Logger", "LoggerAdapter"):
+            return name not in ("debug", "info", "warning", "error")
+        if _are(called, "Module") or _are(owners, "list", "set", "dict", "deque"):
+            return False
+        tensor = getattr(sys.modules.get("torch"), "Tensor", None)
+        is_arithmetic = is_used and hasattr(tensor, name) and not name.startswith("register_")
+        return not (dot and (is_arithmetic or name == "append"))
 
 
-def tied_names(unrestored: set[str], values: Iterable[Any]) -> set[str]:
-    """Return the variables whose restore would make the job's functions skip or repeat a block."""
-    found: set[str] = set()
-    for block in _all_blocks(values):
-        is_tied = block.is_conditional and unrestored & block.assigned
-        found |= block.names if is_tied else block.first_use_names
-    return found
+def _are(values: list[Any], *classes: str) -> bool:
+    return bool(values) and all(base_names(value).intersection(classes) for value in values)
 
 
-def _all_blocks(values: Iterable[Any]) -> list[_Block]:
-    codes = {value.__code__ for value in values if type(value) is types.FunctionType}
-    own = (code for code in codes if code.co_name != "__init__" and is_user_file(code.co_filename))
-    return [block for code in own for block in _blocks(code)]
+_source = functools.lru_cache(maxsize=65_536)(ast.unparse)
 
 
-@functools.lru_cache(maxsize=8192)
-def _blocks(code: types.CodeType) -> list[_Block]:
+@functools.cache
+def _parse(code: types.CodeType) -> list[_Block]:
+    """Return a function's block, followed by those of its `if` statements."""
     try:
-        function = ast.parse(textwrap.dedent(inspect.getsource(code)))
-    except (OSError, SyntaxError):
-        return [_Block(set(code.co_names), set(code.co_names), True, True, set())]
-    branches = [node for node in ast.walk(function) if isinstance(node, ast.If)]
-    conditional = {node for branch in branches for node in ast.walk(branch)}
-    returns_early = any(isinstance(branch.body[-1], ast.Return) for branch in branches)
-    rest = _block(function, "", code)._replace(
-        assigned=_names(set(ast.walk(function)) - conditional, ast.Store, code),
-        is_conditional=returns_early,
-    )
-    return [rest, *(_block(branch, ast.unparse(branch.test), code) for branch in branches)]
+        nodes = frozenset(ast.walk(ast.parse(textwrap.dedent(inspect.getsource(code)))))
+    except (OSError, SyntaxError):  # the node None stands for an unknown effect
+        return [_Block(frozenset([None]), set(code.co_names), set(code.co_names), True, [])]
+    branches = [node for node in nodes if isinstance(node, ast.If)]
+    leaving = [branch for branch in branches if isinstance(branch.body[-1], ast.Return)]
+    conditional = _below(branches)
+    read = _uses(nodes, code)[0]
+    blocks = [_Block(nodes, read, _uses(nodes - conditional, code)[1], bool(leaving), [])]
+    # A countdown reaches 0 late, and not at a first use.
+    updates = (node for node in nodes if isinstance(node, ast.AugAssign))
+    candidates = read - {_name(node.target) for node in updates if isinstance(node.op, ast.Sub)}
+    for branch in branches:
+        otherwise = _below(branch.orelse)
+        if branch in leaving:
+            otherwise |= {n for n in nodes if getattr(n, "lineno", 0) > branch.body[-1].lineno}
+        guards = [
+            (_first_use(branch.test, outcome, _uses(body, code)[1]) & candidates, _actions(body))
+            for outcome, body in ((True, _below(branch.body)), (False, otherwise))
+        ]
+        inside = _below([branch])
+        blocks.append(_Block(inside, *_uses(inside, code), True, guards))
+    return blocks
 
 
-def _block(top: ast.AST, condition: str, code: types.CodeType) -> _Block:
-    nodes = list(ast.walk(top))
-    effects = {node for node in nodes if _may_have_effects(node, code)}
-    is_action = any(isinstance(node, ast.Expr) and node.value in effects for node in nodes)
-    tested = set(map("".join, _FIRST_USE.findall(condition))) if is_action else set()
-    names, assigned = (_names(nodes, use, code) for use in (ast.expr_context, ast.Store))
-    return _Block(names, assigned, bool(effects), True, tested & names)
+def _first_use(test: ast.expr, outcome: bool, assigned: set[str]) -> set[str]:
+    """Return the variables that give a test this outcome only until its branch has run."""
+    if isinstance(test, ast.BoolOp):
+        return {name for part in test.values for name in _first_use(part, outcome, assigned)}
+    if isinstance(test, ast.UnaryOp):
+        return _first_use(test.operand, not outcome, assigned)
+    if not isinstance(test, ast.Compare):
+        return set() if outcome else {_name(test)}
+    sides = test.left, test.comparators[0]
+    if isinstance(test.ops[0], ast.NotIn if outcome else ast.In):
+        return {_name(sides[1])}
+    if isinstance(test.ops[0], ast.NotEq if outcome else ast.Eq) and all(map(_name, sides)):
+        return set(map(_name, sides)) & assigned  # as in `if shard != self.shard`
+    form = _AT_FIRST if outcome else _LATER
+    return {_name(s) for s in sides if form.fullmatch(_source(test).replace(_source(s), "n"))}
 
 
-def _may_have_effects(node: ast.AST, code: types.CodeType) -> bool:
-    if isinstance(node, (ast.Attribute, ast.Subscript)) and isinstance(node.ctx, ast.Store):
-        owner = re.split(r"\W", ast.unparse(node))[0]
-        return inspect.ismodule(getattr(inspect.getmodule(code), owner, None))  # as in `os.environ`
-    return isinstance(node, ast.Call) and not _CALCULATION.fullmatch(ast.unparse(node.func))
+def _below(tops: Iterable[ast.AST]) -> frozenset[ast.AST]:
+    return frozenset(node for top in tops for node in ast.walk(top))
 
 
-def _names(nodes: Iterable[Any], use: type, code: types.CodeType) -> set[str]:
-    """Return the attributes and variables in some nodes, without the function's local variables."""
-    used = [node for node in nodes if isinstance(getattr(node, "ctx", None), use)]
-    variables = {node.id for node in used if isinstance(node, ast.Name)} - set(code.co_varnames)
-    return variables | {node.attr for node in used if isinstance(node, ast.Attribute)}
+def _actions(nodes: Iterable[Any]) -> set[Any]:
+    return {node.value for node in nodes if isinstance(node, ast.Expr)}
+
+
+def _name(node: Any) -> str:
+    """Return the attribute or variable of an expression such as `len(self.rows[0])`, or ''."""
+    if isinstance(node, ast.Call) and _name(node.func) == "len" and node.args:
+        return _name(node.args[0])
+    if isinstance(node, ast.Subscript):
+        return _name(node.value)
+    return getattr(node, "attr", getattr(node, "id", ""))
+
+
+def _uses(nodes: frozenset[Any], code: types.CodeType) -> tuple[set[str], set[str]]:
+    """Return the names that some nodes read, and those that they change, without local ones."""
+    changed = {node for node in nodes if isinstance(getattr(node, "ctx", None), ast.Store)}
+    methods = (node for node in nodes if isinstance(node, ast.Attribute))
+    changed |= {node.value for node in methods if _COLLECTION_CHANGE.fullmatch(node.attr)}
+    shared = {node for node in nodes if getattr(node, "id", None) not in code.co_varnames}
+    return set(map(_name, shared - changed)) - {""}, set(map(_name, shared & changed)) - {""}

@@ -56,7 +56,6 @@ class DataPosition:
         if not self._restores_itself():
             self._replay(saved or {})
         if saved is not None:
-            self._restore(saved["now"])
             self._states = dict(saved)
 
     def peek(self) -> Any:

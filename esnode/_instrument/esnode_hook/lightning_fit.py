@@ -288,6 +288,7 @@ class _Fit:
         self._polled_step: int | None = None
         self._saved: dict[str, Any] | None = None
         """This rank's state in the hook's checkpoint; None for a checkpoint of the script."""
+        self._loaded: lightning_run.LoadedState | None = None
         self.is_set_up = False
         """Lightning has begun to restore the training state, so the checkpoint is settled."""
         self.is_training = False
@@ -340,6 +341,7 @@ class _Fit:
         """Save Lightning's checkpoint, and beside it what each rank needs for an exact resume."""
         trainer, strategy = self._trainer, self._trainer.strategy
         state = {"data": self.position.state(), "metrics": lightning_run.metrics_state(trainer)}
+        state["gradients"] = lightning_run.pending_gradients(trainer)
         with contextlib.ExitStack() as stack:
             stack.enter_context(replaced(self, is_saving=True))
             # A rank with a full disk would miss the barrier. The hook waits for all ranks anyway.
@@ -421,6 +423,8 @@ class _Fit:
         trainer._checkpoint_connector._ckpt_path = self._script_checkpoint
         if self._saved is None:
             call.inexact("Lightning's own checkpoint holds no state of random number generators")
+        else:
+            self._loaded = lightning_run.LoadedState(trainer)
 
     def before_batch(self) -> None:
         """Answer a save request, but only before the first batch of an optimizer step.
@@ -466,10 +470,17 @@ class _Fit:
     def _continue_epoch(self) -> None:
         with replaced(self, is_replaying=True):
             self.position.continue_epoch(self._saved and self._saved["data"])
-        if self._saved is not None:
+        if self._saved is not None and self._loaded is not None:
+            lightning_run.restore_metrics(self._trainer, self._saved["metrics"])
+            self.call.restore_state(
+                functools.partial(lightning_run.repeat_epoch_start, self._trainer)
+            )
+            self._loaded.restore(Path(str(self.call.resume_path), LIGHTNING_FILE))
+            self._loaded = None
+            self.position.restore_generators(self._saved["data"])
+            lightning_run.restore_gradients(self._trainer, self._saved.get("gradients", {}))
             # The hook saved between two batches, so no validation is pending or to be skipped.
             self._trainer.fit_loop.epoch_loop.restarting = False
-            lightning_run.restore_metrics(self._trainer, self._saved["metrics"])
 
     def _state_file(self, folder: Path) -> Path:
         return folder / f"rank-{self.call.responder.ranks.rank}.pt"

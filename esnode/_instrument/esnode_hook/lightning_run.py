@@ -10,12 +10,18 @@ that. A job may restart on another node, where its checkpoint folder has another
 from __future__ import annotations
 
 import csv
+import dis
+import inspect
 import os
+import sys
 import warnings
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from .digest import base_names
+from .patching import replaced
+from .plain_data import is_whole, tensor_summary
+from .user_code import members
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -23,6 +29,7 @@ if TYPE_CHECKING:
     from .training_call import TrainingCall
 
 _CHECKPOINT_PATHS = ("dirpath", "best_model_path", "kth_best_model_path", "last_model_path")
+_ASSIGNMENTS = ("STORE_ATTR", "STORE_GLOBAL")
 _LOGGER_ROOTS = ("_root_dir", "_save_dir")
 _METRIC_STATES = ("value", "cumulated_batch_size")
 
@@ -149,6 +156,73 @@ def keep_best_scores(trainer: Any, call: TrainingCall, checkpoint: dict[str, Any
             callback.dirpath = state["dirpath"]
         if not has_best and not call.plan.is_finished:
             del checkpoint["callbacks"][callback.state_key]  # the best is chosen again
+
+
+def repeat_epoch_start(trainer: Any, missing: set[str]) -> bool:
+    """Run each `on_train_epoch_start` of the script that assigns a missing variable, if any.
+
+    The hook saves within an epoch, whose start newer versions of Lightning do not repeat. The
+    script would then fail for lack of the epoch's timer or log file.
+    """
+    module, name = trainer.lightning_module, "on_train_epoch_start"
+    has_repeated = False
+    for owner in (*trainer.callbacks, module):
+        method = members(type(owner)).get(name)
+        code = dis.get_instructions(inspect.unwrap(method)) if inspect.isfunction(method) else ()
+        if missing & {item.argval for item in code if item.opname in _ASSIGNMENTS}:
+            with replaced(module, _current_fx_name=name):  # `self.log()` requires it
+                getattr(owner, name)(*(() if owner is module else (trainer, module)))
+            has_repeated = True
+    return has_repeated
+
+
+class LoadedState:
+    """The weights and the optimizers' state, as Lightning has just loaded them.
+
+    A resume repeats `on_train_start`, and may repeat `on_train_epoch_start`. The checkpoint already
+    includes their changes, such as a halved learning rate.
+    """
+
+    def __init__(self, trainer: Any) -> None:
+        self._module = trainer.lightning_module
+        self._marks = self._weight_marks()
+        tables = (
+            table for item in trainer.optimizers for table in (item.state, *item.param_groups)
+        )
+        self._tables = [(table, dict(table)) for table in tables]
+
+    def restore(self, checkpoint: Path) -> None:
+        """Undo the repeated changes."""
+        for table, content in self._tables:
+            table.update(content)
+        changed = {name for name, *_ in self._weight_marks() - self._marks}
+        if changed and checkpoint.is_file():
+            load = sys.modules["torch"].load
+            saved = load(checkpoint, map_location="cpu", weights_only=False)["state_dict"]
+            for name, weight in self._module.named_parameters():
+                if name in changed and name in saved and saved[name].shape == weight.shape:
+                    weight.data.copy_(saved[name])
+
+    def _weight_marks(self) -> set[tuple[Any, ...]]:
+        return {
+            (name, weight._version, tensor_summary(weight, 1024))
+            for name, weight in self._module.named_parameters()
+            if is_whole(weight)
+        }
+
+
+def pending_gradients(trainer: Any) -> dict[str, Any]:
+    """Return the gradients that manual optimization may be accumulating for a later step."""
+    module = trainer.lightning_module
+    weights = () if module.automatic_optimization else module.named_parameters()
+    return {name: item.grad for name, item in weights if item.grad is not None and is_whole(item)}
+
+
+def restore_gradients(trainer: Any, saved: dict[str, Any]) -> None:
+    """Reverse `pending_gradients`."""
+    for name, weight in trainer.lightning_module.named_parameters():
+        if name in saved:
+            weight.grad = saved[name].to(weight.device)
 
 
 def metrics_state(trainer: Any) -> dict[str, Any]:

@@ -218,17 +218,18 @@ def _tensor(content: Any, dtype: Any, shape: tuple[int, ...], device: str) -> An
     return torch.tensor(content).view(dtype).reshape(shape).to(device)
 
 
-def flags(value: Any) -> str:
+def flags(value: Any, kinds: tuple[type, ...] = _FLAGS) -> str:
     """Hash the flags, texts, sets and clock readings of a value; empty if it has none.
 
     Those in the rows of a list or in a queue are samples, as in a replay buffer, and do not count.
+    Without `kinds`, only clock readings count.
     """
-    if isinstance(value, _FLAGS) or may_be_clock(value):
+    if isinstance(value, kinds) or may_be_clock(value):
         return (summarize(value) or Summary(getattr(value, "__qualname__", str(value)))).digest
     found = [
         digest
         for _, item in itertools.islice(_members(value), _PARTS_MAX)
-        if (isinstance(value, dict) or isinstance(item, _FLAGS)) and (digest := flags(item))
+        if (isinstance(value, dict) or isinstance(item, kinds)) and (digest := flags(item, kinds))
     ]
     return short_hash(repr(found)) if found and type(value) is not collections.deque else ""
 
@@ -299,6 +300,9 @@ def merge(present: Any, saved: Any, kept: dict[str, bool], position: str = "") -
         vars(target).update(items)
     elif "ndarray" in base_names(saved) and target.shape == saved.shape:
         target[...] = saved
-    elif not isinstance(saved, set) or saved != target:
+    elif isinstance(saved, set):
+        target &= saved
+        target |= saved
+    else:
         return target if sampling.copy_generator_state(saved, target) else saved
     return target

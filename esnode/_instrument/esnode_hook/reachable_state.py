@@ -9,7 +9,6 @@ iterator advances.
 from __future__ import annotations
 
 import collections
-import enum
 import functools
 import io
 import operator
@@ -74,9 +73,9 @@ _BOOKKEEPING = {
 _DESCRIPTIONS = {"PreTrainedConfig", "PretrainedConfig", "CardData"}
 """Their flags and texts only describe a model, so they are safe to restore."""
 _HOOKS = ("_forward_pre_hooks", "_forward_hooks", "_backward_hooks")
+_GRADIENT_HOOKS = ("_backward_hooks", "_post_accumulate_grad_hooks")
 _STATELESS_PACKAGES = ("builtins", "re", "operator", "torch", "numpy", "tokenizers", "pyarrow")
 """Their compiled objects, other than tensors, generators and iterators, are taken as constant."""
-_SWITCHES = (type(None), bool, str, enum.Enum, types.FunctionType)
 _ITEMS_MAX = 1024
 _SLOTS_MAX = 200_000
 _PARAMETER_ELEMENTS = 1024
@@ -115,11 +114,16 @@ class Slot(NamedTuple):
 def walk(roots: dict[str, Root], volatile: Volatile) -> dict[str, Slot]:
     """Return the slots by their paths. The root `model` is the model that is trained."""
     slots = _Walk(roots, volatile).slots
-    plain_flags = guards.plain_flags(slot.value for slot in slots.values())
+    harmless = script_of(slots).harmless_names()
     for path, slot in slots.items():
-        if name_of(path) in plain_flags and isinstance(slot.value, _SWITCHES):
+        if name_of(path) in harmless and slot.kind == DATA and not plain_data.flags(slot.value, ()):
             slots[path] = slot._replace(flags=None)
     return slots
+
+
+def script_of(slots: dict[str, Slot]) -> guards.Script:
+    """Analyze the job's own functions among the slots."""
+    return guards.Script((name_of(path), slot.value) for path, slot in slots.items())
 
 
 def name_of(path: str) -> str:
@@ -204,6 +208,9 @@ class _Walk:
         is_trained = value.requires_grad
         switch = Slot(DATA, repr(is_trained), owner, is_trained, value.requires_grad_, flags=None)
         self._put(f"{path}.requires_grad", switch)
+        for name in _GRADIENT_HOOKS:
+            if hooks := getattr(value, name, None):
+                self._add(f"{path}.{name}", path, tuple(hooks.values()), None)
 
     def _children(self, value: Any, names: Collection[str] | None) -> Iterator[_Child]:
         kind = type(value)

@@ -280,13 +280,23 @@ class TrainingCall:
             log(f"after a stop, this training {outcome}: {reason}")
         status.set_verdict(verdict, reason)
 
-    def restore_state(self) -> None:
-        """Restore what the framework has not. Call this where the checkpoint was saved."""
+    def restore_state(self, recreate: Callable[[set[str]], bool] | None = None) -> None:
+        """Restore what the framework has not. Call this where the checkpoint was saved.
+
+        `recreate` gets the variables that still lack a value, and returns whether it has run code.
+        """
         name, self._state_to_restore = self._state_to_restore, None
         if self._state is None or name is None or self.plan.checkpoint is None:
             return
+        self._restore(self._state, name)
+        if recreate is not None:
+            missing = self.responder.ranks.gather(self._state.missing_names())
+            if recreate(set().union(*missing)):
+                self._restore(self._state, name)
+
+    def _restore(self, state: ChangedState, name: str) -> None:
         try:
-            self._state.restore(self._state_file(name))
+            state.restore(self._state_file(name), sources=self._adapter.subject().sources)
         except (OSError, ValueError, KeyError, zipfile.BadZipFile) as error:
             self._lost = [f"its state beside the model ({describe(error)})"]
 

@@ -57,6 +57,40 @@ def test_outcome_and_verdict(server, tmp_path, feature, outcome, named):
     assert named in resume.log.partition("saved at step")[0]
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("program", "outcome", "named"),
+    [
+        ("anchor_weights", SAME, ""),
+        ("epoch_decay", SAME, ""),
+        ("epoch_pruning", SAME, "model.net.body"),
+        ("epoch_timer", SAME, ""),
+        ("first_step", SAME, ""),
+        ("gradient_hook", DIFFERENT, "model.head.weight._backward_hooks"),
+        ("logged_milestone", SAME, ""),
+        ("manual_accumulation", SAME, ""),
+        ("pending_stages", SAME, ""),
+        ("periodic_reset", SAME, ""),
+        ("staged_shard", SAME, "Stage.shard"),
+        ("token_budget", SAME, ""),
+    ],
+)
+def test_ordinary_program(server, tmp_path, program, outcome, named):
+    resume = Trial(server, tmp_path, 4, PROGRAMS / "ordinary" / f"{program}.py").by_hook()
+
+    verdict = "approximate" if named else "exact"
+    assert (resume.outcome, resume.verdict) == (outcome, verdict), resume.log
+    assert named in resume.log.partition("saved at step")[0]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("stop", [4, 6])
+def test_repeated_start_of_an_epoch_changes_nothing_twice(server, tmp_path, stop):
+    resume = Trial(server, tmp_path, stop, PROGRAMS / "ordinary" / "epoch_restart.py").by_hook()
+
+    assert (resume.outcome, resume.verdict) == (SAME, "exact"), resume.log
+
+
 STREAM = """
 class Stream(torch.utils.data.IterableDataset):
     def __iter__(self):

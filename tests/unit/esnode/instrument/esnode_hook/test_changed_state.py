@@ -6,6 +6,8 @@ import copy
 import itertools
 import json.decoder
 import random
+import runpy
+import textwrap
 from types import SimpleNamespace
 
 import pytest
@@ -184,3 +186,75 @@ def test_nested_collections_keep_their_identity(resume):
 )
 def test_state_that_the_walk_skips_is_named(value):
     assert watched(SimpleNamespace(rows=value)).unrestorable() == ["trainer.rows"]
+
+
+def callback_class(folder, body):
+    """A class of the job's own code. `os.getpid()` serves as a call that the hook does not know."""
+    path = folder / "script.py"
+    path.write_text(
+        "import os\n"
+        "class Callback:\n"
+        "    def __init__(self): self.n, self.seen, self.phase = 0, set(), 'a'\n"
+        "    def connect(self): os.getpid()\n"
+        "    def is_new(self): return 1 not in self.seen and not self.seen.add(1)\n"
+        "    def announce(self): print()\n"
+        f"    def step(self):\n{textwrap.indent(body, ' ' * 8)}\n"
+    )
+    return runpy.run_path(str(path), run_name="__main__")["Callback"]
+
+
+@pytest.mark.parametrize(
+    ("guard", "is_restored"),
+    [
+        ("if self.n < 1: os.getpid()", False),
+        ("if self.n <= 0: self.connect()", False),
+        ("if 0 == self.n: os.getpid()", False),
+        ("if self.n: pass\nelse: os.getpid()", False),
+        ("if self.n > 1: return\nos.getpid()", False),
+        ("if self.n < 1: self.announce()", True),
+        ("if self.n % 10 == 0: os.getpid()", True),
+        ("if self.n > 0: os.getpid()", True),
+        ("if self.n == 0: os.getpid(); self.n -= 5", True),
+    ],
+)
+def test_counter_that_guards_a_first_use_is_named(resume, tmp_path, guard, is_restored):
+    kind = callback_class(tmp_path, f"self.n += 1\n{guard}")
+
+    _, resumed, lost = resume(kind, kind.step)
+
+    assert (resumed.n, lost) == ((1, []) if is_restored else (0, ["trainer.n"]))
+
+
+@pytest.mark.parametrize(
+    ("body", "is_restored", "named"),
+    [
+        ("if 1 not in self.seen: self.seen.add(1)", True, []),
+        ("if 1 not in self.seen: os.getpid(); self.seen.add(1)", False, ["trainer.seen"]),
+        ("if self.phase == 'a': self.announce(); self.phase = 'b'", True, []),
+        ("if self.phase == 'a': self.connect(); self.phase = 'b'", False, ["trainer.phase"]),
+        ("os.getpid(); self.phase = 'b'", True, ["trainer.phase"]),
+        ("if self.is_new(): os.getpid()", False, ["trainer.seen"]),
+        ("self.phase = os.getcwd()", False, ["trainer.phase"]),
+    ],
+)
+def test_flag_is_restored_unless_an_effect_may_depend_on_it(
+    resume, tmp_path, body, is_restored, named
+):
+    kind = callback_class(tmp_path, body)
+    state = watched(callback := kind())
+    callback.step()
+
+    stopped, resumed, _ = resume(kind, kind.step)
+
+    assert vars(resumed) == vars(stopped if is_restored else kind())
+    assert state.unrestorable() == named
+
+
+def test_set_keeps_its_identity(resume, tmp_path):
+    kind = callback_class(tmp_path, "self.seen.add(1)")
+    callbacks = [kind(), kind()]
+    sets = [callback.seen for callback in callbacks]
+
+    resume(callbacks.pop, kind.step)
+
+    assert sets == [{1}, {1}]

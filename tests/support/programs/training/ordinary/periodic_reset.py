@@ -1,0 +1,20 @@
+"""Draws new weights for the head whenever a countdown has run out."""
+
+from typing import Any
+
+import tiny
+import transformers
+
+
+class Reset(transformers.TrainerCallback):
+    def __init__(self) -> None:
+        self.countdown = 5
+
+    def on_step_end(self, args: Any, state: Any, control: Any, model: Any, **_: Any) -> None:
+        self.countdown -= 1
+        if self.countdown == 0:
+            model.head.reset_parameters()
+            self.countdown = 5
+
+
+tiny.train(tiny.Net(), Reset())
