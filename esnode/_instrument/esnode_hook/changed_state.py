@@ -172,6 +172,9 @@ class ChangedState:
             and (slot.kind != WEIGHTS or path not in self._started)
         ]
         script = script_of(slots)
+        # These are restored, and so the new process never has the effect.
+        triggers = script.trigger_names()
+        lost += (path for path in storable & differing.keys() if name_of(path) in triggers)
         beside_effects = script.assigned - script.plain
         for path, slot in changed.items():
             if name_of(path) in beside_effects:
@@ -348,7 +351,7 @@ def _differing(saved: dict[str, Any], slots: dict[str, Slot]) -> dict[str, Any]:
 def _shortest(paths: Iterable[str]) -> list[str]:
     """Leave out the paths that lie below another."""
     found: list[str] = []
-    for path in sorted(paths):
+    for path in sorted(set(paths)):
         if not found or not path.startswith((f"{found[-1]}.", f"{found[-1]}[")):
             found.append(path)
     return found

@@ -95,6 +95,16 @@ class Script:
             found.update(*(names for names, actions in block.guards if actions & self._effects))
         return found
 
+    def trigger_names(self) -> set[str]:
+        """Return the variables of which one value causes an effect: `if n == 100: connect()`."""
+        return {
+            name
+            for code in self._functions
+            for node in _parse(code)[0].nodes
+            if isinstance(node, ast.If) and _actions(_below(node.body)) & self._effects
+            for name in _compared_for_equality(node.test) & self.assigned
+        }
+
     def _find_effects(self, code: types.CodeType) -> bool:
         """Record a function's effects, and return whether it has any."""
         nodes = _parse(code)[0].nodes
@@ -183,6 +193,15 @@ def _first_use(test: ast.expr, outcome: bool, assigned: set[str]) -> set[str]:
         return set(map(_name, sides)) & assigned  # as in `if shard != self.shard`
     form = _AT_FIRST if outcome else _LATER
     return {_name(s) for s in sides if form.fullmatch(_source(test).replace(_source(s), "n"))}
+
+
+def _compared_for_equality(test: ast.expr) -> set[str]:
+    """Return the variables that must have one particular value for a test to pass."""
+    if isinstance(test, ast.BoolOp) and isinstance(test.op, ast.And):
+        return {name for part in test.values for name in _compared_for_equality(part)}
+    if isinstance(test, ast.Compare) and isinstance(test.ops[0], (ast.Eq, ast.Is)):
+        return {_name(test.left), _name(test.comparators[0])}
+    return set()
 
 
 def _below(tops: Iterable[ast.AST]) -> frozenset[ast.AST]:

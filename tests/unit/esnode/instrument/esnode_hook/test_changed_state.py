@@ -234,6 +234,10 @@ def test_counter_that_guards_a_first_use_is_named(resume, tmp_path, guard, is_re
         ("if self.phase == 'a': self.connect(); self.phase = 'b'", False, ["trainer.phase"]),
         ("os.getpid(); self.phase = 'b'", True, ["trainer.phase"]),
         ("if self.is_new(): os.getpid()", False, ["trainer.seen"]),
+        ("self.n += 100\nif self.n == 100: self.connect()", True, ["trainer.n"]),
+        ("if self.n is None: self.connect()\nself.n = 7", True, ["trainer.n"]),
+        ("self.n += 100\nif self.n == 100: self.announce()", True, []),
+        ("self.n += 100\nif self.n % 10 == 0: self.connect()", True, []),
         ("self.phase = os.getcwd()", False, ["trainer.phase"]),
     ],
 )
