@@ -555,6 +555,8 @@ class PowerGovernor:
 
     def _execute(self, effect: Effect) -> None:
         deps = self._deps
+        if isinstance(effect, EmergencyChanged):
+            deps._cuts_ppm[effect.domain_id] = effect.cut_ppm
         match effect:
             case PersistEntry(domain_id=domain_id, number=number, entry=entry):
                 deps.ledger_store.enqueue(domain_id, number, entry)
@@ -615,7 +617,6 @@ def report_effect(effect: Effect, deps: PowerDependencies) -> None:
                 deps.audit.add(kind, currency=domain_id, **fields)
         case EmergencyChanged(domain_id=domain_id, cut_ppm=cut_ppm, reason=reason):
             deps.counts["emergencies"] += 1
-            deps._cuts_ppm[domain_id] = cut_ppm
             log.warning("power_emergency", currency=domain_id, cut_ppm=cut_ppm, detail=reason)
             deps.audit.add("emergency", currency=domain_id, cut_ppm=cut_ppm, reason=reason)
             percent = f"{cut_ppm / 10_000:.1f}"

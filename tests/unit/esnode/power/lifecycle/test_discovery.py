@@ -19,10 +19,17 @@ class CountingWriter:
         self.poll_count += 1
 
 
-async def test_resting_agent_polls_limits_only_after_telemetry_shows_a_change(autojump_clock):
+async def test_resting_agent_polls_limits_only_after_telemetry_shows_a_change(
+    tmp_path, autojump_clock
+):
     beat, writer = Beat(), CountingWriter()
     beat.attach()
-    discovery = DeviceDiscovery(SimpleNamespace(clock=trio.current_time), writer, print)
+    deps = SimpleNamespace(
+        clock=trio.current_time,
+        ledger_store=SimpleNamespace(folder=tmp_path),
+        rack_state=SimpleNamespace(domain_configs={}),
+    )
+    discovery = DeviceDiscovery(deps, writer, print)
 
     async def polls_in_three_rounds(limit_watts):
         gpu = SimpleNamespace(is_up=True, reading=bare_gpu(power_limit_enforced_watts=limit_watts))
