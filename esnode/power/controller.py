@@ -362,6 +362,7 @@ class PowerController:
                 writer.error,
                 writer.busy_reason,
                 *self._unbounded_gpus(),
+                *self._lost_gpus_above_cap(),
                 *devices.refused_reductions(),
             )
             fault = next(filter(None, faults), "")
@@ -391,6 +392,7 @@ class PowerController:
         if self.governor is not None:
             for problem in self._unbounded_gpus():
                 yield f"{problem}; the node's draw is unbounded, so job starts are blocked"
+            yield from self._lost_gpus_above_cap()
             yield from self._persistence_warnings
 
     def _monitor_devices(self, devices: PowerDevices, snapshot: Snapshot) -> None:
@@ -503,6 +505,18 @@ class PowerController:
     def _unbounded_gpus(self) -> list[str]:
         return [detail for kind, detail in self.findings if kind is UnmetKind.GPU_UNBOUNDED]
 
+    def _lost_gpus_above_cap(self) -> list[str]:
+        """Name the lost GPUs while the node's cap has no room for their maximum."""
+        writer = self.limits.writer
+        if writer is None or not (lost := writer.devices._lost_gpus.names):
+            return []
+        cap_watts = writer.devices.cap_watts
+        if self._is_cap_confirmed or cap_watts is None or writer.devices.lowest_watts <= cap_watts:
+            return []
+        return [
+            f"{gpu}: not responding, and its maximum does not fit the node's cap" for gpu in lost
+        ]
+
     @property
     def unset_reason(self) -> str:
         """Why this node's draw is not reliably capped; otherwise empty."""
@@ -517,8 +531,11 @@ class PowerController:
         """Report limits that a reboot or a driver reload has reset and that are not back yet."""
         if not self.deps.rack_state.domain_configs or self._is_cap_confirmed:
             return ""
-        if refused := devices.refused_reductions(only_uncapped=True):
-            return refused[0]
+        if faults := (
+            *devices.refused_reductions(only_uncapped=True),
+            *self._lost_gpus_above_cap(),
+        ):
+            return faults[0]
         if self._capped_boot_id == self.deps.read_boot_id():
             return ""  # the cap that was confirmed earlier in this boot is still in force
         return self.gate_fault or _UNCONFIRMED

@@ -383,7 +383,8 @@ def _state(controller: PowerController, view: "PowerView | None") -> tuple[str, 
         lowest = hardware.devices.lowest_watts
         reason = parked_reason(view.actuator, floor_watts=governor.floor_watts, lowest_watts=lowest)
         if reason:
-            return NodePowerState.PARKED, f"{reason}: {view.reason}"
+            causes = (view.reason, *controller._lost_gpus_above_cap())
+            return NodePowerState.PARKED, f"{reason}: {'; '.join(causes)}"
     if controller.unset_reason:
         return NodePowerState.ENFORCING, controller.unset_reason
     if controller.host is None:

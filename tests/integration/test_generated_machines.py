@@ -131,7 +131,9 @@ async def check_budget(agent, *, is_tight):
         predicted = re.search(r"all GPUs busy ([\d,]+) W(?: \(was [^)]*\))? (\d+)%", preview)
         assert predicted, preview
         after = gpu_limits(agent)
-        assert min(after) - 10 <= int(predicted[1].replace(",", "")) <= max(after) + 10, (
+        # A lost GPU reports no limit, and counts at its maximum.
+        counted = [view.enforced_watts or view.range.maximum_watts for view in devices.views()]
+        assert min(counted) - 10 <= int(predicted[1].replace(",", "")) <= max(counted) + 10, (
             after,
             preview,
         )

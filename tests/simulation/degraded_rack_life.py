@@ -32,6 +32,8 @@ def lost_gpu(folder):
     assert grade(rack) == "A"
     assert "(GPU 3, " in rack.run("n2", "power status").output
     assert list(rack.unmet()) == ["gpu_lost"]
+    status = rack.run("n1", "power status")
+    assert (status.exit_code, "partly enforced" in status.output) == (1, False)
 
     rack.load(1.0, "n2")
     rack.victim.kill()

@@ -20,6 +20,8 @@ class Effect(Enum):
     """The budget is not enforced."""
     EXPOSES_BREAKER = auto()
     """The budget may be enforced, but it does not keep the draw within a breaker's rating."""
+    NEEDS_REPAIR = auto()
+    """The budget holds, but hardware has failed."""
     RISK = auto()
     """The budget holds until something else happens."""
 
@@ -67,9 +69,10 @@ TRAITS: dict[str, Traits] = {
         "card's maximum draw, and restart the agent. Otherwise repair the GPU or its driver.",
     ),
     UnmetKind.GPU_LOST: Traits(
-        Effect.RISK,
+        Effect.NEEDS_REPAIR,
         "a GPU does not answer, so it counts at its maximum, and no cut can lower it",
         "Reset or repair the GPU; `esnode gpus` there names the fault.",
+        has_own_alert=True,
     ),
     UnmetKind.PERSISTENCE_OFF: Traits(
         Effect.VOIDS_GUARANTEE,
@@ -222,3 +225,8 @@ TRAITS: dict[str, Traits] = {
         "Run `esnode power meter test` on a node that reads the meter.",
     ),
 }
+
+
+def weakens_protection(kind: str) -> bool:
+    """Whether a fault of this kind leaves a budget or breaker unprotected. An unknown kind may."""
+    return kind not in TRAITS or TRAITS[kind].effect is not Effect.NEEDS_REPAIR

@@ -3,7 +3,7 @@
 The guarantee that a rack's power caps stay within its budget has conditions, such as that every
 node is included in the budget. This module groups the nodes' findings into one entry for each
 condition. An entry is a *fault* if the budget is not enforced because of it, or does not protect a
-breaker. Otherwise it is a *notice* of a risk.
+breaker, or if hardware needs repair. Otherwise it is a *notice* of a risk.
 
 To add one: append an `UnmetKind`, describe it in `kinds.TRAITS`, and yield it from
 `node.check_node` if a node can tell, or else from a function in `_SOURCES`.
@@ -18,7 +18,7 @@ from cluster.base.structs import dataclass
 from cluster.rack._unmet import UnmetKind, UnmetSummary
 from cluster.rack.meter import MeterState
 from esnode.inputs.errors import shortened_list
-from esnode.power._unmet.kinds import TRAITS, Effect
+from esnode.power._unmet.kinds import TRAITS, Effect, weakens_protection
 from esnode.power._unmet.node import Finding
 from esnode.readings.schemas._unmet import UnmetConditionStatus
 
@@ -118,6 +118,8 @@ def summary_text(summary: UnmetSummary, rack: str) -> str:
     if unnamed := summary.node_count - len(summary.nodes):
         names += f" and {unnamed} more" if names else f"{unnamed} nodes"
     verdict = "guarantee not met" if summary.is_fault else "guarantee at risk"
+    if not weakens_protection(summary.kind):
+        verdict = "repair needed"
     subject = f"{verdict} on {names}: " if names else f"{verdict}: "
     if (traits := TRAITS.get(summary.kind)) is None:
         return f"{subject}{summary.kind}; see `esnode power status` in that rack"

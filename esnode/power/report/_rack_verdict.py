@@ -17,7 +17,7 @@ from cluster.rack._unmet import UnmetKind
 from cluster.rack._work import NamedJob, WorkDigest, add_work
 from cluster.rack.domain_ids import domain_argument
 from cluster.rack.model import RackState, count_of
-from esnode.power._unmet.kinds import TRAITS
+from esnode.power._unmet.kinds import TRAITS, weakens_protection
 from esnode.power._unmet.rack import severity_of, summary_text
 from esnode.power.report._cause import cause_in
 from esnode.power.report._verdict import bound_problem, unmet_faults
@@ -91,7 +91,7 @@ def _protection(domain: DomainStatus) -> tuple[Protection, str]:
         return "overloaded", f"the rack draws more than its {bound}"
     if overload := _overloaded_circuit(domain):
         return "overloaded", overload
-    faults = unmet_faults(domain)
+    faults = [fault for fault in unmet_faults(domain) if weakens_protection(fault["kind"])]
     for fault in faults:
         if fault["kind"] == UnmetKind.ABOVE_RATING:
             return "above_rating", "; ".join(fault["details"])
@@ -163,7 +163,7 @@ def verdict_of_summary(
         if any(unmet.kind == UnmetKind.ABOVE_RATING for unmet in power.unmet):
             verdict["protection"] = "above_rating"
             verdict["reason"] = TRAITS[UnmetKind.ABOVE_RATING].problem
-        elif any(unmet.is_fault for unmet in power.unmet):
+        elif any(unmet.is_fault and weakens_protection(unmet.kind) for unmet in power.unmet):
             verdict["protection"] = "partly_enforced"
             verdict["reason"] = "a condition of the guarantee is not met"
     elif has_budget and live_count and power.is_shadow:
