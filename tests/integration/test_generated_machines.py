@@ -131,9 +131,8 @@ async def check_budget(agent, *, is_tight):
         predicted = re.search(r"all GPUs busy ([\d,]+) W(?: \(was [^)]*\))? (\d+)%", preview)
         assert predicted, preview
         after = gpu_limits(agent)
-        # A lost GPU reports no limit, and counts at its maximum.
-        counted = [view.enforced_watts or view.range.maximum_watts for view in devices.views()]
-        assert min(counted) - 10 <= int(predicted[1].replace(",", "")) <= max(counted) + 10, (
+        known = [watts for watts in after if watts is not None]  # a lost GPU reports no limit
+        assert min(known) - 10 <= int(predicted[1].replace(",", "")) <= max(known) + 10, (
             after,
             preview,
         )
