@@ -1,7 +1,7 @@
 """`python -m tests.benchmarks.single_failures`: what one failure costs a rack's healthy GPUs.
 
 Each case runs whole agents in virtual time, and compares their work with the highest equal GPU
-limit that the same breakers allow. All cases take about 40 minutes of CPU time.
+limit that the same breakers allow. All cases take about an hour of CPU time.
 """
 
 import argparse
