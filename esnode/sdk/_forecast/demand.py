@@ -308,7 +308,8 @@ def _read_present(node: _Node) -> None:
             may_raise = bool(cap.get("may_raise_limits")) and not cap.get("is_raise_waiting")
             devices = [device for device in power["devices"] if device["kind"] == "gpu"]
             # A lost GPU reports no limit. The node's range includes it as a fixed load.
-            devices = [device for device in devices if device["limit_watts"] is not None] or devices
+            answering = [device for device in devices if device.get("limit_watts") is not None]
+            devices = answering or devices
             gpus = [gpu for device in devices if (gpu := _gpu_of(device, may_raise=may_raise))]
     except (AgentRefused, AgentUnreachable) as error:
         node.error = str(error)
