@@ -159,7 +159,9 @@ def _claimed_gpus(server: Server) -> set[str]:
 
 def _is_throttled_for_an_overload(life: Cluster, rack: str) -> bool:
     governors = (server.agent.power.governor for server in life.rack(rack) if server.agent)
-    return any(governor and governor.power.is_throttled for governor in governors) and any(
+    if not any(governor and governor.power.is_throttled for governor in governors):
+        return False
+    return rack in life._exceeded_fallbacks or any(
         watts
         > (1 - MARGIN_RATIO) * life.expected.budgets_since(rack, at - _NOTICE_SECONDS)[0].watts
         for at, watts in life.draws[rack]

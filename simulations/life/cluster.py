@@ -99,6 +99,8 @@ class Cluster:
         """The phases that the operator last stated."""
         self._has_cabling = False
         """Whether any site file has stated breakers, which the ending must remove."""
+        self._exceeded_fallbacks: set[str] = set()
+        """The racks that have truly drawn more than their fallback, long after it began."""
         self._lower_bound_checks: list[str] = []
         self._signing: Server | None = None
         self._records = dict[bytes, SignedRecord]()

@@ -266,6 +266,7 @@ class Invariants:
         now = self._cluster.now
         draws = self._cluster.draws[rack]
         draws.append((now, sum(chassis_power_watts(server.hardware.machine) for server in servers)))
+        self._note_exceeded_fallback(rack, draws[-1][1])
         informed = self._informed_seconds(rack)
         allowed = max(budget.watts for budget in self._expected.budgets_since(rack, informed))
         # `power join` admits a node, with a warning, even if the floors then exceed a limit.
@@ -286,6 +287,15 @@ class Invariants:
                 self._cluster.fail(
                     "bound", f"{rack} drew {mean:.0f} W of {allowed:.0f} W for a minute"
                 )
+
+    def _note_exceeded_fallback(self, rack: str, draw_watts: float) -> None:
+        config = self._cluster.config(rack)
+        if config is None or config.fallback is None or draw_watts <= config.fallback.caps_watts:
+            return
+        expected = self._expected
+        since = max(expected.fallback_seconds[rack], expected.feed_lost_seconds.get(rack, inf))
+        if self._cluster.now - since > 2 * SPREAD_SECONDS:
+            self._cluster._exceeded_fallbacks.add(rack)
 
     def _check_grade(self, server: Server) -> None:
         """No agent reports grade A for a budget that the limits have exceeded for a while."""

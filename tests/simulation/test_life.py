@@ -693,3 +693,10 @@ def test_rack_gains_a_static_load_while_it_leaves_a_row():
     steps = "apply-site n1 together 0.3 0.7 15; edit-site n1 swapped 0.6 30 nothing row:b 1"
 
     assert report(TWO_NODES, steps)["violation"] is None
+
+
+@pytest.mark.slow
+def test_server_without_a_slot_may_cause_a_throttle_under_a_fallback():
+    done = life("--seed", 920076, "--feature", "lost-gpus", "--no-shrink")
+
+    assert done.returncode == 0, done.stdout
