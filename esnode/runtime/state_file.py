@@ -106,7 +106,10 @@ class StateFile(Generic[T]):
     async def load(self) -> T:
         """Read the value. After a failure, return `kind()` and set `error`."""
         try:
-            value = await trio.to_thread.run_sync(self._read, abandon_on_cancel=True)
+            # Power control waits for this read, and hung calls can exhaust the default pool.
+            value = await trio.to_thread.run_sync(
+                self._read, limiter=trio.CapacityLimiter(1), abandon_on_cancel=True
+            )
         except FileNotFoundError:
             value = self._kind()
         except OSError as error:
