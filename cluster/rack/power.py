@@ -40,6 +40,7 @@ from cluster.base.signatures import Signer, Verifier
 from cluster.base.structs import replace
 from cluster.rack import actuator as hardware
 from cluster.rack._confirmed import Confirmations
+from cluster.rack._derating import Derating
 from cluster.rack._gangs import balanced_demand
 from cluster.rack._highest_draw import Maxima
 from cluster.rack._lending import Borrowing, divide_energy
@@ -366,6 +367,11 @@ class RackPower:
                 domain._recent_caps.record(caps)
             else:
                 domain._recent_caps = RecentCaps()
+
+    def _derate(self, ratios: Mapping[PowerDomainId, float]) -> None:
+        """Count this node's draw at these ratios, from the next demand on."""
+        for domain_id, domain in self._domains.items():
+            domain._derating = Derating(ratios.get(domain_id, 1.0), self._floor_watts)
 
     def add_observers(self, peers: Collection[NodeId]) -> None:
         """Record members in shadow mode. They never trade, so they hold their initial shares."""

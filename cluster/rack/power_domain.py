@@ -31,6 +31,7 @@ from typing import NamedTuple
 
 from cluster.base.ids import NodeId
 from cluster.base.structs import replace
+from cluster.rack._derating import Derating
 from cluster.rack._highest_draw import Maxima
 from cluster.rack._lending import divide_energy
 from cluster.rack._metered_current import MeteredCurrent
@@ -159,6 +160,7 @@ class PowerDomain:
         self._portions = NO_PORTIONS
         self._portion = WHOLE
         """This node's own portion."""
+        self._derating = Derating()
         self._recoverable_watts: int | None = None
         self.cover_watts = 0
         """The reduction of the cap that compensates for peers on an older, larger budget."""
@@ -507,7 +509,7 @@ class PowerDomain:
         if self._recoverable_watts is not None:
             # This agent may die before a feed is lost, and nobody can then lower its cap.
             allowed = min(allowed, self._recoverable_watts)
-        return self._portion.at_node(max(0, allowed))
+        return self._derating.usable_watts(self._portion.at_node(max(0, allowed)))
 
     def _set_bound(self, bound_watts: int | None, now: float) -> bool:
         """Tell the ledger the most that the hardware may allow; return whether it reacted."""
@@ -517,6 +519,7 @@ class PowerDomain:
 
     def _carried_demand(self, demand: PowerDemand) -> PowerDemand:
         """Return the part of the node's demand that this domain would carry."""
+        demand = self._derating.counted_demand(demand)
         portion = self._portion
         if portion != WHOLE:
             demand = replace(
@@ -532,7 +535,8 @@ class PowerDomain:
 
     def _borrowed_joules(self, lender: NodeId, joules: int) -> int:
         """Return what this node may use of the energy that a lender has left unused."""
-        return joules * self._portions.of(lender).parts // self._portion.parts
+        counted_joules = joules * self._portions.of(lender).parts // self._portion.parts
+        return int(counted_joules / self._derating.ratio)
 
     @property
     def is_capped_by_peak(self) -> bool:
@@ -557,7 +561,8 @@ class PowerDomain:
             above_floor = min(above_floor, self._minimum_watts)
         cap_watts = floor_watts + self._portion.at_node(above_floor)
         cover_watts = self._portion.at_node(self.cover_watts)
-        return max(1, int(self.allowance_ratio * cap_watts) - cover_watts)
+        counted_watts = int(self.allowance_ratio * cap_watts) - cover_watts
+        return max(1, int(counted_watts / self._derating.ratio))
 
     def lend(self, joules: int, now: float) -> None:
         """Divide unused energy among the members whose demand is not met."""
@@ -738,7 +743,8 @@ class PowerDomain:
             return None
         demand = self._carried_demand(demand)
         watts = max(self._target_watts, round(self.level_watts * demand.weight))
-        return self._portion.at_node(max(demand.minimum_watts, watts) + deadband_watts(demand))
+        watts = max(demand.minimum_watts, watts) + deadband_watts(demand)
+        return self._derating.usable_watts(self._portion.at_node(watts))
 
     def find_short(self, now: float) -> None:
         """Update whether any member has unmet demand."""

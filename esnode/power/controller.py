@@ -29,7 +29,7 @@ from esnode.power._departure import Stop
 from esnode.power._mode import OFFLINE, Budget, governed_fault
 from esnode.power._unmet.node import Finding, NodeEvidence, check_node, first_fault
 from esnode.power._wiring.signed import signed_wiring
-from esnode.power._wiring.supplies import excess_failures, has_supply_fault
+from esnode.power._wiring.supplies import derating_ratios, excess_failures, has_supply_fault
 from esnode.power.capacity._declared_work import DeclaredWork
 from esnode.power.capacity.uncapped_draw import UncappedDraws
 from esnode.power.dependencies import (
@@ -329,12 +329,17 @@ class PowerController:
 
     def _check_supplies(self, snapshot: Snapshot) -> None:
         self._failed_supplies = ""
+        ratios = {}
         if self.host is not None and snapshot.ipmi and has_supply_fault(snapshot.ipmi):
             identity = self.host.keys.identity
             wiring = signed_wiring(self.host.peer.roster.log, identity.rack).wiring
             self._failed_supplies = excess_failures(
                 wiring, identity.rack, identity.name, snapshot.ipmi
             )
+            configs = self.deps.rack_state.domain_configs.values()
+            ratios = derating_ratios(wiring, identity.rack, identity.name, snapshot.ipmi, configs)
+        if self.governor is not None:
+            self.governor.power._derate(ratios)
 
     @property
     def _is_throttled(self) -> bool:

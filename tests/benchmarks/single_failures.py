@@ -23,7 +23,7 @@ def measure(wiring, count, failure, amperes=AMPERES_PER_NODE):
 
 def meets_targets(result):
     is_safe = max(result["full_ratio"], result["minute_ratio"]) <= 1
-    return is_safe and result["points"] >= -LOSS_POINTS_MAX
+    return is_safe and result["points"] >= result["forced_points"] - LOSS_POINTS_MAX
 
 
 def main():
@@ -35,13 +35,18 @@ def main():
     options = parser.parse_args()
 
     print("Work is in points above tuned caps. Currents are parts of their ratings.")
-    print("NODES  WIRING     FAILURE          WORK  WORST NODE  OF FULL  MINUTE OF CONTINUOUS")
+    print("FORCED is the least loss that keeps the breakers within their ratings.")
+    print(
+        "NODES  WIRING     FAILURE               WORK  FORCED  WORST NODE  OF FULL  "
+        "MINUTE OF CONTINUOUS"
+    )
     missed_count = 0
     for count, wiring, failure in product(options.nodes, options.wirings, options.failures):
         result = measure(wiring, count, failure, options.amperes)
         missed_count += not meets_targets(result)
         print(
-            f"{count:5}  {wiring:9}  {failure:14}  {result['points']:+5.1f}  "
+            f"{count:5}  {wiring:9}  {failure:19}  {result['points']:+5.1f}  "
+            f"{result['forced_points']:+6.1f}  "
             f"{result['worst_node_points']:+10.1f}  {result['full_ratio']:7.1%}  "
             f"{result['minute_ratio']:20.1%}{'' if meets_targets(result) else '  MISSED'}",
             flush=True,

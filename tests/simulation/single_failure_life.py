@@ -39,6 +39,7 @@ FAILURES = (
     "crash",
     "reboot",
     "killed-agent",
+    "killed-at-high-caps",
     "upgraded-agent",
     "node-meter",
     "pdu-meter",
@@ -54,6 +55,7 @@ _GRACE_SECONDS = 30
 _MEASURED_SECONDS = 60
 _BOOT_SECONDS = 50
 _UPGRADE_SECONDS = 5
+_IDLE_SECONDS = 60
 
 
 def physical_site(wiring, names, amperes):
@@ -92,16 +94,36 @@ def highest_ratio(site, amperes):
     return max(current / ratings[breaker] for breaker, current in amperes.items())
 
 
-def tuned_limit_watts(site):
-    """Return the highest equal GPU limit within the continuous ratings, with esnode's margin."""
+def tuned_limit_watts(site, held=None):
+    """Return the highest equal GPU limit within the continuous ratings, with esnode's margin.
+
+    `held` maps servers to GPU limits that cannot change.
+    """
 
     def is_too_high(watts):
-        draws = {load.name: wall_watts([watts] * GPUS) for load in site.loads}
+        limits = {load.name: [watts] * GPUS for load in site.loads} | (held or {})
+        draws = {name: wall_watts(each) for name, each in limits.items()}
         ratio = highest_ratio(site, breaker_amperes(site, draws))
         return ratio > CONTINUOUS_RATIO * (1 - MARGIN_RATIO)
 
     limits = range(MODEL.limit_min_watts, MODEL.limit_max_watts + 1)
     return limits[max(0, bisect_left(limits, True, key=is_too_high) - 1)]
+
+
+def best_safe_points(rack, site, tuned_watts, victim_limits):
+    """Return the most work that these breakers allow, in points above tuned caps.
+
+    The victim has any one of `victim_limits`, and its peers share the rest equally.
+    """
+
+    def points(victim_watts):
+        peer_watts = tuned_limit_watts(site, {VICTIM: [victim_watts] * GPUS})
+        return 100 * fmean(
+            speed(gpu, victim_watts if name == VICTIM else peer_watts) - speed(gpu, tuned_watts)
+            for name, gpu in rack.working_gpus()
+        )
+
+    return max(map(points, victim_limits))
 
 
 def speed(gpu, watts=None):
@@ -152,6 +174,12 @@ class BusyRack(CordedRacks):
                 self.victim.power_off()
             case "killed-agent":
                 self.victim.kill()
+            case "killed-at-high-caps":
+                peers = [name for name in self.life.servers if name != VICTIM]
+                self.load(0.0, *peers)
+                self.wait(_IDLE_SECONDS)
+                self.victim.kill()
+                self.load(1.0, *peers)
             case "upgraded-agent":
                 self.victim.stop()
             case "node-meter":
@@ -212,8 +240,16 @@ def measure(folder, wiring, count, failure, amperes_per_node=AMPERES_PER_NODE):
         if second >= _GRACE_SECONDS:
             for name, gpu in rack.working_gpus():
                 gains[name].append(100 * (speed(gpu) - speed(gpu, tuned_watts)))
+
+    # Only these failures can leave no safe limits that match tuned caps.
+    victim_limits = {
+        "supply": range(MODEL.limit_min_watts, tuned_watts + 1, 5),
+        "killed-at-high-caps": [rack.limit(VICTIM)],
+    }.get(failure)
+    best = best_safe_points(rack, checked, tuned_watts, victim_limits) if victim_limits else 0.0
     return {
         "tuned_watts": tuned_watts,
+        "forced_points": min(0.0, best),
         "points": fmean(gain for samples in gains.values() for gain in samples),
         "worst_node_points": min(fmean(samples) for samples in gains.values() if samples),
         "full_ratio": highest_ratio(checked, peaks.highest_amperes),

@@ -159,7 +159,7 @@ TRAITS: dict[str, Traits] = {
     UnmetKind.SUPPLIES_FAILED: Traits(
         Effect.EXPOSES_BREAKER,
         "more power supplies have failed than the wiring allows, so the others can overload a "
-        "phase or bank",
+        "phase or bank, and the node may be slowed to prevent that",
         "Repair the supplies, or drain the node. To allow more failures, state more spare cords, "
         "such as 4+2.",
     ),

@@ -3,8 +3,19 @@
 import re
 from collections.abc import Iterable
 
+from cluster.base.structs import replace
+from cluster.rack.domain_ids import is_rack_domain
 from cluster.rack.ledger._portions import NO_PORTION, WHOLE
-from esnode.power._wiring.electrical import cords_of, cords_portion, derived_circuits, spare_count
+from cluster.rack.ledger.domain_config import DomainConfig
+from cluster.rack.units import PowerDomainId
+from esnode.power._wiring.electrical import (
+    cords_of,
+    cords_portion,
+    derived_circuits,
+    rack_rating,
+    spare_count,
+)
+from esnode.power._wiring.ids import is_circuit_domain
 from esnode.power._wiring.loads import Load
 from esnode.power._wiring.model import Wiring
 from esnode.readings.power import IpmiReading
@@ -31,6 +42,36 @@ def excess_failures(wiring: Wiring, rack: str, node_name: str, ipmi: IpmiReading
     if failed_count <= allowed_count:
         return ""
     return f"{failed_count} failed, and the wiring allows {allowed_count or 'none'}"
+
+
+def derating_ratios(
+    wiring: Wiring, rack: str, node_name: str, ipmi: IpmiReading, configs: Iterable[DomainConfig]
+) -> dict[PowerDomainId, float]:
+    """Return by how much a node must overstate its draw in each domain, to spare the breakers."""
+    cords = cords_of(wiring, Load(rack=rack, name=node_name, names=(node_name,), floor_watts=0))
+    rating = rack_rating(wiring)
+    if cords is None or rating is None or wiring.is_spread:  # the number of supplies is not stated
+        return {}
+    # The node runs, so at least one supply works.
+    failed_count = min(_failed_count(ipmi, cords.count), cords.count - 1)
+    degraded = replace(cords, spare_count=failed_count)
+    ratio = 1.0
+    for circuit in derived_circuits(wiring):
+        if stated := cords_portion(wiring, circuit, cords).ratio:
+            ratio = max(ratio, cords_portion(wiring, circuit, degraded).ratio / stated)
+
+    ratios = {}
+    for config in configs:
+        if is_circuit_domain(config.domain_id):
+            ratios[config.domain_id] = ratio
+        elif is_rack_domain(config.domain_id):
+            # A budget below the rating already leaves some of the room.
+            used_ratio = max(
+                config.budget_watts / rating.continuous_watts,
+                config.limit_watts / rating.full_watts,
+            )
+            ratios[config.domain_id] = max(1.0, ratio * min(1.0, used_ratio))
+    return ratios
 
 
 def _failed_count(ipmi: IpmiReading, cord_count: int | None) -> int:

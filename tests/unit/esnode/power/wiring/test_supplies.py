@@ -1,11 +1,14 @@
 """Failed power supplies, as BMCs list them, against the number that a wiring allows."""
 
+from types import SimpleNamespace
+
 import pytest
 
 from cluster.rack._unmet import UnmetKind
 from esnode.drivers.ipmi_supplies import _missing_supplies, parse_supply_states
 from esnode.power._unmet.node import NodeEvidence, check_node, first_fault
-from esnode.power._wiring.supplies import excess_failures
+from esnode.power._wiring.electrical import rack_rating
+from esnode.power._wiring.supplies import derating_ratios, excess_failures
 from esnode.readings.power import IpmiReading, SupplyReading
 from tests.unit.esnode.power.wiring.test_wiring import wiring_of
 
@@ -47,6 +50,29 @@ SECOND_SENSOR = "PS1 Failure | D1h | ok | 10.1 | State Asserted"
 )
 def test_failed_supplies_are_counted_once_against_the_spare_ones(stated, ipmi, expected):
     assert excess_failures(wiring_of(BREAKER, stated), "r01", "n1", ipmi) == expected
+
+
+@pytest.mark.parametrize(
+    ("stated", "failed_count", "budget_ratio", "expected"),
+    [
+        ("cords = 6", 1, 1.0, {"rack:r01": 6 / 5, "phase:r01.l1": 6 / 5}),
+        ("cords = 6", 1, 0.5, {"rack:r01": 1, "phase:r01.l1": 6 / 5}),
+        ("cords = 6", 6, 1.0, {"rack:r01": 3, "phase:r01.l1": 3}),
+        ('cords = "4+2"', 1, 1.0, {"rack:r01": 1, "phase:r01.l1": 1}),
+        ('cords = "4+2"', 3, 1.0, {"rack:r01": 4 / 3, "phase:r01.l1": 4 / 3}),
+        ('phases = "spread"', 1, 1.0, {}),
+    ],
+)
+def test_node_counts_what_its_remaining_cords_carry(stated, failed_count, budget_ratio, expected):
+    wiring = wiring_of(BREAKER, stated)
+    watts = budget_ratio * rack_rating(wiring).continuous_watts
+    configs = [
+        SimpleNamespace(domain_id=key, budget_watts=watts, limit_watts=watts)
+        for key in ("rack:r01", "phase:r01.l1", "row:a")
+    ]
+    ipmi = bmc(*[FAILED] * failed_count, *[OK] * (6 - failed_count))
+
+    assert derating_ratios(wiring, "r01", "n1", ipmi, configs) == pytest.approx(expected)
 
 
 def test_failed_supplies_leave_the_cap_in_force():
