@@ -45,7 +45,7 @@ def site_rows(cluster: ClusterStatus, top: str | None = None) -> list[SiteRow]:
     rows_by_id: dict[str, Any] = {
         **{rack_domain_id(rack): _rack_without_nodes(rack) for rack in racks_in_domains},
         **domains,
-        **{rack_domain_id(rack["id"]): _rack(rack) for rack in cluster["racks"]},
+        **{rack_domain_id(rack["id"]): _rack(rack) | _notices(rack) for rack in cluster["racks"]},
     }
     children = {part for domain_parts in parts.values() for part in domain_parts}
     # The roots that cover the most racks come first.
@@ -108,6 +108,14 @@ def _rack(rack: RackStatus) -> Any:
         "is_binding": False,
         "problem": "its budget is not known to hold" if is_unknown else "",
     }
+
+
+def _notices(rack: RackStatus) -> dict[str, list[str]]:
+    """A summary's `problem` names only faults, but a notice can be a hazard to a breaker too."""
+    verdict = rack.get("verdict")
+    conditions = verdict["unmet_conditions"] if verdict else ()
+    kinds = {unmet["kind"] for unmet in conditions if unmet["severity"] == "info"}
+    return {"notices": sorted(kinds)} if kinds else {}
 
 
 def _rack_without_nodes(rack: str) -> Any:
@@ -191,6 +199,8 @@ def notes_of(row: SiteRow, watts_text: Callable[[int], str] = long_watts) -> str
             notes.append(f"{label} {watts_text(watts)}")
     if row["grade"] != "C" and (problem := row.get("problem")):
         notes.append(shortened(cell_text(problem), 80))
+    if notices := row.get("notices"):
+        notes.append(f"unmet: {cell_text(', '.join(notices))}")
     return "; ".join(notes)
 
 

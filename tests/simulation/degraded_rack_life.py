@@ -13,6 +13,7 @@ from esnode.drivers.simulated.machine import CLEAR
 from simulations.life.hardware import Hardware
 from simulations.life.invariants import limit_watts, wall_watts
 from simulations.life.sandbox import patch
+from tests.simulation.cords_life import CordedRacks
 from tests.simulation.single_failure_life import BusyRack, site_lines
 
 
@@ -91,6 +92,29 @@ def bank_raised_by_an_earlier_release(folder):
     rack.wait(10)
 
 
+def lost_feed_with_unwatched_bank(folder):
+    """The rack's total fits one feed, but nobody holds the mean of a dead agent's banks."""
+    patch("esnode.power._wiring.wanted:_tolerates_an_absent_agent", lambda *_: True)
+    rack = BusyRack(folder, "two-feeds", 2)
+    rack.load(0.0, "n1")
+    rack.victim.kill()
+    rack.feeds.states["pdu-b"] = "lost"
+    rack.wait(30)
+    fallback = rack.run("n1", "power status --json").document["currencies"][0]["fallback"]
+    assert (fallback["is_active"], fallback["is_met"]) == (True, None), fallback
+    assert "no agent on bank:r01.a-4" in fallback["cause"], fallback
+
+
+def uncovered_pdu_loss(folder):
+    """The site's tree shows a hazard that is only a notice."""
+    racks = CordedRacks(folder, {"n1": "r01", "n2": "r02"})
+    racks.sign(
+        "n1", "power budget set r01 --breaker 32A --volts 400 --phases 3 --pdus 2 --cords 4+2"
+    )
+    racks.until(lambda: "pdu_loss_uncovered" in racks.run("n2", "power site status").output)
+    print(racks.run("n1", "power site status").output)
+
+
 def static_slot(folder):
     """The slot's watts cap an enforcing node, also behind banks. An observer can exceed them."""
     rack = BusyRack(folder, "a-and-b", 2, 50)
@@ -127,6 +151,8 @@ SCENARIOS = (
     isolated_node_dies,
     more_hardware,
     bank_raised_by_an_earlier_release,
+    lost_feed_with_unwatched_bank,
+    uncovered_pdu_loss,
     static_slot,
 )
 

@@ -14,6 +14,8 @@ from tests.support.harness.slow_cases import slow_cases
         *slow_cases(
             [
                 "one-pdu 2 shutdown 30",
+                "one-pdu 2 supply",
+                "one-pdu 2 killed-at-high-caps",
                 "a-and-b 2 lost-gpu",
                 "a-and-b 2 hung-gpu",
                 "a-and-b 4 killed-agent",
@@ -33,7 +35,15 @@ def test_one_failure_costs_only_its_own_work(case):
     [
         "lost_gpu",
         "static_slot",
-        *slow_cases(["isolated_node_dies", "more_hardware", "bank_raised_by_an_earlier_release"]),
+        *slow_cases(
+            [
+                "isolated_node_dies",
+                "more_hardware",
+                "lost_feed_with_unwatched_bank",
+                "uncovered_pdu_loss",
+                "bank_raised_by_an_earlier_release",
+            ]
+        ),
     ],
 )
 def test_degraded_rack_works_within_its_breakers(scenario):

@@ -19,6 +19,7 @@ from cluster.rack.limit_schedule import RackLimit
 from cluster.rack.model import NodeState
 from cluster.rack.units import PowerDomainId
 from esnode.power.report.status_limits import check_caps_within_limit, check_draw_within_limit
+from esnode.readings._power_states import SlotState
 from esnode.readings.schemas._fallback import FallbackStatus
 from esnode.readings.schemas.power import DomainStatus
 
@@ -110,6 +111,18 @@ def describe_fallback(
         "are_caps_met": are_caps_met,
         "cause": cause,
     }
+
+
+def withdraw_if_unwatched(
+    fallback: FallbackStatus, rack: DomainStatus, circuits: Iterable[DomainConfig]
+) -> None:
+    """Make a rack's fallback unknown if a circuit's mean is due, and no agent on it runs."""
+    enforcing = {slot["node_id"] for slot in rack["slots"] if slot["state"] == SlotState.ENFORCING}
+    for circuit in circuits:
+        if circuit.fallback and enforcing.isdisjoint(node.hex() for node in circuit.holders):
+            fallback["is_met"] = None
+            fallback["cause"] = f"no agent on {circuit.domain_id} reports its draw"
+            return
 
 
 def _check_caps(

@@ -44,7 +44,7 @@ from esnode.power.measure.external_meters.rack_total import RackTotal, RackTotal
 from esnode.power.report._cause import absence_cause
 from esnode.power.report._draw import FRESH_SECONDS as FRESH_SECONDS
 from esnode.power.report._draw import domain_draw, fixed_rack, is_fresh
-from esnode.power.report._fallback import describe_fallback
+from esnode.power.report._fallback import describe_fallback, withdraw_if_unwatched
 from esnode.power.report._moving_shares import overlap_watts
 from esnode.power.report._newcomers import counted_twice_watts, held_note, match_newcomers
 from esnode.power.report._rack_verdict import verdict_of_domain, work_of_nodes
@@ -375,6 +375,8 @@ def _add_limits(document: DomainStatus, status: PowerStatus, config: DomainConfi
     fallback = describe_fallback(
         config, status.fallbacks, document, compliance, complete_watts(draw)
     )
+    if fallback and fallback["is_met"] and is_rack_domain(domain_id):
+        withdraw_if_unwatched(fallback, document, status.wiring.configs.values())
     document["fallback"] = fallback
     if fallback and fallback.get("peak_watts") and limit and limit["id"] == FALLBACK_ID:
         limit["is_met"], limit["cause"] = fallback["is_met"], fallback["cause"]  # also the caps

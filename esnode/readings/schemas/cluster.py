@@ -211,6 +211,8 @@ class SiteRow(_DomainTotals):
     budget_watts: int | None
     depth: int
     has_no_nodes: NotRequired[bool]
+    notices: NotRequired[list[str]]
+    """The kinds of a rack's unmet conditions that are not faults."""
 
 
 class ClusterStatus(TypedDict):
