@@ -4,11 +4,19 @@ import contextlib
 import os
 
 from cluster.base import system
-from esnode.cli.job._command_files import input_files, shell_code
+from esnode.cli.job._command_files import input_files, script_texts, shell_code
 from esnode.readings.schemas._job_spec import SpecDocument
-from esnode.workloads._model.caller import FILES_MAX, LIMIT_OPTIONS, PRIVATE_UMASK, CallerProcess
+from esnode.workloads._model.caller import (
+    FILES_MAX,
+    LIMIT_OPTIONS,
+    PRIVATE_UMASK,
+    CallerProcess,
+    caller_process,
+)
 from esnode.workloads._model.container_command import container_command
 from esnode.workloads._model.gpu_options import _without_comments
+from esnode.workloads._model.outside_sessions import uses_outside_session
+from esnode.workloads._model.script_arguments import code_with_arguments
 from esnode.workloads._model.several_nodes import spans_several_nodes
 from esnode.workloads.supervisor._submitted_files import checksum
 
@@ -25,19 +33,30 @@ def add_caller_process(
         directory = _default_directory(document)
 
     paths: list[str] = []
-    code = ""
+    code = all_code = ""
     # In a private directory, only absolute names refer to existing files.
     with contextlib.suppress(OSError), contextlib.chdir(document.get("workdir", directory or "/")):
         paths = input_files(command)[:FILES_MAX]
-        code = _without_comments("\n".join(shell_code(command).values()))
+        scripts = {
+            path: _without_comments(text) for path, text in shell_code(command).items() if path
+        }
+        code = _without_comments(code_with_arguments(command, scripts))
+        all_code = _without_comments("\n".join(script_texts(command)))
     caller = CallerProcess(
         umask=PRIVATE_UMASK if has_private_defaults else _umask(),
         limits={name: system._resource_limits(name)[0] for name in LIMIT_OPTIONS},
         directory=directory,
         files={path: value for path in paths if (value := checksum(path))},
         has_several_nodes=spans_several_nodes(code, document["environment"]),
+        uses_outside_session=uses_outside_session(all_code),
     )
     document["environment"] |= caller.variables()
+
+
+def changed_since_submission(document: SpecDocument) -> list[str]:
+    """Return the job's files that have other content here. An unreadable file does not count."""
+    files = caller_process(document.get("environment", {})).files
+    return [path for path, known in files.items() if checksum(path) not in (None, known)]
 
 
 def _umask() -> int:

@@ -45,6 +45,13 @@ def _refuse_unsupported(ctx: click.Context, option: click.Parameter, value: str 
         fail(f"--{option.name} is not supported. {SINGLE_NODE_ONLY}{choose}", code=EXIT_USAGE)
 
 
+class _FlagOrVariable(click.Option):
+    """A flag takes no value, so an invalid value can only be that of its variable."""
+
+    def get_error_hint(self, ctx: click.Context | None) -> str:
+        return f"the environment variable {self.envvar}"
+
+
 _unsupported = partial(click.option, hidden=True, expose_value=False, callback=_refuse_unsupported)
 
 
@@ -102,6 +109,7 @@ _unsupported = partial(click.option, hidden=True, expose_value=False, callback=_
 @click.option(
     "--private-defaults",
     is_flag=True,
+    cls=_FlagOrVariable,
     envvar="ESNODE_PRIVATE_JOB_DEFAULTS",
     help="Use umask 077, and a private directory unless the command uses a local file, as before "
     "0.8.0. Also: ESNODE_PRIVATE_JOB_DEFAULTS=1.",

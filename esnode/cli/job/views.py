@@ -22,6 +22,7 @@ from esnode.cli.job.cluster_jobs import TIMEOUT_SECONDS
 from esnode.cli.job.routing import locate_job, with_routing
 from esnode.cli.shared.interrupts import until_interrupted
 from esnode.cli.shared.options import control_endpoint, exits_on_error, note, with_socket
+from esnode.cli.shared.remote import is_remote
 from esnode.cli.shared.text import (
     UNKNOWN,
     echo,
@@ -228,7 +229,7 @@ def show(ctx: click.Context, job: str, socket_path: str | None, *, as_json: bool
         held = held_job(control_endpoint(ctx, socket_path), document["id"])
         facts = _facts_of_untraced(document, trace, held)
     else:
-        facts = _facts(document)
+        facts = _facts(document) + _pending_changes(ctx, document)
     for name, value in facts:
         echo(f"{name:<12}{one_line(value)}")
     if trace:
@@ -357,6 +358,19 @@ def _facts_of_untraced(
     if trace.get("is_cancelled_after_removal"):
         state = "cancelled"
     return [*facts, ("state", state), ("last node", trace["node_name"] or UNKNOWN)]
+
+
+def _pending_changes(ctx: click.Context, job: ShownJob) -> list[tuple[str, str]]:
+    """Compare a waiting job's files here, because the agent must not read a user's files."""
+    from esnode.cli.job._caller_process import changed_since_submission
+
+    spec = job.get("spec")
+    if not spec or job["result"] or job["state"] in LIVE_STATES or is_remote(ctx):
+        return []
+    return [
+        ("warning", f"{path} has changed since the submission; the job will get the new version")
+        for path in changed_since_submission(spec)
+    ]
 
 
 def _facts(job: ShownJob) -> list[tuple[str, str]]:

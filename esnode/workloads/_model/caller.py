@@ -14,7 +14,8 @@ _LIMITS = "JOB_RLIMITS_FOR_ESNODE"
 _DIRECTORY = "JOB_DIRECTORY_FOR_ESNODE"
 _FILES = "JOB_FILES_FOR_ESNODE"
 _SEVERAL_NODES = "JOB_SEVERAL_NODES_FOR_ESNODE"
-CALLER_VARIABLES = (_UMASK, _LIMITS, _DIRECTORY, _FILES, _SEVERAL_NODES)
+_OUTSIDE_SESSION = "JOB_OUTSIDE_SESSION_FOR_ESNODE"
+CALLER_VARIABLES = (_UMASK, _LIMITS, _DIRECTORY, _FILES, _SEVERAL_NODES, _OUTSIDE_SESSION)
 FILES_MAX = 32
 _FILES_CHARACTERS_MAX = 4096
 """The spec must still fit into a migration's message."""
@@ -36,6 +37,8 @@ class CallerProcess(NamedTuple):
     """The checksums of the command's scripts and configuration files, by absolute path."""
     has_several_nodes: bool = False
     """The command or its scripts start one part of a training on several nodes."""
+    uses_outside_session: bool = False
+    """The command or its scripts address a tmux or screen session that they do not start."""
 
     def variables(self) -> dict[str, str]:
         """Return the variables that `caller_process` reads."""
@@ -45,6 +48,7 @@ class CallerProcess(NamedTuple):
             **({_DIRECTORY: self.directory} if self.directory else {}),
             **({_FILES: _encode_files(self.files)} if self.files else {}),
             **({_SEVERAL_NODES: "1"} if self.has_several_nodes else {}),
+            **({_OUTSIDE_SESSION: "1"} if self.uses_outside_session else {}),
         }
 
 
@@ -59,6 +63,7 @@ def caller_process(environment: Mapping[str, str]) -> CallerProcess:
         directory=directory if directory.startswith("/") else None,
         files=_decode_files(environment.get(_FILES, "")),
         has_several_nodes=environment.get(_SEVERAL_NODES) == "1",
+        uses_outside_session=environment.get(_OUTSIDE_SESSION) == "1",
     )
 
 

@@ -23,7 +23,9 @@ from esnode.workloads._model.container_command import container_command
 from esnode.workloads._model.gpu_options import on_own_gpus
 from esnode.workloads._model.job import Job
 from esnode.workloads._model.outcome import may_restart_after_interruption
+from esnode.workloads._model.outside_sessions import uses_outside_session
 from esnode.workloads._model.program import PATH
+from esnode.workloads._model.script_arguments import code_with_arguments
 from esnode.workloads._model.several_nodes import spans_several_nodes
 from esnode.workloads._model.spec import JobSpec
 from esnode.workloads._process.adapters import JobAllocation, StartRefused
@@ -151,9 +153,12 @@ def launch_document(
     for name in (*CALLER_VARIABLES, *inherited.dropped_variables):
         environment.pop(name, None)
     caller = caller_process(dict(spec.environment))
-    own = {**(ports or {}), **(sockets or {})}
+    own = dict(ports or {})
     # A job from the library or an older command has only its command line to judge by.
-    if caller.has_several_nodes or spans_several_nodes(" ".join(spec.command), environment):
+    code = code_with_arguments(spec.command, {})
+    if not (caller.uses_outside_session or uses_outside_session(code)):
+        own |= sockets or {}
+    if caller.has_several_nodes or spans_several_nodes(code, environment):
         own = {name: value for name, value in own.items() if name not in MASTER_VARIABLES}
     environment = own | environment  # a value that the user has set stays
     if spec.is_instrumented:
@@ -188,6 +193,7 @@ def launch_document(
         "nice": 0,
         "umask": caller.umask,
         "files": dict(caller.files),
+        "socket_directories": sorted(set((sockets or {}).values())),
         "limits": dict(inherited.limits),
         "notes": list(inherited.notes),
         "stop": {

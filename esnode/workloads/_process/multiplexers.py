@@ -6,17 +6,14 @@ the job's GPUs nor its end, so each attempt gets a socket directory of its own.
 
 import contextlib
 import os
-import shutil
 import tempfile
 from pathlib import Path
 
 from esnode.workloads._model.job import Owner
 from esnode.workloads._process.launch import WORK
+from esnode.workloads.supervisor._socket_directory import PREFIX, remove_directory
 
 _VARIABLES = ("TMUX_TMPDIR", "SCREENDIR")
-_PARENT = Path("/tmp")
-"""A socket's path is limited to 107 bytes, which one in the state directory can exceed."""
-_PREFIX = "esnode-job-"
 _LINK = "sockets"
 """In the job's directory, so that a restarted agent finds the socket directory."""
 
@@ -25,7 +22,7 @@ def create_socket_directory(folder: Path, owner: Owner) -> dict[str, str]:
     """Return the variables that name a new directory. Raises `OSError`."""
     remove_socket_directory(folder, owner)
     try:
-        path = tempfile.mkdtemp(prefix=_PREFIX, dir=_PARENT)
+        path = tempfile.mkdtemp(prefix=os.path.basename(PREFIX), dir=os.path.dirname(PREFIX))
     except OSError:  # a full or read-only /tmp must not prevent a start
         return dict.fromkeys(_VARIABLES, str(folder / WORK))
     (folder / _LINK).symlink_to(path)
@@ -35,10 +32,8 @@ def create_socket_directory(folder: Path, owner: Owner) -> dict[str, str]:
 
 
 def remove_socket_directory(folder: Path, owner: Owner) -> None:
-    """Remove the directory of the job's last attempt, as far as possible."""
-    with contextlib.suppress(OSError, RecursionError):
+    """Remove the directory of the job's last attempt, in case its supervisor was killed."""
+    with contextlib.suppress(OSError):
         path = (folder / _LINK).readlink()
         (folder / _LINK).unlink()
-        # After a reboot, another user may have taken the name. `rmtree` follows no link.
-        if path.match(f"{_PARENT}/{_PREFIX}*") and path.lstat().st_uid == owner.uid:
-            shutil.rmtree(path)
+        remove_directory(str(path), owner.uid)

@@ -24,6 +24,7 @@ for _ in "supervisor", "workloads", "esnode":
     ROOT = os.path.dirname(ROOT)
 sys.path.append(ROOT)  # isolated mode does not find the package otherwise
 
+from esnode.workloads.supervisor import _socket_directory  # noqa: E402  # needs the path
 from esnode.workloads.supervisor.loop import JobSupervisor, read_fence  # noqa: E402  # needs the path
 
 LAUNCH_SCHEMA = "esnode.job_launch/1"
@@ -74,6 +75,8 @@ def main(arguments: list[str]) -> int:
     wait_for_end_of(parent_pid)
     detach()
     supervisor.run()
+    for directory in launch.get("socket_directories", ()):  # the agent may never return
+        _socket_directory.remove_directory(directory, launch["uid"])
     return 0
 
 

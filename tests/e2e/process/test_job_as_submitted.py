@@ -3,6 +3,9 @@
 import json
 import os
 import re
+import shutil
+import subprocess
+import tempfile
 from contextlib import ExitStack
 
 import pytest
@@ -72,6 +75,8 @@ def test_a_script_that_is_edited_while_its_job_waits_is_named(user, tmp_path, no
 
     script.write_text("echo trains with 0.01")
     second, (warning,) = user.submit("--gpus=1", "--", "bash", "run.sh", node=node)
+    assert f"{script} has changed since the submission" in user.job("show", first).stdout
+    assert "has changed" not in user.job("show", second).stdout
     (tmp_path / "go").touch()
 
     assert not no_warnings
@@ -162,3 +167,38 @@ def test_two_jobs_of_one_training_get_the_same_port(user, tmp_path):
     second, _ = user.submit("--", "bash", "run.sh", "1")
 
     assert user.final_log(first) == user.final_log(second) == "29500\n"
+
+
+@pytest.mark.parametrize("count", ["1", "2"])
+@pytest.mark.parametrize("script", ["run.sh", "outer.sh", "-c"])
+def test_an_argument_of_the_script_decides_on_the_port(user, tmp_path, script, count):
+    line = 'N=${1:-4}; : torchrun --nnodes "$N" --node_rank 0; echo ${PET_MASTER_PORT-29500}'
+    (tmp_path / "run.sh").write_text(line)
+    (tmp_path / "outer.sh").write_text('bash run.sh "$2"')
+    words = {"run.sh": [], "outer.sh": ["1"], "-c": [line, "name"]}[script]
+
+    job, _ = user.submit("--", "bash", script, *words, count)
+
+    assert (user.final_log(job) == "29500\n") is (count == "2")
+
+
+@pytest.mark.skipif(not shutil.which("tmux"), reason="needs tmux")
+def test_a_script_reaches_a_tmux_session_that_it_has_not_started(user, tmp_path):
+    with tempfile.TemporaryDirectory(dir="/tmp") as default:  # stands for tmux's default
+        login = {"PATH": os.environ["PATH"], "TMUX_TMPDIR": default}
+        (tmp_path / "run.sh").write_text(
+            f"export TMUX_TMPDIR=${{TMUX_TMPDIR-{default}}}; tmux display -pt desk '#S' || :"
+        )
+        subprocess.run(["tmux", "new", "-ds", "desk", "sleep 280"], env=login, check=True)
+        try:
+            assert user.final_log(user.submit("--", "bash", "run.sh")[0]) == "desk\n"
+        finally:
+            subprocess.run(["tmux", "kill-server"], env=login, check=True)
+
+
+def test_an_invalid_variable_is_named(tmp_path):
+    done = run_esnode(tmp_path, "job", "submit", "--", "true", ESNODE_PRIVATE_JOB_DEFAULTS="maybe")
+
+    assert done.returncode == 2
+    assert "ESNODE_PRIVATE_JOB_DEFAULTS" in done.stderr
+    assert "--private-defaults" not in done.stderr

@@ -10,7 +10,7 @@ import pytest
 
 from esnode.workloads._model.caller import CallerProcess
 from esnode.workloads.supervisor._submitted_files import checksum
-from tests.support.harness.agents import needs_root
+from tests.support.harness.agents import needs_root, wait_until
 from tests.support.harness.job_processes import NOBODY, bench, is_alive
 
 pytestmark = pytest.mark.process
@@ -95,3 +95,11 @@ def test_a_window_stays_in_the_job_beside_an_earlier_server(
         assert not os.path.exists(sockets)
     finally:
         subprocess.run(end.split(), env=login, check=True)
+
+
+@pytest.mark.parametrize("use", ["true", "mkdir $TMUX_TMPDIR/used"])
+def test_the_socket_directory_is_removed_without_an_agent(jobs, public, use):
+    jobs.bash(f"{use}; echo $TMUX_TMPDIR > {public}/seen")
+    sockets = Path(jobs.wait_for_text(public / "seen").strip())
+
+    wait_until(lambda: not sockets.exists(), seconds=10, why="the removal")

@@ -18,6 +18,8 @@ from esnode.workloads._model.caller import (
     caller_process,
 )
 from esnode.workloads._model.job import Owner
+from esnode.workloads._model.outside_sessions import uses_outside_session
+from esnode.workloads._model.script_arguments import code_with_arguments
 from esnode.workloads._model.several_nodes import spans_several_nodes
 from esnode.workloads._process import ports
 from esnode.workloads._process.adapters import JobAllocation
@@ -179,3 +181,27 @@ def test_a_count_of_two_nodes_holds_in_any_script(code):
     spans_several_nodes(code, {"N": code})
 
     assert spans_several_nodes(f"torchrun --nnodes 2 a.py\n{code}", {})
+
+
+@pytest.mark.parametrize(
+    "script", ["shift; torchrun --nnodes $1", "run() { torchrun --nnodes $1; }; run 2"]
+)
+def test_a_renumbered_argument_is_not_taken_for_one_node(script):
+    assert spans_several_nodes(code_with_arguments(["./a.sh", "1", "2"], {"a.sh": script}), {})
+
+
+@pytest.mark.parametrize(
+    ("code", "is_outside"),
+    [
+        ("tmux send-keys -t desk done Enter", True),
+        ("subprocess.run(['tmux', 'new-window', 'top'])", True),
+        ("screen -S desk -X stuff done", True),
+        ("tmux new -ds own top; tmux send -t desk:0 done", True),
+        ("tmux has -t own || tmux new -ds own; tmux send -t own:0 top", False),
+        ("N=own; tmux new -ds $N; tmux send -t own top", False),
+        ("screen -dmS own; screen -S own -X stuff top", False),
+        ("tmux", False),
+    ],
+)
+def test_only_a_session_that_the_script_does_not_start_is_outside(code, is_outside):
+    assert uses_outside_session(code) is is_outside
