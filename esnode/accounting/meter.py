@@ -34,6 +34,7 @@ from esnode.power.capacity.uncapped_draw import UncappedDraws
 from esnode.readings._speed_curves import Points
 from esnode.readings.gpu import GpuReading
 from esnode.readings.snapshot import GpuState, Snapshot
+from esnode.workloads._inventory.holders import declared_user, split_by_user
 from esnode.workloads._inventory.unused import UNUSED_AFTER_SECONDS, UnusedGpus
 from esnode.workloads._inventory.workloads import SCHEDULED_KINDS, UNMANAGED, Workload
 from esnode.workloads._placement.running_curve import running_curve
@@ -139,7 +140,11 @@ class UsageMeter:
     ) -> None:
         """Account the time since each GPU's previous reading."""
         readings = {gpu.uuid: gpu.reading for gpu in snapshot.gpus if gpu.reading}
-        consumers = [(workload, self._identify(workload)) for workload in workloads]
+        consumers = [
+            (part, self._identify(part))
+            for workload in workloads
+            for part in split_by_user(workload)
+        ]
         self._draws.observe(snapshot)
         self._unused.observe(snapshot, workloads)
         self._keys = {consumer: workload.key for workload, consumer in consumers}
@@ -256,6 +261,8 @@ class UsageMeter:
                 )
                 hour = int(context.unix_seconds // HOUR_SECONDS)
                 self._usage(hour, consumer, context).saved_joules += new_saved_joules
+                # The part of another user has the same key.
+                self._optimizer_joules[workload.key] = optimizer_total_joules
             elif draw_ratio and speed and speed.is_capped:
                 gpu = gpu_readings[0]
                 if context.limit_source(gpu.identity.uuid) == "policy":
@@ -430,12 +437,9 @@ def _consumer(workload: Workload) -> Consumer:
     kind = workload.manager
     job = workload.tracked
     name = workload.name
-    user = workload.labels.get("user", "")
-    if kind == "kubernetes":
-        user = workload.id.rpartition("/")[0]
-    elif job is not None:
+    user = declared_user(workload)
+    if job is not None and kind != "kubernetes":
         name = job.job.name
-        user = job.job.user
     return Consumer(kind, _storable(workload.id), _storable(name), _storable(user))
 
 

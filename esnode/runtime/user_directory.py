@@ -1,5 +1,6 @@
 """User lookups in a thread with a timeout, because NSS back ends (LDAP, SSSD) can hang."""
 
+import math
 from collections.abc import Callable
 from functools import partial
 from typing import TypeVar
@@ -12,6 +13,7 @@ Answer = TypeVar("Answer")
 
 DEADLINE_SECONDS = 3.0
 _LOOKUPS_MAX = 4
+_RETRY_SECONDS = 300.0
 _limiter = trio.CapacityLimiter(_LOOKUPS_MAX)
 """Dedicated, so that hung lookups cannot exhaust the shared thread pool."""
 
@@ -35,3 +37,23 @@ async def name_of(user_id: int) -> str:
         return (await run_user_lookup(partial(system.find_user, user_id))).pw_name
     except (KeyError, UserLookupTimeout):
         return str(user_id)
+
+
+class _UserNames:
+    """Remembers the names of UIDs, because telemetry knows only the UID of a process."""
+
+    def __init__(self) -> None:
+        self._names: dict[str, str] = {}
+        self._retry_at: dict[str, float] = {}
+
+    def get(self, user: str) -> str:
+        """Return the name if it has been looked up, and otherwise `user` itself."""
+        return self._names.get(user, user)
+
+    async def look_up(self, user: str) -> str:
+        """Return the name of a user that is given by name or by UID."""
+        is_unknown = user.isdecimal() and len(user) < 10 and self.get(user) == user
+        if is_unknown and trio.current_time() >= self._retry_at.get(user, -math.inf):
+            self._names[user] = await name_of(int(user))
+            self._retry_at[user] = trio.current_time() + _RETRY_SECONDS
+        return self.get(user)

@@ -23,8 +23,10 @@ from esnode.readings.schemas._jobs import JobExplanation
 from esnode.readings.snapshot import Snapshot
 from esnode.runtime._beat import until_snapshot
 from esnode.runtime.clock import monotonic_seconds
+from esnode.runtime.user_directory import _UserNames
 from esnode.workloads._inventory.current import Inventory
 from esnode.workloads._inventory.external import ExternalWorkloads
+from esnode.workloads._inventory.holders import users_of
 from esnode.workloads._inventory.lost_gpus import lost_gpus
 from esnode.workloads._inventory.metering import JobMeter
 from esnode.workloads._inventory.stray_processes import stray_process
@@ -110,6 +112,7 @@ class WorkloadManager:
         self.tasks = Tasks()
         """Tasks of the legacy orchestrator API."""
         self.terminals = TerminalContacts()
+        self.user_names = _UserNames()
         self.started = trio.Event()
         """Set once the journal is loaded and running jobs are adopted."""
         self._nursery: trio.Nursery | None = None
@@ -220,6 +223,7 @@ class WorkloadManager:
                 try:
                     await self._enforce_time_limits()
                     await self._cancel_abandoned()
+                    await self._look_up_gpu_users()
                     await self._decide()
                 except Exception as fault:  # keep monitoring running jobs
                     log.exception("jobs_not_placed")
@@ -542,6 +546,14 @@ class WorkloadManager:
         for job_id in self.terminals.abandoned(self.job_table.held(*HELD), trio.current_time()):
             with suppress(JobRefused):  # the next pass retries
                 await self.stop(job_id, StopPurpose.CANCEL, by="esnode", reason=DISCONNECTED)
+
+    async def _look_up_gpu_users(self) -> None:
+        """Find the names under which processes outside the queue count in its order."""
+        if self.snapshot is None or not self.others.now:
+            return
+        for workload in self.inventory.workloads(self.snapshot):
+            for user in {user for gpu in workload.gpus for user in users_of(workload, gpu)}:
+                await self.user_names.look_up(user)
 
     async def _decide(self) -> None:
         now = self.deps.unix_clock()

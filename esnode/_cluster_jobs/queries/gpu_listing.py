@@ -19,10 +19,9 @@ from esnode.readings._job_states import GpuUse
 from esnode.readings.gpu import GpuReading
 from esnode.readings.schemas.gpus import ClusterGpus, GpuRow
 from esnode.readings.snapshot import GpuState, Snapshot
-from esnode.runtime.user_directory import name_of
 from esnode.telemetry._gpu_problems import faulty_gpus
 from esnode.workloads._inventory.capping import is_power_capped
-from esnode.workloads._inventory.holders import owner_of
+from esnode.workloads._inventory.holders import owner_of, users_of
 from esnode.workloads._inventory.workloads import UNMANAGED, Workload
 from esnode.workloads._placement.machine import is_in_use
 from esnode.workloads.scheduler._availability import Availability
@@ -48,7 +47,6 @@ class GpuLister:
         self._querying = trio.Lock()
         self._cache: dict[str, tuple[float, ClusterGpus]] = {}
         """Expiry time and document, by rack."""
-        self._user_names: dict[str, str] = {}
 
     async def answer(self, peer: NodeIdentity, request: bytes) -> Iterable[bytes]:
         """Serve this node's GPUs to a peer."""
@@ -138,13 +136,10 @@ class GpuLister:
         unused = [work.inventory.unused.of(workload, [gpu]) for workload in holders]
         seconds = [int(period.seconds) for period in unused if period is not None]
         row["unused_seconds"] = max(seconds, default=None)
-        row["users"] = [user for workload in holders for user in _users(workload, gpu)]
+        row["users"] = [user for workload in holders for user in users_of(workload, gpu)]
 
     async def _user_name(self, user: str) -> str:
-        """Telemetry knows only the UID of a process."""
-        if user.isdecimal() and len(user) < 10 and user not in self._user_names:
-            self._user_names[user] = await name_of(int(user))
-        return printable(self._user_names.get(user, user)[:128])
+        return printable((await self._jobs.work.user_names.look_up(user))[:128])
 
     def _holders(self, snapshot: Snapshot, gpu: str) -> list[str]:
         """Return the display names of the workloads that use a GPU."""
@@ -179,21 +174,6 @@ def _has_failed_driver(snapshot: Snapshot) -> bool:
         source.name == "gpu" and source.state in ("failed", "stalled")
         for source in snapshot.sources
     )
-
-
-def _users(workload: Workload, gpu: str) -> list[str]:
-    """Return the names or UIDs of those who run a workload on a GPU."""
-    if workload.manager == "kubernetes":
-        user = workload.id.rpartition("/")[0]
-    else:
-        user = workload.tracked.job.user if workload.tracked else workload.labels.get("user", "")
-    if user:
-        return [user]
-    return [
-        entry.process.user
-        for entry in workload.processes
-        if entry.gpu == gpu and entry.process.user
-    ]
 
 
 def _row(node_name: str, gpu: GpuState, jobs: list[str]) -> GpuRow:

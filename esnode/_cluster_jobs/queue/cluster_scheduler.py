@@ -246,6 +246,16 @@ class ClusterScheduler:
 
     def wait_reason(self, job: Job, local_reason: str) -> str:
         """Return why no node starts a queued job; empty if one can, or only this node counts."""
+        if reason := self._searched_wait_reason(job, local_reason):
+            return reason
+        # A job far back in the queue makes no search, and this node's GPUs are not its only ones.
+        is_waiting = self.queue.peers and not self.queue.is_starting(job.id)
+        is_restricted = job.spec is None or job.spec.nodes or job.spec.racks or job.spec.is_pinned
+        if is_waiting and not is_restricted and _is_busy_refusal(local_reason):
+            return f"waiting for its turn, with {self.queue.describe_free_gpus()}"
+        return ""
+
+    def _searched_wait_reason(self, job: Job, local_reason: str) -> str:
         group, index = self.queue.place_of(job.id) or (None, 0)
         if group is None or not index or group.jobs[0].id not in self._looked:
             return self._own_wait_reason(job, local_reason)
@@ -300,8 +310,7 @@ class ClusterScheduler:
         unasked_count = 0 if is_restricted else max(0, search.not_asked_count - len(skipped))
         unasked = f"other nodes, full or not asked: {unasked_count}" if unasked_count else ""
         summary = _describe_full_nodes(reasons) or _summarize_refusals(reasons)
-        details = "; ".join(filter(None, (summary, unasked))) or "the nodes are full"
-        return f"no node can start the job now: {details}"
+        return "; ".join(filter(None, (summary, unasked))) or "the nodes are full"
 
     def wake(self) -> None:
         """Trigger a search after a submission."""

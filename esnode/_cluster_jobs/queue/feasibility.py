@@ -26,7 +26,7 @@ from esnode.migration._transfer.job_wire import (
     why_newer_agent_is_needed,
 )
 from esnode.workloads._model.job import Owner
-from esnode.workloads._model.spec import JobSpec, newest_field
+from esnode.workloads._model.spec import JobSpec
 from esnode.workloads._placement.requirements import is_selected, missing_files, missing_hardware
 
 if TYPE_CHECKING:
@@ -253,9 +253,6 @@ class FeasibilityChecker:
 
 
 def _failed(error: PeerRequestFailed, spec: JobSpec) -> _Verdict:
-    if error.is_refused and (key := newest_field(spec)):
-        reason = f"the agent does not support `{key.path}` and {UNSUPPORTED}"
-        return _Verdict(reason, is_certain=False)
     if error.is_refused and (reason := why_newer_agent_is_needed(spec)):
         return _Verdict(reason, is_certain=False)
     reason = f"the agent {UNSUPPORTED}" if error.is_refused else error.code or "unreachable"

@@ -71,6 +71,7 @@ def make_workloads(
         is_preemption_off=config.control_preemption == "off",
         refusals=heat.excluded_gpus,
         risk_scores=risk_scores,
+        user_name=lambda user: workloads.user_names.get(user),
         snapshot_age_seconds=lambda snapshot: monotonic_seconds() - snapshot.taken_at_seconds,
         prefers_cuda_uuids=config.job_cuda_visible_devices == "uuids",
     )

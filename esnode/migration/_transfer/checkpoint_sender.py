@@ -10,7 +10,6 @@ from functools import partial
 
 from cluster.base.ids import NodeId
 from cluster.rack.migration.effects import Checkpoint
-from esnode.federation.fanout import UNSUPPORTED
 from esnode.migration._transfer.checkpoint_receiver import (
     CheckpointReceiver,
     checkpoint_location,
@@ -98,9 +97,6 @@ class CheckpointSender(CheckpointProvider):
 
     async def _check_for_older_agent(self, job: Job, seconds: float) -> None:
         """An agent before 0.6.0 applies the rules for copying to shared storage too."""
-        assert job.spec is not None
-        if job.spec.checkpoint_path.startswith("/"):
-            raise CheckpointRefused(f"the agent {UNSUPPORTED} for an absolute checkpoint.path")
         try:
             await self._scan(job, seconds)
         except CheckpointRefused as refused:

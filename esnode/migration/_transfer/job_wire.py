@@ -28,13 +28,14 @@ from esnode.workloads._model.container_command import container_command
 from esnode.workloads._model.ids import JobId
 from esnode.workloads._model.job import Job, Owner, Phase
 from esnode.workloads._model.records import JobHistory
-from esnode.workloads._model.spec import JobSpec
+from esnode.workloads._model.spec import JobSpec, newest_field
 from esnode.workloads._model.spec_parser import SpecRefused, document_of, spec_of
 from esnode.workloads._process.runnable import PATHS_MAX, named_paths
 
 MOVES_MAX = 8
 """How many of a job's latest migration times are sent."""
 _FORMAT = 1
+_CONTAINERS_SINCE = (0, 6)
 _CONTAINER_KEY = "owns_container"
 """Agents before 0.6.0 cannot stop a container. They refuse a spec with this unknown field."""
 _ID_MAX = 2**32 - 2
@@ -121,15 +122,18 @@ def with_history(work: bytes, job: Job) -> bytes:
         return work
 
 
-def why_newer_agent_is_needed(spec: JobSpec) -> str:
-    """Return why older agents refuse a job that uses one of the later features."""
-    if spec.is_interactive:
-        return "the agent needs an upgrade for `interactive`"
-    if spec.resume_arguments:
-        return "the agent needs an upgrade for `checkpoint.resume_args`"
-    if container_command(spec.command):
+def why_newer_agent_is_needed(spec: JobSpec, *, since: tuple[int, int] = (0, 0)) -> str:
+    """Return why older agents refuse a job that uses one of the later features.
+
+    Fields from before the release `since` do not count, for an agent that may well have them.
+    """
+    key = newest_field(spec)
+    if container_command(spec.command) and (key is None or key.since <= _CONTAINERS_SINCE):
         return "the agent needs an upgrade to stop a container"
-    return "the agent needs an upgrade for `instrument`" if spec.is_instrumented else ""
+    if key is None or key.since < since:
+        return ""
+    feature = f"an absolute {key.path}" if key.path == "checkpoint.path" else f"`{key.path}`"
+    return f"the agent needs an upgrade for {feature}"
 
 
 def explain_refusal(reason: str, spec: JobSpec) -> str:

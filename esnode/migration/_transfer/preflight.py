@@ -31,6 +31,8 @@ from esnode.workloads._model.job import Job
 PREFLIGHT_RPC = "job-preflight/1"
 PROBE_SECONDS = 8.0
 """Below the timeout of a peer request."""
+_FIRST_RELEASE = (0, 6)
+"""The first release whose agents answer these checks."""
 PROBES_MAX = 4
 """Concurrent probe processes, for each of the two roles."""
 VISIBLE_SECONDS = 65.0
@@ -75,7 +77,7 @@ class PreflightClient:
         try:
             await self._ask(to, Request(await _encode(job, saved_bytes)))
         except PreflightUnsupported:
-            if reason := why_newer_agent_is_needed(job.spec):
+            if reason := why_newer_agent_is_needed(job.spec, since=_FIRST_RELEASE):
                 raise CheckpointRefused(reason) from None
             raise
 

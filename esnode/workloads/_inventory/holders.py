@@ -7,6 +7,7 @@ may be stale, so the description gives its source and age.
 
 from collections.abc import Sequence
 
+from cluster.base.structs import replace
 from esnode.readings.gpu import ProcessOwner
 from esnode.workloads._inventory.workloads import UNMANAGED, Workload
 
@@ -14,6 +15,35 @@ from esnode.workloads._inventory.workloads import UNMANAGED, Workload
 def owner_of(workload: Workload) -> ProcessOwner:
     """Return the workload's manager and name."""
     return ProcessOwner(kind=workload.manager, name=workload.name)
+
+
+def declared_user(workload: Workload) -> str:
+    """Return the user that the workload's manager names; empty if none. A pod has a namespace."""
+    if workload.manager == "kubernetes":
+        return workload.id.rpartition("/")[0]
+    return workload.tracked.job.user if workload.tracked else workload.labels.get("user", "")
+
+
+def users_of(workload: Workload, gpu: str) -> list[str]:
+    """Return the names or UIDs for which a GPU counts: in lists, the queue and the report."""
+    if user := declared_user(workload):
+        return [user]
+    users = (entry.process.user for entry in workload.processes if entry.gpu == gpu)
+    return list(dict.fromkeys(filter(None, users)))
+
+
+def split_by_user(workload: Workload) -> list[Workload]:
+    """Divide a workload that names no user among the users of its processes."""
+    if declared_user(workload) or workload.tracked or not workload.processes:
+        return [workload]
+    gpus_by_user: dict[str, list[str]] = {}
+    for gpu in workload.gpus:
+        for user in users_of(workload, gpu) or [""]:
+            gpus_by_user.setdefault(user, []).append(gpu)
+    return [
+        replace(workload, gpus=tuple(gpus), labels=workload.labels | {"user": user})
+        for user, gpus in gpus_by_user.items()
+    ]
 
 
 def describe_holders(holders: Sequence[Workload], gpu: str) -> str:

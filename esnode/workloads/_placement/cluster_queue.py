@@ -97,6 +97,8 @@ class ClusterQueue:
     """By node ID."""
     held_for_peers_count: int = 0
     """What the peers say that their jobs hold here. A node without waiting jobs has no plan."""
+    outside_gpus: tuple[tuple[str, int], ...] = ()
+    """This node's GPUs that each user occupies outside the queue."""
     report: QueueReport = field(default_factory=QueueReport)
     plan: Plan = _NO_PLAN
     groups: Mapping[str, LocalGroup] = field(default_factory=dict)
@@ -136,24 +138,34 @@ class ClusterQueue:
         report = msgspec.structs.replace(
             describe_capacity(machine, placed.values(), is_open=self.is_open()),
             last_starts=self._last_starts,
+            outside_gpus=self.outside_gpus,
             departures=self._describe_departures(now),
             groups=self._describe_groups(node, machine, rules, now),
         )
         if report != self.report:
             report = within_size_limit(report)
         reports = {node_id: self._report_of(node_id) for node_id in self.peers} | {node.id: report}
-        if reports == self._reports and rules == self._rules:
+        if (
+            reports == self._reports
+            and rules == self._rules
+            and not self._has_backfill_expired(now)
+        ):
             return
         self.report = report
         self._reports = reports
         self._rules = rules
         self._forecast = None
-        self.plan = plan_queue(reports, rules)
+        self.plan = plan_queue(reports, rules, now)
         self.own_turns = {
             self._job_of(turn).id: turn for turn in self.plan.turns if turn.owner == node.id
         }
         self._note_claims(now)
         self.on_change()
+
+    def _has_backfill_expired(self, now: float) -> bool:
+        """Whether a job that has not started yet would no longer end before the holder's start."""
+        has_backfill = any(turn.is_backfill for turn in self.plan.turns)
+        return has_backfill and plan_queue(self._reports, self._rules, now) != self.plan
 
     def _regroup(self, job_table: JobTable, reserved: frozenset[JobId], now: float) -> None:
         grouped_for = job_table, job_table.revision, reserved, now // _AGEING_STEP_SECONDS
@@ -338,7 +350,9 @@ class ClusterQueue:
             request = limited_request(unlimited, user_of(job.owner), self._rules)
             if (position := positions.get(job.id)) is not None:
                 may_reserve = self._may_reserve(turns[position])
-                request = replace(request, position=position, may_reserve=may_reserve)
+                request = replace(
+                    request, position=self._local_position(position), may_reserve=may_reserve
+                )
             elif job.id in self._places:
                 # The rest of a blocked group, or a job behind the last free GPU.
                 first = blocked.get(self._places[job.id][0].key)
@@ -350,10 +364,28 @@ class ClusterQueue:
         # A job of this node that is held back, for a search or a backup, keeps its GPUs too.
         known = {request.job for request in requests}
         return requests + [
-            _claim_request(turn, self._id_of(turn), position)
+            _claim_request(turn, self._id_of(turn), self._local_position(position))
             for position, turn in enumerate(turns)
             if self.peers and turn.node == self.own_id and self._id_of(turn) not in known
         ]
+
+    def _local_position(self, position: int) -> float:
+        """Put a job that is backfilled here before the holder, which would reserve its GPUs."""
+        turns = self.plan.turns
+        if not turns[position].is_backfill or turns[position].node != self.own_id:
+            return position
+        holds = (
+            index
+            for index, turn in enumerate(turns)
+            if turn.node == self.own_id and not turn.is_start
+        )
+        return next(holds) - 0.25
+
+    def describe_free_gpus(self) -> str:
+        """Say how many GPUs of all nodes no job has or holds."""
+        total_count = sum(report.gpu_count for report in self._reports.values())
+        free_count = sum(self.plan.spare_gpus.values())
+        return f"{free_count} of the cluster's {gpus_text(total_count)} free"
 
     def _id_of(self, turn: Turn) -> str:
         if turn.owner == self.own_id:
@@ -364,6 +396,8 @@ class ClusterQueue:
 
     def _may_reserve(self, turn: Turn) -> bool | None:
         """Return whether a job reserves GPUs here; None leaves that to this node's own rule."""
+        if turn.is_backfill:
+            return False
         if turn.node == self.own_id:
             return None if turn.is_start else True
         is_covered = turn.group.nodes is None or self.own_id in turn.group.nodes
@@ -399,7 +433,7 @@ class ClusterQueue:
         )
 
 
-def _claim_request(turn: Turn, job_id: str, position: int) -> ResourceRequest:
+def _claim_request(turn: Turn, job_id: str, position: float) -> ResourceRequest:
     group = turn.group
     return ResourceRequest(
         job=job_id,

@@ -14,6 +14,7 @@ from typing import NamedTuple
 from cluster.base.structs import dataclass, replace
 from esnode.readings.schemas._jobs import GpuModelSpeed, JobExplanation
 from esnode.readings.snapshot import Snapshot
+from esnode.workloads._inventory.holders import users_of
 from esnode.workloads._inventory.workloads import Workload, list_workloads
 from esnode.workloads._model.ids import JobId
 from esnode.workloads._model.job import LIVE, Job, Phase
@@ -52,6 +53,7 @@ from esnode.workloads.scheduler._model_choice import (
     measured_speed,
     speed_source,
 )
+from esnode.workloads.scheduler._queue_report import USERS_MAX, report_text
 from esnode.workloads.scheduler.decide import (
     Decision,
     Placed,
@@ -131,6 +133,8 @@ class LocalScheduler:
     """Passed on in each `JobAllocation`."""
     queue: ClusterQueue = field(default_factory=ClusterQueue)
     """The cluster's order, in which this node's jobs have their places."""
+    user_name: Callable[[str], str] = lambda user: user
+    """Turns a process's UID into a name, without blocking."""
     _freed: dict[str, float] = field(default_factory=dict)
     """When each GPU was confirmed free."""
     _preempting_nodes: dict[JobId, str] = field(default_factory=dict)
@@ -155,8 +159,25 @@ class LocalScheduler:
         machine = None if snapshot is None else self.machine(job_table, snapshot, now)
         promised = filter(None, map(job_table.get, self._preempting_nodes))
         reserved = {job.id: job for job in promised if job.phase is Phase.QUEUED} | self.kept
-        self.queue.update(job_table, self.node(), machine, reserved.values(), now)
+        capacity = machine
+        if snapshot is not None and machine is not None:
+            self.queue.outside_gpus = self._outside_gpus(machine, snapshot)
+            capacity = _without_preemption(machine) if self.why_no_preemption() else machine
+        self.queue.update(job_table, self.node(), capacity, reserved.values(), now)
         return machine
+
+    def _outside_gpus(
+        self, machine: NodeCapacity, snapshot: Snapshot
+    ) -> tuple[tuple[str, int], ...]:
+        """Count the GPUs that each user keeps from the queue's jobs."""
+        occupied = {gpu.uuid for gpu in machine.gpus if gpu.foreign and not gpu.holders}
+        uses = {
+            (report_text(self.user_name(user)), gpu)
+            for workload in (self.workloads(snapshot) if occupied else ())
+            for gpu in occupied.intersection(workload.gpus)
+            for user in users_of(workload, gpu)
+        }
+        return tuple(sorted(Counter(user for user, _ in uses).items())[:USERS_MAX])
 
     def standing_of(
         self, job: Job, job_table: JobTable, snapshot: Snapshot | None, now: float

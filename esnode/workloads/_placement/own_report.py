@@ -10,6 +10,7 @@ from esnode.readings._job_states import GpuAvailability
 from esnode.workloads._model.job import Job, Owner, Phase
 from esnode.workloads._model.outcome import retry_in_seconds
 from esnode.workloads._model.spec import JobSpec
+from esnode.workloads._model.time_limits import stopping_seconds
 from esnode.workloads._placement.machine import resource_request_of
 from esnode.workloads.scheduler._availability import availability_by_gpu
 from esnode.workloads.scheduler._queue_report import (
@@ -65,7 +66,7 @@ def _likeness(job: Job) -> tuple[object, ...]:
         (job.owner.uid, job.owner.user, spec.priority, spec.time_limit_seconds),
         (spec.gpu_count, spec.gpu_memory_bytes, spec.gpu_models, spec.minimum_watts),
         (spec.cpu_count, spec.memory_bytes, spec.workdir, spec.command[0]),
-        (spec.nodes, spec.racks, spec.is_pinned, spec.patience_seconds),
+        (spec.nodes, spec.racks, spec.is_pinned, spec.patience_seconds, stopping_seconds(spec)),
         # A job that has run or moved has a checkpoint, a used time limit or a reason to stay.
         job.id if job.from_node or job.history.attempts else "",
     )
@@ -122,6 +123,7 @@ def describe_groups(
                 cpu_count=spec.cpu_count,
                 memory_bytes=spec.memory_bytes,
                 run_seconds=_seconds_left(group.jobs[0]),
+                stop_seconds=stopping_seconds(spec) if spec.time_limit_seconds else None,
                 nodes=nodes_of(group),
                 jobs=tuple(_describe_waiting(request, now) for request in requests),
                 unlisted_count=len(group.jobs) - len(requests),
@@ -177,6 +179,10 @@ def describe_capacity(
         cpu_count=cpus and max(0, cpus - sum(spec.cpu_count for spec in without_gpus)),
         memory_bytes=memory and max(0, memory - sum(spec.memory_bytes for spec in without_gpus)),
         allocations=allocations,
+        # A job that is stopping or may be preempted frees its GPUs long before its limit.
+        allows_backfill=not any(
+            job.gpus and (job.is_preemptible or job.is_stopping) for job in machine.running
+        ),
     )
 
 

@@ -10,18 +10,22 @@ The next job is chosen like this:
 In submission order, step 1 applies to all jobs together.
 
 A job that fits starts, on its own node if possible. The first job that does not fit *holds* the
-free GPUs of one node. The result only says who may ask: a node still allocates its own GPUs, and a
-job still has one owner, so a stale report cannot run a job twice.
+free GPUs of the node on which it is expected to start first. A later job is *backfilled* onto those
+GPUs if its time limit ends before the limits of the node's other jobs let the holder start.
+
+The result only says who may ask: a node still allocates its own GPUs, and a job still has one
+owner, so a stale report cannot run a job twice.
 """
 
 import heapq
 import math
 from collections import Counter
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from typing import NamedTuple
 
-from cluster.base.structs import dataclass
+from cluster.base.structs import dataclass, replace
 from cluster.rack.migration._queue_rules import QueueRules
+from esnode.workloads.scheduler._holds import ends_before, expected_wait_seconds, freed_at
 from esnode.workloads.scheduler._queue_report import Allocation, Group, QueueReport, WaitingJob
 from esnode.workloads.scheduler.queueing import RESERVATIONS_MAX
 
@@ -37,6 +41,8 @@ class Turn(NamedTuple):
     node: str = ""
     """Where the job starts or holds GPUs; empty if it does neither."""
     is_start: bool = False
+    is_backfill: bool = False
+    """The job starts on GPUs that an earlier job holds."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -51,10 +57,15 @@ class Plan:
     """By user, without the turns."""
 
 
-def plan_queue(reports: Mapping[str, QueueReport], rules: QueueRules) -> Plan:
-    """Order the waiting jobs of these nodes, given by ID, and assign the free GPUs."""
+def plan_queue(
+    reports: Mapping[str, QueueReport], rules: QueueRules, now: float = math.inf
+) -> Plan:
+    """Order the waiting jobs of these nodes, given by ID, and assign the free GPUs.
+
+    Only backfilling depends on `now`. Without it, no job is backfilled.
+    """
     state = QueueState(reports, rules)
-    turns = tuple(state.take_turns())
+    turns = tuple(state.take_turns(now))
     return Plan(turns=turns, spare_gpus=state.spare_gpus, held_gpus=dict(state.held_gpus))
 
 
@@ -77,6 +88,25 @@ class _Room:
         self.gpus = max(0, self.gpus - job.gpu_count)
         self.cpus = max(0, self.cpus - job.cpu_count)
         self.memory_bytes = max(0, self.memory_bytes - job.memory_bytes)
+
+
+def _take(rooms: dict[str, _Room], node: str, group: Group) -> None:
+    if node in rooms:
+        rooms[node].take(group)
+        if not rooms[node].gpus:
+            del rooms[node]
+
+
+def _allocation(group: Group, now: float) -> Allocation:
+    return Allocation(
+        job="",
+        user=group.user,
+        gpu_count=group.gpu_count,
+        started_seconds=now,
+        ends_seconds=None if group.run_seconds is None else now + group.run_seconds,
+        cpu_count=group.cpu_count,
+        memory_bytes=group.memory_bytes,
+    )
 
 
 def _empty_room(report: QueueReport) -> _Room:
@@ -125,6 +155,9 @@ class QueueState:
                     self.held_gpus[allocation.user] += allocation.gpu_count
             for user, seconds in report.last_starts:
                 self._last_starts[user] = max(seconds, self._last_starts.get(user, 0.0))
+            self.held_gpus.update(dict(report.outside_gpus))
+        self._latest_start = max(self._last_starts.values(), default=0.0)
+        """Stands in for the clock in the choice of a hold, on which all nodes must agree."""
         self._add_jobs_in_transit()
         self._first_indices: dict[tuple[str, str], int] = {}
         """By node and group key: how many of the group's jobs `start` has removed."""
@@ -143,34 +176,49 @@ class QueueState:
                     self.allocations[node].append(job)
                     self._free_gpus[node] = max(0, self._free_gpus[node] - job.gpu_count)
                     self.held_gpus[job.user] += job.gpu_count
-        latest_start = max(self._last_starts.values(), default=0.0)
         for jobs in self.allocations.values():
             self._last_starts |= {
-                job.user: latest_start + 1 for job in jobs if not job.started_seconds
+                job.user: self._latest_start + 1 for job in jobs if not job.started_seconds
             }
 
-    def take_turns(self) -> Iterator[Turn]:
+    def take_turns(self, now: float = math.inf) -> Iterator[Turn]:
         """Pass once over the queue, without changing the state."""
         rooms = {node: self._free_room(node) for node, count in self._free_gpus.items() if count}
+        # Unlike `rooms`, this includes what waiting jobs hold.
+        idle = {node: replace(room) for node, room in rooms.items()}
+        running = {node: list(self.allocations[node]) for node in rooms}
+        needed_at: dict[str, float] = {}
         order = _Order(self)
         hold_count = 0
-        while rooms and (turn := order.next_turn()):
+        while (rooms or needed_at.keys() & idle.keys()) and (turn := order.next_turn()):
             group = turn.group
             limit = self._gpu_limits.get(group.user)
             if limit is not None and order.held_gpus[group.user] + group.gpu_count > limit:
                 continue
-            node = self._node_to_start_on(turn, rooms)
-            is_start = bool(node)
+            lendable = {
+                node: idle[node]
+                for node, seconds in needed_at.items()
+                if node in idle and ends_before(group, seconds, now)
+            }
             has_waited_long = listed_job(group, turn.job_index).has_waited_long
-            if not node and hold_count < (RESERVATIONS_MAX if has_waited_long else 1):
-                node = self._node_to_hold(group, rooms)
-                hold_count += bool(node)
+            may_hold = hold_count < (RESERVATIONS_MAX if has_waited_long else 1)
+            if node := self._node_to_start_on(turn, rooms):
+                turn = turn._replace(node=node, is_start=True)
+            elif node := self._node_to_start_on(turn, lendable):
+                turn = turn._replace(node=node, is_start=True, is_backfill=True)
+            elif may_hold and (node := self._node_to_hold(group, rooms, running)):
+                turn = turn._replace(node=node)
+                hold_count += 1
+                seconds = freed_at(running[node], group.gpu_count - idle[node].gpus)
+                if self._reports[node].allows_backfill and seconds < needed_at.get(node, math.inf):
+                    needed_at[node] = seconds
+            if turn.is_start:
+                _take(idle, node, group)
+                running[node].append(_allocation(group, self._latest_start))
             if node:
-                rooms[node].take(group)
-                if not rooms[node].gpus:
-                    del rooms[node]
+                _take(rooms, node, group)
                 order.serve(turn)
-            yield turn._replace(node=node, is_start=is_start)
+            yield turn
         self.spare_gpus = {node: room.gpus for node, room in rooms.items()}
 
     def remaining_turns(self) -> Iterator[Turn]:
@@ -188,15 +236,8 @@ class QueueState:
     def start(self, turn: Turn, now: float) -> Allocation:
         """Start the job of a turn."""
         group = turn.group
-        allocation = Allocation(
-            job="",
-            user=group.user,
-            gpu_count=group.gpu_count,
-            started_seconds=now,
-            ends_seconds=None if group.run_seconds is None else now + group.run_seconds,
-            cpu_count=group.cpu_count,
-            memory_bytes=group.memory_bytes,
-        )
+        allocation = _allocation(group, now)
+        self._latest_start = now
         self.allocations[turn.node].append(allocation)
         self._free_gpus[turn.node] -= group.gpu_count
         self.held_gpus[group.user] += group.gpu_count
@@ -230,33 +271,20 @@ class QueueState:
         ]
         return min(options)[-1] if options else ""
 
-    def _node_to_hold(self, group: Group, rooms: Mapping[str, _Room]) -> str:
-        """Return the node that lacks the fewest GPUs, of those with a free one; empty if none.
-
-        Nodes that time limits will free come first, because a job without a limit may never end.
-        """
-        options = []
-        for node, room in rooms.items():
-            if _empty_room(self._reports[node]).fits(group) and (
-                group.nodes is None or node in group.nodes
-            ):
-                missing_count = max(0, group.gpu_count - room.gpus)
-                freed_at = self._freed_at(node, missing_count)
-                options.append((freed_at == math.inf, missing_count, freed_at, node))
+    def _node_to_hold(
+        self, group: Group, rooms: Mapping[str, _Room], running: Mapping[str, Sequence[Allocation]]
+    ) -> str:
+        """Return the node with a free GPU on which a job should start first; empty if none."""
+        options = [
+            (self._hold_rank(running[node], max(0, group.gpu_count - room.gpus)), node)
+            for node, room in rooms.items()
+            if _empty_room(self._reports[node]).fits(group)
+            and (group.nodes is None or node in group.nodes)
+        ]
         return min(options)[-1] if options else ""
 
-    def _freed_at(self, node: str, gpu_count: int) -> float:
-        """Return when time limits free this many more GPUs of a node; infinity if they do not."""
-        ends = sorted(
-            (allocation.ends_seconds, allocation.gpu_count)
-            for allocation in self.allocations[node]
-            if allocation.ends_seconds is not None
-        )
-        for seconds, count in ends:
-            gpu_count -= count
-            if gpu_count <= 0:
-                return seconds
-        return math.inf
+    def _hold_rank(self, jobs: Sequence[Allocation], missing_count: int) -> tuple[float, ...]:
+        return expected_wait_seconds(jobs, missing_count, self._latest_start), missing_count
 
 
 class _Order:

@@ -61,6 +61,8 @@ class Group(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The IDs of the nodes that could run the jobs; None for all."""
     jobs: Annotated[tuple[WaitingJob, ...], msgspec.Meta(min_length=1, max_length=LISTED_JOBS_MAX)]
     unlisted_count: _Count = 0
+    stop_seconds: _Seconds | None = None
+    """The longest time from a job's limit to its exit. None from agents that do not backfill."""
 
 
 class Allocation(msgspec.Struct, frozen=True, array_like=True):
@@ -96,6 +98,12 @@ class QueueReport(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True)
     ] = ()
     """Jobs that have just left, each with its new node's ID. That node's report may be later."""
     groups: Annotated[tuple[Group, ...], msgspec.Meta(max_length=GROUPS_MAX)] = ()
+    allows_backfill: bool = False
+    """False from older agents, and where a holder could start at any time, by preemption."""
+    outside_gpus: Annotated[
+        tuple[tuple[_Text, _Count], ...], msgspec.Meta(max_length=USERS_MAX)
+    ] = ()
+    """The GPUs that each user occupies outside the queue."""
 
 
 class Version(msgspec.Struct, frozen=True, array_like=True):

@@ -57,7 +57,7 @@ def _starts(
     waiting_count = sum(len(group.jobs) + group.unlisted_count for group in groups)
     is_time_known = True
     for _ in range(min(ENDS_MAX, STEPS_MAX // max(1, len(groups) + len(reports)))):
-        for turn in [turn for turn in state.take_turns() if turn.is_start]:
+        for turn in [turn for turn in state.take_turns(now) if turn.is_start]:
             expect_end(turn.node, state.start(turn, now))
             waiting_count -= 1
             yield turn, now if is_time_known else None

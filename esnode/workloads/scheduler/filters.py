@@ -11,6 +11,7 @@ power is measured at the node's power supplies.
 
 from collections.abc import Mapping, Sequence
 from dataclasses import field
+from typing import NamedTuple
 
 from cluster.base.structs import dataclass, replace
 from esnode.workloads.scheduler._model_choice import best_model_first, matches_model
@@ -55,13 +56,25 @@ class Fit:
     """The increase in the node's committed inlet power."""
 
 
+class _GpuRefusal(NamedTuple):
+    """Why one GPU is not free."""
+
+    text: str
+    is_allocated: bool = False
+
+
 def fit(need: ResourceRequest, machine: NodeCapacity) -> Fit:
     """Apply all filters to one job and one node."""
     refused = _machine_refusals(need, machine)
     reasons = [(gpu, gpu_refusal(need, gpu)) for gpu in machine.gpus] if need.gpu_count else []
     free = [gpu for gpu, reason in reasons if not reason]
     if len(free) < need.gpu_count:
-        refused.append(_too_few(need, len(free), [reason for _, reason in reasons if reason]))
+        occupied = [
+            _GpuRefusal(reason, is_allocated=_is_only_allocated(need, gpu))
+            for gpu, reason in reasons
+            if reason
+        ]
+        refused.append(_too_few(need, len(free), occupied))
     if refused:
         return Fit(refusals=tuple(refused))
 
@@ -212,19 +225,23 @@ def _taken(gpu: GpuCapacity) -> str:
     return ""
 
 
+def _is_only_allocated(request: ResourceRequest, gpu: GpuCapacity) -> bool:
+    return bool(gpu.holders) and not gpu.is_set_aside and not _unsuitable(request, gpu)
+
+
 def _empty_bytes_max(gpu: GpuCapacity) -> int:
     if gpu.memory_baseline_bytes is None:
         return BASELINE_BYTES
     return gpu.memory_baseline_bytes + BASELINE_SLACK_BYTES
 
 
-def _too_few(request: ResourceRequest, free_count: int, reasons: Sequence[str]) -> Refusal:
+def _too_few(request: ResourceRequest, free_count: int, reasons: Sequence[_GpuRefusal]) -> Refusal:
     """Explain a lack of GPUs. `reasons` has one entry for each GPU that is not free."""
     counts: dict[str, int] = {}
     for reason in reasons:
-        counts[reason] = counts.get(reason, 0) + 1
+        counts[reason.text] = counts.get(reason.text, 0) + 1
     phrases = [f"{count} {_plural(reason, count)}" for reason, count in counts.items()]
-    allocated = [reason for reason in counts if reason.partition(" to ")[0] == _ALLOCATED]
+    allocated = {reason.text for reason in reasons if reason.is_allocated}
 
     # Shorten a long list. First sum up the allocated GPUs, so that they hide no other reason.
     if len(phrases) > LINES_MAX and len(allocated) > 1:

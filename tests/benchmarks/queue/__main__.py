@@ -1,14 +1,44 @@
-"""`python -m tests.benchmarks.queue replay FOLDER`, `idle` or `cost`. See docs/benchmarks.md."""
+"""`python -m tests.benchmarks.queue replay FOLDER`, `idle`, `cost` or `cancel`.
+
+See docs/benchmarks.md.
+"""
 
 import argparse
 from collections.abc import Callable, Sequence
 from pathlib import Path
 from statistics import fmean
 
-from tests.benchmarks.queue.replay import Central, Leaderless, QueuePerNode, Replay
-from tests.benchmarks.queue.trace import GPUS_PER_NODE, SWEEPER, Submission, read_pods, submissions
+from tests.benchmarks.queue.replay import Central, Leaderless, QueuePerNode, Replay, WithoutBackfill
+from tests.benchmarks.queue.trace import (
+    GPUS_PER_NODE,
+    SWEEPER,
+    Submission,
+    read_pods,
+    submissions,
+    with_time_limits,
+)
 
-SCHEDULERS = {"central": Central, "esnode": Leaderless, "queue per node": QueuePerNode}
+BASELINES = {"0.7.0": QueuePerNode, "0.8.0": WithoutBackfill}
+_HANDOVER_SECONDS = 10.0
+
+
+def backfill_figures(replay: Replay) -> dict[str, float]:
+    """Count the holders that started late, or could have if a backfilled job had used its limit."""
+    starts = {job.job: seconds for job, seconds in replay.starts.items()}
+    late = set()
+    kept_waiting = set()
+    for job, node, holder, promised_at in replay.backfills:
+        if starts[job.job] + (job.limit_seconds or 0.0) > promised_at:
+            late.add(holder)
+        # The node's other jobs ended before their limits, so this job was the last to leave.
+        gap_seconds = starts[holder] - (starts[job.job] + job.run_seconds)
+        if replay.places[holder] == node and -0.001 < gap_seconds < _HANDOVER_SECONDS:
+            kept_waiting.add(holder)
+    return {
+        "backfilled jobs": len(replay.backfills),
+        "worst: holders past their start time": len(late),
+        "holders that lost an earlier start": len(kept_waiting),
+    }
 
 
 def figures(replay: Replay, baseline: Replay) -> dict[str, float]:
@@ -42,15 +72,22 @@ def figures(replay: Replay, baseline: Replay) -> dict[str, float]:
         "job of the sweep, min": mean_wait(lambda job: job.user == SWEEPER),
         "worst loss in the sweep, min": worst_loss(sweep),
         "worst loss of others, min": worst_loss([job for job in starts if job.user != SWEEPER]),
+        **backfill_figures(replay),
     }
 
 
-def print_replays(folder: Path, node_count: int, seeds: Sequence[int]) -> None:
+def print_replays(
+    folder: Path, node_count: int, seeds: Sequence[int], limits_ratio: float, baseline: str
+) -> None:
     """Print each seed's figures, and then their means and the worst losses."""
     results = []
     for seed in seeds:
         jobs = submissions(read_pods(folder), node_count, seed)
-        replays = [kind(jobs, node_count, seed).run() for kind in SCHEDULERS.values()]
+        jobs = with_time_limits(jobs, limits_ratio, seed)
+        replays = [
+            kind(jobs, node_count, seed).run()
+            for kind in (Central, Leaderless, BASELINES[baseline])
+        ]
         results.append([figures(replay, baseline=replays[-1]) for replay in replays])
         hours = jobs[-1].at_seconds / 3600
         _print_table(f"{node_count} nodes, {hours:.0f} h, seed {seed}", results[-1])
@@ -62,7 +99,7 @@ def print_replays(folder: Path, node_count: int, seeds: Sequence[int]) -> None:
 
 
 def _print_table(title: str, columns: Sequence[dict[str, float]]) -> None:
-    print(f"{title:36}" + "".join(f"{name:>16}" for name in SCHEDULERS))
+    print(f"{title:36}" + "".join(f"{name:>16}" for name in ("central", "esnode", "baseline")))
     for name in columns[0]:
         print(f"{name:36}" + "".join(f"{column[name]:16.1f}" for column in columns), flush=True)
 
@@ -74,6 +111,9 @@ def main() -> None:
     replay.add_argument("folder", type=Path, help="has openb-pods.csv.gz")
     replay.add_argument("--nodes", type=int, nargs="+", default=[4, 40])
     replay.add_argument("--seeds", type=int, nargs="+", default=[1, 2, 3, 4])
+    replay.add_argument("--limits", type=float, default=0.5, help="the part of jobs with a limit")
+    replay.add_argument("--baseline", choices=BASELINES, default="0.8.0")
+    parts.add_parser("cancel", help="cancelling a sweep, against cancelling one job")
     parts.add_parser("idle", help="a freed GPU's idle time").add_argument(
         "--jobs", type=int, default=48
     )
@@ -83,12 +123,16 @@ def main() -> None:
     options = parser.parse_args()
     if options.part == "replay":
         for node_count in options.nodes:
-            print_replays(options.folder, node_count, options.seeds)
+            print_replays(
+                options.folder, node_count, options.seeds, options.limits, options.baseline
+            )
         return
     from tests.benchmarks.queue import agents
 
     if options.part == "idle":
         agents.print_idle_time(options.jobs)
+    elif options.part == "cancel":
+        agents.print_cancellation_time()
     else:
         agents.print_queue_cost(options.jobs, options.seconds)
 

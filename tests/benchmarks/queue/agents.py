@@ -1,6 +1,8 @@
 """Four real agents: how long a freed GPU idles, and what a long queue costs."""
 
 import random
+import subprocess
+import sys
 import tempfile
 import time
 from collections.abc import Iterator
@@ -155,3 +157,38 @@ def print_idle_time(job_count: int) -> None:
     print(
         f"a freed GPU idles {median(gaps):.2f} s (median of {len(gaps)}; at most {max(gaps):.2f})"
     )
+
+
+def _cancellation_seconds(rack: PowerRack, job_count: int) -> float:
+    """Queue jobs on the first node, and time the whole command that cancels them on the last."""
+    _submit(rack, NAMES[0], ["sleep 3600"] * job_count)
+    time.sleep(3)
+    began = time.perf_counter()
+    output = _cancel(rack, "--state", "queued")
+    assert output.startswith(f"{job_count} job"), output
+    return time.perf_counter() - began
+
+
+def _cancel(rack: PowerRack, *options: str) -> str:
+    esnode = [sys.executable, "-m", "esnode", "--state-dir", str(rack.state_dir(NAMES[-1]))]
+    return subprocess.check_output([*esnode, "job", "cancel", "sweep*", *options], text=True)
+
+
+def print_cancellation_time(job_count: int = 200) -> None:
+    with _rack() as rack:
+        _submit(rack, NAMES[0], ["sleep 3600"] * _GPU_COUNT)
+        _wait_for_full_gpus(rack)
+        ratios = []
+        for _ in range(3):
+            one = _cancellation_seconds(rack, 1)
+            many = _cancellation_seconds(rack, job_count)
+            ratios.append(many / one)
+            print(f"1 job: {one:.2f} s; {job_count} jobs: {many:.2f} s", flush=True)
+        print(f"median ratio: {median(ratios):.2f}")
+
+        # This also cancels the running jobs, whose GPUs the queued ones could take.
+        _submit(rack, NAMES[0], ["sleep 3600"] * job_count)
+        print(_cancel(rack).strip())
+        lists = [agent.get("/v1/jobs").json()["jobs"] for agent in rack.agents.values()]
+        started = {job["id"] for jobs in lists for job in jobs if job["attempt"]}
+        print(f"started meanwhile: {len(started) - _GPU_COUNT}")

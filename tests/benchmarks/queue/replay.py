@@ -5,16 +5,20 @@ Only the messages are modelled: what each scheduler knows, and how late.
 
 import heapq
 import itertools
+import math
 import random
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Sequence
 from functools import lru_cache, partial
+from typing import NamedTuple
 
 from cluster.rack.migration._queue_rules import QueueRules
 from esnode._cluster_jobs.queue.cluster_scheduler import AT_ONCE_MAX, RETRY_SECONDS
 from esnode.workloads._placement.cluster_queue import _DEPARTURE_SECONDS
-from esnode.workloads.scheduler._cluster_order import Turn, listed_job, plan_queue
+from esnode.workloads.scheduler._cluster_order import QueueState, Turn, listed_job, plan_queue
+from esnode.workloads.scheduler._holds import freed_at
 from esnode.workloads.scheduler._queue_report import (
+    GROUPS_MAX,
     LISTED_JOBS_MAX,
     Allocation,
     Group,
@@ -34,40 +38,62 @@ _MOVE_SECONDS = 1.0
 """From a reservation on another node to the start."""
 _GOSSIP_SECONDS = (1.0, 3.0)
 """Until gossip shows a GPU as idle."""
+_STOP_SECONDS = 30.0
+_AGED_MINUTES = 30
+"""Ageing is complete after this wait."""
+
+
+class Backfill(NamedTuple):
+    job: Submission
+    node: str
+    holder: str
+    promised_at: float
+    """When time limits would have let the holder start without this job."""
+
+
+def _key(job: Submission) -> str:
+    return f"{job.user}/{job.gpu_count}/{job.limit_seconds}"
 
 
 class Node:
     def __init__(self, name: str) -> None:
         self.name = name
-        self.waiting: dict[tuple[str, int], list[Submission]] = {}
-        """By user and size."""
+        self.waiting: dict[str, list[Submission]] = {}
+        """By group."""
         self.allocations: dict[str, Allocation] = {}
         self.last_starts: dict[str, float] = {}
         self.departures: dict[str, tuple[str, Allocation]] = {}
         self.report = QueueReport(free_gpu_count=GPUS_PER_NODE, gpu_count=GPUS_PER_NODE)
 
     def add(self, job: Submission) -> None:
-        self.waiting.setdefault((job.user, job.gpu_count), []).append(job)
+        self.waiting.setdefault(_key(job), []).append(job)
 
     def remove(self, job: Submission) -> None:
-        key = job.user, job.gpu_count
+        key = _key(job)
         self.waiting[key].remove(job)
         if not self.waiting[key]:
             del self.waiting[key]
 
     def job_of(self, turn: Turn) -> Submission:
-        return self.waiting[turn.group.user, turn.group.gpu_count][turn.job_index]
+        return self.waiting[turn.group.key][turn.job_index]
 
     def describe(self, now: float) -> QueueReport:
         used_count = sum(allocation.gpu_count for allocation in self.allocations.values())
-        listed_count = min(GPUS_PER_NODE, LISTED_JOBS_MAX // max(1, len(self.waiting)))
+        by_user: dict[str, list[list[Submission]]] = {}
+        for jobs in sorted(self.waiting.values()):
+            by_user.setdefault(jobs[0].user, []).append(jobs)
+        # As in an agent, users alternate until the report is full.
+        alternating = itertools.chain.from_iterable(itertools.zip_longest(*by_user.values()))
+        groups = list(itertools.islice(filter(None, alternating), GROUPS_MAX))
+        listed_count = min(GPUS_PER_NODE, LISTED_JOBS_MAX // max(1, len(groups)))
         return QueueReport(
             free_gpu_count=GPUS_PER_NODE - used_count,
             gpu_count=GPUS_PER_NODE,
             allocations=tuple(self.allocations.values()),
             last_starts=tuple(self.last_starts.items()),
             departures=tuple(self.departures.values()),
-            groups=tuple(_group(jobs, listed_count, now) for jobs in self.waiting.values()),
+            groups=tuple(_group(jobs, listed_count, now) for jobs in groups),
+            allows_backfill=True,
         )
 
 
@@ -79,13 +105,15 @@ def _describe(job: Submission, waited_minutes: int) -> WaitingJob:
 
 
 def _group(jobs: Sequence[Submission], listed_count: int, now: float) -> Group:
-    # Ageing is complete long before this many minutes.
     listed = tuple(
-        _describe(job, min(100, int(now - job.at_seconds) // 60)) for job in jobs[:listed_count]
+        _describe(job, min(_AGED_MINUTES, int(now - job.at_seconds) // 60))
+        for job in jobs[:listed_count]
     )
     first = jobs[0]
     return Group(
-        key=f"{first.user}/{first.gpu_count}",
+        key=_key(first),
+        run_seconds=first.limit_seconds,
+        stop_seconds=_STOP_SECONDS,
         user=first.user,
         priority=4,
         gpu_count=first.gpu_count,
@@ -103,6 +131,9 @@ class Replay(ABC):
         self.nodes = {name: Node(name) for name in node_names(node_count)}
         self.starts: dict[Submission, float] = {}
         self.out_of_order_count = 0
+        self.backfills: list[Backfill] = []
+        self.places: dict[str, str] = {}
+        """The node of each job that has started."""
         self._events: list[tuple[float, int, Callable[[], None]]] = []
         self._numbers = itertools.count()
         for job in jobs:
@@ -122,24 +153,40 @@ class Replay(ABC):
         self.nodes[job.node].add(job)
         self._renew(self.nodes[job.node])
 
-    def central_starts(self) -> list[tuple[Submission, str]]:
-        """Return what a scheduler with the true state would start now, and where."""
+    def turns(self, reports: dict[str, QueueReport]) -> Sequence[Turn]:
+        return plan_queue(reports, FAIR, self.now).turns
+
+    def central_turns(self) -> list[tuple[Submission, Turn]]:
+        """Return the starts and holds of a scheduler with the true state."""
         nodes = self.nodes.values()
         if not any(node.waiting for node in nodes) or not any(
             node.report.free_gpu_count for node in nodes
         ):
             return []
-        plan = plan_queue({node.name: node.report for node in nodes}, FAIR)
-        turns = (turn for turn in plan.turns if turn.is_start)
-        return [(self.nodes[turn.owner].job_of(turn), turn.node) for turn in turns]
+        turns = self.turns({node.name: node.report for node in nodes})
+        return [(self.nodes[turn.owner].job_of(turn), turn) for turn in turns if turn.node]
+
+    def note_backfill(self, job: Submission, turn: Turn, turns: Sequence[Turn]) -> None:
+        """Record the holder's start by the node's true state, which the plan may not have had."""
+        self.backfills = [backfill for backfill in self.backfills if backfill.job != job]
+        if turn.is_backfill:
+            hold = next(other for other in turns if other.node == turn.node and not other.is_start)
+            report = self.nodes[turn.node].report
+            promised_at = freed_at(report.allocations, hold.group.gpu_count - report.free_gpu_count)
+            holder = listed_job(hold.group, hold.job_index).job
+            self.backfills.append(Backfill(job, turn.node, holder, promised_at))
 
     def start(self, job: Submission, node: Node, *, delay_seconds: float = 0.0) -> None:
         assert job not in self.starts, "a job started twice"
         assert node.report.free_gpu_count >= job.gpu_count, "a GPU was allocated twice"
-        self.out_of_order_count += all(job != other for other, _ in self.central_starts())
+        self.out_of_order_count += not any(
+            job == other and turn.is_start for other, turn in self.central_turns()
+        )
+        self.places[job.job] = node.name
         self.starts[job] = self.now + delay_seconds
         self.nodes[job.node].remove(job)
-        node.allocations[job.job] = Allocation(job.job, job.user, job.gpu_count, self.now)
+        ends_at = None if job.limit_seconds is None else self.starts[job] + job.limit_seconds
+        node.allocations[job.job] = Allocation(job.job, job.user, job.gpu_count, self.now, ends_at)
         node.last_starts[job.user] = self.now
         self.later(delay_seconds + job.run_seconds, partial(self._end, job, node))
         for name in sorted({node.name, job.node}):
@@ -162,8 +209,11 @@ class Central(Replay):
     """One scheduler that knows everything at once, and starts jobs without delay."""
 
     def react(self, node: Node) -> None:
-        for job, name in self.central_starts():
-            self.start(job, self.nodes[name])
+        planned = self.central_turns()
+        for job, turn in planned:
+            if turn.is_start:
+                self.note_backfill(job, turn, [other for _, other in planned])
+                self.start(job, self.nodes[turn.node])
 
 
 class Leaderless(Replay):
@@ -212,21 +262,20 @@ class Leaderless(Replay):
         reports = self._reports(node)
         if not any(report.free_gpu_count for report in reports.values()):
             return
-        turns = plan_queue(reports, FAIR).turns
+        turns = self.turns(reports)
         own = [
-            (node.job_of(turn), turn.node)
-            for turn in turns
-            if turn.is_start and turn.owner == node.name
+            (node.job_of(turn), turn) for turn in turns if turn.is_start and turn.owner == node.name
         ]
-        for job, name in own:
+        for job, turn in own:
             if job in self._offered:
                 continue
-            if name == node.name:
+            self.note_backfill(job, turn, turns)
+            if turn.node == node.name:
                 self.start(job, node)
             else:
                 self._offered.add(job)
                 seconds = self.rng.uniform(*_MESSAGE_SECONDS)
-                self.later(seconds, partial(self._offer, job, self.nodes[name]))
+                self.later(seconds, partial(self._offer, job, self.nodes[turn.node]))
 
     def _offer(self, job: Submission, node: Node) -> None:
         if node.report.free_gpu_count - self._claimed_before(job, node) >= job.gpu_count:
@@ -247,12 +296,15 @@ class Leaderless(Replay):
         """Return the GPUs that a node's own plan keeps for earlier jobs."""
         if node.name not in self._views:
             return 0
-        claimed_count = 0
-        for turn in plan_queue(self._reports(node), FAIR).turns:
+        claims: list[Turn] = []
+        for turn in self.turns(self._reports(node)):
             if listed_job(turn.group, turn.job_index).job == job.job:
+                if turn.is_backfill and turn.node == node.name:
+                    claims = [claim for claim in claims if claim.is_start]
                 break
-            claimed_count += turn.group.gpu_count * (turn.node == node.name)
-        return claimed_count
+            if turn.node == node.name:
+                claims.append(turn)
+        return sum(claim.group.gpu_count for claim in claims)
 
     def _reports(self, node: Node) -> dict[str, QueueReport]:
         view = self._views[node.name]
@@ -261,6 +313,19 @@ class Leaderless(Replay):
     def _retry(self, job: Submission) -> None:
         self._offered.discard(job)
         self._decide(self.nodes[job.node])
+
+
+class _FixedHolds(QueueState):
+    def _hold_rank(self, jobs: Sequence[Allocation], missing_count: int) -> tuple[float, ...]:
+        seconds = freed_at(jobs, missing_count)
+        return seconds == math.inf, missing_count, seconds
+
+
+class WithoutBackfill(Leaderless):
+    """Release 0.8.0: a hold prefers any time limit to none, and its GPUs stay idle."""
+
+    def turns(self, reports: dict[str, QueueReport]) -> Sequence[Turn]:
+        return tuple(_FixedHolds(reports, FAIR).take_turns())
 
 
 class QueuePerNode(Replay):

@@ -27,6 +27,7 @@ class Submission(NamedTuple):
     node: str
     gpu_count: int
     run_seconds: float
+    limit_seconds: float | None = None
 
 
 def node_names(count: int) -> list[str]:
@@ -65,3 +66,12 @@ def submissions(pods: list[tuple[int, int, int]], node_count: int, seed: int) ->
         node = nodes[USERS.index(user) % node_count]
         result.append(Submission(at_seconds, f"job{number:04}", user, node, gpus, seconds))
     return sorted(result)
+
+
+def with_time_limits(jobs: list[Submission], ratio: float, seed: int) -> list[Submission]:
+    """Give this part of the jobs a limit of twice their run time."""
+    rng = random.Random(f"limits {seed}")
+    return [
+        job._replace(limit_seconds=2.0 * job.run_seconds) if rng.random() < ratio else job
+        for job in jobs
+    ]

@@ -7,7 +7,7 @@ from click.testing import CliRunner
 from esnode._cluster_jobs.queue.cluster_scheduler import _describe_full_nodes, _summarize_refusals
 from esnode.cli import cli
 from esnode.display._budget_advice import budget_advice
-from esnode.workloads.scheduler.filters import _too_few
+from esnode.workloads.scheduler.filters import _GpuRefusal, _too_few
 from esnode.workloads.scheduler.request import ResourceRequest
 from tests.support.builders.power_documents import slot_document
 
@@ -60,10 +60,14 @@ def test_largest_reserve_wins():
     assert "is in full use" in advice(busy(1, 1790), busy(2, 1790))
 
 
+def allocated(job):
+    return _GpuRefusal(f"is allocated to {job}", is_allocated=True)
+
+
 def test_busy_nodes_do_not_hide_the_reasons_of_other_nodes():
     request = ResourceRequest(job="j", gpu_count=2)
     reasons = {
-        f"n{at}": _too_few(request, at % 2, [f"is allocated to {name}"] * 2).line
+        f"n{at}": _too_few(request, at % 2, [allocated(name)] * 2).line
         for at, name in enumerate(("alpha", "beta", "gamma"), 1)
     }
     reasons |= dict.fromkeys(("n4", "n5"), "jobs are not allowed")
@@ -83,7 +87,7 @@ def test_reasons_that_differ_only_in_figures_hide_no_other_reason():
 
 
 def test_allocated_gpus_do_not_hide_a_faulty_one():
-    reasons = [*(f"is allocated to job{at}" for at in range(7)), "does not answer"]
+    reasons = [*(allocated(f"job{at}") for at in range(7)), _GpuRefusal("does not answer")]
 
     refusal = _too_few(ResourceRequest(job="j", gpu_count=1), 0, reasons)
 
@@ -95,13 +99,15 @@ def test_full_nodes_are_summed_up_unless_one_has_another_reason():
         return _too_few(ResourceRequest(job="j", gpu_count=1), 0, reasons).line
 
     full = {
-        "n1": refusal("is allocated to a", "is allocated to b"),
-        "n2": refusal(*(f"is allocated to job{at}" for at in range(8))),
+        "n1": refusal(allocated("a"), allocated("b")),
+        "n2": refusal(*(allocated(f"job{at}") for at in range(8))),
     }
 
     assert full["n2"].endswith("8 are allocated to 8 jobs")
     assert _describe_full_nodes(full) == "all 10 GPUs of 2 nodes are allocated"
-    assert not _describe_full_nodes(full | {"n3": refusal("is allocated to a", "is used by x")})
+    assert not _describe_full_nodes(
+        full | {"n3": refusal(allocated("a"), _GpuRefusal("is used by x"))}
+    )
 
 
 @pytest.mark.parametrize(

@@ -10,6 +10,7 @@ from hypothesis import strategies as st
 from cluster.base.errors import Malformed
 from cluster.rack.migration._queue_rules import QueueChange, QueueRules
 from esnode.workloads.scheduler._cluster_order import QueueState, plan_queue
+from esnode.workloads.scheduler._holds import first_passed
 from esnode.workloads.scheduler._queue_report import (
     Allocation,
     Envelope,
@@ -203,7 +204,7 @@ def test_report_with_a_value_out_of_range_is_refused(change):
         decode_report(encode_report(Envelope(Version(1, 2), None, report)))
 
 
-@pytest.mark.parametrize(("ends", "held"), [(None, "n2"), (900.0, "n1")])
+@pytest.mark.parametrize(("ends", "held"), [(None, "n2"), (900.0, "n2"), (30.0, "n1")])
 def test_wide_job_prefers_a_node_that_time_limits_will_free(ends, held):
     reports = {
         "n1": node(group("bob", gpus=4), size=4, running=[running("server", ends=ends)]),
@@ -323,3 +324,79 @@ def test_end_returns_what_a_start_has_taken():
     state.end("n1", started)
 
     assert (state.held_gpus, state.allocations) == ({"ada": 1}, {"n1": [running("ada")]})
+
+
+@pytest.mark.parametrize(("age_hours", "held"), [(0.1, "n2"), (100, "n1")])
+def test_hold_leaves_a_distant_limit_for_a_sweep_but_not_for_an_old_server(age_hours, held):
+    now = 1e6
+    unlimited = Allocation("b", "cy", 1, now - age_hours * 3600)
+    reports = {
+        "n1": node(group("bob", gpus=2), running=[Allocation("a", "ada", 1, now, now + 12 * 3600)]),
+        "n2": node(running=[unlimited], last_starts=(("cy", now),)),
+    }
+
+    assert plan_queue(reports, FAIR).turns[0].node == held
+
+
+@pytest.mark.parametrize(
+    ("change", "ends", "allows_backfill", "count"),
+    [
+        ({}, 1000.0, True, 3),
+        ({"cpu_count": 2}, 1000.0, True, 2),
+        ({"run_seconds": 841.0}, 1000.0, True, 0),
+        ({"run_seconds": None}, 1000.0, True, 0),
+        ({"stop_seconds": None}, 1000.0, True, 0),
+        ({}, None, True, 0),
+        ({}, 1000.0, False, 0),
+    ],
+)
+def test_held_gpus_go_only_to_jobs_that_leave_in_time(change, ends, allows_backfill, count):
+    short = group("cy", 10.0, count=9, **{"run_seconds": 840.0, "stop_seconds": 30.0} | change)
+    report = node(
+        group("bob", gpus=4),
+        short,
+        size=4,
+        cpu_count=4,
+        running=[running("ada", ends=ends)],
+        allows_backfill=allows_backfill,
+    )
+
+    plan = plan_queue({"n1": report}, FAIR, 100.0)
+
+    assert [turn.is_backfill for turn in plan.turns if turn.is_start] == [True] * count
+    assert not plan.spare_gpus
+
+
+@given(st.lists(st.tuples(st.integers(1, 4), st.integers(1, 3000)), min_size=1, max_size=8))
+def test_later_jobs_never_delay_the_first_job_that_waits(sizes):
+    groups = [
+        group("ada", float(number), gpus=gpus, run_seconds=float(seconds), stop_seconds=0.0)
+        for number, (gpus, seconds) in enumerate(sizes)
+    ]
+
+    def start_times(*, allows_backfill):
+        report = node(*groups, size=4, allows_backfill=allows_backfill)
+        forecast = forecast_starts({"n1": report}, FAIR, 10.0)
+        return [forecast["n1", job.key, 0].at_seconds for job in groups]
+
+    pairs = zip(start_times(allows_backfill=False), start_times(allows_backfill=True), strict=True)
+    without, backfilled = next((pair for pair in pairs if pair[0] > 10.0), (0, 0))
+    assert backfilled == without
+
+
+def test_only_a_job_that_has_passed_a_wide_one_must_leave_for_it():
+    earlier = Allocation("a", "ada", 1, 5.0, 1000.0)
+    backfilled = Allocation("b", "cy", 1, 20.0, 300.0)
+    wide = group("bob", 10.0, gpus=2)
+    report = node(running=[earlier, backfilled])
+
+    assert first_passed(backfilled, "n1", report, [wide]) == (1000.0, wide)
+    assert first_passed(earlier, "n1", report, [wide]) is None
+    assert first_passed(backfilled, "n1", report, [group("bob", 10.0)]) is None
+
+
+def test_gpus_outside_the_queue_count_in_the_order_and_the_limit():
+    rules = FAIR.after(QueueChange(limits={"gpu_count": 2}))
+    report = node(group("ada", count=3), group("bob", 10.0), size=4, outside_gpus=(("ada", 1),))
+
+    assert [user for user, _ in starts({"n1": report}, rules)] == ["bob", "ada"]
