@@ -1,6 +1,5 @@
 # Types of what esnode uses of NVIDIA's binding (distribution nvidia-ml-py); it ships none.
 import ctypes
-import ctypes
 from collections.abc import Callable, Sequence
 
 nvmlLib: ctypes.CDLL | None
@@ -319,7 +318,7 @@ def nvmlDeviceGetNvLinkVersion(device: c_nvmlDevice_t, link: int) -> int: ...
 def nvmlDeviceGetNvLinkRemotePciInfo(device: c_nvmlDevice_t, link: int) -> nvmlPciInfo_t: ...
 def nvmlDeviceGetNvLinkRemoteDeviceType(handle: c_nvmlDevice_t, link: int) -> int: ...
 
-class c_nvmlEccSramErrorStatus_v1_t(Structure):
+class c_nvmlEccSramErrorStatus_v1_t(ctypes.Structure):
     bThresholdExceeded: int
 
 def nvmlDeviceGetSramEccErrorStatus(device: c_nvmlDevice_t, status: object) -> int: ...

@@ -65,6 +65,7 @@ from esnode.power.rack.offline import OfflineHost, OfflinePeer, open_offline_hos
 from esnode.power.rack.rack_state import RackStateCache, floor_of
 from esnode.power.rack.reset import ResetTokens
 from esnode.power.report.audit import sync_gate_file
+from esnode.readings._gpu_problem import GpuProblem
 from esnode.readings.snapshot import Snapshot
 
 if TYPE_CHECKING:
@@ -484,8 +485,8 @@ class PowerController:
             is_diskless=deps.settings.is_diskless,
             static_reason=static_reason,
             overridden=HELD_ABOVE if writer and writer.devices.is_held_above else "",
-            unbounded_gpus=writer.devices.unbounded if writer else (),
-            lost_gpus=tuple(writer.devices._lost_gpus.names) if writer else (),
+            unbounded_gpus=writer.devices._gpu_problems if writer else (),
+            lost_gpus=tuple(map(GpuProblem.of, writer.devices._lost_gpus.names)) if writer else (),
             persistence_warnings=self._persistence_warnings,
             ledger_error=self.error,
             budget_racks=deps.settings.budget_racks,
@@ -503,12 +504,15 @@ class PowerController:
         """The findings, with each GPU's index and model in place of its UUID."""
         shown = []
         for kind, detail in self.findings:
-            uuid, colon, rest = detail.partition(":")
-            shown.append(Finding(kind, self._gpu_labels.get(uuid, uuid) + colon + rest))
+            text = detail
+            if isinstance(detail, GpuProblem):
+                label = self._gpu_labels.get(detail.gpu, detail.gpu)
+                text = str(GpuProblem.of(label, detail.reason))
+            shown.append(Finding(kind, text))
         return tuple(shown)
 
     def _unbounded_gpus(self) -> list[str]:
-        return [detail for kind, detail in self.findings if kind is UnmetKind.GPU_UNBOUNDED]
+        return [str(detail) for kind, detail in self.findings if kind is UnmetKind.GPU_UNBOUNDED]
 
     def _lost_gpus_above_cap(self) -> list[str]:
         """Name the lost GPUs while the node's cap has no room for their maximum."""

@@ -305,7 +305,10 @@ def previews(folder):
         command = "power budget set r01 3680 --peak 4600 --feeds pdu-a,pdu-b --dry-run"
         return " ".join(racks.keyed("n1", command).output.split())
 
-    assert "repeat this preview" in preview()
+    of_budget, _, of_fallback = preview().partition("WITH A FEED LOST")
+    limit = "power limit add r01 --to 2700W --mean --for 1h --reason test --dry-run"
+    for text in (of_budget, of_fallback, " ".join(racks.keyed("n1", limit).output.split())):
+        assert "repeat this preview" in text
     racks.wait(120)
     settled = preview()
     assert "repeat this preview" not in settled

@@ -12,7 +12,7 @@ from collections.abc import Sequence
 
 from cluster.identity.limit_records import LimitAdded
 from esnode.cli.power._other_bounds import with_other_bounds
-from esnode.cli.power.slowdown import limit_slowdown
+from esnode.cli.power.slowdown import _limit_effect
 from esnode.cli.power.text import figures, whole_watts
 from esnode.cli.shared.text import table
 from esnode.display.text import duration
@@ -49,16 +49,19 @@ def preview_limit(
         _cells(target.rack, target.config.budget_watts, draw, target.watts)
         for target, draw in zip(targets, draws, strict=True)
     ]
+    record_warnings: list[str] = []
     if predicts:
         headings += ["WATTS PER GPU", "SLOWDOWN", "PARKED"]
         for row, target in zip(rows, targets, strict=True):
-            row += limit_slowdown(
+            cells, warnings = _limit_effect(
                 session.endpoint,
                 context.machines,
                 target.config,
                 target.watts,
                 is_mean=terms.is_mean,
             )
+            row += cells
+            record_warnings += warnings
             row.append("none" if terms.is_mean else _parked(session, context, target))
 
     # The total draw is unknown if that of any rack is. The filter only narrows the type.
@@ -72,7 +75,7 @@ def preview_limit(
             + [""] * (len(headings) - 5)
         )
 
-    notes = []
+    notes = record_warnings[:1]  # the advice is the same for every rack
     if total_limit_watts >= total_budget_watts:
         notes.append("the limit is not below the budget")
     elif draw is not None and draw <= total_limit_watts:

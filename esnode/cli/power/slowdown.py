@@ -111,22 +111,39 @@ def limit_slowdown(
     is_mean: bool = False,
 ) -> list[str]:
     """Return the watts per GPU and the slowdown of the present load under a temporary limit."""
+    cells, _ = _limit_effect(socket, machines, config, watts, is_mean=is_mean)
+    return cells
+
+
+def _limit_effect(
+    socket: AgentEndpoint,
+    machines: Sequence[InventoryNode],
+    config: DomainConfig,
+    watts: int,
+    *,
+    is_mean: bool,
+) -> tuple[list[str], list[str]]:
+    """Return the cells of `limit_slowdown`, and the warnings about them."""
     layout = occupied_layout(config)
-    present = known_demands(read_slots(socket, machines, layout))
+    readings = read_slots(socket, machines, layout)
+    present = known_demands(readings)
     if not any(node.gpus for node in present.values()):
-        return [UNKNOWN, UNKNOWN]
+        return [UNKNOWN, UNKNOWN], []
     limited = Setting(layout, max(layout.lowest_budget_watts, min(watts, config.budget_watts)))
     if is_mean:
         peak_watts = config.peak_watts or config.budget_watts
         limited = Setting(layout, min(watts, config.budget_watts), peak_watts)
-    return _compared(forecast(limited, present), forecast(setting_of(config), present).planned)
+    expected = forecast(limited, present)
+    cells = _compared(expected, forecast(setting_of(config), present).planned)
+    return cells, _short_record_note(readings, expected, has_peak=is_mean)
 
 
 def _fallback_effect(
     socket: AgentEndpoint, machines: Sequence[InventoryNode], layout: Layout, fallback: Fallback
 ) -> str:
     """Describe the caps and the slowdown while a fallback applies."""
-    present = known_demands(read_slots(socket, machines, layout))
+    readings = read_slots(socket, machines, layout)
+    present = known_demands(readings)
     peak_watts = fallback.peak_watts if fallback.peak_watts > fallback.watts else None
     expected = forecast(Setting(layout, fallback.watts, peak_watts), present)
     if not any(node.gpus for node in present.values()):
@@ -139,7 +156,9 @@ def _fallback_effect(
         rows.append([label, f"{span} W", *_compared(load, None)])
     if empty_slot_count(layout):
         rows.append([_FULL_RACK, UNKNOWN, *_compared(expected.at_full_load(), None)])
-    return table(["WITH A FEED LOST", "NODE CAPS", "WATTS PER GPU", "SLOWDOWN"], rows)
+    lines = [table(["WITH A FEED LOST", "NODE CAPS", "WATTS PER GPU", "SLOWDOWN"], rows)]
+    lines += _short_record_note(readings, expected, has_peak=bool(peak_watts))
+    return "\n".join(lines)
 
 
 def _compared(after: Forecast, before: Prediction | None) -> list[str]:
@@ -230,9 +249,7 @@ def _describe(
         lines.append("Without a node or rack meter, fans and CPUs count at their assumed maximum.")
     elif after.peak_watts and expected.is_idle:
         lines.append("Full load is extrapolated from idle nodes. A preview under load is closer.")
-    if not expected.is_idle:
-        uses_meters = bool(after.peak_watts) and is_metered(present_demands)
-        lines += _short_record_note(readings, uses_meters=uses_meters)
+    lines += _short_record_note(readings, expected, has_peak=bool(after.peak_watts))
     slot_node_ids = {slot.node_id for slot in node_slots(after.layout)}
     if unread := len(slot_node_ids) - len(present_demands):
         lines.append(
@@ -265,8 +282,13 @@ def _describe(
     return ("" if is_brief else _answer(loads)) + "\n".join((*lines, *warnings))
 
 
-def _short_record_note(readings: Mapping[NodeId, NodeReading], *, uses_meters: bool) -> list[str]:
+def _short_record_note(
+    readings: Mapping[NodeId, NodeReading], expected: Forecast, *, has_peak: bool
+) -> list[str]:
     """Warn if too little of the present load was recorded."""
+    if expected.is_idle:
+        return []
+    uses_meters = has_peak and is_metered(known_demands(readings))
     read = [reading for reading in readings.values() if reading.demand]
     if unrecorded := [reading.name for reading in read if not reading.period_ms]:
         advice = (

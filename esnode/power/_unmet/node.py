@@ -96,4 +96,4 @@ def first_fault(findings: Iterable[Finding]) -> str:
     """Return why a node's draw is not reliably capped; empty if its cap holds."""
     effects = (Effect.BLOCKS_WORK, Effect.VOIDS_GUARANTEE)
     faults = (finding for finding in findings if TRAITS[finding.kind].effect in effects)
-    return next((finding.detail for finding in faults), "")
+    return next((str(finding.detail) for finding in faults), "")

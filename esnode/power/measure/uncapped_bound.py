@@ -9,6 +9,7 @@ from collections.abc import Container, Mapping
 
 from esnode.power.measure.supply import Chassis, Efficiency
 from esnode.power.measure.uncapped_estimate import MARGIN_RATIO, UncappedLoadEstimator
+from esnode.readings._gpu_problem import GpuProblem
 
 EFFICIENCY = Efficiency(points=((0, 0.92),))
 """Default efficiency: the 80 PLUS Platinum minimum at half load."""
@@ -78,7 +79,7 @@ class UncappedLoadBound:
                     "power limits are not supported; include this GPU's maximum draw in "
                     "power_rest_watts"
                 )
-            messages.append(f"{gpu}: {reason}")
+            messages.append(GpuProblem.of(gpu, reason))
         return tuple(messages)
 
     @property

@@ -39,6 +39,7 @@ from esnode.power.plan.arbiter import ClaimSource, LimitClaim, arbitrate, narrow
 from esnode.power.plan.external_writers import ExternalWriters, Finding
 from esnode.power.plan.rejected_raises import PROBE_WATTS, RejectedRaises
 from esnode.power.plan.split import NodePart, _lowest, bound_watts, floor_watts, maximum_watts
+from esnode.readings._gpu_problem import GpuProblem
 from esnode.readings.limits import EnforcedLimit, Limit, LimitOutcome, LimitRange, LimitRefused
 from esnode.readings.schemas._floors import FloorParts
 
@@ -197,7 +198,14 @@ class DeviceStates:
     @property
     def unbounded(self) -> tuple[str, ...]:
         """One message per GPU with unbounded draw. Any such GPU leaves the node unbounded."""
-        lost = [f"{gpu}: not responding ({reason})" for gpu, reason in self._lost.items()]
+        return tuple(map(str, self._gpu_problems))
+
+    @property
+    def _gpu_problems(self) -> tuple[str, ...]:
+        """The same messages. Each that names a known GPU is a `GpuProblem`."""
+        lost = [
+            GpuProblem.of(gpu, f"not responding ({reason})") for gpu, reason in self._lost.items()
+        ]
         # Discovery names a lost GPU only by its index, so the counts are compared.
         missing_count = sum(gpu not in self._listed for gpu in self.gpu_names) if lost else 0
         if len(lost) <= missing_count < len(self.gpu_names):
@@ -206,7 +214,7 @@ class DeviceStates:
         # Without a cap, this shows in a preview that the gate would stay closed. Under a cap, such
         # a GPU keeps the limit that it has accepted, so the others need not fall to their lowest.
         unreadable = (
-            f"{gpu}: its power limit cannot be read"
+            GpuProblem.of(gpu, "its power limit cannot be read")
             for gpu in (self._unknown_limits if self.cap_watts is None else ())
             if gpu in self._ranges
             and self.upper_bound_watts(gpu) is None

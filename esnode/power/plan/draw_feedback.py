@@ -55,6 +55,7 @@ class NodeDrawTracker:
         """The node's draw as a linear function of its GPUs' draw, according to the rack's meter."""
         self._cpu_watts = 0.0
         self._reading_watts: int | None = None
+        self._gpu_watts = 0.0
         self.bound_watts: float | None = None
         """The devices' draw plus the whole reserve, at the inlet."""
         self.unused_reserve_watts = 0
@@ -91,6 +92,7 @@ class NodeDrawTracker:
         total = None
         if parts and all(part.range.kind == "cpu" for part in unread):
             total = _devices_draw(snapshot, draws, lost)
+            self._gpu_watts = sum(draws.get(gpu, 0.0) for gpu in devices.gpu_names)
         reading = self.meter.select(snapshot.power)
         is_measured = reading is not None and not reading.is_estimated
         self._reading_watts = round(reading.power_watts) if reading and is_measured else None
@@ -266,6 +268,9 @@ class NodeDrawTracker:
         }
         if self.feedback_source == RACK_METER and self._line:
             status["rack_meter_slope"] = round(self._rack_share.preview_slope, 3)
+        elif estimator.fit.last is not None and not self.meter.problem:
+            base_watts, slope = estimator._preview_line(self._gpu_watts, now)
+            status["base_watts"], status["slope"] = round(base_watts), round(slope, 3)
         return status
 
     def _correct_reserve(

@@ -96,6 +96,9 @@ class NodeMeterStatus(TypedDict):
     """The meter's own last value. The node's draw corrects that for the meter's delay."""
     rack_meter_slope: NotRequired[float]
     """While the node follows its rack's meter instead: inlet watts for each watt of its GPUs."""
+    base_watts: NotRequired[int]
+    slope: NotRequired[float]
+    """The agent's fit of the meter: the node draws `base_watts` plus this times its GPUs' draw."""
 
 
 class ServingReserveStatus(TypedDict):

@@ -20,7 +20,6 @@ from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass, replace
 from esnode.client import AgentEndpoint, AgentRefused, AgentUnreachable, request_document
 from esnode.power.admin.inventory import InventoryNode
-from esnode.power.capacity._meter_delay import fit_late_meter
 from esnode.power.capacity._track import (
     NodeTracks,
     RackDraw,
@@ -465,16 +464,21 @@ def _meter_line(node: _Node) -> MeterLine | None:
             slope = max(1.0, min(slope, room_watts / rise_watts))
         return MeterLine(present_watts - slope * gpu_watts, slope)
 
-    # Otherwise fit a line to the recorded (GPU draw, node draw) pairs, or to the present pair.
+    # In a preview's few minutes, a late meter and the GPUs describe different loads. Only the agent
+    # knows that delay. An older one publishes no fit, but corrects its present draw with it.
+    if node.work:
+        if meter and "slope" in meter:
+            return MeterLine(meter["base_watts"], meter["slope"])
+        return fit_meter([gpu_watts], [present_watts])
+
+    # An estimate of a long period fits the recorded (GPU draw, node draw) pairs.
     gpus = node.recording.values()
     pairs = [
         (sum(samples[time_ms].draw_watts for samples in gpus), watts)
         for time_ms, watts in sorted(node.metered.items())
         if all(time_ms in samples for samples in gpus)
     ] or [(gpu_watts, present_watts)]
-    # A preview reads the last minutes. An estimate reads separate windows of a long period.
-    fit = fit_late_meter if node.work else fit_meter
-    return fit(*zip(*pairs, strict=True))
+    return fit_meter(*zip(*pairs, strict=True))
 
 
 def _gpu_demand(

@@ -199,6 +199,12 @@ class DrawEstimator:
             self._recorded_fit = _fit_of(points, self._noise)
         return self._recorded_fit.slope
 
+    def _preview_line(self, gpu_watts: float, now: float) -> tuple[float, float]:
+        """Return the base and slope of the node's draw over its GPUs', which draw this now."""
+        slope = self._preview_slope
+        present_watts, _ = self.fit.predict(self._devices.watts, now)
+        return present_watts - slope * gpu_watts, slope
+
     def _distance_watts(self, devices_watts: float) -> float:
         return self._present.distance_watts(devices_watts, self.history, self.timing)
 

@@ -10,10 +10,11 @@ from esnode.power.admin.inventory import InventoryNode
 from esnode.power.capacity import record
 from esnode.power.capacity._domain_part import Setting
 from esnode.power.capacity._forecast import forecast
-from esnode.power.capacity._meter_delay import fit_late_meter
 from esnode.power.capacity.demand import GpuSample
+from esnode.power.measure.node_estimate.estimator import DevicesDraw, DrawEstimator
 from esnode.readings._routes.node import DEMAND
 from esnode.readings._routes.power import NODE_POWER
+from esnode.readings.snapshot import NodePower
 from esnode.sdk._forecast import demand
 from esnode.sdk._forecast.present_work import present_work
 from esnode.workloads.scheduler._job_curve import job_curve
@@ -49,14 +50,33 @@ def test_unlabelled_work_ends_when_the_gpu_is_unused():
     assert work([690] * 9, [""] * 9, 70) == [70]
 
 
+def previewed_line(draws, delay, window):
+    """The agent reads the GPUs every second, and a late meter every fifth."""
+    estimator = DrawEstimator()
+    for now in range(100, len(draws) + 1):
+        if now % 5 == 0:
+            watts = 400 + 1.2 * fmean(draws[now - delay - window : now - delay])
+        estimator.record_devices(DevicesDraw(watts=draws[now - 1], range_watts=(200, 700)), now)
+        reading = NodePower(
+            power_watts=watts, source="dcmi", is_estimated=False, age_seconds=now % 5
+        )
+        estimator.record_meter(reading, now)
+    base_watts, slope = estimator._preview_line(draws[-1], now)
+    node = SimpleNamespace(
+        machine=SimpleNamespace(draw_watts=watts, has_meter=True),
+        has_unknown_draw=False,
+        power={"cap": {}, "node_meter": {"base_watts": base_watts, "slope": slope}},
+        gpus=[GpuSample(draws[-1], 700)],
+        work={"gpu": [GpuSample(draws[-1], 700)]},
+    )
+    return demand._meter_line(node)
+
+
 @pytest.mark.parametrize("late_count", [0, 2, 5])
-def test_delay_of_whole_readings_is_corrected_exactly(late_count):
-    draws = [100] * 10 + [600] * 12
-    metered = [400 + 1.2 * watts for watts in [100] * late_count + draws][: len(draws)]
+def test_delay_of_whole_readings_is_corrected(late_count):
+    line = previewed_line([100] * 150 + [600] * 60, 5 * late_count, 1)
 
-    line = fit_late_meter(draws, metered)
-
-    assert line.base_watts + line.slope * 600 == pytest.approx(400 + 1.2 * 600)
+    assert line.base_watts + line.slope * 600 == pytest.approx(400 + 1.2 * 600, rel=0.01)
 
 
 @pytest.mark.parametrize(
@@ -64,22 +84,7 @@ def test_delay_of_whole_readings_is_corrected_exactly(late_count):
 )
 @pytest.mark.parametrize(("delay", "window"), [(0, 1), (3, 8), (10, 1), (12, 15), (25, 1), (0, 50)])
 def test_late_meter_does_not_misjudge_the_node_under_a_young_job(job, delay, window):
-    """The draws are a second apart, and every fifth is recorded."""
-    draws = [100] * 150 + job
-    ends = range(100, len(draws) + 1, 5)
-    recorded = [GpuSample(draws[end - 1], 700) for end in ends]
-    metered = [400 + 1.2 * fmean(draws[end - delay - window : end - delay]) for end in ends]
-    node = SimpleNamespace(
-        machine=SimpleNamespace(draw_watts=metered[-1], has_meter=True),
-        has_unknown_draw=False,
-        power={"cap": {}},
-        gpus=recorded[-1:],
-        recording={"gpu": ending_now(recorded)},
-        metered=ending_now(metered),
-        work={"gpu": recorded[-len(job) // 5 :]},
-    )
-
-    line = demand._meter_line(node)
+    line = previewed_line([100] * 150 + job, delay, window)
 
     assert line.base_watts + line.slope * 450 == pytest.approx(400 + 1.2 * 450, rel=0.04)
 
