@@ -1,0 +1,93 @@
+"""Runs a release's own end-to-end tests, unedited, against newer code.
+
+    python -m tests.compat.last_release [--tests VERSION] [--code VERSION] [PYTEST_ARGUMENT]...
+
+The frozen lists hold names. These tests hold the behaviour that users' scripts rely on. They run in
+the release's tree, with its manual, where the newer code is installed in place of its packages.
+`last_release.toml` selects the files, and lists each accepted difference.
+"""
+
+import argparse
+import io
+import shutil
+import subprocess
+import sys
+import tarfile
+import tempfile
+import tomllib
+from pathlib import Path
+
+from tests.architecture.source_files import PACKAGES
+from tests.compat.release import COMMITS
+from tests.support.harness.agents import REPOSITORY
+
+SETTINGS = tomllib.loads(Path(__file__).with_suffix(".toml").read_text())
+ACCEPTED_KINDS = ("corrected result", "wording", "private name")
+
+
+def _git(*words):
+    return subprocess.check_output(["git", "-C", REPOSITORY, *words])
+
+
+def _export(version, folder):
+    """Write a release's files, or without a version those of the checkout."""
+    if version:
+        with tarfile.open(fileobj=io.BytesIO(_git("archive", COMMITS[version]))) as archive:
+            archive.extraction_filter = getattr(tarfile, "fully_trusted_filter", None)
+            archive.extractall(folder)
+        return
+    listed = _git("ls-files", "-z", "--cached", "--others", "--exclude-standard")
+    for name in listed.decode().split("\0"):
+        if (REPOSITORY / name).is_file():
+            (folder / name).parent.mkdir(parents=True, exist_ok=True)
+            shutil.copy(REPOSITORY / name, folder / name)
+
+
+def _build_tree(folder, tests_version, code_version):
+    tree, source = folder / "tree", folder / "source"
+    _export(tests_version, tree)
+    _export(code_version, source)
+    for package in PACKAGES:
+        shutil.rmtree(tree / package)
+    pip = [sys.executable, "-m", "pip", "install", "--quiet", "--no-deps"]
+    subprocess.run([*pip, "--target", tree, source], check=True)
+
+    shutil.copytree(REPOSITORY / "tests/support/plugins", tree / "check_plugins")
+    (folder / "shared").symlink_to(REPOSITORY.parent / "shared")
+    # Some of the tests install still older releases from the history.
+    (tree / ".git").write_bytes(b"gitdir: " + _git("rev-parse", "--absolute-git-dir"))
+    folder.chmod(0o755)  # some run commands as other users
+    return tree
+
+
+def _selection(tree, version):
+    """Return pytest's arguments for the chosen files, less the accepted differences."""
+    paths = {path for pattern in SETTINGS["files"] for path in tree.glob(pattern)}
+    files = {str(path.relative_to(tree)) for path in paths}
+    omitted = []
+    for test, difference in SETTINGS["accepted"].get(version, {}).items():
+        assert difference["kind"] in ACCEPTED_KINDS, test
+        print(f"Not run: {test}: {difference['kind']}: {difference['reason']}", flush=True)
+        files.discard(test)
+        omitted.append(f"--deselect={test}")
+    return [*omitted, *sorted(files)]
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__, allow_abbrev=False)
+    parser.add_argument("--tests", choices=COMMITS, default=list(COMMITS)[-1])
+    parser.add_argument("--code", choices=COMMITS, help="default: this checkout")
+    options, arguments = parser.parse_known_args()
+
+    with tempfile.TemporaryDirectory() as folder:
+        tree = _build_tree(Path(folder), options.tests, options.code)
+        if not any(argument.startswith("tests/") for argument in arguments):
+            arguments += _selection(tree, options.tests)
+        if not (tree / "tests/support/plugins").exists():
+            arguments += ["-p", "check_plugins.result_record", "-p", "check_plugins.strict_skips"]
+        command = [sys.executable, "-m", "pytest", "-m", "not slow", *arguments]
+        return subprocess.run(command, cwd=tree, check=False).returncode
+
+
+if __name__ == "__main__":
+    sys.exit(main())
