@@ -16,6 +16,8 @@ from hypothesis import HealthCheck, settings
 
 from tests.compat.release import COMMITS, Release, install
 
+pytest_plugins = ["tests.support.plugins.result_record", "tests.support.plugins.strict_skips"]
+
 SHARED_FIXTURES = Path(__file__).resolve().parents[2] / "shared" / "fixtures"
 """Recorded `/proc`, `/sys` and GPU captures. They lie beside the checkout, not in it."""
 

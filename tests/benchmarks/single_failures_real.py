@@ -25,11 +25,11 @@ from tests.simulation.single_failure_life import (
     speed,
     tuned_limit_watts,
 )
-from tests.support.harness.agents import REPOSITORY, wait_until
+from tests.support.builders.demand_traces import demand_file
+from tests.support.harness.agents import wait_until
 from tests.support.harness.power_racks import boottime_seconds
 from tests.support.harness.trace_racks import TraceRack
 
-TRACE = REPOSITORY.parent / "shared" / "fixtures" / "demand" / "training.csv.gz"
 AMPERES = 100
 GRACE_SECONDS = 30
 PHASE_SECONDS = 70
@@ -83,7 +83,7 @@ def measure(folder):
     lines = ("[racks.r01]", *site_lines("a-and-b", "n[1-4]", AMPERES))
     (folder / "site.toml").write_text("\n".join(lines))
     with ExitStack() as stack:
-        rack = TraceRack(folder, stack, TRACE)
+        rack = TraceRack(folder, stack, demand_file("training"))
         rack.form()
         rack.run("power", "site", "apply", str(folder / "site.toml"), "--yes")
         applied_seconds = boottime_seconds()

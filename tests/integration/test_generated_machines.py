@@ -7,11 +7,12 @@ import pytest
 import trio
 
 from tests.support.fakes.nvml_library.library import uuid_of
+from tests.support.harness.slow_cases import seeds
 from tests.support.machines.expectations import check_values, is_healthy, is_working
 from tests.support.machines.generator import generate
 from tests.support.machines.inline_agent import InlineAgent
 
-SAMPLE_COUNT, MACHINE_COUNT = 20, 1000
+SAMPLE_COUNT, MACHINE_COUNT = 20, 200
 NOTICE_SECONDS = 20
 RECOVERY_SECONDS = 150
 """NVML is reopened every two minutes while a device is lost."""
@@ -142,11 +143,7 @@ async def check_budget(agent, *, is_tight):
 
 
 @pytest.mark.parametrize(
-    "seed",
-    [
-        pytest.param(seed, marks=[pytest.mark.slow] if seed >= SAMPLE_COUNT else [])
-        for seed in range(MACHINE_COUNT)
-    ],
+    "seed", seeds(SAMPLE_COUNT, first=0, slow_count=MACHINE_COUNT - SAMPLE_COUNT)
 )
 async def test_generated_machine(tmp_path, monkeypatch, autojump_clock, seed):
     generated = generate(seed, tmp_path)

@@ -23,6 +23,7 @@ from simulations.power.trace_node import TraceGpus
 from simulations.power.trace_rack import TraceRack, node_watts
 from simulations.replay import demand, demand_score
 from tests.support.builders.demand_traces import GPUS, SHARED, activity, budget_for, trace_of
+from tests.support.harness.slow_cases import seeds
 
 
 @pytest.mark.parametrize(
@@ -243,6 +244,7 @@ def test_command_refuses_unusable_input(tmp_path, capsys, seconds, words, messag
     assert message in capsys.readouterr().err
 
 
+@pytest.mark.slow
 def test_scores_agree_with_the_independent_scorer(tmp_path):
     pytest.importorskip("numpy", reason="the independent scorer needs numpy")
     file, scorer = SHARED / "fixtures/demand/two-node-jobs.csv.gz", SHARED / "bench/demand_score.py"
@@ -273,7 +275,7 @@ def test_command_refuses_an_unwritable_output_before_it_runs(tmp_path, capsys):
     assert "--limits: cannot write" in capsys.readouterr().err
 
 
-@pytest.mark.parametrize("seed", range(1, 5))
+@pytest.mark.parametrize("seed", seeds(1, slow_count=3))
 def test_starting_agents_keep_their_shares_until_they_know_their_demand(seed):
     trace = trace_of(3, 70, 70, 70)
     rack = TraceRack(trace, budget_for(trace, 400), seed=seed)

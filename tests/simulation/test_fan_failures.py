@@ -8,7 +8,7 @@ import pytest
 from esnode.control.audit import verify
 from esnode.control.guardrails.types import THERMAL
 from tests.support.harness.cooling_bench import MOVABLE, CoolingBench
-from tests.support.harness.slow_cases import slow_cases
+from tests.support.harness.slow_cases import seeds
 
 CHANGES_PER_HOUR_MAX = 100
 """Of one GPU's limit: a step each 30 s down from the care's own figures, and the way back."""
@@ -18,7 +18,7 @@ HOUR_SECONDS = 3600.0
 
 
 @pytest.mark.costly
-@pytest.mark.parametrize("seed", [0, 1, *slow_cases(range(2, 8))])
+@pytest.mark.parametrize("seed", seeds(1, first=0))
 async def test_jobs_and_power_recover_after_fan_failures(tmp_path, mock_clock, seed: int) -> None:
     rng = random.Random(seed)
     bench = CoolingBench(tmp_path, mock_clock, spec="h100x4")

@@ -15,6 +15,7 @@ from simulations.authority import SimulatedAuthority
 from simulations.fleet import Fleet, Keys
 from simulations.node import Node
 from simulations.observations import AllSee, status_of
+from tests.support.harness.slow_cases import seeds
 
 
 def members_of(node: Node) -> list[str]:
@@ -55,7 +56,7 @@ def test_nodes_without_a_founder_form_no_cluster() -> None:
     assert all(node.statuses == {} for node in others)
 
 
-@pytest.mark.parametrize("seed", [1, 2, 3])
+@pytest.mark.parametrize("seed", seeds(1, slow_count=2))
 def test_renewed_certificate_reaches_peers_that_gossip_already_knows(seed: int) -> None:
     fleet = Fleet(3, has_records=True, seed=seed)
     fleet.start_all()

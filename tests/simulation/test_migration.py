@@ -13,24 +13,18 @@ from simulations.migration.recovery_model import RECOVERY_PLANS, RecoveryModel
 from simulations.migration.recovery_node import RecoveryNode
 from simulations.migration.shortage import compare
 from simulations.model_checker import ModelChecker
-from tests.support.harness.slow_cases import slow_cases
-
-SEEDS = 30
-SEEDS_LATER = 60
+from tests.support.harness.slow_cases import seeds, slow_cases
 
 
-@pytest.mark.parametrize(
-    "first", [*range(0, SEEDS, 10), *slow_cases(range(SEEDS, SEEDS_LATER, 10))]
-)
-def test_chaos_never_duplicates_or_loses_a_job(first: int) -> None:
-    for seed in range(first, first + 10):
-        report = play(6, seed)
+@pytest.mark.parametrize("seed", seeds(10, first=0, slow_count=20))
+def test_chaos_never_duplicates_or_loses_a_job(seed: int) -> None:
+    report = play(6, seed)
 
-        assert report.is_ok, report.table()
+    assert report.is_ok, report.table()
 
 
 @pytest.mark.costly
-@pytest.mark.parametrize("seed", [*range(3), *slow_cases(range(3, 10))])
+@pytest.mark.parametrize("seed", seeds(3, first=0))
 def test_combined_chaos_keeps_job_and_power_invariants(seed: int) -> None:
     report = play(6, seed, has_power=True)
 
@@ -102,7 +96,7 @@ def test_explorer_detects_a_mutant_and_gives_its_trace(name: str, words: str) ->
     assert events[0][0] == "begin"
 
 
-@pytest.mark.parametrize("first", [0, *slow_cases(range(5, 30, 5))])
+@pytest.mark.parametrize("first", seeds(1, first=0))
 def test_jobs_of_a_destroyed_node_are_recovered_once(first: int) -> None:
     reports = [play(6, seed, RecoveryNode) for seed in range(first, first + 5)]
 

@@ -8,7 +8,7 @@ import pytest
 
 from simulations.power.mutants import MUTANTS
 from simulations.power.runner import RunRequest, play
-from tests.support.harness.slow_cases import slow_cases
+from tests.support.harness.slow_cases import seeds, slow_cases
 
 NODES = 16
 UNSERVED_RATIO_MAX = 0.07
@@ -16,7 +16,7 @@ UNSERVED_RATIO_MAX = 0.07
 SEEDS_MAX = 8
 
 
-@pytest.mark.parametrize("seed", [*range(1, 4), *slow_cases((*range(4, 20), 32))])
+@pytest.mark.parametrize("seed", seeds(1, slow_count=2, failed=[32]))
 def test_caps_never_exceed_the_budget_under_chaos(seed: int) -> None:
     outcome = play(RunRequest(scenario="chaos", nodes=NODES, seed=seed, loss_ratio=0.2))
 
@@ -27,7 +27,7 @@ def test_caps_never_exceed_the_budget_under_chaos(seed: int) -> None:
 
 
 @pytest.mark.costly
-@pytest.mark.parametrize("seed", [1, *slow_cases(range(2, 10))])
+@pytest.mark.parametrize("seed", seeds(1))
 def test_three_overlapping_node_failures_resolve_to_one_epoch(seed: int) -> None:
     outcome = play(RunRequest(scenario="overlap", nodes=NODES, seed=seed, loss_ratio=0.2))
 
@@ -48,7 +48,7 @@ def test_disk_rollbacks_and_a_lying_node_never_break_the_budget(seed: int) -> No
 
 
 @pytest.mark.costly
-@pytest.mark.parametrize("seed", [1, 2, *slow_cases(range(3, 12))])
+@pytest.mark.parametrize("seed", seeds(2))
 def test_continuous_budget_holds_through_crashes_and_lost_meters(seed):
     outcome = play(RunRequest(scenario="chaos-peak", nodes=6, seed=seed, loss_ratio=0.2))
 

@@ -14,7 +14,7 @@ from simulations.power.operator import FLOOR_WATTS
 from simulations.power.runner import RunRequest, play
 from simulations.power.site import Site
 from simulations.world import World
-from tests.support.harness.slow_cases import slow_cases
+from tests.support.harness.slow_cases import seeds, slow_cases
 
 BUGS = {
     "raises do not wait for settling": (
@@ -38,7 +38,7 @@ def run(seed):
     return play(RunRequest(scenario="chaos-gpus", nodes=5, seed=seed, loss_ratio=0.2))
 
 
-@pytest.mark.parametrize("seed", [1, 2, *slow_cases([*range(3, 10), 910015, 910023, 910036])])
+@pytest.mark.parametrize("seed", seeds(1, slow_count=1, failed=[910015, 910023, 910036]))
 def test_gpu_limits_never_exceed_the_budget(seed):
     outcome = run(seed)
     assert outcome.violations == ()

@@ -8,6 +8,7 @@ from simulations.power.node import SETTLE_SECONDS
 from simulations.power.runner import RunRequest, play
 from simulations.power.site import Site
 from simulations.power.temporary_limits import _limit, _load_fully, _verdict
+from tests.support.harness.slow_cases import seeds
 
 START, END = 40, 60
 
@@ -64,7 +65,7 @@ def test_limit_is_reported_unmet_if_the_nodes_that_missed_it_hold_too_much():
     assert informed.power.limit_compliance.unconfirmed == {node.node_id for node in others}
 
 
-@pytest.mark.parametrize("seed", range(1, 5))
+@pytest.mark.parametrize("seed", seeds(1, slow_count=3))
 def test_announced_limit_under_faults_is_met_or_reported(seed):
     outcome = play(RunRequest(scenario="limit-announced", nodes=5, seed=seed, loss_ratio=0.2))
     assert outcome.violations == ()

@@ -6,6 +6,7 @@ from esnode.runtime.clock import monotonic_seconds
 from simulations.report import Report
 from simulations.runner import play
 from simulations.scenarios import SCENARIOS
+from tests.support.harness.slow_cases import seeds
 
 FEW = 10
 MANY = 50
@@ -24,7 +25,7 @@ def test_small_fleet_has_no_violations(name: str) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(2, 12))
+@pytest.mark.parametrize("seed", seeds(1, first=2))
 @pytest.mark.parametrize("name", SCENARIOS)
 def test_large_fleet_has_no_violations_for_any_seed(name: str, seed: int) -> None:
     report = run(name, MANY, seed)

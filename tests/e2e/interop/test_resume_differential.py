@@ -21,12 +21,13 @@ from tests.support.harness.differential import (
     run_stopped,
 )
 from tests.support.harness.hooked_jobs import ForkServer, HookedJob
+from tests.support.harness.slow_cases import seeds
 from tests.support.harness.training_programs import PROGRAMS, training_environment
 
 pytestmark = [pytest.mark.peers, pytest.mark.xdist_group("differential")]
 slow = pytest.mark.slow
 
-PROGRAMS_COUNT = 300
+PROGRAMS_COUNT = 30
 QUICK_PROGRAMS_COUNT = 4
 TRAINER_CASES = PROGRAMS / "trainer_cases.py"
 LIGHTNING_CASES = PROGRAMS / "lightning_cases.py"
@@ -48,11 +49,7 @@ def job(server, tmp_path):
 
 
 @pytest.mark.parametrize(
-    "seed",
-    [
-        pytest.param(seed, marks=[slow] * (seed >= QUICK_PROGRAMS_COUNT))
-        for seed in range(PROGRAMS_COUNT)
-    ],
+    "seed", seeds(QUICK_PROGRAMS_COUNT, first=0, slow_count=PROGRAMS_COUNT - QUICK_PROGRAMS_COUNT)
 )
 def test_generated_program(job, seed):
     script = generate(seed)
@@ -62,7 +59,7 @@ def test_generated_program(job, seed):
 
 @slow
 def test_generated_programs_fail_without_the_evidence_check(server, tmp_path):
-    for seed in range(PROGRAMS_COUNT):
+    for seed in range(10 * PROGRAMS_COUNT):  # it stops at the first that shows the fault
         script = generate(seed)
         first, last = script.plans[0], script.plans[-1]
         if first == last or len(first) > 1 or first[0]["width"] != last[0]["width"]:

@@ -45,12 +45,12 @@ def folder():
 
 
 class BatchJob:
-    """The manual's batch script with another command. It waits after its fifth step."""
+    """The manual's batch script with another command. It waits after each of `steps`."""
 
-    def __init__(self, slurm, folder, command, *options, variables=None):
+    def __init__(self, slurm, folder, command, *options, variables=None, steps=(5,)):
         self._slurm = slurm
         self._folder = folder
-        self.log = Attempt(folder / "log", ("step 5",))
+        self.log = Attempt(folder / "log", tuple(f"step {step}" for step in steps))
         (script,) = (text for text in bash_blocks("operating/slurm.md") if MANUAL_COMMAND in text)
         variables = {"PATH": SEARCH_PATH, **(variables or {}), **self.log.variables}
         variables["PATH"] += f":{Path(sys.executable).parent}"
@@ -67,8 +67,14 @@ class BatchJob:
     def stop_with(self, *command):
         self.log.wait_for("step 5")
         self._slurm.run(*command, self.id)
-        self._wait(lambda: list(self._folder.glob("esnode-instrument-*/saving")), "the request")
+        self.wait_for_request()
         self.log.release("step 5")
+
+    def wait_for_request(self):
+        self._wait(lambda: list(self._folder.glob("esnode-instrument-*/saving")), "the request")
+
+    def set_time_limit(self, minutes):
+        self._slurm.run("scontrol", "update", f"JobId={self.id}", f"TimeLimit={minutes}")
 
     def wait_for(self, state):
         ends = (state, "FAILED", "COMPLETED")
@@ -120,19 +126,27 @@ def test_job_that_saves_nothing_runs_on_after_the_warning_and_is_not_requeued(sl
 
 @slow
 def test_only_a_job_that_resumes_outlasts_its_time_limit(slurm, folder):
-    """Slurm's limits are whole minutes, and it checks them twice a minute."""
+    """The test moves the limit instead of waiting for it, so no job races Slurm's clock."""
+    far_minutes, warning_minutes = 600, 60
+    options = (f"--time={far_minutes}", f"--signal=USR1@{60 * warning_minutes}")
+    steps = (5, 10, 15)
     jobs = {}
     for module in ("esnode_hook", "no_hook"):
         (folder / module).mkdir()
-        # The loop idles at step 5, 10 or 15, depending on its attempt, until it is stopped.
-        idle = "    if step == 5 + 5 * int(os.environ.get('SLURM_RESTART_COUNT', 0)) < 20:\n"
-        idle += "        time.sleep(0.1)\n        continue\n"
-        program = LOOP_COUNTER.read_text().replace("    step += 1\n", f"{idle}    step += 1\n")
-        (folder / module / "train.py").write_text(program.replace("esnode_hook", module))
-        # With one minute, the warning could come after 10 s, before a busy machine has started it.
-        options = ("--time=2", "--signal=USR1@20")
-        jobs[module] = BatchJob(slurm, folder / module, f"{sys.executable} train.py", *options)
-        jobs[module].log.release("step 5")
+        program = LOOP_COUNTER.read_text().replace("esnode_hook", module)
+        (folder / module / "train.py").write_text(program)
+        command = f"{sys.executable} train.py"
+        jobs[module] = BatchJob(slurm, folder / module, command, *options, steps=steps)
+
+    jobs["no_hook"].log.wait_for("step 5")
+    jobs["no_hook"].set_time_limit(1)
+    resuming = jobs["esnode_hook"]
+    for step in steps:
+        resuming.log.wait_for(f"step {step}")
+        resuming.set_time_limit(warning_minutes)
+        resuming.wait_for_request()
+        resuming.set_time_limit(far_minutes)  # for the next attempt
+        resuming.log.release(f"step {step}")
 
     jobs["no_hook"].wait_for("TIMEOUT")
     jobs["esnode_hook"].wait_for("COMPLETED")

@@ -15,7 +15,7 @@ from esnode.drivers.simulated.machine import FaultInjected
 from esnode.drivers.simulated.machine import Load as GpuLoad
 from esnode.drivers.simulated.store import Store
 from simulations._phasors.wiring import DELTA, Bank, Busway, Cord, Feed, Load, Site, rotated
-from tests.support.builders.demand_traces import SHARED
+from tests.support.builders.demand_traces import demand_file
 from tests.support.builders.meters import config_text
 from tests.support.fakes.banked_pdus import metered_site
 from tests.support.harness.agents import eventually, wait_until
@@ -23,7 +23,6 @@ from tests.support.harness.power_racks import PowerRack, boottime_seconds
 
 pytestmark = [pytest.mark.process, pytest.mark.peers, pytest.mark.slow]
 
-TRACE = SHARED / "fixtures/demand/llm-and-training.csv.gz"
 RACKS = {"gpu-01": "r01", "gpu-02": "r02", "gpu-03": "r01"}
 FIRST, OTHER, ADDED = RACKS
 CONTINUOUS_RATIO = 0.8
@@ -93,9 +92,8 @@ def watch(rack, seconds):
         time.sleep(2)
 
 
-@pytest.mark.skipif(not TRACE.exists(), reason=f"needs the recorded demand in {TRACE}")
 def test_no_breaker_exceeds_its_bound_and_a_wrong_cord_raises_the_alert(tmp_path):
-    trace = read_demand_trace(TRACE)
+    trace = read_demand_trace(demand_file("llm-and-training"))
     config = tmp_path / "pdus.toml"
     with ExitStack() as stack:
         rack = PowerRack(tmp_path, stack, [FIRST, OTHER], flags=[f"--config={config}"])

@@ -2,11 +2,10 @@
 
 import pytest
 
-from tests.benchmarks.single_failures_real import TRACE, measure
+from tests.benchmarks.single_failures_real import measure
 
 
 @pytest.mark.slow
-@pytest.mark.skipif(not TRACE.exists(), reason="the recorded traces are not beside this checkout")
 def test_breakers_hold_through_a_lost_gpu_a_reboot_and_a_dead_agent(tmp_path):
     full_ratio, minute_ratio, _ = measure(tmp_path)
 

@@ -2,7 +2,6 @@
 
 import signal
 from contextlib import ExitStack
-from pathlib import Path
 
 import pytest
 
@@ -10,13 +9,12 @@ from esnode.drivers.simulated.demand_traces import DemandTrace, TraceColumn, wri
 from esnode.drivers.simulated.machine import LoadSet
 from esnode.drivers.simulated.store import Store
 from simulations.replay import demand_score
+from tests.support.builders.demand_traces import demand_file
 from tests.support.harness.agents import run_esnode, samples, wait_until
 from tests.support.harness.power_racks import NAMES, PowerRack, boottime_seconds
 from tests.support.harness.trace_racks import TraceRack
 
 pytestmark = pytest.mark.process
-
-TRACES = Path(__file__).resolve().parents[4] / "shared/fixtures/demand"
 
 
 def domain(rack, name=NAMES[0]):
@@ -110,13 +108,12 @@ def test_trace_sets_each_gpus_demand_and_leaves_it_idle(tmp_path):
 
 
 @pytest.mark.slow
-@pytest.mark.skipif(not TRACES.exists(), reason="the recorded traces are not beside this checkout")
 @pytest.mark.parametrize(
     ("trace", "peak_watts"), [("training-and-idle", None), ("llm-and-training", 31_200)]
 )
 def test_agents_beat_static_caps_through_a_kill_and_a_lost_meter(tmp_path, trace, peak_watts):
     with ExitStack() as stack:
-        rack = TraceRack(tmp_path, stack, TRACES / f"{trace}.csv.gz")
+        rack = TraceRack(tmp_path, stack, demand_file(trace))
         rack.form()
         rack.set_budget(24_960, peak_watts)
         rack.start_trace()

@@ -18,12 +18,12 @@ from esnode.drivers.simulated.demand_traces import (
 )
 from esnode.drivers.simulated.store import Store
 from esnode.drivers.simulated.truth import PhysicalTruth
-from tests.support.harness.agents import REPOSITORY, wait_until
+from tests.support.builders.demand_traces import demand_file
+from tests.support.harness.agents import wait_until
 from tests.support.harness.power_racks import boottime_seconds
 from tests.support.harness.simulated_pdu import remove_node_meters, simulated_pdu
 from tests.support.harness.trace_racks import TraceRack
 
-TRACES = REPOSITORY.parent / "shared" / "fixtures" / "demand"
 SOURCES = {
     "n1": ("training-and-idle", "n1"),
     "n2": ("training-and-idle", "n2"),
@@ -54,7 +54,7 @@ BEFORE_BOOT_SECONDS = 90
 def write_trace(file: Path) -> None:
     columns, values = [], []
     for name, (source, node) in SOURCES.items():
-        trace = read_demand_trace(TRACES / f"{source}.csv.gz")
+        trace = read_demand_trace(demand_file(source))
         rows = trace.rows[:: round(1 / trace.step_seconds) // ROWS_PER_SECOND]
         for column in trace.nodes[node]:
             columns.append(TraceColumn(name, trace.columns[column].gpu, name))
@@ -84,7 +84,6 @@ def gpu_limits(rack, name):
 
 
 @pytest.mark.slow
-@pytest.mark.skipif(not TRACES.exists(), reason="the recorded traces are not beside this checkout")
 def test_one_site_file_protects_every_phase_through_a_blank_boot(tmp_path):
     write_trace(tmp_path / "demand.csv")
     (tmp_path / "site.toml").write_text(SITE_FILE)

@@ -1,11 +1,16 @@
 """Demand traces and budgets for replays."""
 
+import atexit
 import random
+import shutil
+import tempfile
+from functools import cache
 from pathlib import Path
 
 from esnode.drivers.simulated.demand_traces import (
     DemandTrace,
     TraceColumn,
+    write_demand_trace,
 )
 from simulations.power.trace_rack import node_watts
 
@@ -13,24 +18,54 @@ SHARED = Path(__file__).resolve().parents[4] / "shared"
 GPUS = 4
 
 
-def trace_of(seconds, *loads, jobs=None, ripple=0.015):
+def trace_of(seconds, *loads, jobs=None, ripple=0.015, gpus=GPUS, first_node=0):
     """One node for each load: watts, or a function of the time and the GPU."""
     rng = random.Random(1)
     columns = tuple(
-        TraceColumn(f"n{node}", gpu, jobs[node] if jobs else f"job{node}")
+        TraceColumn(f"n{first_node + node}", gpu, jobs[node] if jobs else f"job{node}")
         for node in range(len(loads))
-        for gpu in range(GPUS)
+        for gpu in range(gpus)
     )
     times = tuple(step / 10 for step in range(10 * seconds))
     rows = tuple(
         tuple(
             min(700, round((load(at, gpu) if callable(load) else load) * rng.gauss(1, ripple)))
             for load in loads
-            for gpu in range(GPUS)
+            for gpu in range(gpus)
         )
         for at in times
     )
     return DemandTrace(columns=columns, seconds=times, rows=rows)
+
+
+@cache
+def demand_file(name):
+    """Return a recorded trace or, in a plain clone, a generated one of the same size and kind.
+
+    For tests of a guarantee, which must hold under any demand.
+    """
+    recorded = SHARED / f"fixtures/demand/{name}.csv.gz"
+    if recorded.exists():
+        return recorded
+    rng = random.Random(name)
+
+    def alternating(high_watts, high_seconds, low_watts, low_seconds):
+        by_second = []
+        while len(by_second) < 300:
+            by_second += [high_watts] * rng.randint(*high_seconds)
+            by_second += [low_watts] * rng.randint(*low_seconds)
+        return lambda at, _: by_second[int(at)]
+
+    loads = [alternating(660, (40, 90), 300, (2, 6)) for _ in range(4)]
+    if "idle" in name:
+        loads[2:] = 70, 210
+    elif name != "training":
+        loads[2:] = (alternating(600, (1, 6), 200, (3, 15)) for _ in range(2))
+    trace = trace_of(300, *loads, gpus=8, first_node=1)
+    folder = Path(tempfile.mkdtemp())
+    atexit.register(shutil.rmtree, folder, ignore_errors=True)
+    write_demand_trace(folder / "demand.csv", trace, trace.rows)
+    return folder / "demand.csv"
 
 
 def budget_for(trace, static_watts):

@@ -12,14 +12,11 @@ from simulations.fleet import Fleet
 from simulations.observations import AllSee, changes_to, sees_all, status_of, view_of
 from tests.architecture.source_files import ROOT
 from tests.support.harness.gossip_stories import joined, run_eventful
-from tests.support.harness.slow_cases import slow_cases
-
-SOON = range(1, 3)
-LATER = slow_cases(range(3, 21))
+from tests.support.harness.slow_cases import seeds
 
 
 @pytest.mark.costly
-@pytest.mark.parametrize("seed", [*SOON, *LATER])
+@pytest.mark.parametrize("seed", seeds(2))
 def test_fifty_nodes_converge_within_three_seconds(seed: int) -> None:
     fleet = Fleet(50, seed=seed)
 
@@ -45,7 +42,7 @@ def test_nodes_with_real_keys_converge_and_detect_a_crash() -> None:
 
 
 @pytest.mark.costly
-@pytest.mark.parametrize("seed", [*SOON, *LATER])
+@pytest.mark.parametrize("seed", seeds(2))
 def test_crash_with_connection_refused_is_detected_within_three_seconds(seed: int) -> None:
     fleet = joined(50, seed=seed)
     victim = fleet.nodes[7]
@@ -61,7 +58,7 @@ def test_crash_with_connection_refused_is_detected_within_three_seconds(seed: in
 
 
 @pytest.mark.costly
-@pytest.mark.parametrize("seed", [*SOON, *LATER])
+@pytest.mark.parametrize("seed", seeds(2))
 def test_silent_host_is_suspected_then_failed_after_timeout(
     seed: int,
 ) -> None:
@@ -98,7 +95,7 @@ def test_packet_loss_marks_no_node_failed(loss_ratio: float, seconds: float) -> 
 
 
 @pytest.mark.costly
-@pytest.mark.parametrize("seed", [*SOON, *LATER])
+@pytest.mark.parametrize("seed", seeds(2))
 def test_five_second_pause_causes_suspicion_but_no_failure(
     seed: int,
 ) -> None:

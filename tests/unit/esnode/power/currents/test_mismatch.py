@@ -21,7 +21,7 @@ from simulations._phasors.currents import breaker_amperes
 from simulations._phasors.wiring import DELTA, WYE, Bank, Busway, Cord, Feed, Load, Site
 from tests.benchmarks import wiring_alarms
 from tests.support.builders.current_reports import meter_report
-from tests.support.builders.demand_traces import SHARED
+from tests.support.builders.demand_traces import demand_file
 from tests.support.fakes.banked_pdus import SENSORS, BankedPdu
 from tests.unit.esnode.power.wiring.test_wiring import wiring_of
 
@@ -146,10 +146,7 @@ def changing_demand(now):
 
 @cache
 def recorded_demand(name):
-    path = SHARED / f"fixtures/demand/{name}.csv.gz"
-    if not path.exists():
-        pytest.skip(f"needs the recorded demand in {path}")
-    trace = read_demand_trace(path)
+    trace = read_demand_trace(demand_file(name))
 
     def demand(now):
         row = trace.row_at(now % trace.seconds[-1])

@@ -1,0 +1,81 @@
+"""The release check's plugins, in a real pytest."""
+
+import os
+import subprocess
+import sys
+
+import pytest
+
+from tests.support.harness.agents import REPOSITORY
+from tests.support.plugins.result_record import read_record
+
+SUITE = """
+import os, subprocess, sys, pytest
+
+pytestmark = pytest.mark.xdist_group("one")
+
+def test_busy_child():
+    print("ran", file=open("runs", "a"), flush=True)
+    subprocess.run([sys.executable, "-c", "import time\\nwhile time.process_time() < 0.3: pass"])
+
+@pytest.fixture
+def cleanup():
+    yield
+    assert os.path.exists("repaired")
+
+def test_failing_cleanup(cleanup):
+    pass
+
+def test_interrupted():
+    if not os.path.exists("repaired"):
+        raise KeyboardInterrupt
+"""
+
+
+def run_pytest(folder, *words):
+    plugins = [f"-ptests.support.plugins.{name}" for name in ("result_record", "strict_skips")]
+    variables = {"PYTHONPATH": str(REPOSITORY), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
+    return subprocess.run(
+        [sys.executable, "-m", "pytest", "-pxdist.plugin", *plugins, *words],
+        cwd=folder,
+        env=os.environ | variables | {"PYTEST_ADDOPTS": ""},
+        capture_output=True,
+        text=True,
+        check=False,
+    )
+
+
+def test_second_run_continues_and_names_what_it_reuses(tmp_path):
+    (tmp_path / "test_suite.py").write_text(SUITE)
+    record = tmp_path / "part.jsonl"
+    words = (f"--record={record}", "--record-commit=abc")
+
+    assert run_pytest(tmp_path, *words).returncode == pytest.ExitCode.INTERRUPTED
+    (passed,) = read_record(record).values()
+    assert passed["cpu_seconds"] >= 0.25
+
+    record.write_text(record.read_text() + '\n{"test": "torn')
+    (tmp_path / "repaired").touch()
+    for reused_count in (1, 3):
+        done = run_pytest(tmp_path, *words, "-n1", "--dist=loadgroup")
+        assert done.returncode == 0, done.stdout
+        assert f"{reused_count} results reused from abc" in done.stdout
+    assert (tmp_path / "runs").read_text() == "ran\n"
+
+
+@pytest.mark.parametrize(
+    ("source", "is_expected"),
+    [
+        ("def test(): pytest.skip('no NVIDIA GPU here: no driver')", True),
+        ("def test(): pytest.skip('no Slurm')", False),
+        ("@pytest.mark.skipif(True, reason='no root')\ndef test(): pass", False),
+        ("pytest.importorskip('no_such_module')", False),
+    ],
+)
+def test_unexpected_skip_fails(tmp_path, source, is_expected):
+    (tmp_path / "test_suite.py").write_text(f"import pytest\n{source}\n")
+
+    done = run_pytest(tmp_path, "--strict-skips")
+
+    assert (done.returncode == 0) == is_expected, done.stdout
+    assert ("This skip is unexpected" in done.stdout) != is_expected
