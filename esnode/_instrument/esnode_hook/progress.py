@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import contextlib
 import glob
+import re
 import time
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
@@ -17,7 +18,7 @@ from . import job_notes, process_reports
 from .formats import STARTS_OVER
 from .read_watch import ReadWatch
 from .resume_record import load_records
-from .saved_files import CLOCK_SKEW_SECONDS, SETTINGS_SUFFIXES, saved_files
+from .saved_files import CLOCK_SKEW_SECONDS, SETTINGS_SUFFIXES, named_paths, saved_files
 from .volatile import Volatile
 
 if TYPE_CHECKING:
@@ -38,7 +39,8 @@ class Assessment(NamedTuple):
 class Progress:
     """Follows one attempt. Create this before the command starts."""
 
-    def __init__(self, settings: Settings) -> None:
+    def __init__(self, settings: Settings, command: list[str]) -> None:
+        self._command = command
         self._settings = settings
         self._directory = Path.cwd()
         self._started_unix_seconds = time.time()
@@ -83,7 +85,8 @@ class Progress:
         has_resumed = bool(calls) or any(item.get("resumed_step") for item in fields)
         # Results that a program reads back and extends are its checkpoint, whatever their name.
         written = [] if calls else self._written(self._started_unix_seconds)
-        if not why_starts_over and self._watch.read_paths().intersection(written):
+        read = set(map(_without_numbers, self._watch.read_paths()))
+        if not why_starts_over and read.intersection(map(_without_numbers, written)):
             return Assessment()
         if has_saved and not has_resumed and self._has_ignored_checkpoint(new_files):
             return Assessment(
@@ -108,7 +111,11 @@ class Progress:
         return Assessment(stalls=stalls)
 
     def _written(self, since_unix_seconds: float) -> list[Path]:
-        """Return the newer files of the checkpoint folder and the working directory."""
+        """Return the newer files of the places where the program may save."""
+        tops = [self._settings.checkpoint_folder, self._directory]
+        # A named path may be a large data set, so look there only if the checkpoint is elsewhere.
+        if all(path.suffix in SETTINGS_SUFFIXES for path, _ in saved_files(tops[0])):
+            tops += [] if load_records(self._settings) else named_paths(self._command)
         # Under `srun`, the job's log is the output of another process, perhaps on another node.
         output = set()
         for link in glob.glob("/proc/[0-9]*/fd/1") + glob.glob("/proc/[0-9]*/fd/2"):
@@ -116,7 +123,7 @@ class Progress:
                 output.add(Path(link).readlink())
         return [
             path
-            for top in (self._settings.checkpoint_folder, self._directory)
+            for top in tops
             if top != top.parent  # a container may start in `/`
             for path, written in saved_files(top, with_logs=True)
             if written >= since_unix_seconds
@@ -147,3 +154,8 @@ class Progress:
             and earlier.issuperset(map(without_dates, new_files))
             and set(self._own_files) <= set(self._watch.watched.values()) - self._watch.read_paths()
         )
+
+
+def _without_numbers(path: Path) -> str:
+    """Return the same text for `step-5.pt` and its successor `step-10.pt`."""
+    return re.sub(r"\d+", "", str(path))

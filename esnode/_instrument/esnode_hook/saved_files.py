@@ -22,6 +22,31 @@ SETTINGS_SUFFIXES = (".yaml", ".yml", ".json", ".toml", ".txt")
 CLOCK_SKEW_SECONDS = 2.0
 _PARTIAL_SUFFIXES = (".tmp", ".part", ".partial")
 _SKIPPED_FOLDERS = (".git", "__pycache__", "site-packages")
+_OUTSIDE_PATH = re.compile(r"(?<![\w/:.}])(?:~|\.\.|\$\{?\w+\}?)?(?:/[\w.${}-]+)+")
+_SCRIPT = re.compile(r"[\w./-]{1,500}\.(?:py|sh|ya?ml|toml)\b")
+_SYSTEM_FOLDERS = ("/proc/", "/sys/", "/dev/", "/usr/")
+_NAMED_MAX = 16
+_SCRIPT_CHARACTERS_MAX = 200_000
+
+
+def named_paths(command: list[str]) -> list[Path]:
+    """Return the paths in a command, in its scripts, and in the variables that those name."""
+    texts = {"": " ".join(command)}
+    names = _SCRIPT.findall(texts[""])
+    for name in names:
+        if name not in texts and len(texts) <= _NAMED_MAX and os.path.isfile(name):
+            with contextlib.suppress(OSError), open(name, errors="replace") as file:
+                texts[name] = file.read(_SCRIPT_CHARACTERS_MAX)
+                names.extend(_SCRIPT.findall(texts[name]))
+    text = " ".join(texts.values())
+    variables = sorted(os.environ.keys() & re.findall(r"\w+", text))
+    found = []
+    for word in _OUTSIDE_PATH.findall(" ".join([text, *map(os.environ.__getitem__, variables)])):
+        path = os.path.realpath(os.path.expanduser(os.path.expandvars(word)))
+        found.append(path if os.path.exists(path) else os.path.dirname(path))  # `run/step-{n}.pt`
+    shared = ("/", "/tmp", os.path.expanduser("~"))  # other programs write there all the time
+    own = (path for path in found if path not in shared and not path.startswith(_SYSTEM_FOLDERS))
+    return [Path(path) for path in dict.fromkeys(own) if os.path.exists(path)][:_NAMED_MAX]
 
 
 def saved_files(top: Path, *, with_logs: bool = False) -> Iterator[tuple[Path, float]]:

@@ -207,6 +207,27 @@ def test_job_that_resumes_from_its_results_is_restarted_until_it_ends(runs, path
     runs.start(command).finish()
 
 
+NUMBERING = """
+import os, pathlib, sys, time
+folder = pathlib.Path({})
+done = [path.read_text() for path in folder.glob("step-*")]
+(folder / f"step-{{len(done)}}").write_text("x")
+print("written", flush=True)
+time.sleep(3600)
+"""
+
+
+@pytest.mark.parametrize("place", ["argument", "variable", "script"])
+def test_job_that_saves_outside_its_directories_is_restarted(runs, tmp_path_factory, place):
+    outside = runs.variables["SAVES"] = str(tmp_path_factory.mktemp("outside"))
+    code = {"argument": "sys.argv[1]", "variable": "os.environ['SAVES']", "script": repr(outside)}
+    (runs.folder / "train.py").write_text(NUMBERING.format(code[place]))
+    os.utime(runs.folder / "train.py", (0, 0))
+    command = [sys.executable, "train.py", *[outside] * (place == "argument")]
+
+    assert [runs.evicted(command, "written").exit_code for _ in range(4)] == [143] * 4
+
+
 def test_job_that_never_reads_its_log_is_restarted_only_once(runs):
     command = [sys.executable, "-c", APPENDING, "out/metrics.jsonl"]
 
