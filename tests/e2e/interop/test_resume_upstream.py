@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.harness.differential import run_stopped
+from tests.support.harness.differential import STARTED_OVER, run_stopped
 from tests.support.harness.hooked_jobs import ForkServer, HookedJob
 from tests.support.harness.training_programs import PROGRAMS, training_environment
 
@@ -24,6 +24,7 @@ PEFT = "--base_model=decoder --output_dir=out --batch_size=4 --cutoff_len=8"
 SENTENCES = "sentence-transformers/examples/sentence_transformer/training"
 LIGHTNING = "pytorch-lightning/examples/pytorch"
 TEMPLATE = "lightning-hydra-template/src/train.py paths.log_dir=out extras.print_config=false"
+TENSION = f"{SENTENCES}/../unsupervised_learning/CT/train_ct_from_file.py sentences.txt"
 UNVERIFIED = "position could not be verified"
 """A stream under Lightning may or may not repeat its rows."""
 
@@ -102,6 +103,15 @@ CASES = {
         "",
         "",
     ),
+    "monteclora": (
+        "peft/examples/monteclora_finetuning/sequence_classification_finetune_monteclora.py"
+        " --base_model=encoder --output_dir=out --max_length=16",
+        "encoder",
+        "",
+    ),
+    "matryoshka": (f"{SENTENCES}/matryoshka/2d_matryoshka_nli.py wide-encoder", "wide-encoder", ""),
+    "language-model": (f"{LIGHTNING}/basics/transformer.py", "", ""),
+    "seeded-tension": (f"{TENSION} seeded", "distilbert-base-uncased", ""),
     "q-network": (f"{LIGHTNING}/domain_templates/reinforce_learn_Qnet.py", "", UNVERIFIED),
     "ppo": (f"{LIGHTNING}/domain_templates/reinforce_learn_ppo.py", "", UNVERIFIED),
 }
@@ -151,3 +161,17 @@ def test_upstream_script(server, tmp_path, name):
         assert found.resumed.results == found.undisturbed.results, found.log
     if "--output_dir=out" in arguments:
         assert found.resumed.files == found.undisturbed.files
+
+
+def test_unseeded_tension_script_is_warned_before_it_starts_over(server, tmp_path):
+    script, argument = TENSION.split()
+    words = (PROGRAMS / "upstream_runner.py", str(find_script(server, script)), argument)
+    with contextlib.closing(HookedJob(server, tmp_path)) as job:
+        job.first_arguments = []
+        job.variables["STAND_IN_MODELS"] = "distilbert-base-uncased"
+
+        found = run_stopped(job, ["step 3"], *words)
+
+    assert found.attempts[0].verdict == "approximate", found.log
+    assert "without `random.seed()`, and starts over" in found.attempts[0].output, found.log
+    assert found.has_warning(STARTED_OVER), found.log

@@ -14,6 +14,7 @@ import os
 import random
 import runpy
 import sys
+import types
 from pathlib import Path
 
 import datasets
@@ -37,6 +38,9 @@ SIZES = {
 DECODER = transformers.LlamaConfig(**SIZES, bos_token_id=2, eos_token_id=3, attention_dropout=0.1)
 MODELS = {
     "decoder": lambda: transformers.LlamaForCausalLM(DECODER),
+    "wide-encoder": lambda: transformers.BertModel(
+        transformers.BertConfig(**SIZES | {"hidden_size": 768})
+    ),
     "scorer": lambda: transformers.LlamaForSequenceClassification(
         transformers.LlamaConfig(**SIZES, eos_token_id=3, num_labels=1)
     ),
@@ -50,6 +54,7 @@ COLUMNS = {
     "chats": ["messages"],
     "instructions": ["instruction", "input", "output"],
     "sentence-transformers/stsb": ["sentence1", "sentence2", "score"],
+    "mrpc": ["sentence1", "sentence2", "idx", "label"],
     "triplet": ["anchor", "positive", "negative"],
     "pair-class": ["premise", "hypothesis", "label"],
 }
@@ -83,6 +88,7 @@ def load_dataset(path, name=None, *, split=None, **_):
         if column == "messages":
             return [{"role": "user", "content": text}, {"role": "assistant", "content": text[:9]}]
         label = generator.random() < 0.5 if path == "unpaired" else generator.randrange(3)
+        label = label % 2 if name == "mrpc" else label
         return {"score": generator.random(), "label": label}.get(column, text)
 
     def table(count):
@@ -92,7 +98,25 @@ def load_dataset(path, name=None, *, split=None, **_):
 
     if split is not None:
         return table({"train": 10_000, "dev": 1000}[split] if name in COLUMNS else 64)
+    if name == "mrpc":
+        return datasets.DatasetDict(train=table(64), validation=table(8))
     return datasets.DatasetDict(train=table(64), test=table(8))
+
+
+def write_text(path, lines_count):
+    generator = random.Random(0)
+    if not path.exists():
+        path.parent.mkdir(exist_ok=True)
+        lines = (" ".join(generator.choices(WORDS, k=9)) for _ in range(lines_count))
+        path.write_text("\n".join(lines))
+
+
+def replace_metrics():
+    def compute(predictions, references):
+        return {"f1": float((predictions == references).mean())}
+
+    sys.modules["evaluate"] = module = types.ModuleType("evaluate")
+    module.load = lambda *_: types.SimpleNamespace(compute=compute)
 
 
 def replace_images():
@@ -152,6 +176,8 @@ def shorten_trainer(trainers):
 
     @functools.wraps(init)
     def init_trainer(self, *arguments, **keywords):
+        if "tokenizer" in keywords:  # transformers 5 has renamed that option
+            keywords["processing_class"] = keywords.pop("tokenizer")
         init(self, *arguments, **keywords)
         trainers.append(self)
 
@@ -204,6 +230,14 @@ def main():
         replace_images()
     if "reinforce" in sys.argv[1]:
         seed_environments()
+    if "monteclora" in sys.argv[1]:
+        replace_metrics()
+    if sys.argv[1].endswith("basics/transformer.py"):
+        write_text(Path("data/wikitext-2.txt"), 15_000)
+    if "sentences.txt" in sys.argv:
+        write_text(Path("sentences.txt"), 400)
+    if "seeded" in sys.argv:
+        random.seed(0)
     register_optimizer_step_post_hook(lambda *_: parts.tick())
     sys.argv = sys.argv[1:]
     sys.path.insert(0, os.path.dirname(sys.argv[0]))
