@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from . import plain_data
 from .reachable_state import (
     DATA,
+    FOREIGN,
     OBJECT,
     PROCESS,
     RESOURCE,
@@ -41,6 +42,7 @@ STORED_BYTES_MAX = 256 << 20
 _PORT_MIN = 1024
 _SMALL_BYTES_MAX = 1024
 _ABSENT = Slot(DATA, repr(None), "")
+_DELETED = Slot(FOREIGN, "deleted", "")
 
 
 class _Entry(NamedTuple):
@@ -182,7 +184,7 @@ class ChangedState:
                 is_flag = slot.flags is None and path in differing and plain_data.flags(slot.value)
                 if is_flag or (slot.kind == PROCESS and type(slot.value) is int):
                     lost.append(path)
-        return _shortest(lost)
+        return _shortest(lost) + script.single_effects()
 
     def weights_set_by_start_up(self) -> list[str]:
         """Return the weights that a resumed start-up would overwrite after they are loaded."""
@@ -246,6 +248,9 @@ class ChangedState:
                 )
                 is_own = is_label and slot.equals(started)
                 changed[path] = slot._replace(kind=PROCESS) if is_own else slot
+        for path in (self._initial.keys() & self._started.keys()) - slots.keys():
+            if self._started[path].kind not in (RESOURCE, PROCESS):
+                changed[path] = _DELETED
         return changed
 
     def _kept(self, path: str, slot: Slot) -> list[str]:
@@ -344,7 +349,7 @@ def _differing(saved: dict[str, Any], slots: dict[str, Slot]) -> dict[str, Any]:
     return {
         path: entry
         for path, entry in saved.items()
-        if entry.kind == UNKNOWN or path not in slots or slots[path].digest != entry.digest
+        if entry.kind == UNKNOWN or slots.get(path, _DELETED).digest != entry.digest
     }
 
 

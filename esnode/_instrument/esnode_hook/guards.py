@@ -27,6 +27,7 @@ _COLLECTION_CHANGE = re.compile(r"add|(append|extend|pop)(left)?|update|remove|d
 _HARMLESS_METHOD = re.compile(
     r"\w+_|((named|reset)_)?parameters|(named_)?modules|children|train|eval|(un)?freeze|zero_grad"
     r"|item|detach|clone|mean|std|items|values|keys|startswith|endswith"
+    r"|(load_)?state_dict|deepcopy|parameters_to_vector|vector_to_parameters|update_bn"
 )
 _HARMLESS_FUNCTION = re.compile(
     r"print|len|int|float|bool|abs|round|sum|min|max|any|all|zip|range|enumerate|sorted|isinstance"
@@ -35,8 +36,9 @@ _HARMLESS_FUNCTION = re.compile(
 _CALCULATION = re.compile(r"(math|numpy|torch|torch\.nn\.functional)\.(?!load|from|memmap)[a-z]\w*")
 """Functions that are harmless if the script uses their result."""
 # Comparisons of a counter `n` that single out its first values, and their opposites.
-_AT_FIRST = re.compile(r"n (==|<=?) (-1|0|1)|n < 2|(-1|0|1) (==|>=?) n")
-_LATER = re.compile(r"n (!=|>=?) (-1|0|1)|n >= 2|(-1|0|1) (!=|<=?) n")
+_AT_FIRST = re.compile(r"n (==|<=?) (-1|0|1)|n < 2|(-1|0|1) (==|>=?) n|n is None")
+_LATER = re.compile(r"n (!=|>=?) (-1|0|1)|n >= 2|(-1|0|1) (!=|<=?) n|n is not None")
+_FRAMEWORK_COUNTERS = {"global_step", "current_epoch"}
 
 
 class _Block(NamedTuple):
@@ -93,17 +95,35 @@ class Script:
             if block.is_conditional and unrestored & block.assigned:
                 found |= block.read | block.assigned
             found.update(*(names for names, actions in block.guards if actions & self._effects))
+        for code, branch in self._branches_with_effects():
+            # As in `if step >= self.due: renew(); self.due = step + 100`, followed by a use.
+            if (_parse(code)[0].nodes - _below([branch])) & self._effects:
+                found |= _deadlines(branch)
         return found
 
     def trigger_names(self) -> set[str]:
         """Return the variables of which one value causes an effect: `if n == 100: connect()`."""
         return {
             name
+            for _, branch in self._branches_with_effects()
+            for name in _compared_for_equality(branch.test) | _deadlines(branch)
+        } & self.assigned
+
+    def single_effects(self) -> list[str]:
+        """Name the effects at one step or epoch, which a later attempt never has."""
+        return [
+            f"the effect of `if {_source(branch.test)}`"
+            for _, branch in self._branches_with_effects()
+            if _compared_for_equality(branch.test) & _FRAMEWORK_COUNTERS
+        ]
+
+    def _branches_with_effects(self) -> list[tuple[types.CodeType, ast.If]]:
+        return [
+            (code, node)
             for code in self._functions
             for node in _parse(code)[0].nodes
             if isinstance(node, ast.If) and _actions(_below(node.body)) & self._effects
-            for name in _compared_for_equality(node.test) & self.assigned
-        }
+        ]
 
     def _find_effects(self, code: types.CodeType) -> bool:
         """Record a function's effects, and return whether it has any."""
@@ -181,7 +201,10 @@ def _parse(code: types.CodeType) -> list[_Block]:
 def _first_use(test: ast.expr, outcome: bool, assigned: set[str]) -> set[str]:
     """Return the variables that give a test this outcome only until its branch has run."""
     if isinstance(test, ast.BoolOp):
-        return {name for part in test.values for name in _first_use(part, outcome, assigned)}
+        needs_all = isinstance(test.op, ast.And) == outcome
+        # `if best is None or loss < best` begins a running minimum.
+        parts = (p for p in test.values if needs_all or not _source(p).endswith(" None"))
+        return {name for part in parts for name in _first_use(part, outcome, assigned)}
     if isinstance(test, ast.UnaryOp):
         return _first_use(test.operand, not outcome, assigned)
     if not isinstance(test, ast.Compare):
@@ -204,6 +227,18 @@ def _compared_for_equality(test: ast.expr) -> set[str]:
     return set()
 
 
+def _deadlines(branch: ast.If) -> set[str]:
+    """Return the variables that a branch compares with another variable, and then moves ahead."""
+    tests = (node for node in ast.walk(branch.test) if isinstance(node, ast.Compare))
+    pairs = ({_name(test.left), _name(test.comparators[0])} for test in tests)
+    moved = {
+        _name(node.target if isinstance(node, ast.AugAssign) else node.targets[0])
+        for node in branch.body
+        if isinstance(node, (ast.Assign, ast.AugAssign)) and "+" in _source(node)
+    }
+    return {name for pair in pairs if all(pair) for name in pair & moved}
+
+
 def _below(tops: Iterable[ast.AST]) -> frozenset[ast.AST]:
     return frozenset(node for top in tops for node in ast.walk(top))
 
@@ -223,7 +258,7 @@ def _name(node: Any) -> str:
 
 def _uses(nodes: frozenset[Any], code: types.CodeType) -> tuple[set[str], set[str]]:
     """Return the names that some nodes read, and those that they change, without local ones."""
-    changed = {node for node in nodes if isinstance(getattr(node, "ctx", None), ast.Store)}
+    changed = {n for n in nodes if isinstance(getattr(n, "ctx", None), (ast.Store, ast.Del))}
     methods = (node for node in nodes if isinstance(node, ast.Attribute))
     changed |= {node.value for node in methods if _COLLECTION_CHANGE.fullmatch(node.attr)}
     shared = {node for node in nodes if getattr(node, "id", None) not in code.co_varnames}

@@ -131,6 +131,7 @@ class _Run:
         self._callback = self._make_callback(module.TrainerCallback)
         self._is_epoch_start = False
         self._epoch_marks: list[Any] = []
+        self._loaded_groups: list[Any] = []
         self._first_step = 0
         self._batches: Any = None
         self._output_dir: str = trainer.args.output_dir
@@ -345,11 +346,15 @@ class _Run:
     def _on_train_begin(self) -> None:
         if self._call.resume_path is not None:
             huggingface_state.complete_resume(self._trainer, self._output_dir)
+            self._loaded_groups = huggingface_state.group_settings(self._trainer)
         self._progress.restore()
         self._first_step = self._trainer.state.global_step
         self._call.start(self._first_step, has_resumed=self._first_step > 0)
 
     def _on_epoch_begin(self) -> None:
+        while self._loaded_groups:  # the checkpoint includes the changes of `on_train_begin`
+            group, settings = self._loaded_groups.pop()
+            group.update(settings)
         self._progress.begin_epoch()
         self._call.begin_epoch()
         self._require_own_checkpoint()
@@ -364,7 +369,7 @@ class _Run:
     def _on_step_begin(self) -> None:
         is_epoch_start, self._is_epoch_start = self._is_epoch_start, False
         if is_epoch_start and self._epoch_marks != huggingface_state.update_marks(self._trainer):
-            reason = "a resume repeats `on_epoch_begin`, which changes weights or learning rates"
+            reason = "a resume repeats `on_epoch_begin`, which changes weights or the optimizer"
             self._call.expect(APPROXIMATE, reason)
         self._call.restore_state()
         self._check_batch()

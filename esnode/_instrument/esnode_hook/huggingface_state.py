@@ -252,10 +252,16 @@ def generator_states(*, after_new_pass: bool = False) -> bytes:
     return pickle.dumps([hash(random.getstate()), numpy_state, generator.get_state().numpy()])
 
 
+def group_settings(trainer: Any) -> list[tuple[dict[str, Any], dict[str, Any]]]:
+    """Return each parameter group of the optimizer, with a copy of its settings."""
+    groups = getattr(trainer.optimizer, "param_groups", ())
+    return [(group, {key: group[key] for key in group if key != "params"}) for group in groups]
+
+
 def update_marks(trainer: Any) -> list[Any]:
-    """Return values that change with the weights and with the learning rates."""
-    rates = [group.get("lr") for group in getattr(trainer.optimizer, "param_groups", ())]
-    return [rates, *(tensor_summary(weight, 64) for weight in trainer.model.parameters())]
+    """Return values that change with the weights and with the optimizer's settings."""
+    settings = [repr(values) for _, values in group_settings(trainer)]
+    return [settings, *(tensor_summary(weight, 64) for weight in trainer.model.parameters())]
 
 
 def flush_logs(trainer: Any) -> None:

@@ -10,8 +10,10 @@ from __future__ import annotations
 
 import collections
 import functools
+import gc
 import io
 import operator
+import os
 import re
 import types
 from datetime import datetime
@@ -76,6 +78,8 @@ _HOOKS = ("_forward_pre_hooks", "_forward_hooks", "_backward_hooks")
 _GRADIENT_HOOKS = ("_backward_hooks", "_post_accumulate_grad_hooks")
 _STATELESS_PACKAGES = ("builtins", "re", "operator", "torch", "numpy", "tokenizers", "pyarrow")
 """Their compiled objects, other than tensors, generators and iterators, are taken as constant."""
+_COLLECTIONS = (dict, list, tuple, set, collections.deque)
+_CACHED_FUNCTION = type(functools.cache(id))
 _ITEMS_MAX = 1024
 _SLOTS_MAX = 200_000
 _PARAMETER_ELEMENTS = 1024
@@ -187,12 +191,17 @@ class _Walk:
             digest, size_bytes = summary
             flags = plain_data.flags(value)
             self._put(path, Slot(DATA, digest, owner, value, assign, size_bytes, flags=flags))
+            is_subclass = isinstance(value, _COLLECTIONS) and user_code.user_classes(type(value))
+            if is_subclass and self._seen.get(id(value)) is None:
+                self._seen[id(value)] = value
+                for suffix, child, assign_child in _attributes(value, None):
+                    self._add(path + suffix, path, child, assign_child)
         else:
             kind, digest = (OBJECT, "root") if id(value) in self._roots else _describe(value)
             self._put(path, Slot(kind, digest, owner, value, assign))
             # A wrapper for distributed training is a resource, but the model in it is not.
             has_content = kind in (OBJECT, DATA) or "Module" in base_names(value)
-            if has_content and id(value) not in self._seen:
+            if (has_content or type(value) is _CACHED_FUNCTION) and id(value) not in self._seen:
                 self._seen[id(value)] = value
                 self._waiting.append((path, value))
 
@@ -218,6 +227,8 @@ class _Walk:
             yield from self._variables(value)
             if user_code.is_user_file(value.__code__.co_filename):
                 yield ".__defaults__", value.__defaults__, None
+                for name in _environment_names(value.__code__):
+                    yield f".${name}", os.environ.get(name), None
                 yield from _attributes(value, None)
         elif kind is types.MethodType:
             yield from ((".__self__", value.__self__, None), (".__func__", value.__func__, None))
@@ -225,9 +236,11 @@ class _Walk:
             for name in ("func", "args", "keywords"):
                 yield f".{name}", getattr(value, name), None
         elif issubclass(kind, type):
-            for name, member in user_code.members(value).items():
+            for name, member in user_code.members(value, user_code.mentioned_names(value)).items():
                 yield f".{name}", member, functools.partial(setattr, value, name)
         elif kind is not types.ModuleType:
+            if (results := _cached_tensors(value)) is not None:
+                yield ".cache", results, None
             yield from _items(value)
             yield from _attributes(value, names)
             if user_code.user_classes(kind):
@@ -245,6 +258,26 @@ class _Walk:
             if (id(variables), name) not in self._seen_globals:
                 self._seen_globals.add((id(variables), name))
                 yield f"variable {name}", variables[name], _item_setter(variables, name)
+
+
+def _environment_names(code: types.CodeType) -> list[str]:
+    """Return the texts by which a function may set environment variables."""
+    texts = code.co_consts if "environ" in code.co_names else ()
+    return [text for text in texts if isinstance(text, str) and text.isidentifier()]
+
+
+def _is_own_cache(value: Any) -> bool:
+    code = getattr(value.__wrapped__, "__code__", None) if type(value) is _CACHED_FUNCTION else None
+    return code is not None and user_code.is_user_file(code.co_filename)
+
+
+def _cached_tensors(value: Any) -> dict[Any, Any] | None:
+    """Return the table of a `functools.cache` of tensors. Other results may stand for a session."""
+    if not _is_own_cache(value):
+        return None
+    *_, table = (t for t in gc.get_referents(value) if type(t) is dict and t is not vars(value))
+    is_plain = all(map(plain_data.is_tensor, table.values())) and plain_data.summarize(table)
+    return table if is_plain else None
 
 
 def _item_setter(collection: Any, key: Any) -> Callable[[Any], object]:
@@ -306,6 +339,8 @@ def _describe(value: Any) -> tuple[str, str]:
     kind: Any = type(value)
     if plain_data.is_tensor(value):
         return FOREIGN, plain_data.tensor_summary(value).digest
+    if _is_own_cache(value):
+        return FOREIGN, str(0 if _cached_tensors(value) else value.cache_info().currsize)
     is_read_file = isinstance(value, io.IOBase) and not value.closed and not value.writable()
     if _is_resource(kind) and not is_read_file:
         return RESOURCE, kind.__name__
@@ -318,7 +353,7 @@ def _describe(value: Any) -> tuple[str, str]:
     is_iterator = hasattr(kind, "__next__") and not user_code.user_classes(kind)
     if is_iterator or package in ("queue", "multiprocessing"):
         return UNKNOWN, kind.__name__
-    for base in (dict, list, tuple, set, collections.deque):
+    for base in _COLLECTIONS:
         if issubclass(kind, base):
             return OBJECT, f"{kind.__name__} {base.__len__(value)}"
     bases = base_names(value)

@@ -42,6 +42,7 @@ if TYPE_CHECKING:
     from .resume_record import Checkpoint, ResumeRecord
 
 _PATHS_MAX = 100
+_LOGGED_REASONS_MAX = 5
 
 _places: set[str] = set()
 """The hashes of the places from which this process has made a call."""
@@ -110,6 +111,7 @@ class TrainingCall:
         self._resumed: Checkpoint | None = None
         self._older_identity: tuple[str, str] | None = None
         self._caveats: list[str] = []
+        self._logged_reasons: set[str] = set()
         self._refusal = ""
         """Why the call has started over. Only the first rank knows."""
         self._why_unrecognizable = ""
@@ -275,7 +277,10 @@ class TrainingCall:
     def expect(self, verdict: str, reason: str) -> None:
         """Say, before any stop, why this call would not resume exactly."""
         status = self.responder.status
-        if self.responder.ranks.is_first and status.fields["verdict"] in (None, EXACT):
+        logged = self._logged_reasons
+        is_new = reason not in logged and len(logged) < _LOGGED_REASONS_MAX
+        if self.responder.ranks.is_first and is_new and status.fields["verdict"] != STARTS_OVER:
+            logged.add(reason)
             outcome = "would start over" if verdict == STARTS_OVER else "would resume approximately"
             log(f"after a stop, this training {outcome}: {reason}")
         status.set_verdict(verdict, reason)

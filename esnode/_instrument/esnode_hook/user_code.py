@@ -14,7 +14,7 @@ import types
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Collection, Iterator
 
 _LIBRARY_FOLDERS = (os.path.dirname(os.__file__) + os.sep, os.path.dirname(__file__) + os.sep)
 FRAMEWORKS = ("torch", "transformers", "lightning", "pytorch_lightning", "accelerate", "datasets")
@@ -44,14 +44,15 @@ def _is_user_class(kind: type) -> bool:
     return kind.__module__ in ("__main__", "__mp_main__") or bool(path and is_user_file(path))
 
 
-def members(kind: type) -> dict[str, Any]:
+def members(kind: type, private_names: Collection[str] = ()) -> dict[str, Any]:
     """Return the methods and class attributes that the job's own classes define."""
     found: dict[str, Any] = {}
     for base in reversed(user_classes(kind)):
         for name, member in vars(base).items():
             value = member.fget if isinstance(member, property) else member
             value = value.__func__ if isinstance(value, (staticmethod, classmethod)) else value
-            if isinstance(value, types.FunctionType) or not name.startswith("_"):
+            is_listed = not name.startswith("_") or (name in private_names and name[:2] != "__")
+            if isinstance(value, types.FunctionType) or is_listed:
                 found[name] = value
     return found
 

@@ -73,6 +73,16 @@ def test_outcome_and_verdict(server, tmp_path, feature, outcome, named):
         ("periodic_reset", SAME, ""),
         ("staged_shard", SAME, "Stage.shard"),
         ("token_budget", SAME, ""),
+        ("cached_mask", SAME, ""),
+        ("class_counter", SAME, ""),
+        ("cyclic_list", SAME, ""),
+        ("dropped_prior", DIFFERENT, "model.prior"),
+        ("growing_decay", SAME, ""),
+        ("late_clipping", SAME, ""),
+        ("phase_variable", DIFFERENT, "$PHASE"),
+        ("renewed_lease", SAME, "Lease.due"),
+        ("scratch_folder", SAME, "Dump.last_step"),
+        ("shrink_once", SAME, ""),
     ],
 )
 def test_ordinary_program(server, tmp_path, program, outcome, named):

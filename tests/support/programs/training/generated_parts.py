@@ -14,9 +14,9 @@ BATCH = 4
 
 
 def tick():
-    """Count the steps of this attempt, over all its calls, where the hook does not restore them."""
-    os.environ["ticks"] = str(int(os.environ.get("ticks", 0)) + 1)  # noqa: SIM112 - no setting
-    common.report(f"step {os.environ['ticks']}")  # noqa: SIM112
+    """Count the steps of this attempt, over all its calls, where the hook does not see them."""
+    torch.ticks = getattr(torch, "ticks", 0) + 1
+    common.report(f"step {torch.ticks}")
 
 
 def rows(seed, count=ROWS):

@@ -3,6 +3,7 @@
 import array
 import collections
 import copy
+import functools
 import itertools
 import json.decoder
 import random
@@ -235,7 +236,16 @@ def test_counter_that_guards_a_first_use_is_named(resume, tmp_path, guard, is_re
         ("os.getpid(); self.phase = 'b'", True, ["trainer.phase"]),
         ("if self.is_new(): os.getpid()", False, ["trainer.seen"]),
         ("self.n += 100\nif self.n == 100: self.connect()", True, ["trainer.n"]),
-        ("if self.n is None: self.connect()\nself.n = 7", True, ["trainer.n"]),
+        ("if self.n is None: self.connect()\nself.n = 7", False, ["trainer.n"]),
+        ("x = -1\nif self.n is None or x < self.n: self.connect(); self.n = x", True, []),
+        ("if self.n is not None and self.n > 9: return\nself.connect(); self.n = 5", True, []),
+        ("x = 1\nif x > self.n: self.connect(); self.n += 9", True, ["trainer.n"]),
+        ("x = 1\nif x > self.n: self.connect(); self.n += 9\nos.getpid()", False, ["trainer.n"]),
+        (
+            "global_step = 2\nif global_step == 2: self.connect()",
+            True,
+            ["the effect of `if global_step == 2`"],
+        ),
         ("self.n += 100\nif self.n == 100: self.announce()", True, []),
         ("self.n += 100\nif self.n % 10 == 0: self.connect()", True, []),
         ("self.phase = os.getcwd()", False, ["trainer.phase"]),
@@ -262,3 +272,18 @@ def test_set_keeps_its_identity(resume, tmp_path):
     resume(callbacks.pop, kind.step)
 
     assert sets == [{1}, {1}]
+
+
+@pytest.mark.parametrize("size", [None, 8])
+def test_cached_call_is_named_and_made_again(resume, size):
+    def create():
+        return SimpleNamespace(connect=functools.lru_cache(size)(lambda: {"id": 1}), count=0)
+
+    def train(trainer):
+        trainer.connect()
+        trainer.count += 1
+
+    _, resumed, lost = resume(create, train)
+
+    assert resumed.connect.cache_info().currsize == 0
+    assert (resumed.count, lost) == (1, ["trainer.connect"])
