@@ -53,15 +53,19 @@ class Rack(PowerRack):
         }
 
 
+def assert_within_a_point(figures):
+    """Some views show whole percents. Beside an exact figure, their rounding would count."""
+    exact = [value for value in figures.values() if abs(value - round(value)) > 1e-6]
+    for values in (exact, [round(value) for value in figures.values()]):
+        assert max(values, default=0) - min(values, default=0) <= 1, figures
+
+
 def assert_agreement(rack_slowdowns, job_slowdowns):
     """Both jobs demand the same, so the rack's slowdown is their mean."""
     for views in job_slowdowns.values():
         assert max(views.values()) - min(views.values()) <= 1.001, job_slowdowns
-    figures = rack_slowdowns | {
-        view: fmean(views[view] for views in job_slowdowns.values())
-        for view in job_slowdowns["mixed"]
-    }
-    assert max(figures.values()) - min(figures.values()) <= 1.001, figures
+    mean = fmean(views["report"] for views in job_slowdowns.values())
+    assert_within_a_point(rack_slowdowns | {"jobs": mean})
     assert job_slowdowns["compute"]["jobs"] - 10 > job_slowdowns["mixed"]["jobs"] > 5
 
 
@@ -103,23 +107,32 @@ def test_all_views_agree_on_a_steady_racks_slowdown(tmp_path):
             "report's prediction": 100 * period["total_slowdown_ratio"],
             **{f"metric of {name}": 100 * metrics[name].get(kept, 0) for name in LOADS},
         }
-        assert max(predicted.values()) - min(predicted.values()) <= 1, predicted
+        assert_within_a_point(predicted)
         assert_agreement(
             {"power status": 100 * status["site_limits"]["present_slowdown_ratio"]},
             rack.job_slowdowns(),
         )
         forecasts["predicted metric"] = predicted[f"metric of {ONE}"]
 
-    def work_seconds():
-        names = ("esnode_work_uncapped_seconds_total", "esnode_work_done_seconds_total")
-        return [sum(rack.agents[node].value(name) for node in LOADS) for name in names]
+    def work_seconds(node):
+        text = rack.agents[node].get("/metrics").text  # one scrape, so that both are of one moment
+        patterns = (
+            rf"(?m)^esnode_work_{kind}_seconds_total (\S+)" for kind in ("uncapped", "done")
+        )
+        return [float(re.search(pattern, text)[1]) for pattern in patterns]
+
+    def counted_slowdown(node, wanted_before, done_before):
+        wait_until(
+            lambda: work_seconds(node)[0] > wanted_before + 10, seconds=60, why="5 s of work"
+        )
+        wanted, done = work_seconds(node)
+        return 100 * (1 - (done - done_before) / (wanted - wanted_before))
 
     def enforced_views_agree():
-        wanted_before, done_before = work_seconds()
+        before = {node: work_seconds(node) for node in LOADS}
         previewed, jobs = rack.previewed(), rack.job_slowdowns()
-        wait_until(lambda: work_seconds()[0] > wanted_before + 20, seconds=60, why="5 s of work")
-        wanted, done = work_seconds()
-        metric = 100 * (1 - (done - done_before) / (wanted - wanted_before))
+        # In a sum of both nodes' counters, one node can have six readings to the other's five.
+        metric = fmean(counted_slowdown(node, *before[node]) for node in LOADS)
         assert_agreement({**forecasts, "enforced preview": previewed, "metric": metric}, jobs)
 
     forecasts = {}
