@@ -19,6 +19,7 @@ from esnode.readings._job_states import GpuUse
 from esnode.readings.gpu import GpuReading
 from esnode.readings.schemas.gpus import ClusterGpus, GpuRow
 from esnode.readings.snapshot import GpuState, Snapshot
+from esnode.readings.thermal_severity import _thermal_level
 from esnode.telemetry._gpu_problems import faulty_gpus
 from esnode.workloads._inventory.capping import is_power_capped
 from esnode.workloads._inventory.holders import owner_of, users_of
@@ -192,6 +193,7 @@ def _row(node_name: str, gpu: GpuState, jobs: list[str]) -> GpuRow:
         "cap_watts": reading.power_limit_enforced_watts if reading else None,
         "utilization_ratio": reading.utilization_ratio if reading else None,
         "temperature_celsius": reading.temperature_celsius if reading else None,
+        "thermal_level": _thermal_level(reading) if reading else None,
         "memory_used_bytes": reading.memory_used_bytes if reading else None,
         "memory_total_bytes": reading.memory_total_bytes if reading else None,
         # Process names can hold bytes that are not UTF-8.

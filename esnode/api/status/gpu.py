@@ -12,6 +12,7 @@ from esnode.readings.schemas._status_rows import (
 )
 from esnode.readings.schemas.status import AbsentValue, GpuDriver, GpuStatus
 from esnode.readings.snapshot import GpuState, Snapshot
+from esnode.readings.thermal_severity import _thermal_level
 
 
 def describe_absence(absence: Absence) -> AbsentValue:
@@ -67,6 +68,7 @@ def describe_gpu(state: GpuState, inventory: GpuInventory | None) -> GpuStatus:
         "health": _gpu_health(state, reading),
         "temperature_celsius": reading.temperature_celsius,
         "memory_temperature_celsius": reading.memory_temperature_celsius,
+        "thermal_level": _thermal_level(reading),
         "temperature_margin_celsius": reading.temperature_margin_celsius,
         "power_watts": reading.power_watts,
         "power_average_watts": reading.power_average_watts,

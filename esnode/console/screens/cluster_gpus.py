@@ -6,10 +6,9 @@ from cluster.base.structs import replace
 from esnode.console.graphics import Graphic, bar
 from esnode.console.intents import Route, RowKey
 from esnode.console.panels import Page
-from esnode.console.screens import charts
+from esnode.console.screens import _heat, charts
 from esnode.console.screens.cluster import open_node
 from esnode.console.screens.common import cap_ignorers, few
-from esnode.console.screens.gpu import HOT_CELSIUS
 from esnode.console.store import _CLUSTER_GPUS, CLUSTER, Unavailable, View
 from esnode.console.table import Table
 from esnode.console.theme import GREEN, RED, level_of
@@ -36,7 +35,7 @@ def page(view: View) -> Page:
     offenders = cap_ignorers(view.store)
 
     def level(gpu: GpuRow) -> str:
-        is_hot = (gpu["temperature_celsius"] or 0) > HOT_CELSIUS
+        is_hot = _heat.is_hot(gpu.get("thermal_level"), gpu["temperature_celsius"])
         if is_hot or gpu["node_name"] in offenders or level_of(gpu["state"]) == "critical":
             return "critical"
         return levels.get(gpu["uuid"], "ok" if gpu["state"] in GPU_STATES_IN_USE else "info")

@@ -5,7 +5,7 @@ from typing import TYPE_CHECKING
 from cluster.base.structs import replace
 from esnode.console.graphics import Graphic, bar, gauge, sparkline
 from esnode.console.panels import Fact, Facts, Page
-from esnode.console.screens import charts
+from esnode.console.screens import _heat, charts
 from esnode.console.screens._draw import with_current_draw
 from esnode.console.screens.common import few, node_draw
 from esnode.console.store import JOBS, POWER, SCHEDULER, STATUS, View
@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from esnode.readings.schemas._jobs import AnyJob, NodeJobList
     from esnode.readings.schemas._migrations import SchedulerStatus
 
-HOT_CELSIUS = 80
+HOT_CELSIUS = _heat.HOT_CELSIUS
 
 
 class _ProcessRow(GpuProcessRow):
@@ -57,7 +57,7 @@ def throttling(gpu: GpuStatus) -> str | None:
 
 def gpu_level(gpu: GpuStatus) -> str:
     """Return the severity of a GPU's row."""
-    is_hot = (gpu.get("temperature_celsius") or 0) > HOT_CELSIUS
+    is_hot = _heat.is_hot(gpu.get("thermal_level"), gpu.get("temperature_celsius"))
     if is_hot or not gpu["up"] or _ecc(gpu, "uncorrected"):
         return "critical"
     reasons = gpu["health"]["throttle_reasons"] if "health" in gpu else None

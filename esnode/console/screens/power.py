@@ -21,9 +21,9 @@ from esnode.console.graphics import Graphic, bar, gauge
 from esnode.console.intents import Expand, Intent, RowKey
 from esnode.console.panels import Chart, Fact, Facts, Page
 from esnode.console.screens import charts
+from esnode.console.screens._heat import is_hot
 from esnode.console.screens.cluster import open_node
 from esnode.console.screens.common import cap_ignorers, few, overloaded_racks, watts_of
-from esnode.console.screens.gpu import HOT_CELSIUS
 from esnode.console.screens.site import site_tables
 from esnode.console.store import _CLUSTER_GPUS, CLUSTER, POWER, STATUS, Document, Query, View
 from esnode.console.table import Table
@@ -157,7 +157,7 @@ def _cluster_gpus(view: View) -> dict[str, Row]:
 
 
 def _level(row: Row) -> str:
-    if (row.get("celsius") or 0) > HOT_CELSIUS:
+    if is_hot(row.get("thermal_level"), row.get("celsius")):
         return "critical"
     return _ROW_LEVELS.get(row["state"]) or theme.level_of(row["state"])
 
@@ -302,6 +302,7 @@ def _devices(
             "state": limit_fault(device),
             "why": device.get("refusal"),
             "celsius": gpu.get("temperature_celsius"),
+            "thermal_level": gpu.get("thermal_level"),
             "jobs": ", ".join(gpu.get("jobs", ())) or None,
             "style": style,
         }

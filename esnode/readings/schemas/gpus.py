@@ -17,6 +17,8 @@ class GpuRow(TypedDict):
     """The enforced power limit."""
     utilization_ratio: float | None
     temperature_celsius: float | None
+    thermal_level: NotRequired[str | None]
+    """``ok``, ``warm``, ``hot`` or ``critical``, by the GPU's own limits."""
     memory_used_bytes: int | None
     memory_total_bytes: int | None
     jobs: list[str]

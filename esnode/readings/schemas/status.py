@@ -91,6 +91,8 @@ class GpuStatus(GpuDetailFields, total=False):
     temperature_celsius: float | None
     memory_temperature_celsius: float | None
     temperature_margin_celsius: float | None
+    thermal_level: NotRequired[str | None]
+    """``ok``, ``warm``, ``hot`` or ``critical``, by the GPU's own limits."""
     power_watts: float | None
     power_average_watts: float | None
     power_instant_watts: float | None

@@ -13,6 +13,7 @@ from esnode.console.graphics import area, bar, resampled
 from esnode.console.navigation import Navigation
 from esnode.console.panels import Chart
 from esnode.console.screens import MENU, charts
+from esnode.console.screens.gpu import gpu_level
 from esnode.console.screens.power import _headroom_facts
 from esnode.console.store import CLUSTER, CLUSTER_JOBS, STATUS, Store, Trend
 from tests.support.harness.agents import running_agent, wait_until
@@ -187,9 +188,23 @@ def test_a_gpu_under_a_power_brake_is_marked(backend):
     assert "!" in line_of(drawn(backend, "gpu"), "PWR")
 
 
+@pytest.mark.parametrize(
+    ("level", "celsius", "expected"),
+    [("ok", 84, "ok"), ("hot", 72, "critical"), (None, 84, "critical"), (None, None, "ok")],
+)
+def test_gpu_is_hot_by_the_agents_level(level, celsius, expected):
+    gpu = {"up": True, "thermal_level": level, "temperature_celsius": celsius}
+
+    assert gpu_level(gpu) == expected
+
+
 def test_problems_are_marked_and_unknown_is_not_zero(backend):
     status = backend.documents["/status"]
-    status["gpus"][0] |= {"temperature_celsius": 91, "thermal_throttle": True}
+    status["gpus"][0] |= {
+        "temperature_celsius": 91,
+        "thermal_level": "hot",
+        "thermal_throttle": True,
+    }
     status["gpus"][1] = {"uuid": "GPU-x", "gpu": "1", "up": False, "reason": "fell off the bus"}
     status |= {
         "cpu_util_percent": 85,
