@@ -33,6 +33,8 @@ _LOST_SECONDS = 12
 """Peers have reacted to a node that refuses limits after this long."""
 _SETTLE_SECONDS = 55
 """Longer than a fallback outlasts its cause, and shorter than an emergency throttle."""
+_THROTTLE_SECONDS = 270
+"""A minute until an overload shows in a mean, the longest hold, and the release of a full cut."""
 _NOTICE_SECONDS = 5
 """The agents have reacted to a restart or a new load after this long."""
 
@@ -83,6 +85,26 @@ def _live(life: Cluster, rack: str) -> list[Server]:
     ]
 
 
+def _regulating(life: Cluster, domain: str) -> list[Server]:
+    """Return the live servers that keep to a domain's bounds. Other members count as absent."""
+    config = life.config(domain)
+    needs_new_agent = config and config.fallback and config.fallback.restores_rating
+    return [
+        server
+        for server in _live(life, domain)
+        if life.has_slot(server) and not server.is_observing
+        if not (needs_new_agent and server.old_version)
+        if not _lacks_a_ledger(life, server)
+    ]
+
+
+def _lacks_a_ledger(life: Cluster, server: Server) -> bool:
+    if server.agent is None or server.name not in life._ledger_lost_seconds:
+        return False
+    power = server.agent.power
+    return bool(power.error or (power.governor and power.governor.power.quarantined))
+
+
 def _circuits_of(life: Cluster, servers: list[Server]) -> list[str]:
     return [key for key in life.circuits if any(life.has_slot(one, key) for one in servers)]
 
@@ -93,19 +115,23 @@ def _domains_above(life: Cluster, rack: str) -> list[str]:
 
 def _exemptions(life: Cluster, rack: str) -> Iterator[str]:
     """Yield why safety may keep a rack lower."""
-    expected = life.expected
     live = _live(life, rack)
     config = life.config(rack)
     assert config is not None
     if life.network.isolated or not all(map(life.is_current, live)):
         yield "across a partition, each side must assume the worst of the other"
-    if any(server.is_observing or not life.has_slot(server) for server in life.rack(rack)):
-        yield "a node is outside the budget"
+    if not _regulating(life, rack):
+        yield "no running agent enforces the budget"
     lost = (server for server in life.destroyed.values() if server.rack == rack)
     if any(server.is_observing and life.has_slot(server) for server in lost):
         yield "a node that was lost in shadow mode has confirmed no budget"
-    if expected.needs_reset or expected.has_lost_ledger:
-        yield "the shares of a lost ledger are unknown"
+    confirmed_seconds = life.expected.budget(rack).signed_seconds + _ORDERS_SECONDS
+    for server in live:
+        if (
+            _lacks_a_ledger(life, server)
+            and life._ledger_lost_seconds[server.name] < confirmed_seconds
+        ):
+            yield "a node without a ledger cannot confirm a new budget"
     if any(view.is_closing for view in _ledgers(live, config)):
         yield "a retirement stops trading until every member has signed"
     for domain in _domains_above(life, rack):
@@ -119,9 +145,6 @@ def _exemptions(life: Cluster, rack: str) -> Iterator[str]:
         yield from _exemptions(life, circuit)
     if any(map(is_parked_by_wiring, live)):
         yield "a node is parked until its phase admits it"
-    has_older = any(server.old_version for server in life.rack(rack))
-    if config.fallback and config.fallback.restores_rating and has_older:
-        yield "an older agent restores the ratings, and counts at its cap in the mean"
     if _is_regulated_alone(life, rack, config, live):
         yield "a restarted node that hears no peer cannot undo what its feedback has lowered"
     if _is_throttled_for_an_overload(life, rack):
@@ -161,10 +184,12 @@ def _is_throttled_for_an_overload(life: Cluster, rack: str) -> bool:
     governors = (server.agent.power.governor for server in life.rack(rack) if server.agent)
     if not any(governor and governor.power.is_throttled for governor in governors):
         return False
-    return rack in life._exceeded_fallbacks or any(
+    since = life.now - _THROTTLE_SECONDS
+    return life._fallback_exceeded_seconds.get(rack, -inf) > since or any(
         watts
         > (1 - MARGIN_RATIO) * life.expected.budgets_since(rack, at - _NOTICE_SECONDS)[0].watts
         for at, watts in life.draws[rack]
+        if at > since
     )
 
 
@@ -197,14 +222,15 @@ def _bound_watts(life: Cluster, rack: str, config: DomainConfig) -> int:
     ]
     if fallback := config.fallback:
         live = _live(life, rack)
-        reacting = [server for server in live if not server.old_version]
+        reacting = [server for server in _regulating(life, rack) if not server.old_version]
         fixed_watts = _absent_watts(life, rack, config, reacting)
         is_uncovered = fixed_watts >= config.layout.shared_watts(fallback.watts)
         is_in_advance = is_uncovered and config.limit_watts > BREAKER_RATIO * fallback.watts
         owner = domain_argument(fallback.follows or config.domain_id)
         if fallback.restores_rating:
             members = (life.config(owner) or config).holders
-            is_in_advance = len(members) - len(_live(life, owner)) > 1
+            has_older = any(server.old_version for server in life.rack(owner))
+            is_in_advance = has_older or len(members) - len(_regulating(life, owner)) > 1
         is_lost = life.expected.feed_lost_seconds.get(owner, inf) < inf
         if is_lost or is_in_advance or not any(server.meter_tables for server in live):
             bounds.append(fallback.watts)
@@ -220,7 +246,7 @@ def _lost_watts(server: Server) -> float:
 
 def _equal_part_watts(life: Cluster, domain: str, server: Server) -> float:
     """Return what a domain owes a busy node above its floor."""
-    live = _live(life, domain)
+    live = _regulating(life, domain)
     config = life.config(domain)
     assert config is not None
     shared_watts = config.layout.shared_watts(_bound_watts(life, domain, config))
@@ -241,7 +267,7 @@ def _shortfall(life: Cluster, rack: str) -> str:
         return ""
     due_watts = 0.0
     watts = 0
-    for server in _live(life, rack):
+    for server in _regulating(life, rack):
         domains = (rack, *_domains_above(life, rack), *_circuits_of(life, [server]))
         part_watts = min(_equal_part_watts(life, domain, server) for domain in domains)
         equal_watts = static_limit_watts(life, server, part_watts) - learned_watts(server)
@@ -272,6 +298,9 @@ def is_exempt(life: Cluster, rack: str) -> bool:
     return (
         not has_lower_bound(life, rack)
         or bool(_domains_above(life, rack) or _circuits_of(life, live))
+        or life.expected.has_lost_ledger
+        or _regulating(life, rack) != live
+        or not all(life.has_slot(one) and not one.is_observing for one in life.rack(rack))
         or rack in life.expected.frozen
         or any(map(_claimed_gpus, live))
     )

@@ -99,8 +99,10 @@ class Cluster:
         """The phases that the operator last stated."""
         self._has_cabling = False
         """Whether any site file has stated breakers, which the ending must remove."""
-        self._exceeded_fallbacks: set[str] = set()
-        """The racks that have truly drawn more than their fallback, long after it began."""
+        self._fallback_exceeded_seconds: dict[str, float] = {}
+        """When each rack last drew more than a fallback that had long begun."""
+        self._ledger_lost_seconds: dict[str, float] = {}
+        """When each server last lost a ledger."""
         self._lower_bound_checks: list[str] = []
         self._signing: Server | None = None
         self._records = dict[bytes, SignedRecord]()

@@ -295,7 +295,7 @@ class Invariants:
         expected = self._expected
         since = max(expected.fallback_seconds[rack], expected.feed_lost_seconds.get(rack, inf))
         if self._cluster.now - since > 2 * SPREAD_SECONDS:
-            self._cluster._exceeded_fallbacks.add(rack)
+            self._cluster._fallback_exceeded_seconds[rack] = self._cluster.now
 
     def _check_grade(self, server: Server) -> None:
         """No agent reports grade A for a budget that the limits have exceeded for a while."""
