@@ -127,7 +127,7 @@ class UsageMeter:
         self._aliases: dict[_KindAndId, Consumer] = {}
         self._held_at: dict[str, float] = {}
         """When each GPU last had no unmanaged consumer."""
-        self._optimizer_joules: Mapping[tuple[str, str], float] = {}
+        self._optimizer_joules: dict[tuple[str, str], float] = {}
         self._latency = LatencyMeter()
         self._unused = UnusedGpus()
         self._keys: dict[Consumer, tuple[str, str]] = {}

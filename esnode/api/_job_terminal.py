@@ -1,18 +1,24 @@
-"""The route through which the owner of an interactive job reaches its terminal."""
+"""The routes through which a job's owner reaches its terminal, or runs a command inside it."""
 
 import base64
+import shlex
+from functools import partial
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 import msgspec
 import trio
 
-from esnode.api._access.requests import AUTHORIZED_AS
+from esnode.api._access.requests import AUTHORIZED_AS, set_subject
 from esnode.api.jobs import NotAllowed, id_of, request_caller
 from esnode.api.request_body import BadRequest, json_body
 from esnode.api.responses import json_response
 from esnode.api.web import App, Request, Response
 from esnode.readings._job_states import Phase
-from esnode.readings._routes.jobs import JOB_TERMINAL
+from esnode.readings._routes.jobs import EXEC_IN_JOB, JOB_TERMINAL
+from esnode.readings.schemas._jobs import JobSession
+from esnode.workloads._model.container_command import container_command
+from esnode.workloads._model.job import Job
 from esnode.workloads._process.terminal import TerminalRequest, exchange
 from esnode.workloads.dependencies import JobRefused
 from esnode.workloads.manager import WorkloadManager
@@ -24,22 +30,43 @@ _THREADS_MAX = 16
 
 
 def add_terminal_route(app: App, workloads: WorkloadManager) -> None:
-    """Add the route. Neither root nor an operator key may use another user's terminal."""
+    """Add the routes. Neither root nor an operator key may use another user's terminal."""
     limiter = trio.CapacityLimiter(_THREADS_MAX)
 
-    @app.post("/v1/jobs/{job}/terminal")
-    async def terminal(request: Request) -> Response:
+    def own_job(request: Request) -> Job:
         job = workloads.find(id_of(request.path_params["job"]))
         if not request.scope.get(AUTHORIZED_AS) and request_caller(request).uid != job.owner.uid:
             owner = job.owner.user or job.owner.uid
             raise NotAllowed(f"permission denied: only {owner} may use the job's terminal")
-        if job.spec is None or not job.spec.is_interactive:
-            raise JobRefused(f"job {job.id} has no terminal: it was not submitted as interactive")
+        return job
+
+    @app.post("/v1/jobs/{job}/exec")
+    async def open_session(request: Request) -> Response:
+        job = own_job(request)
+        has_terminal = (await json_body(request)).get("terminal", False)
+        if not isinstance(has_terminal, bool):
+            raise BadRequest("terminal: must be true or false")
+        session = await trio.to_thread.run_sync(
+            partial(_open_session, job, workloads.folder_of(job.id), has_terminal=has_terminal),
+            abandon_on_cancel=True,
+            limiter=limiter,
+        )
+        set_subject(request, f"{job.name} ({job.id})", job.id)
+        return json_response(JobSession(schema=EXEC_IN_JOB.schema, session=session))
+
+    @app.post("/v1/jobs/{job}/terminal")
+    async def terminal(request: Request) -> Response:
+        job = own_job(request)
         try:
             asked = msgspec.convert(await json_body(request), TerminalRequest)
         except msgspec.ValidationError as error:
             raise BadRequest(f"the body: {error}") from None
-        workloads.terminals.note(job.id, trio.current_time())
+        if not asked.session:
+            if job.spec is None or not job.spec.is_interactive:
+                raise JobRefused(
+                    f"job {job.id} has no terminal: it was not submitted as interactive"
+                )
+            workloads.terminals.note(job.id, trio.current_time())
 
         # The phase is from before the exchange, so a job that has ended has left its last output.
         view = workloads.view(job.id)
@@ -61,5 +88,27 @@ def add_terminal_route(app: App, workloads: WorkloadManager) -> None:
             "output_offset": reply.output_offset if reply else None,
             "output": base64.b64encode(reply.output).decode() if reply else "",
             "exit_code": reply.exit_code if reply else None,
+            "time_left_seconds": view.time_left_seconds,
         }
         return json_response(document)
+
+
+def _open_session(job: Job, folder: Path, *, has_terminal: bool) -> str:
+    from esnode.workloads._process.containers.arguments import container_name
+    from esnode.workloads._process.launch import has_older_supervisor
+    from esnode.workloads._process.sessions import request_session
+
+    if job.phase is not Phase.RUNNING or job.spec is None:
+        raise JobRefused(f"job {job.name} is not running; `esnode why {job.id}` says why")
+    if container := container_command(job.spec.command):
+        words = [*container.client, "exec", "-it", container_name(container, job), "sh"]
+        raise JobRefused(f"job {job.name} is a container; on its node, run `{shlex.join(words)}`")
+    if has_older_supervisor(folder, job):
+        raise JobRefused(
+            f"job {job.name} started before esnode was upgraded, and can be entered only after "
+            "its next start"
+        )
+    try:
+        return request_session(folder, has_terminal=has_terminal)
+    except OSError as error:
+        raise JobRefused(f"cannot enter job {job.name}: {error.strerror}; try again") from None

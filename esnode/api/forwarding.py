@@ -55,7 +55,9 @@ def add_forwarding_routes(
         if local_node is None:
             return error_response(peers.why_not_now(), 409, "no-cluster")
         text = request.query_params.get("job", "")[:_SEARCH_CHARACTERS_MAX]
-        return json_response(await locate(workloads.job_table, local_node, peers, text))
+        document = await locate(workloads.job_table, local_node, peers, text)
+        document["caller"] = await name_of(request_caller(request).uid)
+        return json_response(document)
 
     @app.post("/v1/control/jobs/forward")
     async def forward_request(request: Request) -> Response:

@@ -17,7 +17,7 @@ from functools import partial
 
 import trio
 
-from esnode.api import _job_files
+from esnode.api import _job_changes, _job_files
 from esnode.api._access.requests import AUTHORIZED_AS as AUTHORIZED_AS
 from esnode.api._access.requests import set_subject
 from esnode.api.control_socket import Caller
@@ -44,10 +44,6 @@ REFUSED = "job-refused"
 """The error code of a valid request that the job's state does not allow."""
 IDEMPOTENCY_KEY = "Idempotency-Key"
 _DIGITS_MAX = 18
-_STOP_UNCONFIRMED = (
-    "no peer has confirmed the stop yet. If the job's node dies before it reaches a peer, "
-    "`esnode cluster recover` can start the job again."
-)
 STOP_PURPOSES = (StopPurpose.CANCEL, StopPurpose.REQUEUE, StopPurpose.END)
 """The purposes of the stop route; migration has its own route."""
 
@@ -144,7 +140,7 @@ def add_job_controls(app: App, workloads: WorkloadManager) -> None:
         _set_job_subject(request, job, f"purpose: {purpose}")
         document = describe_job(workloads.view(job.id))
         if not await workloads.deps.confirm_stop(job):
-            document["stop_warning"] = _STOP_UNCONFIRMED
+            document["stop_warning"] = _job_changes.STOP_UNCONFIRMED
         return json_response(document)
 
     @app.post("/v1/jobs/{job}/resume")
@@ -160,6 +156,11 @@ def add_job_controls(app: App, workloads: WorkloadManager) -> None:
         _set_job_subject(request, job)
         return json_response(describe_job(workloads.view(job.id)))
 
+    _add_queue_changes(app, workloads)
+    _add_file_and_log_routes(app, workloads, files)
+
+
+def _add_queue_changes(app: App, workloads: WorkloadManager) -> None:
     @app.post("/v1/jobs/{job}/priority")
     async def set_priority(request: Request) -> Response:
         job = workloads.find(id_of(request.path_params["job"]))
@@ -171,6 +172,25 @@ def add_job_controls(app: App, workloads: WorkloadManager) -> None:
         _set_job_subject(request, job, f"priority: {priority}")
         return json_response(describe_job(workloads.view(job.id)))
 
+    @app.post("/v1/jobs/{job}/time-limit")
+    async def set_time_limit(request: Request) -> Response:
+        job = workloads.find(id_of(request.path_params["job"]))
+        await authorize(request, job.owner)
+        change = await _job_changes.set_time_limit(request, workloads, job.id)
+        _set_job_subject(request, job, change)
+        return json_response(describe_job(workloads.view(job.id)))
+
+    @app.post("/v1/jobs/{job}/change-many")
+    async def change_many(request: Request) -> Response:
+        # The right to change the job in the path is the right to change its user's other jobs.
+        owner = workloads.find(id_of(request.path_params["job"])).owner
+        by = await authorize(request, owner)
+        return await _job_changes.change_many(request, workloads, owner, by)
+
+
+def _add_file_and_log_routes(
+    app: App, workloads: WorkloadManager, files: _job_files.JobFiles
+) -> None:
     @app.post("/v1/jobs/{job}/delete-files")
     async def delete_files(request: Request) -> Response:
         job = workloads.find(id_of(request.path_params["job"]))

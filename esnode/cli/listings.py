@@ -52,7 +52,13 @@ _REFRESH_SECONDS = 2.0
 _Document = TypeVar("_Document", bound=Mapping[str, object])
 _Job = TypeVar("_Job", bound=AnyJob)
 _NO_OPEN_JOBS = "queued or running jobs (--all includes finished jobs)"
-_STATE_SYNONYMS = {"pending": "queued", "pd": "queued", "r": "running", "completed": "succeeded"}
+_STATE_SYNONYMS = {
+    "moving": "handed",
+    "pending": "queued",
+    "pd": "queued",
+    "r": "running",
+    "completed": "succeeded",
+}
 """Slurm's names."""
 _STANDALONE_COLUMNS = (
     fields.text("NODE", "name"),
@@ -210,7 +216,8 @@ def jobs(
     """List the jobs of all nodes, with their watts and speed.
 
     Waiting jobs come last, in the order in which they are expected to start (POS). START is the
-    time by which time limits let a job start.
+    time by which time limits let a job start. TIME_LEFT is the run time until a job's own limit;
+    in a pipe, it ends the REASON.
 
     WATTS is the draw of the job's GPUs. SPEED is what their power limits leave of the uncapped
     speed: measured if marked with *, and otherwise estimated. A job that counts steps

@@ -1,13 +1,71 @@
-"""A waiting job's position and expected start."""
+"""A job's position, expected start and time left, and the folding of a sweep's rows."""
 
 import math
+import re
+from collections import Counter
 from collections.abc import Sequence
 from datetime import datetime
+from typing import TypeVar
 
 from esnode.display import fields
 from esnode.display.columns import ALWAYS, Column
+from esnode.display.text import duration
+from esnode.readings._job_states import JobState, Phase
 from esnode.readings.schemas._jobs import AnyJob, JobDocument
 from esnode.runtime.clock import unix_seconds
+
+_Job = TypeVar("_Job", bound=AnyJob)
+_FOLDED_JOBS_MIN = 4
+
+TIME_LEFT_COLUMN: Column[AnyJob] = fields.seconds(
+    "TIME_LEFT", "time_left_seconds", write=duration, keeps=9
+)
+
+
+def limit_text(seconds: float) -> str:
+    """Format a time limit exactly, without units that are zero."""
+    hours, rest = divmod(math.ceil(seconds), 3600)
+    parts = ((hours, "h"), (rest // 60, "min"), (rest % 60, "s"))
+    return " ".join(f"{count} {unit}" for count, unit in parts if count) or "0 s"
+
+
+def time_left_columns(jobs: Sequence[AnyJob]) -> list[Column[AnyJob]]:
+    """Return the column if some job has a limit."""
+    has_limit = any(job.get("time_left_seconds") is not None for job in jobs)
+    return [TIME_LEFT_COLUMN] if has_limit else []
+
+
+def with_time_left(job: AnyJob, reason: str) -> str:
+    """Add the time left to a reason, for a table whose columns scripts count."""
+    if (seconds := job.get("time_left_seconds")) is None:
+        return reason
+    return "; ".join(filter(None, (reason, f"time left: {duration(seconds)}")))
+
+
+def fold_sweeps(jobs: Sequence[_Job]) -> tuple[list[_Job], dict[str, int]]:
+    """Keep the first job of each sweep; also return how many more each stands for, by job ID.
+
+    A sweep is one user's jobs in the same state, whose names agree up to their first digit or dash.
+    Running jobs keep their rows, because each has its own figures.
+    """
+    sizes = Counter(map(_sweep_of, jobs))
+    shown = []
+    more_counts = {}
+    for job in jobs:
+        sweep = _sweep_of(job)
+        if sizes[sweep]:
+            shown.append(job)
+        if sweep is not None and sizes[sweep] >= _FOLDED_JOBS_MIN:
+            more_counts[job["id"]] = sizes.pop(sweep) - 1
+    return shown, more_counts
+
+
+def _sweep_of(job: AnyJob) -> tuple[object, ...] | None:
+    if job.get("scheduler") or job.get("phase") not in (Phase.QUEUED, Phase.ENDED, JobState.HELD):
+        return None
+    stem = re.split(r"[-_.\d]", job["name"], maxsplit=1)[0]
+    node = job.get("node") if job["state"] == JobState.HELD else None
+    return job["user"], stem, job["state"], job.get("is_cancelled"), job["gpu_count"], node
 
 
 def start_unix_seconds(job: AnyJob) -> float | None:

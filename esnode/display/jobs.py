@@ -112,6 +112,13 @@ def job_reason(job: JobSummary) -> str:
     return str(job["trouble"] or (job["waits"][0] if job["waits"] else "") or job["reason"])
 
 
+def _stuck_jobs_text(node: str) -> str:
+    return (
+        f"jobs that wait on {node} cannot start on any node until its agent is back. If the node "
+        f"is off for good, an administrator runs `esnode cluster recover {node} --powered-off`"
+    )
+
+
 def missing_jobs(nodes: Sequence[JobListSource]) -> Iterator[str]:
     """Yield a note for each node whose jobs are missing or truncated."""
     for node in nodes:
@@ -120,6 +127,7 @@ def missing_jobs(nodes: Sequence[JobListSource]) -> Iterator[str]:
             name += f" ({(node['node'] or '')[:SHORT]})"
         if node.get("held_count"):
             yield f"jobs of {name} are listed from their backups: {node['trouble']}"
+            yield _stuck_jobs_text(node["name"])
         elif node["trouble"]:
             yield f"jobs of {name} are not listed: {node['trouble']}"
         elif more := node["more_count"]:

@@ -218,3 +218,16 @@ def _held_backup(job: "ListedJobRow") -> "HeldJobBackup":
         return job["backup"]
     advice = job["why"].removeprefix(f"{job.get('stopped_state')}; ")
     return {"is_unprotected": advice.startswith("unprotected:"), "advice": advice}
+
+
+def _is_unknown_route(status: int | None, code: str, message: str) -> bool:
+    """Whether an agent has refused a direct or a forwarded request because it lacks the route."""
+    return (status == 404 and not code) or "Only requests about one job can be forwarded" in message
+
+
+_BACKUP_PENDING = "no peer has confirmed the backup yet"
+
+
+def _is_backup_pending(unprotected_reason: str | None) -> bool:
+    """Whether a job's first backup is merely on its way. No release has a field for that."""
+    return unprotected_reason == _BACKUP_PENDING

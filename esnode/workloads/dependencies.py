@@ -4,7 +4,7 @@ The defaults describe a node outside a cluster.
 """
 
 import random
-from collections.abc import Awaitable, Callable, Collection
+from collections.abc import Awaitable, Callable, Collection, Sequence
 from dataclasses import field
 
 from cluster.base.structs import dataclass
@@ -19,6 +19,7 @@ from esnode.workloads._placement.cluster_hooks import ClusterHooks
 from esnode.workloads._placement.decisions import JobScheduler, PreemptionGuardrails, QueueStanding
 from esnode.workloads._process.adapters import Adapter
 from esnode.workloads.engine_health import EngineHealth
+from esnode.workloads.scheduler._queue_report import Group
 
 
 class JobRefused(Exception):
@@ -40,6 +41,10 @@ async def _skip_backup(job: Job) -> None:
 async def _skip_confirmation(job: Job) -> bool:
     """Confirm at once; without peers, no backup could start the job again."""
     return True
+
+
+async def _no_groups() -> Sequence[Group]:
+    return ()
 
 
 async def _skip_wait() -> None:
@@ -109,6 +114,12 @@ class WorkloadDependencies:
     """Whether the job's spec is on its way to another node."""
     confirm_stop: Callable[[Job], Awaitable[bool]] = _skip_confirmation
     """Waits briefly for a peer to store that the job is stopped; returns whether one has."""
+    peer_groups: Callable[[], Awaitable[Sequence[Group]]] = _no_groups
+    """Asks the peers for their waiting jobs."""
+    first_passed: Callable[[Job, Sequence[Group]], tuple[float, Group] | None] = (
+        lambda job, peer_groups: None
+    )
+    """The waiting job that needs the GPUs of a job that has passed it, and when."""
 
     def attach(self, hooks: ClusterHooks) -> None:
         """Replace the defaults of a node without cluster services."""
@@ -120,4 +131,5 @@ class WorkloadDependencies:
         self.lay_out = hooks.restore_checkpoint
         self.wait_for_queue = hooks.wait_for_queue
         self.limits_of = hooks.limits_of
+        self.peer_groups = hooks.peer_groups
         self.is_migrating = hooks.is_migrating

@@ -79,6 +79,8 @@ class JobView:
     """The step count and speed, if the job is known to train a model."""
     standing: QueueStanding | None = None
     """The place in the cluster's queue of a job that waits for GPUs."""
+    time_left_seconds: int | None = None
+    """The run time until an unfinished job's limit."""
 
 
 def state_word(view: JobView) -> str:
@@ -128,6 +130,7 @@ def summarize(view: JobView) -> JobSummary:
         "waits": list(view.waits),
         "queue_position": standing.position if standing else None,
         "expected_start_at": optional_utc_text(standing.start_unix_seconds if standing else None),
+        "time_left_seconds": view.time_left_seconds,
         "trouble": view.error,
         "user": job.owner.user or str(job.owner.uid),
         "priority": None if job.spec is None else job.spec.priority,

@@ -8,7 +8,7 @@ start jobs. Every start is persisted first. Jobs keep running when the agent exi
 """
 
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -35,7 +35,13 @@ from esnode.workloads._inventory.workloads import OWN
 from esnode.workloads._model.ids import JobId, make_job_id
 from esnode.workloads._model.job import HELD, InvalidJobTransition, Job, Owner, Phase
 from esnode.workloads._model.journal import JobJournal, JournalUnusable
-from esnode.workloads._model.records import Reprioritized, Starting, StopPurpose, Submitted
+from esnode.workloads._model.records import (
+    AnyRecord,
+    Reprioritized,
+    Starting,
+    StopPurpose,
+    Submitted,
+)
 from esnode.workloads._model.resume_verdict import resume_verdict
 from esnode.workloads._model.retention import run_retention
 from esnode.workloads._model.spec import JobSpec
@@ -117,6 +123,8 @@ class WorkloadManager:
         """Set once the journal is loaded and running jobs are adopted."""
         self._nursery: trio.Nursery | None = None
         self._woken = trio.Event()
+        self._scheduling = trio.Lock()
+        """Held from a pass's decisions until its starts are persisted."""
         self._pass_finished = trio.Event()
         self._has_queue_changed = False
         self.why_closed = ""
@@ -224,7 +232,8 @@ class WorkloadManager:
                     await self._enforce_time_limits()
                     await self._cancel_abandoned()
                     await self._look_up_gpu_users()
-                    await self._decide()
+                    async with self._scheduling:
+                        await self._decide()
                 except Exception as fault:  # keep monitoring running jobs
                     log.exception("jobs_not_placed")
                     reason = f"internal scheduler error: {type(fault).__name__}"
@@ -350,7 +359,18 @@ class WorkloadManager:
             served=meter.served_by(job),
             power_limit_status=self.deps.describe_own_limit(job),
             why_no_memory_limit=self.deps.why_no_memory_limit(),
+            time_left_seconds=self._time_left_seconds(job),
         )
+
+    def _used_seconds(self, job: Job) -> float:
+        """Return the run time that counts towards the job's limit."""
+        runner = self.runners.get(job.id) if job.is_live else None
+        return job.limit_used_seconds + (runner.run_seconds if runner else 0.0)
+
+    def _time_left_seconds(self, job: Job) -> int | None:
+        if not (job.spec and job.spec.time_limit_seconds and job.phase in (*HELD, Phase.HANDED)):
+            return None
+        return max(0, round(job.spec.time_limit_seconds - self._used_seconds(job)))
 
     def _gpu_problem(self, job: Job) -> str:
         snapshot = self.snapshot
@@ -458,6 +478,43 @@ class WorkloadManager:
             return job
         except InvalidJobTransition as contradicted:
             raise JobRefused(str(contradicted)) from None
+        return self._announce_stop(job_id)
+
+    async def _cancel_all(
+        self, select: Callable[[], Sequence[JobId]], *, by: str, reason: str
+    ) -> list[JobId]:
+        """Cancel jobs in one write, so that none takes the GPUs of another. Raises `JobRefused`."""
+        request = StopRequest(purpose=StopPurpose.CANCEL, by=by, reason=reason)
+        changed = await self._change_all(
+            select, lambda job: stop_record(job, request, self.unix_now())
+        )
+        for job_id in changed:
+            self._announce_stop(job_id)
+        return changed
+
+    async def _change_all(
+        self, select: Callable[[], Sequence[JobId]], record_of: Callable[[Job], AnyRecord]
+    ) -> list[JobId]:
+        """Persist a record for each selected job that accepts it, and return those jobs."""
+        await self._check_usable()
+        records: list[AnyRecord] = []
+
+        def make_records() -> list[AnyRecord]:
+            for job_id in select():
+                with suppress(JobRefused, InvalidJobTransition):
+                    record = record_of(self.find(job_id))
+                    self.job_table.check(record)
+                    records.append(record)
+            return records
+
+        try:
+            await self.deps.journal.add_made(make_records)
+        except StorageError as failed:
+            raise JobRefused(f"no job was changed: {failed}") from None
+        self._has_queue_changed = True
+        return [record.job for record in records]
+
+    def _announce_stop(self, job_id: JobId) -> Job:
         job = self.find(job_id)
         self._notify("stopping" if job.is_live else "ended", job, job.reason)
         if job.id in self.runners:
@@ -491,31 +548,39 @@ class WorkloadManager:
     async def set_priority(self, job_id: JobId, priority: int) -> Job:
         """Change a queued job's priority; persisted when this returns. Raises `JobRefused`."""
         await self._check_usable()
-
-        def make_records() -> list[Reprioritized]:
-            job = self.find(job_id)
-            name = f"Job {job.name} ({job.id})"
-            is_arriving = job.from_node and not job.is_settled
-            if job.phase is not Phase.QUEUED:
-                raise JobRefused(f"{name} is {job.phase}. Only a queued job's priority can change.")
-            if is_arriving or self.deps.is_migrating(job):
-                raise JobRefused(f"{name} is moving between nodes. Try again in a moment.")
-            limits = self.deps.limits_of(job.owner)
-            if reason := why_priority_refused(priority, user_of(job.owner), limits):
-                raise JobRefused(reason)
-            now = self.deps.unix_clock()
-            return [
-                Reprioritized(
-                    job=job.id, epoch=job.came_epoch, at_unix_seconds=now, priority=priority
-                )
-            ]
-
         try:
-            await self.deps.journal.add_made(make_records)
+            await self.deps.journal.add_made(
+                lambda: [self._priority_record(self.find(job_id), priority)]
+            )
         except StorageError as failed:
             raise JobRefused(f"The priority of job {job_id} was not changed: {failed}") from None
         self._has_queue_changed = True
         return self.find(job_id)
+
+    async def _set_priorities(self, job_ids: Sequence[JobId], priority: int) -> list[JobId]:
+        return await self._change_all(
+            lambda: job_ids, lambda job: self._priority_record(job, priority)
+        )
+
+    def _priority_record(self, job: Job, priority: int) -> Reprioritized:
+        if job.phase is not Phase.QUEUED:
+            name = f"Job {job.name} ({job.id})"
+            raise JobRefused(f"{name} is {job.phase}. Only a queued job's priority can change.")
+        self._check_not_moving(job)
+        limits = self.deps.limits_of(job.owner)
+        if reason := why_priority_refused(priority, user_of(job.owner), limits):
+            raise JobRefused(reason)
+        return Reprioritized(
+            job=job.id, epoch=job.came_epoch, at_unix_seconds=self.unix_now(), priority=priority
+        )
+
+    def _check_not_moving(self, job: Job) -> None:
+        """Refuse a change to a spec that another node may already have."""
+        is_arriving = job.from_node and not job.is_settled
+        if is_arriving or self.deps.is_migrating(job):
+            raise JobRefused(
+                f"Job {job.name} ({job.id}) is moving between nodes. Try again in a moment."
+            )
 
     async def _check_usable(self) -> None:
         with trio.move_on_after(2 * DECIDE_SECONDS):  # the agent may still be starting
@@ -536,7 +601,7 @@ class WorkloadManager:
             runner = self.runners.get(job.id)
             if not limit or runner is None or runner.has_exited:
                 continue
-            if job.limit_used_seconds + runner.run_seconds >= limit:
+            if self._used_seconds(job) >= limit:
                 reason = time_limit_reason(limit)
                 with suppress(JobRefused):  # the next pass retries
                     await self.stop(job.id, StopPurpose.END, by="esnode", reason=reason)

@@ -72,6 +72,38 @@ def crowd(life: Cluster, node: str, change: str, fault: str) -> None:
     queue.clear(server)
 
 
+@operation("queue", 1, node=NODES, fault=("none", "agent-kill"))
+def backfill(life: Cluster, node: str, fault: str) -> None:
+    """Let a short job use the GPUs that a wide one holds, change its limit, and wait for it."""
+    server = life.running(node)
+    gpu_count = len(server.hardware.gpus)
+    if life.network.isolated or not all(other.agent for other in life.servers.values()):
+        raise Skip
+    queue = _CentralQueue(life)
+    early, owner_of_wide, student = queue.users
+    login = next((other for other in life.servers.values() if other is not server), server)
+    first = queue.submit(server, early, 1, f"--node {server.name} --time 4h")
+    queue.check_starts({first})
+    wide = queue.submit(login, owner_of_wide, gpu_count, f"--node {server.name}")
+    queue.submit(login, student, 1, f"--node {server.name} --time 5h")
+    short = queue.submit(login, student, 1, f"--node {server.name} --time 30m")
+    if gpu_count == 1:  # a job of one GPU holds none
+        queue.check_starts(set())
+        queue.clear(server)
+        return
+    queue.check_starts({short})
+    wait(life, 2)
+    queue.expect(login, f"job time +1h --user {student}", 0)
+    if fault != "none":
+        _disturb(life, queue, server, fault)
+    queue.expect(login, f"job time +3h {short}", 1)
+    queue.finish_oldest()
+    queue.finish_oldest()
+    queue.check_starts({wide})
+    queue.expect(login, f"job wait {first} {short}", 0)
+    queue.clear(server)
+
+
 def _disturb(life: Cluster, queue: "_CentralQueue", server: Server, fault: str) -> None:
     """A fault may cost order while it lasts, but not afterwards."""
     if fault == "agent-kill":
@@ -103,7 +135,7 @@ class _CentralQueue:
         self._is_comparable = True
         """False once anything but this operation affects which jobs can start."""
 
-    def submit(self, server: Server, user: str, gpu_count: int) -> None:
+    def submit(self, server: Server, user: str, gpu_count: int, options: str = "") -> str:
         job = _Submission(name=f"{user}-{len(self._jobs)}", user=user, gpu_count=gpu_count)
         # `check_starts` says which jobs must run. The others are cancelled.
         self._life.expected.jobs[job.name] = Job(
@@ -117,10 +149,20 @@ class _CentralQueue:
             return Owner(uid=caller.uid, gid=caller.gid, user=user)
 
         original = patch("esnode.api.jobs:owner_of", owner_of)
-        command = f"job submit --name {job.name} --gpus {gpu_count} -- true"
+        command = f"job submit --name {job.name} --gpus {gpu_count} {options} -- true"
         self._expect_success(self._life.run(server, command).exit_code)
         patch("esnode.api.jobs:owner_of", original)
         self._life.loop.sleep(0.2)
+        return job.name
+
+    def expect(self, server: Server, command: str, exit_code: int) -> None:
+        """Run a command whose result is known unless other events interfere."""
+        self._note_interference()
+        if self._is_comparable and not self._life.violations:
+            result = self._life.run(server, command).exit_code
+            self._note_interference()
+            if result != exit_code and self._is_comparable:
+                self._life.fail("queue-command", f"`{command}` exits with {result}")
 
     def change(self, server: Server, change: str) -> None:
         sweeper, _, student = self.users
@@ -215,9 +257,9 @@ class _CentralQueue:
             last_starts[job.user] = self._life.now + turn
         return due
 
-    def check_starts(self) -> None:
+    def check_starts(self, due: set[str] | None = None) -> None:
         """Exactly the jobs whose turn has come start, and soon."""
-        due = self._due()
+        due = self._due() if due is None else due
         earlier = self._jobs.keys() - {job.name for job in self._waiting}
         earlier &= {process.name for _, process in self._processes()}
 

@@ -402,6 +402,14 @@ MUTANTS: Mapping[str, Mutant] = {
         summary="small jobs take each GPU that a wide job waits for",
         inject=_returning("esnode.workloads.scheduler._cluster_order:QueueState._node_to_hold", ""),
     ),
+    "backfill-ignores-limits": Mutant(
+        summary="a job of any length takes the GPUs that a wide job holds",
+        inject=_returning("esnode.workloads.scheduler._cluster_order:ends_before", True),
+    ),
+    "extension-delays-holder": Mutant(
+        summary="a backfilled job may raise its limit beyond the holder's start",
+        inject=_returning("esnode.workloads._placement.local_scheduler:first_passed", None),
+    ),
     "waiting-jobs-stay": Mutant(
         summary="a job whose turn has come on another node is not sent there",
         inject=_returning("esnode.workloads._placement.cluster_queue:ClusterQueue.may_ask", False),

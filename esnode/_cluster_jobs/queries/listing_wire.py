@@ -15,6 +15,7 @@ each other. The positions are:
 - 24-31: the training progress.
 - 32-34: `limited_by` and the unused GPUs.
 - 35-36: the position in the queue, and the expected start.
+- 37: the time left.
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -107,6 +108,7 @@ class ListedJob:
     """Only for a job that is known only from its backup; not sent to peers."""
     queue_position: int | None = None
     expected_start_unix_seconds: int | None = None
+    time_left_seconds: int | None = None
 
 
 def select(
@@ -175,6 +177,7 @@ def listed(view: JobView) -> ListedJob:
         is_cancelled=job.is_cancelled,
         has_own_limit=bool(own_limit),
         training=view.training,
+        time_left_seconds=view.time_left_seconds,
         gpu_uuids=job.gpus if job.is_live else (),
         queue_position=view.standing.position if view.standing else None,
         expected_start_unix_seconds=_whole(view.standing.start_unix_seconds)
@@ -247,6 +250,7 @@ def describe_listed(one: ListedJob) -> ListedJobRow:
         "unused_seconds": job.unused_seconds,
         "queue_position": job.queue_position,
         "expected_start_at": optional_utc_text(job.expected_start_unix_seconds),
+        "time_left_seconds": job.time_left_seconds,
     }
     if job.stopped_state:
         row["stopped_state"] = job.stopped_state
@@ -278,7 +282,11 @@ def _rank(job: ListedJob) -> tuple[int, bool]:
 def _row(job: ListedJob) -> tuple[str | int | None, ...]:
     """Encode positionally; new fields may only be appended."""
     row = _short_row(job)
-    queue = (job.queue_position, job.expected_start_unix_seconds) if job.queue_position else ()
+    queue: tuple[int | None, ...] = (job.queue_position, job.expected_start_unix_seconds)
+    if job.time_left_seconds is not None:
+        queue = (*queue, job.time_left_seconds)
+    elif not job.queue_position:
+        queue = ()
     if not job.limited_by and job.unused_seconds is None and not queue:
         return row
     padding = (None,) * (_CAUSES_FIELD - len(row))
@@ -383,7 +391,7 @@ def _read_row(row: object, read_id: Callable[[str], str] = read_job) -> ListedJo
             # `later` starts at position 18; see the table at the top of the file.
             watts, speed, is_cancelled, *later = padded
             source, unused_count, unused_seconds, *_ = (*row[_CAUSES_FIELD:], None, None, None)
-            position, expected_start, *_ = (*row[_QUEUE_FIELD:], None, None)
+            position, expected_start, time_left, *_ = (*row[_QUEUE_FIELD:], None, None, None)
             return ListedJob(
                 job=read_id(job),
                 epoch=read_epoch(epoch),
@@ -409,6 +417,7 @@ def _read_row(row: object, read_id: Callable[[str], str] = read_job) -> ListedJo
                 unused_gpu_count=_read_number(unused_count),
                 unused_seconds=_read_number(unused_seconds),
                 queue_position=_read_number(position),
+                time_left_seconds=_read_number(time_left),
                 expected_start_unix_seconds=_read_number(expected_start, _UNIX_SECONDS_MAX),
             )
         case _:

@@ -5,6 +5,7 @@ Peers reveal no more than `GET /v1/jobs` shows without authentication.
 
 import re
 from collections.abc import Iterable
+from itertools import zip_longest
 from typing import Annotated
 
 import msgspec
@@ -38,6 +39,7 @@ class JobRecord(msgspec.Struct, frozen=True, kw_only=True):
     """The number of starts before the job last arrived on the node."""
     is_recovered: bool = False
     """The job arrived from a node that was declared powered off."""
+    user: str = ""
 
 
 def matching(jobs: Iterable[Job], text: str) -> list[JobRecord]:
@@ -50,10 +52,16 @@ def matching(jobs: Iterable[Job], text: str) -> list[JobRecord]:
         and (job.name == text or job.id.startswith(text) or job.id.endswith(text))
     ]
     matches.sort(key=lambda job: (job.name == text, job.is_held, job.id), reverse=True)
+    # Users alternate, so that one user's sweep does not hide another's job of the same name.
+    by_user: dict[int, list[Job]] = {}
+    for job in matches:
+        by_user.setdefault(job.owner.uid, []).append(job)
+    matches = [job for row in zip_longest(*by_user.values()) for job in row if job]
     return [
         JobRecord(
             id=job.id,
             name=job.name,
+            user=job.owner.user or str(job.owner.uid),
             epoch=job.epoch,
             phase=str(job.phase),
             from_node=job.from_node,
@@ -95,6 +103,7 @@ def _describe(record: JobRecord, node: PeerNode) -> JobLocation:
     return {
         "id": record.id,
         "name": record.name,
+        "user": record.user,
         "epoch": record.epoch,
         "phase": record.phase,
         "to_node": record.to_node,

@@ -32,6 +32,7 @@ from esnode.workloads.manager import WorkloadManager
 from esnode.workloads.scheduler._queue_report import (
     NODES_MAX,
     Envelope,
+    Group,
     QueueReport,
     Version,
     decode_report,
@@ -115,6 +116,18 @@ class QueueExchange:
             self.wake()
             with trio.move_on_after(_FIRST_ANSWER_SECONDS):
                 await self._informed.wait()
+
+    async def fetch_groups(self) -> list[Group]:
+        """Return the peers' waiting jobs, which a node without a queue does not keep track of."""
+        with trio.move_on_after(_FIRST_ANSWER_SECONDS):
+            async with trio.open_nursery() as nursery:
+                for peer in self._refresh():
+                    link = self._links.setdefault(peer.node_id, _Link())
+                    if not link.is_busy and self.clock() - link.received_at > _POLL_SECONDS:
+                        link.is_busy = True
+                        nursery.start_soon(self._exchange, peer, link)
+        reports = (link.report for link in self._links.values() if link.report)
+        return [group for report in reports for group in report.groups]
 
     async def answer(self, peer: NodeIdentity, body: bytes) -> Iterable[bytes]:
         """Serve a peer's request. Raises `PeerFault` or `Malformed`."""

@@ -76,6 +76,8 @@ class _Sent:
 
     backup: JobBackup
     """Without the spec."""
+    time_limit_seconds: float | None = None
+    """Of the spec that was sent."""
     holder: NodeId | None = None
     reason: str = ""
     """Why no peer holds the spec; empty if one does."""
@@ -374,6 +376,11 @@ class BackupSender:
             return True
         if job.spec is not None and sent.backup.priority not in (None, job.spec.priority):
             return True
+        if job.spec is not None and sent.time_limit_seconds not in (
+            None,
+            job.spec.time_limit_seconds,
+        ):
+            return True
         has_new_peers = bool(present - sent.present)
         is_changed = sent.holder not in present if sent.holder else has_new_peers
         may_leave_rack = sent.holder not in remote and bool(remote - sent.present)
@@ -463,6 +470,7 @@ class BackupSender:
             interval = min(_QUEUED_SECONDS, _POLL_SECONDS * 2.0 ** min(failures, 10))
         return _Sent(
             backup=backup.public(),
+            time_limit_seconds=job.spec.time_limit_seconds if job.spec else None,
             holder=holder,
             reason=reason,
             informed=frozenset(informed),

@@ -7,6 +7,7 @@ from typing import Any
 from esnode._web.job_text import by_attention
 from esnode._web.scene import Scene
 from esnode._web.trends import Trends
+from esnode.display._queue import fold_sweeps
 from esnode.readings._job_states import JobState
 from esnode.readings.schemas._jobs import ClusterJob
 
@@ -37,14 +38,23 @@ def describe(scene: Scene, trends: Trends) -> dict[str, Any]:
     waiting.sort(key=lambda job: job.get("queue_position") or math.inf)
     running = [job for job in jobs if job["state"] != JobState.QUEUED and not _has_ended(job)]
     title = f"Jobs of {address.user}" if address.user else "Jobs"
+    # One user's page, or that of the failed jobs, is where a folded row leads.
+    is_folded = not address.user and address.show != "failed"
+    shown, more_counts = fold_sweeps([*running, *waiting, *ended]) if is_folded else (jobs, {})
+    shown_ids = {job["id"] for job in shown}
+
+    def rows(listed: list[ClusterJob]) -> list[ClusterJob]:
+        return [job for job in listed if job["id"] in shown_ids][:_JOBS_MAX]
+
     return {
+        "more_counts": more_counts,
         "title": f"{title} in rack {rack}" if rack else title,
         "users": sorted(user for user, _ in users.most_common(_USERS_MAX)),
-        "running": by_attention(running)[:_JOBS_MAX],
+        "running": rows(by_attention(running)),
         "running_count": len(running),
-        "waiting": waiting[:_JOBS_MAX],
+        "waiting": rows(waiting),
         "waiting_count": len(waiting),
-        "ended": ended[:_JOBS_MAX],
+        "ended": rows(ended),
         "ended_count": len(ended),
     }
 

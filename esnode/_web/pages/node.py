@@ -8,17 +8,24 @@ from functools import partial
 from typing import Any
 
 from esnode._web.charts import Chart, Line, time_chart
-from esnode._web.gpu_charts import gpu_charts, history_of, read_node_history
+from esnode._web.gpu_charts import gpu_charts, history_of, percent_text, read_node_history
 from esnode._web.job_text import by_attention
 from esnode._web.notices import alerts_of, events_of
 from esnode._web.scene import NotFound, Scene, together
 from esnode._web.trends import Trends, source_note, stored_series
+from esnode.display._queue import fold_sweeps
 from esnode.display.cluster_text import find, long_watts
 from esnode.display.columns import _is_silent
+from esnode.history._minutes import series
 from esnode.power.capacity import record
 from esnode.readings.schemas.cluster import MemberStatus
 
 _JOBS_MAX = 50
+_HOST_SERIES = {
+    "CPU": series.HOST_CPU,
+    "Memory": series.HOST_MEMORY,
+    "Fullest disk": series.HOST_DISK,
+}
 
 
 async def read(scene: Scene) -> None:
@@ -33,7 +40,7 @@ async def read(scene: Scene) -> None:
         partial(scene.read_events, node=name),
     ]
     if member is None or not _is_silent(member):
-        reads.append(partial(read_node_history, scene, name))
+        reads.append(partial(read_node_history, scene, name, *_HOST_SERIES.values()))
     await together(*reads)
 
 
@@ -48,14 +55,20 @@ def describe(scene: Scene, trends: Trends) -> dict[str, Any]:
     is_silent = member is not None and _is_silent(member)
     charts = []
     if not is_silent:
-        charts = [_power_chart(scene, trends, member), *gpu_charts(scene, trends, gpus)]
+        charts = [
+            _power_chart(scene, trends, member),
+            *gpu_charts(scene, trends, gpus),
+            _host_chart(scene, trends, member),
+        ]
+    shown, more_counts = fold_sweeps(jobs)
     return {
         "title": name,
         "node": member,
         "is_silent": is_silent,
         "gpus": gpus,
         "why_no_gpus": scene.document("gpus").get("unreachable", {}).get(name),
-        "jobs": by_attention(jobs)[:_JOBS_MAX],
+        "jobs": by_attention(shown)[:_JOBS_MAX],
+        "more_counts": more_counts,
         "job_count": len(jobs),
         "alerts": alerts_of(scene, lambda alert: alert["node"] == name),
         "charts": charts,
@@ -86,3 +99,18 @@ def _power_chart(scene: Scene, trends: Trends, member: MemberStatus | None) -> C
         Line("Cap", "caps", trends.points((name, "cap"), cap), is_bound=True),
     ]
     return time_chart("Node power", lines, long_watts, source_note(scene, history), scene.clock)
+
+
+def _host_chart(scene: Scene, trends: Trends, member: MemberStatus | None) -> Chart:
+    history = history_of(scene, *_HOST_SERIES.values())
+    present = {
+        series.HOST_CPU: find(member, "cpu_utilization_ratio", "value"),
+        series.HOST_MEMORY: find(member, "memory_used_ratio", "value"),
+    }
+    lines = []
+    for position, (title, metric) in enumerate(_HOST_SERIES.items()):
+        key = scene.address.subject, metric
+        points = trends.points(key, present.get(metric), stored_series(history, metric))
+        lines.append(Line(title, f"gpu{position}", points))
+    note = source_note(scene, history)
+    return time_chart("Host use", lines, percent_text, note, scene.clock, top=1.0)

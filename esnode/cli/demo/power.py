@@ -22,7 +22,7 @@ from esnode.readings._routes.power import NODE_POWER
 from esnode.readings.schemas.power import NodePowerStatus
 from esnode.runtime.clock import boottime_seconds
 from esnode.sdk._base.context import fetch_context
-from esnode.sdk._base.errors import EsnodeError, translated
+from esnode.sdk._base.errors import EsnodeError, Unreachable, translated
 from esnode.sdk._base.plan import Plan, apply
 from esnode.sdk._base.session import Session
 from esnode.sdk._power.budgets import plan_custom_budget
@@ -225,11 +225,17 @@ def _plan_rack(session: Session, spec: "RackSpec") -> Plan:
 
 
 def _apply(session: Session, plan: Callable[[], Plan]) -> None:
-    try:
-        with translated():
-            apply(session, plan(), timeout_seconds=0)
-    except EsnodeError as error:
-        raise DemoFailed(str(error)) from None
+    """Apply a plan. An agent on a busy machine can miss a timeout, so the same plan is retried."""
+    planned = None
+    for tries_left in reversed(range(3)):
+        try:
+            with translated():
+                planned = planned or plan()
+                apply(session, planned, timeout_seconds=0)
+            return
+        except EsnodeError as error:
+            if not (tries_left and isinstance(error, Unreachable)):
+                raise DemoFailed(str(error)) from None
 
 
 def _power(machine: DemoNode) -> NodePowerStatus | None:

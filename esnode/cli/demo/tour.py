@@ -225,7 +225,11 @@ class _Tour:
         }
         job_id = make_job_id(unix_seconds(), random.Random(secrets.randbits(64)))
         request_document(
-            machine.endpoint, PATH, schema=JOB_SCHEMA, order={"job": job_id, "spec": spec}
+            machine.endpoint,
+            PATH,
+            schema=JOB_SCHEMA,
+            order={"job": job_id, "spec": spec},
+            timeout_seconds=STEP_TIMEOUT_SECONDS,
         )
         job = self._wait(lambda: self._running_jobs().get(name), f"job {name} did not start")
         self._narrate(f"Job {name} is running on {job['machine'].name}, on {gpus} of its GPUs.")

@@ -13,10 +13,13 @@ COMMANDS = {
     "explain": "esnode.cli.job.explain:explain",
     "top": "esnode.cli.job.views:top",
     "logs": "esnode.cli.job.logs:logs",
+    "wait": "esnode.cli.job._wait:wait",
+    "exec": "esnode.cli.job._exec:exec_in_job",
     "stop": "esnode.cli.job.stop:stop",
     "cancel": "esnode.cli.job.stop:cancel",
     "resume": "esnode.cli.job.stop:resume",
     "priority": "esnode.cli.job._many:priority",
+    "time": "esnode.cli.job._many:time_limit",
     "limits": "esnode.cli.job._limits:limits",
     "migrate": "esnode.cli.job.migrate:migrate",
     "output": "esnode.cli.job.output:output",
@@ -34,10 +37,13 @@ SUMMARIES = {
     "explain": "Explain a job's placement, or why it is waiting.",
     "top": "Watch CPU, memory, power and tokens of running jobs.",
     "logs": "Print a job's output from all attempts.",
+    "wait": "Wait until jobs end, and exit with their result.",
+    "exec": "Run a command or a shell inside your running job.",
     "stop": "Drain, checkpoint and stop jobs.",
     "cancel": "End jobs without a checkpoint, or delete their files.",
     "resume": "Queue stopped or failed jobs again.",
     "priority": "Change the priority of queued jobs.",
+    "time": "Set or extend the time limit of jobs.",
     "limits": "Show or set the queue's order and each user's limits.",
     "migrate": "Migrate a job to another node.",
     "output": "Inside a job: write results, fenced against stale copies.",
@@ -83,7 +89,7 @@ def job() -> None:
       esnode job logs ticker --follow
       esnode job stop ticker
 
-    JOB is an id, an id suffix, or a unique name.
+    JOB is an id, an id suffix, or a name. Your own jobs' names come first.
 
     Exit codes: 0 success, 1 rejected or the job failed, 2 usage error, 3 agent unreachable, 4
     permission denied.

@@ -19,6 +19,7 @@ from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_UNREACHABLE
 from esnode.cli.shared.text import echo, one_line
 from esnode.client import AgentRefused, AgentUnreachable
 from esnode.display._queue import queue_sentences
+from esnode.display.text import duration
 from esnode.readings._job_states import Phase
 from esnode.readings._routes.jobs import JOB, JOB_TERMINAL, STOP_JOB
 from esnode.readings.schemas._jobs import JobTerminal
@@ -29,7 +30,7 @@ from esnode.sdk._work.job_search import locate_job
 from esnode.workloads._process.terminal import DISCONNECTED, SILENCE_SECONDS
 from esnode.workloads.supervisor._interactive import INPUT_BYTES_MAX, OUTPUT_BYTES_MAX, SIGNALS
 
-_STDIN, _STDOUT = 0, 1
+_STDIN, _STDOUT, _STDERR = 0, 1, 2
 _PAUSE_SECONDS_MIN = 0.004
 _BUSY_PAUSE_SECONDS = 0.1
 _IDLE_PAUSE_SECONDS = 0.3
@@ -40,6 +41,8 @@ _EXCHANGE_SECONDS = 5.0
 _QUIET_FAILURE_SECONDS = 3.0
 _REPORT_SECONDS = 10.0
 """The least time between two lines about the wait."""
+_WARNING_SECONDS = (600, 60)
+"""A terminal is warned when this much of its job's time is left."""
 _FAILURES = (AgentUnreachable, AgentRefused, EsnodeError)
 
 
@@ -82,6 +85,9 @@ class _Client:
         self._input_offset = 0
         self._output_offset = 0
         self._signals: list[str] = []
+        self._is_input_closed = False
+        self._warnings_due = 0
+        """How many of `_WARNING_SECONDS` had passed at the last exchange."""
 
     def wait_for_terminal(self) -> None:
         """Return once the job has its GPUs. Until then, Ctrl-C cancels it."""
@@ -115,9 +121,8 @@ class _Client:
             output = base64.b64decode(reply["output"])[repeated:]
             self._write(output)
             self._output_offset += len(output)
-            if reply["exit_code"] is not None:
-                reason = f"the job was stopped: {reply['reason']}" if reply["is_stopped"] else ""
-                raise _Ended(reply["exit_code"], reason)
+            self._end_if_over(reply)
+            self._warn_of_limit(reply)
 
             now = monotonic_seconds()
             input_at = now if accepted else input_at
@@ -126,6 +131,25 @@ class _Client:
             seconds = min(longest, max(_PAUSE_SECONDS_MIN, now - input_at))
             has_more = (accepted and self._input) or len(output) >= OUTPUT_BYTES_MAX // 2
             self._pause(0.0 if has_more else seconds)
+
+    def _end_if_over(self, reply: JobTerminal) -> None:
+        if reply["exit_code"] is not None:
+            reason = f"the job was stopped: {reply['reason']}" if reply["is_stopped"] else ""
+            raise _Ended(reply["exit_code"], reason)
+
+    def _warn_of_limit(self, reply: JobTerminal) -> None:
+        left = reply.get("time_left_seconds")
+        due_count = sum(left is not None and left <= seconds for seconds in _WARNING_SECONDS)
+        if due_count > self._warnings_due and not reply["is_stopped"] and os.isatty(_STDERR):
+            os.write(_STDERR, b"\a\r\n")  # an editor may redraw the screen at once
+            _say(
+                f"the job stops in {duration(left)}, at its time limit. Save your work, or run "
+                f"`esnode job time +1h {self._job_id[-8:]}`."
+            )
+        self._warnings_due = due_count
+
+    def _lost_connection(self) -> str:
+        return f"lost the connection, so job {self._job_id} is cancelled"
 
     def cancel(self, reason: str) -> bool:
         """Return whether the job's node has confirmed. If not, it cancels the job a bit later."""
@@ -178,15 +202,14 @@ class _Client:
                 problem = str(error)
             silent_seconds = monotonic_seconds() - began
             if silent_seconds > SILENCE_SECONDS:
-                message = f"lost the connection, so job {self._job_id} is cancelled: {problem}"
-                raise _Ended(EXIT_UNREACHABLE, message)
+                raise _Ended(EXIT_UNREACHABLE, f"{self._lost_connection()}: {problem}")
             if silent_seconds > _QUIET_FAILURE_SECONDS and not is_reported:
                 is_reported = True
                 _say(f"no connection to the job; trying again for up to {SILENCE_SECONDS:g} s")
             self._pause(_RETRY_SECONDS)
 
     def _request(self) -> dict[str, object]:
-        size = os.get_terminal_size(_STDIN)
+        size = self._size()
         return {
             "input_offset": self._input_offset,
             "input": base64.b64encode(self._input[:INPUT_BYTES_MAX]).decode(),
@@ -196,6 +219,9 @@ class _Client:
             "signal": self._signals.pop(0) if self._signals else "",  # at most once
         }
 
+    def _size(self) -> os.terminal_size:
+        return os.get_terminal_size(_STDIN)
+
     def _locate(self) -> str:
         """Address the node that has the job now; return the job's phase there."""
         owner = locate_job(self._session, self._job_id).owner
@@ -204,15 +230,13 @@ class _Client:
 
     def _write(self, output: bytes) -> None:
         """Write the job's output unchanged. It is the user's own, and needs its escape codes."""
-        while output:
-            try:
-                output = output[os.write(_STDOUT, output) :]
-            except BlockingIOError:
-                select.select([], [_STDOUT], [])
+        _write_all(_STDOUT, output)
 
     def _pause(self, seconds: float) -> None:
         """Wait, but not beyond a key or a signal."""
-        wants_input = self._is_open and len(self._input) < INPUT_BYTES_MAX
+        wants_input = (
+            self._is_open and not self._is_input_closed and len(self._input) < INPUT_BYTES_MAX
+        )
         sources = [self._signals_fd, *([_STDIN] if wants_input else [])]
         ready, _, _ = select.select(sources, [], [], seconds)
         if self._signals_fd in ready:
@@ -220,9 +244,12 @@ class _Client:
                 self._handle_signal(signal.Signals(number))
         if _STDIN in ready:
             data = os.read(_STDIN, INPUT_BYTES_MAX)
-            if not data:  # in raw mode, only a hangup ends the input
-                self._handle_signal(signal.SIGHUP)
+            if not data:
+                self._end_input()
             self._input += data
+
+    def _end_input(self) -> None:
+        self._handle_signal(signal.SIGHUP)  # in raw mode, only a hangup ends the input
 
     def _handle_signal(self, number: signal.Signals) -> None:
         name = number.name.removeprefix("SIG")
@@ -239,10 +266,19 @@ class _Client:
         raise _Ended(128 + number, f"job {self._job_id} {outcome}")
 
 
+def _write_all(stream: int, data: bytes) -> None:
+    while data:
+        try:
+            data = data[os.write(stream, data) :]
+        except BlockingIOError:
+            select.select([], [stream], [])
+
+
 def _say(line: str) -> None:
     with contextlib.suppress(OSError):  # the terminal may have hung up
         echo(f"esnode: {one_line(line)}", err=True)
-        os.write(_STDIN, b"\r")  # in raw mode, a line feed stays in its column
+        if os.isatty(_STDIN):
+            os.write(_STDIN, b"\r")  # in raw mode, a line feed stays in its column
 
 
 @contextlib.contextmanager

@@ -1,10 +1,10 @@
-"""Changes to many jobs at once: `job cancel` with a selection, and `job priority`."""
+"""Changes to many jobs at once: `job cancel` with a selection, `job priority` and `job time`."""
 
 import json
 import sys
 import time
 from collections import Counter
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -18,20 +18,37 @@ from esnode.cli.shared.exits import exit_code
 from esnode.cli.shared.forwarding import forwarding_session
 from esnode.cli.shared.options import Command, control_endpoint, exits_on_error, note
 from esnode.cli.shared.text import echo, one_line, progress_line
-from esnode.inputs.errors import shortened_list
+from esnode.display._queue import limit_text
+from esnode.display.text import duration
+from esnode.inputs.errors import BadValue, shortened, shortened_list
 from esnode.readings._job_states import LIVE_PHASES, Phase
-from esnode.readings._routes.jobs import SET_JOB_PRIORITY, STOP_JOB
+from esnode.readings._routes.jobs import CHANGE_JOBS, SET_JOB_PRIORITY, SET_JOB_TIME_LIMIT, STOP_JOB
 from esnode.readings.schemas._jobs import JobDocument
 from esnode.sdk._base.errors import EsnodeError, NotAllowed, Unreachable, translated
-from esnode.sdk._work.job_search import LocatedJob, locate_job
+from esnode.sdk._work.job_search import (
+    JobNode,
+    LocatedJob,
+    explain_if_older,
+    locate_for_change,
+    locate_job,
+)
+from esnode.sdk._work.jobs import fetch_job, user_of
+from esnode.workloads._model.time_limits import parse_time_limit
 
 if TYPE_CHECKING:
     from esnode.sdk._base.session import Session
 
-_STATES = {"queued": "queued", "pending": "queued", "running": "running"}
+_STATES = {
+    "queued": "queued",
+    "pending": "queued",
+    "pd": "queued",
+    "running": "running",
+    "r": "running",
+}
 _MOVING_SECONDS = 1.0
 """The wait before a job that was moving between nodes is looked up again."""
 _ERRORS_SHOWN = 5
+_BULK_SECONDS = 30.0
 
 
 class Selector(NamedTuple):
@@ -42,6 +59,11 @@ class Selector(NamedTuple):
     is_own: bool
     state: str | None
     is_dry_run: bool
+
+    @property
+    def wanted_state(self) -> str | None:
+        """`queued` or `running`; None for both."""
+        return _STATES[self.state.lower()] if self.state else None
 
     @property
     def is_bulk(self) -> bool:
@@ -109,7 +131,62 @@ def priority(
     selector = Selector(jobs, users, is_own, None, dry_run)
     if selector.is_bulk:
         selector = selector._replace(state="queued")
-    _change(ctx, socket_path, selector, send, f"set to priority {value}", as_json=as_json)
+    outcome = f"set to priority {value}"
+    _change(ctx, socket_path, selector, send, outcome, as_json=as_json, bulk={"priority": value})
+
+
+@click.command(name="time")
+@click.argument("limit", metavar="[+]DURATION")
+@click.argument("jobs", nargs=-1, metavar="[JOB]...")
+@with_selection
+@click.option("--json", "as_json", is_flag=True, help="Print one JSON document per job.")
+@with_routing
+@click.pass_context
+@exits_on_error
+def time_limit(
+    ctx: click.Context,
+    limit: str,
+    jobs: tuple[str, ...],
+    users: tuple[str, ...],
+    socket_path: str | None,
+    *,
+    is_own: bool,
+    dry_run: bool,
+    as_json: bool,
+) -> None:
+    """Set or extend the time limit of queued or running jobs, on any node.
+
+    DURATION is the whole run time, or with + the time to add. `esnode job limits` shows your
+    maximum. A job that started ahead of a larger one must still end in time for it.
+
+    \b
+      esnode job time +2h train
+      esnode job time 30m 'sweep*'
+      esnode job time unlimited train
+    """
+    from esnode._fetch import fetch
+
+    is_added = limit.startswith("+")
+    example = "For example: `esnode job time +2h JOB`"
+    try:
+        seconds = parse_time_limit(limit.removeprefix("+"))
+    except BadValue as error:
+        fail(f"DURATION: {shortened(limit)!r} {error}. {example}", code=EXIT_USAGE)
+    if is_added and not seconds:
+        fail(f"DURATION: {shortened(limit)!r} adds no time. {example}", code=EXIT_USAGE)
+    body = {"seconds": seconds, "is_added": is_added}
+    selector = Selector(jobs, users, is_own, None, dry_run)
+
+    def send(job: LocatedJob) -> JobDocument:
+        with explain_if_older(job, "change a time limit"):
+            document = fetch(job.owner.endpoint, SET_JOB_TIME_LIMIT, job.id, body=body)
+        if (left := document.get("time_left_seconds")) and not (as_json or selector.is_bulk):
+            note(f"{document['name']} has {duration(left)} left")
+        return document
+
+    outcome = f"{'extended by' if is_added else 'limited to'} {limit_text(seconds)}"
+    outcome = outcome if seconds else "set to run without a limit"
+    _change(ctx, socket_path, selector, send, outcome, as_json=as_json, bulk={"time_limit": body})
 
 
 def cancel_many(
@@ -122,7 +199,7 @@ def cancel_many(
         body = {"purpose": "cancel", "reason": reason}
         return fetch(job.owner.endpoint, STOP_JOB, job.id, body=body)
 
-    _change(ctx, socket_path, selector, send, "cancelled", as_json=as_json)
+    _change(ctx, socket_path, selector, send, "cancelled", as_json=as_json, bulk={"cancel": reason})
 
 
 def _change(
@@ -133,8 +210,13 @@ def _change(
     outcome: str,
     *,
     as_json: bool,
+    bulk: Mapping[str, object] | None = None,
 ) -> None:
-    """Send a request for every selected job, even if some fail, and print the result."""
+    """Change every selected job, even if some fail, and print the result.
+
+    `bulk` is the change in a request for many jobs. `send` serves the jobs that such a request has
+    not changed: those of older agents, those that have moved, and those that refuse.
+    """
     session = forwarding_session(ctx, control_endpoint(ctx, socket_path))
     jobs, code = _selected(session, selector)
     if selector.is_dry_run:
@@ -143,9 +225,12 @@ def _change(
             line = f"job {job.id} ({record['name']}, {record['phase']}) would be {outcome}"
             echo(json.dumps({"id": job.id, "name": record["name"]}) if as_json else one_line(line))
         ctx.exit(code)
-    changed_count = 0
-    warnings: Counter[str] = Counter()
     sender = _Sender(session, send, selector)
+    changed = sender.change_by_node(jobs, bulk) if bulk and selector.is_bulk else {}
+    for job_id, node in changed.items() if as_json else ():
+        echo(json.dumps(without_values(fetch_job(node.endpoint, job_id))))
+    jobs = [job for job in jobs if job.id not in changed and job.id not in sender.unconfirmed]
+    changed_count = len(changed)
     with progress_line() as show:
         for done_count, job in enumerate(jobs):
             if not (as_json and sys.stdout.isatty()):  # the documents then show the progress
@@ -154,14 +239,26 @@ def _change(
                 continue
             changed_count += 1
             if warning := document.get("stop_warning"):
-                warnings[warning] += 1
+                sender.warnings[warning] += 1
             if as_json:
                 echo(json.dumps(without_values(document)))
-    for text, count in warnings.items():
+    _exit_with_summary(ctx, sender, changed_count, outcome, code, as_json=as_json)
+
+
+def _exit_with_summary(
+    ctx: click.Context,
+    sender: "_Sender",
+    changed_count: int,
+    outcome: str,
+    code: int,
+    *,
+    as_json: bool,
+) -> None:
+    for text, count in sender.warnings.items():
         note(f"warning: {count} of the jobs: {one_line(text)}")
     # A request with an unknown outcome matters more than a refused one.
     errors = sorted(sender.errors, key=lambda error: not isinstance(error, Unreachable))
-    for failure in errors[:_ERRORS_SHOWN]:
+    for failure in list(dict.fromkeys(map(str, errors)))[:_ERRORS_SHOWN]:
         note(f"esnode: {failure}")
     if skipped := sender.skipped_counts:
         nodes = shortened_list([node or "this node" for node in skipped])
@@ -188,9 +285,48 @@ class _Sender:
     errors: list[EsnodeError] = field(default_factory=list)
     skipped_counts: Counter[str] = field(default_factory=Counter)
     """By node name."""
+    warnings: Counter[str] = field(default_factory=Counter)
+    unconfirmed: set[str] = field(default_factory=set)
+    """The jobs of a request for many that got no answer."""
     _silent_nodes: set[str] = field(default_factory=set)
     _is_local_agent_silent: bool = False
     """That agent forwards the requests for all other nodes."""
+
+    def change_by_node(
+        self, jobs: Sequence[LocatedJob], change: Mapping[str, object]
+    ) -> dict[str, JobNode]:
+        """Send one request for each node and user; return the changed jobs' nodes, by job ID."""
+        from esnode._fetch import fetch
+
+        changed: dict[str, JobNode] = {}
+        for state, batch in _batches(
+            jobs, self.selector.wanted_state, is_cancel="cancel" in change
+        ):
+            node = batch[0].owner
+            if self._is_local_agent_silent or node.name in self._silent_nodes:
+                continue
+            body = {"names": list(self.selector.names), "state": state, **change}
+            try:
+                with translated():
+                    result = fetch(
+                        node.endpoint,
+                        CHANGE_JOBS,
+                        batch[0].id,
+                        body=body,
+                        timeout_seconds=_BULK_SECONDS,
+                    )
+            except Unreachable as error:
+                self._silent_nodes.add(node.name)
+                self._locate(batch[0])  # finds out whether the local agent still answers
+                self.unconfirmed |= {job.id for job in batch}
+                self.errors += [error] * len(batch)
+                continue
+            except EsnodeError:  # each job's own request then works, or gives the reason
+                continue
+            changed |= dict.fromkeys(result["changed"], node)
+            if result["stop_warning"]:
+                self.warnings[result["stop_warning"]] += len(result["changed"])
+        return changed
 
     def change(self, job: LocatedJob) -> JobDocument | None:
         """Return the job's new document, or None if no change was confirmed."""
@@ -214,7 +350,7 @@ class _Sender:
         if (moved := self._locate(job)) is None:
             raise first_error
         phase = moved.owner.record["phase"]
-        has_started = self.selector.state in ("queued", "pending") and phase in LIVE_PHASES
+        has_started = self.selector.wanted_state == "queued" and phase in LIVE_PHASES
         if self.selector.is_bulk and (phase == Phase.ENDED or has_started):
             if isinstance(first_error, Unreachable):  # the request may have caused that
                 raise first_error
@@ -249,6 +385,28 @@ class _Sender:
             return None
 
 
+def _batches(
+    jobs: Sequence[LocatedJob], state: str | None, *, is_cancel: bool
+) -> list[tuple[str | None, list[LocatedJob]]]:
+    """Group jobs into requests, each with the state that it selects. Queued jobs come first."""
+    groups: dict[tuple[str, str], list[LocatedJob]] = {}
+    for job in jobs:
+        groups.setdefault((job.owner.name, user_of(job.owner.record)), []).append(job)
+    queues = [
+        queued
+        for group in groups.values()
+        if (queued := [job for job in group if job.owner.record["phase"] == Phase.QUEUED])
+    ]
+    if state or not is_cancel or len(queues) < 2:
+        return [(state, group) for group in groups.values()]
+    # One node's queued jobs would take the GPUs that the request to another node frees.
+    rests = (
+        [job for job in group if job.owner.record["phase"] != Phase.QUEUED]
+        for group in groups.values()
+    )
+    return [*(("queued", queued) for queued in queues), *((None, rest) for rest in rests if rest)]
+
+
 def _selected(session: "Session", selector: Selector) -> tuple[list[LocatedJob], int]:
     """Return the jobs, and the exit code that applies even if all of them are changed."""
     from esnode.sdk._work.job_selection import select_jobs
@@ -256,18 +414,17 @@ def _selected(session: "Session", selector: Selector) -> tuple[list[LocatedJob],
     if not selector.is_bulk:
         if not selector.names:
             fail("no job given: name a JOB or a pattern, or pass --me", code=EXIT_USAGE)
-        return [locate_job(session, name) for name in selector.names], 0
+        return [locate_for_change(session, name) for name in selector.names], 0
     users = {word.strip() for text in selector.users for word in text.split(",")} - {""}
     if selector.users and not users:
         fail("--user is empty: name a user", code=EXIT_USAGE)
     if selector.is_own or not users:
         users.add(system.user_name())
-    states = [_STATES[selector.state.lower()]] if selector.state else []
-    selection = select_jobs(session, selector.names, users, states)
+    selection = select_jobs(session, selector.names, users, selector.wanted_state)
     if selection.unreachable:
         note(f"esnode: jobs on {', '.join(selection.unreachable)} are left out: no answer")
     if not selection.jobs:
-        kind = states[0] if states else "queued or running"
+        kind = selector.wanted_state or "queued or running"
         named = f" named {' or '.join(selector.names)}" if selector.names else ""
         problem = f"no {kind} job{named} belongs to {' or '.join(sorted(users))}"
         if selection.unreachable:

@@ -12,6 +12,7 @@ from collections.abc import Iterator, Sequence
 from cluster.base import system
 from esnode.cli.job._caller_environment import left_out_variables
 from esnode.cli.job._command_files import script_texts
+from esnode.cli.job._sbatch import ignored_note
 from esnode.display.text import one_line
 from esnode.inputs.errors import shortened, shortened_list
 from esnode.workloads._model.caller import caller_process
@@ -81,7 +82,10 @@ def directory_note(spec: JobSpec) -> str:
 
 def shell_differences(spec: JobSpec) -> Iterator[str]:
     """Yield a note for each difference. The job must have been built from this process."""
-    lines = _without_comments("\n".join(script_texts(spec.command))).splitlines()
+    texts = script_texts(spec.command)
+    if note := ignored_note(texts):
+        yield note
+    lines = _without_comments("\n".join(texts)).splitlines()
     scripts = "\n".join(line[:_LINE_CHARACTERS_MAX] for line in lines)
     words = [os.path.basename(spec.command[0]), *spec.command[1:]]
     line = " ".join(words)[:_LINE_CHARACTERS_MAX]

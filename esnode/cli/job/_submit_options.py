@@ -25,3 +25,6 @@ class SubmitOptions(TypedDict, total=False):
     resume_args: str | None
     instrument: bool
     interactive: bool
+    cpus: int | None
+    gpu_memory: str | None
+    log_path: str | None

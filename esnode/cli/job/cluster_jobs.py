@@ -8,10 +8,11 @@ import click
 from cluster.base import system
 from esnode.cli.shared.options import exits_on_error, note, parsing_response, query_endpoint
 from esnode.cli.shared.text import echo, one_line, table, terminal_width
-from esnode.display._queue import position_text, queue_columns
+from esnode.display._queue import position_text, queue_columns, time_left_columns, with_time_left
 from esnode.display.cluster_text import Units
 from esnode.display.jobs import SHORT, _speed_notes, cluster_job_columns, missing_jobs
 from esnode.display.table import TableStyle, lay_out, with_left_out
+from esnode.readings._job_states import JobState, Phase
 from esnode.readings.schemas._jobs import ListedJobRow
 from esnode.sdk._work.jobs import fetch_cluster_jobs
 
@@ -58,6 +59,12 @@ def job_table(listed_jobs: Sequence[ListedJobRow], *, is_wide: bool = False) -> 
         return ""
     width = terminal_width()
     *columns, reason = cluster_job_columns(listed_jobs)
+    if width is not None:
+        columns += time_left_columns(listed_jobs)
+        listed_jobs = [
+            {**job, "state": "moving"} if job["state"] == Phase.HANDED else job
+            for job in listed_jobs
+        ]
     columns += [*queue_columns(listed_jobs), reason]
     if "node_name" not in listed_jobs[0]:
         del columns[NODE_COLUMN]
@@ -76,7 +83,10 @@ def job_table(listed_jobs: Sequence[ListedJobRow], *, is_wide: bool = False) -> 
 
     # Piped or wide output is never shortened.
     rows = [
-        [*(column.write(job, Units.AUTO) for column in columns[:-1]), job["why"]]
+        [
+            *(column.write(job, Units.AUTO) for column in columns[:-1]),
+            with_time_left(job, job["why"]) if width is None else job["why"],
+        ]
         for job in listed_jobs
     ]
     header = [column.name for column in columns]
@@ -88,7 +98,7 @@ def job_table(listed_jobs: Sequence[ListedJobRow], *, is_wide: bool = False) -> 
 
 def _without_long_queue(jobs: Sequence[ListedJobRow]) -> list[ListedJobRow]:
     """Keep the front of the queue, and each user's first waiting job."""
-    waiting = [job for job in jobs if job.get("queue_position")]
+    waiting = [job for job in jobs if job.get("queue_position") or job["state"] == JobState.HELD]
     firsts = {job["user"]: job for job in reversed(waiting)}
     hidden = {job["id"] for job in waiting[_WAITING_SHOWN:] if job is not firsts[job["user"]]}
     return [job for job in jobs if job["id"] not in hidden]

@@ -17,10 +17,11 @@ from esnode.cli.shared.interrupts import until_interrupted
 from esnode.cli.shared.options import exits_on_error, note
 from esnode.cli.shared.params import SIZE
 from esnode.cli.shared.text import one_line
-from esnode.readings._job_states import Phase
+from esnode.display.jobs import _format_state
+from esnode.readings._job_states import JobState, Phase
 from esnode.readings._routes.jobs import JOB_LOGS
 from esnode.sdk._work.job_search import JobNode
-from esnode.sdk._work.jobs import fetch_trace, location_hint
+from esnode.sdk._work.jobs import fetch_job, fetch_trace, location_hint
 from esnode.workloads._process.output import split_epochs
 
 if TYPE_CHECKING:
@@ -129,6 +130,15 @@ def logs(
             note(f"the job {where}; each node stores only its own part of the log")
         elif reader.last["phase"] == Phase.QUEUED and not any(reader.cursors.values()):
             note("The job is queued and has no output yet.")
+        elif is_following:
+            _note_failure(located.owner, located.id)
+
+
+def _note_failure(node: JobNode, job_id: str) -> None:
+    """The exit code stays 0, as scripts expect; `job wait` exits with the job's result."""
+    job = fetch_job(node.endpoint, job_id)
+    if job["result"] not in (None, JobState.SUCCEEDED):
+        note(one_line(f"{job['name']}: {_format_state(job, '{}, {}')}"))
 
 
 class _Reader:

@@ -58,6 +58,8 @@ def apply_options(document: SpecDocument, options: SubmitOptions) -> None:
     is_local = not _is_for_remote_agent()
     _apply_environment(document, options, is_local=is_local)
     _apply_directories(document, options, is_local=is_local)
+    if (log_path := options.get("log_path")) is not None:
+        document.setdefault("logs", {})["copy"] = _log_path(log_path, document, is_local=is_local)
     if options.get("instrument"):
         document["instrument"] = True
     if options["preemptible"]:
@@ -168,6 +170,24 @@ def _apply_environment(document: SpecDocument, options: SubmitOptions, *, is_loc
         )
 
 
+def _log_path(path: str, document: SpecDocument, *, is_local: bool) -> str:
+    if document.get("interactive"):
+        fail(
+            "--log: an interactive job writes only to its terminal. Remove --log.", code=EXIT_USAGE
+        )
+    if not is_local:
+        return path
+    absolute = os.path.abspath(os.path.expanduser(path))
+    folder = os.path.dirname(absolute)
+    if os.path.isdir(absolute):
+        fail(f"--log: {path!r} is a directory. Name a file, such as %x-%j.log.", code=EXIT_USAGE)
+    if not os.path.isdir(folder):
+        fail(f"--log: {folder!r} is not a directory. Create it first.", code=EXIT_USAGE)
+    if not os.access(absolute if os.path.exists(absolute) else folder, os.W_OK):
+        fail(f"--log: you cannot write {absolute!r}. Name another file.", code=EXIT_USAGE)
+    return absolute
+
+
 def _workdir(path: str, *, is_local: bool) -> str:
     if not is_local:
         if not os.path.isabs(path):
@@ -266,14 +286,25 @@ def _apply_limits(document: SpecDocument, options: SubmitOptions) -> None:
     if (power_limit := options.get("power_limit")) is not None:
         document.setdefault("power", {})["limit"] = power_limit
     if (memory := options.get("memory")) is not None:
-        if memory.strip().isdecimal() and memory.strip("0 "):
-            advice = f"write {memory}MiB for megabytes, as Slurm reads it"
-            fail(f"--mem: {memory!r} has no unit; {advice}", code=EXIT_USAGE)
-        # Slurm's K, M, G and T are powers of 1024.
-        document["memory"] = re.sub(r"(?i)(?<=[0-9])([kmgt])$", r"\1iB", memory)
+        document["memory"] = _size("--mem", memory, "MiB for megabytes, as Slurm reads it")
+    if (cpus := options.get("cpus")) is not None:
+        document["cpus"] = cpus
+    if (gpu_memory := options.get("gpu_memory")) is not None:
+        if not document.get("devices", {}).get("gpu"):
+            fail("--gpu-memory: the job has no GPU. Add --gpus N.", code=EXIT_USAGE)
+        # A card that is sold with 80 GB reports a little less than 80 GiB.
+        decimal = re.sub(r"(?i)(?<=[0-9])g$", "GB", gpu_memory)
+        document["devices"]["gpu_memory"] = _size("--gpu-memory", decimal, "GB for gigabytes")
     if options.get("node"):
         names = [name.strip() for name in expand_names(options["node"])]
         document.setdefault("placement", {})["nodes"] = names
+
+
+def _size(option: str, text: str, likely_unit: str) -> str:
+    if text.strip().isdecimal() and text.strip("0 "):
+        fail(f"{option}: {text!r} has no unit; write {text}{likely_unit}", code=EXIT_USAGE)
+    # Slurm's K, M, G and T are powers of 1024.
+    return re.sub(r"(?i)(?<=[0-9])([kmgt])$", r"\1iB", text)
 
 
 def _is_for_remote_agent() -> bool:

@@ -3,6 +3,7 @@
 import json
 import math
 import os
+import shlex
 import shutil
 import sys
 from functools import partial
@@ -25,7 +26,8 @@ from esnode.display._queue import queue_sentences
 from esnode.display.jobs import _format_state
 from esnode.inputs.errors import BadDocument
 from esnode.inputs.files import read_file
-from esnode.readings._job_states import JobState
+from esnode.readings._job_states import JobState, Phase
+from esnode.readings.older_agents import _is_backup_pending
 from esnode.readings.schemas._job_spec import SpecDocument
 from esnode.readings.schemas._jobs import JobDocument
 from esnode.sdk._work.jobs import WATCH_ELSEWHERE_SECONDS, wait_until_ended
@@ -35,14 +37,44 @@ if TYPE_CHECKING:
     from esnode.workloads._model.spec import JobSpec
 
 STANDARD_INPUT = "-"
+_INSTEAD = {
+    "nodes": "To choose a node, use --node NAME.",
+    "array": "For a sweep, use a loop: `for i in 1 2 3; do esnode job submit --name sweep-$i "
+    "--gpus 1 -- python train.py $i; done`.",
+    "dependency": "To chain jobs, use `esnode job wait JOB && esnode job submit ...`.",
+}
+
+
+class _SubmitCommand(click.Command):
+    """Accepts Docker's `-it` and `-d`, where they are not Slurm's `-t TIME` and `-d after:JOB`."""
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        """Rewrite those options before `--`."""
+        end = args.index("--") if "--" in args else len(args)
+        with_value = {
+            name
+            for param in self.params
+            if isinstance(param, click.Option) and not param.is_flag
+            for name in param.opts
+        }
+        words: list[str] = []
+        for word, following in zip(args[:end], [*args[1:], ""], strict=False):
+            is_time = following.lower().startswith((*"0123456789.", "unlimited", "infinite"))
+            if words and words[-1] in with_value:
+                words.append(word)
+            elif word in ("-it", "-ti") and not is_time:
+                words.append("--interactive")
+            elif word != "-d" or not following.startswith("-"):
+                words.append(word)
+        return super().parse_args(ctx, [*words, *args[end:]])
 
 
 def _refuse_unsupported(ctx: click.Context, option: click.Parameter, value: str | None) -> None:
     if value is not None and (option.name, value) != ("nodes", "1"):
         from esnode.workloads._model.spec import SINGLE_NODE_ONLY
 
-        choose = " To choose a node, use --node NAME." if option.name == "nodes" else ""
-        fail(f"--{option.name} is not supported. {SINGLE_NODE_ONLY}{choose}", code=EXIT_USAGE)
+        advice = _INSTEAD[option.name or ""]
+        fail(f"--{option.name} is not supported. {SINGLE_NODE_ONLY} {advice}", code=EXIT_USAGE)
 
 
 class _FlagOrVariable(click.Option):
@@ -55,11 +87,27 @@ class _FlagOrVariable(click.Option):
 _unsupported = partial(click.option, hidden=True, expose_value=False, callback=_refuse_unsupported)
 
 
-@click.command()
+@click.command(cls=_SubmitCommand)
 @click.argument("file", required=False, metavar="[FILE]")
 @click.argument("command", nargs=-1, metavar="[-- COMMAND...]", type=click.UNPROCESSED)
-@click.option("--name", metavar="NAME", help="Job name; default: the file's, or the program's.")
-@click.option("--gpus", type=click.IntRange(0, 16), metavar="N", help="Number of whole GPUs.")
+@click.option(
+    "--name",
+    "--job-name",
+    "-J",
+    "name",
+    metavar="NAME",
+    help="Job name; default: the file's, or the program's.",
+)
+@click.option(
+    "--gpus",
+    "-G",
+    type=click.IntRange(0, 16),
+    metavar="N",
+    help="Number of whole GPUs; default: none.",
+)
+@click.option(
+    "--gpu-memory", metavar="SIZE", help="Use only GPUs with at least this much, e.g. 40GB."
+)
 @click.option(
     "--gpu-model",
     multiple=True,
@@ -75,6 +123,21 @@ _unsupported = partial(click.option, hidden=True, expose_value=False, callback=_
     help="Stop the job after this run time: 90m, 01:30:00 or 2-12.",
 )
 @click.option("--power-limit", metavar="WATTS", help="Limit each of the job's GPUs, e.g. to 450W.")
+@click.option(
+    "--cpus",
+    "--cpus-per-task",
+    "-c",
+    "cpus",
+    type=click.IntRange(0, 4096),
+    metavar="N",
+    help="CPU cores to reserve.",
+)
+@click.option(
+    "--log",
+    "log_path",
+    metavar="FILE",
+    help="Also append the output to FILE. %j is the job's ID, and %x its name.",
+)
 @click.option("--mem", "memory", metavar="SIZE", help="Memory to reserve and limit to, e.g. 64GiB.")
 @click.option(
     "--node",
@@ -199,6 +262,11 @@ def submit(
     job_id = document["id"]
     if warning := document.get("memory_limit_warning"):
         echo(f"warning: {one_line(warning)}", err=True)
+    if not as_json:
+        from esnode.cli.job._summary import summary_line
+
+        line = summary_line(spec, document, has_chosen_gpus=given["gpus"] is not None)
+        echo(one_line(line), err=True)
     if is_waiting and not as_json and not spec.is_interactive:
         _print_position(document)
     if spec.is_interactive:
@@ -223,7 +291,9 @@ def submit(
         outcome = one_line(_format_state(document, "{}, {}"))
         echo(f"{document['name']} ({job_id}): {outcome}")
     else:
-        echo(f"job {job_id} ({document['name']}) is {document['state']}")
+        has_left = document["state"] in (Phase.HANDED, Phase.GONE)  # for a node with free GPUs
+        state = JobState.QUEUED if has_left else document["state"]
+        echo(f"job {job_id} ({document['name']}) is {state}")
         _print_position(document)
     if is_waiting and document["result"] != JobState.SUCCEEDED:
         sys.exit(EXIT_DEGRADED)
@@ -235,7 +305,8 @@ def _why_unprotected(spec: "JobSpec", document: JobDocument, only_peer: str) -> 
         return f"the job may run only on {spec.nodes[0]} (--node or placement.nodes)"
     if only_peer:
         return f"only {only_peer} is known to be able to run it"
-    return document.get("unprotected_reason")
+    reason = document.get("unprotected_reason")
+    return None if _is_backup_pending(reason) else reason
 
 
 def _print_position(document: JobDocument) -> None:
@@ -330,7 +401,9 @@ def _after_dashes(file: str | None, command: tuple[str, ...]) -> tuple[str, ...]
     """Return the command after ``--``. Click parses its first word as FILE."""
     if "--" not in sys.argv:
         if command:
-            fail(f"{command[0]!r}: one FILE at a time; a command comes after --", code=EXIT_USAGE)
+            example = f"esnode job submit --gpus 1 -- {shlex.join([file or '', *command])}"
+            problem = f"{command[0]!r}: one FILE at a time; a command comes after --"
+            fail(f"{problem}, as in `{example}`", code=EXIT_USAGE)
         return ()
     return command if file is None else (file, *command)
 
@@ -352,12 +425,28 @@ def _spec_of_file(file: str | None, given: SubmitOptions) -> "JobSpec":
     try:
         document = document_of(read_spec(_text_of(file)))
     except SpecRefused as refused:
-        if file.endswith((".sh", ".sbatch", ".slurm", ".py")):
-            program = "python" if file.endswith(".py") else "bash"
-            advice = f"to run the script, use `esnode job submit -- {program} {file}`"
+        if file.endswith((".sh", ".bash", ".sbatch", ".slurm", ".py")):
+            advice = f"to run the script, use `{_command_for_script(file, given)}`"
             fail(f"{file}: not a job file; {advice}", code=EXIT_USAGE)
         fail(*(f"{file}: {line}" for line in refused.lines), code=EXIT_USAGE)
     return _build_spec(document, given, file)
+
+
+def _command_for_script(file: str, given: SubmitOptions) -> str:
+    """Return the submission of a script, with the options of its `#SBATCH` lines and the user's."""
+    from esnode.cli.job._command_files import script_texts
+    from esnode.cli.job._sbatch import directives, equivalent_options
+
+    command = ["python" if file.endswith(".py") else "bash", file]
+    options = equivalent_options(directives(script_texts(command)))
+    if "--gpus" not in options and given["gpus"] is None:
+        options = ["--gpus", "1", *options]
+    return shlex.join(["esnode", "job", "submit", *options, *_typed_options(file), "--", *command])
+
+
+def _typed_options(file: str) -> list[str]:
+    words = sys.argv[sys.argv.index("submit") + 1 :] if "submit" in sys.argv else []
+    return [word for word in words if word != file]
 
 
 def _build_spec(document: SpecDocument, given: SubmitOptions, file: str | None) -> "JobSpec":

@@ -8,6 +8,7 @@ Terms:
 
 import datetime
 import json
+import shlex
 import shutil
 import sys
 import time
@@ -33,12 +34,13 @@ from esnode.cli.shared.text import (
     table,
 )
 from esnode.display import fields
-from esnode.display._queue import queue_sentences
+from esnode.display._queue import queue_sentences, with_time_left
 from esnode.display._training import progress_text, rate_text, training_columns
 from esnode.display.cluster_text import Units, cut
 from esnode.display.columns import Column
 from esnode.display.jobs import JOB_COLUMNS, _format_state, job_reason, job_state
 from esnode.display.table import TableStyle, lay_out
+from esnode.display.text import duration
 from esnode.readings._job_states import OPEN_PHASES, JobState, Phase
 from esnode.readings._routes.migration import JOB_TRACE
 from esnode.readings.older_agents import _checkpoint_parts
@@ -57,6 +59,7 @@ from esnode.runtime.clock import unix_seconds
 from esnode.sdk._work.job_search import check_not_held, held_job, whereabouts
 from esnode.sdk._work.jobs import fetch_cluster_jobs, fetch_trace, trace_line
 from esnode.workloads._model.caller import CALLER_VARIABLES
+from esnode.workloads._model.references import expanded_path
 
 if TYPE_CHECKING:
     from esnode.client import AgentEndpoint
@@ -229,7 +232,11 @@ def show(ctx: click.Context, job: str, socket_path: str | None, *, as_json: bool
         held = held_job(control_endpoint(ctx, socket_path), document["id"])
         facts = _facts_of_untraced(document, trace, held)
     else:
-        facts = _facts(document) + _pending_changes(ctx, document)
+        facts = (
+            _brief_facts(document)
+            if sys.stdout.isatty()
+            else _facts(document) + _pending_changes(ctx, document)
+        )
     for name, value in facts:
         echo(f"{name:<12}{one_line(value)}")
     if trace:
@@ -293,7 +300,10 @@ def _is_open(job: JobSummary) -> bool:
 
 def job_row(job: AnyJob, why: str) -> tuple[str, ...]:
     """Build one row of a job table."""
-    return (*(column.write(job, Units.AUTO) for column in JOB_COLUMNS[:-1]), why)
+    return (
+        *(column.write(job, Units.AUTO) for column in JOB_COLUMNS[:-1]),
+        with_time_left(job, why),
+    )
 
 
 def _cpu_ratio(job: JobSummary, before: tuple[float, float] | None, now: float) -> float | None:
@@ -373,6 +383,19 @@ def _pending_changes(ctx: click.Context, job: ShownJob) -> list[tuple[str, str]]
     ]
 
 
+def _brief_facts(job: ShownJob) -> list[tuple[str, str]]:
+    """Return the lines for a terminal: none that is empty, or that only an operator needs."""
+    hidden = {"spec", *(["backup"] if job.get("backup_node") else [])}
+    hidden |= {"attempt"} if job["attempt"] <= 1 else set()
+    hidden |= set() if job["restarts"] else {"restarts"}
+    facts = [
+        (name, value) for name, value in _facts(job) if name not in hidden and value != UNKNOWN
+    ]
+    if spec := job.get("spec"):
+        facts.append(("command", f"{shlex.join(spec['command'])} (--json shows all settings)"))
+    return facts
+
+
 def _facts(job: ShownJob) -> list[tuple[str, str]]:
     """Return the labelled lines of `job show`."""
     facts: list[tuple[str, str]] = [
@@ -396,6 +419,7 @@ def _facts(job: ShownJob) -> list[tuple[str, str]]:
         ("restarts", UNKNOWN if job["restarts"] is None else str(job["restarts"])),
         ("output", size(job["output_bytes"])),
     ]
+    facts += _limit_and_log_facts(job)
 
     if job.get("training"):
         facts += [("progress", progress_text(job)), ("speed", rate_text(job))]
@@ -446,6 +470,15 @@ def _facts(job: ShownJob) -> list[tuple[str, str]]:
     # The spec is shown without its environment, whose values may be secret.
     shown = spec and {key: value for key, value in spec.items() if key != "environment"}
     facts.append(("spec", json.dumps(shown)))
+    return facts
+
+
+def _limit_and_log_facts(job: ShownJob) -> list[tuple[str, str]]:
+    facts = []
+    if (seconds := job.get("time_left_seconds")) is not None:
+        facts.append(("time left", duration(seconds)))
+    if (spec := job.get("spec")) and (path := spec.get("logs", {}).get("copy")):
+        facts.append(("log file", expanded_path(path, job["id"], job["name"])))
     return facts
 
 

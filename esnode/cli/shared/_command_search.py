@@ -12,6 +12,7 @@ from typing import NamedTuple
 
 import click
 
+_FOR_JOB_USERS = frozenset({"job", "jobs", "gpus", "why", "report", "migrations"})
 HINTS_MAX = 3
 WORDS_MAX = 4
 NAME = 8.0
@@ -102,6 +103,8 @@ def related_commands(ctx: click.Context, words: Sequence[str], *, only_names: bo
     known = list(entries(root, root.command))
     unknown = stems(words[0])[:WORDS_MAX]
     group = ctx.command_path.removeprefix(root.command_path)
+    if group.strip() == "job":  # a job's user is not looking for a power or a cluster command
+        known = [entry for entry in known if _FOR_JOB_USERS.intersection(entry.path[:1])]
     if not only_names:
         _weigh_synonyms(known, unknown)
     later_words = (word for word in words[1:WORDS_MAX] if word.isalpha())

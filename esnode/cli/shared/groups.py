@@ -17,7 +17,7 @@ SAFE_TO_SUGGEST = frozenset({
     "rack", "show", "show-certificate", "simulated", "slot", "status", "tail", "top", "verify",
     "version", "where", "why", "xid",
     "diff", "efficiency", "policy", "schema",
-    "agent", "capacity", "init", "invite", "submit", "gpus", "nodes", "racks",
+    "agent", "capacity", "init", "invite", "submit", "gpus", "nodes", "racks", "wait", "exec",
 })  # fmt: skip
 """Commands that cannot disrupt running work. A new command is not suggested until listed here."""
 SHOWS_ALL = "esnode.help_all"

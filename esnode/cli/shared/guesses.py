@@ -1,4 +1,4 @@
-"""Points users of kubectl and Slurm from a command or option that esnode lacks to the right one.
+"""Points users of kubectl, Slurm and Docker from a command or option to esnode's own.
 
 Words that esnode's own help contains need no entry: `_command_search` finds them.
 """
@@ -14,11 +14,37 @@ _UNDRAIN = "`esnode cluster undrain NODE`"
 _CREATE = "`esnode power budget set`, or `esnode power create` for custom slots"
 _MODE = "`esnode config set power_control=observe` or `=enforce` on each node, then restart it"
 _SHELL = "`esnode job submit --gpus 1 --interactive`"
+_SUBMIT = "`esnode job submit`, as in `esnode job submit --gpus 1 [-i] -- python train.py`"
+_EXEC = "`esnode job exec JOB`"
+_TIME = "`esnode job time +2h JOB`"
+_CHAIN = "`esnode job wait JOB && esnode job submit ...`"
+_NOTIFY = "`esnode job wait JOB | mail -s ended ADDRESS`"
+_LOG_FILE = "`--log FILE`, which gets both output and errors"
+_CONTAINER = "the container's own command: `esnode job submit --gpus 1 -- docker run ... IMAGE`"
+_ENDED = "`esnode jobs --me --all`"
+_SHOW = "`esnode job show JOB`"
+_FIELDS = "`--wide`, or `--json` with jq"
 _FOR_USERS = {
+    **dict.fromkeys(("extend", "prolong", "renew", "timelimit", "walltime", "time"), _TIME),
+    **dict.fromkeys(("wait", "swait"), "`esnode job wait JOB`"),
+    **dict.fromkeys(("notify", "mail"), _NOTIFY),
+    **dict.fromkeys(("inspect", "seff", "sstat"), _SHOW),
+    **dict.fromkeys(("cp", "copy", "sbcast"), "`esnode job exec JOB -- cat FILE > FILE`"),
+    **dict.fromkeys(
+        ("hold", "suspend"), "`esnode job stop JOB`, and later `esnode job resume JOB`"
+    ),
+    **dict.fromkeys(("code", "vscode"), f"{_EXEC} as SSH's ProxyCommand; see the user guide"),
+    **dict.fromkeys(
+        ("port", "port-forward"), "`ssh -L PORT:localhost:PORT NODE`; see `esnode jobs`"
+    ),
+    **dict.fromkeys(("images", "pull", "build"), _CONTAINER),
+    **dict.fromkeys(("sprio", "squeue", "qstat"), "`esnode jobs`"),
+    **dict.fromkeys(("sacctmgr", "qos"), "`esnode job limits`"),
+    "prune": "`esnode job cancel --delete-files JOB`",
     **dict.fromkeys(("shell", "bash", "interactive", "salloc", "alloc", "reserve"), _SHELL),
     **dict.fromkeys(
-        ("attach", "exec", "ssh", "login"),
-        f"{_SHELL} for a new shell on a GPU, or `esnode job logs JOB --follow`",
+        ("attach", "sattach", "exec", "enter", "ssh", "login"),
+        f"{_EXEC} for a shell in a running job, or `esnode job logs JOB --follow`",
     ),
     **dict.fromkeys(
         ("jupyter", "notebook"),
@@ -41,20 +67,25 @@ _ADVICE = {
         "priority": "`esnode job priority N JOB`",
         "get": _LISTINGS,
         "list": _LISTINGS,
-        **dict.fromkeys(("describe", "scontrol", "show"), _DESCRIBE),
-        "sstat": "`esnode job show JOB`",
+        **dict.fromkeys(("describe", "show"), _DESCRIBE),
+        "scontrol": f"{_DESCRIBE}; to change a job, {_TIME}, `job priority`, "
+        "`job stop` or `job resume`",
+        "partitions": "`esnode nodes`: there is one queue",
         "cluster-info": "`esnode cluster status`",
         "budget": "`esnode power budget set` or `esnode power status`",
-        **dict.fromkeys(("squeue", "pods"), "`esnode jobs`"),
-        **dict.fromkeys(("sacct", "sreport"), "`esnode report`"),
+        "pods": "`esnode jobs`",
+        "sacct": f"{_ENDED} for past jobs, or `esnode report` for their usage",
+        "sreport": "`esnode report`",
         "pause": "`esnode control pause` for a node's controllers, or `esnode cluster freeze` "
         "to hold all GPUs at fixed limits",
         "grafana": "`esnode metrics --dashboard`",
         **dict.fromkeys(("sinfo", "members"), "`esnode nodes`"),
         **dict.fromkeys(("up", "start", "serve"), "`esnode agent`"),
         **dict.fromkeys(("web", "ui"), "a browser: every agent serves http://NODE:9100/"),
-        **dict.fromkeys(("submit", "sbatch", "srun", "run"), "`esnode job submit`"),
-        **dict.fromkeys(("cancel", "scancel", "kill", "delete"), "`esnode job cancel JOB`"),
+        **dict.fromkeys(("submit", "sbatch", "srun", "run", "qsub"), _SUBMIT),
+        **dict.fromkeys(
+            ("cancel", "scancel", "kill", "delete", "rm", "qdel"), "`esnode job cancel JOB`"
+        ),
         **dict.fromkeys(("drain", "cordon"), _DRAIN),
         **dict.fromkeys(("undrain", "uncordon"), _UNDRAIN),
     },
@@ -69,6 +100,15 @@ _ADVICE = {
         "-A": "`esnode jobs`, which lists the jobs of all nodes and users",
         **dict.fromkeys(("-j", "--job", "--name"), "`esnode job show JOB`"),
         "--nodelist": "`--node NODE`",
+        **dict.fromkeys(("-l", "--long", "--no-trunc"), "`--wide`"),
+        **dict.fromkeys(("--format", "-O", "--noheader", "--sort", "-S"), _FIELDS),
+        **dict.fromkeys(("-q", "--quiet"), "`esnode jobs --json | jq -r '.jobs[].id'`"),
+        **dict.fromkeys(("-f", "--filter", "--states"), "`--state`, `--user`, `--me` or `--node`"),
+        **dict.fromkeys(("-p", "--partition"), "`--node NODE`: there is one queue"),
+        **dict.fromkeys(("--since", "--starttime"), "`--all`, or `esnode report --since 7d`"),
+        **dict.fromkeys(("-i", "--iterate"), "`--watch`"),
+        "--start": "`esnode jobs`, whose START column appears once time limits give a time",
+        "-n": _SHOW,
     },
     "report": {
         **dict.fromkeys(("-u", "--user"), "`--by user`"),
@@ -89,8 +129,24 @@ _ADVICE = {
     },
     "job": {
         **_FOR_USERS,
-        **dict.fromkeys(("describe", "get"), "`esnode job show JOB`"),
-        "run": "`esnode job submit`",
+        **dict.fromkeys(("describe", "get", "info"), _SHOW),
+        **dict.fromkeys(("run", "create", "batch", "launch"), _SUBMIT),
+        **dict.fromkeys(("history", "past", "sacct"), _ENDED),
+        **dict.fromkeys(("release", "unhold", "unpause", "continue"), "`esnode job resume JOB`"),
+        **dict.fromkeys(
+            ("update", "modify", "edit", "set", "alter"), f"{_TIME} or `esnode job priority N JOB`"
+        ),
+        **dict.fromkeys(
+            ("restart", "retry", "rerun", "resubmit"),
+            "`esnode job resume --restart JOB`, or `esnode job stop --requeue JOB` while it runs",
+        ),
+        **dict.fromkeys(("watch", "follow"), "`esnode job logs JOB -f` or `esnode jobs --watch`"),
+        **dict.fromkeys(("shell", "bash"), f"{_EXEC} in a running job, or {_SHELL}"),
+        "pause": _FOR_USERS["hold"],
+        "start": f"`esnode job resume JOB` for a stopped job, or {_SUBMIT}",
+        "stats": f"{_SHOW} or `esnode jobs --watch`",
+        "signal": "`esnode job exec JOB -- kill -USR1 PID`; `esnode job show JOB` has the PID",
+        "rename": "`esnode job submit --name NAME`: a job keeps its name",
         "requeue": "`esnode job stop JOB --requeue`",
         **dict.fromkeys(
             ("kill", "delete", "rm"),
@@ -98,11 +154,83 @@ _ADVICE = {
         ),
     },
     "job submit": {
-        **dict.fromkeys(("--gres", "--gpus-per-node"), "`--gpus N`"),
+        **dict.fromkeys(
+            ("--gres", "--gpus-per-node", "--gpus-per-task", "--gpu", "-g"), "`--gpus N`"
+        ),
         **dict.fromkeys(("--shell", "--tty", "-I"), "`--interactive`"),
-        "--export": "`--env NAME` or `--env-all`",
+        **dict.fromkeys(("--export", "--env-file"), "`--env NAME` or `--env-all`"),
+        **dict.fromkeys(("--after", "--afterok", "--depends-on"), _CHAIN),
+        **dict.fromkeys(("--mail-type", "--mail-user", "--notify"), _NOTIFY),
+        **dict.fromkeys(("--error", "--out", "--stdout", "--log-file", "--open-mode"), _LOG_FILE),
+        **dict.fromkeys(("--memory", "-m", "--mem-per-cpu", "--mem-per-gpu"), "`--mem SIZE`"),
+        **dict.fromkeys(("--gpu-mem", "--vram"), "`--gpu-memory SIZE`"),
+        **dict.fromkeys(("--cpu", "--cores", "--cpus-per-gpu"), "`--cpus N`"),
+        **dict.fromkeys(("--constraint", "-C", "--gpu-type"), "`--gpu-model TEXT`"),
+        **dict.fromkeys(
+            ("--partition", "-p", "--queue"),
+            "`--gpu-model TEXT` or `--node NODE`: there is one queue",
+        ),
+        **dict.fromkeys(("--qos", "-q", "--nice"), "`--priority 0..9`"),
+        **dict.fromkeys(("--account", "-A"), "the command without it: usage counts by user"),
+        **dict.fromkeys(
+            ("--ntasks", "-n", "--ntasks-per-node"),
+            "`--gpus N` or `--cpus N`, and a launcher such as torchrun: a job is one command",
+        ),
+        **dict.fromkeys(("--exclude", "-x"), "`--node NODE,...` with the nodes that you accept"),
+        **dict.fromkeys(
+            (
+                "--image",
+                "--container-image",
+                "--container",
+                "-v",
+                "--volume",
+                "--shm-size",
+                "--publish",
+            ),
+            _CONTAINER,
+        ),
+        **dict.fromkeys(("--detach", "--rm"), "the command without it: that is the default"),
+        **dict.fromkeys(("--timeout", "--time-limit", "--walltime"), "`--time DURATION`"),
+        **dict.fromkeys(("--jobid", "--overlap"), _EXEC),
+        **dict.fromkeys(("--begin", "-b"), "`sleep 2h && esnode job submit ...`, or at(1)"),
+        **dict.fromkeys(("--hold", "-H"), _FOR_USERS["hold"]),
+        **dict.fromkeys(("--test-only", "--dry-run"), "`esnode gpus --free`, or `esnode job lint`"),
+        "--exclusive": "`--gpus N` with all of a node's GPUs; no GPU is ever shared",
+        "--wrap": "`-- sh -c 'COMMAND'`",
+        "--parsable": "`--json | jq -r .id`",
+        "--requeue": "`--preemptible` or `--checkpoint DIR`",
+        "--restart": "a job file with `restart: {policy: on-failure}`",
+        "--signal": "`--checkpoint DIR`, which asks the job to save before any stop",
+        "-D": "`--workdir DIR`",
+        "-W": "`--wait`",
     },
-    "job list": dict.fromkeys(("-A", "--cluster", "wide", "-u", "--user"), "`esnode jobs`"),
+    "job cancel": {
+        **dict.fromkeys(("--all", "-a", "-A"), "`esnode job cancel --me` for all your jobs"),
+        **dict.fromkeys(("--name", "-n", "-f", "--force"), "`esnode job cancel NAME`"),
+        **dict.fromkeys(("--signal", "-s"), "`esnode job exec JOB -- kill -USR1 PID`"),
+    },
+    "job stop": {
+        **dict.fromkeys(("--all", "-a", "--me"), "each job's name, or `esnode job cancel --me`"),
+        **dict.fromkeys(("-t", "--time"), "the command without it: a job file sets `stop.grace`"),
+    },
+    "job wait": {
+        **dict.fromkeys(("--all", "-a"), "`esnode job wait --me`"),
+        **dict.fromkeys(("--timeout", "-t"), "`timeout 1h esnode job wait JOB`"),
+    },
+    "job exec": {
+        **dict.fromkeys(("-e", "--env"), "`esnode job exec JOB -- env NAME=VALUE COMMAND`"),
+        **dict.fromkeys(("-w", "--workdir"), "`esnode job exec JOB -- env -C DIR COMMAND`"),
+        **dict.fromkeys(("-u", "--user"), "the command without it: it runs as you"),
+    },
+    **{
+        command: dict.fromkeys(
+            ("--since", "--until", "-t", "--timestamps"), "`--tail N`: a log's lines have no times"
+        )
+        for command in ("logs", "job logs")
+    },
+    "job list": dict.fromkeys(
+        ("-A", "--cluster", "wide", "-u", "--user", "--me", "--state", "-t"), "`esnode jobs`"
+    ),
     "power": {
         "top": "`esnode power status --watch`",
         **dict.fromkeys(("shadow", "observe", "enforce", "mode"), _MODE),
@@ -116,6 +244,13 @@ _ADVICE = {
     },
 }
 """What to use instead, by command path and rejected word. The path "" is `esnode` itself."""
+_FOR_BAD_VALUES = {
+    ("job submit", "output"): f"To keep the output in a file, use {_LOG_FILE}.",
+    ("job submit", "gpus"): "Give a number, as in `--gpus 2`; `--gpu-model TEXT` chooses a model.",
+    ("job priority", "value"): "The priority comes first: `esnode job priority 6 JOB`.",
+    ("jobs", "output"): f"For other columns, use {_FIELDS}.",
+}
+"""By command path and parameter."""
 
 
 def with_advice(error: click.UsageError, words: Sequence[str]) -> click.UsageError:
@@ -133,6 +268,12 @@ def with_advice(error: click.UsageError, words: Sequence[str]) -> click.UsageErr
     if command_path in (["cluster", "drain"], ["cluster", "undrain"]) and has_extra:
         hint = "name several nodes as one host list, such as n2,n3 or 'gpu-[01-04]'"
         return click.UsageError(f"{message}; {hint}", error.ctx)
+
+    parameter = error.param.name if isinstance(error, click.BadParameter) and error.param else ""
+    if remedy := _FOR_BAD_VALUES.get((" ".join(command_path), parameter or "")):
+        return click.UsageError(f"{message} {remedy}", error.ctx)
+    if command_path == ["jobs"] and has_extra:
+        return click.UsageError(f"{message}; use {_SHOW}, or see `esnode job --help`", error.ctx)
 
     first_clause, _, _ = message.partition(";")
     for argument in words:

@@ -15,6 +15,7 @@ from esnode.console.table import Table
 from esnode.console.theme import GREEN, MARKS, RED, level_of, marked
 from esnode.display import fields
 from esnode.display._folding import ROWS_MAX, folded_warnings
+from esnode.display._free_gpus import counts_text
 from esnode.display.cluster_text import count, long_watts, quantity
 from esnode.display.columns import NODE_COLUMNS, RACK_COLUMNS, Column, Row
 from esnode.readings._older_power import draw_of_group
@@ -166,7 +167,7 @@ def _summary(cluster: ClusterSummary, *, is_over: bool) -> Facts:
         level = "ok"
     facts: list[Fact] = [
         ("Nodes", marked(counts(cluster["nodes"]), level)),
-        ("Work", f"GPUs: {counts(cluster['gpus'])}   Jobs: {counts(cluster['jobs'])}"),
+        ("Work", f"GPUs: {counts_text(cluster['gpus'])}   Jobs: {counts(cluster['jobs'])}"),
         ("Power", gauge(total["value"], scale, text, warns=False, is_critical=is_over)),
     ]
     return Facts(f"Cluster {cluster['name']}", facts)

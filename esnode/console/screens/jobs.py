@@ -7,6 +7,7 @@ from collections.abc import Hashable, Iterator
 from typing import NotRequired, TypedDict
 
 from cluster.base._members import RESPONDING_STATES
+from cluster.base.structs import replace
 from cluster.rack.migration.causes import Cause
 from cluster.rack.migration.effects import MigrationStep
 from esnode.console._job_output import JobOutput
@@ -27,7 +28,8 @@ from esnode.console.store import (
 from esnode.console.table import Table
 from esnode.console.theme import level_of
 from esnode.display import fields
-from esnode.display.cluster_text import find
+from esnode.display._queue import fold_sweeps, queue_columns, time_left_columns
+from esnode.display.cluster_text import Units, find
 from esnode.display.columns import ALWAYS, Column
 from esnode.display.gpu_names import named_gpus
 from esnode.display.jobs import (
@@ -147,10 +149,21 @@ def job_table(view: View, node: str | None = None) -> Table[AnyJob]:
         notes = [] if entry.error_code == "no-cluster" else [f"Only this node: {entry.error}"]
     rows.sort(key=lambda job: job["phase"] in PAST_PHASES)
     empty = why_missing or "No jobs. Start one with `esnode job submit`."
+    more_counts: dict[str, int] = {}
+    if node is None:
+        rows, more_counts = fold_sweeps(rows)
+    if more_counts:
+        notes.append("+N: more jobs of that sweep, which `esnode jobs --all --wide` lists")
 
+    def name_of(job: AnyJob, units: object) -> str:
+        more_count = more_counts.get(job["id"])
+        return name.write(job, Units.AUTO) + (f" +{more_count}" if more_count else "")
+
+    job_id, name, *details, reason = cluster_job_columns(rows)
+    details += (*time_left_columns(rows), *queue_columns(rows))
     return Table(
         "Jobs",
-        cluster_job_columns(rows),
+        (job_id, replace(name, write=name_of), *details, reason),
         rows,
         identity=_row_key,
         empty=empty,
@@ -254,6 +267,8 @@ def _moves(document: MigrationList) -> Iterator[_Move]:
             "began_at": copy["began_at"],
         }
     for own in document.get("migrations", ()):
+        if own.get("cause") == "placement" and own["outcome"] == MigrationStep.RELEASED:
+            continue  # a queued job that went to free GPUs
         yield {
             "job": own["job"],
             "step": own["outcome"] or own["step"],

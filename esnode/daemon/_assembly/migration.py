@@ -227,6 +227,7 @@ def make_migration_service(
         wait_for_backup=backups.wait,
         confirm_stop=backups.confirm_stop,
         backup_of=backups.status,
+        peer_groups=exchange.fetch_groups,
         wait_for_queue=exchange.wait_until_informed,
         limits_of=lambda owner: peers.decrees().queue.limits_of(user_of(owner)),
         is_migrating=lambda job: job.id in outbound.migrations,

@@ -49,7 +49,13 @@ def node_conditions(
     yield from components.lasting_conditions.update(snapshot)
     yield from components.site_limits.conditions(snapshot)
     yield from membership_conditions(components.cluster.host)
-    yield from telemetry_conditions(snapshot)
+    for condition in telemetry_conditions(snapshot):
+        # Released GPUs cannot be read, and the release has a condition of its own.
+        is_gpu_unread = (
+            condition.kind == ConditionKind.FAILED_SOURCE and condition.subject.startswith("gpu")
+        )
+        if user is None or not is_gpu_unread:
+            yield condition
     yield from gpu_conditions(
         snapshot,
         components.thermal_monitor.decisions,

@@ -94,6 +94,9 @@ def make_workloads(
         other_work_on_gpus=contexts.other_work,
         why_no_memory_limit=lambda: local.groups.why_no_memory_limit,
         notify=notify,
+        first_passed=lambda job, peer_groups: local_scheduler.first_passed_by(
+            job, peer_groups, workloads.job_table, workloads.snapshot, workloads.unix_now()
+        ),
         queue_standing=lambda job: local_scheduler.standing_of(
             job, workloads.job_table, workloads.snapshot, workloads.unix_now()
         ),

@@ -26,7 +26,11 @@ _SAMPLE_SECONDS = 4.5
 """Readings change every 5 s by default. The half second lets an early tick count."""
 _READINGS_MAX = 14
 """A minute's worth, so that a hung disk cannot make them pile up."""
-_STEPS = {series.GPU_UTILIZATION: 0.01, series.GPU_MEMORY: 16 * MIB}
+_STEPS = {
+    series.GPU_UTILIZATION: 0.01,
+    series.GPU_MEMORY: 16 * MIB,
+    **dict.fromkeys((series.HOST_CPU, series.HOST_MEMORY, series.HOST_DISK), 0.01),
+}
 """Rounded values compress far better. Other series are rounded to whole numbers."""
 
 
@@ -132,3 +136,12 @@ def _node_readings(snapshot: Snapshot) -> Iterator[tuple[str, str, float | None]
             yield series.GPU_UTILIZATION, gpu.uuid, reading.utilization_ratio
             yield series.GPU_MEMORY, gpu.uuid, reading.memory_used_bytes
             yield series.GPU_TEMPERATURE, gpu.uuid, reading.temperature_celsius
+    yield series.HOST_CPU, "", snapshot.cpu_usage.utilization_ratio
+    if (memory := snapshot.memory) and memory.total_bytes and memory.usable_bytes is not None:
+        yield series.HOST_MEMORY, "", 1 - memory.usable_bytes / memory.total_bytes
+    disk_ratios = [
+        1 - disk.available_bytes / disk.size_bytes
+        for disk in snapshot.filesystems
+        if disk.size_bytes and not disk.mount.read_only
+    ]
+    yield series.HOST_DISK, "", max(disk_ratios, default=None)

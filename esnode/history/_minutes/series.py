@@ -8,6 +8,9 @@ GPU_DRAW = record.DRAW
 GPU_UTILIZATION = "esnode_gpu_utilization_ratio"
 GPU_MEMORY = "esnode_gpu_memory_used_bytes"
 GPU_TEMPERATURE = "esnode_gpu_temperature_celsius"
+HOST_CPU = "esnode_host_cpu_used_ratio"
+HOST_MEMORY = "esnode_host_memory_used_ratio"
+HOST_DISK = "esnode_host_fullest_disk_ratio"
 
 # The series of a power domain have the label `domain`.
 MINUTE_DRAW = "esnode_domain_minute_draw_watts"

@@ -2,6 +2,7 @@
 
 from esnode.readings._routes.route import NO_QUERY, Relayed, Role, Route, public_read
 from esnode.readings.schemas._jobs import (
+    ChangedJobs,
     ClusterJobList,
     JobAudit,
     JobCheck,
@@ -11,6 +12,7 @@ from esnode.readings.schemas._jobs import (
     JobLocations,
     JobLogs,
     JobReadiness,
+    JobSession,
     JobTerminal,
     NodeJobList,
     QueueSettings,
@@ -80,6 +82,32 @@ SET_JOB_PRIORITY = Route(
     on_tcp=True,
     forwarded_role=Role.JOB_OWNER,
     change="changed the priority of job",
+)
+SET_JOB_TIME_LIMIT = Route(
+    "POST /v1/jobs/{job}/time-limit",
+    "esnode.job/1",
+    JobDocument,
+    Role.JOB_OWNER,
+    on_tcp=True,
+    forwarded_role=Role.JOB_OWNER,
+    change="changed the time limit of job",
+)
+CHANGE_JOBS = Route(
+    "POST /v1/jobs/{job}/change-many",
+    "esnode.changed_jobs/1",
+    ChangedJobs,
+    Role.JOB_OWNER,
+    on_tcp=True,
+    forwarded_role=Role.JOB_OWNER,
+    change="changed",
+)
+EXEC_IN_JOB = Route(
+    "POST /v1/jobs/{job}/exec",
+    "esnode.job_session/1",
+    JobSession,
+    Role.ONLY_JOB_OWNER,
+    forwarded_role=Role.ONLY_JOB_OWNER,
+    change="ran a command in job",
 )
 DELETE_JOB_FILES = Route(
     "POST /v1/jobs/{job}/delete-files",

@@ -10,7 +10,7 @@ class SpecDevices(TypedDict, total=False):
     """The GPUs that a job needs."""
 
     gpu: int
-    gpu_memory: int
+    gpu_memory: int | str
     gpu_model: list[str]
 
 
@@ -67,6 +67,7 @@ class SpecLogs(TypedDict, total=False):
 
     size: int
     files: int
+    copy: str
 
 
 class SpecPlacement(TypedDict, total=False):

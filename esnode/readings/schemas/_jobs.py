@@ -46,6 +46,8 @@ class _JobFields(JobIdentity):
     """Of a job that waits for GPUs: 1 if it is expected to start next in the whole cluster."""
     expected_start_at: NotRequired[str | None]
     """When it starts if jobs run to their time limits and none overtakes it; null if unknown."""
+    time_left_seconds: NotRequired[int | None]
+    """The run time until the job's limit; null without a limit, and once the job has ended."""
 
 
 class JobSummary(_JobFields):
@@ -324,6 +326,23 @@ class JobTerminal(TypedDict):
     """In Base64."""
     exit_code: int | None
     """Set with the last output. For a signal, it is 128 plus the signal's number."""
+    time_left_seconds: NotRequired[int | None]
+
+
+class JobSession(TypedDict):
+    """A command's place in a running job, which exchanges with the terminal route then name."""
+
+    schema: str
+    session: str
+
+
+class ChangedJobs(TypedDict):
+    """The result of one change to many jobs of a node."""
+
+    schema: str
+    changed: list[str]
+    """The IDs. A selected job that refused the change is left out."""
+    stop_warning: str | None
 
 
 class JobFileDeletion(TypedDict):
@@ -444,6 +463,8 @@ class JobLocation(JobIdentity):
     from_node: NotRequired[str]
     earlier_attempts: NotRequired[int]
     is_recovered: NotRequired[bool]
+    user: NotRequired[str]
+    """Empty if the node's agent is older than 0.9.0."""
     node: str
     node_name: str
 
@@ -453,6 +474,8 @@ class JobLocations(TypedDict):
 
     schema: str
     names: NotRequired[dict[str, str]]
+    caller: NotRequired[str]
+    """The user as whom the agent knows the caller."""
     node: str
     jobs: list[JobLocation]
     unreachable: dict[str, str]

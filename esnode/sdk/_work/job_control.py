@@ -20,10 +20,23 @@ from esnode.readings._routes.jobs import (
 from esnode.readings.older_agents import is_program_missing
 from esnode.readings.schemas._jobs import CancelledJob, ClusterJob, JobCheck, JobDocument
 from esnode.runtime.clock import monotonic_seconds, unix_seconds
-from esnode.sdk._base.errors import InvalidRequest, Rejected, TimedOut, Unreachable
+from esnode.sdk._base.errors import (
+    InvalidRequest,
+    NotAllowed,
+    Rejected,
+    TimedOut,
+    Unreachable,
+    translated,
+)
 from esnode.sdk._base.plan import Plan, Run
 from esnode.sdk._base.session import Session
-from esnode.sdk._work.job_search import JobNode, LocatedJob, held_jobs, locate_job
+from esnode.sdk._work.job_search import (
+    JobNode,
+    LocatedJob,
+    held_jobs,
+    locate_for_change,
+    note_other_user,
+)
 from esnode.sdk._work.jobs import explain_if_migrated, fetch_job, only_job
 from esnode.workloads._model.program import NO_PROGRAM
 from esnode.workloads._model.spec import JobSpec
@@ -211,7 +224,7 @@ def plan_job(session: Session, spec: Mapping[str, Any] | JobSpec, *, force: bool
 def plan_stop(session: Session, text: str, purpose: str, reason: str) -> StopPlan:
     """Plan the stop of a job; `purpose` is ``end``, ``requeue`` or ``cancel``."""
     try:
-        job = locate_job(session, text)
+        job = locate_for_change(session, text)
     except Unreachable:
         if purpose == "cancel" and (plan := _plan_held_cancellation(session, text, reason)):
             return plan
@@ -221,15 +234,15 @@ def plan_stop(session: Session, text: str, purpose: str, reason: str) -> StopPla
     if is_sent_away and (plan := _plan_held_cancellation(session, job.id, reason)):
         return plan
     verb = {"end": "stop", "requeue": "stop and requeue"}.get(purpose, purpose)
-    return StopPlan(steps=(f"{verb} job {job.id}",), job=job, purpose=purpose, reason=reason)
+    return StopPlan(steps=(f"{verb} {job.label}",), job=job, purpose=purpose, reason=reason)
 
 
 def plan_file_deletion(session: Session, text: str, reason: str) -> StopPlan:
     """Plan to cancel a job if necessary, and to delete its private directory and logs."""
-    job = locate_job(session, text, with_history=True)
-    steps = () if job.owner.record["phase"] == Phase.ENDED else (f"cancel job {job.id}",)
+    job = locate_for_change(session, text, with_history=True)
+    steps = () if job.owner.record["phase"] == Phase.ENDED else (f"cancel {job.label}",)
     return FileDeletionPlan(
-        steps=(*steps, f"delete the private directory and the logs of job {job.id}"),
+        steps=(*steps, f"delete the private directory and the logs of {job.label}"),
         job=job,
         purpose="cancel",
         reason=reason,
@@ -244,8 +257,9 @@ def _plan_held_cancellation(session: Session, text: str, reason: str) -> StopPla
     only_job(text, [row["id"] for row in rows])
     row = rows[0]
     try:
-        revocations = session.read_log().log.revocations
-    except InvalidRequest as no_key:  # a job's user usually has none
+        with translated():
+            revocations = session.read_log().log.revocations
+    except (InvalidRequest, NotAllowed, OSError) as no_key:  # a job's user usually cannot read one
         raise Unreachable(
             f"job {row['id']} ({row['name']}) is on {row['node_name']}, which is unreachable; "
             "cancel it when the node is back",
@@ -254,6 +268,7 @@ def _plan_held_cancellation(session: Session, text: str, reason: str) -> StopPla
     removed = revocations.node_ids | {node_id for node_id, _ in revocations.removals}
     if bytes.fromhex(row["node"] or "") not in removed:
         return None
+    note_other_user(session, row)
     owner = JobNode(name=row["node_name"], endpoint=session.endpoint, record=row)
     return HeldJobCancellation(
         steps=(f"cancel job {row['id']} of the removed node {owner.name}",),
@@ -266,8 +281,8 @@ def _plan_held_cancellation(session: Session, text: str, reason: str) -> StopPla
 
 def plan_resume(session: Session, text: str, *, restart: bool) -> ResumePlan:
     """Plan to queue a job again."""
-    job = locate_job(session, text)
-    return ResumePlan(steps=(f"queue job {job.id} again",), job=job, restart=restart)
+    job = locate_for_change(session, text)
+    return ResumePlan(steps=(f"queue {job.label} again",), job=job, restart=restart)
 
 
 def _wait_until_stopped(

@@ -9,15 +9,17 @@ Terms:
 - A job's *epoch* is the generation of its ownership. It rises when the job changes nodes.
 """
 
-from collections.abc import Mapping
+import contextlib
+from collections.abc import Iterator, Mapping
 from dataclasses import field
 from typing import TYPE_CHECKING
 
+from cluster.base import system
 from cluster.base.structs import dataclass
 from esnode.readings._job_states import OWNED_PHASES, JobState, Phase
 from esnode.readings._routes.cluster import CLUSTER_STATUS
 from esnode.readings._routes.jobs import LOCATE_JOB
-from esnode.readings.older_agents import _held_backup
+from esnode.readings.older_agents import _held_backup, _is_unknown_route
 from esnode.readings.schemas._jobs import ClusterJob, JobIdentity, JobLocation
 from esnode.readings.schemas._migrations import JobTrace
 from esnode.sdk._base.errors import Rejected, Unreachable
@@ -28,6 +30,7 @@ from esnode.sdk._work.jobs import (
     location_hint,
     matching_jobs,
     only_job,
+    user_of,
 )
 
 if TYPE_CHECKING:
@@ -71,6 +74,13 @@ class LocatedJob:
     """Nodes that had the job after it started, and are down, removed or have forgotten it."""
     node_names: Mapping[str, str] = field(default_factory=dict)
     """By node ID."""
+    other_user: str = ""
+    """The job's user, unless that is the caller."""
+
+    @property
+    def label(self) -> str:
+        """Names the job in a plan."""
+        return f"job {self.id} of {self.other_user}" if self.other_user else f"job {self.id}"
 
     @property
     def owner(self) -> JobNode:
@@ -91,6 +101,34 @@ def locate_job(session: Session, text: str, *, with_history: bool = False) -> Lo
         raise Rejected(f"no job {text!r}. See `esnode jobs --all`.")
     only_job(text, [job.id for job in jobs])
     return jobs[0]
+
+
+def locate_for_change(session: Session, text: str, *, with_history: bool = False) -> LocatedJob:
+    """Like `locate_job`, but say if the job is another user's."""
+    job = locate_job(session, text, with_history=with_history)
+    if job.other_user:
+        note_other_user(session, job.owner.record)
+    return job
+
+
+def note_other_user(session: Session, job: JobIdentity) -> None:
+    """Say whose job is about to change, unless it is the caller's."""
+    if user := _other_user(job, system.user_name()):
+        session.note(f"job {job['id']} ({job['name']}) belongs to {user}")
+
+
+@contextlib.contextmanager
+def explain_if_older(job: LocatedJob, action: str) -> Iterator[None]:
+    """Replace an older agent's refusal of a route that it lacks with the remedy."""
+    from esnode.client import AgentRefused
+
+    try:
+        yield
+    except AgentRefused as refused:
+        if not _is_unknown_route(refused.status, refused.code, str(refused)):
+            raise
+        node = job.owner.name or "this node"
+        raise Rejected(f"the agent of {node} needs an upgrade to {action}") from None
 
 
 def held_jobs(endpoint: "AgentEndpoint", text: str) -> list[ClusterJob]:
@@ -169,8 +207,9 @@ def search_jobs(
 ) -> tuple[list[LocatedJob], str]:
     """Return the jobs that a name or id refers to, and the nodes that could not be searched.
 
-    An active job of the local node takes precedence, and needs no other node unless `with_history`
-    asks for the nodes that had it before.
+    The caller's jobs come first, on all nodes. Among them, or else among the others, an active job
+    of the local node takes precedence. If it is the caller's, no other node is asked unless
+    `with_history` asks for the nodes that had it before.
 
     The second result is a text that names those nodes with the reasons; empty if there are none.
     """
@@ -179,11 +218,19 @@ def search_jobs(
 
     endpoint = session.endpoint
     records = matching_jobs(fetch_jobs(endpoint)["jobs"], text)
+    caller = system.user_name()
     local = [
-        LocatedJob(id=record["id"], nodes=(JobNode(name="", endpoint=endpoint, record=record),))
+        LocatedJob(
+            id=record["id"],
+            nodes=(JobNode(name="", endpoint=endpoint, record=record),),
+            other_user=_other_user(record, caller),
+        )
         for record in records
     ]
-    if records and all(record["phase"] in OWNED_PHASES for record in records):
+    is_active = bool(records) and all(record["phase"] in OWNED_PHASES for record in records)
+    # Over SSH, only the agent knows who the caller is.
+    is_own = endpoint.relay is None and not any(job.other_user for job in local)
+    if is_active and (is_own or records[0]["name"] != text.lower()):
         # A job in epoch 1 has never migrated, so no other node has any history of it.
         if len(records) > 1 or not with_history or records[0]["epoch"] == 1:
             return local, ""
@@ -197,6 +244,17 @@ def search_jobs(
         raise
     unreachable = ", ".join(f"{name} ({why})" for name, why in response["unreachable"].items())
     histories = _histories(response["jobs"])
+    caller = response.get("caller", caller)
+    # The last record of a job's history is that of its latest owner.
+    owners = _meant_jobs(
+        endpoint,
+        [history[-1] for history in histories.values()],
+        text,
+        caller,
+        has_silent_nodes=bool(unreachable),
+    )
+    if is_active:
+        owners = [owner for owner in owners if owner["node"] == response["node"]] or owners
 
     def node_of(record: JobLocation, *, is_unreachable: bool = False) -> JobNode:
         return JobNode(
@@ -215,17 +273,46 @@ def search_jobs(
         owner: JobLocation = {**last, "node": last["to_node"], "node_name": last["to_name"]}
         return (*nodes, node_of(owner, is_unreachable=True))
 
-    # The last record of a job's history is that of its latest owner.
     jobs = [
         LocatedJob(
             id=owner["id"],
             nodes=nodes_of(histories[owner["id"]]),
             unreachable=unreachable,
             node_names=response.get("names", {}),
+            other_user=_other_user(owner, caller),
         )
-        for owner in matching_jobs([history[-1] for history in histories.values()], text)
+        for owner in owners
     ]
     return jobs, unreachable
+
+
+def _other_user(job: JobIdentity, caller: str) -> str:
+    return "" if user_of(job) == caller else user_of(job)
+
+
+def _meant_jobs(
+    endpoint: "AgentEndpoint",
+    records: list[JobLocation],
+    text: str,
+    caller: str,
+    *,
+    has_silent_nodes: bool,
+) -> list[JobLocation]:
+    """Choose among all nodes' jobs; return none if the caller's own is on a node that is down."""
+    named = [record for record in records if record["name"] == text.lower()]
+    has_own_active = any(
+        user_of(record) == caller and record["phase"] in OWNED_PHASES for record in named
+    )
+    lacks_users = not all(map(user_of, named))  # older agents name them only in their lists
+    if lacks_users or (named and has_silent_nodes and not has_own_active):
+        listed = _all_jobs(endpoint)
+        users = {job["id"]: job["user"] for job in listed}
+        for record in named:
+            record["user"] = user_of(record) or users.get(record["id"], "")
+        held = {job["id"] for job in _held_among(listed, text) if job["user"] == caller}
+        if held and not has_own_active:
+            return [record for record in named if record["id"] in held]
+    return matching_jobs(records, text, caller=caller)
 
 
 def _histories(records: list[JobLocation]) -> dict[str, list[JobLocation]]:

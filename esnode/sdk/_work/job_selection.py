@@ -1,7 +1,6 @@
-"""Selects many unfinished jobs at once, on all nodes."""
+"""Selects many jobs at once, on all nodes."""
 
 from collections.abc import Collection, Iterator, Sequence
-from fnmatch import fnmatchcase
 from typing import NamedTuple
 
 from esnode._fetch import fetch
@@ -12,6 +11,7 @@ from esnode.readings.schemas._jobs import AnyJob, ClusterJobList, JobListSource
 from esnode.sdk._base.session import Session
 from esnode.sdk._work.job_search import LOCATE_SECONDS, JobNode, LocatedJob
 from esnode.sdk._work.jobs import fetch_cluster_jobs
+from esnode.workloads._model.references import is_in_selection
 
 
 class SelectedJob(NamedTuple):
@@ -35,9 +35,17 @@ def is_pattern(text: str) -> bool:
 
 
 def select_jobs(
-    session: Session, patterns: Sequence[str], users: Collection[str], states: Collection[str]
+    session: Session,
+    patterns: Sequence[str],
+    users: Collection[str],
+    state: str | None,
+    *,
+    with_ended: bool = False,
 ) -> Selection:
-    """Return these users' jobs whose name matches a pattern. No pattern or no state means any."""
+    """Return these users' jobs whose name matches a pattern. No pattern or no state means any.
+
+    `with_ended` also bypasses the listing's cache, and so finds a job that was just submitted.
+    """
     listing = fetch_cluster_jobs(
         session.endpoint, is_all=False, timeout_seconds=LOCATE_SECONDS, may_be_standalone=True
     )
@@ -46,32 +54,44 @@ def select_jobs(
     for node in listing["nodes"]:
         endpoint = session.endpoint_for(via=own_id, to=node["node"] or "")
         try:
-            rows = [] if node["trouble"] else list(_rows_of(session, listing, node))
+            rows = [] if node["trouble"] else list(_rows_of(session, listing, node, with_ended))
         except (AgentRefused, AgentUnreachable):
             rows = []
             selection.unreachable.append(node["name"])
         if node["trouble"]:
             selection.unreachable.append(node["name"])
         for row in rows:
-            is_named = any(fnmatchcase(row["name"], pattern.lower()) for pattern in patterns)
-            state = "queued" if row["phase"] in (Phase.QUEUED, Phase.HANDED) else "running"
-            if row["user"] in users and (is_named or not patterns) and state in (states or [state]):
+            if row["user"] in users and is_in_selection(row["name"], row["phase"], patterns, state):
                 owner = JobNode(name=node["name"], endpoint=endpoint, record=row)
                 selection.jobs.append(SelectedJob(row, LocatedJob(id=row["id"], nodes=(owner,))))
+    _drop_left_behind(selection.jobs)
     selection.jobs.sort(key=lambda job: (job.row["phase"] == Phase.QUEUED, job.row["id"]))
     selection.jobs.reverse()
     return selection
 
 
-def _rows_of(session: Session, listing: ClusterJobList, node: JobListSource) -> Iterator[AnyJob]:
-    """Yield a node's unfinished esnode jobs, including those for which the listing had no room."""
+def _drop_left_behind(jobs: list[SelectedJob]) -> None:
+    """Drop the records of jobs that have left a node, unless their new node was asked too early."""
+    present = {job.row["id"] for job in jobs if job.row["phase"] != Phase.GONE}
+    jobs[:] = [
+        job for job in jobs if job.row["phase"] != Phase.GONE or job.row["id"] not in present
+    ]
+
+
+def _rows_of(
+    session: Session, listing: ClusterJobList, node: JobListSource, with_ended: bool
+) -> Iterator[AnyJob]:
+    """Yield a node's esnode jobs, including those for which the listing had no room."""
     rows: Sequence[AnyJob] = [job for job in listing["jobs"] if job["node"] == node["node"]]
-    if node["more_count"]:
+    if node["more_count"] or with_ended:
         node_id = None if node is listing["nodes"][0] else node["node"]
         document = fetch(
             session.endpoint, NODE_JOBS, node_id=node_id, timeout_seconds=LOCATE_SECONDS
         )
         rows = document["jobs"]
     for row in rows:
-        if row["phase"] in (*OWNED_PHASES, Phase.HANDED) and not row.get("scheduler"):
+        is_wanted = row["phase"] in (*OWNED_PHASES, Phase.HANDED) or (
+            with_ended and row["phase"] in (Phase.ENDED, Phase.GONE)
+        )
+        if is_wanted and not row.get("scheduler"):
             yield row

@@ -9,6 +9,7 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 from typing import TYPE_CHECKING, TypeVar
 
+from cluster.base import system
 from esnode.readings._job_states import FINISHED_PHASES, Phase
 from esnode.readings._routes.jobs import CLUSTER_JOBS, JOB, NODE_JOBS
 from esnode.readings._routes.migration import JOB_TRACE
@@ -92,9 +93,20 @@ def fetch_cluster_jobs(
     return fetch(endpoint, CLUSTER_JOBS, query=query, timeout_seconds=timeout_seconds)
 
 
-def matching_jobs(jobs: Sequence[_Job], text: str) -> list[_Job]:
-    """Return the jobs that a name, an id or part of an id most likely refers to."""
+def user_of(job: JobIdentity) -> str:
+    """Return a job's user; empty if its record names none."""
+    return str(job.get("user") or "")
+
+
+def matching_jobs(jobs: Sequence[_Job], text: str, *, caller: str | None = None) -> list[_Job]:
+    """Return the jobs that a name, an id or part of an id most likely refers to.
+
+    The caller's jobs come first, even if they have ended. The default is this process's user.
+    """
     text = text.lower()
+    caller = caller or system.user_name()
+    if any(user_of(job) == caller and job["name"] == text for job in jobs):
+        jobs = [job for job in jobs if user_of(job) == caller or job["id"] == text]
     for matches in _MATCHERS:
         if not (matching := [job for job in jobs if matches(job, text)]):
             continue
@@ -115,10 +127,16 @@ def only_job(text: str, ids: Sequence[str]) -> str:
 
 def find_job(endpoint: "AgentEndpoint", text: str) -> str:
     """Return the id of a job that this node has or had; exactly one must match."""
+    return find_record(endpoint, text)["id"]
+
+
+def find_record(endpoint: "AgentEndpoint", text: str) -> JobIdentity:
+    """Return this node's record of a job; exactly one must match."""
     matches = matching_jobs(fetch_jobs(endpoint)["jobs"], text)
     if not matches:
         raise Rejected(f"no job {text!r} on this node; see `esnode jobs --all`")
-    return only_job(text, [job["id"] for job in matches])
+    only_job(text, [job["id"] for job in matches])
+    return matches[0]
 
 
 def fetch_job(endpoint: "AgentEndpoint", job_id: str) -> JobDocument:

@@ -28,7 +28,7 @@ from esnode.runtime.clock import monotonic_seconds
 from esnode.sdk._base.errors import Incomplete, Rejected, TimedOut
 from esnode.sdk._base.plan import Plan, Run
 from esnode.sdk._base.session import Session
-from esnode.sdk._work.job_search import LocatedJob, locate_job
+from esnode.sdk._work.job_search import LocatedJob, locate_for_change
 from esnode.sdk._work.jobs import explain_if_migrated
 
 MOVES_PATH = "/v1/migrations"
@@ -137,9 +137,9 @@ class MigrationPlan(Plan):
 
 def plan_migration(session: Session, text: str, to: str | None) -> MigrationPlan:
     """Plan the migration of a job to a node, or to the best-scoring one."""
-    job = locate_job(session, text)
+    job = locate_for_change(session, text)
     return MigrationPlan(
-        steps=(f"migrate job {job.id} to {to or 'the best-scoring node'}",), job=job, to=to
+        steps=(f"migrate {job.label} to {to or 'the best-scoring node'}",), job=job, to=to
     )
 
 

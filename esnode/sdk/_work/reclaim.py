@@ -26,7 +26,8 @@ from esnode.sdk._base.errors import InvalidRequest, Rejected
 from esnode.sdk._base.nodes import PREFIX_DIGITS_MIN
 from esnode.sdk._base.plan import Plan, Run
 from esnode.sdk._base.session import Session
-from esnode.sdk._work.jobs import TRACE_SECONDS, fetch_job, find_job
+from esnode.sdk._work.job_search import note_other_user
+from esnode.sdk._work.jobs import TRACE_SECONDS, fetch_job, find_record
 
 WHEREABOUTS_SCHEMA = "esnode.job_whereabouts/"
 EPOCHS_AHEAD = 1000
@@ -79,7 +80,9 @@ def fetch_whereabouts(endpoint: AgentEndpoint, job_id: str) -> JobWhereabouts:
 
 def plan_reclaim(session: Session, text: str, off: tuple[str, ...], evidence: str) -> ReclaimPlan:
     """Plan to resume a job on the agent's node."""
-    job_id = find_job(session.endpoint, text)
+    record = find_record(session.endpoint, text)
+    note_other_user(session, record)
+    job_id = record["id"]
     document = fetch_whereabouts(session.endpoint, job_id)
     off_ids = _check_owners_off(document, off)
     epochs = [

@@ -258,6 +258,14 @@ class Reprioritized(Record):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class TimeLimitChanged(Record):
+    """A queued or running job has a new time limit. It is stored as `Reprioritized` is."""
+
+    kind: ClassVar[str] = "settled"
+    time_limit_seconds: float
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class JobExpired(Record):
     """The job's record has expired."""
 
@@ -288,11 +296,14 @@ AnyRecord: TypeAlias = (
     | Declined
     | Settled
     | Reprioritized
+    | TimeLimitChanged
     | JobExpired
     | JobSnapshot
 )
 _KINDS: dict[str, type[AnyRecord]] = {
-    record.kind: record for record in get_args(AnyRecord) if record is not Reprioritized
+    record.kind: record
+    for record in get_args(AnyRecord)
+    if record not in (Reprioritized, TimeLimitChanged)
 }
 
 
@@ -310,6 +321,8 @@ def decode_record(data: bytes) -> AnyRecord:
         raise BadRecord("a record that this version does not know") from None
     if kind is Settled and "priority" in document:
         kind = Reprioritized
+    elif kind is Settled and "time_limit_seconds" in document:
+        kind = TimeLimitChanged
     try:
         record = convert(document, kind, ValueError)
         parse_job_id(record.job)

@@ -1,7 +1,10 @@
 """Matches what a user types against job names and IDs."""
 
 import re
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
+from fnmatch import fnmatchcase
+
+from esnode.readings._job_states import Phase
 
 _JOB_ID = re.compile(r"[0-9a-z]{26}")
 _ABBREVIATION_MIN = 4
@@ -14,6 +17,18 @@ def refers_to(text: str, names: Iterable[str]) -> bool:
         text in (name, name.rpartition("/")[2]) or _abbreviates(text, name)
         for name in map(str.lower, names)
     )
+
+
+def is_in_selection(name: str, phase: str, patterns: Collection[str], state: str | None) -> bool:
+    """Whether patterns and a state select a job. No pattern or no state means any."""
+    is_named = not patterns or any(fnmatchcase(name, pattern.lower()) for pattern in patterns)
+    own_state = "queued" if phase in (Phase.QUEUED, Phase.HANDED) else "running"
+    return is_named and state in (None, own_state)
+
+
+def expanded_path(path: str, job_id: str, name: str) -> str:
+    """Replace Slurm's `%j` and `%x` in the name of a log file."""
+    return path.replace("%j", job_id).replace("%x", name)
 
 
 def _abbreviates(text: str, name: str) -> bool:

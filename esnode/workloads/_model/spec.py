@@ -393,6 +393,16 @@ class JobSpec:
         since=(0, 8),
         stored_as="JOB_INTERACTIVE_FOR_ESNODE",
     )
+    log_copy_path: str | None = _key(
+        "logs.copy",
+        "PATH",
+        values.parse_path,
+        "Also append the job's output to this file, which is never rotated or deleted. `%j` "
+        "stands for the job's ID, and `%x` for its name. A relative path starts at `workdir`.",
+        None,
+        since=(0, 9),
+        stored_as="JOB_LOG_COPY_FOR_ESNODE",
+    )
 
     @property
     def may_run_again(self) -> bool:
@@ -418,3 +428,14 @@ def newest_field(spec: JobSpec) -> SpecKey | None:
     """Return the field that needs the latest release; None if every release can run the job."""
     used = [key for key in KEYS.values() if key.needs_later_release(getattr(spec, key.attribute))]
     return max(used, key=lambda key: key.since, default=None)
+
+
+def saving_seconds(spec: JobSpec) -> float:
+    """Return how long a job may drain and save after its limit, before its stop signal."""
+    seconds = spec.drain_timeout_seconds if spec.adapter == "engine" else 0.0
+    return seconds + (spec.checkpoint_timeout_seconds if spec.checkpoint == "app" else 0.0)
+
+
+def stopping_seconds(spec: JobSpec) -> float:
+    """Return the longest time from a job's limit to its exit."""
+    return saving_seconds(spec) + spec.stop_grace_seconds

@@ -34,6 +34,7 @@ _VERBATIM = (
     "checkpoint.resume_args",
     "placement.nodes",
     "placement.racks",
+    "logs.copy",
     "time_limit",
 )
 """Fields that are text even if they look like a number or a boolean in YAML."""

@@ -41,9 +41,11 @@ from esnode.workloads._model.records import (
     StopPurpose,
     StopRequested,
     Submitted,
+    TimeLimitChanged,
 )
 from esnode.workloads._model.spec import KEYS, PRIORITY_MAX, JobSpec, SpecKey
 from esnode.workloads._model.spec_parser import SpecRefused, document_of, plain_value, spec_of
+from esnode.workloads._model.time_limits import LIMIT_SECONDS_MAX
 
 T = TypeVar("T", Job, Owner, StopRequested, CheckpointEvidence)
 
@@ -146,11 +148,8 @@ def _apply_record(job: Job | None, record: AnyRecord) -> Job | None:
             if record.epoch != job.came_epoch:
                 raise InvalidJobTransition(f"job {job.id} arrived at epoch {job.came_epoch}")
             return replace(job, is_settled=True)
-        case Reprioritized():
-            _check_phase(job, "get another priority", Phase.QUEUED)
-            if job.spec is None or not 0 <= record.priority <= PRIORITY_MAX:
-                raise InvalidJobTransition(f"job {job.id} cannot have priority {record.priority}")
-            return replace(job, spec=replace(job.spec, priority=record.priority))
+        case Reprioritized() | TimeLimitChanged():
+            return _with_changed_spec(job, record)
         case _ if record.epoch != job.epoch:
             raise InvalidJobTransition(f"job {job.id} is at epoch {job.epoch}, not {record.epoch}")
         case Released():
@@ -191,6 +190,19 @@ def _apply_record(job: Job | None, record: AnyRecord) -> Job | None:
             return _with_loss(job, record.progress_lost, record.at_unix_seconds)
         case _:
             return _apply_lifecycle(job, record)
+
+
+def _with_changed_spec(job: Job, record: Reprioritized | TimeLimitChanged) -> Job:
+    if isinstance(record, Reprioritized):
+        _check_phase(job, "get another priority", Phase.QUEUED)
+        if job.spec is None or not 0 <= record.priority <= PRIORITY_MAX:
+            raise InvalidJobTransition(f"job {job.id} cannot have priority {record.priority}")
+        return replace(job, spec=replace(job.spec, priority=record.priority))
+    _check_phase(job, "get another time limit", Phase.QUEUED, Phase.RUNNING)
+    seconds = record.time_limit_seconds
+    if job.spec is None or not 0 <= seconds <= LIMIT_SECONDS_MAX:
+        raise InvalidJobTransition(f"job {job.id} cannot have a time limit of {seconds} s")
+    return replace(job, spec=replace(job.spec, time_limit_seconds=seconds))
 
 
 def _with_loss(job: Job, loss: str, at_unix_seconds: float | None) -> Job:

@@ -2,26 +2,11 @@
 
 import math
 import re
-from typing import TYPE_CHECKING
 
 from esnode.inputs.errors import BadValue
 from esnode.inputs.quantities import parse_seconds
 
-if TYPE_CHECKING:
-    from esnode.workloads._model.spec import JobSpec
-
 LIMIT_SECONDS_MAX = 10 * 365 * 86400
-
-
-def saving_seconds(spec: "JobSpec") -> float:
-    """Return how long a job may drain and save after its limit, before its stop signal."""
-    seconds = spec.drain_timeout_seconds if spec.adapter == "engine" else 0.0
-    return seconds + (spec.checkpoint_timeout_seconds if spec.checkpoint == "app" else 0.0)
-
-
-def stopping_seconds(spec: "JobSpec") -> float:
-    """Return the longest time from a job's limit to its exit."""
-    return saving_seconds(spec) + spec.stop_grace_seconds
 
 
 def time_limit_reason(limit_seconds: float) -> str:

@@ -24,12 +24,21 @@ def why_over_limits(spec: JobSpec, user: str, limits: UserLimits) -> str:
             f"{user} may hold {gpus_text(limits.gpu_count)} at a time, and the job needs "
             f"{spec.gpu_count}. {_SEE}"
         )
-    if limits.run_seconds is not None and spec.time_limit_seconds > limits.run_seconds:
-        return (
-            f"the jobs of {user} may run for {time_limit_text(limits.run_seconds)}, and the job "
-            f"asks for {time_limit_text(spec.time_limit_seconds)}. {_SEE}"
-        )
+    if spec.time_limit_seconds and (
+        reason := why_time_refused(spec.time_limit_seconds, user, limits)
+    ):
+        return reason
     return why_priority_refused(spec.priority, user, limits)
+
+
+def why_time_refused(seconds: float, user: str, limits: UserLimits) -> str | None:
+    """Return why a user may not give a job this time limit, of which 0 means none."""
+    if limits.run_seconds is None or 0 < seconds <= limits.run_seconds:
+        return None
+    return (
+        f"the jobs of {user} may run for {time_limit_text(limits.run_seconds)}, and the job "
+        f"asks for {time_limit_text(seconds) if seconds else 'no limit'}. {_SEE}"
+    )
 
 
 def why_priority_refused(priority: int, user: str, limits: UserLimits) -> str:

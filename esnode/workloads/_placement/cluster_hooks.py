@@ -1,11 +1,12 @@
 """The callbacks from the local job services to the cluster's, which are built later."""
 
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 
 from cluster.base.structs import dataclass
 from cluster.rack.migration._queue_rules import UserLimits
 from esnode.workloads._model.ids import JobId
 from esnode.workloads._model.job import Job, Owner
+from esnode.workloads.scheduler._queue_report import Group
 from esnode.workloads.scheduler.patience import NodeSpeed
 
 
@@ -25,3 +26,4 @@ class ClusterHooks:
     wait_for_queue: Callable[[], Awaitable[None]]
     limits_of: Callable[[Owner], UserLimits]
     is_migrating: Callable[[Job], bool]
+    peer_groups: Callable[[], Awaitable[Sequence[Group]]]

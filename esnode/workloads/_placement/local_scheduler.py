@@ -40,20 +40,21 @@ from esnode.workloads._placement.machine import (
     runtime_ids_of,
 )
 from esnode.workloads._placement.other_gpus import other_gpu_minors
-from esnode.workloads._placement.own_report import queue_age_key, user_of
+from esnode.workloads._placement.own_report import allocation_of, queue_age_key, user_of
 from esnode.workloads._placement.preemption import (
     preemption_request_of,
     why_not_preempted,
     with_preemptible_gpus,
 )
 from esnode.workloads._process.adapters import JobAllocation
+from esnode.workloads.scheduler._holds import first_passed
 from esnode.workloads.scheduler._model_choice import (
     demand_watts,
     gpu_work,
     measured_speed,
     speed_source,
 )
-from esnode.workloads.scheduler._queue_report import USERS_MAX, report_text
+from esnode.workloads.scheduler._queue_report import USERS_MAX, Group, report_text
 from esnode.workloads.scheduler.decide import (
     Decision,
     Placed,
@@ -186,6 +187,21 @@ class LocalScheduler:
         if not self.queue.covers(job_table):
             self.update_queue(job_table, snapshot, now)
         return self.queue.standing_of(job, now)
+
+    def first_passed_by(
+        self,
+        job: Job,
+        peer_groups: Sequence[Group],
+        job_table: JobTable,
+        snapshot: Snapshot | None,
+        now: float,
+    ) -> tuple[float, Group] | None:
+        """Return when a waiting job needs the GPUs of a running job that has passed it."""
+        if (allocation := allocation_of(job)) is None:
+            return None
+        self.update_queue(job_table, snapshot, now)
+        report = self.queue.report
+        return first_passed(allocation, self.queue.own_id, report, (*report.groups, *peer_groups))
 
     def decide(
         self, book: JobTable, snapshot: Snapshot | None, now_unix_seconds: float

@@ -9,8 +9,7 @@ from cluster.rack.migration._queue_rules import QueueRules
 from esnode.readings._job_states import GpuAvailability
 from esnode.workloads._model.job import Job, Owner, Phase
 from esnode.workloads._model.outcome import retry_in_seconds
-from esnode.workloads._model.spec import JobSpec
-from esnode.workloads._model.time_limits import stopping_seconds
+from esnode.workloads._model.spec import JobSpec, stopping_seconds
 from esnode.workloads._placement.machine import resource_request_of
 from esnode.workloads.scheduler._availability import availability_by_gpu
 from esnode.workloads.scheduler._queue_report import (

@@ -16,6 +16,7 @@ from functools import lru_cache
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from cluster.base.files import CredentialsError, replace_file
 from cluster.base.structs import dataclass
 from esnode._instrument import RESUME_ARGUMENTS
 from esnode.workloads._model.caller import CALLER_VARIABLES, caller_process
@@ -25,9 +26,10 @@ from esnode.workloads._model.job import Job
 from esnode.workloads._model.outcome import may_restart_after_interruption
 from esnode.workloads._model.outside_sessions import uses_outside_session
 from esnode.workloads._model.program import PATH
+from esnode.workloads._model.references import expanded_path
 from esnode.workloads._model.script_arguments import code_with_arguments
 from esnode.workloads._model.several_nodes import spans_several_nodes
-from esnode.workloads._model.spec import JobSpec
+from esnode.workloads._model.spec import JobSpec, saving_seconds
 from esnode.workloads._process.adapters import JobAllocation, StartRefused
 from esnode.workloads._process.containers.arguments import run_arguments
 from esnode.workloads._process.gpu_environment import gpu_environment
@@ -36,6 +38,7 @@ from esnode.workloads._process.inheritance import Inheritance
 from esnode.workloads._process.ports import MASTER_VARIABLES, on_own_port
 from esnode.workloads._process.resume_arguments import resume_launch
 from esnode.workloads._process.terminal import SUPERVISOR_SILENCE_SECONDS
+from esnode.workloads.supervisor._requests import TIME_LIMIT_FILE
 
 if TYPE_CHECKING:
     from esnode.workloads._process.training_hook import TrainingHook
@@ -161,6 +164,7 @@ def launch_document(
     if caller.has_several_nodes or spans_several_nodes(code, environment):
         own = {name: value for name, value in own.items() if name not in MASTER_VARIABLES}
     environment = own | environment  # a value that the user has set stays
+    without_hook = dict(environment)
     if spec.is_instrumented:
         environment |= training_hook(job, folder).environment()
         environment[RESUME_ARGUMENTS] = "[]"
@@ -183,6 +187,10 @@ def launch_document(
         "interactive": spec.is_interactive and {"timeout_seconds": SUPERVISOR_SILENCE_SECONDS},
         "gpus": list(given.gpus),
         "environment": environment,
+        # A command of `job exec` must not report steps or save checkpoints as the job.
+        "exec_environment": without_hook if spec.is_instrumented else None,
+        "takes_requests": True,
+        "log_copy": expanded_path(spec.log_copy_path or "", job.id, spec.name),
         "workdir": workdir,
         "uid": job.owner.uid,
         "gid": job.owner.gid,
@@ -227,9 +235,25 @@ def _stop_after_seconds(job: Job, spec: JobSpec) -> float | None:
     if not spec.time_limit_seconds:
         return None
     seconds = max(0.0, spec.time_limit_seconds - job.limit_used_seconds)
-    seconds += spec.drain_timeout_seconds if spec.adapter == "engine" else 0.0
-    seconds += spec.checkpoint_timeout_seconds if spec.checkpoint == "app" else 0.0
-    return seconds + _TIME_LIMIT_MARGIN_SECONDS
+    return seconds + saving_seconds(spec) + _TIME_LIMIT_MARGIN_SECONDS
+
+
+def has_older_supervisor(folder: Path, job: Job) -> bool:
+    """Whether an agent before 0.9.0 started the job, so that its supervisor takes no requests."""
+    try:
+        return not json.loads((folder / launch_file(job.epoch)).read_bytes()).get("takes_requests")
+    except (OSError, *PARSE_ERRORS):
+        return False
+
+
+def write_time_limit(folder: Path, job: Job, spec: JobSpec) -> None:
+    """Give a running job's supervisor the limit of this spec. Raises `OSError`."""
+    document = {"run": [job.epoch, job.attempt], "after_seconds": _stop_after_seconds(job, spec)}
+    folder.mkdir(exist_ok=True)
+    try:
+        replace_file(folder / TIME_LIMIT_FILE, json.dumps(document).encode())
+    except CredentialsError as error:
+        raise OSError(str(error)) from None
 
 
 @lru_cache(maxsize=8)

@@ -70,6 +70,8 @@ def named_paths(spec: JobSpec) -> tuple[str, ...]:
     named = []
     if spec.workdir:
         named = [spec.workdir, *local_scripts(spec.command, spec.workdir)]
+    if spec.log_copy_path and spec.log_copy_path.startswith("/"):
+        named.append(os.path.dirname(spec.log_copy_path))
     # Without the caller's virtual environment, another node would run another Python.
     program = shutil.which(spec.command[0], path=dict(spec.environment).get("PATH", PATH))
     if program and program.startswith("/") and os.path.dirname(program) not in PATH.split(":"):

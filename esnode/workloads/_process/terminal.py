@@ -19,6 +19,7 @@ from esnode.workloads.supervisor._interactive import (
     MESSAGE_BYTES_MAX,
     SOCKET_FILE,
 )
+from esnode.workloads.supervisor._requests import SESSIONS_FOLDER
 
 SILENCE_SECONDS = 60.0
 """A job is cancelled after this long without an exchange. A restart of the agent takes less."""
@@ -42,6 +43,10 @@ class TerminalRequest(msgspec.Struct, frozen=True, kw_only=True):
     rows: _Cells = 24
     columns: _Cells = 80
     signal: Annotated[str, msgspec.Meta(max_length=8)] = ""
+    session: Annotated[str, msgspec.Meta(pattern=r"\A[0-9a-f]{0,16}\Z")] = ""
+    """Of a `job exec`; empty for the terminal of an interactive job."""
+    is_input_closed: bool = False
+    """All input has been accepted, and no more follows."""
 
 
 class TerminalReply(msgspec.Struct, frozen=True, kw_only=True):
@@ -55,6 +60,8 @@ class TerminalReply(msgspec.Struct, frozen=True, kw_only=True):
 
 def exchange(folder: Path, request: TerminalRequest) -> TerminalReply | None:
     """Return None if the job in this state directory has no terminal at present. Blocks."""
+    if request.session:
+        folder = folder / SESSIONS_FOLDER / request.session
     for read in (_ask_supervisor, _read_last_reply):
         try:
             return msgspec.json.decode(read(folder, request), type=TerminalReply)

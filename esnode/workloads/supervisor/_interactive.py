@@ -14,6 +14,7 @@ import json
 import os
 import signal
 import socket
+from abc import ABC, abstractmethod
 from typing import Any
 
 from esnode.runtime.clock import monotonic_seconds
@@ -37,24 +38,14 @@ _IUTF8 = 0o40000
 """Source: asm-generic/termbits.h. Python names it only from 3.13."""
 
 
-class InteractiveTerminal:
-    """Holds one job's terminal. The current directory is the job's state directory."""
+class Relay(ABC):
+    """Buffers a command's input and output, and answers exchanges in the current directory."""
 
-    def __init__(self, launch: dict[str, Any]) -> None:
-        """Raises `OSError`."""
-        import termios  # imported late: Windows lacks it
-
-        # The supervisor keeps the job's end open too, so that the terminal never hangs up.
-        self._master, self.job_fd = os.openpty()
-        os.set_blocking(self._master, False)
-        modes = termios.tcgetattr(self.job_fd)
-        modes[0] |= _IUTF8
-        termios.tcsetattr(self.job_fd, termios.TCSANOW, modes)
-        os.fchmod(self.job_fd, 0o600)
-        if os.geteuid() == 0:
-            os.fchown(self.job_fd, launch["uid"], launch["gid"])
+    def __init__(self, timeout_seconds: float) -> None:
         self._listener = _listen()
-        self._timeout_seconds = float(launch["interactive"]["timeout_seconds"])
+        self._timeout_seconds = timeout_seconds
+        self.has_hung_up = False
+        """The client of a `job exec` has said that it exits."""
         self._contact_at = monotonic_seconds()
         self._input = bytearray()
         self._input_offset = 0
@@ -71,28 +62,23 @@ class InteractiveTerminal:
         """Whether the client has been silent for too long."""
         return monotonic_seconds() - self._contact_at > self._timeout_seconds
 
+    @abstractmethod
     def readers(self, *, is_stopping: bool) -> list[int]:
         """Return the descriptors to wait on for reading."""
-        is_absent = monotonic_seconds() - self._contact_at > _ABSENT_SECONDS
-        may_read = len(self._output) < OUTPUT_BYTES_MAX or (is_stopping and is_absent)
-        return [self._listener.fileno(), *([self._master] if may_read else [])]
 
+    @abstractmethod
     def writers(self) -> list[int]:
         """Return the descriptors to wait on for writing."""
-        return [self._master] if self._input and self.environment is not None else []
 
     def serve(self, readable: list[int]) -> None:
         """Move the bytes that can be moved without waiting, and answer an exchange."""
-        if self._master in readable and not self._read(OUTPUT_BYTES_MAX):
-            with contextlib.suppress(OSError):  # the job must be able to exit without a client
-                os.read(self._master, OUTPUT_BYTES_MAX)
         if self._listener.fileno() in readable:
             # A client that gets no reply repeats its exchange.
             with contextlib.suppress(OSError, ValueError, KeyError, TypeError, RecursionError):
                 self._answer()
-        if self.writers():
+        for writer in self.writers():
             with contextlib.suppress(OSError):  # the job is not reading
-                del self._input[: os.write(self._master, self._input)]
+                del self._input[: os.write(writer, self._input)]
 
     def finish(self, code: int, error: str) -> None:
         """Leave the last reply in a file, since the supervisor exits. Call once no process runs."""
@@ -102,21 +88,24 @@ class InteractiveTerminal:
         while self._read(_LAST_OUTPUT_BYTES_MAX):
             pass
         if error:
-            self._output += f"esnode: cannot start {error}\r\n".encode()
+            self._add_error(f"esnode: cannot start {error}")
         flags = os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC
         with contextlib.suppress(OSError):  # on a full disk, the agent still reports the exit
             with open(os.open(".terminal-end", flags, 0o600), "wb") as file:
                 file.write(self._reply(_LAST_OUTPUT_BYTES_MAX + MESSAGE_BYTES_MAX))
             os.replace(".terminal-end", END_FILE)
 
+    @abstractmethod
     def _read(self, buffered_bytes_max: int) -> bool:
         """Buffer more of the job's output; return whether there was any, and room for it."""
-        try:
-            data = os.read(self._master, max(0, buffered_bytes_max - len(self._output)))
-        except OSError:
-            return False
-        self._output += data
-        return bool(data)
+
+    @abstractmethod
+    def _add_error(self, line: str) -> None:
+        """Add a line of esnode's own to the output."""
+
+    @abstractmethod
+    def _control(self, request: dict[str, Any]) -> None:
+        """Apply what an exchange carries beside its input."""
 
     def _answer(self) -> None:
         connection, _ = self._listener.accept()
@@ -126,8 +115,7 @@ class InteractiveTerminal:
             connection.send(self._reply(OUTPUT_BYTES_MAX))
 
     def _apply(self, request: dict[str, Any]) -> None:
-        import termios
-
+        self.has_hung_up |= request["signal"] == "HUP"
         self._contact_at = monotonic_seconds()
         received = min(request["output_offset"] - self._output_offset, len(self._output))
         if received > 0:
@@ -142,11 +130,7 @@ class InteractiveTerminal:
         if self.environment is None and b"\n" in self._input:
             line, _, self._input = self._input.partition(b"\n")
             self.environment = {name: str(value) for name, value in dict(json.loads(line)).items()}
-        # The kernel sends SIGWINCH only if the size differs.
-        termios.tcsetwinsize(self._master, (request["rows"], request["columns"]))
-        if request["signal"] in SIGNALS and (group := os.tcgetpgrp(self._master)) > 0:
-            with contextlib.suppress(OSError):
-                os.killpg(group, signal.Signals["SIG" + request["signal"]])
+        self._control(request)
 
     def _reply(self, output_bytes_max: int) -> bytes:
         output = self._output[:output_bytes_max]
@@ -157,6 +141,59 @@ class InteractiveTerminal:
             "exit_code": self._exit_code if len(output) == len(self._output) else None,
         }
         return json.dumps(reply).encode()
+
+
+class InteractiveTerminal(Relay):
+    """Holds one terminal of a job."""
+
+    def __init__(self, launch: dict[str, Any]) -> None:
+        """Raises `OSError`."""
+        import termios  # imported late: Windows lacks it
+
+        # The supervisor keeps the job's end open too, so that the terminal never hangs up.
+        self._master, self.job_fd = os.openpty()
+        os.set_blocking(self._master, False)
+        modes = termios.tcgetattr(self.job_fd)
+        modes[0] |= _IUTF8
+        termios.tcsetattr(self.job_fd, termios.TCSANOW, modes)
+        os.fchmod(self.job_fd, 0o600)
+        if os.geteuid() == 0:
+            os.fchown(self.job_fd, launch["uid"], launch["gid"])
+        super().__init__(float(launch["interactive"]["timeout_seconds"]))
+
+    def readers(self, *, is_stopping: bool) -> list[int]:
+        is_absent = monotonic_seconds() - self._contact_at > _ABSENT_SECONDS
+        may_read = len(self._output) < OUTPUT_BYTES_MAX or (is_stopping and is_absent)
+        return [self._listener.fileno(), *([self._master] if may_read else [])]
+
+    def writers(self) -> list[int]:
+        return [self._master] if self._input and self.environment is not None else []
+
+    def serve(self, readable: list[int]) -> None:
+        if self._master in readable and not self._read(OUTPUT_BYTES_MAX):
+            with contextlib.suppress(OSError):  # the job must be able to exit without a client
+                os.read(self._master, OUTPUT_BYTES_MAX)
+        super().serve(readable)
+
+    def _read(self, buffered_bytes_max: int) -> bool:
+        try:
+            data = os.read(self._master, max(0, buffered_bytes_max - len(self._output)))
+        except OSError:
+            return False
+        self._output += data
+        return bool(data)
+
+    def _add_error(self, line: str) -> None:
+        self._output += f"{line}\r\n".encode()
+
+    def _control(self, request: dict[str, Any]) -> None:
+        import termios
+
+        # The kernel sends SIGWINCH only if the size differs.
+        termios.tcsetwinsize(self._master, (request["rows"], request["columns"]))
+        if request["signal"] in SIGNALS and (group := os.tcgetpgrp(self._master)) > 0:
+            with contextlib.suppress(OSError):
+                os.killpg(group, signal.Signals["SIG" + request["signal"]])
 
 
 def _listen() -> socket.socket:

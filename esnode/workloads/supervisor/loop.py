@@ -19,6 +19,7 @@ import signal
 from typing import TYPE_CHECKING, Any
 
 from esnode.runtime.clock import monotonic_seconds, unix_seconds
+from esnode.workloads.supervisor import _requests
 from esnode.workloads.supervisor._roles import ProcessRoles
 from esnode.workloads.supervisor._system_state import is_system_stopping
 from esnode.workloads.supervisor._terminal import open_output
@@ -121,8 +122,11 @@ class JobSupervisor:
         self.restart_at: float | None = None
         self.time_up_at: float | None = None
         """When to stop the job for its time limit, if the agent has not done so."""
-        if (seconds := launch["stop"].get("after_seconds")) is not None:
-            self.time_up_at = monotonic_seconds() + float(seconds)
+        self._launched_at = monotonic_seconds()
+        self._stop_after_seconds: float | None = launch["stop"].get("after_seconds")
+        if self._stop_after_seconds is not None:
+            self.time_up_at = self._launched_at + float(self._stop_after_seconds)
+        self._session_pids: set[int] = set()
         self._settled_at: float | None = None
         """When an exit counts as the job's own, unless a shutdown shows until then."""
         self._is_restart_refused = False
@@ -267,6 +271,10 @@ class JobSupervisor:
             has_output = self.state["output_bytes_total"] != self.output.written_total
             if now - self.kept_at >= (KEEP_OUTPUT_SECONDS if has_output else _HEARTBEAT_SECONDS):
                 self.persist()
+            self._follow_time_limit()
+            self._start_sessions()
+        elif self.time_up_at is not None and now >= self.time_up_at:
+            self._follow_time_limit()  # it may have been extended a moment ago
         if self.time_up_at is not None and now >= self.time_up_at:
             self.time_up_at = None
             has_exited = self.status is not None  # its leftover processes are being stopped
@@ -290,6 +298,23 @@ class JobSupervisor:
                 self.begin()
         if self.persist_at is not None and now >= self.persist_at:
             self.persist()
+
+    def _follow_time_limit(self) -> None:
+        seconds = _requests.stop_after_seconds(self.launch)
+        if seconds != self._stop_after_seconds:
+            self._stop_after_seconds = seconds
+            self.time_up_at = None if seconds is None else self._launched_at + seconds
+
+    def _start_sessions(self) -> None:
+        """Fork a process for each `job exec`, so that no session can block or crash this loop."""
+        is_running = self.state["phase"] == "running" and not self.stop_reason
+        while is_running and len(self._session_pids) < _requests.SESSIONS_MAX:
+            try:
+                if (request := _requests.take_session()) is None:
+                    return
+                self._session_pids.add(_fork_session(self.launch, self.cgroup, *request))
+            except OSError:  # the client reports a session that does not open
+                return
 
     def begin(self) -> None:
         """Start the job's main process."""
@@ -447,6 +472,7 @@ class JobSupervisor:
                 return
             if pid == 0:
                 return
+            self._session_pids.discard(pid)
             if pid == self.main_pid and self.status is None:
                 self.main_ended(status)
 
@@ -594,6 +620,21 @@ class JobSupervisor:
         except OSError:
             if os.stat(".").st_nlink:  # no retry if the job directory was deleted
                 self.persist_at = self.kept_at + RETRY_SECONDS
+
+
+def _fork_session(launch: dict[str, Any], cgroup: Cgroup, folder: str, has_terminal: bool) -> int:
+    signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals())  # as in `JobSupervisor.fork`
+    try:
+        if pid := os.fork():
+            return pid
+        try:
+            from esnode.workloads.supervisor._session import run_session
+
+            run_session(launch, cgroup, folder, has_terminal=has_terminal)
+        finally:
+            os._exit(0)
+    finally:
+        signal.pthread_sigmask(signal.SIG_SETMASK, ())
 
 
 def _allocate_exit_file() -> None:

@@ -48,6 +48,9 @@ def exec_job(launch: dict[str, Any], cgroup: Cgroup, output: int, told: int) -> 
         _take_user(launch)
         step = str(launch["workdir"])
         os.chdir(launch["workdir"])
+        if launch.get("log_copy") and not launch.get("interactive"):
+            step = launch["log_copy"]
+            _copy_output_to(launch["log_copy"], launch["environment"])
         if launch.get("resume"):
             _resume.add_arguments(launch, record)
         if launch.get("files"):
@@ -62,6 +65,33 @@ def exec_job(launch: dict[str, Any], cgroup: Cgroup, output: int, told: int) -> 
         os.write(error_fd, f"{step}: {error}".encode(errors="replace")[:ERROR_BYTES_MAX])
     finally:
         os._exit(EXIT_NOT_STARTED)
+
+
+def _copy_output_to(path: str, environment: dict[str, str]) -> None:
+    """Put `tee` between the job and its log.
+
+    It has the rights of the job's user, and a hung file system then blocks only the job.
+    """
+    os.close(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o666))
+    reader, writer = os.pipe()
+    # `tee` must not be the job's child, for which the job might wait.
+    if (pid := os.fork()) == 0:
+        try:
+            os.setsid()
+            os.posix_spawnp(
+                "tee",
+                ["tee", "-a", os.path.abspath(path)],
+                environment,
+                file_actions=[(os.POSIX_SPAWN_DUP2, reader, 0)],
+                setsigmask=[signal.SIGTERM, signal.SIGHUP],  # a shutdown must not cut a save short
+            )
+            os._exit(0)
+        finally:
+            os._exit(EXIT_NOT_STARTED)
+    if os.waitpid(pid, 0)[1]:
+        raise OSError(0, "the program `tee` is needed to write this file, and cannot be started")
+    for stream in (1, 2):
+        os.dup2(writer, stream)
 
 
 def _open_record(name: str) -> int | None:
@@ -98,7 +128,7 @@ def _set_up_process(launch: dict[str, Any], output: int) -> None:
         standard_input = output
     else:
         standard_input = os.open(os.devnull, os.O_RDONLY)
-    for target, source in ((0, standard_input), (1, output), (2, output)):
+    for target, source in enumerate(launch.get("streams") or (standard_input, output, output)):
         os.dup2(source, target)
     os.umask(launch.get("umask", 0o077))
     for note in launch.get("notes", ()):

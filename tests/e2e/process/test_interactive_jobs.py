@@ -1,12 +1,14 @@
 """`job submit --interactive`, in a real terminal, with two real agents of two GPUs each."""
 
 import json
+import random
 import signal
+import subprocess
 from contextlib import ExitStack, contextmanager
 
 import pytest
 
-from tests.support.harness.agents import clean_environment, esnode_command, wait_until
+from tests.support.harness.agents import clean_environment, esnode_command, slowness, wait_until
 from tests.support.harness.forked_commands import forked_commands
 from tests.support.harness.job_agents import is_alive
 from tests.support.harness.migration_racks import MovingRack
@@ -212,3 +214,120 @@ def test_a_stop_lets_a_script_in_the_shell_finish_its_trap(rack, program):
 
         assert ended(rack, f"trap-{program}")["exit_signal"] != signal.SIGKILL
         assert saved.read_text() == "0\n"
+
+
+def exec_command(rack, *words):
+    return esnode_command(f"--state-dir={rack.state_dir(HERE)}", "job", "exec", *words)
+
+
+def running(rack, name):
+    wait_until(
+        lambda: [job["state"] for job in jobs_named(rack, name)] == ["running"],
+        seconds=60,
+        why=f"{name} runs",
+    )
+    return jobs_named(rack, name)[0]
+
+
+@pytest.mark.costly
+def test_exec_has_the_jobs_gpus_passes_any_bytes_and_ends_with_the_job(rack):
+    environment = clean_environment(rack.folder, SHELL="/bin/bash", TERM="xterm")
+    data = random.Random(1).randbytes(150_000)
+
+    def execute(*command):
+        words = exec_command(rack, "host", "--", *command)
+        return subprocess.run(words, input=data, capture_output=True, env=environment, check=False)
+
+    run(
+        rack,
+        "job",
+        "submit",
+        "--name=host",
+        "--gpus=1",
+        f"--node={THERE}",
+        "--time=9m",
+        "--",
+        "sleep",
+        "600",
+    )
+    (gpu,) = running(rack, "host")["gpus"]
+
+    done = execute("sh", "-c", "cat; echo $ESNODE_JOB_GPU_UUIDS >&2; exit 7")
+    assert (done.returncode, done.stderr.decode(), done.stdout) == (7, f"{gpu}\n", data)
+    absent = execute("no-such-program")
+    assert (absent.returncode, b"cannot start no-such-program" in absent.stderr) == (127, True)
+
+    with Terminal(exec_command(rack, "-it", "host", "bash"), env=environment) as shell:
+        shell.expect(r"the job stops in \d min.*`esnode job time \+1h \w+`")
+        shell.type("echo $TERM=$$.\n")
+        pid = int(shell.expect(r"xterm=(\d+)\.")[1])
+    wait_until(lambda: not is_alive(pid), seconds=30, why="the hangup ends the shell")
+    assert jobs_named(rack, "host")[0]["state"] == "running"
+
+    with Terminal(exec_command(rack, "host"), env=environment) as shell:
+        shell.type("sleep 600 & echo child=$!.\n")
+        pid = int(shell.expect(r"child=(\d+)\.")[1])
+        run(rack, "job", "cancel", "host")
+        assert shell.exit_code() != 0
+        assert shell.has_first_modes
+    ended(rack, "host")
+    assert not is_alive(pid)
+
+
+@pytest.mark.costly
+def test_short_job_uses_held_gpus_and_cannot_be_extended_beyond_the_holders_start(rack):
+    def submit(name, *options):
+        words = ("job", "submit", f"--name=fill-{name}", f"--node={THERE}", *options)
+        return run(rack, *words, "--", "sleep", "600")
+
+    assert "gets 1 GPU, stops after 4 h, runs in" in submit("long", "--gpus=1", "--time=4h")
+    running(rack, "fill-long")
+    submit("wide", "--gpus=2")
+    submit("late", "--gpus=1", "--time=5h")
+    submit("short", "--gpus=1", "--time=5m")
+    running(rack, "fill-short")
+
+    assert "extended by 1 h" in run(rack, "job", "time", "+1h", "fill-short")
+    for limit in "5h", "unlimited":
+        assert "ahead of fill-wide" in run(rack, "job", "time", limit, "fill-short", code=1)
+    assert "has already run" in run(rack, "job", "time", "0.01s", "fill-long", code=1)
+    assert "time left: 1 h" in run(rack, "jobs")
+    assert "4 jobs cancelled" in run(rack, "job", "cancel", "fill-*")
+    assert run(rack, "job", "wait", "fill-*", code=1).count("cancelled") == 4
+    assert not ended(rack, "fill-wide")["attempt"]
+
+
+@pytest.mark.costly
+def test_log_file_gets_the_last_words_of_a_job(rack):
+    script = "trap 'sleep 1; echo saved >&2; exit' TERM; sleep 600 & echo started; wait"
+    log = f"--log={rack.folder}/%x.log"
+    said = run(rack, "job", "submit", "--name=kept", log, "--", "sh", "-c", script)
+    assert "no GPU (add --gpus 1), has no time limit" in said
+    wait_until(lambda: "started" in run(rack, "job", "logs", "kept"), seconds=60, why="output")
+
+    run(rack, "job", "cancel", "kept")
+    ended(rack, "kept")
+
+    assert (rack.folder / "kept.log").read_text() == "started\nsaved\n"
+    assert "saved" in run(rack, "job", "logs", "kept")
+
+
+@pytest.mark.slow
+def test_supervisor_lets_an_extended_job_outlive_its_first_limit(rack):
+    limit = round(10 * slowness())
+    run(
+        rack,
+        "job",
+        "submit",
+        "--name=longer",
+        f"--time={limit}s",
+        f"--node={HERE}",
+        "--",
+        "sleep",
+        str(limit + 6),
+    )
+    running(rack, "longer")
+
+    run(rack, "job", "time", "+1h", "longer")
+
+    assert ended(rack, "longer")["state"] == "succeeded"

@@ -1,9 +1,11 @@
 """The page "Using the GPUs", as ordinary users on root agents, and with the real Jupyter."""
 
+import json
 import re
 import shlex
 import shutil
 import sys
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import httpx
@@ -24,11 +26,13 @@ from tests.support.harness.terminals import Terminal
 
 pytestmark = pytest.mark.process
 
-LOOK, SHELL, TRAIN, WIDE_AND_SWEEP, MANAGE, JUPYTER = bash_blocks("user-guide.md")
+LOOK, SHELL, TRAIN, WIDE_AND_SWEEP, MANAGE, JUPYTER, EDITOR = bash_blocks("user-guide.md")
+GUIDE = Path(__file__).parents[3] / "docs" / "user-guide.md"
 USERS = ADA, BOB, EVE = "ada", "bob", "eve"
 PROJECT = """mkdir bin
 printf '#!/bin/sh\\nexec python3 "$@"\\n' > bin/python
 printf '#!/bin/sh\\nshift 2\\nexec python3 "$@"\\n' > bin/torchrun
+printf '#!/bin/sh\\necho "$(id -un) is in $ESNODE_JOB_NAME"\\n' > bin/nvidia-smi
 chmod +x bin/*
 cat > train.py <<'END'
 import getpass, os, time
@@ -41,6 +45,10 @@ END"""
 def on(node, script):
     """Return a script as it runs after a login to a node."""
     return f"export PATH=$HOME/bin:$PATH ESNODE_STATE_DIR=/var/lib/n{node}\n{script}"
+
+
+def without(script, word):
+    return "\n".join(line for line in script.splitlines() if word not in line)
 
 
 def form_cluster(machine, nodes):
@@ -89,13 +97,98 @@ def test_three_users_share_the_gpus_from_different_nodes(nodes_count):
             shell.expect(rf"{EVE} in /home/{EVE} with GPU-\S+ {EVE}")
 
             machine.run(ADA, on(0, f"touch hold\n{WIDE_AND_SWEEP}"))
-            managed = machine.run(ADA, on(0, MANAGE))
+            managed = machine.run(ADA, on(0, without(MANAGE, "job exec")))  # `wide` still waits
             assert f"/home/{ADA}" in managed
             shell.type("exit 3\n")
             assert shell.exit_code() == 3
 
         wait_for_text(ADA, last, "esnode job logs wide", f"trained by {ADA}")
         wait_for_text(ADA, last, "esnode jobs --me --all | grep sweep", " cancelled ", 3)
+
+
+@pytest.mark.costly
+@needs_root
+@pytest.mark.skipif(not all(map(shutil.which, ("sudo", "ip"))), reason="needs sudo and ip")
+def test_three_users_paste_the_guide_at_once_and_reach_only_their_own_jobs():
+    with shared_machine(*USERS, hardware="simulated:h100x2") as machine:
+
+        def together(script):
+            with ThreadPoolExecutor() as threads:
+                outputs = threads.map(
+                    lambda user: machine.run(user, on(USERS.index(user), script)), USERS
+                )
+                return dict(zip(USERS, outputs, strict=True))
+
+        def states(user):
+            listing = machine.run(user, on(0, "esnode jobs --me --all --json"))
+            return sorted((job["name"], job["state"]) for job in json.loads(listing)["jobs"])
+
+        form_cluster(machine, range(3))
+        together(PROJECT)
+        together("until [ $(esnode gpus --free | grep -c H100) = 6 ]; do sleep 1; done")
+
+        for user, output in together(f"{LOOK}\n{TRAIN}\ncat train.log").items():
+            assert re.findall(r"trained by (\w+)", output) == [user, user]
+            assert "ready for the next step" in output
+        # All three wide jobs come before the sweeps, which would keep their GPUs for ever here.
+        wide, _, sweep = WIDE_AND_SWEEP.partition("\n")
+        together(f"touch hold\n{wide}")
+        for user, output in together(f"{sweep}\n{MANAGE}").items():
+            assert set(re.findall(r"/home/(\w+)", output)) == {user}
+            assert f"{user} is in wide" in output
+            assert "1 job limited to 6 h" in output
+            assert "3 jobs cancelled" in output
+
+        bobs = json.loads(machine.run(BOB, on(1, "esnode job show wide --json")))["id"]
+        for node in range(2):
+            for user, command in (ADA, "exec {} id"), ("root", "exec {} id"), (ADA, "time 9h {}"):
+                done = machine.attempt(user, on(node, f"esnode job {command.format(bobs)}"))
+                assert done.returncode == 4, done.stdout
+        assert machine.attempt(ADA, on(0, f"esnode job cancel --user {BOB}")).returncode == 4
+
+        # Root has the operator key, and a job of the same name that has ended.
+        machine.run("root", on(1, "esnode job submit --wait --node n1 --name wide -- true"))
+        assert "has ended" in machine.attempt("root", on(0, "esnode job cancel wide")).stdout
+        assert all(("wide", "running") in states(user) for user in USERS)
+        cancelled = machine.attempt("root", on(0, f"esnode job cancel {bobs}"))
+        assert f"belongs to {BOB}" in cancelled.stdout
+        assert machine.attempt(BOB, on(0, "esnode job wait 'w*'")).returncode == 1
+        assert f"trained by {BOB}" in machine.run(BOB, on(0, "esnode job logs wide"))
+        machine.run(ADA, on(2, "rm hold; esnode job wait train 'w*'"))
+
+
+@pytest.mark.costly
+@needs_root
+@pytest.mark.skipif(
+    not all(map(shutil.which, ("sudo", "ip", "sshd", "ssh"))), reason="needs sudo, ip and OpenSSH"
+)
+def test_ssh_and_sftp_reach_a_job_on_another_node():
+    text = GUIDE.read_text()
+    # A shell stands in for the first hop, from the laptop to a node.
+    config = re.search(r"Host gpu\n.*", text)[0].replace("ssh NODE", "sh -c")
+    submit = re.search(r"`(esnode job submit [^`]*--name edit)( [^`]*)`", text)
+    with shared_machine(*USERS, hardware="simulated:h100x2") as machine:
+        form_cluster(machine, range(2))
+        # sshd gives a terminal to this group. A sandbox's /dev/pts lacks the usual `gid=5`.
+        machine.run("root", f"gpasswd -a {ADA} tty")
+        script = f"""mkdir -m 700 .ssh
+ssh-keygen -q -t ed25519 -N '' -f .ssh/id_ed25519
+install -m 600 .ssh/id_ed25519.pub .ssh/authorized_keys
+printf '%s\\n' {shlex.quote(config)} 'StrictHostKeyChecking accept-new' > .ssh/config
+chmod 600 .ssh/config
+{EDITOR}
+until [ $(esnode gpus --free | grep -c H100) = 4 ]; do sleep 1; done
+{submit[1]} --node n1{submit[2]}
+ssh -n gpu 'echo $(id -un) in $ESNODE_JOB_NAME with GPU $CUDA_VISIBLE_DEVICES'
+ssh -n -tt gpu tty
+head -c 300000 /dev/urandom > sent
+printf 'put sent there\\nget there back\\n' | sftp -b - gpu
+cmp sent back"""
+
+        output = machine.run(ADA, on(0, script))
+
+    assert re.search(rf"{ADA} in edit with GPU \w", output)
+    assert "/dev/pts/" in output
 
 
 @pytest.mark.slow

@@ -1,14 +1,18 @@
 """How GPU time, energy and speed are divided among workloads."""
 
+from dataclasses import replace
+
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 from esnode.accounting.meter import UsageMeter
 from esnode.accounting.usage import Rates, Usage
+from esnode.readings.gpu import GpuProcess
 from esnode.readings.gpu_detail import ComputeInstance, GpuDetail, GpuInstance
 from esnode.readings.snapshot import GpuJob
 from esnode.workloads.scheduler.curves import replay_curve
+from tests.support.builders import gpu_machines
 from tests.support.harness.usage import GPU, HOUR, UsageNode, pod, slurm
 
 
@@ -150,3 +154,24 @@ def test_optimizer_savings_are_counted_once():
         bench.more_context = {"optimizer_joules": {("slurm", "1"): total}}
         bench.run(1, 400, slurm("1"))
     assert bench.of("1").saved_joules == 250
+
+
+def test_processes_outside_any_job_are_charged_to_their_users():
+    gpus = [
+        gpu_machines.gpu(
+            index,
+            processes=(
+                GpuProcess(
+                    pid=index + 7, kind="compute", name="python", memory_used_bytes=2**33, user=user
+                ),
+            ),
+        )
+        for index, user in enumerate(("1001", "1001", "1002"))
+    ]
+    node, meter = UsageNode(), UsageMeter()
+    for seconds in 100.0, 101.0:
+        snapshot = replace(gpu_machines.machine(*gpus), taken_at_seconds=seconds)
+        meter.observe(snapshot, node.workloads(snapshot), node.context())
+
+    charged = {bucket.consumer.user: usage.gpu_seconds for bucket, usage in meter.pending.items()}
+    assert charged == pytest.approx({"1001": 2, "1002": 1})

@@ -40,6 +40,24 @@ GUESSES = {
     "aiops rca --since yesterday": WORKS,
     "power capacity --since yesterday": WORKS,
     "history node_power_watts --since yesterday --until today": WORKS,
+    "job submit -G 1 -c 4 -J big --gpu-memory 40G -- true": WORKS,
+    "job submit -d --cpus 2 -- true": WORKS,
+    "job wait big": WORKS,
+    "job exec -it big ls -l": WORKS,
+    "job time +2h big": WORKS,
+    "job cancel -t PD": WORKS,
+    "job time big +2h": "`esnode job time +2h JOB`",
+    "job extend big": "`esnode job time +2h JOB`",
+    "job hold big": "`esnode job stop JOB`",
+    "job history": "`esnode jobs --me --all`",
+    "job cancel --all": "`esnode job cancel --me`",
+    "job submit -it --gpus 1": "needs a terminal",
+    "job submit -it 2h": "needs a terminal",
+    "job submit -o out.log -- true": "`--log FILE`",
+    "job submit --log /absent/out.log -- true": "Create it first",
+    "job submit --gpus all -- true": "`--gpus 2`",
+    "job submit --after big -- true": "`esnode job wait JOB &&",
+    "job submit -p gpu -- true": "one queue",
     "jobs -A": "all nodes and users",
     "jobs -j 12": "`esnode job show JOB`",
     "shell": "`esnode job submit --gpus 1 --interactive`",
@@ -107,3 +125,21 @@ def test_guess_works_or_names_the_right_command(guess, advice, tmp_path, monkeyp
     else:
         assert result.exit_code == EXIT_USAGE, result.output
         assert advice in " ".join(result.output.split())
+
+
+@pytest.mark.parametrize("word", ["raise", "increase", "cap", "watts", "remove"])
+def test_guess_under_job_suggests_no_power_command(word):
+    assert "esnode power" not in CliRunner().invoke(cli, ["job", word], prog_name="esnode").output
+
+
+def test_batch_script_gets_the_options_of_its_sbatch_lines(tmp_path, monkeypatch):
+    lines = "--gres=gpu:a100:2", "-t 90 -c4 # enough", "--mem 4000", "--exclusive", "-o %j.out"
+    (tmp_path / "train.sh").write_text("".join(f"#SBATCH {line}\n" for line in lines) + "true\n")
+    monkeypatch.chdir(tmp_path)
+    words = ["job", "submit", "--name", "big", "train.sh"]
+    monkeypatch.setattr(sys, "argv", ["esnode", *words])
+
+    output = " ".join(CliRunner().invoke(cli, words).output.split())
+
+    options = "--gpus 2 --time 90m --cpus 4 --mem 4000MiB --log %j.out --name big"
+    assert f"`esnode job submit {options} -- bash train.sh`" in output

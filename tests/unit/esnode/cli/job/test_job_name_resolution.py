@@ -4,9 +4,13 @@ from typing import Any
 
 import pytest
 
+from cluster.base import system
 from esnode import client
 from esnode.cli.job.client import find_job
 from esnode.client import AgentEndpoint
+from esnode.sdk._base.errors import NotAllowed, Unreachable
+from esnode.sdk._base.session import Session
+from esnode.sdk._work.job_control import plan_stop
 
 
 def job(job_id: str, phase: str, name: str = "ticker") -> dict[str, Any]:
@@ -40,3 +44,57 @@ def test_ambiguous_job_name_lists_the_candidate_ids(
         find_job(AgentEndpoint(base_url="http://unused"), "ticker")
 
     assert "names 2 jobs: 01a, 01b" in capsys.readouterr().err
+
+
+@pytest.fixture
+def cluster(monkeypatch):
+    def make(*places, is_older=False):
+        """Each job `train` has a user, a phase and a node. The caller is ada, on n1."""
+        rows = [
+            job(f"0{number}", phase, "train")
+            | {"user": user, "node": node, "node_name": node, "state": phase}
+            | {"epoch": 1, "to_node": "", "submitted_at": None, "why": ""}
+            for number, (user, phase, node) in enumerate(map(str.split, places))
+        ]
+        found = [row | {"user": ""} if is_older else row for row in rows if row["phase"] != "held"]
+        down = {row["node"]: "down" for row in rows if row["phase"] == "held"}
+        answers = {
+            "/v1/jobs": {"jobs": [row for row in rows if row["node"] == "n1"]},
+            "/v1/control/jobs/locate": {"node": "n1", "jobs": found, "unreachable": down},
+        }
+
+        def answer(_, path, **__):
+            return answers.get(path.partition("?")[0], {"jobs": rows, "nodes": []})
+
+        monkeypatch.setattr(client, "request_document", answer)
+        monkeypatch.setattr(system, "user_name", lambda: "ada")
+        return Session(AgentEndpoint(base_url="http://unused"))
+
+    return make
+
+
+@pytest.mark.parametrize("is_older", [False, True])
+@pytest.mark.parametrize(
+    ("places", "step"),
+    [
+        (("ada ended n1", "bob running n2"), "cancel job 00"),
+        (("ada ended n2", "bob running n1"), "cancel job 00"),
+        (("ada running n2", "bob running n1", "ada ended n1"), "cancel job 00"),
+        (("bob running n1", "cy running n2"), "cancel job 00 of bob"),
+    ],
+)
+def test_name_means_the_callers_job_on_any_node(cluster, places, step, is_older):
+    assert plan_stop(cluster(*places, is_older=is_older), "train", "cancel", "").steps == (step,)
+
+
+@pytest.mark.parametrize("error", [NotAllowed("no access"), PermissionError(13, "no access")])
+def test_own_job_on_a_dead_node_is_named_although_the_keys_are_unreadable(
+    cluster, monkeypatch, error
+):
+    def read_log(_):
+        raise error
+
+    monkeypatch.setattr(Session, "read_log", read_log)
+
+    with pytest.raises(Unreachable, match=r"job 00 \(train\) is on n2"):
+        plan_stop(cluster("ada held n2", "bob running n1"), "train", "cancel", "")

@@ -101,7 +101,10 @@ def test_submit_wait_follows_a_job_to_other_nodes(
     done = run("job", "submit", "--wait", job_file(tmp_path))
 
     assert done.exit_code == code
-    progress = [line for line in done.stderr.splitlines() if not line.startswith("note: ")]
+    summary, *progress = [
+        line for line in done.stderr.splitlines() if not line.startswith("note: ")
+    ]
+    assert summary.startswith("counter gets no GPU (add --gpus 1)")
     assert progress == ["is running on n3 ...", "is migrating from n3 ..."]
     assert done.stdout == f"counter ({JOB}): {message}\n"
 

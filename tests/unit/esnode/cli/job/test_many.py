@@ -5,6 +5,7 @@ from types import SimpleNamespace
 import click
 import pytest
 
+from esnode import _fetch
 from esnode.cli.job import _many
 from esnode.cli.shared import text
 from esnode.client import AgentRefused, AgentUnreachable
@@ -95,3 +96,33 @@ def test_refusals_do_not_hide_a_silent_node(cancel):
 
     assert done.exit_code == 3
     assert f"job 6: {TIMEOUT}" in done.err
+
+
+@pytest.mark.parametrize(
+    ("places", "requests"),
+    [
+        (["n1 queued"] * 200 + ["n2 running", "n1 running"], [("n1", None), ("n2", None)]),
+        (
+            ["n1 queued", "n2 queued", "n1 running"],
+            [("n1", "queued"), ("n2", "queued"), ("n1", None)],
+        ),
+    ],
+)
+def test_selection_goes_to_each_node_at_once_and_frees_no_gpu_early(monkeypatch, places, requests):
+    owners = [
+        SimpleNamespace(name=node, endpoint=node, record={"phase": phase})
+        for node, phase in map(str.split, places)
+    ]
+    jobs = [SimpleNamespace(id=number, owner=owner) for number, owner in enumerate(owners)]
+    sent = []
+
+    def fetch(endpoint, *_, body, **__):
+        sent.append((endpoint, body["state"]))
+        return {"changed": [], "stop_warning": None}
+
+    monkeypatch.setattr(_fetch, "fetch", fetch)
+    selector = _many.Selector(["*"], (), is_own=True, state=None, is_dry_run=False)
+
+    _many._Sender(None, None, selector).change_by_node(jobs, {"cancel": "cancelled"})
+
+    assert sent == requests

@@ -8,8 +8,15 @@ import pytest
 
 from cluster.rack.migration._queue_rules import QueueChange, QueueRules, UserLimits
 from esnode.display._queue import queue_sentences
+from esnode.readings.gpu import GpuProcess
 from esnode.workloads._model.ids import JobId
-from esnode.workloads._model.records import Reprioritized, Settled, decode_record, encode_record
+from esnode.workloads._model.records import (
+    Reprioritized,
+    Settled,
+    TimeLimitChanged,
+    decode_record,
+    encode_record,
+)
 from esnode.workloads._model.state import JobTable
 from esnode.workloads._model.user_limits import why_over_limits, with_limited_defaults
 from esnode.workloads._placement.cluster_queue import TURN_SECONDS, PeerQueue
@@ -168,3 +175,26 @@ def test_job_keeps_its_place_if_its_migration_was_abandoned(is_moving, first):
     scheduler.queue.is_moving = lambda job: is_moving
 
     assert started(scheduler, JobTable([submitted(), submitted(OTHER, at=NOW + 1)])) == [first]
+
+
+def test_process_outside_the_queue_counts_towards_its_users_limit():
+    table = JobTable([submitted()])
+    user = table.get(JOB).owner.user or str(table.get(JOB).owner.uid)
+    process = GpuProcess(pid=7, kind="compute", name="python", memory_used_bytes=2**33, user="77")
+    scheduler = scheduler_beside()
+    scheduler.user_name = {"77": user}.get
+    scheduler.queue.rules = lambda: QueueRules().after(QueueChange(limits={"gpu_count": 1}))
+
+    decided = scheduler.decide(table, machine(gpu(0, processes=(process,)), gpu(1)), NOW)
+
+    assert "may hold 1 GPU at a time" in decided.waits[JOB][0]
+
+
+def test_new_time_limit_is_stored_in_a_record_that_older_agents_know():
+    data = encode_record(
+        TimeLimitChanged(job=JOB, epoch=1, at_unix_seconds=NOW, time_limit_seconds=90.0)
+    )
+    table = JobTable([submitted(), decode_record(data)])
+
+    assert json.loads(data)["kind"] == Settled.kind
+    assert JobTable(table.snapshot_records(NOW)).get(JOB).spec.time_limit_seconds == 90

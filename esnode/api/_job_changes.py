@@ -1,0 +1,115 @@
+"""Serves the requests that change a job's time limit, or many jobs at once."""
+
+import json
+from contextlib import suppress
+from typing import Annotated, Literal, TypeVar
+
+import msgspec
+
+from esnode.api._access.requests import set_subject
+from esnode.api.request_body import BadRequest, json_body
+from esnode.api.responses import json_response
+from esnode.api.web import Request, Response
+from esnode.readings._routes.jobs import CHANGE_JOBS
+from esnode.readings.schemas._jobs import ChangedJobs
+from esnode.workloads._model.ids import JobId
+from esnode.workloads._model.job import HELD, Owner
+from esnode.workloads._model.references import is_in_selection
+from esnode.workloads._model.spec import PRIORITY_MAX
+from esnode.workloads._model.time_limits import LIMIT_SECONDS_MAX
+from esnode.workloads._time_limit_change import change_time_limit
+from esnode.workloads.dependencies import JobRefused
+from esnode.workloads.manager import WorkloadManager
+
+STOP_UNCONFIRMED = (
+    "no peer has confirmed the stop yet. If the job's node dies before it reaches a peer, "
+    "`esnode cluster recover` can start the job again."
+)
+_AUDITED_JOBS_MAX = 250
+_Text = Annotated[str, msgspec.Meta(min_length=1, max_length=200)]
+_Body = TypeVar("_Body")
+
+
+class _TimeLimit(msgspec.Struct, forbid_unknown_fields=True):
+    seconds: Annotated[float, msgspec.Meta(ge=0, le=LIMIT_SECONDS_MAX)]
+    is_added: bool = False
+
+    def __str__(self) -> str:
+        return f"time limit: {'+' if self.is_added else ''}{self.seconds:.0f} s"
+
+
+class _Change(msgspec.Struct, forbid_unknown_fields=True):
+    """A misspelt field is refused, because it would otherwise select every job."""
+
+    names: Annotated[tuple[_Text, ...], msgspec.Meta(max_length=64)] = ()
+    state: Literal["queued", "running"] | None = None
+    cancel: _Text | None = None
+    priority: Annotated[int, msgspec.Meta(ge=0, le=PRIORITY_MAX)] | None = None
+    time_limit: _TimeLimit | None = None
+
+    def __post_init__(self) -> None:
+        if sum(value is not None for value in (self.cancel, self.priority, self.time_limit)) != 1:
+            raise ValueError("give exactly one of cancel, priority and time_limit")
+        if not (self.cancel or "").isprintable():
+            raise ValueError("cancel: must be printable text")
+
+
+async def set_time_limit(request: Request, workloads: WorkloadManager, job_id: JobId) -> str:
+    """Apply an authorized request, and return the change for the audit log."""
+    limit = await _body_as(request, _TimeLimit)
+    await change_time_limit(workloads, job_id, limit.seconds, is_added=limit.is_added)
+    return str(limit)
+
+
+async def change_many(
+    request: Request, workloads: WorkloadManager, owner: Owner, by: str
+) -> Response:
+    """Apply a request that is authorized for the jobs of `owner`."""
+    change = await _body_as(request, _Change)
+
+    def select() -> list[JobId]:
+        return [
+            job.id
+            for job in workloads.job_table.held(*HELD)
+            if (job.owner.uid, job.owner.user) == (owner.uid, owner.user)
+            and is_in_selection(job.name, job.phase, change.names, change.state)
+        ]
+
+    warning = None
+    if change.time_limit is not None:
+        changed = await _set_time_limits(workloads, select(), change.time_limit)
+        detail = str(change.time_limit)
+    elif change.priority is not None:
+        changed = await workloads._set_priorities(select(), change.priority)
+        detail = f"priority: {change.priority}"
+    else:
+        changed = await workloads._cancel_all(select, by=by, reason=change.cancel or "")
+        detail = "purpose: cancel"
+        for job_id in changed:
+            if not await workloads.deps.confirm_stop(workloads.find(job_id)):
+                warning = STOP_UNCONFIRMED
+                break
+    subject = f"{len(changed)} of the jobs of {owner.user or owner.uid} ({detail})"
+    set_subject(request, subject, *changed[:_AUDITED_JOBS_MAX])
+    return json_response(
+        ChangedJobs(schema=CHANGE_JOBS.schema, changed=list(changed), stop_warning=warning)
+    )
+
+
+async def _set_time_limits(
+    workloads: WorkloadManager, job_ids: list[JobId], limit: _TimeLimit
+) -> list[JobId]:
+    changed = []
+    for job_id in job_ids:
+        with suppress(JobRefused):  # a request for that job alone gives the reason
+            await change_time_limit(workloads, job_id, limit.seconds, is_added=limit.is_added)
+            changed.append(job_id)
+    return changed
+
+
+async def _body_as(request: Request, kind: type[_Body]) -> _Body:
+    try:
+        # `json_body` has its own type of float, which msgspec does not convert.
+        return msgspec.json.decode(json.dumps(await json_body(request)), type=kind)
+    except msgspec.DecodeError as error:
+        raise BadRequest(f"the body: {error}") from None
