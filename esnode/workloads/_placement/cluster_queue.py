@@ -136,7 +136,7 @@ class ClusterQueue:
         self._pass_over_stalled(now)
         placed = {job.id: job for job in (*reserved, *job_table.held(*LIVE))}
         report = msgspec.structs.replace(
-            describe_capacity(machine, placed.values(), is_open=self.is_open()),
+            describe_capacity(machine, placed.values(), now, is_open=self.is_open()),
             last_starts=self._last_starts,
             outside_gpus=self.outside_gpus,
             departures=self._describe_departures(now),
@@ -174,7 +174,7 @@ class ClusterQueue:
         self._grouped_for = grouped_for
         queued = (job for job in job_table.held(Phase.QUEUED) if job.id not in reserved)
         for job in job_table.held(Phase.HANDED, Phase.GONE):
-            if job.id in self._places and (allocation := allocation_of(job)):
+            if job.id in self._places and (allocation := allocation_of(job, now)):
                 self._departures.append((now, job.to_node, allocation))
         self.groups = {group.key: group for group in group_jobs(queued, now)}
         self._places = {

@@ -197,7 +197,7 @@ class LocalScheduler:
         now: float,
     ) -> tuple[float, Group] | None:
         """Return when a waiting job needs the GPUs of a running job that has passed it."""
-        if (allocation := allocation_of(job)) is None:
+        if (allocation := allocation_of(job, now)) is None:
             return None
         self.update_queue(job_table, snapshot, now)
         report = self.queue.report

@@ -27,6 +27,9 @@ from esnode.workloads.scheduler.machine import NodeCapacity
 from esnode.workloads.scheduler.queueing import RESERVING_SECONDS, effective_priority
 from esnode.workloads.scheduler.request import ResourceRequest
 
+_START_STEP_SECONDS = 30.0
+"""An expected start is rounded down to this, so that the report does not change all the time."""
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LocalGroup:
@@ -156,10 +159,11 @@ def last_starts(jobs: Iterable[Job]) -> tuple[tuple[str, float], ...]:
 
 
 def describe_capacity(
-    machine: NodeCapacity | None, placed: Collection[Job], *, is_open: bool
+    machine: NodeCapacity | None, placed: Collection[Job], now: float, *, is_open: bool
 ) -> QueueReport:
     """Describe a node's GPUs. `placed` are the jobs that have or are promised resources."""
-    allocations = tuple(islice(filter(None, map(allocation_of, placed)), RUNNING_MAX))
+    described = (allocation_of(job, now) for job in placed)
+    allocations = tuple(islice(filter(None, described), RUNNING_MAX))
     if machine is None or not is_open:
         return QueueReport(allocations=allocations)
     free_count = sum(
@@ -185,18 +189,20 @@ def describe_capacity(
     )
 
 
-def allocation_of(job: Job) -> Allocation | None:
+def allocation_of(job: Job, now: float) -> Allocation | None:
     """Describe the GPUs that a job has or is about to get; None if it needs none."""
     if job.spec is None or not job.spec.gpu_count:
         return None
     started = job.started_unix_seconds if job.is_live else None
     seconds_left = _seconds_left(job)
+    # A job on its way must not look unlimited, or a hold would leave the node for that moment.
+    counted_from = started or now - now % _START_STEP_SECONDS
     return Allocation(
         job=job.id,
         user=user_of(job.owner),
         gpu_count=job.spec.gpu_count,
         started_seconds=started or 0.0,
-        ends_seconds=None if started is None or seconds_left is None else started + seconds_left,
+        ends_seconds=None if seconds_left is None else counted_from + seconds_left,
         cpu_count=job.spec.cpu_count,
         memory_bytes=job.spec.memory_bytes,
     )

@@ -15,7 +15,13 @@ from typing import NamedTuple
 from cluster.rack.migration._queue_rules import QueueRules
 from esnode._cluster_jobs.queue.cluster_scheduler import AT_ONCE_MAX, RETRY_SECONDS
 from esnode.workloads._placement.cluster_queue import _DEPARTURE_SECONDS
-from esnode.workloads.scheduler._cluster_order import QueueState, Turn, listed_job, plan_queue
+from esnode.workloads.scheduler._cluster_order import (
+    QueueState,
+    Turn,
+    _allocation,
+    listed_job,
+    plan_queue,
+)
 from esnode.workloads.scheduler._holds import freed_at
 from esnode.workloads.scheduler._queue_report import (
     GROUPS_MAX,
@@ -136,6 +142,9 @@ class Replay(ABC):
         """The node of each job that has started."""
         self._events: list[tuple[float, int, Callable[[], None]]] = []
         self._numbers = itertools.count()
+        self._planned_at = 0.0
+        self._plans: dict[frozenset[int], tuple[Sequence[Turn], object]] = {}
+        """Each keeps its reports alive, so that their IDs stay unique."""
         for job in jobs:
             self.later(job.at_seconds, partial(self.submit, job))
 
@@ -154,6 +163,16 @@ class Replay(ABC):
         self._renew(self.nodes[job.node])
 
     def turns(self, reports: dict[str, QueueReport]) -> Sequence[Turn]:
+        """Plan only once for all nodes that have the same reports within two seconds."""
+        if self.now - self._planned_at > 2.0:
+            self._planned_at = self.now
+            self._plans = {}
+        key = frozenset(map(id, reports.values()))
+        if key not in self._plans:
+            self._plans[key] = self.plan(reports), reports
+        return self._plans[key][0]
+
+    def plan(self, reports: dict[str, QueueReport]) -> Sequence[Turn]:
         return plan_queue(reports, FAIR, self.now).turns
 
     def central_turns(self) -> list[tuple[Submission, Turn]]:
@@ -172,7 +191,15 @@ class Replay(ABC):
         if turn.is_backfill:
             hold = next(other for other in turns if other.node == turn.node and not other.is_start)
             report = self.nodes[turn.node].report
-            promised_at = freed_at(report.allocations, hold.group.gpu_count - report.free_gpu_count)
+            # Jobs that go before the holder delay it by right, even if they have not arrived yet.
+            ahead = [
+                _allocation(other.group, self.now)
+                for other in turns[: turns.index(hold)]
+                if other.node == turn.node
+                and listed_job(other.group, other.job_index).job not in self.places
+            ]
+            free_count = report.free_gpu_count - sum(other.gpu_count for other in ahead)
+            promised_at = freed_at([*report.allocations, *ahead], hold.group.gpu_count - free_count)
             holder = listed_job(hold.group, hold.job_index).job
             self.backfills.append(Backfill(job, turn.node, holder, promised_at))
 
@@ -280,7 +307,11 @@ class Leaderless(Replay):
     def _offer(self, job: Submission, node: Node) -> None:
         if node.report.free_gpu_count - self._claimed_before(job, node) >= job.gpu_count:
             departures = self.nodes[job.node].departures
-            departures[job.job] = node.name, Allocation(job.job, job.user, job.gpu_count)
+            ends_at = None if job.limit_seconds is None else self.now + job.limit_seconds
+            departures[job.job] = (
+                node.name,
+                Allocation(job.job, job.user, job.gpu_count, 0, ends_at),
+            )
             self.later(
                 _DEPARTURE_SECONDS, partial(self._forget_departure, self.nodes[job.node], job.job)
             )
@@ -324,7 +355,7 @@ class _FixedHolds(QueueState):
 class WithoutBackfill(Leaderless):
     """Release 0.8.0: a hold prefers any time limit to none, and its GPUs stay idle."""
 
-    def turns(self, reports: dict[str, QueueReport]) -> Sequence[Turn]:
+    def plan(self, reports: dict[str, QueueReport]) -> Sequence[Turn]:
         return tuple(_FixedHolds(reports, FAIR).take_turns())
 
 

@@ -41,9 +41,9 @@ ROOT_ONLY = {
 OWNER_ONLY = {
     *routes("GET", "/v1/jobs/{job}", "", "/logs", "/audit", "/trace"),
     *routes("POST", "/v1/jobs/{job}/", "stop", "resume", "move", "delete-files", "terminal"),
-    "POST /v1/jobs/{job}/priority",
+    *routes("POST", "/v1/jobs/{job}/", "priority", "time-limit", "change-many", "exec"),
 }
-TERMINAL = {"POST /v1/jobs/{job}/terminal"}
+TERMINAL = routes("POST", "/v1/jobs/{job}/", "terminal", "exec")
 JOB_USER_POSTS = {
     *routes("POST", "/", "v1/jobs", "orchestrator/submit"),
     *routes("POST", "/v1/control/", "jobs/check", "jobs/forward", "policy/plan"),
@@ -56,7 +56,7 @@ OPERATOR_ONLY = {name for name in ROUTES if name.startswith("POST")} - (
 WITH_TOKEN = {
     *routes("GET", "/v1/jobs/{job}", "", "/logs", "/explain"),
     *routes("POST", "/v1/jobs", "", "/{job}/stop", "/{job}/resume", "/{job}/delete-files"),
-    "POST /v1/jobs/{job}/priority",
+    *routes("POST", "/v1/jobs/{job}/", "priority", "time-limit", "change-many"),
     *routes("POST", "/orchestrator/", "register", "submit"),
     "GET /orchestrator/metrics",
 }
