@@ -32,6 +32,7 @@ _HARMLESS_METHOD = re.compile(
 _HARMLESS_FUNCTION = re.compile(
     r"print|len|int|float|bool|abs|round|sum|min|max|any|all|zip|range|enumerate|sorted|isinstance"
     r"|list|set|super|self|self\.(print|log|log_dict)|warnings\.warn|logging\.(debug|info|warning)"
+    r"|(torchvision\.utils\.)?save_image"
 )
 _CALCULATION = re.compile(r"(math|numpy|torch|torch\.nn\.functional)\.(?!load|from|memmap)[a-z]\w*")
 """Functions that are harmless if the script uses their result."""
