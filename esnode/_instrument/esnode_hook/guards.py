@@ -99,15 +99,13 @@ class Script:
         for code, branch in self._branches_with_effects():
             # As in `if step >= self.due: renew(); self.due = step + 100`, followed by a use.
             if (_parse(code)[0].nodes - _below([branch])) & self._effects:
-                found |= _deadlines(branch)
+                found |= _triggers(branch) & self.assigned
         return found
 
     def trigger_names(self) -> set[str]:
         """Return the variables of which one value causes an effect: `if n == 100: connect()`."""
         return {
-            name
-            for _, branch in self._branches_with_effects()
-            for name in _compared_for_equality(branch.test) | _deadlines(branch)
+            name for _, branch in self._branches_with_effects() for name in _triggers(branch)
         } & self.assigned
 
     def single_effects(self) -> list[str]:
@@ -228,16 +226,23 @@ def _compared_for_equality(test: ast.expr) -> set[str]:
     return set()
 
 
-def _deadlines(branch: ast.If) -> set[str]:
-    """Return the variables that a branch compares with another variable, and then moves ahead."""
-    tests = (node for node in ast.walk(branch.test) if isinstance(node, ast.Compare))
+def _triggers(branch: ast.If) -> set[str]:
+    """Return the variables that time a branch: by one value, as a deadline, or as its last run."""
+    tested = _below([branch.test])
+    tests = (node for node in tested if isinstance(node, ast.Compare))
     pairs = ({_name(test.left), _name(test.comparators[0])} for test in tests)
-    moved = {
-        _name(node.target if isinstance(node, ast.AugAssign) else node.targets[0])
-        for node in branch.body
-        if isinstance(node, (ast.Assign, ast.AugAssign)) and "+" in _source(node)
-    }
-    return {name for pair in pairs if all(pair) for name in pair & moved}
+    compared = {name for pair in pairs if all(pair) for name in pair}
+    # As in `step - last > 100`. A running minimum subtracts from its variable instead.
+    sums = [node for node in tested if isinstance(node, ast.BinOp)]
+    intervals = {_name(node.right) for node in sums if isinstance(node.op, ast.Sub)}
+    intervals |= {_name(node.left) for node in sums if isinstance(node.op, ast.Add)}
+    found = _compared_for_equality(branch.test)
+    for node in branch.body:
+        if isinstance(node, (ast.Assign, ast.AugAssign)):
+            name = _name(node.target if isinstance(node, ast.AugAssign) else node.targets[0])
+            if name in intervals or (name in compared and "+" in _source(node)):
+                found.add(name)
+    return found
 
 
 def _below(tops: Iterable[ast.AST]) -> frozenset[ast.AST]:
