@@ -5,6 +5,7 @@ from contextlib import suppress
 from typing import Annotated, Literal, TypeVar
 
 import msgspec
+import trio
 
 from esnode.api._access.requests import set_subject
 from esnode.api.request_body import BadRequest, json_body
@@ -26,6 +27,8 @@ STOP_UNCONFIRMED = (
     "`esnode cluster recover` can start the job again."
 )
 _AUDITED_JOBS_MAX = 250
+_CONFIRM_SECONDS = 15.0
+"""For all jobs together; shorter than the client's timeout."""
 _Text = Annotated[str, msgspec.Meta(min_length=1, max_length=200)]
 _Body = TypeVar("_Body")
 
@@ -85,15 +88,21 @@ async def change_many(
     else:
         changed = await workloads._cancel_all(select, by=by, reason=change.cancel or "")
         detail = "purpose: cancel"
-        for job_id in changed:
-            if not await workloads.deps.confirm_stop(workloads.find(job_id)):
-                warning = STOP_UNCONFIRMED
-                break
+        warning = None if await _are_stops_confirmed(workloads, changed) else STOP_UNCONFIRMED
     subject = f"{len(changed)} of the jobs of {owner.user or owner.uid} ({detail})"
     set_subject(request, subject, *changed[:_AUDITED_JOBS_MAX])
     return json_response(
         ChangedJobs(schema=CHANGE_JOBS.schema, changed=list(changed), stop_warning=warning)
     )
+
+
+async def _are_stops_confirmed(workloads: WorkloadManager, job_ids: list[JobId]) -> bool:
+    with trio.move_on_after(_CONFIRM_SECONDS):
+        for job in filter(None, map(workloads.job_table.get, job_ids)):
+            if not await workloads.deps.confirm_stop(job):
+                return False
+        return True
+    return False
 
 
 async def _set_time_limits(

@@ -233,7 +233,8 @@ def _change(
     changed_count = len(changed)
     with progress_line() as show:
         for done_count, job in enumerate(jobs):
-            if not (as_json and sys.stdout.isatty()):  # the documents then show the progress
+            # On a terminal, the documents themselves show the progress.
+            if selector.is_bulk and not (as_json and sys.stdout.isatty()):
                 show(f"{len(jobs) - done_count:,} of {len(jobs):,} jobs left")
             if (document := sender.change(job)) is None:
                 continue

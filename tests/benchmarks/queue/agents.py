@@ -159,9 +159,15 @@ def print_idle_time(job_count: int) -> None:
     )
 
 
+def _submit_sweep(rack: PowerRack, job_count: int) -> None:
+    scripts = ["sleep 3600"] * job_count
+    with ThreadPoolExecutor(8) as threads:
+        list(threads.map(lambda first: _submit(rack, NAMES[0], scripts[first::8]), range(8)))
+
+
 def _cancellation_seconds(rack: PowerRack, job_count: int) -> float:
     """Queue jobs on the first node, and time the whole command that cancels them on the last."""
-    _submit(rack, NAMES[0], ["sleep 3600"] * job_count)
+    _submit_sweep(rack, job_count)
     time.sleep(3)
     began = time.perf_counter()
     output = _cancel(rack, "--state", "queued")
@@ -187,7 +193,7 @@ def print_cancellation_time(job_count: int = 200) -> None:
         print(f"median ratio: {median(ratios):.2f}")
 
         # This also cancels the running jobs, whose GPUs the queued ones could take.
-        _submit(rack, NAMES[0], ["sleep 3600"] * job_count)
+        _submit_sweep(rack, job_count)
         print(_cancel(rack).strip())
         lists = [agent.get("/v1/jobs").json()["jobs"] for agent in rack.agents.values()]
         started = {job["id"] for jobs in lists for job in jobs if job["attempt"]}
