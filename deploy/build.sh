@@ -143,7 +143,7 @@ build_linux() {  # ARCH MACHINE CONDA_PLATFORM
     install "$packaging/service.sh" "$bundle/"
     finish_bundle
     mkdir -p "$root"/{etc/esnode,usr/bin,usr/lib/systemd/system,usr/share/doc/esnode}
-    for command in "$bundle"/bin/*; do ln -sr "$command" "$root/usr/bin/"; done
+    for command in "$bundle"/bin/*; do install "$packaging/command.sh" "$root/usr/bin/${command##*/}"; done
     cp "$bundle"/systemd/*.{service,socket} "$root/usr/lib/systemd/system/"
     cp -r "$work/share" "$root/usr/"
     cp "$work"/source/{README.md,CHANGELOG.md,LICENSE} "$root/usr/share/doc/esnode/"

@@ -106,14 +106,32 @@ replace_bundle() {
 is_intact() {
     [ "$(cat "$bundle/$MARKER" 2> /dev/null)" = "$sha256 service=$with_service" ] || return
     "$root/usr/local/bin/esnode" --version > /dev/null 2>&1 || return
+    [ "$system" != Linux ] || is_command "$root/usr/local/bin/esnode" || return
     if $with_service; then for unit in $UNITS; do [ -e "$units/$unit" ] || return; done; fi
 }
+
+write_command() {
+    rm -f "$1"  # an earlier version's link leads into the bundle
+    # A script and not a link: under SELinux, a service that starts from /usr/lib can open no GPU.
+    cat > "$1" << END
+#!/bin/sh
+$COMMAND_MARK
+self=\$(readlink -f "\$0")
+exec "\${self%/*}/$(realpath --relative-to "${1%/*}" "$bundle")/bin/${1##*/}" "\$@"
+END
+    chmod 755 "$1"
+}
+
+is_command() { grep -Fqsx "$COMMAND_MARK" "$1"; }
 
 add_links() {
     for path in $LINKS; do
         if ! $dry_run && [ ! -e "$bundle/$path" ]; then continue; fi
         run mkdir -p "$root/usr/local/${path%/*}"
-        run ln "$link_options" "$bundle/$path" "$root/usr/local/$path"
+        case $system/$path in
+            Linux/bin/*) run write_command "$root/usr/local/$path" ;;
+            *) run ln "$link_options" "$bundle/$path" "$root/usr/local/$path" ;;
+        esac
     done
 }
 
@@ -160,7 +178,8 @@ uninstall_esnode() {
     fi
     if [ -e "$units/esnode.service" ]; then remove_units; fi
     for path in $LINKS; do
-        if [ -L "$root/usr/local/$path" ]; then run rm "$root/usr/local/$path"; fi
+        path=$root/usr/local/$path
+        if [ -L "$path" ] || is_command "$path"; then run rm "$path"; fi
     done
     run rm -rf "$bundle"
     finish "Uninstalled esnode. Kept /etc/esnode and /var/lib/esnode*; power limits stay until a reboot."
@@ -170,6 +189,7 @@ UNITS='esnode-gate.service esnode.service esnode-power.socket esnode-power.servi
 LINKS='bin/esnode bin/esnode-core share/man/man1/esnode.1.gz share/bash-completion/completions/esnode
     share/zsh/site-functions/_esnode share/fish/vendor_completions.d/esnode.fish'
 MARKER=.installed-archive
+COMMAND_MARK='# Written by the install.sh of esnode.'
 source='' version='' sha256='' root='' with_service=true dry_run=false uninstall=false
 while [ $# -gt 0 ]; do
     option=$1
@@ -205,7 +225,7 @@ $dry_run || [ -n "$root" ] || [ "$(id -u)" = 0 ] || die "run as root (| sudo sh)
 if [ -d "$bundle" ] && [ ! -e "$bundle/$MARKER" ]; then
     die "$bundle was not installed by this script; use apt or dnf to upgrade or remove the package"
 fi
-if [ -e "$root/usr/lib/systemd/system/esnode.service" ] && [ -L "$root/usr/bin/esnode" ]; then
+if [ -e "$root/usr/lib/systemd/system/esnode.service" ] && { [ -L "$root/usr/bin/esnode" ] || [ -f "$root/usr/bin/esnode" ]; }; then
     die "a package of esnode is installed too; reinstall or remove it with apt or dnf"
 fi
 work=$(mktemp -d)

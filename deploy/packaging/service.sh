@@ -30,8 +30,20 @@ check_wheel() {
     fi
 }
 
+# Under SELinux, a service leaves systemd's own domain, which can open no GPU, only if its file is bin_t.
+# The default policy gives that type to an environment in /opt, but not to one in /usr/local/lib or /srv.
+label_wheel() {
+    selinuxenabled 2> /dev/null || return 0
+    program=$(readlink -f "$prefix/bin/esnode")
+    case $(stat -c %C "$program") in
+        *:lib_t:* | *:usr_t:* | *:var_t:* | *:var_lib_t:* | *:default_t:*)
+            chcon -t bin_t "$program" || echo "warning: SELinux may deny the agent its GPUs; see: esnode diagnostics" >&2 ;;
+    esac
+}
+
 copy_units() {
     check_wheel
+    label_wheel
     install -d /etc/esnode
     for unit in "$here"/systemd/*.service "$here"/systemd/*.socket; do
         # A link is a masked unit.

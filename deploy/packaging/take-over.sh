@@ -9,6 +9,7 @@ for unit in esnode.service esnode-gate.service esnode-power.service esnode-power
 done
 for path in bin/esnode bin/esnode-core share/man/man1/esnode.1.gz share/bash-completion/completions/esnode \
     share/zsh/site-functions/_esnode share/fish/vendor_completions.d/esnode.fish; do
-    if [ -L "/usr/local/$path" ]; then rm "/usr/local/$path"; fi
+    path=/usr/local/$path
+    if [ -L "$path" ] || grep -Fqsx '# Written by the install.sh of esnode.' "$path"; then rm "$path"; fi
 done
 rm -rf /usr/lib/esnode

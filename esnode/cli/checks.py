@@ -56,6 +56,29 @@ def system_checks(
     yield check_clock(sysfs)
     yield check_state_dir(state_dir, procfs)
     yield check_cgroups(procfs)
+    yield from _check_selinux(state_dir, procfs, sysfs)
+
+
+def _check_selinux(state_dir: Path, procfs: Path, sysfs: Path) -> Iterator[Check]:
+    """Check the agent's domain. This command has another, so its own readings prove nothing."""
+    from esnode.runtime.state_dir import _announced_pid
+
+    if (pid := _announced_pid(state_dir)) is None:
+        return
+    try:
+        is_enforcing = (sysfs / "fs/selinux/enforce").read_text().strip() == "1"
+        domain = (procfs / f"{pid}/attr/current").read_text().strip("\0\n").split(":")[2]
+    except (OSError, IndexError):
+        return  # no SELinux, or the process is hidden from this user
+    if domain != "init_t":
+        yield Check(subject="SELinux", state="ok", detail=f"the agent runs in {domain}")
+        return
+    yield Check(
+        subject="SELinux",
+        state="broken" if is_enforcing else "note",
+        detail="the agent runs in init_t, where an enforcing policy denies it GPUs and peers",
+        advice='run `sudo chcon -t bin_t "$(command -v esnode)" && sudo systemctl restart esnode`',
+    )
 
 
 def check_user() -> Check:

@@ -107,6 +107,15 @@ def announced_address(path: Path) -> str | None:
     return address.replace("//0.0.0.0:", "//127.0.0.1:").replace("//[::]:", "//[::1]:")
 
 
+def _announced_pid(path: Path) -> int | None:
+    """Return the process of the agent using this state directory; ``None`` if none is running."""
+    try:
+        pid = int(json.loads((path / ADDRESS_NAME).read_text())["pid"])
+    except (OSError, ValueError, KeyError, TypeError, OverflowError):
+        return None
+    return pid if has_agent(path) else None
+
+
 def has_agent(path: Path) -> bool:
     """Whether an agent holds the directory's lock, even if it published no address."""
     try:

@@ -177,3 +177,17 @@ def test_the_scripts_pass_shellcheck():
 
 def test_workflows_pass_actionlint():
     assert run(find_program("actionlint"), *REPOSITORY.glob(".github/workflows/*.yml")) == ""
+
+
+def test_command_is_no_link_into_usr_lib_where_selinux_would_confine_it(root, dist, tmp_path):
+    install(root, dist, "--version", "1.0")
+    intact = files(root)
+    command = root / "usr/local/bin/esnode"
+    command.unlink()
+    command.symlink_to("../../lib/esnode/bin/esnode")  # as 0.8.0 left it
+
+    install(root, dist, "--version", "1.0")
+
+    assert not command.is_symlink()
+    assert files(root) == intact
+    assert "1.0" in run(root.rename(tmp_path / "booted image") / "usr/local/bin/esnode")
