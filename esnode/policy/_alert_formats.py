@@ -95,6 +95,13 @@ def _slack(entries: Sequence[Entry]) -> Message:
     return _json_message(document, str(document["text"]))
 
 
+def _discord_slack(entries: Sequence[Entry]) -> Message:
+    # Slack's format has no `allowed_mentions`. A space keeps @everyone from being a mention.
+    lines = (re.sub(r"@(?=everyone|here)", "@ ", _escaped(entry.line)) for entry in entries)
+    document = _webhook_document(entries, map(_shortened, lines))
+    return _json_message(document, str(document["text"]))
+
+
 def _discord(entries: Sequence[Entry]) -> Message:
     text = re.sub(r"[\\*_~`|<>\[\]#]", r"\\\g<0>", "\n".join(_short_lines(entries)))
     return _json_message({"content": text, "allowed_mentions": {"parse": []}}, text)
@@ -107,7 +114,11 @@ def _teams(entries: Sequence[Entry]) -> Message:
         for line in _short_lines(entries)
     ]
     card = {"type": "AdaptiveCard", "version": "1.2", "body": blocks, "msteams": {"width": "Full"}}
-    attachment = {"contentType": "application/vnd.microsoft.card.adaptive", "content": card}
+    attachment = {
+        "contentType": "application/vnd.microsoft.card.adaptive",
+        "contentUrl": None,  # some workflows refuse a card without this key
+        "content": card,
+    }
     document = {"type": "message", "attachments": [attachment]}
     # A site's own workflow has the same kind of URL, and may read the ordinary keys.
     ordinary = _webhook_document(entries, map(_escaped, _short_lines(entries)))
@@ -142,7 +153,7 @@ _WEBHOOK_FORMATS = (
     WEBHOOK,
     NTFY,
     Format("slack", _slack, 4000, r"/services/T\w+/B\w+/\w+$"),
-    Format("discord-slack", _slack, 2000, rf"{_DISCORD_PATH}/slack$"),
+    Format("discord-slack", _discord_slack, 2000, rf"{_DISCORD_PATH}/slack$"),
     Format("discord", _discord, 2000, rf"{_DISCORD_PATH}$"),
     Format("teams", _teams, _TEAMS_BYTES_MAX, r"/workflows/.+/triggers/|/webhookb2/"),
     Format("google-chat", _google_chat, 4000, r"/v1/spaces/[^/]+/messages$"),

@@ -54,7 +54,8 @@ class Cgroups:
         paths = []
         for parent in self.parents:
             path = parent / name
-            path.mkdir(parents=True, exist_ok=True)
+            _make_readable(parent)
+            _make_readable(path)
             paths.append(str(path))
             limit_tasks(path)
             if memory_bytes:
@@ -199,6 +200,13 @@ def _own_groups() -> str:
         return Path("/proc/self/cgroup").read_text(encoding="utf-8")
     except OSError:
         return ""
+
+
+def _make_readable(group: Path) -> None:
+    """Create a cgroup whose limits a job can read, whatever the agent's umask."""
+    group.mkdir(parents=True, exist_ok=True)
+    with contextlib.suppress(PermissionError):  # another user has delegated it
+        group.chmod(group.stat().st_mode | 0o055)
 
 
 def _can_make(parent: Path) -> bool:
