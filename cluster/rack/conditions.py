@@ -27,6 +27,7 @@ class ConditionKind(StrEnum):
     FABRIC_NOT_READY = "fabric_not_ready"
     SUPPLY_FAULT = "supply_fault"
     HARDWARE_FAULT = "hardware_fault"
+    HARDWARE_DEGRADED = "hardware_degraded"
     HARDWARE_WEAR = "hardware_wear"
     OVERHEATING = "overheating"
     THERMAL_SLOWDOWN = "thermal_slowdown"
@@ -202,6 +203,12 @@ KIND_TRAITS: dict[str, KindTraits] = {
     _K.HARDWARE_FAULT: KindTraits(
         _WARNING,
         "A drive, RAID array or DIMM is failing",
+        is_cluster_warning=True,
+        event_kind="alarm",
+    ),
+    _K.HARDWARE_DEGRADED: KindTraits(
+        _WARNING,
+        "A link, fan or drive works worse than earlier in this boot",
         is_cluster_warning=True,
         event_kind="alarm",
     ),

@@ -271,6 +271,7 @@ tests:
       - {series: 'esnode_node_condition{kind="fabric_not_ready",severity="critical"}', values: 1x20}
       - {series: 'esnode_node_condition{kind="supply_fault",severity="warning"}', values: 1x20}
       - {series: 'esnode_node_condition{kind="hardware_fault",severity="warning"}', values: 1x20}
+      - {series: 'esnode_node_condition{kind="hardware_degraded",severity="warning"}', values: 1x20}
       - {series: 'esnode_node_condition{instance="n9",kind="power_fallback",subject="rack:r01"}', values: 1x20}
       - {series: 'esnode_node_condition{instance="n9",kind="wiring_mismatch",subject="rack:r01"}', values: 1x20}
       - {series: 'esnode_cluster_info{instance="n9",cluster_id="c"}', values: 1x20}
@@ -299,6 +300,7 @@ tests:
           - {value: 1, labels: 'ALERTS{alertstate="firing",alertname="EsnodeFabricNotReady",severity="critical",kind="fabric_not_ready"}'}
           - {value: 1, labels: 'ALERTS{alertstate="firing",alertname="EsnodeSupplyFault",severity="warning",kind="supply_fault"}'}
           - {value: 1, labels: 'ALERTS{alertstate="firing",alertname="EsnodeHardwareFault",severity="warning",kind="hardware_fault"}'}
+          - {value: 1, labels: 'ALERTS{alertstate="firing",alertname="EsnodeHardwareFault",severity="warning",kind="hardware_degraded"}'}
           - {value: 1, labels: 'ALERTS{alertstate="firing",alertname="EsnodePowerFallback",severity="warning",cluster_id="c",subject="rack:r01"}'}
           - {value: 1, labels: 'ALERTS{alertstate="firing",alertname="EsnodeRackWiringMismatch",severity="warning",cluster_id="c",subject="rack:r01"}'}
           - {value: 1, labels: 'ALERTS{alertstate="firing",alertname="EsnodePowerBrake",severity="warning",kind="power_brake"}'}

@@ -343,12 +343,12 @@ groups:
           runbook: Check the supply, its cord and its feed.
 
       - alert: EsnodeHardwareFault
-        expr: esnode_node_condition{kind="hardware_fault"} == 1
+        expr: esnode_node_condition{kind=~"hardware_fault|hardware_degraded"} == 1
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.subject }} of {{ $labels.instance }} is failing."
-          runbook: Run `esnode status` on the node, and replace the named part.
+          runbook: Run `esnode status` on the node, and repair or replace the named part.
 
       - alert: EsnodePowerBrake
         expr: esnode_node_condition{kind="power_brake"} == 1

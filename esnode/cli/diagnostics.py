@@ -203,6 +203,11 @@ def check_agent(url: "str | AgentEndpoint") -> Iterator[Check]:
     for condition in document.get("conditions", ()):
         if condition["kind"] == ConditionKind.HTTP_UNAVAILABLE:
             yield Check(subject="  listen address", state="broken", detail=condition["message"])
+        elif condition["kind"] == ConditionKind.FAILED_SOURCE:
+            if condition["subject"].startswith("meter "):  # the collectors follow below
+                yield Check(
+                    subject=f"  {condition['subject']}", state="broken", detail=condition["message"]
+                )
         elif condition["kind"] == ConditionKind.RESOURCE_LOW:
             yield Check(
                 subject=f"  {condition['subject']}",

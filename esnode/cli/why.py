@@ -105,6 +105,8 @@ class _CurrentDecisions:
     """The node on which the job is slowest."""
     unusable_gpus: Mapping[str, str] = field(default_factory=dict)
     """Why the GPU in question gets no new jobs, by UUID."""
+    degraded_hardware: tuple[str, ...] = ()
+    """What works worse than before on the GPU in question."""
     freeze: ControlPause | None = None
     """The freeze of the subject's node, as its control status has it."""
     remote_entries: "tuple[AuditEntry, ...]" = ()
@@ -205,6 +207,7 @@ def _has_findings(now: _CurrentDecisions) -> bool:
         or now.unused_jobs
         or now.usage
         or now.unusable_gpus
+        or now.degraded_hardware
         or now.job_problems
     )
 
@@ -217,6 +220,8 @@ def _print_job_state(what: str, now: _CurrentDecisions) -> None:
         index = now.gpu_indices.get(uuid)
         name = uuid if index is None else f"GPU {index}"
         echo(fitted(one_line(f"{name} gets no new jobs: {reason}")))
+    for message in now.degraded_hardware:
+        echo(fitted(one_line(message)))
     for job in now.unused_jobs:
         echo(fitted(one_line(f"{job['name']} on {job['node_name']} {unused_gpus_text(job)}.")))
     for job in now.training_jobs:
@@ -283,6 +288,7 @@ def _document(what: str, now: _CurrentDecisions, before: "list[AuditEntry]") -> 
         "power_cap": now.power_cap,
         **({"freeze": now.freeze} if now.freeze else {}),
         **({"unusable_gpus": dict(now.unusable_gpus)} if now.unusable_gpus else {}),
+        **({"degraded_hardware": list(now.degraded_hardware)} if now.degraded_hardware else {}),
         "slowest_gpu": now.slowest_gpu,
         **({"move_refusals": list(now.move_refusals)} if now.move_refusals else {}),
         **({"job_problems": list(now.job_problems)} if now.job_problems else {}),
@@ -676,6 +682,10 @@ def _fetch_current(ctx: click.Context, what: str, socket_path: str | None) -> _C
     if not runs:  # a bare number is a Slurm job id before it is a GPU index
         resolved_ids += [uuid for uuid, index in indices.items() if str(index) == index_text]
     meanings = (what, *resolved_ids)
+
+    def is_meant(uuid: str) -> bool:
+        return uuid in meanings or (what.startswith("GPU-") and uuid.startswith(what))
+
     return _CurrentDecisions(
         decisions=tuple(
             decision
@@ -691,8 +701,13 @@ def _fetch_current(ctx: click.Context, what: str, socket_path: str | None) -> _C
         unusable_gpus={
             uuid: reason
             for uuid, reason in document.get("unusable_gpus", {}).items()
-            if uuid in meanings or (what.startswith("GPU-") and uuid.startswith(what))
+            if is_meant(uuid)
         },
+        degraded_hardware=tuple(
+            condition["message"]
+            for condition in document.get("conditions", ())
+            if condition.get("kind") == "hardware_degraded" and is_meant(condition["subject"])
+        ),
         scheduler_runs=tuple(runs),
         freeze=document.get("freeze")
         if resolved_ids or is_job or what.startswith("GPU-")

@@ -73,11 +73,11 @@ def _source_conditions(snapshot: Snapshot) -> Iterator[Condition]:
     }
     for (collector, state), targets in failing.items():
         message = f"The {collector} collector has {state}"
-        if all(target in names for target in targets):
-            message += f" for GPU {', '.join(sorted(names[target] for target in targets))}"
-            if (collector, state) == ("gpu", "failed") and reasons[targets[0]]:
-                uuid = targets[0]
-                message += ": " + reasons[uuid].removeprefix(f"{uuid}: ")
+        # A hung GPU also stalls the collector's discovery, which has no target.
+        if gpus := [target for target in targets if target in names]:
+            message += f" for GPU {', '.join(sorted(names[uuid] for uuid in gpus))}"
+            if (collector, state) == ("gpu", "failed") and reasons[gpus[0]]:
+                message += ": " + reasons[gpus[0]].removeprefix(f"{gpus[0]}: ")
         elif all(targets):
             message += f" for {len(targets)} of its targets"
         yield Condition.of(kinds[state], message, collector)

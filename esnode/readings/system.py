@@ -143,6 +143,8 @@ class LinkReading:
     """Received packets without a protocol handler."""
     queue_length_max: int | None = None
     """Transmit queue capacity in packets."""
+    is_wired: bool = False
+    """Whether the interface is a port of an adapter, and neither virtual nor wireless."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

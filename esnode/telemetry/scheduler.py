@@ -275,6 +275,7 @@ class CollectorScheduler:
         for planned in self._plan.collectors:
             self._apply_discovery(planned)
         self._schedule_discovery()
+        self._follow_new_gpus()
         self._on_round()
 
     @property
@@ -295,6 +296,22 @@ class CollectorScheduler:
                 listing = self._sources[name, ""]
                 soon = now if source.is_failing is not was_failing else source.due_at_seconds
                 listing.due_at_seconds = min(listing.due_at_seconds, soon)
+
+    def _follow_new_gpus(self) -> None:
+        """Let the detail collector discover a new GPU soon, because jobs wait for its reading."""
+        listing = self._sources.get(("gpu_detail", ""))
+        if listing is None or not any(
+            name == "gpu"
+            and target
+            and not source.is_carried_over
+            and ("gpu_detail", target) not in self._sources
+            for (name, target), source in self._sources.items()
+        ):
+            return
+        soon = self._clock() + DISCOVERY_POLL_SECONDS
+        if soon < listing.due_at_seconds:
+            listing.due_at_seconds = soon
+            listing.ahead_seconds = self._ahead_seconds(listing.planned, soon)
 
     def _apply_discovery(self, planned: ScheduledCollector) -> None:
         """Apply a discovery result: add new targets and remove missing ones."""

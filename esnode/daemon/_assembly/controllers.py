@@ -18,6 +18,7 @@ from esnode.daemon import telemetry_only
 from esnode.daemon._assembly.components import Components
 from esnode.daemon._assembly.kubernetes import make_kubernetes_controllers
 from esnode.daemon._assembly.observations import node_conditions, observe_power
+from esnode.daemon._hardware_decline import DeclineMonitor
 from esnode.daemon._reboots import RebootMonitor
 from esnode.daemon._resources.monitor import ResourceMonitor
 from esnode.daemon.controller import Controller
@@ -116,6 +117,7 @@ def _power_and_job_controllers(components: Components) -> dict[str, Controller]:
     )
     components.cluster.rpc_handlers[CLOCK_RPC] = clocks.answer
     reboots = RebootMonitor(components.state_folder, power.read_boot_id, unix_seconds)
+    declines = DeclineMonitor(components.state_folder, power.read_boot_id)
     resources = ResourceMonitor(work, components.state_folder)
     return {
         "power": Controller(
@@ -129,6 +131,9 @@ def _power_and_job_controllers(components: Components) -> dict[str, Controller]:
         ),
         "clock-check": advisory(run=clocks.run, conditions=clocks.conditions),
         "reboots": advisory(run=reboots.run, conditions=reboots.conditions),
+        "hardware": advisory(
+            run=declines.run, observe=declines.observe, conditions=declines.conditions
+        ),
         "job-speeds": advisory(run=speeds.run, observe=speeds.observe),
         "resources": advisory(
             run=resources.run, observe=resources.observe, conditions=resources.conditions

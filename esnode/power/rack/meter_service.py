@@ -270,7 +270,11 @@ class MeterService:
         )
 
     def conditions(self) -> Iterator[Condition]:
-        """Yield the alert while the rack's currents contradict its stated wiring."""
+        """Yield the node's failed meters, and currents that contradict the stated wiring."""
+        for meter in self.local:
+            if meter.role == "node" and meter.state.is_fault:
+                text = f"The node meter {meter.id} has failed: {meter.reason}"
+                yield Condition.of(ConditionKind.FAILED_SOURCE, text, f"meter {meter.id}")
         if alert := self._mismatch.alert:
             text = alert[0].upper() + alert[1:]
             yield Condition.of(ConditionKind.WIRING_MISMATCH, text, rack_domain_id(self._rack_name))

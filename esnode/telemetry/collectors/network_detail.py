@@ -195,6 +195,8 @@ class NetworkDetailCollector:
             carrier_changes_total=self._count(f"{folder}/carrier_changes"),
             unwanted_packets_total=self._count(f"{folder}/statistics/rx_nohandler"),
             queue_length_max=self._count(f"{folder}/tx_queue_len"),
+            is_wired=os.path.exists(f"{folder}/device")
+            and not os.path.exists(f"{folder}/phy80211"),
         )
 
     def _read_bond(self, name: str) -> BondReading:

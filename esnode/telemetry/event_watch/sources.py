@@ -60,7 +60,9 @@ class SourceHealth:
 
     def mark_healthy(self) -> None:
         """Mark the source healthy."""
-        self._status = replace(self._status, state="ok", reason="")
+        self._status = replace(
+            self._status, state="ok", reason="", last_success_at_seconds=self._clock()
+        )
 
     def mark_failed(self, reason: str, *, is_absent: bool) -> None:
         """Mark the source failed or unavailable, logging only changes."""
@@ -140,6 +142,7 @@ class KernelLogSource:
 
     async def _follow(self, opened: DeviceLog | FileLog) -> None:
         is_abandoned = False
+        backlog_deadline = trio.current_time() + DEADLINE_SECONDS
         try:
             while True:
                 try:
@@ -147,7 +150,9 @@ class KernelLogSource:
                 except trio.Cancelled:
                     is_abandoned = True  # the thread may still be reading: do not close the file
                     raise
-                self.progress.mark_healthy()
+                # Jobs wait while the source is pending, and a fault may be at the backlog's end.
+                if not batch.is_more or trio.current_time() >= backlog_deadline:
+                    self.progress.mark_healthy()
                 self._deliver(batch, opened.position)
                 if batch.is_more:
                     await trio.sleep(FLOOD_PAUSE_SECONDS)

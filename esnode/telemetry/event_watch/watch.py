@@ -11,7 +11,6 @@ telemetry from the minute before and the minute after a serious event.
 from collections import deque
 from collections.abc import Callable, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import structlog
 import trio
@@ -19,6 +18,7 @@ import trio
 from cluster.base.files import CredentialsError
 from cluster.base.structs import dataclass, replace
 from esnode.drivers.base import GpuDriver
+from esnode.readings.gpu import GpuInventory
 from esnode.readings.sample import Reading
 from esnode.readings.schemas._gpu_events import FlightDocument
 from esnode.readings.snapshot import Snapshot
@@ -39,9 +39,6 @@ from esnode.telemetry.events.counters import EventStats
 from esnode.telemetry.events.flight_recorder import FlightRecorder, FlightRecording
 from esnode.telemetry.events.reports import DRIVER, QUIET_KINDS, EventReport, Finding, short_address
 from esnode.telemetry.events.state import EventTracker, EventTrackerState, HardwareEvent, title_of
-
-if TYPE_CHECKING:
-    from esnode.readings.gpu import GpuInventory
 
 log = structlog.get_logger("esnode.events")
 
@@ -158,7 +155,6 @@ class EventWatch:
             await self._state_usable.wait()
             nursery.cancel_scope.cancel()
         if await self._restore():
-            self._inventory = None  # makes the next tick map the GPUs' addresses again
             self._recorder = FlightRecorder()  # its recordings have the replaced events' IDs
             self._flights = []
             clocks = self._deps.clocks
@@ -177,6 +173,8 @@ class EventWatch:
 
     def with_events(self, reading: Reading) -> Reading:
         """Add unresolved GPU faults and event source statuses to a reading."""
+        # The first snapshot with a GPU must have its faults, which the kernel logs by address.
+        self._map_addresses(reading.gpu.value if reading.gpu else None)
         statuses = tuple(source.progress.status() for source in self._sources)
         return replace(
             reading, sources=(*reading.sources, *statuses), faults=self._tracker.faults()
@@ -185,12 +183,7 @@ class EventWatch:
     def tick(self, snapshot: Snapshot) -> None:
         """Update GPU addresses, detect GPU resets and feed the flight recorder."""
         now = self._deps.clocks.unix_seconds()
-        inventory = snapshot.gpu_inventory
-        if inventory is not None and inventory is not self._inventory:
-            self._inventory = inventory
-            for gpu in inventory.gpus:
-                if gpu.pci_bus_id:
-                    self._tracker.map_address(short_address(gpu.pci_bus_id), gpu.uuid)
+        self._map_addresses(snapshot.gpu_inventory)
         for state in snapshot.gpus:
             joules = None if state.reading is None else state.reading.energy_joules_total
             if joules is not None:
@@ -198,6 +191,13 @@ class EventWatch:
         self._flights += self._recorder.tick(snapshot, now)
         if self._flights:
             self._urgent.set()
+
+    def _map_addresses(self, inventory: GpuInventory | None) -> None:
+        if inventory is not None and inventory is not self._inventory:
+            self._inventory = inventory
+            for gpu in inventory.gpus:
+                if gpu.pci_bus_id:
+                    self._tracker.map_address(short_address(gpu.pci_bus_id), gpu.uuid)
 
     def stats(self) -> EventStats:
         """Return the event counters for `/metrics`."""
@@ -308,6 +308,7 @@ class EventWatch:
         self._persisted = stored
         self._served = stored
         self._tracker = EventTracker(stored.state)
+        self._inventory = None  # makes the next tick map the GPUs' addresses again
         if stored.boot_id != self._boot_id:
             self._tracker.clear_faults()
         self._log.position = stored.position

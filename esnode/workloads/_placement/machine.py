@@ -12,6 +12,7 @@ from cluster.base.structs import dataclass, replace
 from esnode.readings._gpu_capabilities import LimitControl
 from esnode.readings.gpu import GpuReading
 from esnode.readings.snapshot import GpuState, Snapshot
+from esnode.telemetry._first_readings import unread_gpus
 from esnode.workloads._inventory.holders import describe_holders
 from esnode.workloads._inventory.workloads import Workload, list_workloads
 from esnode.workloads._model.job import HELD, Job, Phase
@@ -27,7 +28,6 @@ GPU_OLD_SECONDS = 15.0
 """A GPU with an older reading is not allocated."""
 CPU_OWN_RATIO = 0.1
 """CPU share assumed to be system overhead: daemons, agents and logins."""
-_PLACEMENT_SOURCES = ("kubelet", "job_files", "gpu_detail")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -113,12 +113,12 @@ def machine_of(
     """
     if workloads is None:
         workloads = list_workloads(snapshot, live)
-    unread = _why_unread(snapshot)
+    refusals = {**unread_gpus(snapshot), **refusals}
     holders = {uuid: job for job in live for uuid in job.gpus}
     groups = groups_of(snapshot.gpus)
     gpus = tuple(
         replace(
-            _gpu_capacity(gpu, holders.get(gpu.uuid), refusals.get(gpu.uuid, unread), power),
+            _gpu_capacity(gpu, holders.get(gpu.uuid), refusals.get(gpu.uuid, ""), power),
             foreign=other_holders(workloads, gpu.uuid, only_scheduled=gpu.uuid in holders),
             island=groups.islands.get(gpu.uuid),
             switch=groups.switches.get(gpu.uuid),
@@ -232,14 +232,6 @@ def _memory_beside_desktop(reading: GpuReading) -> tuple[int | None, int | None]
     if used is not None:
         used = max(0, used - desktop)
     return total, used
-
-
-def _why_unread(snapshot: Snapshot) -> str:
-    """Keep a starting agent from placing jobs before it knows of allocations and faults."""
-    for source in snapshot.sources:
-        if source.collector in _PLACEMENT_SOURCES and source.state == "pending":
-            return f"waiting for the first {source.collector} reading"
-    return ""
 
 
 def other_holders(workloads: Sequence[Workload], gpu: str, *, only_scheduled: bool) -> str:

@@ -179,3 +179,42 @@ def test_alert_of_a_lost_gpu_stands_for_its_collectors_and_its_exclusion(tmp_pat
     others = [] if is_lost else ["failed-source"] * 2
     assert [alert["code"] for alert in alerts] == ["gpu-fault", *others]
     assert GPU in agent.node.executor.status_sections["unusable_gpus"]()
+
+
+READ = (source("gpu"), source(f"gpu:{GPU}"), source("gpu_detail"), source(f"gpu_detail:{GPU}"))
+
+
+@pytest.mark.parametrize(
+    "sources",
+    [
+        READ[:-1],
+        (*READ[:-1], source(f"gpu_detail:{GPU}", "pending")),
+        (*READ, source("kernel_log", "pending")),
+        (*READ, source("gpu_events", "pending")),
+    ],
+)
+def test_gpu_gets_no_job_before_each_check_has_answered(tmp_path, sources):
+    agent = make_agent(tmp_path)
+
+    agent.tick(sources=sources)
+    assert "waiting for the first" in agent.pending_reason()
+    assert effects(agent) == HEALTHY
+
+    agent.tick(sources=READ)
+    assert not agent.pending_reason()
+
+
+def test_first_check_that_hangs_times_out_with_a_warning(tmp_path):
+    agent = make_agent(tmp_path)
+    agent.tick()
+    since = agent.snapshot.taken_at_seconds
+    hung = replace(
+        READ[-1], state="stalled", stalled_since_seconds=since, last_success_at_seconds=None
+    )
+
+    agent.tick(sources=(*READ[:-1], hung), seconds=5)
+    assert "waiting for the first" in agent.pending_reason()
+
+    agent.tick(sources=(*READ[:-1], hung), seconds=30)
+    assert not agent.pending_reason()
+    assert effects(agent)["alerts"] == {"stalled_source"}
