@@ -56,7 +56,7 @@ def unmark_left(folder: Path) -> None:
 
 
 def archive_identity(state_folder: Path, *, now_unix_seconds: int) -> None:
-    """Archive a revoked identity and delete its cluster state, to allow a new key."""
+    """Archive an identity and delete its cluster state, to allow a new key."""
     from cluster.node.state_store import delete_cluster_state
 
     folder = node_folder(state_folder)
@@ -77,10 +77,11 @@ def enrol_node(
     now_unix_seconds: int,
     random_bytes: RandomBytes,
 ) -> NodeKeys:
-    """Enrol this machine. A node that left rejoins with its existing key.
+    """Enrol this machine. A node that left rejoins with its existing key, unless it is renamed.
 
     Raises:
-        EnrolmentRefused: the machine is already a member, or had another name or cluster.
+        EnrolmentRefused: the machine is already a member, had another cluster, or holds power
+            shares under another name.
         PeerFault: the invite is invalid.
     """
     if not is_node(folder):
@@ -91,7 +92,15 @@ def enrol_node(
     if not has_left(folder):
         raise EnrolmentRefused(f"{_describe_node(stored_keys)} already; its keys are in {folder}")
     is_other = invite.authority.cluster_id != stored_keys.authority.cluster_id
-    if is_other or name != stored_keys.identity.name:
+    is_renamed = name != stored_keys.identity.name
+    # A ledger's shares belong to the old key, and only an operator can pass them on.
+    has_ledger = any(folder.parent.glob("power/ledger-*"))
+    if is_renamed and not is_other and not has_ledger:
+        node = join(invite, name, now_unix_seconds=now_unix_seconds, random_bytes=random_bytes)
+        archive_identity(folder.parent, now_unix_seconds=now_unix_seconds)
+        save_node(folder, node)
+        return node
+    if is_other or is_renamed:
         raise EnrolmentRefused(
             f"{_describe_node(stored_keys)}, which it has left; "
             f"to join {invite.authority.name} as {name}, move "

@@ -134,6 +134,12 @@ def _add_error_handlers(app: App) -> None:
 def _join_document(cluster: ClusterService, keys: NodeKeys, *, is_admitted: bool) -> JoinResult:
     identity = keys.identity
     detail = f"node {identity.name} is a member" if is_admitted else _why_not_accepted(cluster)
+    members = cluster.host.view().gossip.members if cluster.host else ()
+    if any(member.is_live and member.name == identity.name for member in members):
+        detail += (
+            f", but another live member is also named {identity.name}. Unless this machine "
+            "replaces it, run `esnode cluster leave`, and join again with another --name"
+        )
     return {
         "schema": "esnode.cluster_join/1",
         "cluster": {"id": identity.cluster_id.hex(), "name": keys.authority.name},

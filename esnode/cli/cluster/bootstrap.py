@@ -8,6 +8,7 @@ members to contact. The first node has no member to contact, and joins with a *f
 
 import contextlib
 import json
+import os
 import shlex
 import shutil
 from pathlib import Path
@@ -183,6 +184,16 @@ def _delete_keys(new_folder: Path | None) -> None:
         shutil.rmtree(new_folder, ignore_errors=True)
 
 
+def _backup_command(folder: Path, cluster: str) -> str:
+    """Return a command that copies the keys to where another machine's commands find them."""
+    target = f".config/esnode/{cluster}"
+    tar = "sudo tar" if "SUDO_USER" in os.environ else "tar"
+    if folder.match(f"*/{target}"):
+        return f"{tar} -C {shlex.quote(str(folder.parents[2]))} -cf - {target} | ssh HOST tar -xf -"
+    unpack = f"mkdir -p {target} && tar -C {target} -xf -"
+    return f'{tar} -C {shlex.quote(str(folder))} -cf - . | ssh HOST "{unpack}"'
+
+
 def _init_summary(
     document: dict[str, Any], rack: str, *, keys_option: str, agent_option: str, machine: str
 ) -> str:
@@ -192,7 +203,9 @@ def _init_summary(
     lines = [
         f"cluster {cluster['name']} ({cluster['id'][:8]}) created",
         f"  authority and operator keys: {document['operator_folder']}",
-        "  back up that directory: new nodes cannot be invited without authority.key",
+        "  if they are lost, nobody can change a budget, recover a node or add one;",
+        "  back up that directory on a second machine:",
+        f"    {_backup_command(Path(document['operator_folder']), cluster['name'])}",
     ]
     if node is None:
         lines += [

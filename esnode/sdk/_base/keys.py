@@ -65,7 +65,9 @@ def _find_keys(cluster_name: str | None) -> Path:
         raise InvalidRequest(
             f"no operator keys in {parent}. They are in the home directory of whoever ran `esnode "
             "cluster init`: run this command as that user on that machine (with sudo, if it was "
-            "root), or pass --operator-dir. With the keys on a laptop, add `--socket ssh://NODE`"
+            "root), or pass --operator-dir. With the keys on a laptop, add `--socket ssh://NODE`. "
+            "If that machine is lost, use the one that has a copy of the keys, or restore them "
+            "from its disk. Without any copy, create a new cluster: see 'Lost keys' in the manual"
         )
     if len(folders) > 1:
         names = ", ".join(path.name for path in folders)

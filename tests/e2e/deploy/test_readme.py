@@ -50,7 +50,7 @@ def test_estimate_writes_its_page(bundle, tmp_path):
 
 
 def test_two_nodes_form_a_capped_cluster_and_run_a_job(packages, tmp_path):
-    init, invite, join, budget, status = commands_after("**Use it**")
+    init, _copy_keys, invite, join, budget, status = commands_after("**Use it**")
     *job_setup, submit = commands_after("**Run jobs**")
     with systemd_hosts(tmp_path, 2) as hosts:
         for name, host in hosts.items():
