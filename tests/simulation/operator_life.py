@@ -201,6 +201,24 @@ def divided_domain_is_raised_on_one_side_of_a_partition():
         assert life.sign(life.servers["n2"], "power budget set r02 800W --yes").exit_code == 0
 
 
+def divided_domain_is_raised_on_one_side_before_gossip_shows_the_partition():
+    site = BusySite("r01", "r02")
+    life = site.life
+    patch("esnode.power.site.changes:fits_genesis", lambda name, _: name.startswith("rack:"))
+    site.declare(rack_watts=850, a=(1900, "r01", "r02"))
+    site.apply()
+    site.keep({("r01", "r02"): 1900})
+    site.until(lambda: life.is_current(life.servers["n2"]))
+    site.sign("n2", "power budget set r02 860W")
+    site.until(lambda: life.is_current(life.servers["n1"]))
+    with forked(life, "n2"):
+        second, first = (
+            life.sign(life.servers[f"n{n}"], f"power budget set r0{n} 1040W --yes") for n in (2, 1)
+        )
+        assert (first.exit_code, second.exit_code) == (0, 1)
+        assert "only 1 of the 2 nodes" in second.output
+
+
 def predictions_name_what_they_leave_out():
     site = BusySite("r01", "r01", "r02", observing=["n2"])
     site.load(0.0, "n3")

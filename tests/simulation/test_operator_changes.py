@@ -82,6 +82,7 @@ def test_predictions_name_what_they_leave_out():
         "row_counts_a_fixed_rack_as_it_is",
         "divided_domain_waits_for_a_cut",
         "divided_domain_is_raised_on_one_side_of_a_partition",
+        "divided_domain_is_raised_on_one_side_before_gossip_shows_the_partition",
         "second_apply_finishes_the_first",
         "two_joins_cannot_take_one_slot",
         "peers_show_a_quarantined_node",

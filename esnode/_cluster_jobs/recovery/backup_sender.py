@@ -418,6 +418,8 @@ class BackupSender:
         encoded_job, reason = await self._encode(job)
 
         backup = self._backup_of(job, encoded_job)
+        if job.is_live:
+            backup = msgspec.structs.replace(backup, running_unix_seconds=int(self.work.unix_now()))
         informed = set(previous.informed if previous else ())
         if job.from_node:
             informed.add(NodeId.parse(job.from_node))

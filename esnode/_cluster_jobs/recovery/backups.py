@@ -90,6 +90,8 @@ class JobBackup(msgspec.Struct, frozen=True, kw_only=True):
     """
     ended_unix_seconds: Annotated[int, msgspec.Meta(ge=0, lt=2**37)] | None = None
     """When the job of a stopped backup ended."""
+    running_unix_seconds: Annotated[int, msgspec.Meta(ge=0, lt=2**37)] | None = None
+    """When this backup was sent, by the owner's clock, if the job was running then."""
 
     @property
     def version(self) -> tuple[int, int, int, int]:

@@ -173,7 +173,11 @@ def plan_recovery(
 
 
 def _latest(held: Iterable[HeldBackup]) -> HeldBackup:
-    return max(held, key=lambda copy: (copy.backup.epoch, copy.is_confirmed, copy.backup.version))
+    def order(copy: HeldBackup) -> tuple[object, ...]:
+        backup = copy.backup
+        return backup.epoch, copy.is_confirmed, backup.version, backup.running_unix_seconds or 0
+
+    return max(held, key=order)
 
 
 def _combined(copies: Sequence[HeldBackup]) -> HeldBackup:
@@ -448,6 +452,7 @@ def _describe_job(plan: JobRecovery, name_of: Callable[[NodeId], str]) -> Recove
         "reason": plan.reason,
         "is_held_after_crashes": backup.crashes_with_node >= CRASHES_MAX,
         "may_have_ended": plan.may_have_ended,
+        "last_running_unix_seconds": backup.running_unix_seconds,
         "stopped_state": backup.stopped_state or None,
         "recovered_as": str(recovered_result(plan.stopped_state)) if plan.stopped_state else None,
     }

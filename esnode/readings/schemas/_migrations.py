@@ -250,6 +250,7 @@ class RecoveryJob(TypedDict):
     may_have_ended: NotRequired[bool]
     stopped_state: NotRequired[str | None]
     recovered_as: NotRequired[str | None]
+    last_running_unix_seconds: NotRequired[int | None]
 
 
 class StrandedJob(TypedDict):

@@ -58,6 +58,8 @@ class Session:
         self._machines_expire_at = -inf
         """Until when `many_steps` may reuse `_machines`."""
         self._has_many_steps = False
+        self._answers: dict[str, tuple[float, Any]] = {}
+        """The results of `ask_nodes`, and until when `many_steps` may reuse each."""
         self._log: VerifiedLog | None = None
 
     @contextmanager
@@ -80,6 +82,7 @@ class Session:
             yield
         finally:
             self._has_many_steps = False
+            self._answers.clear()
 
     def machines(self, *, is_fresh: bool = False) -> "tuple[InventoryNode, ...]":
         """Return the cluster's nodes. Raises as `read_machines` does."""
@@ -93,6 +96,16 @@ class Session:
             self._machines = nodes
             self._machines_expire_at = monotonic_seconds() + len(nodes) * _REUSE_SECONDS_PER_NODE
         return nodes
+
+    def ask_nodes(self, name: str, ask: Callable[[], _T], nodes_count: int) -> _T:
+        """Like `fetch`, for many nodes' answers. `many_steps` reuses it as it does `machines`."""
+        expires_at, answer = self._answers.get(name, (-inf, None))
+        if monotonic_seconds() >= expires_at:
+            answer = self.fetch(name, ask)
+            if self._has_many_steps:
+                expires_at = monotonic_seconds() + nodes_count * _REUSE_SECONDS_PER_NODE
+                self._answers[name] = expires_at, answer
+        return cast("_T", answer)
 
     def fetch(self, name: str, read: Callable[[], _T], *, is_fresh: bool = False) -> _T:
         """Return what `read` returns or, within a snapshot, what it returned before."""

@@ -40,6 +40,7 @@ from esnode.readings.schemas._migrations import (
     StrandedJob,
 )
 from esnode.runtime.clock import monotonic_seconds
+from esnode.runtime.times import utc_text
 from esnode.sdk._base.context import PowerContext, fetch_context, poll_context
 from esnode.sdk._base.errors import Incomplete, InvalidRequest, Rejected, Unreachable
 from esnode.sdk._base.log import log_heads
@@ -411,6 +412,11 @@ def job_action(job: RecoveryJob) -> str:
     action = _RESUMES.get(job["resumes_from"] or "", "resume on {to}")
     if job.get("is_held_after_crashes"):
         action = _HOLDS
+    if last := job.get("last_running_unix_seconds"):
+        # The advice stays last, because it ends in a command.
+        outcome, separator, advice = action.partition(". ")
+        known = f"last known to run at {utc_text(last)}; it may have ended since"
+        action = f"{outcome} ({known}){separator}{advice}"
     return action.format(to=job["to_name"], id=job["id"])
 
 

@@ -16,8 +16,11 @@ Terms:
 """
 
 from collections.abc import Collection, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from dataclasses import dataclass
 from enum import Enum, auto
+from functools import partial
 from typing import NamedTuple
 
 from cluster.base.ids import NodeId
@@ -29,14 +32,20 @@ from cluster.rack.ledger._fallback import Fallback
 from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.ledger.layout import Layout
 from cluster.rack.units import PowerDomainId
+from esnode.client import AgentRefused, AgentUnreachable
 from esnode.power.admin.errors import PowerCommandError
+from esnode.power.admin.inventory import InventoryNode
 from esnode.power.site.changes import budget_of
 from esnode.power.site.names import name_in_file
+from esnode.readings._routes.node import STATUS
 from esnode.runtime.clock import unix_seconds
 from esnode.sdk._base.context import PowerContext, read_domain_power
+from esnode.sdk._base.node_reader import NodeReader
 from esnode.sdk._base.rollout import SiteGoal, rollout
 from esnode.sdk._base.session import Session
 from esnode.sdk._base.text import budget_text
+
+_CONCURRENT_READS = 16
 
 
 def pending_limits(
@@ -199,31 +208,44 @@ def is_majority(nodes: Sequence[NodeId], absent: Collection[NodeId]) -> bool:
     return 2 * len(absent) < len(nodes)
 
 
-def minority_refusals(context: PowerContext) -> dict[PowerDomainId, str]:
-    """Return, by part of a divided domain, why that part's budget must not be raised now.
+def check_majority(session: Session, context: PowerContext, part: PowerDomainId) -> None:
+    """Refuse to raise a part of a divided domain unless most of the domain's nodes answer now.
 
-    If this node reaches only a minority of the domain's nodes, the network may be partitioned, and
-    an operator on the other side could assign the same watts to another part.
+    Otherwise the network may be partitioned, and an operator on the other side could assign the
+    same watts to another part. Gossip would show a partition only seconds later.
     """
     divided = context.divided_domains
     configs = context.domain_configs
-    reporting = {node.node_id for node in context.machines if node.is_reporting}
-    refusals: dict[PowerDomainId, str] = {}
     for whole in divided:
-        leaves = leaves_of(whole, divided)
-        nodes = [node for key in leaves if key in configs for node in configs[key].holders]
-        absent = set(nodes) - reporting
-        if is_majority(nodes, absent):
+        if part not in (leaves := leaves_of(whole, divided)):
             continue
-        for key in leaves:
-            refusals.setdefault(
-                key,
-                f"{name_in_file(key)} cannot be raised while this node reaches only "
+        nodes = [node for key in leaves if key in configs for node in configs[key].holders]
+        ask = partial(_without_answer, session, context, nodes)
+        absent = session.ask_nodes(f"answers in {whole}", ask, len(nodes))
+        if not is_majority(nodes, absent):
+            raise PowerCommandError(
+                f"{name_in_file(part)} cannot be raised while this node reaches only "
                 f"{len(nodes) - len(absent):,} of the {len(nodes):,} nodes of "
                 f"{name_in_file(whole)}. Run this on a node that reaches most of them; see "
                 "`esnode cluster status`",
             )
-    return refusals
+
+
+def _without_answer(
+    session: Session, context: PowerContext, nodes: Sequence[NodeId]
+) -> set[NodeId]:
+    """Ask the nodes until most have answered, and return the rest."""
+    absent = set(nodes)
+
+    def ask(machine: InventoryNode) -> None:
+        if not is_majority(nodes, absent):
+            with suppress(AgentRefused, AgentUnreachable):
+                NodeReader(session.endpoint, session.endpoint, machine)(STATUS)
+                absent.discard(machine.node_id)
+
+    with ThreadPoolExecutor(_CONCURRENT_READS) as pool:
+        list(pool.map(ask, [machine for machine in context.machines if machine.node_id in absent]))
+    return absent
 
 
 def check_division_holds(session: Session, context: PowerContext, config: DomainConfig) -> None:
@@ -250,5 +272,4 @@ def check_division_holds(session: Session, context: PowerContext, config: Domain
                 f"{name_in_file(config.domain_id)} cannot be raised until the lowered parts of "
                 f"{name_in_file(whole)} hold ({result.reason}); see `esnode power site status`"
             )
-    if refusal := minority_refusals(context).get(config.domain_id):
-        raise PowerCommandError(refusal)
+    check_majority(session, context, config.domain_id)

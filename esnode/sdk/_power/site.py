@@ -62,8 +62,8 @@ from esnode.sdk._power import budgets
 from esnode.sdk._power.bounds import (
     Kind,
     Planned,
+    check_majority,
     compare_bounds,
-    minority_refusals,
 )
 from esnode.sdk._power.circuits import apply_step
 from esnode.sdk._power.domain_departure import has_left, plan_departure
@@ -610,7 +610,6 @@ def _refusals(
     lowered = {change.domain_id for change in changes if change.action is Action.LOWER}
     pending = {key for key, config in context.domain_configs.items() if config.layout.pending}
     divided = context.divided_domains
-    in_minority = minority_refusals(context)
     reshaped: set[PowerDomainId] = set()
     for change in changes:
         racks = {*change.racks, *(site[change.domain_id].racks if change.domain_id in site else ())}
@@ -646,8 +645,7 @@ def _refusals(
                 ):
                     plan_departure(session, change.domain_id, change.racks)
                 elif is_in_division:
-                    if refusal := in_minority.get(change.domain_id):
-                        raise PowerCommandError(refusal)
+                    check_majority(session, context, change.domain_id)
                 elif change.after and is_ready and not is_dependent:
                     _plan_budget(session, change, change.after)
         except EsnodeError as error:
