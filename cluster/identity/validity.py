@@ -1,7 +1,8 @@
 """Certificate expiry and revocation.
 
-An expired node raises an alert and gets no jobs from its peers. It stays a member and keeps trading
-power, because no clock may take a share away. Only revocation or removal ends membership.
+In a cluster with an issuer, an expired node raises an alert and gets no jobs from its peers. It
+stays a member and keeps trading power, because no clock may take a share away. Only revocation or
+removal ends membership.
 """
 
 from enum import StrEnum
@@ -66,18 +67,20 @@ def certificate_status(identity: NodeIdentity, now_unix_seconds: int) -> Certifi
     """Return a node's effective roles and any expiry alert."""
     validity = validity_at(identity.window, now_unix_seconds)
     subject = f"certificate of {identity.name} in rack {identity.rack}"
+    # A plain `renew` needs a working issuer, which would have renewed the certificate by now.
+    advice = (
+        f"run `esnode cluster invite --rack {identity.rack} --uses 1 | ssh {identity.name} "
+        "sudo esnode cluster renew`"
+    )
     match validity:
         case Validity.CURRENT:
             return CertificateStatus(validity=validity, roles=identity.roles, alarm=None)
         case Validity.ENDING:
             days = (identity.window.end_unix_seconds - now_unix_seconds) // _DAY_SECONDS
-            alarm = f"{subject} expires in {days} days; run `esnode cluster renew` on that node"
+            alarm = f"{subject} expires in {days} days; {advice}"
             return CertificateStatus(validity=validity, roles=identity.roles, alarm=alarm)
         case Validity.ENDED:
-            alarm = (
-                f"{subject} has expired, so the node gets no jobs from its peers; "
-                "run `esnode cluster renew` on that node"
-            )
+            alarm = f"{subject} has expired, so the node gets no jobs from its peers; {advice}"
             return CertificateStatus(validity=validity, roles=(), alarm=alarm)
         case Validity.NOT_YET:
             alarm = f"{subject} is not valid yet; check clock synchronization"

@@ -195,6 +195,8 @@ tests:
       - {series: 'esnode_migrations_total{instance="n2",result="released"}', values: 0+1x40}
       - {series: 'esnode_cluster_certificate_end_time_seconds{instance="n1"}', values: 2500000x40}
       - {series: 'esnode_cluster_certificate_end_time_seconds{instance="n2"}', values: 2700000x40}
+      - {series: 'esnode_cluster_certificate_end_time_seconds{instance="n3"}', values: 2500000x40}
+      - {series: 'esnode_cluster_certificate_expiry_enforced{instance="n3"}', values: 0x40}
     promql_expr_test:
       - expr: ALERTS{alertstate="firing"}
         eval_time: 4m

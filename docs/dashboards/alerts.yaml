@@ -183,12 +183,12 @@ groups:
           runbook: Run `esnode migrations` on the node to see the step. Check the destination and its disk space.
 
       - alert: EsnodeCertificateExpiring
-        expr: esnode_cluster_certificate_end_time_seconds - time() < 30 * 86400
+        expr: esnode_cluster_certificate_end_time_seconds - time() < 30 * 86400 unless esnode_cluster_certificate_expiry_enforced == 0
         for: 10m
         labels: {severity: warning}
         annotations:
           summary: "The certificate of {{ $labels.instance }} expires within 30 days, or has expired."
-          runbook: Run `esnode cluster renew` on the node, with a new invite if the cluster has no issuer.
+          runbook: Run `esnode cluster renew` on the node with a new invite, and check the rack's issuer.
 
   - name: esnode-gpu
     rules:

@@ -82,7 +82,7 @@ class ClusterPeers:
             node_id=identity.node_id,
             name=identity.name,
             rack=identity.rack,
-            has_expired=_has_expired(identity),
+            has_expired=_has_expired(self._cluster, identity),
         )
 
     def others(self) -> tuple[PeerNode, ...]:
@@ -128,7 +128,7 @@ class ClusterPeers:
             free_gpus = _free_gpus_by_rack(host)
             peers = sorted(
                 (
-                    _peer_node(host, member, status, free_gpus)
+                    _peer_node(self._cluster, host, member, status, free_gpus)
                     for member, status in queries.statuses(host.now)
                 ),
                 key=lambda peer: peer.node_id,
@@ -283,12 +283,17 @@ class ClusterPeers:
         return () if identity is None else identity.roles
 
 
-def _has_expired(identity: NodeIdentity | None) -> bool:
-    return identity is not None and identity.window.end_unix_seconds < unix_seconds()
+def _has_expired(cluster: ClusterService, identity: NodeIdentity | None) -> bool:
+    has_ended = identity is not None and identity.window.end_unix_seconds < unix_seconds()
+    return has_ended and cluster.renewer._is_expiry_enforced()
 
 
 def _peer_node(
-    host: "ClusterHost", member: "Member", status: MemberState, free_gpus: dict[RackId, int]
+    cluster: ClusterService,
+    host: "ClusterHost",
+    member: "Member",
+    status: MemberState,
+    free_gpus: dict[RackId, int],
 ) -> PeerNode:
     roster = host.peer.roster
     identity = member.identity
@@ -302,7 +307,7 @@ def _peer_node(
         free_gpus_of_rack=free_gpus.get(identity.rack),
         has_left=status in (MemberState.LEFT, MemberState.REMOVED),
         is_replaced=not is_live and (identity.name, identity.node_id) in roster.log.forgotten,
-        has_expired=_has_expired(roster.identity_of(identity.node_id)),
+        has_expired=_has_expired(cluster, roster.identity_of(identity.node_id)),
     )
 
 

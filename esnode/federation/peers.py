@@ -47,7 +47,7 @@ class PeerNode:
     serial: int | None = None
     """The serial number of the node's certificate; set only by `ClusterPeers.roster`."""
     has_expired: bool = False
-    """The node's certificate has expired, by this node's clock."""
+    """The node's certificate has expired, by this node's clock, and the cluster has an issuer."""
 
 
 class MigrationPeers(Protocol):

@@ -4,10 +4,12 @@ A member with a delegated issuer can only reissue certificates with the same key
 roles. Nodes request renewal automatically before their certificate expires.
 """
 
+import os
 import random
 import secrets
 from collections.abc import Iterable
 from functools import partial
+from math import inf
 from pathlib import Path
 from typing import TYPE_CHECKING, Protocol
 
@@ -22,6 +24,7 @@ from cluster.identity.certificates import ParsedCertificate
 from cluster.identity.chains import NodeIdentity
 from cluster.identity.credentials import load_issuer, save_issuer, save_renewal
 from cluster.identity.enrolment import IssuerKeys, NodeKeys, adopt, open_invite, renew_by_issuer
+from cluster.identity.extensions import CertificateKind
 from cluster.identity.keyring import read_certificate
 from cluster.identity.tokens import parse_token
 from cluster.identity.validity import IN_FORCE, validity_at
@@ -41,6 +44,7 @@ RENEWAL = "renewal"
 RENEW_BEFORE_SECONDS = 60 * 86_400
 """Renewal starts this long before expiry; the expiry warning starts at half of it."""
 CHECK_INTERVAL_SECONDS = 3600.0
+_ISSUER_CACHE_SECONDS = 10.0
 CANDIDATES_MAX = 32
 """Members tried per attempt, rack peers first. Non-issuers refuse immediately."""
 
@@ -74,6 +78,22 @@ class CertificateRenewer:
         self._rng = random.Random(secrets.randbits(64))
         self._refused: dict[int, None] = {}
         """Serial numbers of issuers whose certificates were rejected."""
+        self._has_issuer = False
+        self._issuer_checked_seconds = -inf
+
+    def _is_expiry_enforced(self) -> bool:
+        """Whether this node is an issuer, or an issuer has signed any member's certificate.
+
+        Without an issuer nothing renews a certificate, so its expiry would only stop the jobs.
+        """
+        host = self._membership.host
+        if host is not None and host.now >= self._issuer_checked_seconds + _ISSUER_CACHE_SECONDS:
+            self._issuer_checked_seconds = host.now
+            self._has_issuer = os.path.exists(self._folder / ISSUER_KEY) or any(
+                identity.rights.kind is CertificateKind.ISSUER
+                for identity in host.peer.roster.identities().values()
+            )
+        return self._has_issuer
 
     async def run(self) -> None:
         """Periodically renew the certificate if it is due, until cancelled."""

@@ -53,6 +53,7 @@ def cluster_stats(cluster_service: ClusterService) -> ClusterStats | None:
         signature_checks_total=gossip.checks_total,
         operator_records=len(host.peer.roster.log.records),
         certificate_end_time_seconds=float(identity.window.end_unix_seconds),
+        is_expiry_enforced=cluster_service.renewer._is_expiry_enforced(),
         operator_key_end_times_seconds=tuple(
             ((name,), window.end_unix_seconds)
             for name, window in latest_keys(host.peer.roster.log.operators.values()).items()

@@ -78,6 +78,8 @@ class ClusterFaults:
     operators: tuple[OperatorIdentity, ...] = ()
     tcp_only: frozenset[NodeId] = frozenset()
     """The failed members that answer on TCP."""
+    is_expiry_enforced: bool = True
+    """False in a cluster without a certificate issuer."""
 
 
 def find_warnings(
@@ -104,7 +106,7 @@ def find_warnings(
         *_node_warnings(rows, faults),
         *_condition_warnings(rows, faults.now_unix_seconds),
         *_name_warnings(rows, faults),
-        *_certificate_warnings(rows, faults),
+        *_certificate_warnings(rows, racks, faults),
         *_version_warnings(rows, racks),
     ]
     # A rack is not dark if one of its nodes answers on TCP.
@@ -463,20 +465,19 @@ def _name_warnings(rows: Sequence[NodeRow], faults: ClusterFaults) -> Iterator[C
 
 
 def _certificate_warnings(
-    rows: Sequence[NodeRow], faults: ClusterFaults
+    rows: Sequence[NodeRow], racks: Sequence[RackRow], faults: ClusterFaults
 ) -> Iterator[ClusterWarning]:
-    severities = {
-        Validity.ENDING: "info",
-        Validity.ENDED: "warning",
-        Validity.NOT_YET: "warning",
-    }
+    # Older agents refuse an expired node even without an issuer.
+    is_enforced = faults.is_expiry_enforced or any(
+        release < (0, 9) for release in _releases(rows, racks)
+    )
     for row in rows:
         if row.identity is None or row.status in DEPARTED_STATES:
             continue
         status = certificate_status(row.identity, int(faults.now_unix_seconds))
-        if status.alarm is not None:
+        if status.alarm is not None and (is_enforced or status.validity is Validity.NOT_YET):
             code = WarningCode(f"certificate-{status.validity}")
-            yield _warning(code, severities[status.validity], row.name, status.alarm)
+            yield _warning(code, "warning", row.name, status.alarm)
     for code, severity, text in key_warnings(faults.operators, faults.now_unix_seconds):
         yield _warning(code, severity, "cluster", text)
 
@@ -485,9 +486,7 @@ def _version_warnings(
     rows: Sequence[NodeRow], racks: Sequence[RackRow]
 ) -> Iterator[ClusterWarning]:
     """Agents more than one minor version apart are not tested together."""
-    versions = dict.fromkeys(row.state.agent_version for row in rows if row.state is not None)
-    versions |= dict.fromkeys(name for rack in racks for name, _ in rack.state.versions)
-    releases = {release: text for text in versions if (release := _release(text)) is not None}
+    releases = _releases(rows, racks)
     if not releases:
         return
     oldest = min(releases)
@@ -497,6 +496,12 @@ def _version_warnings(
     if oldest_major != newest_major or newest_minor - oldest_minor > 1:
         text = f"agents run {releases[oldest]} and {releases[newest]}; update the older ones"
         yield _warning(WarningCode.VERSION_SKEW, "warning", "cluster", text)
+
+
+def _releases(rows: Sequence[NodeRow], racks: Sequence[RackRow]) -> dict[tuple[int, int], str]:
+    versions = dict.fromkeys(row.state.agent_version for row in rows if row.state is not None)
+    versions |= dict.fromkeys(name for rack in racks for name, _ in rack.state.versions)
+    return {release: text for text in versions if (release := _release(text)) is not None}
 
 
 def _release(version: str) -> tuple[int, int] | None:

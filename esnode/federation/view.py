@@ -277,6 +277,7 @@ class ClusterView:
                 is_contested=gossip.is_contested,
                 now_unix_seconds=now,
                 operators=tuple(host.peer.roster.log.operators.values()),
+                is_expiry_enforced=self._cluster.renewer._is_expiry_enforced(),
                 freezes=active_freezes(host.peer.roster.log),
             ),
             now_unix_seconds=now,

@@ -13,6 +13,7 @@ from cluster.base.ids import parse_node_name
 from cluster.identity.admission_rules import check_time
 from cluster.identity.enrolment import open_invite
 from cluster.identity.tokens import TOKEN_CHARACTERS_MAX, InviteToken, parse_token
+from cluster.identity.validity import WARNING_SECONDS
 from cluster.rack.conditions import Condition, ConditionKind
 from esnode.inputs.errors import BadDocument
 from esnode.inputs.files import read_file
@@ -24,7 +25,8 @@ MEMBER_LABEL = "esnode.io/member"
 """On each node whose agent is a cluster member."""
 _LISTED_MAX = 20
 _SEEDS_MAX = 3
-_WARNING_SECONDS = 7 * 86_400
+_SHORT_WARNING_SECONDS = 7 * 86_400
+"""For an invite of under 60 days, which would otherwise warn for most of its life."""
 
 
 def secret_files(folder: Path) -> dict[str, Path]:
@@ -68,14 +70,16 @@ def select_invite(
 
 
 def expiring_invite(path: Path, now_unix_seconds: float) -> Condition | None:
-    """Return a warning if the invite is invalid, has expired, or expires within a week."""
+    """Return a warning if the invite is invalid, has expired, or expires within a month."""
     try:
         token = parse_token(read_file(str(path), 2 * TOKEN_CHARACTERS_MAX).strip())
-        until = open_invite(token).rights.terms.admit_until_unix_seconds or 0
+        rights = open_invite(token).rights
     except (BadDocument, PeerFault):
         problem = "is invalid"
     else:
-        if until - now_unix_seconds > _WARNING_SECONDS:
+        until = rights.terms.admit_until_unix_seconds or 0
+        is_short = until - rights.window.begin_unix_seconds < 2 * WARNING_SECONDS
+        if until - now_unix_seconds > (_SHORT_WARNING_SECONDS if is_short else WARNING_SECONDS):
             return None
         problem = f"{'expires' if until > now_unix_seconds else 'expired'} at {utc_text(until)}"
     message = f"The invite {path.name} {problem}; new and reimaged nodes need it to join"

@@ -58,6 +58,7 @@ CLUSTER = (
         ("cluster_signature_checks_total", "counter", "Signatures checked.", _one(lambda c: c.signature_checks_total)),
         ("cluster_operator_records", "gauge", "Accepted records in this node's operator log.", _one(lambda c: c.operator_records)),
         ("cluster_certificate_end_time_seconds", "gauge", "Unix time at which this node's certificate expires.", _one(lambda c: c.certificate_end_time_seconds)),
+        ("cluster_certificate_expiry_enforced", "gauge", "1 if the cluster has an issuer, so that a node with an expired certificate gets no jobs.", _one(lambda c: c.is_expiry_enforced)),
     ),
     *_family(("operator",), ("cluster_operator_key_end_time_seconds", "gauge", "Unix time at which an operator's key expires.", _each(lambda c: c.operator_key_end_times_seconds))),
     *_family(("result",), ("cluster_view_comparisons_total", "counter", "Membership digests in pings and acks compared with the local digest, by result (equal, different).", _each(lambda c: c.view_comparisons_total))),

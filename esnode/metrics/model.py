@@ -99,6 +99,7 @@ class ClusterStats:
     datagram_errors_total: tuple[Sample, ...] = ()
     rejected_total: tuple[Sample, ...] = ()
     stream_requests_total: tuple[Sample, ...] = ()
+    is_expiry_enforced: bool = True
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -29,7 +29,12 @@ _DETAIL_SECONDS = 3.0
 _ALL_DETAILS_SECONDS = 10.0
 _REPLACE_KEY = (
     "Run `esnode cluster operator add NEW_NAME --role ROLE` with the old key's role and racks, "
-    "then `esnode cluster operator remove OLD_NAME`."
+    "copy its two `operator.*` files over the old ones, "
+    "then run `esnode cluster operator remove OLD_NAME`."
+)
+_RENEW = (
+    "Run that command where the operator keys are. To renew by itself, rack {rack} needs a working "
+    "issuer; see `esnode cluster issuer --help`."
 )
 _K = ConditionKind
 _RACK_KINDS = (
@@ -153,8 +158,8 @@ _NEXT_STEPS = {
     "no-stream": "Check that the peers of {node} run, and that it can reach their cluster port on "
     "TCP and UDP.",
     "identity": "Review `esnode cluster log`.",
-    "certificate-ending": "Run `esnode cluster renew` on {node}.",
-    "certificate-ended": "Run `esnode cluster renew` on {node}.",
+    "certificate-ending": _RENEW,
+    "certificate-ended": _RENEW,
     "operator-key-ending": _REPLACE_KEY,
     "operator-key-ended": _REPLACE_KEY,
     "certificate-not-yet": "Correct the clock of {node}.",

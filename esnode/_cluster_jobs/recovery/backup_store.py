@@ -60,7 +60,8 @@ class BackupStore:
 
     `answer` persists what a peer sends, one file for each job and owner. An owner's closing record
     can be lost, so `run` also compares the open backups with the nodes' own records (`_reconcile`).
-    A backup that no node knows is an *orphan*, and is closed after `_ORPHAN_SECONDS`.
+    A backup that no node knows is an *orphan*, and is closed after `_ORPHAN_SECONDS` unless an
+    operator can still recover its job.
     """
 
     ownership: OwnershipMonitor
@@ -257,12 +258,18 @@ class BackupStore:
             self._reconciled |= answers.keys() & {node}
         return orphans
 
+    def _awaits_recovery(self, backup: JobBackup) -> bool:
+        """Whether this is the spec of a removed node's job, and neither recovered nor cancelled."""
+        is_member = any(peer.node_id.hex() == backup.node for peer in self.roster())
+        return bool(backup.work) and not is_member and not self._is_reclaimed(backup)
+
     async def _expire(self) -> None:
         now = trio.current_time()
         jobs = self.ownership.work.job_table
         for (job, node), since in self._orphaned_at.items():
-            if now - since > _ORPHAN_SECONDS:
-                await self._close(self._backups[job][node])
+            backup = self._backups[job][node]
+            if now - since > _ORPHAN_SECONDS and not self._awaits_recovery(backup):
+                await self._close(backup)
         async with self._writing:
             # The journal's record of a migrated job says nothing about its end.
             closed = [

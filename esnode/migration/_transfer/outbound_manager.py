@@ -59,7 +59,7 @@ _NOT_HERE = {
     Phase.HANDED: "the job is being handed to {to}",
     Phase.ENDED: "the job has ended",
 }
-EXPIRED = "the destination's certificate has expired; run `esnode cluster renew` there"
+EXPIRED = "the destination's certificate has expired; see `esnode cluster alerts`"
 
 
 def why_immovable(job: Job) -> str:

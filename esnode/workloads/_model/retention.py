@@ -1,4 +1,4 @@
-"""Expires the records of finished jobs.
+"""Expires the records of finished jobs. A job that waits for `job resume` is not finished.
 
 Expiry deletes a job's logs and lets its id run again, so retention must outlast client retries. Age
 counts only the agent's running time; clock steps and downtime do not age a job.
@@ -20,7 +20,7 @@ from esnode.runtime.expiry_clock import ExpiryClock
 from esnode.workloads._model.ids import JobId
 from esnode.workloads._model.job import InvalidJobTransition, Job, Phase
 from esnode.workloads._model.journal import JobJournal
-from esnode.workloads._model.records import JobExpired
+from esnode.workloads._model.records import JobExpired, Result
 from esnode.workloads._model.state import JobTable
 
 ENDED_KEPT_MAX = 1000
@@ -84,14 +84,8 @@ def expiry_records(job_table: JobTable, seen: RetentionClock) -> tuple[JobExpire
         JobExpired(job=job.id, epoch=job.epoch, at_unix_seconds=seen.last_unix_seconds)
         for number, job in enumerate(finished)
         if (age_seconds := seen.age_seconds(job)) > ENDED_KEPT_SECONDS
-        or (number < excess and not _is_kept_in_full(job) and age_seconds > RECENT_SECONDS)
+        or (number < excess and not job.from_node and age_seconds > RECENT_SECONDS)
     )
-
-
-def _is_kept_in_full(job: Job) -> bool:
-    """Return whether a job is kept for the whole retention time, however many jobs have ended."""
-    has_checkpoint = job.spec is not None and job.spec.checkpoint == "app"
-    return bool(job.from_node) or (job.is_unfinished and has_checkpoint)
 
 
 async def run_retention(
@@ -150,4 +144,10 @@ def _is_over(job: Job) -> bool:
     """Return whether a job is finished and no retried migration commit could rerun it."""
     if job.from_node and not job.is_settled:
         return False
-    return job.phase in (Phase.ENDED, Phase.GONE, Phase.DECLINED)
+    return job.phase in (Phase.ENDED, Phase.GONE, Phase.DECLINED) and not _awaits_resume(job)
+
+
+def _awaits_resume(job: Job) -> bool:
+    """Return whether a job stays until it is cancelled. A failed one must have progress to lose."""
+    has_checkpoint = job.spec is not None and job.spec.checkpoint == "app"
+    return job.is_unfinished and (has_checkpoint or job.result is not Result.FAILED)

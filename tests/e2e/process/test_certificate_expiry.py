@@ -1,4 +1,4 @@
-"""A node's certificate expires while its rack runs."""
+"""A node's certificate expires while its rack, which has an issuer, runs."""
 
 import random
 from contextlib import ExitStack
@@ -6,7 +6,7 @@ from contextlib import ExitStack
 import pytest
 
 from cluster.base.ids import RackId
-from cluster.identity.credentials import load_operator
+from cluster.identity.credentials import load_operator, save_issuer
 from cluster.identity.enrolment import INVITE_LIFETIME_DAYS, InviteOptions, issue_invite
 from cluster.identity.tokens import format_token
 from esnode.runtime.clock import unix_seconds
@@ -22,6 +22,8 @@ def test_expired_node_keeps_its_cap_and_gets_no_jobs(tmp_path):
         rack = MovingRack(tmp_path, stack, ("--jobs-to-peers=false",))
         rack.names = ("gpu-01", "gpu-02")
         rack.form()
+        issuer = rack.run("cluster", "issuer", "make", "--rack", "r01")
+        save_issuer(rack.state_dir("gpu-01") / "identity", issuer.encode())
         (folder,) = (path.parent for path in tmp_path.rglob("authority.key"))
         address = rack.agents["gpu-01"].get("/v1/cluster").json()["nodes"][0]["address"]
         rack.start("gpu-03")

@@ -16,6 +16,7 @@ from tests.support.builders.identities import DAY, HOUR, NOW, Lab
 LAB = Lab()
 NODE = LAB.join(LAB.invite(lifetime_days=100), "gpu-17").identity
 BEGIN, END = NODE.window.begin_unix_seconds, NODE.window.end_unix_seconds
+RENEW = "run `esnode cluster invite --rack r01 --uses 1 | ssh gpu-17 sudo esnode cluster renew`"
 
 
 def test_validity_starts_an_hour_early_and_ends_with_the_invite() -> None:
@@ -38,16 +39,14 @@ def test_validity_starts_an_hour_early_and_ends_with_the_invite() -> None:
             END - 30 * DAY + 1,
             Validity.ENDING,
             ("power", "work"),
-            "certificate of gpu-17 in rack r01 expires in 29 days; run `esnode cluster renew` on "
-            "that node",
+            "certificate of gpu-17 in rack r01 expires in 29 days; " + RENEW,
             id="less-than-30-days-left",
         ),
         pytest.param(
             END,
             Validity.ENDING,
             ("power", "work"),
-            "certificate of gpu-17 in rack r01 expires in 0 days; run `esnode cluster renew` on "
-            "that node",
+            "certificate of gpu-17 in rack r01 expires in 0 days; " + RENEW,
             id="last-second",
         ),
         pytest.param(
@@ -55,7 +54,7 @@ def test_validity_starts_an_hour_early_and_ends_with_the_invite() -> None:
             Validity.ENDED,
             (),
             "certificate of gpu-17 in rack r01 has expired, so the node gets no jobs from its "
-            "peers; run `esnode cluster renew` on that node",
+            "peers; " + RENEW,
             id="after",
         ),
     ],

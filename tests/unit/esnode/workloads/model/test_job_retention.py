@@ -5,11 +5,13 @@ import json
 import pytest
 import trio
 
+from cluster.base.structs import replace
 from esnode.workloads._model import retention
 from esnode.workloads._model.journal import JobJournal
+from esnode.workloads._model.records import Result
 from esnode.workloads._model.retention import NAME, RetentionClock, expiry_records, run_retention
 from esnode.workloads._model.state import JobTable
-from tests.support.builders.job_records import JOB, NOW, ended, submitted
+from tests.support.builders.job_records import JOB, NOW, SPEC, ended, submitted
 
 HOUR, DAY = 3600.0, 86_400.0
 
@@ -121,3 +123,21 @@ async def test_repeated_small_clock_steps_expire_no_job(tmp_path, monkeypatch):
         await run_retention(journal, stepping_clock, {})
 
     assert journal.table.get(JOB) is not None
+
+
+@pytest.mark.parametrize(
+    ("result", "checkpoint", "is_kept"),
+    [
+        (Result.STOPPED, "none", True),
+        (Result.INTERRUPTED, "none", True),
+        (Result.FAILED, "app", True),
+        (Result.FAILED, "none", False),
+        (Result.SUCCEEDED, "app", False),
+    ],
+)
+def test_job_that_waits_for_a_resume_never_expires(first, monkeypatch, result, checkpoint, is_kept):
+    monkeypatch.setattr(retention, "ENDED_KEPT_MAX", 0)
+    spec = replace(SPEC, checkpoint=checkpoint)
+    table = JobTable([submitted(spec=spec), ended(result=result)])
+
+    assert bool(expiry_records(table, looked(first, 30))) is not is_kept
