@@ -211,7 +211,10 @@ class ClusterHost:
             StorageError: startup state could not be read or written; nothing was sent.
         """
         stored = await trio.to_thread.run_sync(
-            self._state_store.begin, self.keys.identity.node_id, abandon_on_cancel=True
+            self._state_store.begin,
+            self.keys.identity.node_id,
+            abandon_on_cancel=True,
+            limiter=trio.CapacityLimiter(1),
         )
         self.losses = stored.losses
         for note in (*stored.notes, *stored.losses):

@@ -16,6 +16,8 @@ from cluster.identity.enrolment import NodeKeys, OpenedInvite, join, renew
 
 LEFT = "left"
 """Marker file in the identity directory of a node that has left."""
+_NAME_SHARED = "name-shared"
+"""Beside that marker, if another member had the same name then."""
 
 
 class EnrolmentRefused(PeerFault):
@@ -38,6 +40,10 @@ def mark_left(folder: Path, *, by: str = "") -> None:
     replace_file(folder / LEFT, lines.encode(errors="replace"))
 
 
+def _allow_renaming(folder: Path) -> None:
+    replace_file(folder / _NAME_SHARED, b"")
+
+
 def _left_by(folder: Path) -> str | None:
     """Return the user who made the node leave, if the marker names one."""
     try:
@@ -50,6 +56,7 @@ def _left_by(folder: Path) -> str | None:
 def unmark_left(folder: Path) -> None:
     """Remove the marker, so that the agent starts as a cluster member."""
     try:
+        (folder / _NAME_SHARED).unlink(missing_ok=True)
         (folder / LEFT).unlink(missing_ok=True)
     except OSError as error:
         raise CredentialsError(f"{folder / LEFT}: {error.strerror}") from error
@@ -77,11 +84,12 @@ def enrol_node(
     now_unix_seconds: int,
     random_bytes: RandomBytes,
 ) -> NodeKeys:
-    """Enrol this machine. A node that left rejoins with its existing key, unless it is renamed.
+    """Enrol this machine. A node that left rejoins with its existing key.
+
+    A node that left while another member had its name may take a new name, and gets a new key.
 
     Raises:
-        EnrolmentRefused: the machine is already a member, had another cluster, or holds power
-            shares under another name.
+        EnrolmentRefused: the machine is already a member, or had another name or cluster.
         PeerFault: the invite is invalid.
     """
     if not is_node(folder):
@@ -93,9 +101,8 @@ def enrol_node(
         raise EnrolmentRefused(f"{_describe_node(stored_keys)} already; its keys are in {folder}")
     is_other = invite.authority.cluster_id != stored_keys.authority.cluster_id
     is_renamed = name != stored_keys.identity.name
-    # A ledger's shares belong to the old key, and only an operator can pass them on.
-    has_ledger = any(folder.parent.glob("power/ledger-*"))
-    if is_renamed and not is_other and not has_ledger:
+    # Otherwise a mistyped name would cost a node its key, and with it its power shares.
+    if is_renamed and not is_other and os.path.lexists(folder / _NAME_SHARED):
         node = join(invite, name, now_unix_seconds=now_unix_seconds, random_bytes=random_bytes)
         archive_identity(folder.parent, now_unix_seconds=now_unix_seconds)
         save_node(folder, node)

@@ -64,6 +64,7 @@ class ConditionKind(StrEnum):
     TCP_RETRANSMISSIONS = "tcp_retransmissions"
     SWAP = "swap"
     RESOURCE_LOW = "resource_low"
+    FOLDER_HUNG = "folder_hung"
     FAILED_SOURCE = "failed_source"
     STALLED_SOURCE = "stalled_source"
     GPU_EXCLUDED = "gpu_excluded"
@@ -226,6 +227,7 @@ KIND_TRAITS: dict[str, KindTraits] = {
     _K.RESOURCE_LOW: KindTraits(
         _WARNING, "Disk space, inodes, memory or processes run low", is_cluster_warning=True
     ),
+    _K.FOLDER_HUNG: KindTraits(_WARNING, "A job's folder does not answer", is_cluster_warning=True),
     _K.FAILED_SOURCE: KindTraits(_WARNING, "A collector is failing", is_cluster_warning=True),
     _K.STALLED_SOURCE: KindTraits(
         _WARNING, "A collector is not responding", is_cluster_warning=True

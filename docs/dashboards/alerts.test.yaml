@@ -272,6 +272,7 @@ tests:
       - {series: 'esnode_node_condition{kind="driver_mismatch",severity="critical"}', values: 1x20}
       - {series: 'esnode_node_condition{kind="fabric_not_ready",severity="critical"}', values: 1x20}
       - {series: 'esnode_node_condition{kind="supply_fault",severity="warning"}', values: 1x20}
+      - {series: 'esnode_node_condition{kind="folder_hung",severity="warning"}', values: 1x20}
       - {series: 'esnode_node_condition{kind="hardware_fault",severity="warning"}', values: 1x20}
       - {series: 'esnode_node_condition{kind="hardware_degraded",severity="warning"}', values: 1x20}
       - {series: 'esnode_node_condition{instance="n9",kind="power_fallback",subject="rack:r01"}', values: 1x20}
@@ -301,6 +302,7 @@ tests:
           - {value: 1, labels: 'ALERTS{alertstate="firing",alertname="EsnodeDriverMismatch",severity="critical",kind="driver_mismatch"}'}
           - {value: 1, labels: 'ALERTS{alertstate="firing",alertname="EsnodeFabricNotReady",severity="critical",kind="fabric_not_ready"}'}
           - {value: 1, labels: 'ALERTS{alertstate="firing",alertname="EsnodeSupplyFault",severity="warning",kind="supply_fault"}'}
+          - {value: 1, labels: 'ALERTS{alertstate="firing",alertname="EsnodeFolderHung",severity="warning",kind="folder_hung"}'}
           - {value: 1, labels: 'ALERTS{alertstate="firing",alertname="EsnodeHardwareFault",severity="warning",kind="hardware_fault"}'}
           - {value: 1, labels: 'ALERTS{alertstate="firing",alertname="EsnodeHardwareFault",severity="warning",kind="hardware_degraded"}'}
           - {value: 1, labels: 'ALERTS{alertstate="firing",alertname="EsnodePowerFallback",severity="warning",cluster_id="c",subject="rack:r01"}'}

@@ -350,6 +350,14 @@ groups:
           summary: "{{ $labels.subject }} of {{ $labels.instance }} is failing."
           runbook: Run `esnode status` on the node, and repair or replace the named part.
 
+      - alert: EsnodeFolderHung
+        expr: esnode_node_condition{kind="folder_hung"} == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.subject }} does not answer on {{ $labels.instance }}."
+          runbook: Check the folder's file server, and its mount on the node.
+
       - alert: EsnodePowerBrake
         expr: esnode_node_condition{kind="power_brake"} == 1
         for: 2m

@@ -36,6 +36,7 @@ from esnode.migration._transfer.replacement import Replacer
 from esnode.readings.schemas._migrations import SchedulerMigration
 from esnode.workloads._model.ids import JobId
 from esnode.workloads._model.job import HELD, Job, Phase
+from esnode.workloads._process.hung_folders import waiting_for_folders
 from esnode.workloads.dependencies import JobRefused
 
 
@@ -150,6 +151,7 @@ class MigrationService:
             **self.outbound.copies.why_waiting(),
             **without_backup,
             **searching,
+            **waiting_for_folders(self.outbound.work.job_table),
             **migrating,
         }
         closed = why_closed(self.peers)

@@ -16,6 +16,7 @@ from esnode.accounting.usage import HOUR_SECONDS, UsagePage, UsageQuery
 from esnode.federation.cluster_peers import ClusterPeers
 from esnode.federation.fanout import CONCURRENT_REQUESTS_MAX, _by_name, ask_all, unique_name
 from esnode.federation.peers import PeerNode
+from esnode.runtime._thread_pools import thread_pool
 from esnode.runtime.clock import unix_seconds
 from esnode.runtime.times import utc_text
 
@@ -123,7 +124,13 @@ async def collect_report(
             "user, node or rack."
         )
     report = await trio.to_thread.run_sync(
-        build_report, query, answers, unreachable, unix_seconds(), abandon_on_cancel=True
+        build_report,
+        query,
+        answers,
+        unreachable,
+        unix_seconds(),
+        abandon_on_cancel=True,
+        limiter=thread_pool(__name__),
     )
     report["removed"] = removal_times
     return report

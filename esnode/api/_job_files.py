@@ -11,6 +11,7 @@ from cluster.base._reserve import reserve_of
 from esnode.migration.checkpoints.cleanup import remove_tree
 from esnode.readings._job_states import PAST_PHASES
 from esnode.readings.schemas._jobs import JobDirectory
+from esnode.runtime._thread_pools import thread_pool
 from esnode.workloads._model.caller import caller_process
 from esnode.workloads._model.ids import JobId
 from esnode.workloads._model.job import Job
@@ -52,7 +53,10 @@ class JobFiles:
             return False
         with trio.move_on_after(WAIT_SECONDS):  # a job's state must be readable on a hung disk
             return await trio.to_thread.run_sync(
-                _are_deleted, self._workloads.folder_of(job.id), abandon_on_cancel=True
+                _are_deleted,
+                self._workloads.folder_of(job.id),
+                abandon_on_cancel=True,
+                limiter=thread_pool(__name__),
             )
         return False
 
@@ -67,7 +71,12 @@ class JobFiles:
             return {"path": path, "is_private": not planned, "names": [], "has_more": False}
         with trio.move_on_after(WAIT_SECONDS):
             return await trio.to_thread.run_sync(
-                _used_directory, folder, job, planned, abandon_on_cancel=True
+                _used_directory,
+                folder,
+                job,
+                planned,
+                abandon_on_cancel=True,
+                limiter=thread_pool(__name__),
             )
         return None
 
@@ -77,7 +86,9 @@ class JobFiles:
             return None
         record = self._workloads.folder_of(job.id) / CHANGED_FILE
         with trio.move_on_after(WAIT_SECONDS):
-            return await trio.to_thread.run_sync(read_start_record, record, abandon_on_cancel=True)
+            return await trio.to_thread.run_sync(
+                read_start_record, record, abandon_on_cancel=True, limiter=thread_pool(__name__)
+            )
         return None
 
     async def check_resumable(self, job: Job) -> None:

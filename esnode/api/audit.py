@@ -12,6 +12,7 @@ from esnode.api.web import App, Request, Response
 from esnode.control.audit.reader import entries_about
 from esnode.readings._routes.control import AUDIT_ENTRIES
 from esnode.readings.schemas._control import AuditEntryList
+from esnode.runtime._thread_pools import thread_pool
 
 _ENTRIES_MAX = 10_000
 
@@ -32,7 +33,12 @@ def add_audit_search(app: App, folder: Path) -> None:
             subjects = query.about.split(",")
             count = min(query.count, _ENTRIES_MAX)
             entries = await trio.to_thread.run_sync(
-                entries_about, folder, subjects, count, abandon_on_cancel=True
+                entries_about,
+                folder,
+                subjects,
+                count,
+                abandon_on_cancel=True,
+                limiter=thread_pool(__name__),
             )
         except BadQuery as error:
             return error_response(str(error), 400, "bad-order")

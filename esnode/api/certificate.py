@@ -6,6 +6,8 @@ import ssl
 import structlog
 import trio
 
+from esnode.runtime._thread_pools import thread_pool
+
 log = structlog.get_logger("esnode.server")
 
 POLL_SECONDS = 60.0
@@ -36,12 +38,16 @@ class Certificate:
         """Reload changed files until cancelled, warning once per invalid version."""
         while True:
             await trio.sleep(self._poll_seconds)
-            versions = await trio.to_thread.run_sync(self._file_versions, abandon_on_cancel=True)
+            versions = await trio.to_thread.run_sync(
+                self._file_versions, abandon_on_cancel=True, limiter=thread_pool(__name__)
+            )
             if versions == self._loaded_versions:
                 continue
             self._loaded_versions = versions
             try:
-                self.context = await trio.to_thread.run_sync(self._load, abandon_on_cancel=True)
+                self.context = await trio.to_thread.run_sync(
+                    self._load, abandon_on_cancel=True, limiter=thread_pool(__name__)
+                )
             except TlsUnusable as error:
                 # Also happens when only one of the two files has been replaced so far.
                 log.warning("certificate_unusable", detail=f"{error}; the old one stays in use")

@@ -53,6 +53,7 @@ from esnode.policy.service import PolicyService
 from esnode.power.controller import PowerController
 from esnode.readings._routes.route import Interface
 from esnode.runtime._socket_access import GROUP, USERS_GROUP
+from esnode.runtime._thread_pools import thread_pool
 from esnode.runtime.state_dir import StateDirectory, StateUnusable
 from esnode.telemetry.event_watch import EventWatch
 from esnode.workloads.manager import WorkloadManager
@@ -224,7 +225,10 @@ async def _control_socket(state: StateDirectory, attempted: trio.Event) -> socke
     while True:
         try:
             return await trio.to_thread.run_sync(
-                open_control_socket, state.path, abandon_on_cancel=True
+                open_control_socket,
+                state.path,
+                abandon_on_cancel=True,
+                limiter=thread_pool(__name__),
             )  # the group look-up may block
         except ControlSocketUnusable as error:
             if str(error) != last_logged:

@@ -32,6 +32,7 @@ from esnode.federation.peers import PeerRequestFailed
 from esnode.federation.service import ClusterService
 from esnode.readings._routes.jobs import JOB_AUDIT
 from esnode.readings._routes.route import Interface, Route
+from esnode.runtime._thread_pools import thread_pool
 from esnode.runtime.clock import unix_seconds
 from esnode.runtime.user_directory import name_of
 
@@ -80,7 +81,12 @@ def add_forwarding_routes(
         await authorize(request, job.owner)
         try:
             entries = await trio.to_thread.run_sync(
-                entries_about, audit_folder, (job.id,), AUDIT_ENTRIES_MAX, abandon_on_cancel=True
+                entries_about,
+                audit_folder,
+                (job.id,),
+                AUDIT_ENTRIES_MAX,
+                abandon_on_cancel=True,
+                limiter=thread_pool(__name__),
             )
         except OSError as error:
             return error_response(f"Cannot read the audit log: {error.strerror}", 500, "unreadable")

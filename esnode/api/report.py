@@ -14,6 +14,7 @@ from esnode.api.query_string import BadQuery, parse_query
 from esnode.api.web import Request, Response
 from esnode.federation.cluster_peers import ClusterPeers
 from esnode.federation.fanout import json_parts
+from esnode.runtime._thread_pools import thread_pool
 
 if TYPE_CHECKING:
     from esnode.accounting.recorder import UsageRecorder
@@ -49,7 +50,9 @@ class ReportApi:
                 raise BadQuery(str(error)) from None
             if cut_off:
                 report["unreachable"]["the other nodes"] = cut_off
-            body = await trio.to_thread.run_sync(_encode, report, abandon_on_cancel=True)
+            body = await trio.to_thread.run_sync(
+                _encode, report, abandon_on_cancel=True, limiter=thread_pool(__name__)
+            )
         return Response(body, media_type="application/json")
 
     async def answer(self, peer: NodeIdentity, request: bytes) -> Iterable[bytes]:

@@ -12,6 +12,7 @@ import trio
 
 from cluster.base.structs import dataclass
 from esnode.readings.schemas._control import HostAbility
+from esnode.runtime._thread_pools import thread_pool
 
 log = structlog.get_logger("esnode.abilities")
 
@@ -52,7 +53,9 @@ class CapabilityProber:
         retry_seconds = _RETRY_SECONDS
         while True:
             before = {capability.name: capability.reason for capability in self.all}
-            self.all = await trio.to_thread.run_sync(self.probe, abandon_on_cancel=True)
+            self.all = await trio.to_thread.run_sync(
+                self.probe, abandon_on_cancel=True, limiter=thread_pool(__name__)
+            )
             for capability in self.all:
                 if capability.reason and before.get(capability.name) != capability.reason:
                     # Log filters may rely on the documented event name and its keys.

@@ -73,8 +73,9 @@ def _source_conditions(snapshot: Snapshot) -> Iterator[Condition]:
     }
     for (collector, state), targets in failing.items():
         message = f"The {collector} collector has {state}"
+        gpus = [target for target in targets if target in names]
         # A hung GPU also stalls the collector's discovery, which has no target.
-        if gpus := [target for target in targets if target in names]:
+        if gpus == targets or (gpus and state == "stalled"):
             message += f" for GPU {', '.join(sorted(names[uuid] for uuid in gpus))}"
             if (collector, state) == ("gpu", "failed") and reasons[gpus[0]]:
                 message += ": " + reasons[gpus[0]].removeprefix(f"{gpus[0]}: ")

@@ -20,6 +20,7 @@ from esnode.config import Config
 from esnode.config.values import Address
 from esnode.daemon._assembly.components import Components
 from esnode.power.controller import PowerController
+from esnode.runtime._thread_pools import thread_pool
 
 _TEMPORARY_ADDRESS = Address("127.0.0.1", 0)
 _RETRY_SECONDS = 3.0
@@ -65,7 +66,9 @@ async def open_when_usable(
         await trio.sleep(_RETRY_SECONDS)
         try:
             # Finding the holder of a port reads every process, and a certificate can be on NFS.
-            await trio.to_thread.run_sync(_check, config, abandon_on_cancel=True)
+            await trio.to_thread.run_sync(
+                _check, config, abandon_on_cancel=True, limiter=thread_pool(__name__)
+            )
             listener = _open(config, make_server)
         except ListenError as latest:
             error = latest

@@ -5,6 +5,7 @@ from typing import TYPE_CHECKING
 import trio
 
 from esnode.api.web import App, Request, Response
+from esnode.runtime._thread_pools import thread_pool
 
 if TYPE_CHECKING:
     from esnode._web.view import WebView
@@ -23,7 +24,9 @@ class LazyWebView:
         async with self._loading:
             if self._view is None:
                 # Importing takes a while and reads the disk, and the loop must stay free.
-                self._view = await trio.to_thread.run_sync(self._load, abandon_on_cancel=True)
+                self._view = await trio.to_thread.run_sync(
+                    self._load, abandon_on_cancel=True, limiter=thread_pool(__name__)
+                )
         return await self._view.respond(request)
 
     def _load(self) -> "WebView":

@@ -17,6 +17,7 @@ from cluster.base.files import CredentialsError, replace_file
 from cluster.base.structs import dataclass
 from esnode.drivers.access import _UNKNOWN_USER, GpuAccess
 from esnode.drivers.device_files import own_device_files
+from esnode.runtime._thread_pools import thread_pool
 from esnode.runtime.clock import boottime_seconds
 
 log = structlog.get_logger("esnode")
@@ -61,7 +62,9 @@ class GpuReleaseManager:
         self._access.block(seconds, by=by)
         error = await self._write(partial(self._persist, seconds, by))
         with trio.move_on_after(CLOSE_SECONDS):
-            await trio.to_thread.run_sync(self._access.close, abandon_on_cancel=True)
+            await trio.to_thread.run_sync(
+                self._access.close, abandon_on_cancel=True, limiter=thread_pool(__name__)
+            )
             while own_device_files():  # noqa: ASYNC110  # no event to wait on
                 await trio.sleep(POLL_SECONDS)
         status = self.held(error)
@@ -103,7 +106,9 @@ class GpuReleaseManager:
 
     async def _write(self, change: Callable[[], str]) -> str:
         with trio.move_on_after(DISK_SECONDS):
-            return await trio.to_thread.run_sync(change, abandon_on_cancel=True)
+            return await trio.to_thread.run_sync(
+                change, abandon_on_cancel=True, limiter=thread_pool(__name__)
+            )
         return f"{self._path}: disk I/O timed out after {DISK_SECONDS:g} s"
 
     def _persist(self, seconds: float, by: str) -> str:

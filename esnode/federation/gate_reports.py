@@ -28,6 +28,7 @@ from esnode import __version__
 from esnode.federation.service import ClusterService
 from esnode.power.controller import PowerController
 from esnode.runtime._beat import next_snapshot
+from esnode.runtime._thread_pools import thread_pool
 
 if TYPE_CHECKING:
     from cluster.transport.stream import StreamClient
@@ -62,7 +63,11 @@ class GateReporter:
                 continue
             if rack is None:  # send in the next round, after checking again
                 rack = await trio.to_thread.run_sync(
-                    _load_rack, folder, self._bind_host, abandon_on_cancel=True
+                    _load_rack,
+                    folder,
+                    self._bind_host,
+                    abandon_on_cancel=True,
+                    limiter=thread_pool(__name__),
                 )
                 continue
             client, addresses = rack

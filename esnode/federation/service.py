@@ -461,6 +461,8 @@ class ClusterService:
         host = self.running()
         leaving = nullcontext() if self._power is None else self._power.leaving_cluster()
         async with self.changing, leaving:
+            if host.keys.identity.name in host.view().shared_names:
+                lifecycle._allow_renaming(node_folder(self._folder))
             lifecycle.mark_left(node_folder(self._folder), by=by)
             if self._announce_leave is not None:
                 await self._announce_leave(by)

@@ -28,6 +28,7 @@ from esnode.history.timeline import (
     merge,
 )
 from esnode.readings.schemas.events import ClusterEvent
+from esnode.runtime._thread_pools import thread_pool
 from esnode.runtime.documents import Document
 from esnode.runtime.json_lines import append_lines
 
@@ -65,7 +66,9 @@ class TimelineLog:
             write = partial(append_lines, self._path, lines, fsync=False, bytes_max=FILE_BYTES_MAX)
             try:
                 async with self._files:
-                    await trio.to_thread.run_sync(write, abandon_on_cancel=True)
+                    await trio.to_thread.run_sync(
+                        write, abandon_on_cancel=True, limiter=thread_pool(__name__)
+                    )
                     self._written_id = int(str(new_events[-1]["id"]))
                     logged_error = ""
             except OSError as error:
@@ -80,7 +83,12 @@ class TimelineLog:
             unwritten = _to_events(self._events.after(self._written_id))
             events = chain(self._stored(), unwritten)
             return await trio.to_thread.run_sync(
-                _select, events, wanted, self._peers.own_name(), abandon_on_cancel=True
+                _select,
+                events,
+                wanted,
+                self._peers.own_name(),
+                abandon_on_cancel=True,
+                limiter=thread_pool(__name__),
             )
 
     async def answer(self, peer: NodeIdentity, request: bytes) -> Iterable[bytes]:

@@ -10,6 +10,7 @@ import httpx
 import trio
 
 from esnode.kubernetes.settings import KubernetesSettings
+from esnode.runtime._thread_pools import thread_pool
 from esnode.runtime.tls import client_context
 
 REQUEST_SECONDS = 20.0
@@ -73,7 +74,9 @@ class KubernetesClient:
         url = self.settings.url
         try:
             with trio.fail_after(timeout_seconds):
-                client = await trio.to_thread.run_sync(self._connect, abandon_on_cancel=True)
+                client = await trio.to_thread.run_sync(
+                    self._connect, abandon_on_cancel=True, limiter=thread_pool(__name__)
+                )
                 async with client, client.stream(method, path, **options) as response:
                     if not response.is_success:
                         raise _refusal(response.status_code, await response.aread())

@@ -34,7 +34,7 @@ _REPLACE_KEY = (
 )
 _RENEW = (
     "Run that command where the operator keys are. To renew by itself, rack {rack} needs a working "
-    "issuer; see `esnode cluster issuer --help`."
+    "issuer."
 )
 _K = ConditionKind
 _RACK_KINDS = (
@@ -145,6 +145,8 @@ _NEXT_STEPS = {
     "with all racks, and with --site-key or --namespace if you used them before.",
     "resource-low": "`esnode job cancel JOB` frees a job's memory and processes, and with "
     "`--delete-files` its disk space. If no job is named, look for other users of {node}.",
+    "folder-hung": "Check that folder's file server, and its mount on {node}. The agent needs no "
+    "restart.",
     "failed-source": "Run `esnode diagnostics` on {node}.",
     "stalled-source": "Run `esnode diagnostics` on {node}.",
     "node-failed": "Check the power and the agent of {node}.",

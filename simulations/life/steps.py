@@ -15,6 +15,7 @@ from simulations.life import (  # noqa: F401  # they register
     _queue_operations,
     _rack_meter_operations,
     _second_feed_operations,
+    _site_age_operations,
     _wiring_operations,
 )
 from simulations.life.operations import OPERATIONS
@@ -35,6 +36,7 @@ _RARE_FEATURES = {
     "queue": 0.15,
     "rows": 0.3,
     "second-feed": 0.2,
+    "site-age": 0.1,
 }
 _JOINT_FEATURES = (
     "base", "calibration", "heat", "jobs", "join", "keys", "ledgers", "limits", "losses", "modes",

@@ -14,6 +14,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from types import SimpleNamespace
 
+from cluster.base.files import ISSUER_KEY
 from esnode.client import AgentRefused, request_document, socket_endpoint
 from esnode.kubernetes.invites import expiring_invite
 from esnode.runtime.clock import unix_seconds
@@ -155,6 +156,7 @@ def cluster_kubernetes_secrets():
     command, _, consumer = printed_command(alert["next_step"], "cluster kubernetes").partition("|")
     assert consumer.strip() == "kubectl apply -f -"
     assert apply(command.replace("RACKS", "r01")) is None
+    assert expiring_invite(invite, unix_seconds() + 336 * 86_400)  # a month ahead
 
 
 def cluster_operator_add():
@@ -195,21 +197,26 @@ def expiring_node():
     for server in site.life.servers.values():
         site.life.start(server)
     site.wait(15)
-    wait_for(site, lambda: "`esnode cluster renew" in shown(site, "cluster alerts"))
     return site
 
 
 def cluster_renew():
-    """Without an issuer, the alert's command fails and names the further steps."""
+    """Expiry matters only with an issuer. The alert's command works even if that has failed."""
     site = expiring_node()
-    renew = printed_command(shown(site, "cluster alerts"), "cluster renew")
-    refusal = shown(site, renew)
+    assert "certificate" not in shown(site, "cluster alerts").lower()
+    refusal = shown(site, "cluster renew")
     issuer = site.keyed("n1", printed_command(refusal, "cluster issuer make")).stdout
     install = printed_command(refusal, "cluster issuer install")
     assert site.life.run(site.life.servers["n2"], install, stdin=issuer).exit_code == 0
-    for node in ("n1", "n2"):
-        assert site.run(node, renew).exit_code == 0
-    wait_for(site, lambda: "certificate" not in shown(site, "cluster alerts"))
+    assert site.run("n2", "cluster renew").exit_code == 0
+    (site.life.servers["n2"].folder / "identity" / ISSUER_KEY).unlink()
+
+    wait_for(site, lambda: "Certificate of n1" in shown(site, "cluster alerts"))
+    pipeline = printed_command(shown(site, "cluster alerts"), "cluster invite")
+    invite, renew = pipeline.split(" | ssh n1 sudo esnode ")
+    token = site.keyed("n2", invite).stdout
+    assert site.life.run(site.life.servers["n1"], renew, stdin=token).exit_code == 0
+    wait_for(site, lambda: "certificate" not in shown(site, "cluster alerts").lower())
 
 
 def cluster_revoke():

@@ -444,6 +444,25 @@ def test_temporary_limit_is_recorded_through_a_full_disk():
     assert report(TWO_NODES, steps)["violation"] is None
 
 
+def test_hung_folder_stops_no_other_job():
+    assert "job off-nfs starts on n1" in transcript(TWO_NODES, f"{BUDGET}; wait 3; hang-folder n1")
+
+
+@pytest.mark.costly
+def test_cluster_works_in_its_third_year_without_care():
+    steps = (
+        f"{BUDGET}; submit n1 c 0; wait 3; stop-job c n1; wait 3; pass-years 2; alerts n1; "
+        "submit n1 d 0; wait 3; migrate d n2; wait 10; destroy n2 server; wait 10; recover n1; "
+        "wait 10; add-server; wait 10; give-slot n4 n1"
+    )
+
+    later = transcript(TWO_NODES, steps).partition("> pass-years")[2]
+
+    assert re.findall(r"job d starts on (\w+)", later)[:2] == ["n1", "n2"]
+    assert "last known to run at 2029" in later
+    assert "expired" not in later
+
+
 def test_step_that_does_not_apply_is_named():
     done = life("--seed", TWO_NODES, "--steps", "wait 1; down n4 kill")
 

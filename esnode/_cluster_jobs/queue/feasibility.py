@@ -25,6 +25,7 @@ from esnode.migration._transfer.job_wire import (
     encode_for_check,
     why_newer_agent_is_needed,
 )
+from esnode.runtime._user_folders import check_user_files, files_deadline
 from esnode.workloads._model.job import Owner
 from esnode.workloads._model.spec import JobSpec
 from esnode.workloads._placement.requirements import is_selected, missing_files, missing_hardware
@@ -154,7 +155,7 @@ class FeasibilityChecker:
         if not batch and (result.able or not unasked):
             return result
         wanted_count = 2 if needs_backup else 1
-        with trio.move_on_after(_ALL_SECONDS):
+        with files_deadline(_ALL_SECONDS):
             request = await encode_for_check(spec, owner)
             while request and (batch or (unasked and len(result.able) < wanted_count)):
                 await self._query(result, batch, request, spec, is_fresh=is_fresh)
@@ -245,10 +246,8 @@ class FeasibilityChecker:
             if spec.gpu_count and inventory and inventory.lost:
                 reason += " (not counting GPUs that do not answer)"
             return _Verdict(reason, is_certain=not (spec.gpu_count and is_gpu_data_incomplete))
-        with trio.move_on_after(FILES_SECONDS):
-            return _Verdict(
-                await trio.to_thread.run_sync(missing_files, spec, paths, abandon_on_cancel=True)
-            )
+        with files_deadline(FILES_SECONDS):
+            return _Verdict(await check_user_files(missing_files, spec, paths))
         return _Verdict("checking the job's files timed out", is_certain=False)
 
 

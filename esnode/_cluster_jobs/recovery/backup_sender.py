@@ -39,6 +39,7 @@ from esnode._cluster_jobs.recovery.outdated import ALREADY_ENDED, OUTDATED_JOURN
 from esnode.federation.peers import MigrationPeers, PeerNode, PeerRequestFailed
 from esnode.migration._transfer.job_wire import JobTooLarge, encode_job
 from esnode.runtime._beat import until_snapshot
+from esnode.runtime._user_folders import check_user_files, files_deadline
 from esnode.workloads._model.ids import JobId
 from esnode.workloads._model.job import HELD, Job, Phase
 from esnode.workloads._model.records import TERMINAL_PURPOSES
@@ -488,8 +489,8 @@ class BackupSender:
         if reason := why_only_on(job.spec, *self._own_id_and_name()):
             return b"", reason
         paths = None
-        with trio.move_on_after(_PEER_SECONDS):
-            paths = await trio.to_thread.run_sync(named_paths, job.spec, abandon_on_cancel=True)
+        with files_deadline(_PEER_SECONDS):
+            paths = await check_user_files(named_paths, job.spec)
         if paths is None:
             return b"", "checking the paths in the job's command timed out"
 

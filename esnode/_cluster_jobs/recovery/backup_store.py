@@ -36,6 +36,7 @@ from esnode.federation.peers import PeerNode, PeerRequestFailed
 from esnode.migration._transfer.admission import JobAdmission
 from esnode.migration._transfer.job_wire import JobTooLarge, encode_job
 from esnode.runtime._beat import next_snapshot
+from esnode.runtime._thread_pools import thread_pool
 from esnode.workloads._model.ids import JobId
 from esnode.workloads._model.job import HELD, Job, Owner, Phase
 from esnode.workloads._model.records import Result
@@ -90,7 +91,9 @@ class BackupStore:
     async def run(self) -> None:
         """Load the backups, then compare them with their nodes' records until cancelled."""
         await self.ownership.work.started.wait()
-        for backup in await trio.to_thread.run_sync(_load, self._folder, abandon_on_cancel=True):
+        for backup in await trio.to_thread.run_sync(
+            _load, self._folder, abandon_on_cancel=True, limiter=thread_pool(__name__)
+        ):
             self._backups.setdefault(backup.job, {})[backup.node] = backup
         self.loaded.set()
         async with trio.open_nursery() as self._nursery:

@@ -37,6 +37,7 @@ from esnode._cluster_jobs.recovery.outdated import OUTDATED_JOURNAL
 from esnode.federation.fanout import ask_peers
 from esnode.federation.peers import MigrationPeers, PeerNode, PeerRequestFailed
 from esnode.runtime._beat import next_snapshot
+from esnode.runtime._thread_pools import thread_pool
 from esnode.workloads._model.ids import JobId
 from esnode.workloads._model.job import HELD, InvalidJobTransition, Job, Phase
 from esnode.workloads._model.records import AnyRecord, ReclaimedByPeer, Result
@@ -436,7 +437,9 @@ class OwnershipMonitor:
             reason=f"an operator {action} while its node was off",
         )
         if await self._persist(record):
-            await trio.to_thread.run_sync(self.work.adapter.kill, job, abandon_on_cancel=True)
+            await trio.to_thread.run_sync(
+                self.work.adapter.kill, job, abandon_on_cancel=True, limiter=thread_pool(__name__)
+            )
             self.notify("overtaken", job.id, record.reason)
             self.work.wake()
 

@@ -39,6 +39,7 @@ from esnode.federation.peers import PeerNode, PeerRequestFailed
 from esnode.migration._transfer.admission import FILES_SECONDS, JobAdmission
 from esnode.migration._transfer.job_wire import decode_job
 from esnode.readings.schemas._migrations import JobRecoveryPlan, RecoveryJob, RecoveryMember
+from esnode.runtime._user_folders import check_user_files, files_deadline, reach
 from esnode.workloads._model.crashes import CRASHES_MAX
 from esnode.workloads._model.ids import JobId
 from esnode.workloads._model.job import HELD, Phase
@@ -410,8 +411,8 @@ class RecoveryPlanner:
         spec = decode_job(backup.work).spec
         if not restarts_by_itself(spec) or backup.crashes_with_node >= CRASHES_MAX:
             return "", "interrupted"
-        with trio.move_on_after(FILES_SECONDS):
-            if await trio.to_thread.run_sync(_has_checkpoint, spec, abandon_on_cancel=True):
+        with files_deadline(FILES_SECONDS):
+            if await check_user_files(_has_checkpoint, spec):
                 return "", "checkpoint"
         return "", "start"
 
@@ -419,6 +420,7 @@ class RecoveryPlanner:
 def _has_checkpoint(spec: JobSpec) -> bool:
     path = os.path.join(spec.workdir or "", spec.checkpoint_path)
     if spec.checkpoint == "app" and os.path.isabs(path):
+        reach(path)
         if spec.is_instrumented and os.path.isdir(state_folder.beside(Path(path))):
             return True
         with contextlib.suppress(OSError), os.scandir(path) as entries:

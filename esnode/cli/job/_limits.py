@@ -5,6 +5,7 @@ import math
 
 import click
 
+from cluster.base import system
 from cluster.rack.migration._queue_rules import (
     EVERY_USER,
     LIMIT_RANGES,
@@ -20,6 +21,7 @@ from esnode.cli.shared.options import (
     with_socket,
 )
 from esnode.cli.shared.plans import apply_plan, open_operator
+from esnode.cli.shared.remote import is_remote
 from esnode.cli.shared.text import echo, one_line, table
 from esnode.inputs.errors import BadValue
 from esnode.readings._routes.jobs import QUEUE_SETTINGS
@@ -44,7 +46,11 @@ _ORDERS = {
 )
 @click.option("--user", metavar="USER", help="Set an exception for one user.")
 @click.option("--reset", is_flag=True, help="Drop the limits, or with --user that exception.")
-@click.option("--order", type=click.Choice(list(_ORDERS)), help="Among jobs of equal priority.")
+@click.option(
+    "--order",
+    type=click.Choice(list(_ORDERS), case_sensitive=False),
+    help="Among jobs of equal priority.",
+)
 @click.option(
     "--json",
     "as_json",
@@ -94,6 +100,8 @@ def limits(
         is_reset=reset,
         is_fair=None if order is None else order == "fair",
     )
+    if user and not reset and system.IS_LINUX and not is_remote(ctx):
+        _warn_of_unknown_user(user)
     apply_plan(open_operator(ctx, keys), plan_queue_change(change), as_json=as_json)
     if not as_json:
         echo(_settings_text(fetch(control_endpoint(ctx, keys["socket_path"]), QUEUE_SETTINGS)))
@@ -107,6 +115,17 @@ def _check_exception(user: str, *, has_change: bool, order: str | None) -> None:
         fail("--order applies to all users; set it without --user", code=EXIT_USAGE)
     if not has_change:
         fail("--user needs --gpus, --priority, --time or --reset", code=EXIT_USAGE)
+
+
+def _warn_of_unknown_user(user: str) -> None:
+    """Only a warning, because the account may exist on the other nodes."""
+    try:
+        system.find_user(user)
+    except KeyError:
+        note(
+            f"warning: this machine has no account named {user!r}. A limit applies only to a "
+            "user's exact name, and not to an ID or a group"
+        )
 
 
 def _parse_limits(

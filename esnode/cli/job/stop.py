@@ -142,7 +142,8 @@ def resume(
     """Queue stopped or failed jobs again, on any node.
 
     A job keeps its id, logs and working directory, and continues from its checkpoint. A job that
-    checkpoints can be resumed even if it has succeeded. Jobs are deleted 7 days after they end.
+    checkpoints can be resumed even if it has succeeded. A stopped job is kept until it is
+    cancelled.
 
     \b
       esnode job resume train

@@ -490,6 +490,8 @@ def _directory_text(job: ShownJob) -> str:
     if job.get("are_files_deleted"):
         return "deleted, with the logs"
     deleted = "private, deleted 7 days after the job ends"
+    if job["state"] in ("stopped", "interrupted"):
+        deleted = "private, kept while the job can be resumed"
     if not directory:  # an older agent
         return f"jobs/{job['id']}/work in the agent's state directory ({deleted})"
     names = ", ".join(directory["names"]) + (" and more" if directory["has_more"] else "")

@@ -20,6 +20,7 @@ from esnode.control.calibration import CalibrationError
 from esnode.control.calibration._readings import DISK, EXIT, MeterReading, Phase, Reading, Readings
 from esnode.control.calibration.experiment import SAMPLE_SECONDS, WRITE_SECONDS, Experiment
 from esnode.readings.limits import EnforcedLimit
+from esnode.runtime._thread_pools import thread_pool
 
 LEVELS = (1.0, 0.0, 0.25, 0.5, 0.75)
 _LEVELS_WITHOUT_STEPS = (1.0, 0.0, 0.5)
@@ -46,7 +47,7 @@ async def sync_file(folder: Path) -> None:
             os.fsync(file.fileno())
 
     try:
-        await trio.to_thread.run_sync(write, abandon_on_cancel=True)
+        await trio.to_thread.run_sync(write, abandon_on_cancel=True, limiter=thread_pool(__name__))
     except OSError as error:
         raise CalibrationError(f"cannot write in the state directory: {error.strerror}") from None
 

@@ -29,6 +29,7 @@ from esnode.power.stats import count_power
 from esnode.readings.snapshot import Snapshot
 from esnode.runtime.clock import unix_seconds
 from esnode.workloads._placement.speed_monitor import SpeedMonitor
+from esnode.workloads._process.hung_folders import folder_conditions, watch_folders
 
 advisory = partial(Controller, is_advisory=True)
 
@@ -134,6 +135,7 @@ def _power_and_job_controllers(components: Components) -> dict[str, Controller]:
         "hardware": advisory(
             run=declines.run, observe=declines.observe, conditions=declines.conditions
         ),
+        "folders": advisory(run=partial(watch_folders, work.journal), conditions=folder_conditions),
         "job-speeds": advisory(run=speeds.run, observe=speeds.observe),
         "resources": advisory(
             run=resources.run, observe=resources.observe, conditions=resources.conditions

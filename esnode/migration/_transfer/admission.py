@@ -17,6 +17,8 @@ from cluster.rack.migration.messages import printable
 from cluster.rack.migration.ownership import digest_of
 from esnode.migration._transfer.job_wire import decode_job
 from esnode.migration.checkpoints.errors import CheckpointRefused
+from esnode.runtime._thread_pools import thread_pool
+from esnode.runtime._user_folders import check_user_files, files_deadline
 from esnode.workloads._model.ids import JobId
 from esnode.workloads._model.job import Job, Owner, Phase
 from esnode.workloads._model.spec import JobSpec
@@ -77,7 +79,9 @@ class JobAdmission:
     async def resolve_user(self, uid: int) -> None:
         """Resolve and cache a user name, with a timeout because directory services can hang."""
         with trio.move_on_after(FILES_SECONDS) as lookup:
-            name = await trio.to_thread.run_sync(self.account.name_of, uid, abandon_on_cancel=True)
+            name = await trio.to_thread.run_sync(
+                self.account.name_of, uid, abandon_on_cancel=True, limiter=thread_pool(__name__)
+            )
         # Only now: a concurrent check of the same user still needs the previous result.
         self._names.pop(uid, None)
         if not lookup.cancelled_caught:
@@ -93,10 +97,8 @@ class JobAdmission:
             return  # `why_never` rejects the job
         await self.resolve_user(decoded.owner.uid)
         reason = "checking the job's files on the destination timed out"
-        with trio.move_on_after(FILES_SECONDS):
-            reason = await trio.to_thread.run_sync(
-                why_not_runnable, decoded.spec, decoded.paths, abandon_on_cancel=True
-            )
+        with files_deadline(FILES_SECONDS):
+            reason = await check_user_files(why_not_runnable, decoded.spec, decoded.paths)
         _remember(self._file_errors, work, reason)
 
     async def check_disk_space(self, work: bytes) -> None:
@@ -110,7 +112,10 @@ class JobAdmission:
             reason = "checking disk space for the checkpoint on the destination timed out"
             with trio.move_on_after(FILES_SECONDS):
                 reason = await trio.to_thread.run_sync(
-                    self._why_no_disk_space, saved_bytes, abandon_on_cancel=True
+                    self._why_no_disk_space,
+                    saved_bytes,
+                    abandon_on_cancel=True,
+                    limiter=thread_pool(__name__),
                 )
         _remember(self._disk_space_errors, work, reason)
 

@@ -12,8 +12,6 @@ import math
 from dataclasses import asdict
 from typing import Any
 
-import trio
-
 from cluster.base.errors import Malformed
 from cluster.base.structs import dataclass, replace
 from cluster.rack.migration.messages import (
@@ -23,6 +21,7 @@ from cluster.rack.migration.messages import (
     printable,
 )
 from esnode.readings.older_agents import _is_spec_rejection
+from esnode.runtime._user_folders import check_user_files
 from esnode.runtime.decoding import convert
 from esnode.workloads._model.container_command import container_command
 from esnode.workloads._model.ids import JobId
@@ -99,7 +98,7 @@ def encode_job(
 
 async def encode_for_check(spec: JobSpec, owner: Owner, saved_bytes: int | None = None) -> bytes:
     """Encode a job without its arguments and environment; empty if it is too large."""
-    paths = await trio.to_thread.run_sync(named_paths, spec, abandon_on_cancel=True)
+    paths = await check_user_files(named_paths, spec)
     environment = tuple(pair for pair in spec.environment if pair[0] == "PATH")
     command = spec.command[:1]
     if container := container_command(spec.command):

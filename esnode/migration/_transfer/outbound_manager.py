@@ -34,6 +34,7 @@ from esnode.migration._transfer.outbound import (
 )
 from esnode.migration._transfer.ownership import departure_of
 from esnode.migration._transfer.replicas import ReplacementJobs, may_overlap
+from esnode.runtime._user_folders import check_user_files, files_deadline
 from esnode.workloads._model.ids import JobId
 from esnode.workloads._model.job import Job, Phase
 from esnode.workloads._process.runnable import named_paths
@@ -221,8 +222,8 @@ class OutboundManager:
 
     async def _paths_of(self, job: Job) -> tuple[str, ...]:
         assert job.spec is not None
-        with trio.move_on_after(PATHS_SECONDS):
-            return await trio.to_thread.run_sync(named_paths, job.spec, abandon_on_cancel=True)
+        with files_deadline(PATHS_SECONDS):
+            return await check_user_files(named_paths, job.spec)
         raise JobRefused(
             f"job {job.id} cannot migrate: checking the paths in its command timed out"
         )

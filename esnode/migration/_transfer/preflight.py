@@ -26,6 +26,7 @@ from esnode.migration._transfer.job_wire import (
 from esnode.migration._transfer.shared_directory import RecentFile, probe, shared_directory
 from esnode.migration.checkpoints.errors import CheckpointRefused, escape_name
 from esnode.migration.checkpoints.shared_storage import SYNC_SECONDS
+from esnode.runtime._user_folders import files_deadline
 from esnode.workloads._model.job import Job
 
 PREFLIGHT_RPC = "job-preflight/1"
@@ -153,7 +154,7 @@ class PreflightClient:
 
 async def _encode(job: Job, saved_bytes: int | None) -> str:
     assert job.spec is not None
-    with trio.move_on_after(FILES_SECONDS):
+    with files_deadline(FILES_SECONDS):
         work = await encode_for_check(job.spec, job.owner, saved_bytes)
         if not work:
             raise CheckpointRefused("the job spec is too large for migration")

@@ -88,6 +88,11 @@ def read_equal_banks(value: object) -> Banks:
         values = normalize_keys(value, ("count", "amps", "phases"), "banks")
     elif _folded_text(value) in ("none", "0"):
         return NO_BANKS
+    elif len(re.findall(r"\d\s*x\s*\d", _folded_text(value))) > 1:
+        raise BadValue(
+            "banks of different ratings must be listed one by one in a site file; see `esnode "
+            "power site --help`. Or give all banks the lowest rating"
+        )
     elif match := _EQUAL_BANKS.fullmatch(_folded_text(value)):
         values = {"count": match[1], "amps": match[2]}
     else:

@@ -36,6 +36,7 @@ from esnode.power.view import _rack_draw_of, observable_configs, power_status_of
 from esnode.readings._domain_draw import complete_watts
 from esnode.readings.codes import EventCode, EventMessage
 from esnode.runtime._beat import next_snapshot
+from esnode.runtime._thread_pools import thread_pool
 from esnode.runtime.times import utc_text
 
 if TYPE_CHECKING:
@@ -109,7 +110,9 @@ class LimitRecorder:
                 written_seconds = clock()
                 files = {name: msgspec.json.encode(record) for name, record in changed.items()}
                 try:
-                    await trio.to_thread.run_sync(self._write, files, abandon_on_cancel=True)
+                    await trio.to_thread.run_sync(
+                        self._write, files, abandon_on_cancel=True, limiter=thread_pool(__name__)
+                    )
                 except OSError as error:  # sampling goes on, and the next write catches up
                     if not unwritten:
                         _log.warning("limit_record_not_written", detail=str(error))
@@ -142,7 +145,9 @@ class LimitRecorder:
 
     async def occurrences(self, limit_id: str) -> list[Occurrence]:
         """Return the records of a limit, oldest first."""
-        stored = await trio.to_thread.run_sync(self._read, f"{limit_id}-*", abandon_on_cancel=True)
+        stored = await trio.to_thread.run_sync(
+            self._read, f"{limit_id}-*", abandon_on_cancel=True, limiter=thread_pool(__name__)
+        )
         records = (stored | self._all_open()).items()
         return [record for _, record in sorted(records) if record.id == limit_id]
 
@@ -226,7 +231,9 @@ class LimitRecorder:
         self, name: str, rack_limit: RackLimit, window: Window, config: DomainConfig
     ) -> Occurrence:
         """Continue the record from before a restart, or start one."""
-        stored = await trio.to_thread.run_sync(self._read, name, abandon_on_cancel=True)
+        stored = await trio.to_thread.run_sync(
+            self._read, name, abandon_on_cancel=True, limiter=thread_pool(__name__)
+        )
         if name in stored:
             described = describe_limit(rack_limit.limit, self._unix_seconds())
             self._phases[rack_limit.limit.id] = described["state"]

@@ -19,6 +19,7 @@ from esnode.power.measure.node_estimate.history import _GAP_SECONDS_MAX
 from esnode.power.measure.node_meter_check import NodeMeterCheck, _MeterInput
 from esnode.power.plan.draw_feedback import NodeDrawTracker
 from esnode.readings.snapshot import NodePower
+from esnode.runtime._thread_pools import thread_pool
 from esnode.runtime.state_file import StateFile
 
 _FILE = "meter-readings.json"
@@ -138,11 +139,18 @@ async def keep_meter_history(
         is_resumed = resume(tracker, history, boot_id, now)
     task_status.started()  # the cap must not wait for the replay, which takes up to a second
     if is_resumed:
-        adopt(tracker, await trio.to_thread.run_sync(replayed, history, abandon_on_cancel=True))
+        adopt(
+            tracker,
+            await trio.to_thread.run_sync(
+                replayed, history, abandon_on_cancel=True, limiter=thread_pool(__name__)
+            ),
+        )
     try:
         await trio.sleep_forever()
     finally:
         # A node without a budget may have no such folder, and has nothing to gain.
         with trio.move_on_after(_SAVE_SECONDS_MAX, shield=True):
-            if await trio.to_thread.run_sync(folder.is_dir, abandon_on_cancel=True):
+            if await trio.to_thread.run_sync(
+                folder.is_dir, abandon_on_cancel=True, limiter=thread_pool(__name__)
+            ):
                 await file.save(history_of(tracker.meter, boot_id))

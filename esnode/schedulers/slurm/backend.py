@@ -16,6 +16,7 @@ from msgspec.structs import replace
 
 from cluster.rack.migration.messages import printable
 from esnode.config import Config
+from esnode.runtime._thread_pools import thread_pool
 from esnode.runtime.clock import unix_seconds
 from esnode.schedulers.model import (
     Headroom,
@@ -182,7 +183,11 @@ class SlurmBackend:
             return _job_of(row, None if known.gpu_count is None else known.gpu_indices)
         details = await self._client.run("scontrol", "--details", "show", "job", row.id)
         gpus = await trio.to_thread.run_sync(
-            allocated_gpus, details, self._name, abandon_on_cancel=True
+            allocated_gpus,
+            details,
+            self._name,
+            abandon_on_cancel=True,
+            limiter=thread_pool(__name__),
         )
         return _job_of(row, gpus)
 

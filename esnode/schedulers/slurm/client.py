@@ -9,6 +9,7 @@ from typing import TypeVar
 import msgspec
 import trio
 
+from esnode.runtime._thread_pools import thread_pool
 from esnode.schedulers.model import SchedulerError, SchedulerTimeout
 from esnode.schedulers.slurm.records import JobRecord, SluidJobRecord, expand
 
@@ -73,7 +74,12 @@ class SlurmClient:
         output = await self.run(program, "--noheader", f"--Format={columns}", *arguments)
         try:
             return await trio.to_thread.run_sync(
-                _parse_rows, kind, output, separator, abandon_on_cancel=True
+                _parse_rows,
+                kind,
+                output,
+                separator,
+                abandon_on_cancel=True,
+                limiter=thread_pool(__name__),
             )
         except (ValueError, msgspec.ValidationError) as error:
             raise SchedulerError(f"cannot parse the output of {program}: {error}") from None

@@ -9,6 +9,7 @@ from typing import Any
 import trio
 
 from cluster.base.files import CredentialsError, replace_file
+from esnode.runtime._thread_pools import thread_pool
 from esnode.runtime.decoding import parse_object
 from esnode.workloads._inventory.metering import JobMeter
 from esnode.workloads._model.ids import JobId
@@ -29,12 +30,16 @@ async def persist_usage(
             usage = meter.kept(job)
             if usage is not None:
                 path = folder_of(job.id) / NAME
-                await trio.to_thread.run_sync(_write, path, usage, abandon_on_cancel=True)
+                await trio.to_thread.run_sync(
+                    _write, path, usage, abandon_on_cancel=True, limiter=thread_pool(__name__)
+                )
 
 
 async def load_usage(folder: Path) -> dict[str, Any] | None:
     """Load a job's persisted usage, if any."""
-    return await trio.to_thread.run_sync(_read, folder / NAME, abandon_on_cancel=True)
+    return await trio.to_thread.run_sync(
+        _read, folder / NAME, abandon_on_cancel=True, limiter=thread_pool(__name__)
+    )
 
 
 def _write(path: Path, usage: dict[str, Any]) -> None:

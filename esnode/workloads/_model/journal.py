@@ -43,6 +43,8 @@ class JobJournal:
         self._file = RecordLog(self.path, KIND, _ADVICE)
         self._records_count = 0
         self._write_lock = trio.Lock()
+        self._thread = trio.CapacityLimiter(1)
+        """Libraries can exhaust the default pool, for example with hung DNS lookups."""
 
     def load(self) -> str:
         """Replay the journal (blocking); return a warning if its tail was truncated.
@@ -87,7 +89,7 @@ class JobJournal:
                 self.table.check(*records)
             with trio.CancelScope(shield=True):
                 data = list(map(encode_record, records))
-                await trio.to_thread.run_sync(self._file.append, data)
+                await trio.to_thread.run_sync(self._file.append, data, limiter=self._thread)
             for record in records:
                 self.table.apply(record)
             self._records_count += len(records)
@@ -99,5 +101,5 @@ class JobJournal:
         snapshots = self.table.snapshot_records(self._unix_clock())
         data = list(map(encode_record, snapshots))
         with contextlib.suppress(StorageError), trio.CancelScope(shield=True):
-            await trio.to_thread.run_sync(self._file.replace, data)
+            await trio.to_thread.run_sync(self._file.replace, data, limiter=self._thread)
             self._records_count = len(snapshots)

@@ -16,6 +16,7 @@ import trio
 from cluster.base.durable import StorageError
 from cluster.base.files import CredentialsError, replace_file
 from cluster.base.structs import dataclass
+from esnode.runtime._thread_pools import thread_pool
 from esnode.runtime.expiry_clock import ExpiryClock
 from esnode.workloads._model.ids import JobId
 from esnode.workloads._model.job import InvalidJobTransition, Job, Phase
@@ -94,7 +95,9 @@ async def run_retention(
     """Expire finished jobs until cancelled, except `busy` jobs that are still being killed."""
     path = journal.folder / NAME
     now = unix_clock()
-    stored = clock = await trio.to_thread.run_sync(_read, path, now, abandon_on_cancel=True)
+    stored = clock = await trio.to_thread.run_sync(
+        _read, path, now, abandon_on_cancel=True, limiter=thread_pool(__name__)
+    )
     expiry = ExpiryClock()
     expiry.advance(trio.current_time(), now)
     while True:
@@ -104,7 +107,9 @@ async def run_retention(
         clock = clock.at(now, finished, expiry.advance(trio.current_time(), now))
         if clock.total_seconds - stored.total_seconds > KEEP_SECONDS:
             stored = clock
-            await trio.to_thread.run_sync(_write, path, clock, abandon_on_cancel=True)
+            await trio.to_thread.run_sync(
+                _write, path, clock, abandon_on_cancel=True, limiter=thread_pool(__name__)
+            )
         records = [
             record for record in expiry_records(journal.table, clock) if record.job not in busy
         ]

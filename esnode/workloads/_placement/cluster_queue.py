@@ -33,6 +33,7 @@ from esnode.workloads._placement.own_report import (
     user_of,
 )
 from esnode.workloads._placement.requirements import is_selected, missing_hardware
+from esnode.workloads._process.hung_folders import waiting_for_folders
 from esnode.workloads.scheduler._cluster_order import Plan, Turn, listed_job, plan_queue
 from esnode.workloads.scheduler._queue_report import (
     DEPARTURES_MAX,
@@ -132,7 +133,9 @@ class ClusterQueue:
         node = replace(node, id=node.id or _STANDALONE)
         self.own_id = node.id
         rules = self.rules()
-        self._regroup(job_table, frozenset(job.id for job in reserved), now)
+        # With a turn, a job in a hung folder would keep GPUs from the jobs behind it.
+        left_out = frozenset(job.id for job in reserved).union(waiting_for_folders(job_table))
+        self._regroup(job_table, left_out, now)
         self._pass_over_stalled(now)
         placed = {job.id: job for job in (*reserved, *job_table.held(*LIVE))}
         report = msgspec.structs.replace(
@@ -167,12 +170,12 @@ class ClusterQueue:
         has_backfill = any(turn.is_backfill for turn in self.plan.turns)
         return has_backfill and plan_queue(self._reports, self._rules, now) != self.plan
 
-    def _regroup(self, job_table: JobTable, reserved: frozenset[JobId], now: float) -> None:
-        grouped_for = job_table, job_table.revision, reserved, now // _AGEING_STEP_SECONDS
+    def _regroup(self, job_table: JobTable, left_out: frozenset[JobId], now: float) -> None:
+        grouped_for = job_table, job_table.revision, left_out, now // _AGEING_STEP_SECONDS
         if grouped_for == self._grouped_for:
             return
         self._grouped_for = grouped_for
-        queued = (job for job in job_table.held(Phase.QUEUED) if job.id not in reserved)
+        queued = (job for job in job_table.held(Phase.QUEUED) if job.id not in left_out)
         for job in job_table.held(Phase.HANDED, Phase.GONE):
             if job.id in self._places and (allocation := allocation_of(job, now)):
                 self._departures.append((now, job.to_node, allocation))

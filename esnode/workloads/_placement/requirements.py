@@ -3,6 +3,7 @@
 import os
 from collections import Counter
 
+from esnode.runtime._user_folders import reach
 from esnode.workloads._model.program import NO_PROGRAM, PATH
 from esnode.workloads._model.spec import JobSpec
 from esnode.workloads.scheduler._model_choice import matches_model
@@ -68,7 +69,7 @@ def _mismatch(spec: JobSpec, gpu: GpuCapacity, machine: NodeCapacity) -> str:
 
 def _is_absent(path: str) -> bool:
     try:
-        os.stat(path)
+        os.stat(reach(path))
     except OSError as error:  # the job's user may see what the agent cannot, as with root_squash
         return isinstance(error, FileNotFoundError | NotADirectoryError)
     return False

@@ -13,6 +13,7 @@ import shutil
 from collections.abc import Iterator, Sequence
 from itertools import pairwise
 
+from esnode.runtime._user_folders import reach
 from esnode.workloads._model.container_command import container_command
 from esnode.workloads._model.program import PATH
 from esnode.workloads._model.spec import JobSpec
@@ -30,7 +31,7 @@ def local_scripts(command: Sequence[str], folder: str) -> list[str]:
     """Return the scripts in a folder that a command runs by a relative name."""
     names = (name for name in _script_names(command) if not name.startswith("/"))
     paths = (os.path.join(folder, name) for name in names)
-    return [os.path.normpath(path) for path in paths if os.path.isfile(path)]
+    return [os.path.normpath(path) for path in paths if os.path.isfile(reach(path))]
 
 
 def missing_script(command: Sequence[str], folder: str) -> str | None:
@@ -73,7 +74,7 @@ def named_paths(spec: JobSpec) -> tuple[str, ...]:
     if spec.log_copy_path and spec.log_copy_path.startswith("/"):
         named.append(os.path.dirname(spec.log_copy_path))
     # Without the caller's virtual environment, another node would run another Python.
-    program = shutil.which(spec.command[0], path=dict(spec.environment).get("PATH", PATH))
+    program = _find_program(spec)
     if program and program.startswith("/") and os.path.dirname(program) not in PATH.split(":"):
         named.append(program)
     words = list(spec.command)
@@ -83,18 +84,26 @@ def named_paths(spec: JobSpec) -> tuple[str, ...]:
         path = word.partition("=")[2] if word.startswith("--") else word
         if path.startswith("/"):
             named.append(path)
-    existing = [path for path in dict.fromkeys(named) if os.path.exists(path)]
+    existing = [path for path in dict.fromkeys(named) if os.path.exists(reach(path))]
     return tuple(existing[:PATHS_MAX])
 
 
 def why_not_runnable(spec: JobSpec, paths: tuple[str, ...]) -> str:
     """Return which required file is missing on this node; empty if none."""
-    missing = [path for path in paths if not os.path.exists(path)]
+    missing = [path for path in paths if not os.path.exists(reach(path))]
     if missing:
         return f"{missing[0]} does not exist on the destination"
-    program = spec.command[0]
-    where = dict(spec.environment).get("PATH", PATH)
-    if "/" not in program and shutil.which(program, path=where) is None:
+    if "/" not in spec.command[0] and _find_program(spec) is None:
         # Public message: must not quote the command.
         return "the job's program is not on its PATH on the destination"
     return ""
+
+
+def _find_program(spec: JobSpec) -> str | None:
+    """Search the job's PATH one folder at a time, so that a later one may hang without harm."""
+    program = spec.command[0]
+    for folder in dict(spec.environment).get("PATH", PATH).split(":"):
+        reach(os.path.join(folder, program))
+        if found := shutil.which(program, path=folder):
+            return found
+    return None

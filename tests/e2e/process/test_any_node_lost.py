@@ -136,3 +136,7 @@ def test_second_machine_with_a_members_name_is_told_and_can_rename_itself(rack):
         return alive == ["gpu-01", "gpu-02"] and "name-conflict" not in json.dumps(status)
 
     wait_until(is_repaired, seconds=30, why="both machines are members")
+    rack.run("power", "budget", "set", "r01", "5kW", "--yes", "--wait=0s")
+    wait_until(lambda: rack._sees_all_gpus("gpu-02"), seconds=60, why="the new key reports")
+    rack.run("power", "join", "gpu-02", "--yes")
+    rack.run("power", "gate", on="gpu-02")

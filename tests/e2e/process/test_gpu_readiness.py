@@ -8,10 +8,12 @@ from tests.support.harness.nvml_agents import agent_over, wait_for_ups
 
 pytestmark = [pytest.mark.process, pytest.mark.costly]
 
+ON_LOOPBACK = "--cluster-bind=127.0.0.1:0"
+
 
 def output(agent, *words):
     done = run_esnode(agent.state_dir.parent, f"--state-dir={agent.state_dir}", *words)
-    return " ".join(done.stdout.split())
+    return " ".join((done.stdout + done.stderr).split())
 
 
 def test_queued_job_waits_for_the_fabric_after_a_slow_start_of_nvml(tmp_path):
@@ -38,7 +40,8 @@ def test_queued_job_waits_for_the_fabric_after_a_slow_start_of_nvml(tmp_path):
 
 def test_alerts_name_a_hung_gpu(tmp_path):
     library = NvmlLibrary(tmp_path)
-    with agent_over(library, tmp_path) as agent:
+    with agent_over(library, tmp_path, ON_LOOPBACK) as agent:
+        output(agent, "cluster", "init", "lab", "--name=n1")
         wait_for_ups(agent, True, True)
         library.hang(1)
 
@@ -59,7 +62,8 @@ def test_alerts_and_why_name_a_link_that_got_worse_during_a_restart(tmp_path):
     library.change({"utilization_gpu": 100, "pcie_link_width": 8}, gpu=0)
     library.change({"pcie_link_generation": 1}, gpu=1)
 
-    with running_agent(tmp_path, **library.environment) as agent:
+    with running_agent(tmp_path, ON_LOOPBACK, **library.environment) as agent:
+        output(agent, "cluster", "init", "lab", "--name=n1")
         wait_until(
             lambda: "lanes" in str(agent.status()["conditions"]), seconds=120, why="a minute"
         )

@@ -53,7 +53,7 @@ _SCHEMAS = {
         type={"const": "message"},
         attachments=_array(
             _object(
-                "contentType content",
+                "contentType contentUrl content",
                 contentType={"const": "application/vnd.microsoft.card.adaptive"},
                 content=_CARD,
             )
@@ -114,6 +114,8 @@ class ChatServices:
         else:
             text = document["text"]
             self.mentions += re.findall(r"<\S[^>]*>", text)
+            if service == "discord-slack":
+                self.mentions += re.findall("@everyone", text)
         self.shown += text.splitlines()
 
 

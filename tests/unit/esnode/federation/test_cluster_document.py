@@ -280,7 +280,19 @@ def test_expiring_certificate_gives_an_early_warning() -> None:
     assert "certificate-ending" in codes(document)
     own = next(node for node in document["nodes"] if node["is_asked"])
     assert own["certificate"]["validity"] == "ending"
-    assert document["cluster"]["state"] == "healthy"
+    assert document["cluster"]["state"] == "degraded"
+
+
+@pytest.mark.parametrize(("version", "is_warned"), [("0.9.0", False), ("0.8.0", True)])
+def test_expiry_without_an_issuer_matters_only_to_older_agents(version, is_warned) -> None:
+    seen = known()
+    late = seen.now_unix_seconds + 800 * 86_400
+    faults = ClusterFaults(shared_names={}, now_unix_seconds=late, is_expiry_enforced=False)
+    state = replace(seen.own_state, agent_version=version)
+
+    document = describe_cluster(replace(seen, own_state=state, faults=faults))
+
+    assert ("certificate-ended" in codes(document)) is is_warned
 
 
 @pytest.mark.parametrize(

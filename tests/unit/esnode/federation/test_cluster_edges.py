@@ -165,9 +165,6 @@ def test_departed_node_cannot_rejoin_under_another_identity(tmp_path: Path, case
     mark_left(folder)
     before = load_node(folder)
 
-    if case == "another-name":  # only a node with power shares cannot be renamed
-        (tmp_path / "power").mkdir()
-        (tmp_path / "power/ledger-rack:r01.log").touch()
     other = Lab(seed=2, name="other") if case == "another-cluster" else lab
     with pytest.raises(EnrolmentRefused, match="away first"):
         entered(other, folder, "n2" if case == "another-cluster" else "n3")

@@ -11,6 +11,7 @@ import trio.testing
 from cluster.base.errors import PeerFault
 from cluster.base.ids import NodeId
 from cluster.base.structs import replace
+from cluster.rack.migration._cancellation import NO_NODE
 from cluster.rack.migration.commands import Reclaim, WorkloadCommands
 from esnode._cluster_jobs.queries.listing import _held_job
 from esnode._cluster_jobs.recovery import backup_store
@@ -469,6 +470,24 @@ async def test_stopped_jobs_have_a_limit_of_their_own(tmp_path, autojump_clock, 
         await trio.sleep(10)
 
         assert "already holds 1 stopped jobs" in owner.sender.status(stopped())[1]
+        assert not holder.store.latest(JOB).is_unfinished
+
+
+async def test_removed_nodes_job_can_be_recovered_until_it_is_cancelled(
+    tmp_path, autojump_clock, monkeypatch
+):
+    monkeypatch.setattr(backup_store, "_ORPHAN_SECONDS", 60)
+    async with cluster(tmp_path) as (owner, holder, other):
+        other.refusal = "no such user"
+        owner.put(stopped())
+        await trio.sleep(10)
+        del holder.nodes[OWNER]
+
+        await trio.sleep(300)
+        assert holder.store.latest(JOB).work
+
+        holder.reclaimed[JOB] = SimpleNamespace(epoch=1001, to_node=NO_NODE)
+        await trio.sleep(300)
         assert not holder.store.latest(JOB).is_unfinished
 
 

@@ -3,6 +3,7 @@
 import contextlib
 import os
 import socket
+import threading
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
@@ -175,3 +176,15 @@ async def test_hung_disk_times_out() -> None:
     os.close(write)
 
     assert str(caught.value) == "/data: disk I/O timed out after 0.1 s; see the kernel's log"
+
+
+async def test_hung_tree_takes_no_thread_from_other_jobs(tmp_path):
+    threads, answered = DiskThreadPool(count=1, seconds=20), threading.Event()
+    try:
+        with pytest.raises(CheckpointRefused):
+            await threads.run(TreeLocation(base=tmp_path / "nfs"), answered.wait, seconds=0.1)
+
+        for place in (TreeLocation(base=tmp_path / "scratch"), tmp_path):
+            assert await threads.run(place, lambda: True)
+    finally:
+        answered.set()

@@ -43,6 +43,14 @@ def test_an_ignored_node_meter_has_a_reason(source):
     assert ("not used" in service.local[0].reason) == (source == "ipmi")
 
 
+@pytest.mark.parametrize(("watts", "kinds"), [(640, []), (None, ["failed_source"])])
+def test_a_failed_node_meter_is_a_condition(watts, kinds):
+    service = MeterService()
+    service.local = (meter_status("node", watts),)
+
+    assert [condition.kind for condition in service.conditions()] == kinds
+
+
 def test_a_table_for_another_rack_is_logged():
     with capture_logs() as entries:
         MeterService().configure([MODBUS | {"rack": "r1"}])

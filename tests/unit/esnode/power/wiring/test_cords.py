@@ -232,6 +232,7 @@ def test_outlets_have_several_spellings(outlets):
 @pytest.mark.parametrize(
     ("lines", "problem"),
     [
+        ([DELTA_60, 'banks = "3x16A,3x20A"'], "one by one in a site file"),
         ([DELTA_60, "banks = 6"], 'banks must be like "6x20A"'),
         ([DELTA_60, "banks = { count = 6 }"], "banks needs count and amps"),
         ([DELTA_60, 'banks = "4x20A"', "cords = 6"], "the same number of banks"),
