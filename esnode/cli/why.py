@@ -35,7 +35,7 @@ from esnode.display._job_causes import CLOCK_CAUSES, unused_gpus_text
 from esnode.display._queue import position_text, start_text
 from esnode.display._training import training_lines
 from esnode.display.gpu_names import named_gpus
-from esnode.display.jobs import job_state
+from esnode.display.jobs import _stuck_jobs_text, job_state
 from esnode.display.text import duration, one_line
 from esnode.readings._job_states import UNSUCCESSFUL_JOB_STATES, JobState, Phase
 from esnode.readings._routes.control import AUDIT_ENTRIES, CONTROL_STATUS
@@ -46,7 +46,8 @@ from esnode.readings.schemas._aiops import NodeIncident
 from esnode.readings.schemas._control import ControlDecision, ControlPause
 from esnode.readings.schemas._jobs import ClusterJob, JobPowerCap, ListedJobRow, SlowestJobGpu
 from esnode.readings.schemas._report import ReportRow, UsageReport
-from esnode.sdk._work.jobs import fetch_cluster_jobs
+from esnode.sdk._work.job_search import held_jobs
+from esnode.sdk._work.jobs import fetch_cluster_jobs, user_of
 from esnode.workloads._model.references import refers_to
 
 if TYPE_CHECKING:
@@ -78,6 +79,8 @@ class _CurrentDecisions:
     meanings: tuple[str, ...]
     """The search term, and the job ids and GPU UUIDs that it resolves to."""
     is_job: bool = False
+    users_by_job: Mapping[str, str] = field(default_factory=dict)
+    """The users of this node's jobs that have the search term as their name."""
     gpu_indices: Mapping[str, int | None] = field(default_factory=dict)
     power_cap: JobPowerCap | None = None
     slowdowns: tuple[NodeIncident, ...] = ()
@@ -373,7 +376,7 @@ def _with_listing(
 
 def _needs_reason(job: ClusterJob) -> bool:
     return (
-        job["phase"] == Phase.QUEUED
+        job["phase"] in (Phase.QUEUED, JobState.HELD)
         or job["state"] in UNSUCCESSFUL_JOB_STATES
         or has_own_limit(job)
     )
@@ -381,6 +384,11 @@ def _needs_reason(job: ClusterJob) -> bool:
 
 def _job_line(job: ClusterJob) -> str:
     """Say why a job is queued or did not finish, or how fast it runs under its own power limit."""
+    if job["state"] == JobState.HELD:
+        node = job["node_name"]
+        is_unprotected = "backup" in job and job["backup"]["is_unprotected"]
+        remedy = job["why"] if is_unprotected else _stuck_jobs_text(node)
+        return one_line(f"{job['name']} is on {node}, which is unreachable; {remedy}.")
     if job["state"] in UNSUCCESSFUL_JOB_STATES:
         has_failed = job["state"] == JobState.FAILED
         outcome = "failed" if has_failed else f"was {job_state(job)}"
@@ -596,6 +604,16 @@ def _audit_entries(
     return entries, "the node's audit log", ""
 
 
+def _without_namesakes(now: _CurrentDecisions, users: set[str]) -> _CurrentDecisions:
+    """Drop what was found about this node's jobs of the same name, unless these users have them."""
+    others = {job for job, user in now.users_by_job.items() if users and user not in users}
+    return replace(
+        now,
+        meanings=tuple(word for word in now.meanings if word not in others),
+        decisions=tuple(rule for rule in now.decisions if others.isdisjoint(rule["about"])),
+    )
+
+
 def _with_job(
     ctx: click.Context, socket_path: str | None, what: str, now: _CurrentDecisions
 ) -> _CurrentDecisions:
@@ -604,7 +622,11 @@ def _with_job(
     from esnode.client import AgentRefused, AgentUnreachable
     from esnode.control.audit import AuditEntry
 
-    jobs, _ = search_jobs(ctx, socket_path, what, with_history=True)
+    jobs, unreachable = search_jobs(ctx, socket_path, what, with_history=True)
+    if unreachable and not jobs and (held := held_jobs(control_endpoint(ctx, socket_path), what)):
+        now = _without_namesakes(now, {job["user"] for job in held})
+        return replace(now, is_job=True, job_ids=tuple(job["id"] for job in held[:1]))
+    now = _without_namesakes(now, {user_of(job.owner.record) for job in jobs} - {""})
     if jobs and not any(job.lost_nodes for job in jobs):
         now = replace(now, job_nodes=frozenset(node.name for job in jobs for node in job.nodes))
     now = replace(now, has_ended=any(job.owner.record["phase"] == Phase.ENDED for job in jobs))
@@ -697,6 +719,7 @@ def _fetch_current(ctx: click.Context, what: str, socket_path: str | None) -> _C
         ),
         meanings=meanings,
         is_job=is_job,
+        users_by_job={job["id"]: user_of(job) for job in jobs if job["name"] == what},
         gpu_indices=indices,
         unusable_gpus={
             uuid: reason

@@ -155,6 +155,8 @@ FAULTS = {
     "outage-counts-as-run-time": (TWO_NODES, f"{SAVING_JOB}; outage c 3", "time-limit"),
     "queues-not-shared": (TWO_NODES, "wait 3; crowd n1 none none", "queue-order"),
     "wide-job-holds-nothing": (TWO_GPUS_EACH, "wait 3; crowd n1 none none", "queue-order"),
+    "backfill-ignores-limits": (TWO_GPUS_EACH, "wait 3; backfill n1 none", "queue-order"),
+    "extension-delays-holder": (TWO_GPUS_EACH, "wait 3; backfill n1 agent-kill", "queue-command"),
     "waiting-jobs-stay": (TWO_RACKS, "wait 3; crowd n3 none none", "starvation"),
     "reboot-unnoticed": (TWO_NODES, f"{SAVING_JOB}; outage c 3", "lost-job"),
 }
@@ -278,6 +280,12 @@ def test_users_jobs_start_as_a_central_queue_would_start_them(words):
     text = transcript(TWO_GPUS_EACH, f"wait 3; crowd n1 {words}")
 
     assert "every start was compared" in text
+
+
+@pytest.mark.costly
+@pytest.mark.parametrize("fault", ["none", "agent-kill"])
+def test_short_job_is_backfilled_and_cannot_delay_the_holder(fault):
+    assert "every start was compared" in transcript(TWO_GPUS_EACH, f"wait 3; backfill n1 {fault}")
 
 
 @pytest.mark.costly

@@ -18,6 +18,7 @@ stores the spec is a *holder*. A *witness* stores only the job's name, or only i
 import hashlib
 import math
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import field
 
 import msgspec
@@ -27,6 +28,8 @@ from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass, replace
 from esnode._cluster_jobs.recovery.backups import (
     BACKUP_RPC,
+    CLOSINGS_MAX,
+    CLOSINGS_RPC,
     STOPPED_ACCEPTED,
     JobBackup,
     backup_of,
@@ -38,6 +41,7 @@ from esnode._cluster_jobs.recovery.backups import (
 from esnode._cluster_jobs.recovery.outdated import ALREADY_ENDED, OUTDATED_JOURNAL
 from esnode.federation.peers import MigrationPeers, PeerNode, PeerRequestFailed
 from esnode.migration._transfer.job_wire import JobTooLarge, encode_job
+from esnode.readings.older_agents import _BACKUP_PENDING
 from esnode.runtime._beat import until_snapshot
 from esnode.runtime._user_folders import check_user_files, files_deadline
 from esnode.workloads._model.ids import JobId
@@ -131,6 +135,8 @@ class BackupSender:
     _settled_peers: frozenset[NodeId] = frozenset()
     _settled_until: float = 0.0
     _avoided_until: dict[NodeId, float] = field(default_factory=dict)
+    _unbatched_until: dict[NodeId, float] = field(default_factory=dict)
+    """The peers that have refused many closing records at once, as older agents do."""
     _has_stop_timed_out: bool = False
     """Until a peer answers again, stops do not wait: each of a thousand would time out in turn."""
 
@@ -158,7 +164,7 @@ class BackupSender:
             # After a boot, the first search can precede the first contact with a peer.
             is_unsent = sent is None or (not sent.present and self._ranked_peers())
             if is_unsent and not _has_just_arrived(job):
-                waiting[job.id] = "backing up the job's spec on a peer"
+                waiting[job.id] = "saving a copy of the job on another node"
             elif sent is not None and sent.reason == OUTDATED_JOURNAL:
                 waiting[job.id] = sent.reason
         return waiting
@@ -170,7 +176,7 @@ class BackupSender:
         if not self.peers.has_others():
             return "", "the node has no peers"
         if (sent := self._current(job)) is None:
-            return "", "no peer has confirmed the backup yet"
+            return "", _BACKUP_PENDING
         return ("", sent.reason) if sent.holder is None else (self.peers.name_of(sent.holder), "")
 
     async def wait(self, job: Job) -> None:
@@ -262,6 +268,34 @@ class BackupSender:
         # A stop may be waiting for a record that no peer has yet.
         return sorted(due, key=lambda closing: closing.is_stored)[:_BATCH]
 
+    async def _close_together(self, node: NodeId) -> None:
+        """Tell a holder of a cancelled sweep in few requests, because the cancellation waits.
+
+        `_close` still serves the witnesses, and every job of a request that fails.
+        """
+        closings = [
+            closing
+            for closing in self._closing.values()
+            if node in closing.holders and closing.record.is_final and not closing.is_stored
+        ]
+        now = trio.current_time()
+        if len(closings) <= _BATCH or self._unbatched_until.get(node, now) > now:
+            return
+        for first in range(0, len(closings), CLOSINGS_MAX):
+            batch = closings[first : first + CLOSINGS_MAX]
+            body = msgspec.json.encode([closing.record for closing in batch])
+            refusal = b"no answer"
+            with trio.move_on_after(_PEER_SECONDS), suppress(PeerRequestFailed):
+                refusal = await self.peers.ask(node, CLOSINGS_RPC, body)
+            if refusal:
+                self._unbatched_until[node] = trio.current_time() + _AVOID_SECONDS
+                return
+            for closing in batch:
+                closing.is_stored = True
+                closing.holders.discard(node)
+            self._has_stop_timed_out = False
+            self._wake_waiters()
+
     async def _close(self, closing: _Closing, peers: Sequence[PeerNode]) -> None:
         """Tell a job's holders that it is over, and one more peer as a witness if that is needed.
 
@@ -326,6 +360,10 @@ class BackupSender:
             )
         )
         closings = self._due_closings(present)
+        if len(closings) == _BATCH:
+            async with trio.open_nursery() as nursery:
+                for peer in peers:
+                    nursery.start_soon(self._close_together, peer.node_id)
         results: dict[JobId, _Sent] = {}
 
         async def back_up(job: Job) -> None:

@@ -14,14 +14,16 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import field
 from pathlib import Path
 
+import msgspec
 import structlog
 import trio
 
 from cluster.base.errors import Malformed, PeerFault
-from cluster.base.files import CredentialsError, replace_file, sync_folder
+from cluster.base.files import CredentialsError, atomic_write, replace_file, sync_folder
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass
 from esnode._cluster_jobs.recovery.backups import (
+    CLOSINGS_MAX,
     STOPPED_ACCEPTED,
     JobBackup,
     backup_of,
@@ -159,6 +161,31 @@ class BackupStore:
             log.warning("job_backup_not_stored", job=backup.job, detail=str(error))
             return b"it cannot write the backup"
         return accepted.encode()
+
+    async def answer_closings(self, sender: NodeId, body: bytes) -> bytes:
+        """Persist the ends of many jobs; return why not, if so. Raises `PeerFault`."""
+        try:
+            records = msgspec.json.decode(body, type=list[JobBackup])
+        except (msgspec.DecodeError, UnicodeError, RecursionError) as error:
+            raise PeerFault(f"malformed closing records: {str(error)[:200]}") from None
+        if len(records) > CLOSINGS_MAX or any(record.node != sender.hex() for record in records):
+            raise PeerFault(f"a node can close only its own jobs, {CLOSINGS_MAX} at a time")
+        async with self._writing:
+            closed = []
+            for record in records:
+                if (stored := self._backups.get(record.job, {}).get(record.node)) is None:
+                    return b"it lacks one of the backups"
+                if not self._is_reclaimed(record):  # as in `answer`
+                    closed.append(merged(stored, record.closed(is_final=True)))
+            files = {self._path(backup): encode_backup(backup) for backup in closed}
+            try:
+                with trio.CancelScope(shield=True):
+                    await trio.to_thread.run_sync(_write_all, self._folder, files)
+            except (CredentialsError, OSError):  # each job's own request logs the cause
+                return b"it cannot write the backups"
+            for backup in closed:
+                self._backups[backup.job] = self._backups.pop(backup.job) | {backup.node: backup}
+        return b""
 
     def keep_migrated(self, job_id: JobId) -> None:
         """Back up a job that has just left this node, so that its destination need not wait."""
@@ -318,6 +345,12 @@ def _write(path: Path, data: bytes) -> None:
         path.parent.mkdir(mode=0o700)
         sync_folder(path.parent.parent)
     replace_file(path, data)
+
+
+def _write_all(folder: Path, files: dict[Path, bytes]) -> None:
+    for path, data in files.items():
+        atomic_write(path, data)
+    sync_folder(folder)
 
 
 def _load(folder: Path) -> list[JobBackup]:

@@ -37,6 +37,9 @@ from esnode.workloads._model.records import (
 from esnode.workloads._model.spec import JobSpec
 from esnode.workloads._model.state import JobTable, encode_stored_spec
 
+CLOSINGS_RPC = "job-closings/1"
+"""Many final closing records at once, as a JSON list."""
+CLOSINGS_MAX = 100
 BACKUP_RPC = "job-backup"
 """The RPC kind. The request is an encoded backup; the response is a refusal, or empty."""
 STOPPED_ACCEPTED = "stopped job accepted"

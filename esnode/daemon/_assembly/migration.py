@@ -26,7 +26,7 @@ from esnode._cluster_jobs.queue.feasibility import FEASIBILITY_RPC, FeasibilityC
 from esnode._cluster_jobs.queue.queue_exchange import QUEUE_RPC, QueueExchange
 from esnode._cluster_jobs.recovery.backup_sender import BackupSender
 from esnode._cluster_jobs.recovery.backup_store import BackupStore
-from esnode._cluster_jobs.recovery.backups import BACKUP_RPC
+from esnode._cluster_jobs.recovery.backups import BACKUP_RPC, CLOSINGS_RPC
 from esnode._cluster_jobs.recovery.reclaim import OWNERSHIP_RPC, OwnershipMonitor
 from esnode._cluster_jobs.recovery.recovery import BACKUPS_RPC, RecoveryPlanner
 from esnode._cluster_jobs.recovery.stranded import STRANDED_RPC, answer_stranded
@@ -278,10 +278,16 @@ def _backups(
             raise PeerFault("the node's certificate does not allow it to run jobs")
         return [await store.answer(requester.node_id, body)]
 
+    async def close_backups(requester: NodeIdentity, body: bytes) -> Iterable[bytes]:
+        if WORK not in requester.roles:
+            raise PeerFault("the node's certificate does not allow it to run jobs")
+        return [await store.answer_closings(requester.node_id, body)]
+
     async def list_stranded(requester: NodeIdentity, body: bytes) -> Iterable[bytes]:
         return answer_stranded(ownership, body)
 
     cluster.rpc_handlers[BACKUP_RPC] = back_up
+    cluster.rpc_handlers[CLOSINGS_RPC] = close_backups
     cluster.rpc_handlers[BACKUPS_RPC] = lambda requester, body: planner.answer(body)
     cluster.rpc_handlers[STRANDED_RPC] = list_stranded
     return sender, planner

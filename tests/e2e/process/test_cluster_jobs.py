@@ -53,6 +53,8 @@ def test_jobs_of_all_nodes_are_listed_once_each_where_they_are(tmp_path: Path) -
         rows = {words[0]: words[1:4] for words in map(str.split, output.splitlines())}
         assert rows[stays[-8:]] == ["counter", THREE, "unreachable"]
         assert f"jobs of {THREE} are listed from their backups: " in output
+        assert f"jobs that wait on {THREE} cannot start" in output
+        assert f"is on {THREE}, which is unreachable" in rack.run("why", stays)
 
         rack.agents[THREE].process.send_signal(signal.SIGCONT)
         wait_until(

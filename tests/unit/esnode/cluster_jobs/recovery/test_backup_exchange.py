@@ -17,7 +17,7 @@ from esnode._cluster_jobs.queries.listing import _held_job
 from esnode._cluster_jobs.recovery import backup_store
 from esnode._cluster_jobs.recovery.backup_sender import BackupSender
 from esnode._cluster_jobs.recovery.backup_store import BackupStore
-from esnode._cluster_jobs.recovery.backups import BACKUP_RPC, encode_backup
+from esnode._cluster_jobs.recovery.backups import BACKUP_RPC, CLOSINGS_RPC, encode_backup
 from esnode._cluster_jobs.recovery.reclaim import OwnershipMonitor
 from esnode._cluster_jobs.recovery.recovery import BACKUPS_RPC, HeldBackup, RecoveryPlanner
 from esnode.federation.peers import PeerNode, PeerRequestFailed
@@ -89,6 +89,8 @@ class Node:
             raise PeerRequestFailed("down")
         if kind == BACKUPS_RPC:
             return b"".join(await server.recovery.answer(body))
+        if kind == CLOSINGS_RPC:
+            return await server.store.answer_closings(self.peer.node_id, body)
         if kind != BACKUP_RPC:
             return server.ownership.answer(body)
         server.received += body
@@ -583,3 +585,24 @@ async def test_stop_does_not_examine_a_long_queue_again(tmp_path, autojump_clock
         owner.sender.wake()
         await trio.sleep(0.1)
         assert other.store.latest(jobs[-1].id).work
+
+
+@pytest.mark.parametrize("is_older", [False, True])
+async def test_ends_of_a_sweep_are_persisted_together(
+    tmp_path, autojump_clock, monkeypatch, is_older
+):
+    async def refuse(*_):
+        raise PeerRequestFailed("unknown request")
+
+    sweep = [replace(job(), id=f"{number:026}") for number in range(120)]
+    async with cluster(tmp_path) as (owner, _, _):
+        for queued in sweep:
+            owner.put(queued)
+        await trio.sleep(10)
+        monkeypatch.setattr(BackupStore, "answer_closings" if is_older else "answer", refuse)
+        for queued in sweep:
+            owner.put(replace(queued, phase=Phase.ENDED, is_final=True))
+
+        assert all([await owner.sender.confirm_stop(queued) for queued in sweep])
+    async with cluster(tmp_path) as (_, restarted, _):
+        assert [backup.is_final for backup in restarted.store] == [True] * len(sweep)
