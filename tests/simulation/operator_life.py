@@ -219,6 +219,15 @@ def divided_domain_is_raised_on_one_side_before_gossip_shows_the_partition():
         assert "only 1 of the 2 nodes" in second.output
 
 
+def job_limit_for_nobody_is_warned_of():
+    site = BusySite("r01")
+    for user in ("root", "0", "Root", "@root"):
+        done = site.keyed("n1", f"job limits --user {user} --gpus 1")
+        assert done.exit_code == 0
+        assert ("no account named" in done.output) == (user != "root")
+    assert site.keyed("n1", "job limits --order Fair").exit_code == 0
+
+
 def predictions_name_what_they_leave_out():
     site = BusySite("r01", "r01", "r02", observing=["n2"])
     site.load(0.0, "n3")

@@ -83,6 +83,7 @@ def test_predictions_name_what_they_leave_out():
         "divided_domain_waits_for_a_cut",
         "divided_domain_is_raised_on_one_side_of_a_partition",
         "divided_domain_is_raised_on_one_side_before_gossip_shows_the_partition",
+        "job_limit_for_nobody_is_warned_of",
         "second_apply_finishes_the_first",
         "two_joins_cannot_take_one_slot",
         "peers_show_a_quarantined_node",
