@@ -1,4 +1,7 @@
-"""Packages for the slow tests. Set PACKAGES_DIR to test an earlier build."""
+"""Packages for the slow tests. Set PACKAGES_DIR to test an earlier build.
+
+RELEASED_PACKAGES_DIR does the same for the last release's deb.
+"""
 
 import functools
 import http.server
@@ -11,6 +14,7 @@ from pathlib import Path
 import pytest
 
 from esnode import __version__
+from tests.compat.release import COMMITS
 from tests.support.harness.agents import REPOSITORY
 from tests.support.harness.peer_processes import find_program
 from tests.support.harness.systemd_hosts import run
@@ -47,6 +51,23 @@ def packages(tmp_path_factory):
     folder = tmp_path_factory.mktemp("dist")
     run(REPOSITORY / "deploy/build.sh", "--fast", "--out", folder)
     return Packages(folder, __version__)
+
+
+@pytest.fixture(scope="session")
+def released_packages(tmp_path_factory):
+    """The deb of the last release, built by that release's own script."""
+    version = next(version for version in reversed(COMMITS) if version != __version__)
+    if built := os.environ.get("RELEASED_PACKAGES_DIR"):
+        return Packages(Path(built).resolve(), version)
+    for program in ("git", "micromamba", "dpkg-deb"):
+        find_program(program)
+    if run("git", "-C", REPOSITORY, "cat-file", "-e", COMMITS[version], code=None):
+        pytest.skip(f"{version} is not in this checkout; run `git fetch --unshallow`")
+    source = tmp_path_factory.mktemp("released")
+    run("git", "clone", "--shared", "--no-checkout", REPOSITORY, source)
+    run("git", "-C", source, "checkout", COMMITS[version])
+    run(source / "deploy/build.sh", "--fast", "--arch", Packages.arch, "--format", "deb")
+    return Packages(source / "dist", version)
 
 
 @pytest.fixture(scope="session")

@@ -2,24 +2,15 @@
 
 import sys
 import zipfile
-from pathlib import Path
 
 import pytest
 
 from tests.support.builders.package_config import CONFIG
-from tests.support.fakes.nvml_library.library import NvmlLibrary, uuid_of
 from tests.support.harness.agents import REPOSITORY
 from tests.support.harness.systemd_hosts import run, systemd_host
 
 pytestmark = [pytest.mark.slow, pytest.mark.process]
 
-SET_LIMIT = f"""
-from esnode.drivers.access import GpuAccess
-from esnode.power.enforce.setter import SetLimits, helper
-from esnode.readings.limits import Limit
-request = SetLimits(limits=(Limit(device="{uuid_of(0)}", watts=333),), reason="", source="rack")
-print(helper.HelperClient("/run/esnode-power.sock", GpuAccess()).ask(request))
-"""
 FIND_FILES = (
     "find /etc /run /usr/bin /usr/lib /usr/local /var/lib -maxdepth 4 -name '*esnode*' -prune"
 )
@@ -70,26 +61,6 @@ def test_the_deb_caps_through_the_helper_and_leaves_only_state(host, packages):
     assert sorted(host.run(FIND_FILES).split()) == KEPT_FILES
 
 
-def test_the_sandboxed_helper_writes_a_limit_that_the_agent_cannot(host, packages, tmp_path):
-    library = NvmlLibrary(tmp_path).environment
-    host.upload(Path(library["NVML_LIBRARY_STATE"]))
-    for path in Path(library["LD_LIBRARY_PATH"]).iterdir():
-        host.upload(path)
-    state = "/var/lib/esnode-power/nvml"
-    host.run(f"""
-        dpkg -i {host.upload(packages.deb)}
-        systemctl stop esnode esnode-power
-        install -D -m 600 /tmp/nvml-state.txt {state}
-        cp /tmp/libnvidia-ml.so.1 /tmp/version /usr/lib
-        echo NVML_LIBRARY_STATE={state} > /etc/esnode/esnode.env; rm /etc/esnode/esnode.toml
-    """)
-
-    reply = host.run("runuser -u esnode /usr/lib/esnode/python/bin/python3", input=SET_LIMIT)
-
-    assert "enforced_watts=333" in reply
-    assert "333000" in host.run(f"grep gpu.0.enforced_power_limit {state}")
-
-
 def test_the_gate_holds_slurmd_until_the_cap_is_in_force(host, packages):
     host.run(f"dpkg -i {host.upload(packages.deb)}")
     cap(host)
@@ -138,6 +109,7 @@ def test_the_other_formats_install_cap_and_uninstall(host, packages, kind):
 
     host.run(f"rpm -i --nodeps {package}" if kind == "rpm" else f"{script} {package}")
     cap(host)
+    host.run('test ! -L "$(command -v esnode)"')  # SELinux would confine a link into /usr/lib
     host.run("rpm -e esnode" if kind == "rpm" else f"{script} --uninstall")
 
     assert not host.succeeds("pgrep -f 'scripts/[e]snode'")

@@ -1,10 +1,10 @@
 """A QEMU guest with its own kernel, cgroup v2, systemd and disk, and no network. Needs root.
 
-The guest sees this machine's /usr, this checkout and this Python environment, all read-only.
+The guest's /usr is an overlay over this machine's, so it has Debian's programs and can install a
+package. It sees the folder `shared` of the test at /mnt, read-only.
 `GUEST_KERNEL` names a folder with an unpacked Debian kernel package; `.ci/slow` provides one.
 """
 
-import compileall
 import json
 import lzma
 import os
@@ -13,7 +13,6 @@ import re
 import select
 import shutil
 import subprocess
-import sys
 from contextlib import contextmanager
 from datetime import UTC, datetime
 from pathlib import Path
@@ -21,13 +20,17 @@ from pathlib import Path
 import pytest
 
 from esnode.runtime.clock import unix_seconds
-from tests.support.harness.agents import REPOSITORY, slowness
+from tests.support.harness.agents import slowness
 from tests.support.harness.systemd_hosts import run
 
 _QEMU = "qemu-system-x86_64"
-_MODULES = ("virtio_pci", "virtio_blk", "9pnet_virtio", "9p", "crc32c_generic", "ext4")
-_SHARES = {"usr": "/usr", "opt/esnode": REPOSITORY, "opt/venv": sys.prefix}
-_ANSWER_SECONDS = 300
+_MODULES = ("virtio_pci", "virtio_blk", "9pnet_virtio", "9p", "crc32c_generic", "ext4", "overlay")
+_SHARES = {"layers/host": "/usr", "mnt": "shared"}
+_FOLDERS = (
+    "dev", "proc", "sys", "run", "tmp", "root", "usr", "var/tmp", "var/log/journal", "var/lib/dpkg",
+    "layers/changes", "layers/work", "layers/local",
+)  # fmt: skip
+_ANSWER_SECONDS = 600
 _INIT = """#!/bin/busybox sh
 set -e
 /bin/busybox --install -s /bin
@@ -37,7 +40,11 @@ mount -t ext4 /dev/vda /root
 for share in {shares}; do
     mount -t 9p -o ro,trans=virtio,cache=loose,msize=512000 "$share" "/root/$share"
 done
-mount --bind /root/opt/bin /root/usr/local/sbin
+cd /root/layers
+mount -t overlay -o lowerdir=host,upperdir=changes,workdir=work none /root/usr
+mount --bind local /root/usr/local
+rm -f /root/usr/sbin/policy-rc.d
+cd /
 exec switch_root /root /lib/systemd/systemd
 """
 _COMMANDS = """
@@ -55,15 +62,11 @@ _FILES = {
     "etc/hostname": "guest\n",
     "etc/hosts": "127.0.0.1 localhost guest\n",
     "etc/machine-id": "0123456789abcdef0123456789abcdef\n",
-    "etc/sysusers.d/esnode.conf": (REPOSITORY / "deploy/systemd/esnode.sysusers").read_text(),
     "etc/systemd/system/commands.service": (
-        "[Service]\nExecStart=/opt/venv/bin/python /opt/commands.py\n"
+        "[Service]\nExecStart=/usr/bin/python3 /opt/commands.py\nEnvironment=HOME=/root\n"
         "StandardInput=file:/dev/ttyS1\nStandardOutput=file:/dev/ttyS1\nStandardError=journal\n"
     ),
     "opt/commands.py": _COMMANDS,
-    "opt/bin/esnode": (
-        '#!/bin/sh\nPYTHONPATH=/opt/esnode exec /opt/venv/bin/python -m esnode "$@"\n'
-    ),
 }
 _MASKED = (
     "systemd-udevd", "systemd-udev-trigger", "systemd-firstboot", "systemd-logind", "getty-static",
@@ -88,7 +91,7 @@ class VirtualMachine:
         # Emulated, because nested virtualization is seldom available. The guest's clock counts
         # instructions, so that a slow host causes no timeout there.
         options = (
-            f"-accel tcg -icount shift=0 -m 2048 -nic none -display none -monitor none -no-reboot "
+            f"-accel tcg -icount shift=0 -m 1024 -nic none -display none -monitor none -no-reboot "
             f"-rtc base={clock:%Y-%m-%dT%H:%M:%S} -kernel kernel -initrd initrd "
             f"-drive file=disk,format=raw,if=virtio -serial file:console -serial stdio"
         )
@@ -142,16 +145,14 @@ class VirtualMachine:
 
 @contextmanager
 def virtual_machine(folder: Path, files: dict[str, str], enabled: tuple[str, ...]):
-    """Yield a guest that is off. It has the shipped units and these files, and starts `enabled`."""
+    """Yield a guest that is off. It has these files, and starts `enabled`."""
     kernel = Path(os.environ.get("GUEST_KERNEL", "/nonexistent"))
-    programs = (_QEMU, "busybox", "mke2fs", "/lib/systemd/systemd")
+    programs = (_QEMU, "busybox", "mke2fs", "dpkg", "/usr/bin/python3", "/lib/systemd/systemd")
     if not all(map(shutil.which, programs)) or not kernel.is_dir() or os.geteuid() != 0:
-        pytest.skip("needs root, QEMU, busybox-static, e2fsprogs, systemd and GUEST_KERNEL")
-    if platform.machine() != "x86_64" or not sys.base_prefix.startswith("/usr"):
-        pytest.skip("the guest needs an x86-64 Python below /usr")
+        pytest.skip("needs root, Debian, QEMU, busybox-static, e2fsprogs, systemd and GUEST_KERNEL")
+    if platform.machine() != "x86_64":
+        pytest.skip("the guest needs the programs of an x86-64 machine")
     shutil.copy(next(kernel.glob("boot/vmlinuz-*")), folder / "kernel")
-    for package in ("esnode", "cluster"):  # the guest would compile them at every start
-        compileall.compile_dir(REPOSITORY / package, quiet=1)
     _make_initrd(folder, kernel)
     _make_disk(folder, files, enabled)
     machine = VirtualMachine(folder)
@@ -191,26 +192,13 @@ def _make_initrd(folder: Path, kernel: Path) -> None:
 def _make_disk(folder: Path, files: dict[str, str], enabled: tuple[str, ...]) -> None:
     root = folder / "disk-files"
     units = root / "etc/systemd/system"
-    for name in (
-        *_SHARES,
-        "dev",
-        "proc",
-        "sys",
-        "run",
-        "tmp",
-        "root",
-        "var/tmp",
-        "var/log/journal",
-    ):
+    for name in (*_SHARES, *_FOLDERS):
         (root / name).mkdir(parents=True)
     for name in ("bin", "sbin", "lib", "lib64"):
         (root / name).symlink_to(f"usr/{name}")
     for name, text in (_FILES | files).items():
         (root / name).parent.mkdir(parents=True, exist_ok=True)
         (root / name).write_text(text)
-    (root / "opt/bin/esnode").chmod(0o755)
-    for unit in (REPOSITORY / "deploy/systemd").glob("*.s[eo]*"):
-        shutil.copy(unit, units)
     (units / "multi-user.target.wants").mkdir()
     for name in ("commands.service", *enabled):
         source = "/etc" if (units / name).exists() else "/lib"
@@ -218,4 +206,4 @@ def _make_disk(folder: Path, files: dict[str, str], enabled: tuple[str, ...]) ->
     for name in _MASKED:
         (units / f"{name}.service").symlink_to("/dev/null")
     (units / "getty.target").symlink_to("/dev/null")
-    run("mke2fs", "-q", "-t", "ext4", "-d", root, folder / "disk", "1G")
+    run("mke2fs", "-q", "-t", "ext4", "-d", root, folder / "disk", "2G")
