@@ -8,7 +8,6 @@ import shutil
 import signal
 import tarfile
 import tempfile
-import zlib
 from pathlib import Path
 
 import pytest
@@ -28,31 +27,12 @@ settings.load_profile("seeded")
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    parser.addoption("--slow", action="store_true", help="also run the long soaks")
-    parser.addoption(
-        "--thorough",
-        action="store_true",
-        help="also run the tier's costly tests, and every property example of the quick tier",
-    )
-    parser.addoption(
-        "--promises", action="store_true", help="also run one slow case of each safety promise"
-    )
+    parser.addoption("--slow", action="store_true", help="also run the tests marked `slow`")
     parser.addoption(
         "--list-skipped",
         type=Path,
         metavar="FILE",
         help="write the skipped tests to FILE, so that `pytest @FILE` can run them elsewhere",
-    )
-    parser.addoption(
-        "--slow-part",
-        type=int,
-        metavar="N",
-        help=f"also run part N of {SLOW_PARTS} of the slow cases",
-    )
-    parser.addoption(
-        "--tier",
-        choices=("quick", "e2e", "all"),
-        help="default: quick, or all of the paths that are named; e2e is everything but quick",
     )
 
 
@@ -75,73 +55,9 @@ def pytest_configure(config: pytest.Config) -> None:
         signal.signal(signal.SIGINT, signal.default_int_handler)
     # Common where containers are built; with it each of hundreds of agents would compile itself.
     os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
-    is_quick_run = _tier(config) == "quick" and _is_abridged(config)
+    is_quick_run = config.args_source is pytest.Config.ArgsSource.TESTPATHS
     if is_quick_run and not config.getoption("--hypothesis-profile"):
         settings.load_profile("quick")
-
-
-QUICK = (
-    "tests/unit/",
-    "tests/architecture/",
-    "tests/compat/test_interfaces.py",
-    "tests/compat/test_aliases.py",
-    "tests/simulation/test_scenarios.py",
-    "tests/simulation/test_power_scenarios.py",
-    "tests/e2e/process/test_quickstart.py",
-)
-QUICK_WITH_SLOW_CASES = ("test_scenarios.py", "test_gossip_scenarios.py", "test_mismatch.py")
-"""Their slow cases belong to the end-to-end tier, which can run a part of them."""
-
-LONGEST = ("test_tutorial.py", "test_rolling_upgrade.py", "test_life.py", "test_scenarios.py")
-"""xdist starts the groups of several tests first; these files come before the other tests."""
-
-SLOW_PARTS = 32
-PROMISES = (
-    # Caps never exceed the budget.
-    "test_power_boot_states.py::test_refused_limit_after_a_reboot_lowers_the_grade_until_it_clears",
-    # A job never runs twice.
-    "test_node_recovery.py::test_node_wrongly_declared_off_kills_its_copy_on_contact",
-    # No node speaks for another.
-    "test_scenarios.py::test_large_fleet_has_no_violations_for_any_seed[forger-2]",
-    # Unknown is never zero.
-    "test_power_meters.py::test_a_lost_reader_raises_no_cap_in_a_mixed_version_rack",
-)
-"""Slow cases that --promises adds."""
-
-
-def _tier(config: pytest.Config) -> str:
-    is_narrowed = config.option.file_or_dir or config.option.keyword or config.option.markexpr
-    return config.getoption("--tier") or (
-        "all" if is_narrowed or config.getoption("--slow") else "quick"
-    )
-
-
-def _is_abridged(config: pytest.Config) -> bool:
-    return _tier(config) != "all" and not config.getoption("--thorough")
-
-
-def _is_costly(item: pytest.Item) -> bool:
-    """The slow cases of a costly test are selected like all other slow cases."""
-    return bool(item.get_closest_marker("costly")) and not item.get_closest_marker("slow")
-
-
-def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
-    """Do not import the test files of the other tier."""
-    if not collection_path.name.startswith("test_") or (tier := _tier(config)) == "all":
-        return None
-    if tier == "e2e" and collection_path.name in QUICK_WITH_SLOW_CASES:
-        return None
-    is_quick = str(collection_path.relative_to(config.rootpath)).startswith(QUICK)
-    return True if is_quick != (tier == "quick") else None
-
-
-def _is_quick(item: pytest.Item) -> bool:
-    if not item.nodeid.startswith(QUICK):
-        return False
-    if item.get_closest_marker("slow") is None:
-        return True
-    assert item.path.name in QUICK_WITH_SLOW_CASES, f"add {item.path.name} to that list"
-    return False
 
 
 def pytest_collection_finish() -> None:
@@ -150,45 +66,18 @@ def pytest_collection_finish() -> None:
     gc.set_threshold(20_000, 20, 20)
 
 
-def _is_slow_case_selected(item: pytest.Item) -> bool:
-    name = item.nodeid.partition("@")[0]
-    if item.config.getoption("--promises") and name.endswith(PROMISES):
-        return True
-    part = item.config.getoption("--slow-part")
-    if part is None or name.startswith("tests/e2e/deploy/"):  # those build and boot systems
-        return False
-    return zlib.crc32(name.encode()) % SLOW_PARTS == part % SLOW_PARTS
-
-
 @pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    tier = _tier(config)
-    if tier != "all":
-        quick = [item for item in items if _is_quick(item)]
-        e2e = [item for item in items if not _is_quick(item)]
-        items[:], deselected = (quick, e2e) if tier == "quick" else (e2e, quick)
-        config.hook.pytest_deselected(items=deselected)
-    if tier == "e2e":
-        items.sort(key=lambda item: item.path.name not in LONGEST)
-    if _is_abridged(config):
-        costly = [item for item in items if _is_costly(item)]
-        items[:] = [item for item in items if not _is_costly(item)]
-        config.hook.pytest_deselected(items=costly)
     for item in items:
         if item.nodeid.startswith("tests/e2e/"):  # the tests of a file share their agents
             item.add_marker(pytest.mark.xdist_group(item.path.stem))
         elif hasattr(item.module, "tree_of"):  # one worker parses the source for all of them
             item.add_marker(pytest.mark.xdist_group("source"))
-    if config.getoption("--slow"):
-        return
-    slow = [item for item in items if item.get_closest_marker("slow")]
-    omitted = {item for item in slow if not _is_slow_case_selected(item)}
-    if tier == "e2e":  # hundreds of skips would hide those for a missing program
-        items[:] = [item for item in items if item not in omitted]
-        config.hook.pytest_deselected(items=list(omitted))
-        return
-    for item in omitted:
-        item.add_marker(pytest.mark.skip(reason="a long soak: run with --slow"))
+    if not config.getoption("--slow"):
+        # Hundreds of skips would hide those for a missing program.
+        slow = [item for item in items if item.get_closest_marker("slow")]
+        items[:] = [item for item in items if not item.get_closest_marker("slow")]
+        config.hook.pytest_deselected(items=slow)
 
 
 def pytest_terminal_summary(terminalreporter, config: pytest.Config) -> None:

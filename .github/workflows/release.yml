@@ -17,7 +17,7 @@ jobs:
         run: |
           python3 -m venv .venv
           .venv/bin/pip install --constraint .ci/pins/project.txt -e '.[dev]'
-          .venv/bin/python -m pytest -n auto --dist loadgroup --thorough
+          .venv/bin/python -m pytest -n auto --dist loadgroup --hypothesis-profile seeded
       - uses: mamba-org/setup-micromamba@v3
       - name: Build the chart and the packages
         run: |

@@ -14,12 +14,12 @@ jobs:
       fail-fast: false
       matrix:
         include:
-          - name: This week's part of the slow tier
-            command: SLOW_PART="$(date -u +%-V)" .ci/run agents simulations
+          - name: Slow simulations
+            command: .ci/slow simulations
           - name: Newest dependencies
             command: PINS=off .ci/run
-          - name: Newest dependencies, costly tests
-            command: PINS=off .ci/slow costly
+          - name: Newest dependencies, slow tests
+            command: PINS=off .ci/slow agents
           - name: Lowest dependencies
             command: .ci/lowest -n 3 --dist loadgroup
           - name: Newest and oldest training frameworks
@@ -32,4 +32,5 @@ jobs:
       - uses: actions/checkout@v7
         with: {fetch-depth: 0, persist-credentials: false}
       - uses: mamba-org/setup-micromamba@v3
-      - run: sudo env "PATH=$PATH" ${{ matrix.command }}
+      # A runner has no recorded data.
+      - run: sudo env "PATH=$PATH" SKIPS=allow ${{ matrix.command }}

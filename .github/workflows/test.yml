@@ -14,7 +14,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        part: [run lint, run quick, run agents, run simulations, slow costly]
+        part: [run lint, run quick, run agents, run simulations, slow last-release]
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     steps:
@@ -24,4 +24,4 @@ jobs:
       - uses: mamba-org/setup-micromamba@v3
       - name: Run one part of the checks
         # As root, it installs Prometheus, Slurm and the other programs that tests use.
-        run: sudo env "PATH=$PATH" .ci/${{ matrix.part }}
+        run: sudo env "PATH=$PATH" SKIPS=allow .ci/${{ matrix.part }}

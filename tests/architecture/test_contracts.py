@@ -3,8 +3,6 @@
 import subprocess
 import sys
 
-import pytest
-
 from tests.architecture.source_files import ROOT, files, tree_of
 
 RUN = "from importlinter.cli import lint_imports_command; lint_imports_command()"
@@ -23,7 +21,6 @@ def test_every_import_keeps_the_contracts() -> None:
     assert " 0 broken." in done.stdout
 
 
-@pytest.mark.costly
 def test_no_test_mocks_the_code_under_test() -> None:
     """Wanting a mock means that an argument is missing."""
     import ast

@@ -69,7 +69,6 @@ def is_exception(name, path):
     )
 
 
-@pytest.mark.costly
 def test_source_and_tests_use_no_legacy_word():
     found = []
     for file in files(*PACKAGES, "tests"):

@@ -68,7 +68,6 @@ def test_guard_finds_a_branch_on_wording(source):
     assert list(matched_phrases(ast.parse(source)))
 
 
-@pytest.mark.costly
 def test_only_the_decoder_matches_our_own_wording():
     found = [
         (name, phrase)

@@ -83,9 +83,12 @@ def main():
         tree = _build_tree(Path(folder), options.tests, options.code)
         if not any(argument.startswith("tests/") for argument in arguments):
             arguments += _selection(tree, options.tests)
-        if not (tree / "tests/support/plugins").exists():
+        if (tree / "tests/support/plugins").exists():
+            arguments.append("--slow")
+        else:  # before 0.9.0, `slow` marked only the longest of these tests
+            arguments += ["-m", "not slow"]
             arguments += ["-p", "check_plugins.result_record", "-p", "check_plugins.strict_skips"]
-        command = [sys.executable, "-m", "pytest", "-m", "not slow", *arguments]
+        command = [sys.executable, "-m", "pytest", *arguments]
         return subprocess.run(command, cwd=tree, check=False).returncode
 
 

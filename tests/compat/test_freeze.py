@@ -14,7 +14,7 @@ pytestmark = pytest.mark.process
 NEW, OLD = "gpu-01", "gpu-02"
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 @pytest.mark.parametrize("version", ["0.3.0", *slow_cases(["0.1.0", "0.2.0"])])
 def test_older_agent_is_named_and_follows_later_records(tmp_path, tmp_path_factory, version):
     release = install(tmp_path_factory.mktemp("release"), version)

@@ -39,7 +39,7 @@ def found(tmp_path_factory):
         yield found
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 @pytest.mark.process
 def test_released_key_paths_remain(found):
     missing = {}
@@ -86,7 +86,7 @@ def test_openapi_check_finds_a_wrong_type_and_an_undeclared_key():
         assert violations(schema["application/json"]["schema"], document | change)
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 @pytest.mark.process
 def test_reads_match_the_openapi_description(found):
     never_served = set()
@@ -103,7 +103,7 @@ def test_reads_match_the_openapi_description(found):
     assert never_served <= {"/v1/scheduler", "/v1/control/calibration"}
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 @pytest.mark.process
 def test_changes_and_errors_match_the_openapi_description(found):
     spec = {"name": "described", "command": ["true"]}

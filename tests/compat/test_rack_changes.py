@@ -11,7 +11,7 @@ from tests.support.harness.power_racks import PowerRack
 pytestmark = pytest.mark.process
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_an_old_agent_blocks_changes_in_its_own_rack_only(tmp_path, release):
     with ExitStack() as stack:
         rack = PowerRack(tmp_path, stack, names=("gpu-01", "gpu-02"))

@@ -6,7 +6,7 @@ from tests.compat import interfaces
 from tests.support.harness.agents import running_agent
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_the_list_is_that_of_the_release(each_release):
     text = (interfaces.FROZEN / f"{each_release.version}.txt").read_text()
     assert interfaces.generate(each_release).splitlines() == text.splitlines()

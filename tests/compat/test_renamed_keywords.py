@@ -54,7 +54,7 @@ def released_paths(path):
     return [(module, name) for module in modules for name in names]
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 @pytest.mark.parametrize("version", COMMITS)
 def test_classes_keep_the_fields_of_each_release(tmp_path, version):
     classes = {path: cls for path, cls, _ in rows("FIELDS")}
@@ -73,7 +73,7 @@ def test_classes_keep_the_fields_of_each_release(tmp_path, version):
         assert positions[: len(old["match"])] == old["match"], path
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_every_renamed_field_is_stored_under_its_old_name_and_shared_by_both():
     for path, cls, renames in rows("FIELDS"):
         values = {field.name: object() for field in dataclasses.fields(cls) if field.init}
@@ -89,7 +89,7 @@ def test_every_renamed_field_is_stored_under_its_old_name_and_shared_by_both():
                 assert getattr(instance, renames[old]) is values[old], path
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_every_old_keyword_reaches_its_parameter():
     """Call each wrapper for real, with the body behind it replaced by a recorder."""
     for path, function, renames in rows("PARAMETERS"):

@@ -82,7 +82,7 @@ def upgrade_and_compare(rack, name, release):
 OLDEST, *MIDDLE, NEWEST = COMMITS
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "each_release",
     [OLDEST, *(pytest.param(version, marks=pytest.mark.slow) for version in MIDDLE), NEWEST],
@@ -110,7 +110,7 @@ def test_a_rolling_upgrade_loses_nothing(tmp_path, each_release):
         assert rack.check_budget().over == 0
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_backup_of_0_3_0_resumes_its_job_after_an_upgrade(tmp_path, tmp_path_factory):
     """The job's node is dead before the upgrade, so it cannot send the backup again."""
     with ExitStack() as stack:
@@ -145,7 +145,7 @@ trio.run(StateFile(folder / "migrations.json", dict).save, {"7": migration})
 """
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 @pytest.mark.parametrize("version", ["0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0", "0.7.0", "0.8.0"])
 def test_scheduler_stores_survive_an_upgrade_and_a_rollback(tmp_path, tmp_path_factory, version):
     """Slurm is unreachable, so the agent knows only what it has stored."""
@@ -169,7 +169,7 @@ def test_scheduler_stores_survive_an_upgrade_and_a_rollback(tmp_path, tmp_path_f
         assert status["gang"]
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_upgrade_neither_parks_nor_throttles_a_b200_node(tmp_path, tmp_path_factory):
     """The floor was signed with the smaller reserve of 0.3.0, whose cap is no site limit."""
     release = install(tmp_path_factory.mktemp("release"), "0.3.0")

@@ -11,7 +11,7 @@ from tests.support.harness.agents import wait_until
 pytestmark = pytest.mark.process
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_shared_checkpoint_migrates_to_and_from_0_5_0(tmp_path, tmp_path_factory):
     release = install(tmp_path_factory.mktemp("release"), "0.5.0")
     shared = tmp_path / "shared"

@@ -64,7 +64,7 @@ class UpgradingRow(PowerRack):
         return {point[0] for series in answer.json()["series"] for point in series["points"]}
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_frozen_row_of_0_4_0_survives_an_upgrade_and_a_rollback(tmp_path, tmp_path_factory):
     release = install(tmp_path_factory.mktemp("release"), "0.4.0")
 

@@ -8,7 +8,7 @@ from tests.compat.racks import ONE, UpgradingRack
 from tests.compat.release import install
 from tests.support.harness.agents import eventually, run_esnode
 
-pytestmark = [pytest.mark.process, pytest.mark.costly]
+pytestmark = [pytest.mark.process, pytest.mark.slow]
 
 BUDGET = "power budget set r01 --breaker 60A --volts 208 --phases 3 --peak breaker --yes"
 

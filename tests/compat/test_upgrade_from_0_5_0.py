@@ -132,7 +132,7 @@ def test_applied_calibration_gives_the_same_floor_after_an_upgrade(rack):
     assert checked.worst_watts + spare_watts <= rack.allowed_watts + OVER_WATTS
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_merged_fork_stays_merged_after_an_upgrade(rack):
     def set_budget(watts, name):
         """The other node may be down, so the command is not awaited."""

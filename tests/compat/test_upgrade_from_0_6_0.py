@@ -49,7 +49,7 @@ def submit(rack, *words):
     return json.loads(rack.run("job", "submit", "--json", *words))["id"]
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_running_instrumented_job_saves_after_an_upgrade_and_resumes_on_either_version(rack):
     (pauses := rack.folder / "pauses").mkdir()
     for line in ("step 5", "step 10"):

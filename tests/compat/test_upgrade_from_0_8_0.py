@@ -16,7 +16,7 @@ from tests.support.harness.agents import clean_environment, eventually, run_esno
 from tests.support.harness.job_agents import supervisor_pid
 
 pytestmark = pytest.mark.process
-costly = pytest.mark.costly
+slow = pytest.mark.slow
 slow = pytest.mark.slow
 
 SITE = """
@@ -100,7 +100,7 @@ def enforced_bounds(rack):
 @pytest.mark.parametrize(
     "site",
     [
-        pytest.param(SITE, id="busway", marks=costly),
+        pytest.param(SITE, id="busway", marks=slow),
         pytest.param(PLUGGED_SITE, id="plugs", marks=slow),
     ],
 )
@@ -129,7 +129,7 @@ def test_cords_stay_enforced_through_a_rolling_upgrade_and_a_rollback(rack, rele
     assert signed_records(rack) == records
 
 
-@costly
+@slow
 def test_interrupted_change_stays_visible_until_the_new_command_ends_it(rack, release):
     form(rack, release, ONE, TWO)
     write_site(rack, SITE)
@@ -153,7 +153,7 @@ def test_interrupted_change_stays_visible_until_the_new_command_ends_it(rack, re
     eventually(lambda: enforced_bounds(rack))
 
 
-@costly
+@slow
 def test_user_limits_and_a_changed_priority_still_apply(rack, release):
     form(rack, release, ONE)
     running = rack.script(ONE, "sleep 3600", "running", "--gpus=1")
@@ -180,7 +180,7 @@ def test_user_limits_and_a_changed_priority_still_apply(rack, release):
     until(lambda: rack.job(ONE, waiting)["state"] == "succeeded", "the waiting job runs")
 
 
-@costly
+@slow
 def test_crashes_under_the_release_count_after_the_upgrade(rack, release):
     form(rack, release, ONE)
     job = rack.script(ONE, "sleep 3600", "running", "--preemptible")
@@ -201,7 +201,7 @@ def test_crashes_under_the_release_count_after_the_upgrade(rack, release):
     assert "held after 3 crashes" in rack.job(ONE, job)["reason"]
 
 
-@costly
+@slow
 def test_waiting_job_keeps_its_directory_and_umask_in_both_directions(rack, release):
     """After the rollback, the released agent also runs a job that has checksums."""
     form(rack, release, ONE)

@@ -12,7 +12,7 @@ def no_progress(done: int, count: int) -> None:
     pass
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_twenty_thousand_hostile_datagrams_change_no_member_and_leave_no_memory() -> None:
     outcome = datagrams.run(20_000, 1, no_progress)
 

@@ -222,7 +222,7 @@ def test_every_repairing_command_has_a_case():
         assert f"def {name}(" in (REPOSITORY / "tests" / file).read_text()
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 @pytest.mark.parametrize("command", [*LIFE_CASES, "domain alert"])
 def test_printed_remedy_ends_its_problem(command):
     done = run_life("tests.simulation.remedy_life", command.replace(" ", "_"))

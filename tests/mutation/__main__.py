@@ -51,7 +51,13 @@ def main() -> int:
     os.nice(10)
     run = MutationRun(mutants)
     with tempfile.TemporaryDirectory(prefix="mutants-") as folder:
-        arguments = ["-qq", "--tb=no", "--tier=quick", f"--basetemp={folder}/t", *tests]
+        arguments = [
+            "-qq",
+            "--tb=no",
+            "--hypothesis-profile=quick",
+            f"--basetemp={folder}/t",
+            *tests,
+        ]
         # The watchdog thread of faulthandler does not survive a fork.
         status = pytest.main([*arguments, "-o", "faulthandler_timeout=0"], plugins=[run])
     if status == pytest.ExitCode.OK:

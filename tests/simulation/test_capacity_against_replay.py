@@ -13,7 +13,7 @@ NEIGHBOURS = {
 }
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("peak_watts", "meters"), [(None, "node"), (15_600, "node"), (15_600, "rack"), (15_600, "none")]
 )

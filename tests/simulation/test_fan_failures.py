@@ -17,7 +17,7 @@ SECONDS_BETWEEN_STOPS = THERMAL.cooldown_seconds
 HOUR_SECONDS = 3600.0
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", seeds(1, first=0))
 async def test_jobs_and_power_recover_after_fan_failures(tmp_path, mock_clock, seed: int) -> None:
     rng = random.Random(seed)

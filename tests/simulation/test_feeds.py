@@ -11,7 +11,7 @@ from tests.support.harness.forked_commands import run_life
 from tests.support.harness.slow_cases import slow_cases
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "scenario",
     [
@@ -27,7 +27,7 @@ def test_fallback_follows_the_feeds(scenario):
     assert done.returncode == 0, done.stdout[-3000:] + done.stderr
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "scenario",
     [

@@ -224,7 +224,7 @@ def drawn_lives(first):
 
 
 @shares_drawn_lives
-@pytest.mark.costly
+@pytest.mark.slow
 @pytest.mark.parametrize("first", [1, *slow_cases(range(5, 61, 4))])
 def test_drawn_lives_keep_every_invariant(first):
     assert [report["violation"] for report in drawn_lives(first)] == [None] * 4
@@ -261,7 +261,7 @@ def test_drawn_lives_under_breakers_keep_every_invariant():
     assert done.stdout.endswith("8 of 8 seeds are clean\n"), done.stdout
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "words",
     [
@@ -282,13 +282,13 @@ def test_users_jobs_start_as_a_central_queue_would_start_them(words):
     assert "every start was compared" in text
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 @pytest.mark.parametrize("fault", ["none", "agent-kill"])
 def test_short_job_is_backfilled_and_cannot_delay_the_holder(fault):
     assert "every start was compared" in transcript(TWO_GPUS_EACH, f"wait 3; backfill n1 {fault}")
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_replacement_that_no_circuit_has_admitted_stays_at_its_floor():
     steps = (
         "cable n2 triple 3 shared busway peak; switch-version n1; wait 3; destroy n2 server; "
@@ -311,7 +311,7 @@ def test_booting_node_applies_a_limit_before_it_opens_its_gate():
     assert report(940_015, steps)["violation"] is None
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_resumed_apply_removes_the_lines_of_a_busway_that_is_gone():
     steps = (
         "cable n1 dual 1 each busway peak; interrupt-cabling n1 even 3 none feed peak 17; "
@@ -351,7 +351,7 @@ def test_plan_says_if_a_pruned_domain_leaves_no_room_for_a_line():
     assert "once site is removed, apply the file again for more power" in text
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_same_seed_gives_the_same_commands_and_limits():
     words = ("--seed", 2, "--seconds", 15, "--verbose")
 
@@ -392,7 +392,7 @@ def test_fixed_fault_stays_fixed(mutant):
     assert report(seed, steps)["violation"] is None
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 @pytest.mark.parametrize("mutant", MUTANT_CASES)
 def test_mutant_is_detected(mutant):
     seed, steps, invariant = FAULTS[mutant]
@@ -456,7 +456,7 @@ def test_hung_folder_stops_no_other_job():
     assert "job off-nfs starts on n1" in transcript(TWO_NODES, f"{BUDGET}; wait 3; hang-folder n1")
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_cluster_works_in_its_third_year_without_care():
     steps = (
         f"{BUDGET}; submit n1 c 0; wait 3; stop-job c n1; wait 3; pass-years 2; alerts n1; "
@@ -708,14 +708,14 @@ def test_mean_limit_does_not_hide_an_unmet_limit_on_the_caps():
     assert report(TWO_NODES, steps)["violation"] is None
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_rack_gains_a_static_load_while_another_rack_leaves_its_row():
     steps = f"{SITE}; edit-site n1 apart 0.3 30 nothing row:b 1"
 
     assert report(TWO_NODES, steps)["violation"] is None
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_rack_gains_a_static_load_while_it_leaves_a_row():
     steps = "apply-site n1 together 0.3 0.7 15; edit-site n1 swapped 0.6 30 nothing row:b 1"
 

@@ -23,7 +23,7 @@ def test_chaos_never_duplicates_or_loses_a_job(seed: int) -> None:
     assert report.is_ok, report.table()
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", seeds(3, first=0))
 def test_combined_chaos_keeps_job_and_power_invariants(seed: int) -> None:
     report = play(6, seed, has_power=True)

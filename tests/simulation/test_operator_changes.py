@@ -10,7 +10,7 @@ def play(*scenario):
     assert done.returncode == 0, done.stdout[-3000:] + done.stderr
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 @pytest.mark.parametrize("node", ["healthy", "dead", "partitioned", "observing", "older"])
 def test_exit_code_of_every_change_matches_the_hardware(node):
     play("exit_codes_match_the_hardware", node)
@@ -21,7 +21,7 @@ def test_site_file_applies_in_shadow_mode(observing):
     play("site_applies_in_shadow_mode", *observing.split())
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_raise_under_a_full_row_predicts_no_gain():
     play("raise_under_a_full_row_predicts_no_gain")
 
@@ -38,12 +38,12 @@ def test_interrupted_join_is_finished_by_repeating_it():
     play("interrupted_join_is_finished_by_repeating_it")
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_other_operator_finishes_an_interrupted_join_on_banks():
     play("other_operator_finishes_a_join_on_banks")
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_signer_that_restarts_after_every_record_leaves_no_claim_open():
     play("signer_finishes_its_interrupted_joins")
 

@@ -26,7 +26,7 @@ def test_caps_never_exceed_the_budget_under_chaos(seed: int) -> None:
     assert outcome.figures["unserved_ratio"] <= UNSERVED_RATIO_MAX  # type: ignore[operator]  # never None
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", seeds(1))
 def test_three_overlapping_node_failures_resolve_to_one_epoch(seed: int) -> None:
     outcome = play(RunRequest(scenario="overlap", nodes=NODES, seed=seed, loss_ratio=0.2))
@@ -36,7 +36,7 @@ def test_three_overlapping_node_failures_resolve_to_one_epoch(seed: int) -> None
     assert outcome.figures["quarantined_total"] == 0
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", [1, *slow_cases((3, 4))])
 def test_disk_rollbacks_and_a_lying_node_never_break_the_budget(seed: int) -> None:
     outcome = play(RunRequest(scenario="set-back", nodes=NODES, seed=seed, loss_ratio=0.2))
@@ -47,7 +47,7 @@ def test_disk_rollbacks_and_a_lying_node_never_break_the_budget(seed: int) -> No
     assert outcome.figures["held_by_a_lie_total"] == 0
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", seeds(2))
 def test_continuous_budget_holds_through_crashes_and_lost_meters(seed):
     outcome = play(RunRequest(scenario="chaos-peak", nodes=6, seed=seed, loss_ratio=0.2))
@@ -57,7 +57,7 @@ def test_continuous_budget_holds_through_crashes_and_lost_meters(seed):
     assert outcome.figures["highest_minute_ratio"] > 0.8
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_the_chaos_run_commits_layout_changes():
     # Several seeds, because a dead node blocks changes for the rest of its run.
     runs = [play(RunRequest(scenario="chaos", nodes=6, seed=n, loss_ratio=0.2)) for n in (1, 2, 3)]
@@ -69,7 +69,7 @@ def test_the_chaos_run_commits_layout_changes():
 SLOWLY_CAUGHT = ("refund-on-time-out", "send-before-persist", "run-outside-the-row")
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "mistake",
     [*(one for one in MUTANTS if one not in SLOWLY_CAUGHT), *slow_cases(SLOWLY_CAUGHT)],
@@ -87,7 +87,7 @@ def test_chaos_run_detects_each_mutant(mistake: str) -> None:
     assert kinds <= {"caps", "node", "minted", "lost", "minute"}  # and no error of the code
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_nodes_stay_at_their_lowest_when_silent_nodes_leave_too_little():
     # In this seed, the allowance of a parked node used to go to a peer that then drew it.
     outcome = play(RunRequest(scenario="chaos-peak", nodes=5, seed=69, loss_ratio=0.2))

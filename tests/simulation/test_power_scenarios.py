@@ -36,7 +36,7 @@ def test_scenario_without_chaos_meets_its_deadline_and_invariants(name: str) -> 
     assert seconds <= most
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", [1, 2])
 def test_heterogeneous_rack_keeps_its_budget_under_chaos(seed: int) -> None:
     outcome = play(RunRequest(scenario="mixed", nodes=8, seed=seed, loss_ratio=0.2))
@@ -54,7 +54,7 @@ def test_concurrent_operator_commands_alarm_and_are_resolved() -> None:
     assert outcome.figures["settled_seconds"] is not None
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_one_feed_carries_the_load_after_losing_the_other() -> None:
     outcome = play(RunRequest(scenario="two-feeds", nodes=8, seed=5, loss_ratio=0.2))
 
@@ -76,7 +76,7 @@ def test_siblings_of_a_gang_are_equally_fast() -> None:
     assert wasted <= 0.02
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_served_watts_are_close_to_an_ideal_controller() -> None:
     outcome = play(RunRequest(scenario="contrasts", nodes=8, seed=1, loss_ratio=0.2))
 
@@ -87,7 +87,7 @@ def test_served_watts_are_close_to_an_ideal_controller() -> None:
     assert outcome.figures["ours_could_draw_too_much_seconds"] == 0
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_a_run_is_repeated_exactly_by_its_seed() -> None:
     ticket = RunRequest(scenario="overlap", nodes=8, seed=11, loss_ratio=0.2)
 

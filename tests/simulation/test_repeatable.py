@@ -48,7 +48,7 @@ def test_checkers_do_not_affect_the_trace(has_records: bool) -> None:
     assert digests[0] == digests[1]
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["grey-failure", "invites"])
 def test_trace_is_independent_of_python_hash_seed(name: str) -> None:
     command = ["run", name, "--nodes", "8", "--seed", "3", "--json"]

@@ -8,7 +8,7 @@ from tests.support.harness.slow_cases import slow_cases
 SLOW = ["fast_clock_after_reboot", "load_without_a_slot", "dead_reader", "ended_overload"]
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 @pytest.mark.parametrize("scenario", ["fast_clock", "overloaded_bank", *slow_cases(SLOW)])
 def test_restriction_outlasts_a_restart(scenario):
     done = run_life("tests.simulation.restart_life", scenario)

@@ -19,7 +19,7 @@ from tests.support.harness.slow_cases import slow_cases
 SITE = PowerDomainId("site:main")
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "scenario",
     [

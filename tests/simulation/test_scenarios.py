@@ -6,7 +6,7 @@ from esnode.runtime.clock import monotonic_seconds
 from simulations.report import Report
 from simulations.runner import play
 from simulations.scenarios import SCENARIOS
-from tests.support.harness.slow_cases import seeds
+from tests.support.harness.slow_cases import seeds, slow_cases
 
 FEW = 10
 MANY = 50
@@ -24,9 +24,9 @@ def test_small_fleet_has_no_violations(name: str) -> None:
     assert report.figures
 
 
-@pytest.mark.slow
+# Every run checks that no node speaks for another.
 @pytest.mark.parametrize("seed", seeds(1, first=2))
-@pytest.mark.parametrize("name", SCENARIOS)
+@pytest.mark.parametrize("name", ["forger", *slow_cases(sorted(set(SCENARIOS) - {"forger"}))])
 def test_large_fleet_has_no_violations_for_any_seed(name: str, seed: int) -> None:
     report = run(name, MANY, seed)
 
@@ -40,7 +40,7 @@ def test_scenario_passes_at_its_minimum_fleet_size(name: str) -> None:
     assert report.violations == (), report.table()
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_hundred_node_fleet_detects_a_crash() -> None:
     report = run("crash", 100, seed=1)
 

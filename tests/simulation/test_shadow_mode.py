@@ -71,7 +71,7 @@ def test_last_switch_gives_grade_a_and_ends_the_predictions(phases):
     assert "PREDICTED" not in phases["enforced"]
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 @pytest.mark.parametrize("parts", ["handover floors way_back", "under_peak", "under_row"])
 def test_static_caps_stay_until_the_last_node_enforces_and_return_afterwards(parts):
     done = run_life("tests.simulation.handover_life", *parts.split())

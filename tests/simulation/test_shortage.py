@@ -5,7 +5,7 @@ import pytest
 from tests.support.harness.forked_commands import run_life
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "scenario", ["freed_watts", "older_destination", "both_short", "one_row", "stalling_driver"]
 )

@@ -8,7 +8,7 @@ from tests.support.harness.slow_cases import slow_cases
 SLOW = slow_cases(["move", "upgrade", "meter", "reset", "replace_row"])
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 @pytest.mark.parametrize("scenario", ["operate", "divide", "reconcile", *SLOW])
 def test_site_file_keeps_the_limits_within_every_budget(scenario):
     done = run_life("tests.simulation.site_life", scenario)

@@ -8,7 +8,7 @@ from tests.support.harness.slow_cases import slow_cases
 SLOW = slow_cases(["operate", "feeds_and_banks", "shadow_mode", "reconcile"])
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 @pytest.mark.parametrize("scenario", ["unstated", "membership", *SLOW])
 def test_wiring_keeps_the_limits_within_every_phase_and_bank(scenario):
     done = run_life("tests.simulation.wiring_life", scenario)
@@ -16,7 +16,7 @@ def test_wiring_keeps_the_limits_within_every_phase_and_bank(scenario):
     assert done.returncode == 0, done.stdout[-3000:] + done.stderr
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "scenario",
     [
@@ -35,7 +35,7 @@ def test_cords_keep_the_currents_within_every_breaker(scenario):
     assert done.returncode == 0, done.stdout[-3000:] + done.stderr
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "scenario", ["delta_line", *slow_cases(["wrong_bank", "one_bank", "stuck_meter"])]
 )
@@ -45,7 +45,7 @@ def test_measured_currents_throttle_the_nodes_on_their_circuit(scenario):
     assert done.returncode == 0, done.stdout[-3000:] + done.stderr
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_pdu_below_the_stated_rating_is_an_unmet_condition():
     done = run_life("tests.simulation.currents_life", "smaller_pdu")
 

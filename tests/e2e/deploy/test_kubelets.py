@@ -1,4 +1,4 @@
-"""The life of a capped rack under real kubelets. CONTRIBUTING.md has the command."""
+"""The life of a capped rack under real kubelets. tests/README.md has the command."""
 
 import json
 import re

@@ -122,7 +122,7 @@ class Rack:
         wait_until(lambda: line in self.get(node, "/metrics").text, seconds=60, why=line)
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 @needs_root
 def test_the_pods_of_the_chart_form_a_capped_rack(cluster):
     install = (HELM, "upgrade", "--install", "esnode-core", CHART, *PREDECESSOR_VALUES)
@@ -415,7 +415,7 @@ def test_a_value_that_cannot_work_is_refused_before_installing(values, message):
     assert message in run(HELM, "template", "e", CHART, "-f", "-", input=values, code=1)
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_secrets_of_500_racks_apply_and_are_all_mounted(cluster, tmp_path):
     racks = [f"dc1-h2-r{number:04}" for number in range(500)]
     run_esnode(tmp_path, "cluster", "init", "big", "--keys-only")

@@ -56,7 +56,7 @@ def dashboard_queries():
             yield f'{series} and on ({label}) {{{label}="${label}"}}'
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_one_url_finds_the_rack_and_every_dashboard_query_returns_data(tmp_path):
     with ExitStack() as stack:
         pdu = stack.enter_context(redfish_service(flickering_pdus()))

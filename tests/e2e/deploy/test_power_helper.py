@@ -36,7 +36,7 @@ def helper(folder, environment):
         process.wait()
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_the_gate_is_open_only_while_the_helper_confirms_the_cap(tmp_path):
     environment = {
         "ESNODE_STATE_DIR": str(tmp_path / "agent-state"),

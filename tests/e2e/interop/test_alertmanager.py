@@ -42,7 +42,7 @@ def alertmanager(tmp_path):
             process.kill()
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_an_alert_fires_in_monitor_mode_and_resolves_after_a_crash(tmp_path, alertmanager):
     def active():
         return httpx.get(f"{alertmanager}/api/v2/alerts", trust_env=False).json()

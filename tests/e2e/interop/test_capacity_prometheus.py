@@ -222,7 +222,7 @@ def test_text_gives_the_verdict_and_the_options(folder, url):
     assert "gains nothing" in run(folder, url, "plain", "--budget=20kW")
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_mistakes_get_one_clear_error(folder, url):
     assert "check --select. The labels are: Hostname (capped-1, " in run(
         folder, url, "nowhere", code=2
@@ -306,7 +306,7 @@ def test_bearer_token_passes_a_gateway_that_is_briefly_busy(tmp_path, url, plain
         assert estimate(tmp_path, address, "plain", "--token-file=token")["rows"] == plain["rows"]
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_rules_of_mimir_google_and_azure_are_met(folder, url):
     def respond(headers, query, forward):
         if headers["X-Scope-OrgID"] != "lab":
@@ -356,7 +356,7 @@ def test_whole_history_is_read_if_ranges_are_aligned_as_by_thanos(folder, url):
     assert aligned["recording"]["highest_watts"] == direct["recording"]["highest_watts"]
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_old_racks_and_meters_are_found_if_series_are_listed_as_by_azure(folder, url, plain):
     def restrict(path, form):
         if not path.endswith("series"):
@@ -381,7 +381,7 @@ def test_malformed_reply_gets_one_line(folder, url, data):
             assert "malformed" in line
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_short_overload_and_the_gain_do_not_depend_on_the_period(folder, url):
     first, second = (
         estimate(folder, url, "day", "--budget=8kW", f"--since={age}") for age in ("101h", "90d")
@@ -416,7 +416,7 @@ def test_plan_leaves_shadow_mode_to_calibrate(folder, url):
     assert "esnode power calibrate --self-test --apply" in step
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_racks_are_ranked_by_gain_and_selected_by_name(folder, url, plain):
     racks = estimate(folder, url, "racks", "--by=rack")["racks"]
 
@@ -439,7 +439,7 @@ def readme_estimate(url):
     return command.replace("http://prometheus:9090", url)
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_readme_estimate_runs_after_the_readme_install(tmp_path, url):
     """Installs from the package index, without extras. Nodes have old and new labels."""
     install = re.search(

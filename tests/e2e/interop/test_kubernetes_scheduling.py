@@ -149,7 +149,7 @@ async def backend_on_n1(cluster):
         nursery.cancel_scope.cancel()
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_annotation_limits_the_gpu_until_the_pod_is_deleted(cluster, tmp_path):
     key = "esnode.io/gpu-power-limit"
     frugal = create_pod(cluster, "frugal", annotations={key: "450W"})
@@ -169,14 +169,14 @@ def test_annotation_limits_the_gpu_until_the_pod_is_deleted(cluster, tmp_path):
         assert f"'80%' in {key} is not a power value" in message
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_driver_and_power_faults_taint_the_node_until_repaired(cluster, tmp_path):
     library = half_upgraded_driver(tmp_path)
     with agent_on_n1(cluster, tmp_path, [], "--hardware=auto", **library.environment):
         check_health_drains(library, lambda: taints(cluster).get("esnode.io/drain", ""))
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_heat_taints_the_node_and_evicts_the_pod_once_its_budget_allows(cluster, tmp_path):
     pods = hot, other = [deploy(cluster, "Deployment", name) for name in ("train", "other")]
     cluster.kubectl("create", "pdb", "keep", "--selector=app=train", "--min-available=1")

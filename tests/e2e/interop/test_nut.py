@@ -15,7 +15,7 @@ pytestmark = [
 ]
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_ups_on_battery_limits_the_rack_until_mains_power_returns(tmp_path):
     with ExitStack() as stack:
         rack = loaded_rack(PowerRack(tmp_path, stack, ["gpu-01"]))

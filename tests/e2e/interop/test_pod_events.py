@@ -210,7 +210,7 @@ async def test_a_403_is_logged_once_and_ends_when_the_role_is_granted(node, api,
     assert await reasons_through(watch, "Unhealthy") == ["Unhealthy"]
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 async def test_only_disruptions_of_this_nodes_pods_are_reported(node, watch, nursery):
     node.grant()
     pod = node.add_pod()
@@ -305,7 +305,7 @@ async def test_after_an_outage_only_recent_missed_events_are_reported(
     assert sorted(await reasons_through(watch, "During", "OOMKilled")) == ["During", "OOMKilled"]
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 @pytest.mark.process
 def test_an_agent_blames_a_dip_on_a_gpu_pods_warning(cluster, node, tmp_path):
     pod = node.add_pod()

@@ -9,7 +9,7 @@ from tests.support.harness.hooked_jobs import ForkServer, HookedJob
 from tests.support.harness.three_way import DIFFERENT, SAME, Trial, broken_promises
 from tests.support.harness.training_programs import PROGRAMS, training_environment
 
-pytestmark = [pytest.mark.peers, pytest.mark.costly, pytest.mark.xdist_group("three-way")]
+pytestmark = [pytest.mark.peers, pytest.mark.slow, pytest.mark.xdist_group("three-way")]
 
 
 @pytest.fixture(scope="module")

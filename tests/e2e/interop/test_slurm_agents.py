@@ -89,7 +89,7 @@ def wait_for_node(slurm, node, field, text, seconds=60):
     wait_until(lambda: slurm.node(node, field).startswith(text), seconds=seconds, why=text)
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 @pytest.mark.parametrize("cools", [False, pytest.param(True, marks=pytest.mark.slow)])
 def test_a_job_on_a_hot_gpu_resumes_on_another_node(slurm, tmp_path, stack, cools):
     rack = SlurmRack(slurm, tmp_path, stack)
@@ -133,7 +133,7 @@ def test_driver_and_power_faults_drain_the_node_until_repaired(slurm, tmp_path):
         wait_in_service(slurm, "s1")
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_comment_limits_the_gpu_until_the_job_ends_even_with_slurm_down(slurm, tmp_path):
     script = "until [ -e done ]; do sleep 0.1; done"
     job = slurm.submit("--gres=gpu:1", "--comment=esnode:power=450W", script=script)
@@ -155,7 +155,7 @@ def test_comment_limits_the_gpu_until_the_job_ends_even_with_slurm_down(slurm, t
     slurm.start_controller()
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_a_budget_cut_takes_watts_from_the_low_priority_job_even_with_slurm_down(
     slurm, tmp_path, stack
 ):
@@ -432,7 +432,7 @@ def test_a_drain_in_observe_mode_names_the_command_that_finishes_it(slurm, tmp_p
     rack.run("cluster", "drain", ONE)
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_manuals_first_job_is_reported_by_account(slurm, tmp_path, capfd):
     write_program(tmp_path, "esnode simulated load all 1 --pid $$; exec sleep 600", "train.sh")
     prelude = f"set -e; export SLURM_CONF={slurm.config} ESNODE_STATE_DIR={tmp_path}/s1-state\n"

@@ -14,7 +14,7 @@ pytestmark = pytest.mark.process
 STEPS = 200
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_slurm_job_beside_a_slow_disk_outruns_static_caps_within_the_bound(tmp_path):
     stages = training_job("train", 0, 1, 2, 3, node_work=(1, 0.85, 0.9, 0.9))
     with slurm_cluster(nodes=SLURM_NODES, gpus=8) as slurm, ExitStack() as stack:

@@ -180,7 +180,7 @@ READS = {
 }
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 @pytest.mark.parametrize("command", READS)
 def test_read_command_logs_in_once_and_leaves_no_process(laptop, command):
     before = len(laptop.sshd.connections)
@@ -192,7 +192,7 @@ def test_read_command_logs_in_once_and_leaves_no_process(laptop, command):
     laptop.wait_until_disconnected()
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_changes_are_signed_on_the_laptop(laptop):
     rack = laptop.rack
     watts = rack.budget_watts + 100
@@ -219,7 +219,7 @@ def test_example_script_sets_a_budget(laptop):
     assert laptop.rack.power(ONE)["currencies"][0]["budget_watts"] == watts
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_local_files_are_read_here_and_node_state_there(laptop):
     profile = write_profile(laptop.home, policy(ALWAYS, "alert"))
     profile.write_text(profile.read_text() + "# padding\n" * 1000)
@@ -236,7 +236,7 @@ def test_local_files_are_read_here_and_node_state_there(laptop):
     assert "only root and the agent's user may read the audit log" in refused.stderr
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_job_runs_as_the_remote_user_without_the_laptops_directory(laptop):
     (laptop.home / "train.sh").write_text("echo from the laptop\n")
     member = "--socket=ssh://member@node"
@@ -313,7 +313,7 @@ def test_signal_leaves_no_process(laptop, number):
         wait_until(lambda: dies(ssh.pid), seconds=60, why="ssh exits")
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_setting_is_typed_once_and_an_agent_ignores_it(laptop, tmp_path):
     file = laptop.home / ".config/esnode/esnode.toml"
     try:
@@ -333,7 +333,7 @@ def test_setting_is_typed_once_and_an_agent_ignores_it(laptop, tmp_path):
     assert TWO in laptop.run("nodes", ESNODE_SOCKET="ssh://node", code=(0, 1)).stdout
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_ssh_configuration_applies(laptop):
     port = laptop.sshd.port
     for target in ("behind-jump", f"member@127.0.0.1:{port}"):
@@ -378,7 +378,7 @@ def test_failure_is_one_line(laptop, command, target, login, code, message):
     assert message in laptop.error(*words, code=code, within=laptop.sshd.mounts)  # without DNS
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_older_esnode_on_the_node_works_or_says_so(laptop, tmp_path_factory):
     laptop.login(f"PYTHONPATH={install(tmp_path_factory.mktemp('r'), '0.2.0').path}")
     assert "esnode on node is too old for --socket" in laptop.error("nodes", NODE, code=3)

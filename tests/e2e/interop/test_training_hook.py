@@ -59,7 +59,7 @@ def assert_stops_change_nothing(job, steps, *command):
     assert job.status().resumed_step == saved_step == stopped[-1].steps[-1]
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("script", "ranks_count"),
     [

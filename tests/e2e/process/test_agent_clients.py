@@ -278,7 +278,7 @@ def test_broken_connections_never_crash_the_agent(agent: AgentProcess) -> None:
     assert_well(agent)
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 @pytest.mark.parametrize("request_bytes", [b"", SCRAPE.replace(b"/metrics", b"/events")])
 def test_new_client_is_served_at_the_connection_limit(tmp_path: Path, request_bytes: bytes) -> None:
     with running_agent(tmp_path, "--scrape-interval=200ms") as agent:

@@ -46,7 +46,7 @@ def simulated_agent(folder: Path, log: Path) -> Iterator[AgentProcess]:
         yield agent
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_kernel_events_logged_while_agent_was_down_are_counted_once(tmp_path: Path) -> None:
     log = tmp_path / "kern.log"
     log.write_text(xid_line(31, 5.0))
@@ -102,7 +102,7 @@ def sources(agent: AgentProcess) -> list[str]:
     return [source for event in events(agent) for source in event["sources"]]  # type: ignore[attr-defined]
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_injected_fault_is_reported_with_advice(tmp_path: Path) -> None:
     log = tmp_path / "kern.log"
     log.touch()

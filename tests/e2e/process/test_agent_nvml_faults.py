@@ -26,7 +26,7 @@ def is_reported(agent: AgentProcess, heat: float) -> bool:
     return heat in agent.samples("esnode_gpu_temperature_celsius").values()
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_gpu_hung_at_startup_does_not_block_the_others(
     library: NvmlLibrary, tmp_path: Path
 ) -> None:

@@ -23,7 +23,7 @@ def certificate(folder: Path) -> tuple[Path, Path, Path]:
     return paths
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_the_agent_serves_https_and_the_command_line_finds_it(tmp_path: Path) -> None:
     authority, chain, key = certificate(tmp_path)
     flags = (f"--tls-certificate-path={chain}", f"--tls-key-path={key}", "--scrape-interval=1s")

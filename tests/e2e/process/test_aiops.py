@@ -79,7 +79,7 @@ def test_another_node_blames_a_slow_job_on_the_rack_budget(rack):
     assert f"{TWO}  GPU 0,1  work" in esnode(first, "aiops", "rca", "--cluster", "--job=work")
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_risk_and_timeline_survive_a_restart_and_a_dead_node_is_named(rack):
     first, second = rack.agents.values()
     wait_until(

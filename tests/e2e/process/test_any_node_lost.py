@@ -16,7 +16,7 @@ from tests.support.harness.migration_racks import MovingRack
 from tests.support.harness.power_racks import NAMES
 from tests.support.harness.programs import write_program
 
-pytestmark = [pytest.mark.process, pytest.mark.costly]
+pytestmark = [pytest.mark.process, pytest.mark.slow]
 
 
 def readme_command(start):

@@ -23,7 +23,7 @@ def test_every_module_is_importable(tmp_path):
     assert run(tmp_path, *ESNODE, "--import-all").stderr == ""
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_agent_serves_only_telemetry_and_commands_make_keys(tmp_path):
     done = run(tmp_path, sys.executable, REPOSITORY / ".ci/smoke.py", *ESNODE)
 

@@ -10,7 +10,7 @@ from tests.support.harness.nvml_racks import SteadyRack
 NODE = "gpu-01"
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 @needs_root
 def test_busy_driver_is_no_hardware_fault_and_keeps_its_limits(tmp_path):
     with ExitStack() as stack:

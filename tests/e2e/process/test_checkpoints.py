@@ -20,7 +20,7 @@ def command(source: Path, state: Path, *, rate: int = FAST, free: int = 0) -> li
     return [*program, str(source), str(state), str(rate), str(free)]
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_repeatedly_killed_download_resumes_to_the_same_tree(tmp_path: Path) -> None:
     files = {f"small/{number}": bytes_of(number, 900) for number in range(50)}
     source = make_tree(tmp_path / "source", files | {"big": bytes_of(99, 70 * MIB)})

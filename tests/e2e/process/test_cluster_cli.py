@@ -22,7 +22,7 @@ def rack(tmp_path: Path) -> Iterator[Rack]:
         yield Rack(tmp_path, stack)
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_three_nodes_form_a_cluster_visible_from_each(rack: Rack) -> None:
     first, second = rack.start("a"), rack.start("b")
 
@@ -40,7 +40,7 @@ def test_three_nodes_form_a_cluster_visible_from_each(rack: Rack) -> None:
     assert rack.run(second, "members").count(" alive ") == 3
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_dead_node_is_reported_and_can_be_removed(rack: Rack) -> None:
     first, second = rack.start("a"), rack.start("b")
     rack.run(first, "init", "lab", "--name", "gpu-01")
@@ -89,7 +89,7 @@ def test_pending_node_joins_after_approval(rack: Rack) -> None:
     rack.wait_for(first, gpu_01="alive", gpu_02="alive")
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_reimaged_node_reuses_its_name_after_forget(
     rack: Rack,
 ) -> None:

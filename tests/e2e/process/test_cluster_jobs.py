@@ -20,7 +20,7 @@ def listed(rack: MovingRack, *words: str, on: str) -> dict[str, Any]:
     return document
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_jobs_of_all_nodes_are_listed_once_each_where_they_are(tmp_path: Path) -> None:
     with ExitStack() as stack:
         rack = MovingRack(tmp_path, stack)

@@ -26,7 +26,7 @@ def certificate(rack: Rack, agent: AgentProcess, name: str) -> dict[str, Any]:
     return {"id": node["id"], **node["certificate"]}
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_cluster_survives_a_full_operator_lifecycle(rack: Rack) -> None:
     first, second = rack.start("a"), rack.start("b")
     rack.run(first, "init", "lab", "--name", "gpu-01")

@@ -19,7 +19,7 @@ pytestmark = pytest.mark.process
 ONE, TWO, THREE = "gpu-01", "gpu-02", "gpu-03"
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_listings_cover_the_cluster_and_name_silent_nodes(tmp_path: Path) -> None:
     with ExitStack() as stack:
         rack = MovingRack(tmp_path, stack)
@@ -87,7 +87,7 @@ def test_failed_driver_is_not_listed_as_no_gpus(tmp_path: Path) -> None:
         assert len(json.loads(run("--json").stdout)["gpus"]) == 2
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_lost_gpu_is_named_before_and_after_an_agent_restart(tmp_path: Path) -> None:
     hardware = "--hardware", "simulated:h100x2"
     with ExitStack() as stack:

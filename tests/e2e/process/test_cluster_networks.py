@@ -49,7 +49,7 @@ def fleet(standing: Fleet) -> Fleet:
     return standing
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_partition_is_detected_on_both_sides_and_heals(fleet: Fleet) -> None:
     large, small = fleet.machines[:3], fleet.machines[3:]
 
@@ -129,7 +129,7 @@ def test_paused_agent_is_suspected_and_accuses_no_peer_on_resume(
         assert set(last.changes(machine.name)[own[machine.name] :]) <= {"alive", "degraded"}
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_torn_epoch_file_is_reported_and_recovered_from_peers(fleet: Fleet) -> None:
     first, *_, last = fleet.machines
     last.kill()
@@ -158,7 +158,7 @@ def states_of(machine: NamespaceHost, name: str) -> dict[str, str]:
     return {node["state"]: node["id"] for node in nodes if node["name"] == name}
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_a_reimaged_machine_is_another_node_of_the_same_name(tmp_path: Path) -> None:
     with fleet_of(2, tmp_path) as fleet:
         first, last = fleet.machines
@@ -210,7 +210,7 @@ def introduced(cluster: Cluster) -> dict[str, str]:
     }
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_agent_reports_a_full_disk_and_recovers(tmp_path: Path) -> None:
     with ExitStack() as stack:
         fleet = Fleet(tmp_path, stack)
@@ -256,7 +256,7 @@ def hog(machine: NamespaceHost, stack: ExitStack) -> "subprocess.Popen[bytes]":
     return process
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_agent_with_occupied_cluster_port_serves_and_joins_later(
     tmp_path: Path,
 ) -> None:
@@ -283,7 +283,7 @@ def test_agent_with_occupied_cluster_port_serves_and_joins_later(
         wait_for(first, n1="here", n2="here")
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_node_behind_nat_is_warned_of_its_observed_address(tmp_path: Path) -> None:
     with ExitStack() as stack:
         fleet = Fleet(tmp_path, stack)
@@ -309,7 +309,7 @@ def test_node_behind_nat_is_warned_of_its_observed_address(tmp_path: Path) -> No
         assert "address-differs" not in behind.warnings()
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_machines_with_only_ipv6_and_no_default_route_form_a_cluster(tmp_path: Path) -> None:
     with ExitStack() as stack:
         fleet = Fleet(tmp_path, stack)
@@ -349,7 +349,7 @@ def test_ten_percent_packet_loss_marks_no_node_failed(fleet: Fleet) -> None:
             assert "failed" not in machine.changes(name)[count:]
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_cluster_forms_over_a_slow_lossy_link(tmp_path: Path) -> None:
     if not NETLAG.is_file():
         pytest.skip(f"no {NETLAG.name}: what delays packets is not beside this checkout")

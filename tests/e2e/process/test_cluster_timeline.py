@@ -14,7 +14,7 @@ pytestmark = pytest.mark.process
 ONE, TWO, THREE = "gpu-01", "gpu-02", "gpu-03"
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_timeline_has_no_replays_steps_or_false_failures(tmp_path: Path) -> None:
     with ExitStack() as stack:
         rack = MovingRack(tmp_path, stack)

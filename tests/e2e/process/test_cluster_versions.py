@@ -76,7 +76,7 @@ def mixed(tmp_path: Path) -> Iterator[Mixed]:
         yield Mixed(tmp_path, stack)
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 @pytest.mark.parametrize("is_founder_later", [False, True], ids=["old-first", "later-first"])
 def test_agents_of_two_versions_see_each_other_and_what_each_draws(
     mixed: Mixed, is_founder_later: bool

@@ -12,7 +12,7 @@ pytestmark = pytest.mark.process
 ONE, TWO = NAMES[:2]
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_node_that_ignores_its_limits_is_named_in_every_view(tmp_path):
     with ExitStack() as stack:
         rack = PowerRack(tmp_path, stack, (ONE, TWO))

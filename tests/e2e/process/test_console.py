@@ -41,7 +41,7 @@ def confirm(terminal, key, question):
     terminal.press("y")
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_console_operates_a_running_cluster(tmp_path_factory):
     home, folder = tmp_path_factory.mktemp("home"), tmp_path_factory.mktemp("c")
     with running_demo(folder, nodes=2, racks=1, hardware="h100x2", show_progress=print) as demo:

@@ -60,7 +60,7 @@ def watched(engine):
         thread.join()
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_container_is_preempted_migrated_and_cancelled_and_never_runs_twice(tmp_path, engine):
     flags = ("--control-preemption=enforce", "--control-settle=1s", "--jobs-to-peers=false")
     variables = [f"--env={name}={value}" for name, value in engine.variables.items()]

@@ -53,7 +53,7 @@ def test_advisory_failures_are_reported_and_limits_are_still_written(tmp_path):
         wait_until(lambda: "policy" in timeline.read_text(), seconds=90, why="timeline restart")
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_restarted_policy_controller_keeps_and_then_restores_its_limits(tmp_path):
     methods = (
         "esnode.policy.engine:PolicyEngine.run",

@@ -75,7 +75,7 @@ def test_killed_agent_ends_the_demo_with_one_line_error(tmp_path: Path) -> None:
     assert list(tmp_path.iterdir()) == []
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_the_default_demo_migrates_a_job_off_a_hot_gpu_within_the_budget(tmp_path_factory):
     folder = tmp_path_factory.mktemp("demo")
     done = run_esnode(folder, "demo", timeout_seconds=400, TMPDIR=str(folder))

@@ -32,7 +32,7 @@ def agents_of(folder: Path) -> list[int]:
     ]
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_six_agents_in_two_racks_settle_and_clean_up(tmp_path: Path) -> None:
     demo = started_demo(tmp_path, "--nodes", "6", "--racks", "2", "--once", "--json")
     output, _ = demo.communicate(timeout=300)
@@ -59,7 +59,7 @@ def test_demo_row_keeps_two_racks_within_the_row(tmp_path: Path) -> None:
     assert "row:a: power limits peaked at" in errors
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_demo_once_shows_a_capped_rack_and_witness_result(tmp_path: Path) -> None:
     demo = started_demo(tmp_path, "--nodes", "3", "--once", "--budget", "2.6kW")
     output, errors = demo.communicate(timeout=300)
@@ -73,7 +73,7 @@ def test_demo_once_shows_a_capped_rack_and_witness_result(tmp_path: Path) -> Non
     assert list(tmp_path.iterdir()) == []
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_demo_budget_holds_under_chaos_per_witness_files(tmp_path: Path) -> None:
     demo = started_demo(tmp_path, "--nodes", "4", "--chaos", "--seconds", "15")
     output, errors = demo.communicate(timeout=150)
@@ -133,7 +133,7 @@ def test_unusual_demo_options_work_or_give_one_line_error(tmp_path: Path) -> Non
     assert "Traceback" not in errors
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
 def test_signal_stops_all_demo_agents(tmp_path: Path, number: signal.Signals) -> None:
     demo = started_demo(tmp_path, "--nodes", "3")

@@ -29,7 +29,7 @@ def rack(tmp_path):
         yield rack
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 @forked_commands()
 def test_node_that_runs_no_users_jobs_is_closed_and_warns(rack):
     agent = rack.agents["gpu-01"]

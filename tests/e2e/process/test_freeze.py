@@ -13,7 +13,7 @@ pytestmark = pytest.mark.process
 ONE, TWO = "gpu-01", "gpu-02"
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_frozen_rack_keeps_equal_limits_when_its_agents_end(tmp_path):
     def limits():
         machines = (Store(rack.machine_path(name)).read() for name in rack.names)

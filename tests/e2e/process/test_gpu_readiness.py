@@ -6,7 +6,7 @@ from tests.support.fakes.nvml_library.library import NvmlLibrary
 from tests.support.harness.agents import run_esnode, running_agent, wait_until
 from tests.support.harness.nvml_agents import agent_over, wait_for_ups
 
-pytestmark = [pytest.mark.process, pytest.mark.costly]
+pytestmark = [pytest.mark.process, pytest.mark.slow]
 
 ON_LOOPBACK = "--cluster-bind=127.0.0.1:0"
 

@@ -104,7 +104,7 @@ def test_import_beside_the_agent_skips_a_torn_line_and_adds_nothing_twice(agent,
     wait_for_new_samples(agent)
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_a_killed_agent_keeps_its_samples_and_leaves_a_gap(tmp_path):
     with running_agent(tmp_path, *FLAGS) as agent:
         before = wait_for_new_samples(agent)

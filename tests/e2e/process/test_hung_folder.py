@@ -12,7 +12,7 @@ from tests.support.harness.agents import needs_root, wait_until
 from tests.support.harness.forked_commands import forked_commands
 from tests.support.harness.migration_racks import MovingRack
 
-pytestmark = [pytest.mark.process, pytest.mark.costly, needs_root]
+pytestmark = [pytest.mark.process, pytest.mark.slow, needs_root]
 
 JOBS_COUNT = 48
 """More than trio's default pool has threads."""

@@ -84,7 +84,7 @@ class InstrumentedJob:
         return printed_weights(output)
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("script", "launcher"),
     [

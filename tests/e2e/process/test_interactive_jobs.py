@@ -197,7 +197,7 @@ def test_jobs_of_a_killed_client_end_and_run_no_command_without_it(rack):
     assert not marker.exists()
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 @pytest.mark.parametrize("program", ["bash", "dash"])
 def test_a_stop_lets_a_script_in_the_shell_finish_its_trap(rack, program):
     saved = rack.folder / f"saved-{program}"
@@ -229,7 +229,7 @@ def running(rack, name):
     return jobs_named(rack, name)[0]
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_exec_has_the_jobs_gpus_passes_any_bytes_and_ends_with_the_job(rack):
     environment = clean_environment(rack.folder, SHELL="/bin/bash", TERM="xterm")
     data = random.Random(1).randbytes(150_000)
@@ -274,7 +274,7 @@ def test_exec_has_the_jobs_gpus_passes_any_bytes_and_ends_with_the_job(rack):
     assert not is_alive(pid)
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_short_job_uses_held_gpus_and_cannot_be_extended_beyond_the_holders_start(rack):
     def submit(name, *options):
         words = ("job", "submit", f"--name=fill-{name}", f"--node={THERE}", *options)
@@ -297,7 +297,7 @@ def test_short_job_uses_held_gpus_and_cannot_be_extended_beyond_the_holders_star
     assert not ended(rack, "fill-wide")["attempt"]
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_log_file_gets_the_last_words_of_a_job(rack):
     script = "trap 'sleep 1; echo saved >&2; exit' TERM; sleep 600 & echo started; wait"
     log = f"--log={rack.folder}/%x.log"

@@ -65,7 +65,7 @@ def user(rack, tmp_path):
     (tmp_path / "go").touch()
 
 
-@pytest.mark.parametrize("node", [HERE, pytest.param(THERE, marks=pytest.mark.costly)])
+@pytest.mark.parametrize("node", [HERE, pytest.param(THERE, marks=pytest.mark.slow)])
 def test_a_script_that_is_edited_while_its_job_waits_is_named(user, tmp_path, node):
     busy, _ = user.submit("--gpus=2", "--workdir=.", "--", "sh", "-c", user.wait_for_go, node=node)
     user.wait_for(busy, "running", node)
@@ -89,7 +89,7 @@ def test_a_script_that_is_edited_while_its_job_waits_is_named(user, tmp_path, no
     assert user.submit("--", "bash", "run.sh")[1] == []
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_a_changed_configuration_is_named_after_a_migration(rack, user, tmp_path):
     config = tmp_path / "config.yaml"
     config.write_text("rate: 0.1\n")
@@ -136,7 +136,7 @@ def test_conda_activate_is_named_and_its_remedy_works(user, tmp_path):
     [
         ({"ESNODE_PRIVATE_JOB_DEFAULTS": "1"}, HERE, ["1 600\n", "2 600\n"]),
         ({}, HERE, ["2 644\n", "2 644\n"]),
-        pytest.param({}, THERE, ["2 644\n", "2 644\n"], marks=pytest.mark.costly),
+        pytest.param({}, THERE, ["2 644\n", "2 644\n"], marks=pytest.mark.slow),
     ],
     ids=["0.7.0", "0.8.0", "0.8.0 on another node"],
 )

@@ -96,7 +96,7 @@ def numbers(word, log):
     return [int(number) for number in re.findall(rf"^{word} (\d+)$", log, re.MULTILINE)]
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_every_style_resumes_after_migration_requeue_stop_and_drain(rack):
     placement = {"nodes": [ONE, TWO]}
     jobs = {name: submit(rack, name, text, placement=placement) for name, text in STYLES.items()}
@@ -129,7 +129,7 @@ def test_every_style_resumes_after_migration_requeue_stop_and_drain(rack):
             assert steps == list(range(1, len(steps) + 1)), name
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_lost_progress_is_reported_by_the_command_the_event_and_job_show(rack):
     job = submit(rack, "careless", "exec {} never")
     wait_for_attempts(rack, job, 1)
@@ -142,7 +142,7 @@ def test_lost_progress_is_reported_by_the_command_the_event_and_job_show(rack):
     assert loss in rack.run("cluster", "events", "--json")
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_an_exit_on_the_signal_is_no_success_even_if_the_agent_was_down(rack):
     job = submit(rack, "train", "exec {} exit0")
     wait_for_attempts(rack, job, 1)
@@ -160,7 +160,7 @@ def test_an_exit_on_the_signal_is_no_success_even_if_the_agent_was_down(rack):
     assert numbers("start", rack.run("job", "logs", "train"))[1] > 0
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_logs_follow_a_job_across_nodes_and_an_unreachable_owner_is_named(rack):
     job = submit(rack, "train", "exec {} exit0")
     wait_for_attempts(rack, job, 1)
@@ -194,7 +194,7 @@ def test_logs_follow_a_job_across_nodes_and_an_unreachable_owner_is_named(rack):
         assert f"The job is on {TWO}, which is unreachable" in error
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_a_node_that_trusts_no_peer_requires_the_operator_key(tmp_path):
     with ExitStack() as stack:
         rack = MovingRack(tmp_path, stack, ("--jobs-from-peers=none",))

@@ -15,7 +15,7 @@ pytestmark = pytest.mark.process
 ONE, TWO, THREE = "gpu-01", "gpu-02", "gpu-03"
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_impossible_jobs_are_refused_or_give_the_cluster_wide_reason(tmp_path: Path) -> None:
     with ExitStack() as stack:
         rack = MovingRack(tmp_path, stack)

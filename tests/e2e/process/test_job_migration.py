@@ -66,7 +66,7 @@ def test_job_migrates_with_its_checkpoint_and_back(rack: MovingRack) -> None:
     assert "gone" in rack.run("job", "where", "counter", on=TWO)
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_checkpoint_timeout_leaves_the_job_running_in_place(rack: MovingRack) -> None:
     job = rack.submit(ONE, "checkpoint: {class: app, ready: never, timeout: 1s}\n")
     rack.wait_for(job, ONE)
@@ -81,7 +81,7 @@ def test_checkpoint_timeout_leaves_the_job_running_in_place(rack: MovingRack) ->
     assert len({line.split()[2] for line in lines}) == 1  # one process from the beginning
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_job_that_does_not_fit_is_placed_on_another_node(rack: MovingRack) -> None:
     filling = [rack.submit(ONE, "placement: {pinned: true}\n") for _ in range(2)]
     for filler in filling:
@@ -105,7 +105,7 @@ def test_job_that_does_not_fit_is_placed_on_another_node(rack: MovingRack) -> No
         assert f"is stopped on {name}" in output[1].stdout
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_job_is_not_stopped_if_its_checkpoint_does_not_fit_the_destination(
     rack: MovingRack,
 ) -> None:
@@ -125,7 +125,7 @@ def test_job_is_not_stopped_if_its_checkpoint_does_not_fit_the_destination(
     assert len({line.split()[2] for line in lines}) == 1  # one process from the beginning
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 @needs_root
 def test_destination_without_the_jobs_files_is_refused(rack: MovingRack, tmp_path: Path) -> None:
     here = tmp_path / "apart" / "only-here"
@@ -148,7 +148,7 @@ def test_destination_without_the_jobs_files_is_refused(rack: MovingRack, tmp_pat
     assert rack.running_at(job) == [ONE]
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_drained_node_loses_its_jobs_and_gets_none_until_undrained(
     rack: MovingRack,
 ) -> None:
@@ -172,7 +172,7 @@ def test_drained_node_loses_its_jobs_and_gets_none_until_undrained(
     assert rack.wait_for(job, at) == at
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_agent_kill_at_any_step_never_duplicates_or_loses_the_job(
     rack: MovingRack,
 ) -> None:
@@ -194,7 +194,7 @@ def test_agent_kill_at_any_step_never_duplicates_or_loses_the_job(
     assert len(runs) > len(SOURCE_FAULTS)
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_job_of_a_powered_off_node_is_reclaimed_only_by_an_operator(
     rack: MovingRack,
 ) -> None:
@@ -222,7 +222,7 @@ def test_job_of_a_powered_off_node_is_reclaimed_only_by_an_operator(
     )
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_unaccepted_migration_is_reclaimed_and_no_longer_offered(
     rack: MovingRack,
 ) -> None:
@@ -245,7 +245,7 @@ def test_unaccepted_migration_is_reclaimed_and_no_longer_offered(
     rack.judge()
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_high_priority_job_preempts_on_another_node(tmp_path: Path) -> None:
     """The submitting node has no preemptible job; the preempted job is requeued."""
     with ExitStack() as stack:
@@ -267,7 +267,7 @@ def test_high_priority_job_preempts_on_another_node(tmp_path: Path) -> None:
         assert "preempted for counter" in waiting[0]["reason"]
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 @needs_root
 def test_drain_skips_a_node_without_the_shared_storage(rack: MovingRack, tmp_path: Path) -> None:
     """The checkpoint path is absolute, and the job never creates its directory."""

@@ -27,7 +27,7 @@ def wait_for_show(agent, name, text):
     wait_until(lambda: text in esnode(agent, "job", "show", name), seconds=60, why=text)
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_crash_keeps_the_running_jobs_limit_and_lifts_the_ended_jobs(tmp_path):
     flags = "--hardware=simulated:h100x2", "--scrape-interval=1s"
     with running_agent(tmp_path, *flags) as agent:
@@ -65,7 +65,7 @@ def test_lowest_of_policy_and_job_applies_until_the_operator_switches_it_off(tmp
             job.unlink()
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_freed_watts_go_to_the_rack_peer(tmp_path):
     own, peer = NAMES[:2]
     with ExitStack() as stack:

@@ -179,7 +179,7 @@ def test_job_above_its_memory_limit_is_oom_killed(place):
     assert (seen.exit_signal, seen.end) == (9, "exited")
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_instantly_exiting_job_does_not_kill_its_launcher(place):
     """Whoever starts a supervisor carries the job's name until it has ended."""
     jobs = [place.start("true") for _ in range(30)]
@@ -187,7 +187,7 @@ def test_instantly_exiting_job_does_not_kill_its_launcher(place):
     assert [place.wait_for_end(job).exit_code for job in jobs] == [0] * 30
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_twenty_concurrent_jobs_each_record_their_exit(place):
     jobs = [place.bash(f"sleep 0.5; exit {number}") for number in range(20)]
 

@@ -66,7 +66,7 @@ def reboot(agent):
     assert done.returncode == 0, done.stderr
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_shutdown_saves_and_requeues_and_starts_nothing(place):
     with running_agent(place, HARDWARE) as agent:
         job = started(agent, SAVER, SAVES)
@@ -93,7 +93,7 @@ def test_shutdown_saves_and_requeues_and_starts_nothing(place):
         assert (seen[once]["state"], seen[once]["attempt"]) == ("interrupted", 1)
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_job_that_keeps_crashing_its_node_is_held_and_the_next_one_runs(place):
     def crash(agent, starts):
         for one in (job, saver):
@@ -140,7 +140,7 @@ def test_last_restart_says_that_it_was_the_last(place):
         assert jobs(agent)[job]["reason"].endswith("not restarted again: restart.maximum is 1")
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_outage_is_no_run_time_and_does_not_date_the_end(place):
     with running_agent(place, HARDWARE) as agent:
         job = started(agent, DIES, "idempotent: true\ntime_limit: 8s\n")

@@ -157,7 +157,7 @@ def test_stop_interrupted_by_agent_crash_is_finished_after_restart(place):
     assert not is_alive(pid)
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_restartable_job_is_preempted_and_resumes_later(place):
     low = "devices: {gpu: 2}\npriority: 2\npreemptible: true\nidempotent: true\n"
     modes = ("--control-preemption=enforce", "--control-settle=1s")

@@ -95,7 +95,7 @@ def test_agent_reads_typed_documents_over_the_socket_and_http(rack, operator):
             assert agent.events(after=first["id"])[: len(later)] == later
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_set_budget_example_returns_when_the_hardware_is_within_the_budget(rack, operator):
     script, before = REPOSITORY / "docs/examples/set_budget.py", lower_watts(operator, 1)
     watts = lower_watts(operator, 0.85)
@@ -109,7 +109,7 @@ def test_set_budget_example_returns_when_the_hardware_is_within_the_budget(rack,
     operator.apply(operator.plan_budget("r01", before), **WAIT)
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_demand_response_example_keeps_one_limit_for_an_event(rack, operator):
     script, now = REPOSITORY / "docs/examples/demand_response.py", unix_seconds()
     watts = lower_watts(operator, 0.85)
@@ -236,7 +236,7 @@ def test_job_is_migrated_drained_stopped_and_cancelled_on_any_node(operator):
     assert operator.wait_for_job(job_id, **WAIT)["result"] == "stopped"
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_recovery_frees_the_slot_and_the_name_of_a_dead_node(rack, operator):
     name, budget = "gpu-03", lower_watts(operator, 1)
     join(rack, name, "r01")

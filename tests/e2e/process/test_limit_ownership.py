@@ -38,7 +38,7 @@ def set_limits(agent, *watts):
     )
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_crash_after_a_thermal_step_under_a_policy_keeps_the_original_limit(tmp_path):
     with policy_agent(tmp_path, "--control-mode=enforce") as agent:
         throttle(agent, 600)
@@ -63,7 +63,7 @@ def test_crash_after_a_thermal_step_under_a_policy_keeps_the_original_limit(tmp_
         assert hot["before_watts"] == 700
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_policy_during_calibration_enforces_its_own_limit(tmp_path):
     with policy_agent(tmp_path) as agent:
         state = f"--state-dir={agent.state_dir}"

@@ -12,7 +12,7 @@ pytestmark = pytest.mark.process
 NODE = "gpu-01"
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_hot_job_restarts_once_a_gpu_is_free_and_why_explains_the_wait(tmp_path):
     def wait_for_why(name, text):
         def is_explained():

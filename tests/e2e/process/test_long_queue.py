@@ -10,7 +10,7 @@ from tests.support.harness.job_agents import submit, wait_for
 pytestmark = pytest.mark.process
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_a_job_that_fits_starts_behind_a_long_queue(tmp_path):
     spec = {"name": "blocked", "command": ["true"], "devices": {"gpu": 8}}
     with running_agent(tmp_path, "--hardware=simulated:h100x2") as agent:

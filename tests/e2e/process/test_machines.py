@@ -71,7 +71,7 @@ def test_estimate_self_test_and_budget_agree(tmp_path, spec):
         assert machine.truth(later_seconds=600).chassis_power_watts <= budget_watts
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_nvl72_example_charges_its_switch_trays(tmp_path):
     with agent_on(tmp_path, "gb200x4") as agent:
         machine = Machine(tmp_path, agent)

@@ -37,7 +37,7 @@ def ended_count(agent: AgentProcess) -> int:
     return sum(one["state"] in NOW_AND_THEN for one in jobs(agent).values())
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_a_hundred_short_jobs_run_once_each_though_the_agent_is_killed(tmp_path: Path) -> None:
     try:
         with running_agent(tmp_path, HARDWARE) as agent:

@@ -51,7 +51,7 @@ def wait_for_figure(agent, name):
     wait_until(lambda: listed_job(agent).get("training", {}).get(name), seconds=600, why=name)
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_each_style_of_optimizer_counts_once(tmp_path):
     training = training_environment()
     install(tmp_path)
@@ -104,7 +104,7 @@ def run_energy_example(stack, folder, window):
     return agent
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_energy_example_tunes_an_unmodified_script(folder):
     with ExitStack() as stack:
         agent = run_energy_example(stack, folder, "2s")

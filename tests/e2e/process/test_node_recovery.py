@@ -43,7 +43,7 @@ def cluster_jobs(rack):
     return {job["name"]: job for job in json.loads(rack.run("cluster", "jobs", "--json"))["jobs"]}
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_reimaged_node_is_replaced_and_its_jobs_resume(rack):
     rack.create_budget()
     job = submit_counter(rack, ONE)
@@ -92,7 +92,7 @@ def test_reimaged_node_is_replaced_and_its_jobs_resume(rack):
     assert len(rack.judge()) == 3
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_concurrent_recoveries_and_the_returning_node_start_one_copy(rack):
     job = submit_counter(rack, THREE)
     rack.power_off(THREE)
@@ -123,7 +123,7 @@ def test_concurrent_recoveries_and_the_returning_node_start_one_copy(rack):
     wait_until(lambda: not backups(), seconds=60, why="the spec is dropped")
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_job_whose_backup_died_too_is_reported_as_missing(rack):
     submit_file(rack, "lost", "idempotent: true\n")
     job = cluster_jobs(rack)["lost"]["id"]
@@ -161,7 +161,7 @@ def test_two_dead_nodes_are_recovered_together(rack):
     assert rack.wait_for(job, ONE) == ONE
 
 
-@pytest.mark.slow
+# Long, but every run checks that a job never runs twice.
 def test_node_wrongly_declared_off_kills_its_copy_on_contact(rack):
     job = submit_counter(rack, THREE)
     rack.agents[THREE].end(signal.SIGKILL)

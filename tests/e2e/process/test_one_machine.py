@@ -38,7 +38,7 @@ def failure(machine, command):
     return " ".join((done.stdout + done.stderr).split())
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_page_gives_the_documented_results(tmp_path, capfd):
     *_, budget, queue = bash_blocks("one-machine.md")
     script = [

@@ -89,7 +89,7 @@ def start_jobs_under_the_sites_limits(rack):
             driver.set_power_limit(gpu, SITE_WATTS)
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 @forked_commands()
 def test_all_views_agree_on_a_steady_racks_slowdown(tmp_path):
     def shadow_views_agree():

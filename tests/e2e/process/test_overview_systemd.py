@@ -11,7 +11,7 @@ from tests.support.harness.systemd_hosts import systemd_host
 pytestmark = pytest.mark.process
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_overview_shows_service_and_warnings_before_and_after_a_crash(tmp_path):
     # The host has a /tmp of its own. A bind mount of its root shows a checkout or venv below that.
     paths = [str(REPOSITORY), *filter(os.path.isabs, sys.path)]

@@ -36,7 +36,7 @@ def folder(tmp_path):
     end_all(tmp_path / "agent-state")
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_limits_step_down_survive_a_crash_and_are_released(folder):
     with policy_agent(folder) as agent:
         esnode(agent, "simulated", "load", 0, 1)
@@ -61,7 +61,7 @@ def test_limits_step_down_survive_a_crash_and_are_released(folder):
         assert "intact" in esnode(agent, "audit", "verify")
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_policy_can_be_edited_rolled_back_paused_and_deleted(folder):
     with policy_agent(folder) as agent:
         apply(agent, policy(ALWAYS, "throttle_power", limit=500), matchTags={"gpu_index": 1})
@@ -94,7 +94,7 @@ def test_monitor_mode_and_a_broken_policy_file_leave_limits_unchanged(folder):
         assert limits_once_read(agent) == [700, 700]
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 @pytest.mark.skipif(os.geteuid() != 0, reason="starts a process as another user")
 def test_killing_needs_an_opt_in_and_spares_system_users(folder, request):
     command = ["sh", "-c", "trap '' TERM; exec sleep 600"]
@@ -128,7 +128,7 @@ def test_killing_a_job_stops_it_despite_its_restart_policy(folder):
         assert "job ended" in esnode(agent, "efficiency")
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_clock_limits_are_set_and_removed_through_nvml(folder):
     library = NvmlLibrary(folder)
     library.fail("nvmlDeviceSetGpuLockedClocks", 4, gpu=1)

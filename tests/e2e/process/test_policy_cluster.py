@@ -29,7 +29,7 @@ def stack():
         yield stack
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_a_profile_reaches_late_joiners_beside_a_released_agent(tmp_path, stack, release):
     rack = PowerRack(tmp_path, stack, NAMES[:1], FLAGS)
     rack.form()
@@ -75,7 +75,7 @@ def test_a_profile_reaches_late_joiners_beside_a_released_agent(tmp_path, stack,
     assert limits(old) == [700, 700]
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_freed_watts_go_to_the_rack_and_a_release_stays_within_the_share(tmp_path, stack):
     rack = PowerRack(tmp_path, stack, NAMES[:2], FLAGS)
     rack.form()
@@ -91,7 +91,7 @@ def test_freed_watts_go_to_the_rack_and_a_release_stays_within_the_share(tmp_pat
     assert not rack.check_budget().violation_count
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_policy_migration_obeys_the_cooldown_and_the_hourly_limit(tmp_path, stack):
     flags = (*FLAGS, "--jobs-to-peers=false", "--jobs-from-peers=all")
     rack = PowerRack(tmp_path, stack, NAMES[:2], flags)

@@ -93,7 +93,7 @@ def in_mounts_of(rack: PowerRack, *command: str) -> None:
     subprocess.run(["nsenter", mounts, *command], check=True)
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 @needs_root
 def test_read_only_state_fails_closed_tells_peers_and_recovers(rack: PowerRack) -> None:
     state = rack.state_dir(NODE)
@@ -138,7 +138,7 @@ def test_full_disk_fails_closed_tells_peers_and_recovers(rack: PowerRack) -> Non
     wait_recovered(rack)
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_node_is_capped_although_another_program_holds_its_port(rack: PowerRack) -> None:
     with socket.create_server(("127.0.0.1", 0)) as holder:
         port = holder.getsockname()[1]
@@ -206,7 +206,7 @@ def test_unreadable_state_fails_closed_and_recovers(rack: PowerRack) -> None:
     wait_recovered(rack)
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_missing_state_fails_closed_if_a_budget_is_required(rack: PowerRack) -> None:
     shutil.rmtree(rack.state_dir(NODE))
     rack.start(NODE, ESNODE_POWER_BUDGET_RACKS="R01")
@@ -257,7 +257,7 @@ def test_absent_helper_closes_the_gate_and_tells_peers(rack: PowerRack) -> None:
     )
 
 
-@pytest.mark.slow
+# Long, but every run checks that caps never exceed the budget.
 def test_refused_limit_after_a_reboot_lowers_the_grade_until_it_clears(rack: PowerRack) -> None:
     simulate(rack, "fault", "all", "refuse-limit")
     rack.start(NODE)
@@ -312,7 +312,7 @@ def write_machine(sysfs: Path, gpu_count: int) -> Path:
     return zone / "constraint_0_power_limit_uw"
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 @needs_root
 @pytest.mark.parametrize(
     ("state", "reason"),

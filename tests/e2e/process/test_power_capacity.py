@@ -92,7 +92,7 @@ def test_capacity_without_a_budget_needs_one_and_assumes_full_load_if_idle(rack)
     assert [row["nodes"] for row in document["rows"]] == [1, 2, 3]
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_capacity_of_all_racks_names_those_that_are_left_out(rack):
     text = rack.run("power", "capacity", "--by=rack", code=1)
     assert "r02 is left out: rack r02 has no power budget" in text
@@ -169,7 +169,7 @@ def test_job_avoids_the_starved_rack(rack):
         wait_until(lambda job=job: runs_on(OTHER, job), seconds=60, why=f"{source}'s job in r02")
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_shadow_mode_predicts_site_limits_kept_and_lifted(tmp_path):
     def prediction():
         done = rack.run("power", "status", "--json", code=1)

@@ -31,7 +31,7 @@ def is_failed(rack: PowerRack, name: str) -> bool:
     return any(node["name"] == name and node["state"] == "failed" for node in nodes)
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_an_operator_runs_a_rack_from_the_command_line(rack: PowerRack) -> None:
     rack.form()
     proposed = tomllib.loads(rack.run("power", "genesis", "--propose"))

@@ -75,7 +75,7 @@ def alarms(agent: AgentProcess, words: str) -> list[str]:
     return [line for line in agent.log_path.read_text().splitlines() if words in line]
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_torn_ledger_tail_is_truncated_and_reported_without_loss(rack: PowerRack) -> None:
     even = found(rack)
     let_watts_come(rack, even)
@@ -107,7 +107,7 @@ def test_torn_ledger_tail_is_truncated_and_reported_without_loss(rack: PowerRack
     assert rack.check_budget().violation_count == 0
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_rolled_back_ledger_is_quarantined_and_its_cap_never_rises(
     rack: PowerRack,
 ) -> None:
@@ -140,7 +140,7 @@ def test_rolled_back_ledger_is_quarantined_and_its_cap_never_rises(
     assert rack.check_budget().violation_count == 0
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_paused_node_keeps_its_cap_and_rebalances_after_resume(
     rack: PowerRack,
 ) -> None:
@@ -161,7 +161,7 @@ def test_paused_node_keeps_its_cap_and_rebalances_after_resume(
     assert state(rack, FIRST) == "enforcing"
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 @needs_root
 def test_agent_survives_a_full_disk_and_catches_up_afterwards(
     rack: PowerRack, tmp_path: Path
@@ -256,7 +256,7 @@ def shift_until(rack: PowerRack, is_so: Callable[[], bool]) -> None:
     raise AssertionError("the disk still takes what is written")
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_node_with_a_cloned_disk_makes_the_rack_unprotected(
     rack: PowerRack,
 ) -> None:

@@ -62,7 +62,7 @@ class FedRack(PowerRack):
         return [self.power(name)["currencies"][0]["fallback"] for name in NAMES]
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_limits_follow_a_feed_that_fails_flaps_and_returns(tmp_path):
     with ExitStack() as stack:
         rack = FedRack(tmp_path, stack)

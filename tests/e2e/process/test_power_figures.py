@@ -158,7 +158,7 @@ def job_watts(rack):
     return sum(job["power_watts"] or 0 for job in jobs)
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 @forked_commands()
 def test_every_view_has_one_draw_headroom_and_slowdown(tmp_path):
     with ExitStack() as stack:

@@ -49,7 +49,7 @@ def test_a_planned_cut_on_a_single_node_raises_no_emergency(tmp_path):
         check_cut_reaches_previewed_caps(loaded_rack(tmp_path, stack, NAMES[:1], 2600), 1450)
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_a_loaded_rack_grows_and_shrinks_within_its_budget(tmp_path):
     with ExitStack() as stack:
         rack = loaded_rack(tmp_path, stack, NAMES, 6000)

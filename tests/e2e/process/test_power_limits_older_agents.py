@@ -13,7 +13,7 @@ pytestmark = pytest.mark.process
 NEW, OLD = "gpu-01", "gpu-02"
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_older_agent_is_covered_rejects_restricted_keys_and_keeps_following_the_log(tmp_path):
     (tmp_path / "release").mkdir()
     release = install(tmp_path / "release", "0.2.0")

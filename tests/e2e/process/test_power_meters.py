@@ -100,7 +100,7 @@ def rack(tmp_path):
         yield MeteredRack(tmp_path, stack)
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 @pytest.mark.parametrize("recovered", [0.25, pytest.param(1, marks=pytest.mark.slow)])
 def test_an_undeclared_load_lowers_the_caps_until_it_goes(rack, recovered):
     for name in NAMES:
@@ -148,7 +148,7 @@ def test_an_undeclared_load_lowers_the_caps_until_it_goes(rack, recovered):
     assert rack.check_budget().violation_count == 0
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_killing_a_pdu_or_its_only_reader_is_survived_and_shown(rack):
     *others, reader = rack.by_id  # the reader is not one of the two witnesses
     rack.configure(reader)
@@ -175,7 +175,7 @@ def test_killing_a_pdu_or_its_only_reader_is_survived_and_shown(rack):
     assert [cap for cap in caps if cap["asked_watts"] > cap["before_watts"] + 50] == []
 
 
-@pytest.mark.slow
+# Long, but every run checks that unknown is never zero.
 def test_a_lost_reader_raises_no_cap_in_a_mixed_version_rack(rack, release):
     old, new, reader = rack.by_id
     rack.agents[old].end()
@@ -281,7 +281,7 @@ gc.freeze()  # as the command does, which shortens the exit
 """
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_an_exit_while_a_poll_loads_certificates_is_clean():
     for _ in range(3):
         subprocess.run([sys.executable, "-c", EXIT_WHILE_LOADING], check=True, timeout=60)

@@ -25,7 +25,7 @@ def controls(rack):
     return [slot["budget_control"] for slot in domain(rack)["slots"]]
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_peak_survives_a_lost_meter_and_a_kill_and_can_be_removed(tmp_path):
     with ExitStack() as stack:
         # A generous reserve for other parts, as by default, leaves slack for the meter to find.

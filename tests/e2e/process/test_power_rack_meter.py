@@ -84,7 +84,7 @@ def test_busy_gpus_reach_the_tuned_limit_as_predicted(tmp_path):
         assert rack.power(NAMES[0])["rack_meter"]["unaccounted_watts"] is None
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_nodes_count_their_reserves_when_the_pdu_stops(tmp_path):
     with ExitStack() as stack:
         rack = busy_rack(tmp_path, stack, parse_sensors("noise=0.005"))

@@ -24,7 +24,7 @@ def start_rack(tmp_path, stack, file, budget_watts, peak_watts=None):
     return rack
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_pause_between_jobs_parks_no_node_and_the_meters_are_described(tmp_path):
     columns = tuple(TraceColumn(node, gpu, node) for node in ("acpi", "bmc") for gpu in range(8))
     seconds = tuple(step / 5 for step in range(5 * 50))

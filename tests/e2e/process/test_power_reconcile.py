@@ -11,7 +11,7 @@ from tests.support.harness.power_racks import NAMES, PowerRack
 pytestmark = pytest.mark.process
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_one_of_two_nodes_takes_the_slot_and_a_cut_is_kept(tmp_path):
     file, log = tmp_path / "racks.yaml", tmp_path / "reconcile.log"
     file.write_text("r01: {power: 4kW, nodes: 2}\n")

@@ -24,7 +24,7 @@ def is_ungoverned(rack, name):
     return state == ("ungoverned", True, [], [DEFAULT_WATTS] * 2)
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_removed_budget_lifts_caps_and_a_new_budget_resumes_the_ledgers(tmp_path):
     with ExitStack() as stack:
         rack = PowerRack(tmp_path, stack)
@@ -66,7 +66,7 @@ def test_removed_budget_lifts_caps_and_a_new_budget_resumes_the_ledgers(tmp_path
             assert "emergency" not in kinds(rack.audit(name)[first_entry[name] :]), name
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_layout_changes_work_from_a_node_of_another_rack(tmp_path):
     with ExitStack() as stack:
         rack = PowerRack(tmp_path, stack, names=NAMES[:1])

@@ -27,7 +27,7 @@ def has_shadow_report(rack):
     )
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_rack_reaches_grade_a_after_observing_and_after_a_reset(tmp_path, monkeypatch):
     with ExitStack() as stack:
         rack = PowerRack(tmp_path, stack, NAMES)

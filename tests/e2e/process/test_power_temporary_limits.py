@@ -19,7 +19,7 @@ def rack(tmp_path):
         yield loaded_rack(PowerRack(tmp_path, stack))
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_curtail_key_limits_the_rack_through_a_restart_until_cancelled(rack):
     keys = ("--operator-dir", str(rack.folder / "ups"), "--yes")
     rack.run("cluster", "operator", "add", "ups", "--role=curtail", "--rack=R01", "--to", keys[1])
@@ -70,7 +70,7 @@ def test_curtail_key_limits_the_rack_through_a_restart_until_cancelled(rack):
         assert record["limit_watts"] == watts
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_peers_cover_for_a_node_that_missed_an_announced_limit(rack):
     rack.agents.pop("gpu-03").end(signal.SIGKILL)
     watts = int(0.9 * rack.budget_watts)
@@ -89,7 +89,7 @@ def test_peers_cover_for_a_node_that_missed_an_announced_limit(rack):
     assert json.loads(added)["accepted"]
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_limit_below_the_floors_applies_and_is_reported_as_unmet(rack):
     limit = ("r01", "--reduce=90%", "--for=1h", "--reason=fire", "--yes")
 
@@ -115,7 +115,7 @@ def test_limit_below_the_floors_applies_and_is_reported_as_unmet(rack):
     assert "NOT MET" in rack.run("power", "limit", "report", added["id"], code=1)
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_limit_stays_cancelled_without_its_canceller_and_is_unenforced_without_a_budget(tmp_path):
     with ExitStack() as stack:
         rack = loaded_rack(PowerRack(tmp_path, stack, ["gpu-01"]))
@@ -140,7 +140,7 @@ def test_limit_stays_cancelled_without_its_canceller_and_is_unenforced_without_a
         assert "nothing was recorded for" in rack.run("power", "limit", "report", active, code=1)
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_mean_limit_is_previewed_met_and_reported(rack):
     wait_until(lambda: rack.grade(rack.names[0]) == "A", seconds=90, why="every node is metered")
     add = ("power", "limit", "add", "r01", "--for=1h", "--reason=grid")

@@ -73,7 +73,7 @@ def uninterrupted_result(rack, steps):
     return output.splitlines()[-1]
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_interrupted_training_ends_with_the_weights_of_an_uninterrupted_run(rack):
     rack.create_budget(shared_ratio=0.5)
     # The last attempt gets a finite number of steps, so the test holds at any machine speed.
@@ -127,7 +127,7 @@ def test_interrupted_training_ends_with_the_weights_of_an_uninterrupted_run(rack
         assert verdict.violation_count == 0, verdict
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_training_on_a_destroyed_node_ends_with_the_weights_of_an_uninterrupted_run(rack):
     shared = rack.folder / "shared"
     shared.mkdir()
@@ -162,7 +162,7 @@ def test_training_on_a_destroyed_node_ends_with_the_weights_of_an_uninterrupted_
     assert log.splitlines()[-1] == uninterrupted_result(rack, total)
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_torchrun_workers_save_and_resume_after_a_migration(rack):
     launcher = ("python", "-m", "torch.distributed.run", "--standalone", "--nproc-per-node=2")
     options = ("--name=train", "--checkpoint=ckpt", "--env=GLOO_SOCKET_IFNAME=lo")

@@ -26,7 +26,7 @@ def listed(rack):
     return {(alert["code"], alert["node"]): alert for alert in alerts["alerts"]}
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_offender_is_named_everywhere_and_its_job_moves_to_an_obedient_node(tmp_path):
     with ExitStack() as stack:
         rack = MovingRack(tmp_path, stack, ("--control-overdraw=enforce", "--control-settle=1s"))

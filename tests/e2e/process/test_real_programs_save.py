@@ -33,7 +33,7 @@ def command_of(training, launcher, script):
     return [micromamba, "run", "-p", "./conda", *training.command("alone", script, *arguments)]
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("script", "launcher"),
     [

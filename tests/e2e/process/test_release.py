@@ -122,7 +122,7 @@ def test_release_ends_automatically_after_its_duration(agent: AgentProcess) -> N
     wait_for_ups(agent, True, True)
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_release_survives_an_agent_restart(library: NvmlLibrary, tmp_path: Path) -> None:
     with agent_over(library, tmp_path) as agent:
         wait_for_ups(agent, True, True)
@@ -142,7 +142,7 @@ def test_release_survives_an_agent_restart(library: NvmlLibrary, tmp_path: Path)
         wait_for_ups(agent, True, True)
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_driver_upgrade_during_release_needs_no_restart(
     agent: AgentProcess, library: NvmlLibrary
 ) -> None:
@@ -219,7 +219,7 @@ def test_a_configuration_without_gpus_closes_them_all(library: NvmlLibrary, tmp_
         wait_until(lambda: not open_files(agent), seconds=30, why="nothing is open")
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_job_waits_until_released_gpus_are_resumed(agent: AgentProcess) -> None:
     assert release(agent).returncode == 0
     wait_for_ups(agent, False, False)

@@ -29,7 +29,7 @@ def grades(rack: PowerRack) -> set[str]:
     return {rack.power(name)["currencies"][0]["grade"] for name in NAMES}
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_rack_is_unprotected_while_a_node_has_released_its_gpus(rack: PowerRack) -> None:
     rack.run("release")
 

@@ -26,7 +26,7 @@ def pair(tmp_path: Path) -> Iterator[ServingPair]:
         yield ServingPair(tmp_path, stack)
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_replicable_server_keeps_serving_until_its_replacement_is_ready(
     pair: ServingPair,
 ) -> None:
@@ -51,7 +51,7 @@ def test_replicable_server_keeps_serving_until_its_replacement_is_ready(
     pair.check()
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_original_server_stays_if_its_replacement_fails(pair: ServingPair) -> None:
     first = pair.begin()
     pair.broken.touch()
@@ -64,7 +64,7 @@ def test_original_server_stays_if_its_replacement_fails(pair: ServingPair) -> No
     pair.check()
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "records", [TELLING, *slow_cases([(*DONOR, *RECIPIENT)])], ids=("some", "all")
 )

@@ -24,7 +24,7 @@ def stored_joules(file):
     return rows, sum(mark["joules"] for mark in json.loads(position)["marks"].values())
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_migrated_job_has_one_row_and_a_slowdown_after_a_crash(tmp_path):
     with ExitStack() as stack:
         rack = MovingRack(tmp_path, stack, ("--energy-price-per-kilowatt-hour=0.2",))

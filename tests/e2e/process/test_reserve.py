@@ -73,7 +73,7 @@ def is_full(agent):
     return not disk.f_bavail or not disk.f_favail
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 @pytest.mark.parametrize("resource", FILL)
 def test_job_that_fills_the_state_disk_stops_no_other_job(tmp_path, resource):
     outside = tmp_path / "outside"
@@ -114,7 +114,7 @@ def test_job_that_fills_the_state_disk_stops_no_other_job(tmp_path, resource):
         assert "Traceback" not in agent.log_path.read_text()
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_deleting_files_cancels_a_running_job_and_a_resume_must_start_over(tmp_path):
     with running_agent(tmp_path, "--hardware=simulated:h100x1") as agent:
         try:

@@ -11,7 +11,7 @@ HOST_CHECKS_OFF = ("--enable-disk=false", "--enable-network=false", "--enable-me
 """A warning about this machine's load would keep the agent awake."""
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_resting_agent_is_live_and_a_job_wakes_it(tmp_path):
     with running_agent(tmp_path, "--hardware=simulated:h100x2", *HOST_CHECKS_OFF) as agent:
 

@@ -170,7 +170,7 @@ def test_a_user_without_a_role_is_refused_even_if_the_file_is_open(lab):
     assert set(statuses.values()) == {403}
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_tcp_serves_readers_and_the_token_only(lab):
     reader = lab.walk(OUTSIDER, "tcp", URL, lab.jobs["n1"])
     wrong = lab.walk(OUTSIDER, "tcp", URL, lab.jobs["n1"], "wrong-" * 6)
@@ -183,7 +183,7 @@ def test_tcp_serves_readers_and_the_token_only(lab):
     assert with_status(holder, 404, 405) & private == private - WITH_TOKEN
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_peers_serve_only_the_listed_routes(lab):
     forward = ("forward", SOCKET, lab.jobs["n2"], lab.ids["n1"], lab.ids["n2"])
     read = lab.walk(USER, "read", SOCKET, lab.jobs["n2"], lab.ids["n2"])
@@ -228,7 +228,7 @@ def test_a_submission_is_audited_but_is_no_decision(lab):
     assert "submitted job" not in lab.machine.attempt("root", f"esnode why {job}").stdout
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_warnings_timeline_and_audit_log_name_the_user(lab):
     lab.run(OPERATOR, "esnode release; esnode control pause")
     lab.wait_for("esnode status", f"released by {OPERATOR}")

@@ -56,7 +56,7 @@ def test_steps_are_counted_and_a_job_that_cannot_resume_is_warned_of(agent, tmp_
     assert "--resume-args" in order(agent, "list")
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_resume_arguments_are_added_once_a_checkpoint_exists(agent, tmp_path):
     job = submit(agent, tmp_path, "--resume-args=--init_from=resume", *OWN_SAVES)
 

@@ -14,7 +14,7 @@ from tests.support.harness.power_racks import NAMES, PowerRack
 pytestmark = pytest.mark.process
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_commands_show_a_servers_reserve_and_latency(tmp_path):
     scrapes = count()
 

@@ -52,7 +52,7 @@ def denial(machine, user, command):
     return " ".join(done.stdout.split())
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_each_user_runs_and_reads_only_their_own_jobs(machine):
     *_, budget, queue = bash_blocks("one-machine.md")
     machine.run(ADMIN, "sudo mkdir -p /etc/esnode\nsudo esnode config set power_rest_watts=350")

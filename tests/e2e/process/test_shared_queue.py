@@ -123,7 +123,7 @@ def hours_until(moment):
     return round((datetime.fromisoformat(moment).timestamp() - unix_seconds()) / 3600)
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_jobs_of_three_users_start_in_the_order_that_jobs_showed(lab):
     lab.run(ADA, f"{sys.executable} - <<'END'\n{SWEEP}END")
     assert sorted(lab.wait_for_starts(8)) == [f"sweep{number}" for number in range(8)]

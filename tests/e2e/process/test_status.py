@@ -53,7 +53,7 @@ def test_the_control_socket_accepts_connections_before_healthz_answers(tmp_path)
         assert (agent.state_dir / "agent.json").exists()
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_all_views_show_overheating_and_name_the_setting(tmp_path, stack):
     rack = PowerRack(tmp_path, stack, (ONE, TWO), ("--scrape-interval=1s",))
     rack.form()
@@ -95,7 +95,7 @@ def test_both_views_count_static_loads_and_a_node_outside_the_budget(tmp_path, s
     assert "above the budget of 2,000 W" in text
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_drain_dry_run_counts_capacity_once_and_changes_nothing(tmp_path, stack):
     rack = MovingRack(tmp_path, stack, ("--jobs-to-peers=false",))
     rack.form()
@@ -124,7 +124,7 @@ def test_drain_dry_run_counts_capacity_once_and_changes_nothing(tmp_path, stack)
     assert "draining" not in rack.agents[TWO].get("/v1/cluster").text
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_a_drain_predicts_and_reports_lost_progress(tmp_path, stack):
     rack = MovingRack(tmp_path, stack, ("--jobs-to-peers=false",))
     rack.form()
@@ -137,7 +137,7 @@ def test_a_drain_predicts_and_reports_lost_progress(tmp_path, stack):
     assert "lost" in last_line
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_heat_overrides_the_cooldown_and_the_evacuated_gpu_gets_no_jobs(tmp_path, stack):
     rack = MovingRack(tmp_path, stack, ("--control-migration=enforce", "--control-settle=1s"))
     rack.names = (ONE, TWO)

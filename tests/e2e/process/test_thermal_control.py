@@ -37,7 +37,7 @@ def held_watts(agent) -> dict[str, int]:
     return {one["gpu"]: one["in_force_watts"] for one in document["held_limits"]}
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_fan_failure_lowers_power_and_migrates_once_despite_agent_kill(place):
     with running_agent(place, *FLAGS) as agent:
         job = submit(agent, SAVING.format(place=place), MOVABLE)

@@ -119,7 +119,7 @@ def test_first_section_protects_four_nodes_with_default_settings_and_no_restart(
         )
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_tutorial_and_migration_example_give_the_documented_results(tmp_path, capfd):
     page = (REPOSITORY / "docs/tutorial.md").read_text(encoding="utf-8")
     assert [pattern for _, _, pattern in TUTORIAL if not re.search(pattern, page)] == []

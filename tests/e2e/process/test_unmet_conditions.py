@@ -89,7 +89,7 @@ def unmet(rack, name=PEER):
     return {one["kind"]: one["nodes"] for one in domain["unmet_conditions"]}
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_blank_node_fails_closed_until_an_operator_deletes_its_marker(rack):
     rack.form()
     assert not list(rack.folder.glob("*-budget"))
@@ -332,7 +332,7 @@ def test_root_agent_fails_closed_while_its_state_disk_is_not_mounted(tmp_path):
         wait_until(lambda: nvml.limits_watts() == DEFAULT, seconds=60, why="the ample budget")
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 @needs_root
 @pytest.mark.parametrize("lacks_limits", [True, pytest.param(False, marks=pytest.mark.slow)])
 def test_preview_of_a_machine_with_a_display_card(tmp_path, lacks_limits):
@@ -407,7 +407,7 @@ def test_preview_warns_of_a_meter_above_the_reserve(tmp_path):
         eventually(check_preview)
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 @needs_root
 def test_budget_keeps_persistence_mode_on_until_it_is_removed(tmp_path):
     """Ubuntu's nvidia-persistenced leaves the mode off at every boot."""

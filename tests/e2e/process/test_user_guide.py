@@ -63,7 +63,7 @@ def form_cluster(machine, nodes):
         machine.run("root", on(node, f"{wait}\n{join} --name n{node}"))
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 @needs_root
 @pytest.mark.skipif(not all(map(shutil.which, ("sudo", "ip"))), reason="needs sudo and ip")
 @pytest.mark.parametrize("nodes_count", [2, pytest.param(4, marks=pytest.mark.slow)])
@@ -106,7 +106,7 @@ def test_three_users_share_the_gpus_from_different_nodes(nodes_count):
         wait_for_text(ADA, last, "esnode jobs --me --all | grep sweep", " cancelled ", 3)
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 @needs_root
 @pytest.mark.skipif(not all(map(shutil.which, ("sudo", "ip"))), reason="needs sudo and ip")
 def test_three_users_paste_the_guide_at_once_and_reach_only_their_own_jobs():
@@ -157,7 +157,7 @@ def test_three_users_paste_the_guide_at_once_and_reach_only_their_own_jobs():
         machine.run(ADA, on(2, "rm hold; esnode job wait train 'w*'"))
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 @needs_root
 @pytest.mark.skipif(
     not all(map(shutil.which, ("sudo", "ip", "sshd", "ssh"))), reason="needs sudo, ip and OpenSSH"

@@ -32,7 +32,7 @@ def rack(tmp_path: Path) -> Iterator[MixedRack]:
         yield rack
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_wait_for_a_fast_gpu_survives_restart_and_a_lost_race(
     rack: MixedRack,
 ) -> None:

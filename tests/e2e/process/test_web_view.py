@@ -47,7 +47,7 @@ def rack(tmp_path: Path) -> Iterator[PowerRack]:
         yield rack
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 @needs_chromium
 def test_browser_and_commands_follow_a_rack_through_a_cut_a_migration_and_a_failure(
     rack: PowerRack,

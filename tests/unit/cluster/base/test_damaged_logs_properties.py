@@ -65,7 +65,7 @@ def damage(draw: st.DrawFn) -> tuple[list[bytes], bytes]:
     return records, bytes(content)
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 @settings(max_examples=examples(300), deadline=None)
 @given(damage())
 def test_recovery_returns_all_intact_records_and_no_corrupt_ones(
@@ -87,7 +87,7 @@ def test_recovery_returns_all_intact_records_and_no_corrupt_ones(
         assert (found.damaged_bytes > 0 or found.end < len(content)) == (spared != records)
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 @pytest.mark.parametrize("fill", [b"\0", b"\0\x0f", b"\0\0\0\1"])
 def test_record_search_terminates_on_data_full_of_false_headers(
     fill: bytes,

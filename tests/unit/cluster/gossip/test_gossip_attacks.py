@@ -220,7 +220,7 @@ def test_a_record_that_contradicts_its_certificate_is_dropped() -> None:
     assert observer.effect_log.rejected[DropReason.CONTRADICTS_CERTIFICATE] == 1
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_removal_reaches_all_nodes_within_a_second() -> None:
     fleet = joined(50)
     bad = fleet.nodes[4]

@@ -32,7 +32,7 @@ def test_joining_node_learns_earlier_failures_immediately(seed: int) -> None:
     assert known
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", [1, 2, 3])
 def test_all_nodes_mark_a_silent_node_failed_at_nearly_the_same_time(seed: int) -> None:
     fleet = joined(30, seed=seed)
@@ -45,7 +45,7 @@ def test_all_nodes_mark_a_silent_node_failed_at_nearly_the_same_time(seed: int) 
     assert moments[-1] - moments[0] <= 0.2
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", [1, 2])
 def test_crash_of_a_fifth_of_nodes_is_detected_within_nine_seconds(seed: int) -> None:
     fleet = Fleet(50, seed=seed)
@@ -62,7 +62,7 @@ def test_crash_of_a_fifth_of_nodes_is_detected_within_nine_seconds(seed: int) ->
     assert min(moments) >= 5.5
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_two_nodes_with_one_key_back_off_epoch_increases() -> None:
     fleet = joined(8)
     original = fleet.nodes[3]
@@ -109,7 +109,7 @@ def test_paused_node_announces_itself_immediately_on_resume() -> None:
     assert fleet.run_for(0.3, until=AllSee(fleet, fleet.nodes))
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_losing_half_the_cluster_barely_affects_local_health_score() -> None:
     fleet = joined(20)
 
@@ -178,7 +178,7 @@ def test_crash_looping_node_is_shown_degraded() -> None:
     assert changes_to(fleet, MemberState.FAILED) == []
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 @pytest.mark.parametrize("is_old", [False, True], ids=["joined", "old"])
 def test_removed_member_is_listed_temporarily_then_dropped(is_old: bool) -> None:
     fleet = Fleet(4)
@@ -230,7 +230,7 @@ def test_no_retries_or_indirect_probes_without_packet_loss() -> None:
     )
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_fifty_cpu_starved_nodes_converge_without_suspicion() -> None:
     fleet = Fleet(50, has_records=True, has_states=False)
     faults.share_cpu(fleet, fleet.nodes, cores_count=2, datagram_seconds=0.0025)

@@ -131,7 +131,7 @@ def test_digest_is_order_independent(some: list[Statement], chance: random.Rando
     assert entries[0] == entries[1]
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 @given(st.lists(messages, max_size=4))
 def test_payload_round_trips(some: list[Ping]) -> None:
     payload = join_messages(encode_message(one) for one in some)

@@ -15,7 +15,7 @@ from tests.support.harness.gossip_stories import joined, run_eventful
 from tests.support.harness.slow_cases import seeds
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", seeds(2))
 def test_fifty_nodes_converge_within_three_seconds(seed: int) -> None:
     fleet = Fleet(50, seed=seed)
@@ -41,7 +41,7 @@ def test_nodes_with_real_keys_converge_and_detect_a_crash() -> None:
     assert len(changes_to(fleet, MemberState.FAILED)) == 7
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", seeds(2))
 def test_crash_with_connection_refused_is_detected_within_three_seconds(seed: int) -> None:
     fleet = joined(50, seed=seed)
@@ -57,7 +57,7 @@ def test_crash_with_connection_refused_is_detected_within_three_seconds(seed: in
     assert {node_id for _, _, node_id in failed} == {victim.node_id}
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", seeds(2))
 def test_silent_host_is_suspected_then_failed_after_timeout(
     seed: int,
@@ -76,7 +76,7 @@ def test_silent_host_is_suspected_then_failed_after_timeout(
     assert {node_id for _, _, node_id in failed} == {victim.node_id}
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("loss_ratio", "seconds"),
     [
@@ -94,7 +94,7 @@ def test_packet_loss_marks_no_node_failed(loss_ratio: float, seconds: float) -> 
     assert changes_to(fleet, MemberState.FAILED) == []
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", seeds(2))
 def test_five_second_pause_causes_suspicion_but_no_failure(
     seed: int,
@@ -134,7 +134,7 @@ def test_mostly_paused_node_is_never_shown_healthy() -> None:
     assert changes_to(fleet, MemberState.FAILED) == []
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_rack_outage_marks_only_that_racks_nodes_failed() -> None:
     fleet = joined(50)
     dark = fleet.nodes[10:20]
@@ -164,7 +164,7 @@ def test_full_cluster_restart_converges_from_persisted_state() -> None:
     assert {len(node.heads) for node in fleet.nodes} == {11}
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_partition_marks_other_side_failed_then_heals() -> None:
     fleet = joined(20)
 
@@ -286,7 +286,7 @@ def test_member_address_change_is_detected_immediately() -> None:
     assert reported[-1] == "moved"
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_leaving_node_is_marked_left_and_exits_once_peers_know() -> None:
     fleet = joined(20)
     node = fleet.nodes[4]
@@ -338,7 +338,7 @@ def test_late_joiner_learns_which_nodes_failed() -> None:
     assert known
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_node_state_spreads_only_within_its_rack_despite_packet_loss() -> None:
     fleet = joined(20)
 
@@ -377,7 +377,7 @@ def test_a_rack_is_summarised_by_its_live_node_of_lowest_id() -> None:
     assert view_of(fleet, second).is_speaker
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_same_seed_gives_same_trace_for_any_python_hash_seed() -> None:
     here = run_eventful(7)
 

@@ -71,7 +71,7 @@ def test_third_member_learns_a_new_node_with_its_admission_chain() -> None:
     assert "n3" in names(fresh)
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_roster_is_independent_of_record_order() -> None:
     club = RosterBuilder()
     for name in ("n2", "n3"):

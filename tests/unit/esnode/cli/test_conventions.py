@@ -59,7 +59,7 @@ def commands(command=cli, path=""):
             yield from commands(command.get_command(ctx, name), f"{path} {name}")
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_every_command_has_three_spellings_of_help():
     for path, _ in commands():
         expected = run(f"{path} --help").output

@@ -70,7 +70,7 @@ def line_of(lines, text):
     return " ".join(next(line for line in lines if text in line).split())
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_overview_counts_a_gpu_that_was_not_read_yet(backend):
     backend.documents["/status"]["gpus"][0]["up"] = None
     assert "1/2 up" in line_of(drawn(backend, "overview"), "avg draw")
@@ -535,7 +535,7 @@ def test_power_screen_of_a_large_cluster_requests_no_gpu_list(backend):
     assert "/v1/cluster/gpus" not in {query.path for query in opened(backend, "power").used}
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_overview_lists_a_lost_gpu_once(backend):
     status = backend.documents["/status"]
     reason = "GPU 1 has fallen off the bus"
@@ -547,7 +547,7 @@ def test_overview_lists_a_lost_gpu_once(backend):
     assert line.count("GPU 1") == 1
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_overview_says_that_a_node_has_no_budget(backend):
     backend.documents["/v1/power"]["state"] = "ungoverned"
     assert "no budget" in line_of(drawn(backend, "overview"), "Control")

@@ -24,7 +24,7 @@ from tests.support.harness.agents import clean_environment
 STOP_SECONDS, STOP_NOTICE_SECONDS = 2.0, 0.5
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_agent_keeps_its_deadlines_while_a_gpu_a_collector_and_the_disk_hang(tmp_path):
     command = [sys.executable, "-m", "tests.support.programs.timed_agent"]
     output = subprocess.check_output(

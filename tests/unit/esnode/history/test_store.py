@@ -94,7 +94,7 @@ def test_a_brief_clock_jump_deletes_nothing(tmp_path, open_recorder):
     assert values(tmp_path) == [0, 1, 2, 9]
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_the_size_limit_drops_the_oldest_data(tmp_path, open_recorder):
     recorder, rng = open_recorder(local_tsdb_max_disk_mb=1), random.Random(1)
     for second in range(500):

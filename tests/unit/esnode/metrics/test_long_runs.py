@@ -15,7 +15,7 @@ def node(tmp_path: Path) -> ImaginedNode:
     return ImaginedNode(tmp_path, "h100x2")
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_hundreds_of_ticks_leak_no_memory(node: ImaginedNode) -> None:
     renderer = Renderer(METRICS)
 

@@ -303,7 +303,7 @@ def test_processes_that_are_not_kept_are_counted() -> None:
     assert by_name(served(rich_view()), "esnode_gpu_processes") == [12.0] * 7
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_reused_lines_match_a_fresh_render() -> None:
     metrics = served_metrics(("esnode-core", "dcgm", "node"), is_kubernetes=True)
     kept, whole, bare = Renderer(metrics), rich_view(), Snapshot(taken_at_seconds=0, sequence=0)

@@ -106,7 +106,7 @@ def test_an_unknown_reading_meets_no_condition(comparison):
     assert not rule(f"gpu_utilization {comparison} 5", "alert").condition.is_met(None)
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_mutated_profiles_parse_or_fail_cleanly():
     rng, rejected = random.Random(1), 0
     junk = ["null", "[]", "{}", "1e999", "-1", "''", "true", "{a: [b]}", "&a", "*a", "9" * 500]

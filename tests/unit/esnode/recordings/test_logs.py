@@ -17,7 +17,7 @@ from esnode.recordings._log_table import LogOptions, LogTable
 from tests.support.builders.power_logs import FORMS, SMI, History, estimate_of, result_of, run_on
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 def test_generated_history_gives_one_result_in_every_form(tmp_path, seed):
     history = History(seed)
@@ -69,7 +69,7 @@ def test_overload_between_the_sampled_windows_is_reported(tmp_path):
     assert (read["highest_watts"], read["above_budget_seconds"]) == (725 + 2.5 * 770, 15)
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_sampled_windows_weigh_busy_times_truly(tmp_path):
     is_busy = [True] * 200 + [False] * 400
     random.Random(1).shuffle(is_busy)

@@ -71,7 +71,7 @@ def test_chosen_column_names_the_other_draws(tmp_path):
     assert any("not right_watts" in line for line in warnings)
 
 
-@pytest.mark.parametrize("node_count", [80, pytest.param(1250, marks=pytest.mark.costly)])
+@pytest.mark.parametrize("node_count", [80, pytest.param(1250, marks=pytest.mark.slow)])
 def test_wide_log_with_full_labels_is_read(tmp_path, node_count):
     names = [
         f'"DCGM_FI_DEV_POWER_USAGE{{DCGM_FI_DRIVER_VERSION=""580.95.05"", Hostname=""n{node}"", '

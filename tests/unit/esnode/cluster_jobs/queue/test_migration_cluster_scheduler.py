@@ -311,7 +311,7 @@ async def test_unplaced_job_goes_to_a_node_that_can_preempt(
     assert bench.sent == ([True] if is_sent else [])
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 async def test_search_error_for_one_job_does_not_stop_the_scheduler(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

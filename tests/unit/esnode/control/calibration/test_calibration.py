@@ -79,7 +79,7 @@ def test_steps_that_are_too_short_are_reported(parameters, warning):
     assert warning in Machine(**parameters).calibrate(hold_seconds=20).warnings[0]
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 @pytest.mark.parametrize("fans_seconds", [20, 60, 120])
 def test_stored_reserve_covers_fans_that_lag(fans_seconds):
     machine = Machine(rest=500, fans_watts=280, fans_seconds=fans_seconds)
@@ -87,7 +87,7 @@ def test_stored_reserve_covers_fans_that_lag(fans_seconds):
     assert 780 <= stored_reserve(machine.calibrate(hold_seconds=20), 1000) <= 850
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("parameters", "hold_seconds", "warning"),
     [

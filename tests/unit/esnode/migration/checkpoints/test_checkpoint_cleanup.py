@@ -34,7 +34,7 @@ def test_directory_removal_is_recursive_and_follows_no_links(tmp_path: Path) -> 
     assert content_of(tmp_path) == {"jobs": None, "kept": None, "kept/file": b"precious"}
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_very_deep_directory_is_removed(tmp_path: Path) -> None:
     held = os.open(tmp_path, os.O_RDONLY)
     (tmp_path / "work").mkdir()

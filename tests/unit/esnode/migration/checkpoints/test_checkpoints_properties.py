@@ -269,7 +269,7 @@ async def pulled_until(bench: Bench, carried_bytes: int) -> None:
         await bench.pull(way).run()
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 @settings(max_examples=examples(25), deadline=None)
 @given(
     cut_bytes=st.integers(0, 19 * MIB),

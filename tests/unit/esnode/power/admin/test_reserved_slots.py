@@ -199,7 +199,7 @@ def race(seed, *, awaits_acknowledgements=True):
     return {join.node_id for join in log.domain_config().joined}
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_racing_signers_never_join_two_nodes_to_one_slot():
     outcomes = [race(seed) for seed in range(60)]
 

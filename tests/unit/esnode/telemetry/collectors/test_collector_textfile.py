@@ -150,7 +150,7 @@ def test_nonregular_or_vanished_file_does_not_hide_others(tmp_path: Path) -> Non
     assert has_error(Snapshot(taken_at_seconds=0.0, sequence=0, textfile=reading)) is True
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_textfile_count_is_bounded(tmp_path: Path) -> None:
     text = "".join(f'x{{n="{{name}}",i="{i}"}} 1\n' for i in range(FILE_BYTES_MAX // 30))
     full = read(tmp_path / "full", **{f"f{i}": text.replace("{name}", str(i)) for i in range(9)})

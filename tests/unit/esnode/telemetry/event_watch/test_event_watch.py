@@ -64,7 +64,7 @@ def test_event_state_round_trips(tmp_path: Path) -> None:
     assert (tmp_path / FILE).stat().st_mode & 0o777 == 0o600
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_a_flood_of_wide_texts_on_every_gpu_is_read_back(tmp_path: Path) -> None:
     tracker = EventTracker()
     codes = (13, 31, 43, 45, 48, 94, 95, 63)

@@ -165,7 +165,7 @@ def test_processes_are_found_by_job_id_in_their_environment(tmp_path, environmen
     assert all((one.pid, one.start_ticks, one.uid) == (7, 500, os.getuid()) for one in named)
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_repeatedly_execing_process_is_found_in_every_scan(tmp_path):
     script = tmp_path / "again.sh"
     script.write_text(f"exec /bin/sh {script}\n")
