@@ -62,23 +62,28 @@ def scores(trace, limits):
     return [100 * (1 - ratio) for ratio in ratios]
 
 
+def fixed_limit_budget(trace, watts):
+    """Return the lowest budget whose peak and minutes fit an equal limit, with esnode's margin."""
+    gpus, nodes = len(trace.columns), len(trace.nodes)
+    caps_watts = nodes * node_watts(gpus // nodes, watts)
+    minute_watts = demand_score.highest_minute_watts(trace, [[watts] * gpus] * len(trace.rows))
+    return max(caps_watts / PEAK_RATIO, minute_watts) / USABLE_RATIO
+
+
 def fixed_budgets(trace):
     """Return the budgets of tuned caps and of fixed limits that use the peak, and their scores.
 
     Both have the same limit. The second keeps the budget only for this demand, which it knows.
     """
-    gpus, nodes = len(trace.columns), len(trace.nodes)
+    gpus = len(trace.columns)
     candidates = range(200, 701)
 
     def work_percent(watts):
         return demand_score.work_percent(trace, [[watts] * gpus] * len(trace.rows))
 
     watts = candidates[bisect_left(candidates, 100 - SLOWDOWN_POINTS, key=work_percent)]
-    limits = [[watts] * gpus] * len(trace.rows)
-    caps_watts = nodes * node_watts(gpus // nodes, watts)
-    with_peak = max(caps_watts / PEAK_RATIO, demand_score.highest_minute_watts(trace, limits))
-    tuned = inlet_watts(watts * gpus, gpus)
-    return tuned / USABLE_RATIO, with_peak / USABLE_RATIO, scores(trace, repeat(limits[0]))
+    tuned = inlet_watts(watts * gpus, gpus) / USABLE_RATIO
+    return tuned, fixed_limit_budget(trace, watts), scores(trace, repeat([watts] * gpus))
 
 
 def replay(trace, budget, seed, has_peak):

@@ -19,9 +19,9 @@ from esnode.power._wiring.second_feed import rating_fallback
 from esnode.power.report._fallback import fallback_limits
 from simulations.driver import run_all
 from simulations.power.trace_node import inlet_watts
-from simulations.power.trace_rack import TraceRack, node_watts
+from simulations.power.trace_rack import TraceRack
 from simulations.replay._generated_demand import generate_demand
-from tests.benchmarks.more_nodes import USABLE_RATIO, scores
+from tests.benchmarks.more_nodes import USABLE_RATIO, fixed_limit_budget, scores
 
 FORMS = ("ordinary", "A", "B")
 NOTICE_SECONDS = 3.0
@@ -90,15 +90,10 @@ def worst_moments(draws, step_seconds):
 
 def best_fixed_limits(trace, rating):
     """Return the highest equal limit that is safe on one feed, if the demand is known."""
-    gpus, nodes = len(trace.columns), len(trace.nodes)
-    step_seconds = trace.seconds[1] - trace.seconds[0]
+    gpus = len(trace.columns)
 
     def is_too_high(watts):
-        draws = draws_of(trace, repeat([watts] * gpus))
-        return (
-            nodes * node_watts(gpus // nodes, watts) > rating.full_watts
-            or highest_minute(draws, step_seconds) > rating.continuous_watts
-        )
+        return fixed_limit_budget(trace, watts) > rating.continuous_watts
 
     candidates = range(200, 701)
     return repeat([candidates[max(1, bisect_left(candidates, True, key=is_too_high)) - 1]] * gpus)
