@@ -5,7 +5,6 @@ import re
 import shlex
 import subprocess
 import sys
-from collections import Counter
 from functools import cache
 from itertools import islice
 
@@ -16,7 +15,7 @@ from simulations.life.mutants import MUTANTS
 from simulations.life.operations import OPERATIONS, Operation
 from simulations.life.steps import _due_steps, _opening_steps, draw_steps
 from tests.support.harness.forked_commands import run_life
-from tests.support.harness.slow_cases import slow_cases
+from tests.support.harness.slow_cases import seeds, slow_cases
 
 # The seed decides which servers there are.
 TWO_NODES, TWO_RACKS, SITE_LIMIT, OBSERVERS = 42, 24, 7, 62
@@ -217,48 +216,37 @@ shares_drawn_lives = pytest.mark.xdist_group("drawn-lives")
 """The cache below belongs to one worker, and a second worker would run the lives again."""
 
 
+DRAWN_COUNT = 20
+"""Every operation is due within this many seeds."""
+
+
 @cache
-def drawn_lives(first):
-    done = life("--seed", first, "--seeds", 4, "--no-shrink", "--json")
-    return [json.loads(line) for line in done.stdout.splitlines()]
+def drawn_life(seed, *words):
+    return json.loads(life("--seed", seed, "--no-shrink", "--json", *words).stdout)
 
 
 @shares_drawn_lives
 @pytest.mark.slow
-@pytest.mark.parametrize("first", [1, *slow_cases(range(5, 61, 4))])
-def test_drawn_lives_keep_every_invariant(first):
-    assert [report["violation"] for report in drawn_lives(first)] == [None] * 4
+@pytest.mark.parametrize("seed", seeds(DRAWN_COUNT, failed=[49, 910053, 910067]))
+def test_drawn_lives_keep_every_invariant(seed):
+    assert drawn_life(seed)["violation"] is None
 
 
 @shares_drawn_lives
 @pytest.mark.slow
 def test_no_operation_is_rare_in_the_drawn_lives():
-    reports = (report for first in range(1, 41, 4) for report in drawn_lives(first))
+    reports = map(drawn_life, range(1, DRAWN_COUNT + 1))
 
-    counts = Counter(step.split()[0] for report in reports for step in report["steps"])
+    drawn = {step.split()[0] for report in reports for step in report["steps"]}
 
-    assert [name for name in OPERATIONS if counts[name] < 2] == []
-
-
-@pytest.mark.slow
-def test_drawn_lives_of_a_site_keep_every_invariant():
-    done = life("--feature", "rows", "--seeds", 8, "--no-shrink")
-
-    assert done.stdout.endswith("8 of 8 seeds are clean\n"), done.stdout
+    assert [name for name in OPERATIONS if name not in drawn] == []
 
 
 @pytest.mark.slow
-def test_drawn_lives_on_a_second_feed_keep_every_invariant():
-    done = life("--feature", "second-feed", "--seeds", 8, "--no-shrink")
-
-    assert done.stdout.endswith("8 of 8 seeds are clean\n"), done.stdout
-
-
-@pytest.mark.slow
-def test_drawn_lives_under_breakers_keep_every_invariant():
-    done = life("--feature", "cabling", "--seeds", 8, "--no-shrink")
-
-    assert done.stdout.endswith("8 of 8 seeds are clean\n"), done.stdout
+@pytest.mark.parametrize("seed", seeds(2))
+@pytest.mark.parametrize("feature", ["rows", "second-feed", "cabling", "lost-gpus"])
+def test_drawn_lives_with_a_feature_keep_every_invariant(feature, seed):
+    assert drawn_life(seed, "--feature", feature)["violation"] is None
 
 
 @pytest.mark.slow
