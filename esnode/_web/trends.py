@@ -75,6 +75,14 @@ def stored_series(history: HistoryDocument | None, *names: str, **labels: str) -
     return Stored(points, (history.get("step_ms") or 0) / 1000)
 
 
+def recent_value(stored: Stored) -> float | None:
+    """Return the last stored value, unless recording has stopped since."""
+    if not stored.points:
+        return None
+    at, value = stored.points[-1]
+    return value if unix_seconds() - at <= _GAP_SECONDS + _GAP_STEPS * stored.step_seconds else None
+
+
 def _with_gaps(points: Iterable[Point], gap_seconds: float) -> Iterator[Point]:
     """Interrupt the line where nothing was recorded, because joining it would invent readings."""
     previous = None

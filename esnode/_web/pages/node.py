@@ -12,7 +12,7 @@ from esnode._web.gpu_charts import gpu_charts, history_of, percent_text, read_no
 from esnode._web.job_text import by_attention
 from esnode._web.notices import alerts_of, events_of
 from esnode._web.scene import NotFound, Scene, together
-from esnode._web.trends import Trends, source_note, stored_series
+from esnode._web.trends import Trends, recent_value, source_note, stored_series
 from esnode.display._queue import fold_sweeps
 from esnode.display.cluster_text import find, long_watts
 from esnode.display.columns import _is_silent
@@ -110,7 +110,12 @@ def _host_chart(scene: Scene, trends: Trends, member: MemberStatus | None) -> Ch
     lines = []
     for position, (title, metric) in enumerate(_HOST_SERIES.items()):
         key = scene.address.subject, metric
-        points = trends.points(key, present.get(metric), stored_series(history, metric))
+        stored = stored_series(history, metric)
+        value = present.get(metric)
+        # No status has the disks, and a standalone node has no member status.
+        if member is None or metric not in present:
+            value = recent_value(stored)
+        points = trends.points(key, value, stored)
         lines.append(Line(title, f"gpu{position}", points))
     note = source_note(scene, history)
     return time_chart("Host use", lines, percent_text, note, scene.clock, top=1.0)

@@ -1,0 +1,22 @@
+"""The chart of a node's CPU, memory and disks."""
+
+from types import SimpleNamespace
+
+import pytest
+
+from esnode._web.local_time import LocalClock
+from esnode._web.pages.node import _host_chart
+from esnode._web.trends import Trends
+from esnode.history._minutes.series import HOST_DISK
+from esnode.runtime.clock import unix_seconds
+
+
+@pytest.mark.parametrize(("age_seconds", "shown"), [(140, "42%"), (3600, "-")])
+def test_legend_shows_the_fullest_disk_while_it_is_recorded(age_seconds, shown):
+    points = [(1000 * (unix_seconds() - age_seconds), 0.42)]
+    history = {"step_ms": 75_000, "series": [{"name": HOST_DISK, "labels": {}, "points": points}]}
+    scene = SimpleNamespace(
+        document_of=lambda *_: history, address=SimpleNamespace(subject="n1"), clock=LocalClock("")
+    )
+
+    assert _host_chart(scene, Trends(), None).legend == [("Fullest disk", "gpu2", shown)]
