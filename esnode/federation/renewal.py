@@ -31,6 +31,7 @@ from cluster.identity.validity import IN_FORCE, validity_at
 from cluster.node.lifecycle import EnrolmentRefused, is_node, load_local_node, renew_local_node
 from cluster.transport.connection import StreamFailed, StreamRefused
 from esnode.federation.admission import Membership, wait_for_admission
+from esnode.inputs.errors import shortened_list
 from esnode.runtime.clock import unix_seconds
 from esnode.runtime.times import utc_text
 
@@ -94,6 +95,31 @@ class CertificateRenewer:
                 for identity in host.peer.roster.identities().values()
             )
         return self._has_issuer
+
+    def _expiry_warnings(self, issuer: IssuerKeys) -> list[str]:
+        """Name the members that get no jobs now that the cluster has this issuer."""
+        if (host := self._membership.host) is None:
+            return []
+        roster = host.peer.roster
+        expired = [
+            identity
+            for identity in map(roster.identity_of, roster.member_ids)
+            if identity is not None and identity.window.end_unix_seconds < unix_seconds()
+        ]
+        if not expired:
+            return []
+        names = shortened_list(sorted(identity.name for identity in expired))
+        warnings = [
+            "with an issuer, a node whose certificate has expired gets no jobs from its peers: "
+            f"{names}. In the issuer's racks, nodes renew within 90 minutes; to renew now, run "
+            "`esnode cluster renew` on each"
+        ]
+        if racks := {identity.rack for identity in expired} - set(issuer.rights.racks):
+            warnings.append(
+                f"this issuer does not renew the nodes of {shortened_list(sorted(racks))}; "
+                "install an issuer for each of those racks too"
+            )
+        return warnings
 
     async def run(self) -> None:
         """Periodically renew the certificate if it is due, until cancelled."""

@@ -164,7 +164,12 @@ def _cluster_steps(
     # A rack that was not read is known only by its summary, and lists no nodes.
     listed = (row for row in rows if row.rack not in snapshot.unread_racks)
     nodes = yield from mapped(
-        partial(describe_node, now_unix_seconds=snapshot.now_unix_seconds), listed
+        partial(
+            describe_node,
+            now_unix_seconds=snapshot.now_unix_seconds,
+            is_expiry_enforced=snapshot.faults.is_expiry_enforced,
+        ),
+        listed,
     )
     udp_blocked = {node_id.hex() for node_id in snapshot.faults.tcp_only}
     for node in nodes:
@@ -302,7 +307,12 @@ def _rack_steps(snapshot: ClusterSnapshot, rack: RackId) -> Steps[RackDetail | N
         "generated_at": utc_text(snapshot.now_unix_seconds),
         "rack": describe_rack(racks[rack]),
         "nodes": [
-            describe_node(row, now_unix_seconds=snapshot.now_unix_seconds) for row in rack_nodes
+            describe_node(
+                row,
+                now_unix_seconds=snapshot.now_unix_seconds,
+                is_expiry_enforced=snapshot.faults.is_expiry_enforced,
+            )
+            for row in rack_nodes
         ],
         "warnings": [warning for warning in warnings if warning["subject"] in names | ids],
     }

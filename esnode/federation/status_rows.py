@@ -191,7 +191,9 @@ def member_row(
     )
 
 
-def describe_node(row: NodeRow, *, now_unix_seconds: float) -> MemberStatus:
+def describe_node(
+    row: NodeRow, *, now_unix_seconds: float, is_expiry_enforced: bool = True
+) -> MemberStatus:
     """Serialize a node row."""
     state = row.state
     age = row.state_age_seconds
@@ -254,7 +256,7 @@ def describe_node(row: NodeRow, *, now_unix_seconds: float) -> MemberStatus:
         "accusers": list(row.accusers),
         "flaps_ratio": round(row.flaps_ratio, 2),
         "round_trip_seconds": _rounded(row.round_trip_seconds, 6),
-        "certificate": _certificate(row.identity, now_unix_seconds),
+        "certificate": _certificate(row.identity, now_unix_seconds, is_expiry_enforced),
     }
 
 
@@ -507,7 +509,7 @@ def _node_gpus(state: NodeState | None, age: float | None) -> _MemberGpus:
 
 
 def _certificate(
-    identity: NodeIdentity | None, now_unix_seconds: float
+    identity: NodeIdentity | None, now_unix_seconds: float, is_expiry_enforced: bool
 ) -> MemberCertificate | None:
     if identity is None:
         return None
@@ -516,7 +518,7 @@ def _certificate(
         "serial": f"{identity.serial:x}",
         "invite": f"{identity.rights.serial:x}",
         "ends_at": utc_text(identity.window.end_unix_seconds),
-        "roles": [str(role) for role in status.roles],
+        "roles": [str(role) for role in (status.roles if is_expiry_enforced else identity.roles)],
         "validity": str(status.validity),
     }
 

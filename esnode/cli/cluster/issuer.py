@@ -99,6 +99,8 @@ def install(ctx: click.Context, file: str, as_json: bool) -> None:
     if not text.strip():
         fail(f"{source}: is empty", code=EXIT_USAGE)
     installed = fetch(control_endpoint(ctx), INSTALL_ISSUER, body={"issuer": text})
+    for warning in installed.get("warnings", ()):
+        note(f"warning: {warning}")
     if as_json:
         echo(json.dumps(installed, indent=2))
         return

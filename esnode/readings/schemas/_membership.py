@@ -51,6 +51,7 @@ class InstalledIssuer(TypedDict):
     schema: str
     racks: list[str]
     ends_at: str
+    warnings: NotRequired[list[str]]
 
 
 class AcceptedRecord(TypedDict):
