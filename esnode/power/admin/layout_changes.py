@@ -14,7 +14,7 @@ from collections.abc import Collection, Sequence
 from cluster.base.errors import Malformed
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass, replace
-from cluster.rack.domain_ids import domain_argument, domain_kind
+from cluster.rack.domain_ids import domain_argument, domain_kind, is_rack_domain
 from cluster.rack.ledger.commands import (
     MILLION,
     ChangePrepared,
@@ -25,6 +25,7 @@ from cluster.rack.ledger.commands import (
 from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.ledger.layout import Layout, change_text
 from cluster.rack.units import EMERGENCY_RATIO
+from esnode.inputs.errors import shortened_list
 from esnode.power._floor_advice import round_up_to_step
 from esnode.power.admin._blocked_udp import udp_advice
 from esnode.power.admin.budgets import CapChange, cap_changes, parked_slots
@@ -173,7 +174,21 @@ def check_room(config: DomainConfig, change: ChangePrepared) -> None:
             f"{watts_text(config.budget_watts)}. Remove a slot or, if both the breaker and the "
             "feed carry that much, run "
             f"`esnode power budget set {rack_argument(config)} {needed}{peak}`"
+            f"{_vacancy_advice(config, change)}"
         )
+
+
+def _vacancy_advice(config: DomainConfig, change: ChangePrepared) -> str:
+    """Name the vacant slots, if the change adds a slot for a node."""
+    no_node = {None, *config.retired_nodes}
+    vacant = [slot.name for slot in config.slots if not slot.is_static and slot.node_id in no_node]
+    is_added = any(not (slot.is_static or config.layout.slot(slot.name)) for slot in change.slots)
+    if not (vacant and is_added and is_rack_domain(config.domain_id)):
+        return ""
+    return (
+        f". Vacant slots keep their floors: {shortened_list(vacant)}. A new node can take one "
+        f"instead, with `esnode power join NODE --slot {vacant[0]}`"
+    )
 
 
 def support_problems(machine: InventoryNode, domain: InventoryDomain) -> list[str]:

@@ -2,6 +2,7 @@
 
 import contextlib
 import random
+from types import SimpleNamespace
 
 import pytest
 from hypothesis import given
@@ -16,6 +17,7 @@ from cluster.rack.units import FIRST_EPOCH
 from esnode.power.admin.declared import DeclaredRack, read_declared_racks
 from esnode.power.admin.errors import PowerCommandError
 from esnode.power.admin.inventory import InventoryDomain, InventorySlot
+from esnode.power.admin.layout_changes import check_room
 from esnode.power.admin.reserved_slots import next_slot_command, plan_first_budget
 from tests.support.builders.power_documents import RACK, Log, founded, machine, node_id
 
@@ -245,3 +247,12 @@ def test_rack_file_is_parsed():
     assert read_declared_racks({"R01": table}) == (
         replace(DECLARED, peak_watts=25_000, static_watts={"switch": 400}),
     )
+
+
+def test_refusal_of_a_new_slot_names_the_slot_of_a_retired_node():
+    config, _, _ = reconcile(nodes(1, 2, 3, 4))
+    config = replace(config, retired=(SimpleNamespace(retired=(node_id(4),), epoch=FIRST_EPOCH),))
+    change = ChangePrepared(domain_id=RACK, slots=(Slot(name="u50", floor_watts=19_000),))
+
+    with pytest.raises(PowerCommandError, match="esnode power join NODE --slot u41"):
+        check_room(config, change)
