@@ -45,6 +45,9 @@ QUEUE_RPC = "job-queue/1"
 ASKING = "checking the queues of other nodes"
 _FIRST_ANSWER_SECONDS = 1.5
 """How long a new queue waits for the peers' reports."""
+_RESTART_SECONDS = 15.0
+"""The same for the queue from before a restart: it needs new connections, and would fill all the
+GPUs that were freed meanwhile. Long enough to retry a request."""
 _ANSWER_SECONDS = 4.0
 _REFRESH_SECONDS_MIN = 8.0
 """The interval grows with the cluster, so that a node sends at most one refresh a second."""
@@ -74,6 +77,8 @@ class _Link:
     """The reverse, as the peer was last told."""
     not_before: float = -math.inf
     is_busy: bool = False
+    has_refused: bool = False
+    """As an older agent does."""
 
 
 @dataclass(slots=True, kw_only=True, eq=False)
@@ -92,6 +97,7 @@ class QueueExchange:
     """Since when this node has had waiting jobs. Earlier reports were not kept up to date."""
     _informed: trio.Event = field(default_factory=trio.Event)
     """Set once the peers have answered since then, or have had their time."""
+    _restart_ends_at: float = -math.inf
     _woken: trio.Event = field(default_factory=trio.Event)
 
     def wake(self) -> None:
@@ -116,6 +122,19 @@ class QueueExchange:
             self.wake()
             with trio.move_on_after(_FIRST_ANSWER_SECONDS):
                 await self._informed.wait()
+
+    async def wait_before_placing(self) -> None:
+        """Like `wait_until_informed`, but longer after a restart, because no client is waiting."""
+        await self.wait_until_informed()
+        if self._waiting_since is not None and self._awaits_peers_after_restart():
+            with trio.move_on_after(_RESTART_SECONDS):
+                await self._informed.wait()
+
+    def _awaits_peers_after_restart(self) -> bool:
+        if self.clock() >= self._restart_ends_at:
+            return False
+        links = (self._links.get(peer.node_id, _Link()) for peer in self._partners())
+        return not all(self._is_current(link) or link.has_refused for link in links)
 
     async def fetch_groups(self) -> list[Group]:
         """Return the peers' waiting jobs, which a node without a queue does not keep track of."""
@@ -147,6 +166,8 @@ class QueueExchange:
     async def run(self) -> None:
         """Exchange reports until cancelled."""
         await self.work.started.wait()
+        if self.work.job_table.held(Phase.QUEUED):
+            self._restart_ends_at = self.clock() + _RESTART_SECONDS
         queue = self.scheduler.queue
         plan = queue.plan
         async with trio.open_nursery() as nursery:
@@ -179,6 +200,11 @@ class QueueExchange:
             if self._is_due(peer.node_id, link, len(partners)):
                 link.is_busy = True
                 nursery.start_soon(self._exchange, peer, link)
+        # Just after a restart, having no partners means only that none is known yet.
+        if self._awaits_peers_after_restart() or (
+            not partners and self.clock() < self._restart_ends_at
+        ):
+            return
         if self._waiting_since is not None and not self._informed.is_set():
             links = self._links.values()
             is_late = self.clock() - self._waiting_since >= _FIRST_ANSWER_SECONDS
@@ -263,6 +289,7 @@ class QueueExchange:
             log.debug("queue_unknown", node=peer.name, detail=str(error))
             is_older = isinstance(error, PeerRequestFailed) and error.is_refused
             link.has_failed = True
+            link.has_refused = is_older
             link.not_before = self.clock() + (_OLDER_AGENT_SECONDS if is_older else _RETRY_SECONDS)
         finally:
             link.is_busy = False

@@ -130,7 +130,7 @@ def make_migration_service(
     cluster.rpc_handlers[QUEUE_RPC] = exchange.answer
     scheduler = ClusterScheduler(
         queue=local_scheduler.queue,
-        wait_for_queue=exchange.wait_until_informed,
+        wait_for_queue=exchange.wait_before_placing,
         checker=checker,
         work=work,
         curves=local_scheduler.curves,
