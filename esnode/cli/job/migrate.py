@@ -16,21 +16,26 @@ from typing import TYPE_CHECKING, Any, cast
 import click
 
 from cluster.rack.migration.effects import MigrationStep
-from esnode.cli.job.client import find_job
 from esnode.cli.job.placement_table import options_text
-from esnode.cli.job.routing import job_operator, with_routing
+from esnode.cli.job.routing import job_operator, locate_job, with_routing
 from esnode.cli.job.scheduler_jobs import find_runs, migrate_run, migration_table
 from esnode.cli.shared.context import EXIT_DEGRADED
 from esnode.cli.shared.interrupts import message_on_interrupt
-from esnode.cli.shared.options import control_endpoint, exits_on_error, with_socket
+from esnode.cli.shared.options import control_endpoint, exits_on_error, note, with_socket
 from esnode.cli.shared.plans import final_document
 from esnode.cli.shared.text import UNKNOWN, duration, echo, size, table
 from esnode.migration._transfer.step_names import step_text
 from esnode.readings._job_states import ReplacementStage
 from esnode.readings._routes.migration import MIGRATIONS
-from esnode.readings.schemas._migrations import MigrationReport, MigrationRow, ReplacementRow
+from esnode.readings.schemas._migrations import (
+    MigrationList,
+    MigrationReport,
+    MigrationRow,
+    ReplacementRow,
+)
 from esnode.runtime.clock import monotonic_seconds, unix_seconds
 from esnode.sdk._base.progress import Progress
+from esnode.sdk._work.job_search import LocatedJob
 
 if TYPE_CHECKING:
     from esnode.sdk._operator import Operator
@@ -141,6 +146,8 @@ def migrations(
 ) -> None:
     """List migrations from this node, and reservations for incoming jobs.
 
+    With JOB, list the migrations of that job, from every node that has had it.
+
     \b
       esnode migrations
       esnode migrations ticker
@@ -155,7 +162,11 @@ def migrations(
     if job is not None:
         # The slice assignment also changes the document, which --json prints.
         scheduled[:] = [entry for entry in scheduled if entry["job"] == job]
-        job_id = job if scheduled else find_job(endpoint, job)
+        job_id = job
+        if not scheduled:
+            located = locate_job(ctx, socket_path, job, with_history=True)
+            job_id = located.id
+            _add_other_nodes(document, located)
         document["migrations"] = [
             migration for migration in document["migrations"] if migration["job"] == job_id
         ]
@@ -174,7 +185,11 @@ def migrations(
     if scheduled:
         echo(migration_table(scheduled))
     elif not (replacements or document["migrations"] or document["places"] or document["held"]):
-        echo("no migrations from this node since the agent started")
+        echo(
+            "no migrations of this job since the agents started"
+            if job
+            else "no migrations from this node since the agent started"
+        )
         return
     if document["migrations"]:
         rows = [_row(migration) for migration in document["migrations"]]
@@ -190,6 +205,26 @@ def migrations(
             f"resources are reserved for job {reservation['job'][-SHORT:]} "
             f"from {reservation['from_name']} (for {reservation['left_seconds']:.0f} s more)"
         )
+
+
+def _add_other_nodes(document: MigrationList, job: LocatedJob) -> None:
+    from esnode._fetch import fetch
+    from esnode.client import AgentRefused, AgentUnreachable
+
+    if job.unreachable:
+        note(f"note: no answer from {job.unreachable}")
+    for node in job.nodes:
+        if not node.is_remote or node.is_unreachable:
+            continue
+        try:
+            other = fetch(node.endpoint, MIGRATIONS)
+        except (AgentRefused, AgentUnreachable) as error:
+            note(f"note: migrations from {node.name} are missing: {error}")
+            continue
+        document["migrations"] += other["migrations"]
+        document["places"] += other["places"]
+        document["held"] += other["held"]
+        document.setdefault("replacements", []).extend(other.get("replacements", ()))
 
 
 def _apply(operator: "Operator", plan: "MigrationPlan", **options: Any) -> MigrationReport:

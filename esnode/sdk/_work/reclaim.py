@@ -26,8 +26,8 @@ from esnode.sdk._base.errors import InvalidRequest, Rejected
 from esnode.sdk._base.nodes import PREFIX_DIGITS_MIN
 from esnode.sdk._base.plan import Plan, Run
 from esnode.sdk._base.session import Session
-from esnode.sdk._work.job_search import note_other_user
-from esnode.sdk._work.jobs import TRACE_SECONDS, fetch_job, find_record
+from esnode.sdk._work.job_search import locate_for_change
+from esnode.sdk._work.jobs import TRACE_SECONDS, fetch_job
 
 WHEREABOUTS_SCHEMA = "esnode.job_whereabouts/"
 EPOCHS_AHEAD = 1000
@@ -80,9 +80,13 @@ def fetch_whereabouts(endpoint: AgentEndpoint, job_id: str) -> JobWhereabouts:
 
 def plan_reclaim(session: Session, text: str, off: tuple[str, ...], evidence: str) -> ReclaimPlan:
     """Plan to resume a job on the agent's node."""
-    record = find_record(session.endpoint, text)
-    note_other_user(session, record)
-    job_id = record["id"]
+    job = locate_for_change(session, text)
+    job_id = job.id
+    if all(node.is_remote for node in job.nodes):
+        raise Rejected(
+            f"this node has no record of job {job_id}. Run the command on the node that sent the "
+            f"job away, which `esnode job where {job_id}` shows, or use `esnode cluster recover`"
+        )
     document = fetch_whereabouts(session.endpoint, job_id)
     off_ids = _check_owners_off(document, off)
     epochs = [
