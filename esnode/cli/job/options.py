@@ -296,6 +296,8 @@ def _apply_limits(document: SpecDocument, options: SubmitOptions) -> None:
         decimal = re.sub(r"(?i)(?<=[0-9])g$", "GB", gpu_memory)
         document["devices"]["gpu_memory"] = _size("--gpu-memory", decimal, "GB for gigabytes")
     if options.get("node"):
+        if any("/" in name or name.startswith((".", "~")) for name in options["node"]):
+            fail("-w and --node name a node. For a directory, use --workdir DIR.", code=EXIT_USAGE)
         names = [name.strip() for name in expand_names(options["node"])]
         document.setdefault("placement", {})["nodes"] = names
 

@@ -3,6 +3,7 @@
 Words that esnode's own help contains need no entry: `_command_search` finds them.
 """
 
+import re
 from collections.abc import Sequence
 
 import click
@@ -24,15 +25,22 @@ _CONTAINER = "the container's own command: `esnode job submit --gpus 1 -- docker
 _ENDED = "`esnode jobs --me --all`"
 _SHOW = "`esnode job show JOB`"
 _FIELDS = "`--wide`, or `--json` with jq"
+_LOSS = "A running job without a checkpoint loses its work"
+_HOLD = (
+    "`esnode job stop JOB`, and later `esnode job resume JOB`, only for a job that is queued or "
+    f"checkpoints. {_LOSS}"
+)
+_SIGNAL = "`esnode job exec JOB -- kill -s SIGNAL PID`; `esnode job show JOB` has the PID"
 _FOR_USERS = {
     **dict.fromkeys(("extend", "prolong", "renew", "timelimit", "walltime", "time"), _TIME),
     **dict.fromkeys(("wait", "swait"), "`esnode job wait JOB`"),
     **dict.fromkeys(("notify", "mail"), _NOTIFY),
     **dict.fromkeys(("inspect", "seff", "sstat"), _SHOW),
-    **dict.fromkeys(("cp", "copy", "sbcast"), "`esnode job exec JOB -- cat FILE > FILE`"),
     **dict.fromkeys(
-        ("hold", "suspend"), "`esnode job stop JOB`, and later `esnode job resume JOB`"
+        ("cp", "copy", "sbcast"),
+        "cp or scp: `esnode job show JOB` names the job's node and directory",
     ),
+    **dict.fromkeys(("hold", "suspend"), _HOLD),
     **dict.fromkeys(("code", "vscode"), f"{_EXEC} as SSH's ProxyCommand; see the user guide"),
     **dict.fromkeys(
         ("port", "port-forward"), "`ssh -L PORT:localhost:PORT NODE`; see `esnode jobs`"
@@ -40,7 +48,8 @@ _FOR_USERS = {
     **dict.fromkeys(("images", "pull", "build"), _CONTAINER),
     **dict.fromkeys(("sprio", "squeue", "qstat"), "`esnode jobs`"),
     **dict.fromkeys(("sacctmgr", "qos"), "`esnode job limits`"),
-    "prune": "`esnode job cancel --delete-files JOB`",
+    "prune": "`esnode job cancel --delete-files JOB`, which also ends a running job, and deletes "
+    "its logs and private directory",
     **dict.fromkeys(("shell", "bash", "interactive", "salloc", "alloc", "reserve"), _SHELL),
     **dict.fromkeys(
         ("attach", "sattach", "exec", "enter", "ssh", "login"),
@@ -138,19 +147,20 @@ _ADVICE = {
         ),
         **dict.fromkeys(
             ("restart", "retry", "rerun", "resubmit"),
-            "`esnode job resume --restart JOB`, or `esnode job stop --requeue JOB` while it runs",
+            "`esnode job resume --restart JOB`, or `esnode job stop --requeue JOB` while it runs. "
+            f"{_LOSS}",
         ),
         **dict.fromkeys(("watch", "follow"), "`esnode job logs JOB -f` or `esnode jobs --watch`"),
         **dict.fromkeys(("shell", "bash"), f"{_EXEC} in a running job, or {_SHELL}"),
-        "pause": _FOR_USERS["hold"],
+        "pause": _HOLD,
         "start": f"`esnode job resume JOB` for a stopped job, or {_SUBMIT}",
         "stats": f"{_SHOW} or `esnode jobs --watch`",
-        "signal": "`esnode job exec JOB -- kill -USR1 PID`; `esnode job show JOB` has the PID",
+        "signal": _SIGNAL,
         "rename": "`esnode job submit --name NAME`: a job keeps its name",
-        "requeue": "`esnode job stop JOB --requeue`",
+        "requeue": f"`esnode job stop JOB --requeue`. {_LOSS}",
         **dict.fromkeys(
             ("kill", "delete", "rm"),
-            "`esnode job cancel JOB`, or `esnode job stop JOB` to resume later",
+            "`esnode job cancel JOB`, or `esnode job stop JOB` to resume later from a checkpoint",
         ),
     },
     "job submit": {
@@ -193,7 +203,7 @@ _ADVICE = {
         **dict.fromkeys(("--timeout", "--time-limit", "--walltime"), "`--time DURATION`"),
         **dict.fromkeys(("--jobid", "--overlap"), _EXEC),
         **dict.fromkeys(("--begin", "-b"), "`sleep 2h && esnode job submit ...`, or at(1)"),
-        **dict.fromkeys(("--hold", "-H"), _FOR_USERS["hold"]),
+        **dict.fromkeys(("--hold", "-H"), "the command without it, later: a job can start at once"),
         **dict.fromkeys(("--test-only", "--dry-run"), "`esnode gpus --free`, or `esnode job lint`"),
         "--exclusive": "`--gpus N` with all of a node's GPUs; no GPU is ever shared",
         "--wrap": "`-- sh -c 'COMMAND'`",
@@ -207,10 +217,11 @@ _ADVICE = {
     "job cancel": {
         **dict.fromkeys(("--all", "-a", "-A"), "`esnode job cancel --me` for all your jobs"),
         **dict.fromkeys(("--name", "-n", "-f", "--force"), "`esnode job cancel NAME`"),
-        **dict.fromkeys(("--signal", "-s"), "`esnode job exec JOB -- kill -USR1 PID`"),
+        **dict.fromkeys(("--signal", "-s"), _SIGNAL),
     },
     "job stop": {
-        **dict.fromkeys(("--all", "-a", "--me"), "each job's name, or `esnode job cancel --me`"),
+        **dict.fromkeys(("--all", "-a", "--me"), "each job's name; `esnode jobs --me` lists them"),
+        **dict.fromkeys(("--signal", "-s"), _SIGNAL),
         **dict.fromkeys(("-t", "--time"), "the command without it: a job file sets `stop.grace`"),
     },
     "job wait": {
@@ -251,6 +262,8 @@ _FOR_BAD_VALUES = {
     ("jobs", "output"): f"For other columns, use {_FIELDS}.",
 }
 """By command path and parameter."""
+_SIGNAL_OPTION = re.compile(r"-s\w*|--signal(=.*)?|-(?!9$|15$|KILL$|TERM$)([A-Z]{3,}\d?|\d+)")
+"""Names a signal that may not be meant to end the job."""
 
 
 def with_advice(error: click.UsageError, words: Sequence[str]) -> click.UsageError:
@@ -274,6 +287,16 @@ def with_advice(error: click.UsageError, words: Sequence[str]) -> click.UsageErr
         return click.UsageError(f"{message} {remedy}", error.ctx)
     if command_path == ["jobs"] and has_extra:
         return click.UsageError(f"{message}; use {_SHOW}, or see `esnode job --help`", error.ctx)
+
+    if (
+        command_path == ["job", "time"]
+        and isinstance(error, click.NoSuchOption)
+        and error.option_name[1:].isdigit()
+    ):
+        hint = "to shorten a limit, give the whole run time: `esnode job time 90m JOB`"
+        return click.UsageError(f"DURATION cannot be negative; {hint}", error.ctx)
+    if command_path in ([], ["job"]) and any(map(_SIGNAL_OPTION.fullmatch, words)):
+        advice = {**advice, **dict.fromkeys(("kill", "scancel", "cancel"), _SIGNAL)}
 
     first_clause, _, _ = message.partition(";")
     for argument in words:
