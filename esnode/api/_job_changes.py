@@ -14,7 +14,7 @@ from esnode.api.web import Request, Response
 from esnode.readings._routes.jobs import CHANGE_JOBS
 from esnode.readings.schemas._jobs import ChangedJobs
 from esnode.workloads._model.ids import JobId
-from esnode.workloads._model.job import HELD, Owner
+from esnode.workloads._model.job import Owner
 from esnode.workloads._model.references import is_in_selection
 from esnode.workloads._model.spec import PRIORITY_MAX
 from esnode.workloads._model.time_limits import LIMIT_SECONDS_MAX
@@ -45,7 +45,7 @@ class _Change(msgspec.Struct, forbid_unknown_fields=True):
     """A misspelt field is refused, because it would otherwise select every job."""
 
     names: Annotated[tuple[_Text, ...], msgspec.Meta(max_length=64)] = ()
-    state: Literal["queued", "running"] | None = None
+    state: Literal["queued", "running", "stopped"] | None = None
     cancel: _Text | None = None
     priority: Annotated[int, msgspec.Meta(ge=0, le=PRIORITY_MAX)] | None = None
     time_limit: _TimeLimit | None = None
@@ -73,8 +73,9 @@ async def change_many(
     def select() -> list[JobId]:
         return [
             job.id
-            for job in workloads.job_table.held(*HELD)
-            if (job.owner.uid, job.owner.user) == (owner.uid, owner.user)
+            for job in workloads.job_table
+            if (job.awaits_resume if change.state == "stopped" else job.is_held)
+            and (job.owner.uid, job.owner.user) == (owner.uid, owner.user)
             and is_in_selection(job.name, job.phase, change.names, change.state)
         ]
 

@@ -126,6 +126,7 @@ def summarize(view: JobView) -> JobSummary:
         "progress_lost": job.progress_lost or None,
         "progress_lost_at": optional_utc_text(job.progress_lost_unix_seconds),
         "is_resumable": job.is_resumable,
+        "awaits_resume": job.awaits_resume,
         "is_cancelled": job.is_cancelled,
         "waits": list(view.waits),
         "queue_position": standing.position if standing else None,

@@ -37,6 +37,7 @@ from esnode.workloads._model.job import HELD, InvalidJobTransition, Job, Owner, 
 from esnode.workloads._model.journal import JobJournal, JournalUnusable
 from esnode.workloads._model.records import (
     AnyRecord,
+    Cancelled,
     Reprioritized,
     Starting,
     StopPurpose,
@@ -473,7 +474,11 @@ class WorkloadManager:
             runner = self.runners.get(job_id)
             job = self.find(job_id)
             record = stop_record(job, request, now)
-            if runner is None or not runner.stop_without_record(record, str(failed)):
+            if (
+                runner is None
+                or isinstance(record, Cancelled)
+                or not runner.stop_without_record(record, str(failed))
+            ):
                 raise JobRefused(f"not stopped: {failed}") from None
             return job
         except InvalidJobTransition as contradicted:

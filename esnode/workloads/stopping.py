@@ -5,7 +5,14 @@ Call under the journal's write lock, since the job may have started after the re
 
 from cluster.base.structs import dataclass
 from esnode.workloads._model.job import Job, Phase
-from esnode.workloads._model.records import Ended, Result, Resumed, StopPurpose, StopRequested
+from esnode.workloads._model.records import (
+    Cancelled,
+    Ended,
+    Result,
+    Resumed,
+    StopPurpose,
+    StopRequested,
+)
 from esnode.workloads.dependencies import JobRefused
 
 
@@ -22,10 +29,19 @@ class StopRequest:
     decision: str = ""
 
 
-def stop_record(job: Job, order: StopRequest, now_unix_seconds: float) -> Ended | StopRequested:
+def stop_record(
+    job: Job, order: StopRequest, now_unix_seconds: float
+) -> Ended | StopRequested | Cancelled:
     """Return the record for a stop; a queued job ends immediately. Raises `JobRefused`."""
     if job.phase is Phase.QUEUED and order.purpose in (StopPurpose.REQUEUE, StopPurpose.MOVE):
         raise JobRefused(f"job {job.id} is queued already")
+    if job.awaits_resume and order.purpose is StopPurpose.CANCEL:
+        return Cancelled(
+            job=job.id,
+            epoch=job.came_epoch,
+            at_unix_seconds=now_unix_seconds,
+            cancel_reason=f"{order.reason} ({order.by})",
+        )
     if not job.is_held:
         to = job.to_name or job.to_node
         if job.phase is Phase.GONE and to:

@@ -264,5 +264,6 @@ def describe_trace(job: Job, found: Trace) -> JobTrace:
         "result": trace.result or None,
         "reason": trace.reason,
         "trouble": trace.error,
+        "is_cancelled": trace.is_cancelled,
         "is_cancelled_after_removal": trace.is_cancelled_after_removal,
     }

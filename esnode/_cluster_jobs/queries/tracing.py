@@ -26,6 +26,7 @@ class Trace:
     """Why tracing stopped early."""
     is_cancelled_after_removal: bool = False
     """The node was removed, and an operator's record then ended the job."""
+    is_cancelled: bool = False
 
 
 async def trace(job: Job, standing: OwnershipMonitor) -> Trace:
@@ -38,6 +39,7 @@ async def trace(job: Job, standing: OwnershipMonitor) -> Trace:
         phase=str(job.phase),
         result="" if job.result is None else str(job.result),
         reason=job.reason,
+        is_cancelled=job.is_cancelled,
     )
     others = {peer.node_id.hex(): peer for peer in ownership.peers.others()}
     destination = job.to_node
@@ -53,6 +55,7 @@ async def trace(job: Job, standing: OwnershipMonitor) -> Trace:
                 result=str(Result.STOPPED),
                 error="the node was removed, and the job was then cancelled",
                 is_cancelled_after_removal=True,
+                is_cancelled=True,
             )
         if node is None:
             return Trace(
@@ -77,5 +80,12 @@ async def _ask(job: Job, node: PeerNode, ownership: OwnershipMonitor) -> tuple[T
         error = "the node no longer has a record of the job"
         return Trace(node=node_id, name=name, phase=FORGOTTEN, error=error), ""
     row = rows[0]
-    found = Trace(node=node_id, name=name, phase=row.phase, result=row.result, reason=row.reason)
+    found = Trace(
+        node=node_id,
+        name=name,
+        phase=row.phase,
+        result=row.result,
+        reason=row.reason,
+        is_cancelled=row.is_cancelled,
+    )
     return found, row.to_node

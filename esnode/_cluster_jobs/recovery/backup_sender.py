@@ -26,6 +26,7 @@ import trio
 
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass, replace
+from esnode._cluster_jobs.recovery import backup_store
 from esnode._cluster_jobs.recovery.backups import (
     BACKUP_RPC,
     CLOSINGS_MAX,
@@ -35,6 +36,7 @@ from esnode._cluster_jobs.recovery.backups import (
     backup_of,
     encode_backup,
     public_refusal,
+    stop_time,
     stopped_state,
     why_only_on,
 )
@@ -377,10 +379,23 @@ class BackupSender:
         # Released together, so that response times do not reorder the queue.
         is_any_new = not all(sent and sent.present for sent in map(self._current, due[:_BATCH]))
         self._sent |= results
+        if is_any_new and any(sent.backup.stopped_state for sent in results.values()):
+            self._recheck_displaced({node for sent in results.values() for node in sent.informed})
         self._wake_waiters()
         if is_any_new:
             self.work.wake()
         return bool(due or closings)
+
+    def _recheck_displaced(self, nodes: set[NodeId]) -> None:
+        """A full peer drops its oldest stopped backups, so their jobs need another holder."""
+        stopped = [sent for sent in self._sent.values() if sent.backup.stopped_state]
+        stopped.sort(key=lambda sent: stop_time(sent.backup), reverse=True)
+        limit = backup_store._STOPPED_PER_NODE_MAX
+        for node in nodes:
+            held = [sent for sent in stopped if node in sent.informed]
+            for sent in held if len(held) > limit else ():
+                if sent.holder == node and stop_time(sent.backup) <= stop_time(held[limit].backup):
+                    self._sent[JobId(sent.backup.job)] = replace(sent, due_at=0.0)
 
     def _wake_waiters(self) -> None:
         finished = self._finished

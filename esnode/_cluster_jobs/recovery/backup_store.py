@@ -31,6 +31,7 @@ from esnode._cluster_jobs.recovery.backups import (
     encode_backup,
     merged,
     public_refusal,
+    stop_time,
 )
 from esnode._cluster_jobs.recovery.outdated import ALREADY_ENDED
 from esnode._cluster_jobs.recovery.reclaim import OwnershipMonitor, PeerJobRecord
@@ -142,7 +143,7 @@ class BackupStore:
 
         if backup.stopped_state:
             is_new = stored is None or not stored.stopped_state
-            if is_new and self._stopped_count(backup.node) >= _STOPPED_PER_NODE_MAX:
+            if is_new and not await self._make_room(backup):
                 if backup.work:
                     limit = _STOPPED_PER_NODE_MAX
                     return f"it already holds {limit} stopped jobs of this node".encode()
@@ -210,8 +211,30 @@ class BackupStore:
     def _open_count(self, node: str) -> int:
         return sum(not backup.is_closed for backup in self if backup.node == node)
 
-    def _stopped_count(self, node: str) -> int:
-        return sum(bool(backup.stopped_state) for backup in self if backup.node == node)
+    async def _make_room(self, new: JobBackup) -> bool:
+        """Return whether a stopped backup fits, if necessary in place of the oldest one.
+
+        Stopped jobs never expire, so forgotten ones would otherwise keep out all later ones.
+        """
+        async with self._writing:
+            held = [backup for backup in self if backup.node == new.node and backup.stopped_state]
+            if len(held) < _STOPPED_PER_NODE_MAX:
+                return True
+            held.sort(key=stop_time)
+            # Concurrent requests can exceed the limit, so more than one may have to go.
+            for oldest in held[: len(held) - _STOPPED_PER_NODE_MAX + 1]:
+                if stop_time(oldest) >= stop_time(new):
+                    return False
+                closed = oldest.closed()  # not final, so the backup can return when there is room
+                try:
+                    with trio.CancelScope(shield=True):
+                        await trio.to_thread.run_sync(
+                            _write, self._path(closed), encode_backup(closed)
+                        )
+                except (CredentialsError, OSError):
+                    return False
+                self._backups[closed.job][closed.node] = closed
+        return True
 
     def _is_reclaimed(self, backup: JobBackup) -> bool:
         command = self.ownership.peers.decrees().reclaimed.get(backup.job)
@@ -336,7 +359,7 @@ def _closes(backup: JobBackup, node: str, record: PeerJobRecord) -> bool:
     if record.epoch < backup.epoch or record.reclaimed_epoch > backup.epoch:
         return False
     if backup.stopped_state and record.phase == Phase.ENDED:
-        return record.result == Result.SUCCEEDED
+        return record.result == Result.SUCCEEDED or record.is_cancelled
     return record.phase in (Phase.ENDED, Phase.GONE, Phase.DECLINED)
 
 

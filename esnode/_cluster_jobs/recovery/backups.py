@@ -136,6 +136,11 @@ def stopped_state(job: Job) -> StoppedState:
     return _STOPPED_STATES.get(job.result, "") if job.is_unfinished else ""
 
 
+def stop_time(backup: JobBackup) -> float:
+    """Order stopped backups by age. A job that is still stopping is the newest."""
+    return float("inf") if backup.stopped_state == "stopping" else backup.ended_unix_seconds or 0
+
+
 def backup_of(job: Job, node: str, node_name: str, work: bytes) -> JobBackup:
     """Describe a job that `node` owns, or to which this node has sent the job."""
     assert job.spec is not None

@@ -76,6 +76,7 @@ class PeerJobRecord:
     """Id of the node that the reclaim names; empty if there is none or the peer is older."""
     is_busy: bool = False
     """The node is taking the job, or is still killing a superseded copy."""
+    is_cancelled: bool = False
 
 
 def has_superseded(record: PeerJobRecord, command: Reclaim) -> bool:
@@ -196,10 +197,12 @@ class OwnershipMonitor:
                 phase = "" if job is None else str(job.phase)
                 reclaimed_epoch = 0 if command is None else command.epoch
                 outcome = _outcome(job, len(names) == 1)
-                reclaim_fields = (
+                more: tuple[str | bool, ...] = (
                     () if command is None else (command.to_node.hex(), self._is_busy(name, job))
                 )
-                rows.append((name, epoch, phase, reclaimed_epoch, *outcome, *reclaim_fields))
+                if job is not None and job.is_cancelled:
+                    more = (*(more or ("", False)), True)
+                rows.append((name, epoch, phase, reclaimed_epoch, *outcome, *more))
         return encode_document((_FORMAT, tuple(rows)))
 
     def _is_busy(self, name: str, job: Job | None) -> bool:
@@ -480,7 +483,7 @@ def _read(data: bytes) -> tuple[PeerJobRecord, ...]:
 def _read_row(row: object) -> PeerJobRecord:
     match row:
         # `more` holds the fields that older agents omit: the destination, result and reason, and
-        # then the reclaim's target and `is_busy`.
+        # then the reclaim's target, `is_busy` and `is_cancelled`.
         case (str() as job, int() as epoch, str() as phase, int() as reclaimed_epoch, *more):
             to_node, result, reason = _read_outcome(more)
             return PeerJobRecord(
@@ -493,6 +496,7 @@ def _read_row(row: object) -> PeerJobRecord:
                 reason=reason,
                 reclaimed_to=more[3] if len(more) > 3 and isinstance(more[3], str) else "",
                 is_busy=len(more) > 4 and more[4] is True,
+                is_cancelled=len(more) > 5 and more[5] is True,
             )
         case _:
             raise Malformed("malformed job ownership entry")

@@ -1,10 +1,12 @@
 """Changes to many jobs at once: `job cancel` with a selection, `job priority` and `job time`."""
 
 import json
+import shlex
 import sys
 import time
 from collections import Counter
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -44,6 +46,7 @@ _STATES = {
     "pd": "queued",
     "running": "running",
     "r": "running",
+    "stopped": "stopped",
 }
 _MOVING_SECONDS = 1.0
 """The wait before a job that was moving between nodes is looked up again."""
@@ -62,7 +65,7 @@ class Selector(NamedTuple):
 
     @property
     def wanted_state(self) -> str | None:
-        """`queued` or `running`; None for both."""
+        """`queued`, `running` or `stopped`; None for the first two."""
         return _STATES[self.state.lower()] if self.state else None
 
     @property
@@ -91,7 +94,7 @@ state_option = click.option(
     "--state",
     "-t",
     type=click.Choice(list(_STATES), case_sensitive=False),
-    metavar="queued|running",
+    metavar="queued|running|stopped",
     help="Select the jobs in this state.",
 )
 
@@ -167,7 +170,7 @@ def time_limit(
     from esnode._fetch import fetch
 
     is_added = limit.startswith("+")
-    example = "For example: `esnode job time +2h JOB`"
+    example = "The duration comes first: `esnode job time 2:00:00 JOB` or `esnode job time +2h JOB`"
     try:
         seconds = parse_time_limit(limit.removeprefix("+"))
     except BadValue as error:
@@ -202,6 +205,17 @@ def cancel_many(
     _change(ctx, socket_path, selector, send, "cancelled", as_json=as_json, bulk={"cancel": reason})
 
 
+@contextmanager
+def all_or_none(names: Sequence[str], outcome: str) -> Iterator[None]:
+    """Say that a failed search for one of several jobs has left the others unchanged too."""
+    try:
+        yield
+    except EsnodeError as error:
+        if len(names) < 2:
+            raise
+        fail(*error.lines, f"no job was {outcome}", code=exit_code(error))
+
+
 def _change(
     ctx: click.Context,
     socket_path: str | None,
@@ -218,7 +232,7 @@ def _change(
     not changed: those of older agents, those that have moved, and those that refuse.
     """
     session = forwarding_session(ctx, control_endpoint(ctx, socket_path))
-    jobs, code = _selected(session, selector)
+    jobs, code = _selected(session, selector, outcome)
     if selector.is_dry_run:
         for job in jobs:
             record = job.owner.record
@@ -243,6 +257,9 @@ def _change(
                 sender.warnings[warning] += 1
             if as_json:
                 echo(json.dumps(without_values(document)))
+    # After a failure, another search could wait for a silent node again.
+    if bulk and "cancel" in bulk and not (code or sender.errors):
+        _note_stopped_jobs(session, selector)
     _exit_with_summary(ctx, sender, changed_count, outcome, code, as_json=as_json)
 
 
@@ -258,7 +275,10 @@ def _exit_with_summary(
     for text, count in sender.warnings.items():
         note(f"warning: {count} of the jobs: {one_line(text)}")
     # A request with an unknown outcome matters more than a refused one.
-    errors = sorted(sender.errors, key=lambda error: not isinstance(error, Unreachable))
+    errors = sorted(
+        sender.errors,
+        key=lambda error: (not _is_unconfirmed(error), not isinstance(error, Unreachable)),
+    )
     for failure in list(dict.fromkeys(map(str, errors)))[:_ERRORS_SHOWN]:
         note(f"esnode: {failure}")
     if skipped := sender.skipped_counts:
@@ -266,7 +286,7 @@ def _exit_with_summary(
         note(f"esnode: skipped {skipped.total():,} more on {nodes}; run the command again")
     if not as_json:
         summary = f"{changed_count} {'job' if changed_count == 1 else 'jobs'} {outcome}"
-        if unconfirmed_count := sum(isinstance(error, Unreachable) for error in errors):
+        if unconfirmed_count := sum(map(_is_unconfirmed, errors)):
             summary += f", {unconfirmed_count} unconfirmed"
         if failed_count := len(errors) - unconfirmed_count + skipped.total():
             summary += f", and {failed_count} not"
@@ -274,6 +294,19 @@ def _exit_with_summary(
     if skipped:
         code = EXIT_UNREACHABLE
     ctx.exit(code or (exit_code(errors[0]) if errors else 0))
+
+
+def _is_unconfirmed(error: BaseException | None) -> bool:
+    """Whether a request may have taken effect although it failed."""
+    from esnode.client import AgentRefused, AgentStopped
+
+    if not isinstance(error, Unreachable):
+        return False
+    while isinstance(error, Unreachable):
+        error = error.__cause__
+    if isinstance(error, AgentRefused):  # a proxy's error or an unreadable answer proves nothing
+        return error.status != 404 and error.code != "starting"
+    return not isinstance(error, AgentStopped)
 
 
 @dataclass
@@ -316,13 +349,13 @@ class _Sender:
                         body=body,
                         timeout_seconds=_BULK_SECONDS,
                     )
-            except Unreachable as error:
+            except EsnodeError as error:
+                if not _is_unconfirmed(error):
+                    continue  # each job's own request then works, or gives the reason
                 self._silent_nodes.add(node.name)
                 self._locate(batch[0])  # finds out whether the local agent still answers
                 self.unconfirmed |= {job.id for job in batch}
                 self.errors += [error] * len(batch)
-                continue
-            except EsnodeError:  # each job's own request then works, or gives the reason
                 continue
             changed |= dict.fromkeys(result["changed"], node)
             if result["stop_warning"]:
@@ -352,6 +385,8 @@ class _Sender:
             raise first_error
         phase = moved.owner.record["phase"]
         has_started = self.selector.wanted_state == "queued" and phase in LIVE_PHASES
+        if self.selector.wanted_state == "stopped":  # such a job moves only after a resume
+            raise first_error
         if self.selector.is_bulk and (phase == Phase.ENDED or has_started):
             if isinstance(first_error, Unreachable):  # the request may have caused that
                 raise first_error
@@ -408,19 +443,16 @@ def _batches(
     return [*(("queued", queued) for queued in queues), *((None, rest) for rest in rests if rest)]
 
 
-def _selected(session: "Session", selector: Selector) -> tuple[list[LocatedJob], int]:
+def _selected(session: "Session", selector: Selector, outcome: str) -> tuple[list[LocatedJob], int]:
     """Return the jobs, and the exit code that applies even if all of them are changed."""
     from esnode.sdk._work.job_selection import select_jobs
 
     if not selector.is_bulk:
         if not selector.names:
             fail("no job given: name a JOB or a pattern, or pass --me", code=EXIT_USAGE)
-        return [locate_for_change(session, name) for name in selector.names], 0
-    users = {word.strip() for text in selector.users for word in text.split(",")} - {""}
-    if selector.users and not users:
-        fail("--user is empty: name a user", code=EXIT_USAGE)
-    if selector.is_own or not users:
-        users.add(system.user_name())
+        with all_or_none(selector.names, outcome):
+            return [locate_for_change(session, name) for name in selector.names], 0
+    users = _users_of(selector)
     selection = select_jobs(session, selector.names, users, selector.wanted_state)
     if selection.unreachable:
         note(f"esnode: jobs on {', '.join(selection.unreachable)} are left out: no answer")
@@ -430,5 +462,32 @@ def _selected(session: "Session", selector: Selector) -> tuple[list[LocatedJob],
         problem = f"no {kind} job{named} belongs to {' or '.join(sorted(users))}"
         if selection.unreachable:
             fail(f"{problem} on the nodes that answered", code=EXIT_UNREACHABLE)
+        if outcome == "cancelled":
+            _note_stopped_jobs(session, selector)
         fail(problem, code=EXIT_DEGRADED)
     return [job.located for job in selection.jobs], EXIT_UNREACHABLE if selection.unreachable else 0
+
+
+def _users_of(selector: Selector) -> set[str]:
+    users = {word.strip() for text in selector.users for word in text.split(",")} - {""}
+    if selector.users and not users:
+        fail("--user is empty: name a user", code=EXIT_USAGE)
+    if selector.is_own or not users:
+        users.add(system.user_name())
+    return users
+
+
+def _note_stopped_jobs(session: "Session", selector: Selector) -> None:
+    from esnode.sdk._work.job_selection import select_jobs
+
+    if selector.state or not selector.is_bulk:
+        return
+    users = _users_of(selector)
+    count = 0
+    with suppress(EsnodeError), translated():  # a note must not change the command's result
+        count = len(select_jobs(session, selector.names, users, "stopped").jobs)
+    if count:
+        whose = ("--user", ",".join(sorted(users))) if selector.users else ()
+        words = shlex.join(("--state", "stopped", *whose, *selector.names))
+        jobs = "job remains" if count == 1 else "jobs remain"
+        note(f"note: {count:,} resumable {jobs}; cancel with `esnode job cancel {words}`")

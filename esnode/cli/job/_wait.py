@@ -2,6 +2,7 @@
 
 import json
 import math
+import time
 from collections.abc import Sequence
 from typing import cast
 
@@ -18,11 +19,12 @@ from esnode.cli.shared.text import echo, one_line
 from esnode.display.jobs import _format_state
 from esnode.readings._job_states import JobState, Phase
 from esnode.readings.schemas._jobs import JobDocument, JobIdentity
+from esnode.sdk._base.errors import Unreachable
 from esnode.sdk._base.session import Session
 from esnode.sdk._operator import Operator
 from esnode.sdk._work.job_search import locate_job, search_jobs
 from esnode.sdk._work.job_selection import is_pattern, select_jobs
-from esnode.sdk._work.jobs import matching_jobs
+from esnode.sdk._work.jobs import WATCH_ELSEWHERE_SECONDS, matching_jobs
 
 
 @click.command()
@@ -43,12 +45,15 @@ def wait(
     """Wait until jobs end, on any node. Exits with 0 only if all of them have succeeded.
 
     JOB may be a pattern, which selects among the names of your own jobs. If no job of a name is
-    queued or running, the latest one that has ended counts.
+    queued or running, the latest one that has ended counts. The wait outlasts an agent's restart.
 
     \b
       esnode job wait train && esnode job submit --gpus 1 -- python eval.py
       esnode job wait 'sweep*' | mail -s "sweep has ended" ada
       timeout 1h esnode job wait --me
+
+    Exit codes: 0 all succeeded, 1 a job did not succeed or does not exist, 2 usage error, 3 a node
+    did not answer the search for the jobs at the start, 4 permission denied.
     """
     if not jobs and not is_own:
         fail("no job given: name a JOB or a pattern, or pass --me", code=EXIT_USAGE)
@@ -72,12 +77,21 @@ def wait(
 
 
 def _wait_for(operator: Operator, job_id: str, name: str) -> JobDocument:
-    status = operator.wait_for_job(
-        job_id,
-        timeout_seconds=math.inf,
-        on_progress=lambda progress: note(one_line(f"{name}: {progress} ...")),
-    )
-    return cast("JobDocument", status)
+    is_reported = False
+    while True:
+        try:
+            status = operator.wait_for_job(
+                job_id,
+                timeout_seconds=math.inf,
+                on_progress=lambda progress: note(one_line(f"{name}: {progress} ...")),
+            )
+        except Unreachable as error:  # the job was found before, and survives an agent's restart
+            if not is_reported:
+                note(one_line(f"{name}: {error.lines[0]}; still waiting ..."))
+            is_reported = True
+            time.sleep(WATCH_ELSEWHERE_SECONDS)
+        else:
+            return cast("JobDocument", status)
 
 
 def _named(session: Session, text: str) -> list[JobIdentity]:

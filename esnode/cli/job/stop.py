@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, cast
 
 import click
 
-from esnode.cli.job._many import Selector, cancel_many, state_option, with_selection
+from esnode.cli.job._many import Selector, all_or_none, cancel_many, state_option, with_selection
 from esnode.cli.job._secrets import without_values
 from esnode.cli.job.routing import job_operator, with_routing
 from esnode.cli.shared.context import EXIT_DEGRADED
@@ -66,7 +66,10 @@ def stop(
       esnode job stop --requeue train
     """
     operator = job_operator(ctx, socket_path)
-    plans = [operator.plan_job_stop(job, requeue=is_requeued, reason=reason or "") for job in jobs]
+    with all_or_none(jobs, "stopped"):
+        plans = [
+            operator.plan_job_stop(job, requeue=is_requeued, reason=reason or "") for job in jobs
+        ]
     if as_json and wait is None:
         wait = False
     _apply_all(ctx, operator, plans, as_json=as_json, wait=wait)
@@ -102,6 +105,7 @@ def cancel(
     """Cancel jobs, on any node, without draining or a checkpoint. They cannot be resumed.
 
     JOB may be a pattern. A pattern or --state selects among your own jobs, unless --user is given.
+    A job that waits for `job resume` needs its exact name, its ID or --state stopped.
 
     \b
       esnode job cancel train
@@ -116,10 +120,13 @@ def cancel(
         cancel_many(ctx, socket_path, selector, reason or "cancelled", as_json=as_json)
         return
     operator = job_operator(ctx, socket_path)
-    plans = [
-        operator.plan_job_cancellation(job, reason=reason or "cancelled", delete_files=delete_files)
-        for job in jobs
-    ]
+    with all_or_none(jobs, "cancelled"):
+        plans = [
+            operator.plan_job_cancellation(
+                job, reason=reason or "cancelled", delete_files=delete_files
+            )
+            for job in jobs
+        ]
     suffix = "; its files are deleted" if delete_files else ""
     _apply_all(ctx, operator, plans, as_json=as_json, wait=delete_files, suffix=suffix)
 
@@ -149,7 +156,8 @@ def resume(
       esnode job resume train
     """
     operator = job_operator(ctx, socket_path)
-    plans = [operator.plan_job_resume(job, restart=restart) for job in jobs]
+    with all_or_none(jobs, "resumed"):
+        plans = [operator.plan_job_resume(job, restart=restart) for job in jobs]
     _apply_all(ctx, operator, plans, as_json=as_json)
 
 

@@ -58,6 +58,8 @@ class JobSummary(_JobFields):
     progress_lost: NotRequired[str | None]
     progress_lost_at: NotRequired[str | None]
     is_resumable: NotRequired[bool]
+    awaits_resume: NotRequired[bool]
+    """The job has ended, and is kept until it is resumed or cancelled."""
     waits: list[str]
     trouble: str
     is_preemptible: bool | None

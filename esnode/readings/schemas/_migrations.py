@@ -162,6 +162,7 @@ class JobTrace(TypedDict):
     result: str | None
     reason: str
     trouble: str
+    is_cancelled: NotRequired[bool]
     is_cancelled_after_removal: NotRequired[bool]
 
 

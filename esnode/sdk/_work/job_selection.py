@@ -5,7 +5,7 @@ from typing import NamedTuple
 
 from esnode._fetch import fetch
 from esnode.client import AgentRefused, AgentUnreachable
-from esnode.readings._job_states import OWNED_PHASES, Phase
+from esnode.readings._job_states import OWNED_PHASES, JobState, Phase
 from esnode.readings._routes.jobs import NODE_JOBS
 from esnode.readings.schemas._jobs import AnyJob, ClusterJobList, JobListSource
 from esnode.sdk._base.session import Session
@@ -45,16 +45,23 @@ def select_jobs(
     """Return these users' jobs whose name matches a pattern. No pattern or no state means any.
 
     `with_ended` also bypasses the listing's cache, and so finds a job that was just submitted.
+    Only the state `stopped` selects the jobs that wait for a resume.
     """
+    is_stopped = state == "stopped"
     listing = fetch_cluster_jobs(
-        session.endpoint, is_all=False, timeout_seconds=LOCATE_SECONDS, may_be_standalone=True
+        session.endpoint, is_all=is_stopped, timeout_seconds=LOCATE_SECONDS, may_be_standalone=True
     )
     own_id = listing["nodes"][0]["node"] or ""
     selection = Selection([], ["the other nodes"] if listing.get("warning") else [])
     for node in listing["nodes"]:
         endpoint = session.endpoint_for(via=own_id, to=node["node"] or "")
+        found = (
+            _stopped_rows_of(session, listing, node, users)
+            if is_stopped
+            else _rows_of(session, listing, node, with_ended)
+        )
         try:
-            rows = [] if node["trouble"] else list(_rows_of(session, listing, node, with_ended))
+            rows = [] if node["trouble"] else list(found)
         except (AgentRefused, AgentUnreachable):
             rows = []
             selection.unreachable.append(node["name"])
@@ -76,6 +83,19 @@ def _drop_left_behind(jobs: list[SelectedJob]) -> None:
     jobs[:] = [
         job for job in jobs if job.row["phase"] != Phase.GONE or job.row["id"] not in present
     ]
+
+
+def _stopped_rows_of(
+    session: Session, listing: ClusterJobList, node: JobListSource, users: Collection[str]
+) -> Iterator[AnyJob]:
+    """Only a node's own list says which jobs wait for a resume, so ask if it may have any."""
+    if node["more_count"] or any(
+        job["state"] != JobState.SUCCEEDED and not job.get("is_cancelled")
+        for job in listing["jobs"]
+        if job["node"] == node["node"] and job["user"] in users
+    ):
+        rows = _rows_of(session, listing, node, with_ended=True)
+        yield from (row for row in rows if row.get("awaits_resume"))
 
 
 def _rows_of(

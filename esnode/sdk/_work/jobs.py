@@ -200,7 +200,7 @@ def wait_until_ended(
     elsewhere_seconds: float = WATCH_ELSEWHERE_SECONDS,
 ) -> JobDocument:
     """Wait until a job that the node has or had ends, on any node; return its document."""
-    from esnode.client import AgentUnreachable
+    from esnode.client import AgentRefused, AgentUnreachable
 
     deadline = monotonic_seconds() + seconds
     reported = ""
@@ -219,12 +219,17 @@ def wait_until_ended(
                     "state": trace["result"] or "lost",
                     "result": trace["result"],
                     "reason": trace["reason"] or trace["trouble"],
+                    "is_cancelled": trace.get("is_cancelled", False),
                     "to_node": trace["node_name"],
                 }
             else:
                 status_text = document["state"]
         except AgentUnreachable:  # jobs survive an agent restart
             status_text = "the agent does not answer"
+        except AgentRefused as refused:
+            if refused.code not in ("starting", "cluster-unavailable"):
+                raise
+            status_text = str(refused)
         else:
             if document["phase"] in TERMINAL_PHASES:
                 return document

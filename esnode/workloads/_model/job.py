@@ -173,6 +173,12 @@ class Job:
         return self.is_resumable and self.result is not Result.SUCCEEDED
 
     @property
+    def awaits_resume(self) -> bool:
+        """Whether the job stays until it is cancelled. A failed job must have progress to lose."""
+        has_checkpoint = self.spec is not None and self.spec.checkpoint == "app"
+        return self.is_unfinished and (has_checkpoint or self.result is not Result.FAILED)
+
+    @property
     def public_reason(self) -> str:
         """The reason without the command or path that failed to start, which may be secret."""
         is_refused = self.is_start_refused and self.phase is Phase.ENDED

@@ -266,6 +266,18 @@ class TimeLimitChanged(Record):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class Cancelled(Record):
+    """A job that waited for a resume is cancelled.
+
+    It is stored as `Reprioritized` is, but also for an unsettled job, whose source may never
+    confirm. After a rollback, such a job then expires like a settled one.
+    """
+
+    kind: ClassVar[str] = "settled"
+    cancel_reason: str
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class JobExpired(Record):
     """The job's record has expired."""
 
@@ -297,13 +309,14 @@ AnyRecord: TypeAlias = (
     | Settled
     | Reprioritized
     | TimeLimitChanged
+    | Cancelled
     | JobExpired
     | JobSnapshot
 )
 _KINDS: dict[str, type[AnyRecord]] = {
     record.kind: record
     for record in get_args(AnyRecord)
-    if record not in (Reprioritized, TimeLimitChanged)
+    if record not in (Reprioritized, TimeLimitChanged, Cancelled)
 }
 
 
@@ -323,6 +336,8 @@ def decode_record(data: bytes) -> AnyRecord:
         kind = Reprioritized
     elif kind is Settled and "time_limit_seconds" in document:
         kind = TimeLimitChanged
+    elif kind is Settled and "cancel_reason" in document:
+        kind = Cancelled
     try:
         record = convert(document, kind, ValueError)
         parse_job_id(record.job)

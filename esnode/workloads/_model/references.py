@@ -23,7 +23,7 @@ def is_in_selection(name: str, phase: str, patterns: Collection[str], state: str
     """Whether patterns and a state select a job. No pattern or no state means any."""
     is_named = not patterns or any(fnmatchcase(name, pattern.lower()) for pattern in patterns)
     own_state = "queued" if phase in (Phase.QUEUED, Phase.HANDED) else "running"
-    return is_named and state in (None, own_state)
+    return is_named and state in (None, "stopped" if phase == Phase.ENDED else own_state)
 
 
 def expanded_path(path: str, job_id: str, name: str) -> str:

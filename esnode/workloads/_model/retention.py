@@ -21,7 +21,7 @@ from esnode.runtime.expiry_clock import ExpiryClock
 from esnode.workloads._model.ids import JobId
 from esnode.workloads._model.job import InvalidJobTransition, Job, Phase
 from esnode.workloads._model.journal import JobJournal
-from esnode.workloads._model.records import JobExpired, Result
+from esnode.workloads._model.records import JobExpired
 from esnode.workloads._model.state import JobTable
 
 ENDED_KEPT_MAX = 1000
@@ -149,10 +149,4 @@ def _is_over(job: Job) -> bool:
     """Return whether a job is finished and no retried migration commit could rerun it."""
     if job.from_node and not job.is_settled:
         return False
-    return job.phase in (Phase.ENDED, Phase.GONE, Phase.DECLINED) and not _awaits_resume(job)
-
-
-def _awaits_resume(job: Job) -> bool:
-    """Return whether a job stays until it is cancelled. A failed one must have progress to lose."""
-    has_checkpoint = job.spec is not None and job.spec.checkpoint == "app"
-    return job.is_unfinished and (has_checkpoint or job.result is not Result.FAILED)
+    return job.phase in (Phase.ENDED, Phase.GONE, Phase.DECLINED) and not job.awaits_resume

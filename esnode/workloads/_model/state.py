@@ -22,6 +22,7 @@ from esnode.workloads._model.ids import JobId
 from esnode.workloads._model.job import HELD, LIVE, InvalidJobTransition, Job, Owner, Phase
 from esnode.workloads._model.records import (
     AnyRecord,
+    Cancelled,
     Declined,
     Ended,
     HandedOver,
@@ -150,6 +151,8 @@ def _apply_record(job: Job | None, record: AnyRecord) -> Job | None:
             return replace(job, is_settled=True)
         case Reprioritized() | TimeLimitChanged():
             return _with_changed_spec(job, record)
+        case Cancelled():
+            return _cancelled(job, record)
         case _ if record.epoch != job.epoch:
             raise InvalidJobTransition(f"job {job.id} is at epoch {job.epoch}, not {record.epoch}")
         case Released():
@@ -253,12 +256,13 @@ def _apply_lifecycle(job: Job, record: Starting | StopRequested | Stopped | Ende
             )
         case Ended():
             _check_phase(job, "end", *HELD)
+            is_cancelled = record.is_final and not job.is_live
             return replace(
                 job,
                 phase=Phase.ENDED,
                 result=record.result,
                 is_final=record.is_final,
-                stop=_cancellation(record) if record.is_final and not job.is_live else job.stop,
+                stop=_cancellation(record, record.reason) if is_cancelled else job.stop,
                 is_start_refused=record.is_start_refused,
                 reason=record.reason,
                 exit_code=record.exit_code,
@@ -275,15 +279,24 @@ def _used_seconds(job: Job, record: Stopped) -> float:
     return job.limit_used_seconds + record.run_seconds
 
 
-def _cancellation(record: Ended) -> StopRequested:
-    """Return the request behind the cancellation of a queued job, which has no record of it."""
+def _cancelled(job: Job, record: Cancelled) -> Job:
+    _check_phase(job, "be cancelled after its end", Phase.ENDED)
+    reason = record.cancel_reason
+    if job.result is not Result.STOPPED:
+        reason += f"; {job.result} before: {job.public_reason}"
+    stop = _cancellation(record, reason)
+    return replace(job, result=Result.STOPPED, stop=stop, reason=reason, is_start_refused=False)
+
+
+def _cancellation(record: Ended | Cancelled, reason: str) -> StopRequested:
+    """Return the request behind the cancellation of a job that was not running."""
     return StopRequested(
         job=record.job,
         epoch=record.epoch,
         at_unix_seconds=record.at_unix_seconds,
         purpose=StopPurpose.CANCEL,
         by="",
-        reason=record.reason,
+        reason=reason,
     )
 
 

@@ -14,7 +14,7 @@ from cluster.rack.migration.source import RESERVE_SECONDS
 from esnode import client
 from esnode.api.jobs import REFUSED
 from esnode.cli import cli
-from esnode.cli.job import migrate, submit, views
+from esnode.cli.job import _wait, migrate, submit, views
 from esnode.client import AgentEndpoint
 from esnode.federation.cluster_peers import RPC_TIMEOUT_SECONDS
 from esnode.runtime.clock import unix_seconds
@@ -310,3 +310,20 @@ def test_interrupted_follow_exits_zero(
     done = run(*order)
 
     assert (done.exit_code, "Aborted" in done.output) == (0, False)
+
+
+def test_wait_outlasts_a_restart_of_the_agent(
+    agent: PretendedAgent, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(_wait, "WATCH_ELSEWHERE_SECONDS", 0.01)
+    starting = 503, {"error": "the agent is starting", "code": "starting"}
+    listed = agent.answers["/v1/jobs"]
+    lists = iter([listed, starting, listed])
+    documents = iter([starting, (200, GONE)])
+    agent.answers["/v1/jobs"] = lambda: next(lists)
+    agent.answers[f"/v1/jobs/{JOB}"] = lambda: next(documents)
+    agent.answers[f"/v1/jobs/{JOB}/trace"] = traced("ended", "succeeded", "exit 0")
+
+    done = run("job", "wait", "counter")
+
+    assert done.exit_code == 0, done.output

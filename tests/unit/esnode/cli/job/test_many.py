@@ -8,7 +8,7 @@ import pytest
 from esnode import _fetch
 from esnode.cli.job import _many
 from esnode.cli.shared import text
-from esnode.client import AgentRefused, AgentUnreachable
+from esnode.client import AgentRefused, AgentStopped, AgentUnreachable
 from esnode.sdk._base.errors import Unreachable
 
 TIMEOUT = AgentUnreachable("no answer; the request may still take effect")
@@ -126,3 +126,17 @@ def test_selection_goes_to_each_node_at_once_and_frees_no_gpu_early(monkeypatch,
     _many._Sender(None, None, selector).change_by_node(jobs, {"cancel": "cancelled"})
 
     assert sent == requests
+
+
+@pytest.mark.parametrize(
+    "error",
+    [
+        AgentStopped("no agent"),
+        AgentRefused("too old", status=404),
+        AgentRefused("starting", status=503, code="starting"),
+    ],
+)
+def test_request_that_was_certainly_not_executed_is_not_unconfirmed(cancel, error):
+    done = cancel(["n1"] * 2, {"n1": error})
+
+    assert (done.exit_code, done.out) == (3, "0 jobs cancelled, and 2 not\n")

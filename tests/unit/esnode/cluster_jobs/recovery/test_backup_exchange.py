@@ -606,3 +606,37 @@ async def test_ends_of_a_sweep_are_persisted_together(
         assert all([await owner.sender.confirm_stop(queued) for queued in sweep])
     async with cluster(tmp_path) as (_, restarted, _):
         assert [backup.is_final for backup in restarted.store] == [True] * len(sweep)
+
+
+async def test_forgotten_stopped_jobs_do_not_keep_out_a_later_one(
+    tmp_path, autojump_clock, monkeypatch
+):
+    monkeypatch.setattr(backup_store, "_STOPPED_PER_NODE_MAX", 1)
+    old, new = stopped(id="1" * 26, ended_unix_seconds=10.0), stopped(ended_unix_seconds=20.0)
+    async with cluster(tmp_path) as (owner, holder, other):
+        other.refusal = "no such user"
+        for state in (old, job(), new):
+            owner.put(state)
+            await trio.sleep(10)
+
+        assert owner.sender.status(new) == ("n2", "")
+        assert holder.store.latest(JOB).work
+        assert "already holds 1 stopped jobs" in owner.sender.status(old)[1]
+        assert not holder.store.latest(old.id).is_unfinished
+
+
+@pytest.mark.parametrize("is_closing_lost", [False, True])
+async def test_cancelling_a_stopped_job_closes_its_backup(
+    tmp_path, autojump_clock, is_closing_lost
+):
+    async with cluster(tmp_path) as (owner, holder, other):
+        other.refusal = "no such user"
+        owner.put(stopped())
+        await trio.sleep(10)
+        owner.put(stopped(stop=replace(STOP, purpose=StopPurpose.CANCEL)))
+        if is_closing_lost:
+            owner.sender._sent.clear()
+
+        await trio.sleep(300 if is_closing_lost else 5)
+
+        assert not holder.store.latest(JOB).is_unfinished

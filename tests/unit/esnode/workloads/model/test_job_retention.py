@@ -8,9 +8,10 @@ import trio
 from cluster.base.structs import replace
 from esnode.workloads._model import retention
 from esnode.workloads._model.journal import JobJournal
-from esnode.workloads._model.records import Result
+from esnode.workloads._model.records import Result, StopPurpose, decode_record, encode_record
 from esnode.workloads._model.retention import NAME, RetentionClock, expiry_records, run_retention
 from esnode.workloads._model.state import JobTable
+from esnode.workloads.stopping import StopRequest, stop_record
 from tests.support.builders.job_records import JOB, NOW, SPEC, ended, submitted
 
 HOUR, DAY = 3600.0, 86_400.0
@@ -141,3 +142,17 @@ def test_job_that_waits_for_a_resume_never_expires(first, monkeypatch, result, c
     table = JobTable([submitted(spec=spec), ended(result=result)])
 
     assert bool(expiry_records(table, looked(first, 30))) is not is_kept
+
+
+@pytest.mark.parametrize("result", [Result.STOPPED, Result.INTERRUPTED, Result.FAILED])
+def test_cancelling_a_kept_job_starts_its_retention(first, result):
+    table = JobTable([submitted(spec=replace(SPEC, checkpoint="app")), ended(result=result)])
+    request = StopRequest(purpose=StopPurpose.CANCEL, by="ada", reason="cancelled")
+    stored = encode_record(stop_record(table.get(JOB), request, NOW))
+
+    table.apply(decode_record(stored))
+
+    assert json.loads(stored)["kind"] == "settled", "a kind that 0.8.0 reads"
+    assert JobTable(table.snapshot_records(NOW)).get(JOB).is_cancelled
+    assert not expiry_records(table, first)
+    assert expiry_records(table, looked(first, 30))
