@@ -112,7 +112,7 @@ NO_REPAIR = {
     "cluster log", "cluster operator list", "cluster show-certificate", "cluster status",
     "config show", "control status", "diagnostics", "events", "gpus", "help", "history",
     "job explain", "job limits", "job lint", "job list", "job logs", "job show", "job where",
-    "jobs", "metrics",
+    "job", "job wait", "jobs", "metrics", "power site",
     "migrations", "nodes", "policy diff", "policy history", "policy plan", "policy status",
     "power capacity", "power explain", "power limit list", "power limit report",
     "power meter test", "power site export", "power site status", "power status", "racks",
@@ -120,7 +120,8 @@ NO_REPAIR = {
     # These are named as the way to do something that the user may want.
     "agent", "cluster freeze", "cluster invite", "cluster leave", "cluster undrain",
     "control pause", "demo", "instrument", "job migrate", "job submit", "policy apply",
-    "job priority", "power budget remove", "power create", "power limit add",
+    "job exec", "job priority", "job time", "power budget remove", "power create",
+    "power limit add",
 }  # fmt: skip
 LIFE_CASES = (
     "cluster approve",
@@ -170,11 +171,22 @@ UNKNOWN_TO_THE_MESSAGE = {
     "esnode/cli/cluster/join.py": {"NODE"},  # the agent is down
     "esnode/cli/cluster/screen.py": {"NODE", "RACK"},  # any row of a table
     "esnode/cli/diagnostics.py": {"JOB"},  # the operator chooses which job to give up
+    "esnode/cli/job/_many.py": {"JOB"},  # the arguments could not be parsed
+    "esnode/cli/job/submit.py": {"JOB"},  # the job to wait for
     "esnode/cli/listings.py": {"RACK"},
-    "esnode/cli/shared/guesses.py": {"JOB", "NODE"},
+    "esnode/cli/shared/guesses.py": {
+        "JOB",
+        "NODE",
+        "COMMAND",
+        "DIR",
+        "IMAGE",
+        "PID",
+        "SIGNAL",
+        "VALUE",
+    },
     "esnode/metrics/events.py": {"NUMBER"},
     "esnode/power/_unmet/kinds.py": {"SLOT"},  # in a preview, and in another rack's summary
-    "esnode/power/admin/layout_changes.py": {"SLOT"},  # a new name
+    "esnode/power/admin/layout_changes.py": {"NODE", "SLOT"},  # new names
     "esnode/power/admin/reserved_slots.py": {"NODE"},  # the operator chooses the surplus nodes
     # An alert has no operator's name or role, and a Secret may cover racks without nodes.
     "esnode/sdk/_alerts.py": {"JOB", "NEW_NAME", "OLD_NAME", "RACKS", "ROLE"},
