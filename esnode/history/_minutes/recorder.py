@@ -140,8 +140,8 @@ def _node_readings(snapshot: Snapshot) -> Iterator[tuple[str, str, float | None]
     if (memory := snapshot.memory) and memory.total_bytes and memory.usable_bytes is not None:
         yield series.HOST_MEMORY, "", 1 - memory.usable_bytes / memory.total_bytes
     disk_ratios = [
-        1 - disk.available_bytes / disk.size_bytes
+        used_bytes / (used_bytes + disk.available_bytes)  # as df(1) and the console show it
         for disk in snapshot.filesystems
-        if disk.size_bytes and not disk.mount.read_only
+        if (used_bytes := disk.size_bytes - disk.free_bytes) > 0 and not disk.mount.read_only
     ]
     yield series.HOST_DISK, "", max(disk_ratios, default=None)

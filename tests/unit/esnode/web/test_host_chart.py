@@ -7,6 +7,7 @@ import pytest
 from esnode._web.local_time import LocalClock
 from esnode._web.pages.node import _host_chart
 from esnode._web.trends import Trends
+from esnode.history._minutes.recorder import _node_readings
 from esnode.history._minutes.series import HOST_DISK
 from esnode.runtime.clock import unix_seconds
 
@@ -20,3 +21,18 @@ def test_legend_shows_the_fullest_disk_while_it_is_recorded(age_seconds, shown):
     )
 
     assert _host_chart(scene, Trends(), None).legend == [("Fullest disk", "gpu2", shown)]
+
+
+def test_reserved_blocks_do_not_count_as_used():
+    mount = SimpleNamespace(read_only=False)
+    snapshot = SimpleNamespace(
+        filesystems=[
+            SimpleNamespace(size_bytes=100, free_bytes=80, available_bytes=60, mount=mount)
+        ],
+        power=SimpleNamespace(node=None),
+        cpu_usage=SimpleNamespace(utilization_ratio=None),
+        gpus=(),
+        memory=None,
+    )
+
+    assert (HOST_DISK, "", 0.25) in _node_readings(snapshot)
