@@ -94,7 +94,7 @@ def check_limit_report(life: Cluster, limit: Limit, outcome: Outcome) -> None:
 
 
 def check_report(life: Cluster, outcome: Outcome) -> None:
-    """A report that exits with 0 has the energy of every server that ever ran."""
+    """A report that exits with 0 has the energy of every server that ran in its period."""
     if outcome.exit_code:
         return
     rows = {row["name"]: row["energy_kilowatt_hours"] or 0 for row in outcome.document["rows"]}
@@ -103,8 +103,11 @@ def check_report(life: Cluster, outcome: Outcome) -> None:
             continue  # the others may not know it
         joules = rows.get(name, 0) * _JOULES_PER_KILOWATT_HOUR
         true_joules = server.hardware.joules if server.is_powered else server.recorded_joules
+        earlier_joules = life._earlier_joules.get(name, 0.0)
+        true_joules = max(0.0, true_joules - earlier_joules)
+        is_from_earlier = earlier_joules > 0 and true_joules == 0
         lag_joules = _UNREAD_SECONDS * MODEL.limit_max_watts * len(server.hardware.gpus)
-        is_omitted = name in life.destroyed and name not in rows
+        is_omitted = name in life.destroyed and name not in rows and not is_from_earlier
         if (
             is_omitted
             or not true_joules - server.unrecorded_joules - lag_joules

@@ -101,6 +101,8 @@ class Cluster:
         """Whether any site file has stated breakers, which the ending must remove."""
         self._fallback_exceeded_seconds: dict[str, float] = {}
         """When each rack last drew more than a fallback that had long begun."""
+        self._earlier_joules: dict[str, float] = {}
+        """What each server used before years passed, and so before a report's period."""
         self._ledger_lost_seconds: dict[str, float] = {}
         """When each server last lost a ledger."""
         self._lower_bound_checks: list[str] = []

@@ -5,6 +5,7 @@ import re
 import shlex
 import subprocess
 import sys
+from collections import Counter
 from functools import cache
 from itertools import islice
 
@@ -216,8 +217,8 @@ shares_drawn_lives = pytest.mark.xdist_group("drawn-lives")
 """The cache below belongs to one worker, and a second worker would run the lives again."""
 
 
-DRAWN_COUNT = 20
-"""Every operation is due within this many seeds."""
+DRAWN_COUNT = 40
+"""Every operation is due within 20 seeds, but a life can lack its preconditions."""
 
 
 @cache
@@ -237,9 +238,9 @@ def test_drawn_lives_keep_every_invariant(seed):
 def test_no_operation_is_rare_in_the_drawn_lives():
     reports = map(drawn_life, range(1, DRAWN_COUNT + 1))
 
-    drawn = {step.split()[0] for report in reports for step in report["steps"]}
+    counts = Counter(step.split()[0] for report in reports for step in report["steps"])
 
-    assert [name for name in OPERATIONS if name not in drawn] == []
+    assert [name for name in OPERATIONS if counts[name] < 2] == []
 
 
 @pytest.mark.slow
