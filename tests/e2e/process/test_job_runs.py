@@ -168,6 +168,7 @@ def test_supervisor_uses_little_memory_and_is_idle(place):
     assert memory_kibibytes(supervisor)["Rss"] <= 12 * 1024
 
 
+@pytest.mark.parametrize("place", ["any"], ids=["cgroups"], indirect=True)
 def test_job_above_its_memory_limit_is_oom_killed(place):
     files = ("memory.limit_in_bytes", "memory.max")
     if not any((path / name).exists() for path in place.groups.parents for name in files):

@@ -134,7 +134,9 @@ def test_a_job_does_what_the_shell_does_or_its_submission_says_why_not(user, nam
         assert in_job != in_shell
     else:
         assert in_job == in_shell
-        assert not [note for note in notes if not note.startswith(NO_DIFFERENCE)]
+        others = [note for note in notes if not note.startswith(NO_DIFFERENCE)]
+        assert len(others) == bool(case.advice), others
+        assert all(note.startswith(case.advice) for note in others), others
 
 
 def test_job_show_names_the_private_files_that_will_be_deleted(user):

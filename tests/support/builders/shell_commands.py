@@ -15,6 +15,8 @@ class Case(NamedTuple):
     """A real program that must be on PATH."""
     is_twice: bool = False
     """Whether two copies of the job run at once."""
+    advice: str = ""
+    """The start of a note that the submission must print although the job does not differ."""
 
 
 _MEET = """
@@ -161,7 +163,7 @@ CHOSEN_AFTERWARDS = {
     "nohup, then a message": Case("RUN bash detached.sh; sleep 2", "foreground"),
     "helper that a trap ends": Case("RUN bash cleans_up.sh"),
     "tee": Case("RUN bash logged.sh"),
-    "login shell with SBATCH lines": Case("RUN ./login.sh"),
+    "login shell with SBATCH lines": Case("RUN ./login.sh", advice="#SBATCH lines are ignored"),
     "staging in scratch": Case("SCRATCH=$PWD/scratch USER=$(id -un) RUN bash stages.sh"),
     "variable of an inner script": Case("PROJECT=p1 RUN bash outer.sh"),
     "server in an inner script": Case("RUN bash serve_all.sh", "fixed port", is_twice=True),
