@@ -636,6 +636,7 @@ async def test_cancelling_a_stopped_job_closes_its_backup(
         owner.put(stopped(stop=replace(STOP, purpose=StopPurpose.CANCEL)))
         if is_closing_lost:
             owner.sender._sent.clear()
+        owner.sender.wake()
 
         await trio.sleep(300 if is_closing_lost else 5)
 
