@@ -280,17 +280,31 @@ def test_stalled_driver_closes_the_gate_until_it_answers(rack):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(
-    ("gpus", "faults"), [("0", ("hang",)), ("all", ("refuse-limit", "forget-limit"))]
-)
-def test_node_stops_refusing_once_the_fault_clears(rack, gpus, faults):
+def test_node_stops_refusing_once_the_fault_clears(rack):
     rack.start(NODE)
     wait_recovered(rack)
-    for fault in faults:
-        simulate(rack, "fault", gpus, fault)
+    for fault in ("refuse-limit", "forget-limit"):
+        simulate(rack, "fault", "all", fault)
     wait_until(lambda: rack.power(NODE)["cap"]["is_refusing"], seconds=90, why="it refuses")
 
     simulate(rack, "fault", "all", "clear")
+    wait_until(lambda: not rack.power(NODE)["cap"]["is_refusing"], seconds=30, why="it recovers")
+    wait_recovered(rack)
+
+
+@pytest.mark.slow
+def test_one_hung_gpu_is_a_fixed_load_until_it_answers(rack):
+    def is_lost():
+        return "gpu_lost" in {finding["kind"] for finding in rack.power(NODE)["findings"]}
+
+    rack.start(NODE)
+    wait_recovered(rack)
+    simulate(rack, "fault", "0", "hang")
+    wait_until(is_lost, seconds=90, why="the GPU counts at its maximum")
+    wait_until(lambda: rack.power(NODE)["gate"]["is_open"], seconds=60, why="the others work")
+
+    simulate(rack, "fault", "all", "clear")
+    wait_until(lambda: not is_lost(), seconds=60, why="the GPU answers")
     wait_until(lambda: not rack.power(NODE)["cap"]["is_refusing"], seconds=30, why="it recovers")
     wait_recovered(rack)
 
