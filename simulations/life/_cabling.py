@@ -22,7 +22,7 @@ from simulations._phasors.wiring import (
 
 CONTINUOUS_RATIO = 0.8
 OVERLOAD_RATIO = 1.25
-"""Of the full rating, which the preview of form b states."""
+"""Of the full rating, which the preview of a brief overload states."""
 SWITCH = "switch"
 PUMP = "pump"
 _SWITCH_WATTS = 60
@@ -77,7 +77,7 @@ class Cabling:
     feed_amperes: float = inf
     busway_amperes: float = inf
     second_feeds: Mapping[str, str] = field(default_factory=dict)
-    """The racks that use their second feed: in form ``a``, or with a higher peak in form ``b``.
+    """The racks that use their second feed: within the rating (``a``), or with overload (``b``).
     A style with one PDU then stands for the feed that remains."""
 
     @property

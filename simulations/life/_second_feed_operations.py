@@ -34,7 +34,7 @@ _MINUTE_SECONDS = 60
 def second_feed(
     life: Cluster, node: str, style: str, variant: int, busway: str, weakest: str, form: str
 ) -> None:
-    """Like cable, but r01 has its full rating as its budget and, in form b, a peak above that."""
+    """Like cable, but r01 has its full rating as its budget and, for ``b``, a peak above that."""
     cabling = sized_cabling(life, node, style, variant, busway, weakest, "peak")
     if not life.rack(RACK):
         raise Skip

@@ -23,7 +23,8 @@ from simulations.power.trace_rack import TraceRack
 from simulations.replay._generated_demand import generate_demand
 from tests.benchmarks.more_nodes import USABLE_RATIO, fixed_limit_budget, scores
 
-FORMS = ("ordinary", "A", "B")
+FORMS = {"ordinary": "unused", "within-rating": "within the rating", "overload": "brief overload"}
+"""By option, the use of the second feed as the table names it."""
 NOTICE_SECONDS = 3.0
 """From the loss until the agents apply the fallback: a poll, gossip and a tick."""
 SETTLED_SECONDS = 10.0
@@ -43,7 +44,7 @@ def bounds_of(form, rating):
     if form == "ordinary":
         return rating
     budget_watts, peak_watts = raised_rating(rating)
-    return budget_watts, peak_watts if form == "B" else None
+    return budget_watts, peak_watts if form == "overload" else None
 
 
 def replay(trace, form, rating, seed, lost_seconds=None):
@@ -125,7 +126,7 @@ def table_row(case):
     mean, _, worst = scores(trace, limits)
     fixed_mean, _, fixed_worst = scores(trace, best_fixed_limits(trace, rating))
     cells = [
-        f"`{Path(name).name.partition('.')[0]}` | {form} | {nodes}",
+        f"`{Path(name).name.partition('.')[0]}` | {FORMS[form]} | {nodes}",
         f"{mean:.1f}% ({fixed_mean:.1f}%)",
         f"{worst:.1f}% ({fixed_worst:.1f}%)",
     ]
@@ -147,19 +148,19 @@ def main():
     option = parser.add_argument
     option("demand", help="a demand file, or `day` or `pauses` for 16 generated jobs")
     for form in FORMS:
-        option(f"--{form.lower()}", type=int, nargs="+", default=(), metavar="NODES")
+        option(f"--{form}", dest=form, type=int, nargs="+", default=(), metavar="NODES")
     option("--seed", type=int, default=1)
     option("--jobs", type=int, default=1, help="processes for the replays (1)")
     options = parser.parse_args()
     cases = [
         (options.demand, form, nodes, options.seed)
         for form in FORMS
-        for nodes in getattr(options, form.lower())
+        for nodes in getattr(options, form)
     ]
     if not cases:
-        parser.error("give the nodes of a form, such as --ordinary 112 --a 128 --b 140")
+        parser.error("give node counts, such as --ordinary 112 --within-rating 128 --overload 140")
     print(
-        "| Demand | Form | Nodes | Slowdown (fixed limits) | Worst job (fixed limits) "
+        "| Demand | Second feed | Nodes | Slowdown (fixed limits) | Worst job (fixed limits) "
         "| Slowdown on one feed | Highest current | Above the rating for | Highest later minute |"
     )
     for row in run_all(table_row, cases, options.jobs):

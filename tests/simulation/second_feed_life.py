@@ -33,8 +33,8 @@ plugs = { n1 = "a.L1 a.L2 b.L1 b.L2", n2 = "a.L1 a.L2 b.L1 b.L2", n3 = "a.L3 b.L
 """
 """One feed carries 2,216 W continuously, and 2,771 W at its full rating."""
 FEEDS = 'feeds = ["pdu-a", "pdu-b"]'
-FORM_A = (FEEDS, 'budget = "2771 W"')
-FORM_B = (*FORM_A, 'peak = "3463 W"')
+WITHIN_RATING = (FEEDS, 'budget = "2771 W"')
+BRIEF_OVERLOAD = (*WITHIN_RATING, 'peak = "3463 W"')
 SITE = Site(
     feeds=(feed("a", 4), feed("b", 4)),
     loads=(
@@ -114,9 +114,9 @@ class FedRacks(CordedRacks):
 
 
 def without_reaction(folder):
-    """Form A: the caps always fit one feed, and only the mean follows a lost one."""
+    """The caps always fit one feed, and only the mean follows a lost one."""
     racks = FedRacks(folder)
-    preview = racks.begin(*FORM_A)
+    preview = racks.begin(*WITHIN_RATING)
     racks.keep_sites(ONE_FEED)
     assert "no breaker relies on a reaction" in preview
     assert "OVERLOAD" not in preview
@@ -128,11 +128,13 @@ def without_reaction(folder):
     racks.until(racks.is_healthy)
     racks.check_export()
     predicted = racks.run("n1", "power capacity --add 0 --json").document
-    _, form_a, _ = predicted["second_feed"]
-    assert (form_a["budget_watts"], form_a["nodes"]) == (2771, 3)
-    assert form_a["one_feed_speed_ratio"] == predicted["fallback"]["speed_ratio"]
+    _, within_rating, _ = predicted["second_feed"]
+    assert (within_rating["budget_watts"], within_rating["nodes"]) == (2771, 3)
+    assert within_rating["one_feed_speed_ratio"] == predicted["fallback"]["speed_ratio"]
     assert "--fallback" not in str(predicted["outlook"]["recommendation"])
-    assert "form A (2,771 W): 3 nodes at" in racks.text("power capacity --add 0")
+    assert "within one breaker's rating (2,771 W): 3 nodes at" in racks.text(
+        "power capacity --add 0"
+    )
 
     racks.states["pdu-a"] = "lost"
     racks.wait(10)
@@ -147,7 +149,7 @@ def without_reaction(folder):
 def unlisted_load(folder):
     """On one feed, the metered draw is held within the continuous rating, as in any rack."""
     racks = FedRacks(folder)
-    racks.begin(*FORM_A)
+    racks.begin(*WITHIN_RATING)
     racks.feeds.undeclared_watts = 300
     racks.states["pdu-a"] = "lost"
 
@@ -174,9 +176,9 @@ def unlisted_load(folder):
 
 
 def with_reaction(folder):
-    """Form B, and what an operator may do while a feed is lost."""
+    """A brief overload, and what an operator may do while a feed is lost."""
     racks = FedRacks(folder)
-    preview = racks.begin(*FORM_B)
+    preview = racks.begin(*BRIEF_OVERLOAD)
     assert "up to 3,463 W, 125% of their full rating, for about 6 s, or 12 s" in preview
     assert "trip curve, the UPS and the cooling" in preview
     # The rack as a whole tolerates an absent agent, but n3 has no peer on its phase.
@@ -196,9 +198,9 @@ def with_reaction(folder):
 
     # A restart, other budgets, a static load, a limit and a freeze all keep both ratings.
     racks.restart("n2")
-    racks.write(DUAL, *FORM_A)
+    racks.write(DUAL, *WITHIN_RATING)
     racks.apply()
-    racks.write(DUAL, *FORM_B, 'static = { switch = "20 W" }')
+    racks.write(DUAL, *BRIEF_OVERLOAD, 'static = { switch = "20 W" }')
     racks.apply()
     racks.sign("n1", "power limit add r01 --to 2600W --for 15s --reason test")
     racks.wait(25)
@@ -225,7 +227,7 @@ def with_reaction(folder):
 def without_evidence(folder):
     """Whatever could hide a lost feed, or delay the reaction, counts as a lost feed."""
     racks = FedRacks(folder)
-    racks.begin(*FORM_B)
+    racks.begin(*BRIEF_OVERLOAD)
     racks.lift()
     racks.states["pdu-b"] = "unreachable"
     racks.fit("silent meter", 12)
@@ -281,7 +283,7 @@ def absent_agent(folder):
 def dead_agent_with_high_caps(folder):
     """Whichever agent dies, and whatever it holds, a lost feed leaves no breaker overloaded."""
     racks = FedRacks(folder)
-    racks.begin(*FORM_B)
+    racks.begin(*BRIEF_OVERLOAD)
     for name in ("n3", "n2"):
         racks.lift()
         racks.life.servers[name].kill()
@@ -407,7 +409,7 @@ def signer(folder):
     racks = FedRacks(folder)
     racks.write(DUAL)
     racks.apply()
-    racks.write(DUAL, *FORM_B, "nodes = 3")
+    racks.write(DUAL, *BRIEF_OVERLOAD, "nodes = 3")
     declared = load_site("site.toml")
     endpoint = socket_endpoint(racks.life.servers["n1"].folder / SOCKET_NAME)
     session = Session(endpoint, operator_dir=racks.life.key_folder(ADMIN))

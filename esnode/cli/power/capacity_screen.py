@@ -41,8 +41,8 @@ _MEANINGS: dict[Method, str] = {
 }
 _FEED_FORMS = {
     "ordinary": "Within one feed's ratings",
-    "a": "With all feeds, form A",
-    "b": "With all feeds, form B",
+    "a": "All feeds, within one breaker's rating",
+    "b": "All feeds, with brief overload",
 }
 _HEADINGS = {
     **{

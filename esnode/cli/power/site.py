@@ -119,6 +119,9 @@ def apply(
     lowered by another command counts as an emergency cut, and stays. Exits with 1 if a budget is
     not enforced in time.
 
+    A breaker's budget is 80% of its rating, the North American rule. Where it may carry its full
+    rating continuously, add `breaker_factor = 1` to it.
+
     \b
     FILE is TOML, YAML or JSON:
       [domains.row-a]

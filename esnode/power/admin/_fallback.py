@@ -176,7 +176,7 @@ def _rating_notes(
     bound = "their full rating" if fallback.peak_watts > fallback.watts else "the fallback"
     if limit_watts > fallback.peak_watts:
         yield (
-            "OVERLOAD (form B): only the feeds together are rated for this peak. After a feed is "
+            "OVERLOAD: only the feeds together are rated for this peak. After a feed is "
             "lost, the other breakers carry up to "
             f"{limit_watts:,} W, {percent_above(limit_watts / fallback.peak_watts)}% of {bound}, "
             f"for about {usual_seconds:.0f} s, or {longest_seconds:.0f} s if a meter or an agent "
@@ -187,7 +187,7 @@ def _rating_notes(
         )
     else:
         yield (
-            f"form A: the caps stay within the breakers' full rating of {fallback.peak_watts:,} W "
+            f"the caps stay within the breakers' full rating of {fallback.peak_watts:,} W "
             "even if a feed is lost, so no breaker relies on a reaction. Running agents then hold "
             f"each minute's mean within {fallback.watts:,} W. The UPS and the cooling must carry "
             "the higher budget"

@@ -293,11 +293,11 @@ def test_second_feed_fits_more_nodes_that_are_slower_on_one_feed(tmp_path):
 
     done = run(tmp_path, files, "--budget=100kW", "--add=0", "--second-feed")
 
-    ordinary, form_a, form_b = json.loads(done.stdout)["second_feed"]
-    assert (form_a["budget_watts"], form_a["peak_watts"]) == (125_000, None)
-    assert (form_b["budget_watts"], form_b["peak_watts"]) == (125_000, 156_250)
-    assert ordinary["nodes"] < form_a["nodes"] < form_b["nodes"]
-    assert form_b["nodes"] == pytest.approx(1.25 * ordinary["nodes"], abs=1)
+    ordinary, within, above = json.loads(done.stdout)["second_feed"]
+    assert (within["budget_watts"], within["peak_watts"]) == (125_000, None)
+    assert (above["budget_watts"], above["peak_watts"]) == (125_000, 156_250)
+    assert ordinary["nodes"] < within["nodes"] < above["nodes"]
+    assert above["nodes"] == pytest.approx(1.25 * ordinary["nodes"], abs=1)
     assert ordinary["one_feed_speed_ratio"] == ordinary["speed_ratio"]
-    assert form_b["one_feed_speed_ratio"] < form_a["one_feed_speed_ratio"] < form_a["speed_ratio"]
+    assert above["one_feed_speed_ratio"] < within["one_feed_speed_ratio"] < within["speed_ratio"]
     assert run(tmp_path, files, "--second-feed", "--fallback=3kW").exit_code == 2
