@@ -11,22 +11,17 @@ import json
 from pathlib import Path
 from statistics import fmean
 
-from cluster.rack.ledger.commands import Slot
-from cluster.rack.ledger.layout import Layout
 from esnode.drivers.simulated.parts import H100
 from esnode.drivers.simulated.sensors import parse_sensors
-from esnode.power.admin.genesis_file import MARGIN_PPM_DEFAULT
 from esnode.power.capacity._domain_part import Setting
 from esnode.power.capacity._forecast import forecast
 from simulations.power.runs import PEAK_RATIO
-from simulations.power.trace_node import inlet_watts
 from simulations.power.trace_rack import TraceRack
-from simulations.replay._generated_demand import LEVEL_SECONDS
 from tests.benchmarks.capacity import recorded_demand
-from tests.benchmarks.more_nodes import USABLE_RATIO, make_trace, name_of, scores
+from tests.benchmarks.fixed_limits import layout_of
+from tests.benchmarks.more_nodes import budget_for, is_generated, make_trace, name_of, scores
 
 SENSORS = parse_sensors("realistic,gpu-mean=1,flicker=0.1")
-GENERATED = (*LEVEL_SECONDS, "short")
 DEFAULT_CASES = ("day:138", "day:150", "short:145", "pauses:145", "idle:145")
 
 
@@ -43,21 +38,15 @@ def predicted_scores(trace, budget_watts, peak_watts):
     """Return the predicted slowdown of all work and of the slowest job, in percent."""
     uncapped = [[H100.limit_max_watts] * len(trace.columns)] * len(trace.rows)
     nodes = {name: recorded_demand(trace, uncapped, gpus) for name, gpus in trace.nodes.items()}
-    slots = tuple(
-        Slot(name=name, node_id=name, floor_watts=round(node.floor_watts))
-        for name, node in nodes.items()
-    )
-    layout = Layout(margin_ppm=MARGIN_PPM_DEFAULT, slots=slots)
-    planned = forecast(Setting(layout, budget_watts, peak_watts), nodes).planned
+    planned = forecast(Setting(layout_of(nodes), budget_watts, peak_watts), nodes).planned
     return 100 * (1 - planned.speed_ratio), 100 * (1 - planned.worst_job_speed_ratio)
 
 
 def compare(demand, nodes, seed, options):
     """Print one row, and return the prediction's error in points."""
-    name = f"{demand}, seed {seed}" if demand in GENERATED else name_of(demand)
+    name = f"{demand}, seed {seed}" if is_generated(demand) else name_of(demand)
     trace = make_trace(demand, seed)
-    gpus = len(trace.columns)
-    budget = round(inlet_watts(H100.limit_max_watts * gpus, gpus) / USABLE_RATIO * 100 / nodes)
+    budget = budget_for(trace, nodes)
     peak = None if options.strict else round(PEAK_RATIO * budget)
     cache_file = options.cache and options.cache / f"{name}, {budget}, {peak}.json"
     replayed, _, replayed_worst = scores(trace, replayed_limits(trace, budget, peak, cache_file))
@@ -83,7 +72,7 @@ def main():
     errors = []
     for case in options.cases:
         demand, _, nodes = case.rpartition(":")
-        for seed in seeds if demand in GENERATED else seeds[:1]:
+        for seed in seeds if is_generated(demand) else seeds[:1]:
             errors.append(compare(demand, float(nodes), seed, options))
     print(
         f"Mean error {fmean(map(abs, errors)):.2f} points, bias {fmean(errors):+.2f}, "

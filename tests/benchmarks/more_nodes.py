@@ -1,17 +1,23 @@
-"""`python -m tests.benchmarks.more_nodes`: the nodes that fit one budget at a 2% slowdown.
+"""`python -m tests.benchmarks.more_nodes [DEMAND:NODES...]`: esnode against fixed GPU limits.
 
-For each kind of demand, this finds the lowest budget at which each method keeps 98% of the uncapped
-work. The number of nodes is inversely proportional to that budget. Without caps, the budget must
-cover the metered draw of a fully busy rack. 64 jobs run in a row of four racks.
+Each case compares esnode with the best fixed limit at the same number of nodes. DEMAND is a trace
+file, `idle`, `pauses`, `day`, `short`, `near` or `wave-LOW-OFF-ON`, in which all GPUs draw LOW
+watts for OFF seconds, and then work for ON seconds. NODES is a number, or several with commas. The
+budget is inversely proportional to it, and covers the metered draw of a fully busy rack at 100.
+
+Without cases, this searches for the nodes that fit at a 2% slowdown, for each method and pattern.
+64 jobs run in a row of four racks.
 """
 
 import argparse
+import re
 import sys
 from bisect import bisect_left
 from collections import Counter
 from itertools import repeat
 from math import sqrt
 from pathlib import Path
+from typing import NamedTuple
 
 from cluster.rack.units import PowerDomainId
 from esnode.drivers.simulated.demand_traces import read_demand_trace
@@ -22,11 +28,11 @@ from simulations.driver import run_all
 from simulations.power.runs import PEAK_RATIO
 from simulations.power.site_operator import Domain, rack_domain, rack_name
 from simulations.power.trace_node import inlet_watts
-from simulations.power.trace_rack import node_watts
 from simulations.replay import demand, demand_score, site
 from simulations.replay._generated_demand import JOB_COUNTS, LEVEL_SECONDS, generate_demand
 from simulations.replay.site_file import SiteLayout
-from tests.benchmarks import short_jobs
+from tests.benchmarks import bursts, short_jobs
+from tests.benchmarks.fixed_limits import best_fixed_limit, fixed_limit_budget
 
 SLOWDOWN_POINTS = 2.0
 TOLERANCE_POINTS = 0.1
@@ -37,10 +43,23 @@ GENERATED_SECONDS = 1200
 RACK_RATIO = 1.25
 """A rack of the row may draw this many times its equal part."""
 UNUSED_WATTS_MAX, IDLE_WATTS = 77, 135
+LOSS_POINTS = 1.0
+"""A job loses if it is this much slower than with the best fixed limit."""
+WAVE = re.compile(r"wave-(\d+)-(\d+)-([1-9]\d*)")
 
 
 def scores(trace, limits):
     """Return the slowdown in percent: of all work, in the busiest period, and of the worst job."""
+    tally = tally_work(trace, limits)
+    ratios = tally.speed_ratio(DEFAULT), tally.busiest_speed_ratio, tally.worst_job_speed_ratio
+    return [slowdown_percent(ratio) for ratio in ratios]
+
+
+def slowdown_percent(speed_ratio):
+    return max(0.0, 100 * (1 - speed_ratio))
+
+
+def tally_work(trace, limits):
     tally = WorkTally(DEFAULT)
     gpus_of = {}
     for number, column in enumerate(trace.columns):
@@ -58,16 +77,13 @@ def scores(trace, limits):
             for job, (work, served) in jobs.items():
                 tally.add(job, work, served)
             tally.end_step()
-    ratios = tally.speed_ratio(DEFAULT), tally.busiest_speed_ratio, tally.worst_job_speed_ratio
-    return [100 * (1 - ratio) for ratio in ratios]
+    return tally
 
 
-def fixed_limit_budget(trace, watts):
-    """Return the lowest budget whose peak and minutes fit an equal limit, with esnode's margin."""
-    gpus, nodes = len(trace.columns), len(trace.nodes)
-    caps_watts = nodes * node_watts(gpus // nodes, watts)
-    minute_watts = demand_score.highest_minute_watts(trace, [[watts] * gpus] * len(trace.rows))
-    return max(caps_watts / PEAK_RATIO, minute_watts) / USABLE_RATIO
+def budget_for(trace, nodes):
+    """Return the trace's part of a budget that `nodes` share, and that fits 100 without caps."""
+    gpus = len(trace.columns)
+    return round(inlet_watts(700 * gpus, gpus) / USABLE_RATIO * 100 / nodes)
 
 
 def fixed_budgets(trace):
@@ -124,10 +140,18 @@ def search(trace, budget, uncapped_watts, seed, has_peak):
     return budget, result, limits
 
 
+def is_generated(kind):
+    return kind in (*LEVEL_SECONDS, "short", "near") or bool(WAVE.fullmatch(kind))
+
+
 def make_trace(kind, seed, jobs=16):
     """Return the demand of a generated pattern, of short jobs, or of a trace file."""
     if kind == "short":
         return short_jobs.generate_trace(seed)
+    if kind == "near":
+        return bursts.near_budget(seed)
+    if wave := WAVE.fullmatch(kind):
+        return bursts.wave(*map(int, wave.groups()), seed)
     if kind not in LEVEL_SECONDS:
         return read_demand_trace(Path(kind))
     nodes_max = ROW_RACKS * RACK_NODES if jobs == ROW_JOBS else RACK_NODES
@@ -141,8 +165,7 @@ def name_of(kind):
 def table_row(case):
     jobs, pattern, seed, has_peak, first_nodes = case
     trace = make_trace(pattern, seed, jobs)
-    gpus = len(trace.columns)
-    uncapped_watts = round(inlet_watts(700 * gpus, gpus) / USABLE_RATIO)
+    uncapped_watts = budget_for(trace, 100)
     tuned_watts, fixed_watts, (_, fixed_busiest, fixed_worst) = fixed_budgets(trace)
     first_watts = round((0.83 if has_peak and jobs > 1 else 1) * tuned_watts)
     if first_nodes:
@@ -160,20 +183,85 @@ def table_row(case):
     return f"| {' | '.join(cells)} |"
 
 
-def main():
-    parser = argparse.ArgumentParser(description=__doc__)
-    option = parser.add_argument
-    option("--loads", type=int, nargs="+", choices=(*JOB_COUNTS, ROW_JOBS), default=(16,))
-    option("--patterns", nargs="+", default=(*LEVEL_SECONDS, "short"), help="or trace files")
-    option("--strict", action="store_true", help="allow no peak")
-    option("--start", type=float, metavar="NODES", help="begin each search with this result")
-    option("--seed", type=int, default=1)
-    option("--jobs", type=int, default=1, help="processes for the replays (1)")
-    options = parser.parse_args()
+class Comparison(NamedTuple):
+    """esnode and the best fixed limit at one number of nodes. Slowdowns are in percent."""
+
+    demand: str
+    nodes: float
+    seed: int
+    fixed_watts: float
+    mean: float
+    fixed_mean: float
+    worst: float
+    fixed_worst: float
+    behind_points: list[float]
+    """How much slower each job is than the same job with the fixed limit."""
+    highest_minute_ratio: float
+
+
+def compare(case):
+    kind, nodes, seed = case
+    trace = make_trace(kind, seed)
+    budget = budget_for(trace, nodes)
+    result, limits = replay(trace, budget, seed, has_peak=True)
+    fixed_watts = best_fixed_limit(trace, budget)
+    ours = tally_work(trace, limits)
+    fixed = tally_work(trace, repeat([fixed_watts] * len(trace.columns)))
+    speeds = ours.job_speed_ratios
+    return Comparison(
+        demand=name_of(kind),
+        nodes=nodes,
+        seed=seed,
+        fixed_watts=fixed_watts,
+        mean=slowdown_percent(ours.speed_ratio(DEFAULT)),
+        fixed_mean=slowdown_percent(fixed.speed_ratio(DEFAULT)),
+        worst=slowdown_percent(ours.worst_job_speed_ratio),
+        fixed_worst=slowdown_percent(fixed.worst_job_speed_ratio),
+        behind_points=[
+            100 * (speed - speeds[job]) for job, speed in fixed.job_speed_ratios.items()
+        ],
+        highest_minute_ratio=result["highest_minute_ratio"],
+    )
+
+
+def comparison_row(row):
+    jobs = len(row.behind_points)
+    losing = sum(points > LOSS_POINTS for points in row.behind_points)
+    cells = (
+        f"`{row.demand}` | {row.nodes:g} | {row.seed} | {row.fixed_watts:.0f} W",
+        f"{row.mean:.1f}% ({row.fixed_mean:.1f}%)",
+        f"{row.worst:.1f}% ({row.fixed_worst:.1f}%)",
+        f"{losing / jobs:.0%} ({losing} of {jobs})",
+        f"{max(row.behind_points):+.1f}",
+        f"{row.highest_minute_ratio:.1%}",
+    )
+    return f"| {' | '.join(cells)} |"
+
+
+def print_comparisons(options):
     cases = [
-        (jobs, pattern, options.seed, not options.strict, options.start)
+        (kind, nodes, seed)
+        for kind, counts in options.cases
+        for nodes in counts
+        for seed in options.seeds
+    ]
+    print(
+        "| Demand | Nodes | Seed | Fixed limit | Mean slowdown (fixed) | Worst job (fixed) "
+        "| Jobs over a point behind | Furthest behind, in points | Highest minute |"
+    )
+    comparisons = []
+    for comparison in run_all(compare, cases, options.jobs):
+        print(comparison_row(comparison), flush=True)
+        comparisons.append(comparison)
+    return comparisons
+
+
+def print_searches(options):
+    cases = [
+        (jobs, pattern, seed, not options.strict, options.start)
         for jobs in options.loads
         for pattern in options.patterns
+        for seed in options.seeds
     ]
     print(
         "| Jobs | Pattern | Tuned caps | Fixed limits with the peak | esnode | Mean slowdown "
@@ -181,6 +269,45 @@ def main():
     )
     for row in run_all(table_row, cases, options.jobs):
         print(row, flush=True)
+
+
+def demand_and_nodes(text):
+    kind, _, counts = text.rpartition(":")
+    if not (is_generated(kind) or Path(kind).is_file()):
+        raise argparse.ArgumentTypeError(f"{text} is not PATTERN:NODES or FILE:NODES; see --help")
+    return kind, [float(count) for count in counts.split(",")]
+
+
+def seed_list(text):
+    return [int(seed) for seed in text.split(",")]
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__)
+    option = parser.add_argument
+    option("cases", nargs="*", type=demand_and_nodes, metavar="DEMAND:NODES")
+    option("--seeds", type=seed_list, default="1", help="of sensors and generated demand: 1,2,3")
+    option("--picture", type=Path, metavar="SVG", help="draw the cases; needs the figures extra")
+    option("--jobs", type=int, default=1, help="processes for the replays (1)")
+    option = parser.add_argument_group("the search, without cases").add_argument
+    option("--loads", type=int, nargs="+", choices=(*JOB_COUNTS, ROW_JOBS), default=(16,))
+    option("--patterns", nargs="+", default=(*LEVEL_SECONDS, "short"), help="or trace files")
+    option("--strict", action="store_true", help="allow no peak")
+    option("--start", type=float, metavar="NODES", help="begin each search with this result")
+    options = parser.parse_args()
+    if options.cases and options.strict:
+        parser.error("--strict applies only to the search; every case has a peak")
+    if options.picture and not options.cases:
+        parser.error("--picture needs cases, such as idle:120,135,150")
+    if options.picture:
+        # Import before the replays, so that a missing library wastes none of them.
+        from tests.benchmarks.slowdown_picture import draw
+
+        draw(print_comparisons(options), options.picture)
+    elif options.cases:
+        print_comparisons(options)
+    else:
+        print_searches(options)
 
 
 if __name__ == "__main__":

@@ -6,7 +6,6 @@ agents apply the product's own fallback, after the time that they take to notice
 """
 
 import argparse
-from bisect import bisect_left
 from itertools import repeat
 from pathlib import Path
 
@@ -21,7 +20,8 @@ from simulations.driver import run_all
 from simulations.power.trace_node import inlet_watts
 from simulations.power.trace_rack import TraceRack
 from simulations.replay._generated_demand import generate_demand
-from tests.benchmarks.more_nodes import USABLE_RATIO, fixed_limit_budget, scores
+from tests.benchmarks.fixed_limits import best_fixed_limit
+from tests.benchmarks.more_nodes import USABLE_RATIO, scores
 
 FORMS = {"ordinary": "unused", "within-rating": "within the rating", "overload": "brief overload"}
 """By option, the use of the second feed as the table names it."""
@@ -89,17 +89,6 @@ def worst_moments(draws, step_seconds):
     return chosen
 
 
-def best_fixed_limits(trace, rating):
-    """Return the highest equal limit that is safe on one feed, if the demand is known."""
-    gpus = len(trace.columns)
-
-    def is_too_high(watts):
-        return fixed_limit_budget(trace, watts) > rating.continuous_watts
-
-    candidates = range(200, 701)
-    return repeat([candidates[max(1, bisect_left(candidates, True, key=is_too_high)) - 1]] * gpus)
-
-
 def after_loss(trace, form, rating, seed, row):
     """Return the slowdown, the highest draw and its time above the rating, and the later minute."""
     step_seconds = trace.seconds[1] - trace.seconds[0]
@@ -124,7 +113,9 @@ def table_row(case):
     rating = Rating(continuous_watts, int(BREAKER_RATIO * continuous_watts))
     limits = replay(trace, form, rating, seed)
     mean, _, worst = scores(trace, limits)
-    fixed_mean, _, fixed_worst = scores(trace, best_fixed_limits(trace, rating))
+    # Fixed limits cannot react to a lost feed, so they must be safe on one.
+    fixed_watts = best_fixed_limit(trace, continuous_watts)
+    fixed_mean, _, fixed_worst = scores(trace, repeat([fixed_watts] * gpus))
     cells = [
         f"`{Path(name).name.partition('.')[0]}` | {FORMS[form]} | {nodes}",
         f"{mean:.1f}% ({fixed_mean:.1f}%)",

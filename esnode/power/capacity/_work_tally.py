@@ -79,6 +79,11 @@ class WorkTally:
         return sum(done for _, done in busiest) / sum(work for work, _ in busiest)
 
     @property
+    def job_speed_ratios(self) -> dict[str | int, float]:
+        """The speed of each job."""
+        return {job: self._done_by_job[job] / work for job, work in self._work_by_job.items()}
+
+    @property
     def worst_job_speed_ratio(self) -> float:
         """The speed of the slowest job."""
-        return min(self._done_by_job[job] / work for job, work in self._work_by_job.items())
+        return min(self.job_speed_ratios.values())

@@ -278,7 +278,7 @@ def _budgets(
 def _fixed_limits(
     nodes: Sequence[NodeDemand], shared_watts: float, metered_watts: float, *, knows_demand: bool
 ) -> list[float]:
-    """Return equal limits that never move."""
+    """Return equal limits that never move: the baseline of forecasts and of the benchmarks."""
     limits = [gpu.ceiling_watts for node in nodes for gpu in node.gpus]
     for budget in _budgets(nodes, shared_watts, metered_watts):
         budget.lower_fixed(limits, knows_demand=knows_demand)
@@ -299,21 +299,20 @@ def _level_for_every_minute(
         [min(step.watts, limit) for step in record]
         for record, limit in zip(records, limits, strict=True)
     ]
-    totals = [0.0, *accumulate(map(sum, zip(*draws, strict=True)))]
+    rows = list(zip(*draws, strict=True))
     interval_seconds = median([step.seconds for step in records[0] if step.seconds] or [60])
     count = min(len(records[0]), max(1, round(60 / interval_seconds)))
-    minutes = [
-        (totals[start + count] - totals[start], start) for start in range(len(totals) - count)
-    ]
     level = inf
-    # The busiest minutes come first, so that most others already fit.
-    for total, start in sorted(minutes, reverse=True):
-        if total <= count * pool:
-            break
-        minute = [watts for gpu_draws in draws for watts in gpu_draws[start : start + count]]
-        if sum(map(min, minute, repeat(level))) > count * pool:
-            level = _water_level(minute, count * pool)
-    return level
+    # Fit the busiest minute. Under that lower level, another minute may be the busiest.
+    while True:
+        totals = [0.0, *accumulate(sum(map(min, row, repeat(level))) for row in rows)]
+        minutes = [end - start for start, end in zip(totals, totals[count:], strict=False)]
+        first = minutes.index(max(minutes))
+        busiest = [watts for row in rows[first : first + count] for watts in row]
+        fitting = _water_level(busiest, count * pool)
+        if fitting >= level:
+            return level
+        level = fitting
 
 
 def _limits_by_step(

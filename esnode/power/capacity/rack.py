@@ -113,19 +113,25 @@ def predict_rack(
     `is_static` predicts fixed, equal caps instead; with a peak, those at which a fully busy rack
     meters its budget. With `knows_demand` as well, only each minute of this demand keeps it.
     """
-    slots = node_slots(layout)
     known = list(_known_nodes(layout, demands).values())
-    grown = with_room_for(layout, added)
     model = partial(predict, is_static=is_static, knows_demand=knows_demand)
-    scaled = partial(_predict_scaled, model, known, len(slots) + added)
+    bounds = _shared_and_metered_watts(layout, budget_watts, peak_watts, added)
+    return _predict_scaled(model, known, len(node_slots(layout)) + added, *bounds)
+
+
+def _shared_and_metered_watts(
+    layout: Layout, budget_watts: int, peak_watts: int | None, added: int = 0
+) -> tuple[float, float]:
+    """Return what the caps may total above the floors, and what the meters may total."""
     if peak_watts is None:
-        shared_watts = max(0, spare_watts(layout, budget_watts, added))
-        return scaled(shared_watts, inf)
+        return max(0, spare_watts(layout, budget_watts, added)), inf
+    slots = node_slots(layout)
+    grown = with_room_for(layout, added)
     empty = [slot for slot in grown.slots if slot.node_id is None and not slot.is_static]
     floors = sum(slot.floor_watts for slot in (*slots, *empty[: max(0, added)]))
     metered_watts = max(0, grown.spare_watts(budget_watts) + floors)
     shared_watts = max(0, spare_watts(layout, peak_watts, added))
-    return scaled(shared_watts, metered_watts)
+    return shared_watts, metered_watts
 
 
 def _predict_scaled(

@@ -1,0 +1,67 @@
+"""The baseline of the benchmarks: the best fixed GPU limit, as the product's forecast finds it.
+
+That limit keeps a fully busy rack within the peak, and every minute of one known demand within the
+budget. It leaves the same margin as esnode.
+"""
+
+from bisect import bisect_left
+
+from cluster.rack.ledger.commands import Slot
+from cluster.rack.ledger.layout import Layout
+from esnode.drivers.simulated.parts import H100
+from esnode.power.admin.genesis_file import MARGIN_PPM_DEFAULT
+from esnode.power.capacity.model import DemandStep, GpuDemand, MeterLine, NodeDemand, _fixed_limits
+from esnode.power.capacity.rack import _shared_and_metered_watts
+from simulations.power.runs import PEAK_RATIO
+from simulations.power.trace_node import inlet_watts
+from simulations.power.trace_rack import node_watts
+
+
+def best_fixed_limit(trace, budget_watts):
+    """Return the best limit for every GPU of a trace, under a budget with the usual peak."""
+    return _best_limit(true_demands(trace), budget_watts)
+
+
+def fixed_limit_budget(trace, limit_watts):
+    """Return the lowest budget whose best fixed limit reaches `limit_watts`."""
+    nodes = true_demands(trace)
+    budgets = range(round(2 * sum(node.highest_watts for node in nodes.values())))
+    return bisect_left(budgets, limit_watts, key=lambda watts: _best_limit(nodes, watts))
+
+
+def _best_limit(nodes, budget_watts):
+    peak_watts = int(PEAK_RATIO * budget_watts)
+    bounds = _shared_and_metered_watts(layout_of(nodes), budget_watts, peak_watts)
+    return min(_fixed_limits(list(nodes.values()), *bounds, knows_demand=True))
+
+
+def layout_of(nodes):
+    """Return a slot for each node, and the default margin."""
+    slots = tuple(
+        Slot(name=name, node_id=name, floor_watts=round(node.floor_watts))
+        for name, node in nodes.items()
+    )
+    return Layout(margin_ppm=MARGIN_PPM_DEFAULT, slots=slots)
+
+
+def true_demands(trace):
+    """Return every row of a trace as the forecast's input, by node."""
+    seconds = trace.step_seconds
+    gpus = [
+        GpuDemand(
+            lowest_watts=H100.limit_min_watts,
+            highest_watts=H100.limit_max_watts,
+            steps=[DemandStep(watts, watts, seconds=seconds) for watts in column],
+        )
+        for column in zip(*trace.rows, strict=True)
+    ]
+    return {
+        name: NodeDemand(
+            floor_watts=round(node_watts(len(columns), H100.limit_min_watts)),
+            lowest_watts=node_watts(len(columns), H100.limit_min_watts),
+            highest_watts=node_watts(len(columns), H100.limit_max_watts),
+            meter=MeterLine(base_watts=inlet_watts(0, len(columns)), slope=inlet_watts(1, 0)),
+            gpus=tuple(gpus[column] for column in columns),
+        )
+        for name, columns in trace.nodes.items()
+    }
