@@ -182,6 +182,9 @@ class Actuator:
         watts = min(watts, self._maximum_watts)
         if self._target_watts is not None and watts < self._target_watts:
             self._next_write_seconds = None  # a decrease bypasses the backoff
+        in_force = self._in_force_watts
+        if in_force is not None and self.is_lower_wanted(in_force) and in_force <= watts:
+            self._next_write_seconds = None  # the reduction that failed is no longer wanted
         self._target_watts = watts
         return self.advance(now)
 

@@ -429,3 +429,16 @@ def test_unreadable_write_is_retried_at_once_unless_the_driver_is_busy() -> None
     actuator.set_target(900, 10.0)
 
     assert writes(actuator.handle_write_result(None, 10.0)) == [900]
+
+
+def test_refusal_ends_without_the_backoff_once_the_target_can_be_met() -> None:
+    actuator = settled(500)
+    actuator.set_target(100, 10.0)
+    for _ in range(TRIES_MAX):
+        actuator.handle_write_result(300, 10.0)
+    assert actuator.is_refusing
+
+    assert writes(actuator.set_target(200, 10.0)) == []
+    assert writes(actuator.set_target(500, 10.0)) == [500]
+    actuator.handle_write_result(500, 10.1)
+    assert not actuator.is_refusing
