@@ -232,6 +232,7 @@ def _figures(entry: _Sum) -> ReportFigures:
         "currency": next(iter(entry.currencies)) if is_priced else None,
         "carbon_kilograms": round(usage.carbon_grams / 1000, 7) if is_rated else None,
         "capped_gpu_hours": hours(usage.capped_seconds) if usage.limit_known_seconds else None,
+        "capped_unknown_gpu_hours": hours(max(0.0, held_seconds - usage.limit_known_seconds)),
         "slowdown_ratio": _slowdown_ratio(usage),
         "is_slowdown_measured": usage.measured_seconds > _MEASURED_RATIO * usage.capped_seconds,
         "saved_kilowatt_hours": energy(usage.saved_joules) if usage.saved_joules else None,

@@ -9,8 +9,9 @@ from esnode.inputs.errors import shortened_list
 from esnode.readings.schemas._report import ReportFigures, ReportRow, UsageReport
 
 _NAMES_SHOWN = 5
-_UNKNOWN_USE_RATIO = 0.01
-"""A smaller part of unknown utilization, such as an agent's restart, does not mark a row."""
+_AT_LEAST = ">="
+_UNKNOWN_RATIO = 0.01
+"""A smaller part without readings, such as an agent's restart, does not mark a row."""
 _FIGURES = (
     "GPU-H",
     "UNUSED H",
@@ -76,14 +77,13 @@ def row_labels(row: ReportRow) -> list[str]:
 
 def unused_hours_text(row: ReportFigures) -> str:
     """Format the unused GPU-hours, marked if they are only a lower bound."""
-    hours = row.get("unused_gpu_hours")
-    return f">={amount_text(hours)}" if _is_use_partly_known(row) else amount_text(hours)
+    return _partial_sum(row, row.get("unused_gpu_hours"), row.get("use_unknown_gpu_hours"))
 
 
-def _is_use_partly_known(row: ReportFigures) -> bool:
-    unknown_hours = row.get("use_unknown_gpu_hours") or 0.0
-    is_known = row.get("unused_gpu_hours") is not None
-    return is_known and unknown_hours > _UNKNOWN_USE_RATIO * row["gpu_hours"]
+def _partial_sum(row: ReportFigures, value: float | None, unknown_hours: float | None) -> str:
+    """Format a sum, marked as a lower bound if it leaves out a notable part of the row's time."""
+    is_partial = value is not None and (unknown_hours or 0.0) > _UNKNOWN_RATIO * row["gpu_hours"]
+    return (_AT_LEAST if is_partial else "") + amount_text(value)
 
 
 def figure_cells(row: ReportFigures) -> dict[str, str]:
@@ -92,20 +92,22 @@ def figure_cells(row: ReportFigures) -> dict[str, str]:
 
 
 def _figures(row: ReportFigures) -> list[str]:
-    def apportioned(value: float | None, unit: str = "") -> str:
+    def apportioned(value: float | None, unknown_hours: float = 0.0) -> str:
         estimate_mark = "~" if row["is_estimated"] and value is not None else ""
-        return estimate_mark + amount_text(value) + unit
+        return estimate_mark + _partial_sum(row, value, unknown_hours)
 
+    unmetered_hours = row["unmetered_gpu_hours"]
+    currency = f" {row['currency']}" if row["currency"] else ""
     slowdown = row["slowdown_ratio"]
     gained = row["gained_gpu_hours"]
     mark = "*" if row.get("is_slowdown_measured") else ""
     return [
         apportioned(row["gpu_hours"]),
         unused_hours_text(row),
-        apportioned(row["energy_kilowatt_hours"]),
-        apportioned(row["cost"], f" {row['currency']}" if row["currency"] else ""),
-        apportioned(row["carbon_kilograms"]),
-        amount_text(row["capped_gpu_hours"]),
+        apportioned(row["energy_kilowatt_hours"], unmetered_hours),
+        apportioned(row["cost"], unmetered_hours) + currency,
+        apportioned(row["carbon_kilograms"], unmetered_hours),
+        _partial_sum(row, row["capped_gpu_hours"], row.get("capped_unknown_gpu_hours")),
         UNKNOWN if slowdown is None else f"{mark}{slowdown:.0%}",
         amount_text(row["saved_kilowatt_hours"]),
         f"+{amount_text(gained)}" if gained and gained > 0 else amount_text(gained),
@@ -149,8 +151,8 @@ def usage_notes(document: UsageReport) -> Iterator[str]:
 
     if total.get("unused_gpu_hours"):
         yield "UNUSED H is time in which a job held a GPU at under 1% utilization for 60 s or more."
-    if any(map(_is_use_partly_known, (total, *document["rows"]))):
-        yield ">= marks UNUSED H that leaves out time of unknown utilization, such as under MIG."
+    if any(_AT_LEAST in cell for row in (total, *document["rows"]) for cell in _figures(row)):
+        yield ">= marks a sum that leaves out time without readings, as under MIG or in an outage."
     yield from gain_lines(total)
     if _has_latency(document):
         yield _LATENCY_NOTE

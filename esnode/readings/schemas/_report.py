@@ -28,6 +28,8 @@ class ReportFigures(TypedDict):
     unused_kilowatt_hours: NotRequired[float | None]
     use_unknown_gpu_hours: NotRequired[float]
     """Held with an unknown utilization. The unused figures leave these hours out."""
+    capped_unknown_gpu_hours: NotRequired[float]
+    """Held with an unknown power limit. The capped time and slowdown leave these hours out."""
 
 
 class ReportRow(ReportFigures):

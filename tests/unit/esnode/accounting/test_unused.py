@@ -8,7 +8,7 @@ from esnode._cluster_jobs.queries.listing_wire import ListedJob, decode_job_list
 from esnode.accounting.meter import UsageMeter
 from esnode.accounting.report import build_report
 from esnode.accounting.usage import Consumer, Usage, UsagePage, UsageQuery, UsageRow
-from esnode.display._usage import unused_hours_text
+from esnode.display._usage import figure_cells, unused_hours_text
 from esnode.workloads._inventory.pace import Training
 from esnode.workloads._inventory.unused import Unused, UnusedGpus
 from tests.support.harness.usage import HOUR, START, UsageNode, pod, slurm
@@ -130,6 +130,20 @@ def test_older_records_are_unknown_and_make_a_sum_a_lower_bound():
     assert cells == {"new": "0.10", "old": "-"}
     assert unused_hours_text(report["total"]) == ">=0.10"
     assert report["total"]["use_unknown_gpu_hours"] == 1
+
+
+def test_sums_that_omit_a_gap_are_marked_as_lower_bounds():
+    bench = Bench()
+    bench.run(100, IDLE_WATTS)
+    bench.run(361, 400, slurm("1"), limit=400.0)
+    assert not any(">=" in cell for cell in figure_cells(bench.report()["total"]).values())
+
+    gap = UsageRow(Consumer("slurm", "1", "1"), Usage(gpu_seconds=3600))
+    total = bench.report(gap)["total"]
+
+    cells = figure_cells(total)
+    assert (cells["KWH"], cells["CAPPED H"]) == (">=0.04", ">=0.10")
+    assert total["capped_unknown_gpu_hours"] == 1
 
 
 def test_gap_in_the_readings_is_not_charged():
