@@ -79,6 +79,11 @@ class ContainerCommand:
 
 def container_command(command: Sequence[str]) -> ContainerCommand | None:
     """Return the parsed command; None if it does not run a container."""
+    return _command_with_verb(command, "run")
+
+
+def _command_with_verb(command: Sequence[str], verb: str) -> ContainerCommand | None:
+    """Parse `run` or `create`, which take the same options."""
     words = list(dropwhile(_is_prefix, command))
     if not words or not _is_client(words[0]):
         return None
@@ -86,7 +91,7 @@ def container_command(command: Sequence[str]) -> ContainerCommand | None:
     client = tuple(command[: len(command) - len(rest)])
     if rest[:1] == ["container"]:
         rest = rest[1:]
-    if rest[:1] != ["run"]:
+    if rest[:1] != [verb]:
         return None
     options, rest = _split_options(rest[1:], _RUN_SWITCHES)
     if not rest:

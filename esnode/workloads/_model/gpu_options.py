@@ -49,7 +49,10 @@ _CONTAINER_REQUEST = re.compile(
     r"""[ "'\\]*(?:device=["'\\]*)?(?:all\b|\d[\d,]*|\$\{?CUDA_VISIBLE_DEVICES\}?)"""
 )
 """Matches a request for all GPUs, for a number of them, or for GPUs by their indexes."""
-_CONTAINER_RUN = re.compile(r"\b(?:docker|podman) +(?:container +)?run\b(?:\\\n|[^\n;|&])*")
+_CONTAINER_RUN = re.compile(
+    r"\b(?:docker|podman) +(?:container +)?(?:run|create)\b(?:\\\n|[^\n;|&])*"
+)
+_COMPOSE = re.compile(rf"\b((?:docker|podman)[ -]+compose){_SAME_COMMAND}\s(?:up|run)\b")
 
 
 class Choice(NamedTuple):
@@ -108,11 +111,14 @@ def choice_in_script(text: str) -> str:
 
 
 def container_choice_in_script(text: str) -> str:
-    """Return the option by which a script's container may get other GPUs; empty if there is none.
+    """Return the words by which a script's container may get other GPUs; empty if there is none.
 
     The container engine runs outside the job, so it counts all of the node's GPUs.
     """
-    for command in _CONTAINER_RUN.findall(_without_comments(text)):
+    code = _without_comments(text)
+    if UUIDS_VARIABLE not in code and (match := _COMPOSE.search(code)):
+        return match[1]  # its GPUs are in a file, which no wrapper translates
+    for command in _CONTAINER_RUN.findall(code):
         if UUIDS_VARIABLE not in command and (match := _CONTAINER_REQUEST.search(command)):
             return re.sub(r"""["'\\]""", "", match[0])
     return ""

@@ -15,7 +15,7 @@ from typing import NoReturn
 if __name__ == "__main__":
     sys.path.append(str(Path(__file__).parents[4]))  # isolated mode may not find the package
 
-from esnode.workloads._model.container_command import Option, container_command
+from esnode.workloads._model.container_command import ContainerCommand, Option, _command_with_verb
 from esnode.workloads._process.containers.arguments import _CDI_NVIDIA, _gpu_request
 
 _EXIT_REFUSED = 125
@@ -31,10 +31,16 @@ class NotOwnGpu(Exception):
 
 def on_job_gpus(words: Sequence[str], uuids: list[str], indexes: list[str]) -> list[str]:
     """Return a client's command with UUIDs in its requests for GPUs. Raises `NotOwnGpu`."""
-    command = container_command(words)
-    if command is None:
-        return list(words)
+    for verb in ("run", "create"):
+        if command := _command_with_verb(words, verb):
+            options = _translated_options(command, uuids, indexes)
+            return [*command.client, verb, *options, command.image, *command.arguments]
+    return list(words)
 
+
+def _translated_options(
+    command: ContainerCommand, uuids: list[str], indexes: list[str]
+) -> list[str]:
     def select(text: str) -> list[str]:
         return uuids if text == "all" else [_uuid(one, uuids, indexes) for one in text.split(",")]
 
@@ -62,8 +68,7 @@ def on_job_gpus(words: Sequence[str], uuids: list[str], indexes: list[str]) -> l
             options.append(option)
     if has_all:
         options = [_renumbered(option, indexes) for option in options]
-    option_words = [word for option in options for word in option.words]
-    return [*command.client, "run", *option_words, command.image, *command.arguments]
+    return [word for option in options for word in option.words]
 
 
 def _with_value(option: Option) -> str:

@@ -115,6 +115,20 @@ def test_container_in_a_script_that_may_get_other_gpus_is_recognized(options, fo
     assert container_choice_in_script(f"set -e\ndocker run {options} image") == found
 
 
+@pytest.mark.parametrize(
+    ("script", "found"),
+    [
+        ("docker compose -f gpu.yml up -d", "docker compose"),
+        ("docker-compose run train", "docker-compose"),
+        ("docker compose down", ""),
+        ("export GPUS=$ESNODE_JOB_GPU_UUIDS\ndocker compose up", ""),
+        ("/usr/bin/docker create --gpus all image", "--gpus all"),
+    ],
+)
+def test_other_ways_to_start_a_container_are_recognized(script, found):
+    assert container_choice_in_script(script) == found
+
+
 WORDS = (
     "deepspeed", "accelerate", "launch", "--num_gpus", "--num_gpus=1", "--num_nodes", "1", "2", "²",
     "-i", "localhost:0", "--gpu_ids", "CUDA_VISIBLE_DEVICES=0", "--module", "a.py", "-", "",

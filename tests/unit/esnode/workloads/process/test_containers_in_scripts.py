@@ -51,6 +51,13 @@ def test_a_request_for_other_gpus_or_an_ambiguous_one_is_refused(options, indexe
         translated(options, indexes)
 
 
+@pytest.mark.parametrize("verb", ["create", "container create"])
+def test_a_container_that_is_only_created_gets_the_jobs_gpus(verb):
+    words = on_job_gpus(f"docker {verb} --gpus all image run".split(), UUIDS, ["2", "3"])
+
+    assert shlex.join(words) == f"docker create {BOTH} image run"
+
+
 def test_podman_gets_one_option_for_each_gpu():
     assert translated("--gpus all", client="podman") == "--gpus GPU-aa-1 --gpus GPU-bb-2"
 
