@@ -42,16 +42,16 @@ def counts_text(gpus: Mapping[str, int | None], users: str = "", *, with_free: b
 
 
 def availability_lines(gpus: Sequence[GpuRow]) -> Iterator[str]:
-    """Yield the counts with the users, and then why GPUs are closed."""
+    """Yield the counts with the users, and then why GPUs are reserved or closed."""
     assessed = [gpu for gpu in gpus if "availability" in gpu]
     if assessed:
         states = Counter(gpu["availability"] for gpu in assessed)
         counts = {state.value: states[state] for state in GpuAvailability}
         yield f"GPUs: {counts_text(counts, _users_text(assessed))}"
-    nodes_by_reason: dict[str, dict[str, None]] = {}
-    for gpu in assessed:
-        if gpu["availability"] == GpuAvailability.CLOSED:
-            nodes_by_reason.setdefault(gpu.get("why_not_free") or "", {})[gpu["node_name"]] = None
+    reserved = _nodes_by_reason(assessed, GpuAvailability.RESERVED)
+    for reason, nodes in list(reserved.items())[:_REASONS_MAX]:
+        yield f"On {range_list(nodes, _NAME_RUNS_MAX)}: {reason}"
+    nodes_by_reason = _nodes_by_reason(assessed, GpuAvailability.CLOSED)
     for reason, nodes in list(nodes_by_reason.items())[:_REASONS_MAX]:
         yield f"Closed on {range_list(nodes, _NAME_RUNS_MAX)}: {reason}"
     if len(nodes_by_reason) > _REASONS_MAX:
@@ -60,6 +60,14 @@ def availability_lines(gpus: Sequence[GpuRow]) -> Iterator[str]:
     if older := dict.fromkeys(gpu["node_name"] for gpu in gpus if "availability" not in gpu):
         names = range_list(older, _NAME_RUNS_MAX)
         yield f"Whether the GPUs of {names} are free is unknown: upgrade the agent"
+
+
+def _nodes_by_reason(gpus: Sequence[GpuRow], state: GpuAvailability) -> dict[str, dict[str, None]]:
+    nodes_by_reason: dict[str, dict[str, None]] = {}
+    for gpu in gpus:
+        if gpu["availability"] == state:
+            nodes_by_reason.setdefault(gpu.get("why_not_free") or "", {})[gpu["node_name"]] = None
+    return nodes_by_reason
 
 
 def _users_text(gpus: Sequence[GpuRow]) -> str:

@@ -33,6 +33,7 @@ from esnode.workloads.scheduler._queue_report import (
     NODES_MAX,
     Envelope,
     Group,
+    Hold,
     QueueReport,
     Version,
     decode_report,
@@ -71,9 +72,9 @@ class _Link:
     """The last request failed, so `report` may be out of date."""
     delivered: Version | None = None
     """Of this node's report, as far as the peer has it."""
-    held_here_count: int = 0
+    held_here: tuple[Hold, ...] = ()
     """The GPUs that the peer's jobs hold on this node."""
-    held_there_count: int = 0
+    held_there: tuple[Hold, ...] = ()
     """The reverse, as the peer was last told."""
     not_before: float = -math.inf
     is_busy: bool = False
@@ -189,10 +190,8 @@ class QueueExchange:
     def _send_due(self, nursery: trio.Nursery) -> None:
         is_idle = self._waiting_since is None and not self.work.job_table.held(Phase.QUEUED)
         links = self._links.values()
-        if is_idle and not any(
-            self._is_subscribed(link) or link.held_there_count for link in links
-        ):
-            self.scheduler.queue.held_for_peers_count = 0
+        if is_idle and not any(self._is_subscribed(link) or link.held_there for link in links):
+            self.scheduler.queue.held_for_peers = ()
             return
         partners = self._refresh()
         for peer in partners:
@@ -238,7 +237,7 @@ class QueueExchange:
             if (link := self._links.get(peer.node_id)) and link.report and self._is_current(link)
         }
         subscribed = filter(self._is_subscribed, self._links.values())
-        queue.held_for_peers_count = sum(link.held_here_count for link in subscribed)
+        queue.held_for_peers = tuple(hold for link in subscribed for hold in link.held_here)
         self.scheduler.update_queue(self.work.job_table, self.work.snapshot, self.work.unix_now())
         if queue.report != self._report:
             self._report = queue.report
@@ -264,7 +263,7 @@ class QueueExchange:
             return False
         if self._is_subscribed(link) and link.delivered != self._version:
             return True
-        if link.held_there_count != self.scheduler.queue.held_count_on(node_id.hex()):
+        if link.held_there != self.scheduler.queue.holds_on(node_id.hex()):
             return True
         is_old = self.clock() - link.received_at >= max(_REFRESH_SECONDS_MIN, partner_count)
         # A peer that has restarted no longer knows that this node has waiting jobs.
@@ -273,8 +272,11 @@ class QueueExchange:
 
     def _envelope_for(self, node_id: NodeId, link: _Link) -> bytes:
         report = None if link.delivered == self._version else self._report
-        link.held_there_count = self.scheduler.queue.held_count_on(node_id.hex())
-        return encode_report(Envelope(self._version, link.version, report, link.held_there_count))
+        link.held_there = self.scheduler.queue.holds_on(node_id.hex())
+        gpu_count = sum(hold.gpu_count for hold in link.held_there)
+        return encode_report(
+            Envelope(self._version, link.version, report, gpu_count, link.held_there)
+        )
 
     async def _exchange(self, peer: PeerNode, link: _Link) -> None:
         try:
@@ -302,7 +304,9 @@ class QueueExchange:
         if is_newer and envelope.report is not None:
             link.report = envelope.report
             link.version = version
-        link.held_here_count = envelope.held_gpu_count
+        link.held_here = envelope.holds
+        if envelope.held_gpu_count and not envelope.holds:  # from an older agent
+            link.held_here = (Hold("", envelope.held_gpu_count),)
         is_of_this_run = envelope.known is not None and envelope.known.run == self._version.run
         link.delivered = envelope.known if is_of_this_run else None
         # Without the report that it names, the envelope confirms nothing.

@@ -38,8 +38,10 @@ from esnode.workloads.scheduler._cluster_order import Plan, Turn, listed_job, pl
 from esnode.workloads.scheduler._queue_report import (
     DEPARTURES_MAX,
     GROUPS_MAX,
+    TEXT_CHARACTERS_MAX,
     Allocation,
     Group,
+    Hold,
     QueueReport,
     within_size_limit,
 )
@@ -96,7 +98,7 @@ class ClusterQueue:
     """Called when `report` or `plan` has changed."""
     peers: Mapping[str, PeerQueue] = field(default_factory=dict)
     """By node ID."""
-    held_for_peers_count: int = 0
+    held_for_peers: tuple[Hold, ...] = ()
     """What the peers say that their jobs hold here. A node without waiting jobs has no plan."""
     outside_gpus: tuple[tuple[str, int], ...] = ()
     """This node's GPUs that each user occupies outside the queue."""
@@ -308,10 +310,14 @@ class ClusterQueue:
         assert job.spec is not None
         return self.plan.spare_gpus.get(node_id, 0) >= job.spec.gpu_count
 
-    def held_count_on(self, node_id: str) -> int:
+    def holds_on(self, node_id: str) -> tuple[Hold, ...]:
         """Return the GPUs that this node's blocked jobs wait for on a node."""
         turns = (turn for turn in self.own_turns.values() if turn.node == node_id)
-        return sum(turn.group.gpu_count for turn in turns if not turn.is_start)
+        return tuple(
+            Hold(_describe_job(turn)[:TEXT_CHARACTERS_MAX], turn.group.gpu_count)
+            for turn in turns
+            if not turn.is_start
+        )
 
     def gpus_left(self, user: str) -> float:
         """Return how many more GPUs a user may take after the plan's starts."""
@@ -436,11 +442,16 @@ class ClusterQueue:
         )
 
 
+def _describe_job(turn: Turn) -> str:
+    group = turn.group
+    return f"{group.name} of {group.user}" if turn.job_index == 0 else f"a job of {group.user}"
+
+
 def _claim_request(turn: Turn, job_id: str, position: float) -> ResourceRequest:
     group = turn.group
     return ResourceRequest(
         job=job_id,
-        name=f"{group.name} of {group.user}" if turn.job_index == 0 else f"a job of {group.user}",
+        name=_describe_job(turn),
         gpu_count=group.gpu_count,
         cpu_count=group.cpu_count,
         memory_bytes=group.memory_bytes,

@@ -377,8 +377,10 @@ class LocalScheduler:
         """Return the capacity that a new job would find, behind the jobs that wait."""
         machine = self.machine(job_table, snapshot, now)
         if not job_table.held(Phase.QUEUED):  # no pass has run since the last job left the queue
-            held = ResourceRequest(job="a peer's job", gpu_count=self.queue.held_for_peers_count)
-            return reserve_free_resources(held, machine, now) if held.gpu_count else machine
+            for hold in self.queue.held_for_peers:
+                held = ResourceRequest(job="", name=hold.description, gpu_count=hold.gpu_count)
+                machine = reserve_free_resources(held, machine, now)
+            return machine
         requests, decisions = self._latest
         keeping = {one.job for one in decisions if isinstance(one, Waiting) and one.kept_on}
         for request in requests if keeping else ():

@@ -32,7 +32,8 @@ def availability_by_gpu(machine: NodeCapacity, why_closed: str | None) -> dict[s
 
 def _availability_of(gpu: GpuCapacity) -> Availability:
     if gpu.is_set_aside:
-        return Availability(GpuAvailability.RESERVED, "reserved for a waiting job")
+        job = gpu.holder_name or "a waiting job"
+        return Availability(GpuAvailability.RESERVED, f"reserved for {job}")
     if _taken(gpu) not in ("", _NO_USAGE):
         return Availability(GpuAvailability.IN_USE)
     if refusal := gpu_refusal(_ANY_GPU, gpu):

@@ -114,6 +114,13 @@ class Version(msgspec.Struct, frozen=True, array_like=True):
     sequence: _Bytes
 
 
+class Hold(msgspec.Struct, frozen=True, array_like=True):
+    """The GPUs that one blocked job waits for on a node."""
+
+    description: _Text
+    gpu_count: _Count
+
+
 class Envelope(msgspec.Struct, frozen=True, omit_defaults=True):
     """A request or a reply."""
 
@@ -124,6 +131,8 @@ class Envelope(msgspec.Struct, frozen=True, omit_defaults=True):
     """Omitted if the receiver has this version already."""
     held_gpu_count: _Count = 0
     """The receiver's GPUs that the sender's jobs wait for, so that it shows them as reserved."""
+    holds: Annotated[tuple[Hold, ...], msgspec.Meta(max_length=GROUPS_MAX)] = ()
+    """The same by job. Agents before 0.9.0 send and read only the count."""
 
 
 _DECODER = msgspec.json.Decoder(Envelope)

@@ -98,6 +98,11 @@ class Lab:
             seconds=60,
             why="the wide job holds a GPU",
         )
+        wait_until(
+            lambda: "reserved for wide" in self.machine.attempt(CY, f"{on('n4')} gpus").stdout,
+            seconds=60,
+            why="the list names that job",
+        )
 
     def wait_for_end(self, name):
         self.wait_for_jobs(

@@ -23,10 +23,12 @@ from esnode.workloads._placement.cluster_queue import TURN_SECONDS, PeerQueue
 from esnode.workloads._placement.local_scheduler import LocalScheduler
 from esnode.workloads._placement.machine import NodeName, PowerHeadroom
 from esnode.workloads.document import JobView, describe_job
+from esnode.workloads.scheduler._availability import availability_by_gpu
 from esnode.workloads.scheduler._queue_report import (
     REPORT_BYTES_MAX,
     Allocation,
     Group,
+    Hold,
     QueueReport,
     WaitingJob,
 )
@@ -165,8 +167,11 @@ def test_node_without_a_queue_shows_only_what_its_peers_hold_as_reserved():
         return scheduler._machine_after_reservations(JobTable(), ONE_GPU, NOW).gpus[0].is_set_aside
 
     assert not is_reserved()
-    scheduler.queue.held_for_peers_count = 2
+    scheduler.queue.held_for_peers = (Hold("wide of ada", 2),)
     assert is_reserved()
+    machine = scheduler._machine_after_reservations(JobTable(), ONE_GPU, NOW)
+    (availability,) = availability_by_gpu(machine, None).values()
+    assert availability.reason == "reserved for wide of ada"
 
 
 @pytest.mark.parametrize(("is_moving", "first"), [(True, OTHER), (False, JOB)])
