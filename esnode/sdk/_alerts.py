@@ -29,8 +29,8 @@ _DETAIL_SECONDS = 3.0
 _ALL_DETAILS_SECONDS = 10.0
 _REPLACE_KEY = (
     "Run `esnode cluster operator add NEW_NAME --role ROLE` with the old key's role and racks, "
-    "copy its two `operator.*` files over the old ones, "
-    "then run `esnode cluster operator remove OLD_NAME`."
+    "copy its two `operator.*` files over the old ones, add its daily limits again, "
+    "then run `esnode cluster operator remove OLD_NAME --keep-limits`."
 )
 _RENEW = (
     "Run that command where the operator keys are. To renew by itself, rack {rack} needs a working "

@@ -104,6 +104,12 @@ def add(
 @operator.command("remove")
 @click.argument("name", callback=folded)
 @click.option("--note", "reason", default="", metavar="TEXT", help="Recorded in the operator log.")
+@click.option(
+    "--keep-limits",
+    "keeps_limits",
+    is_flag=True,
+    help="Sign the operator's temporary limits again with the authority key, under new IDs.",
+)
 @with_signing_options
 @with_yes
 @click.pass_context
@@ -117,10 +123,12 @@ def remove_operator(
     operator_dir: str | None,
     cluster_name: str | None,
     socket_path: str | None,
+    keeps_limits: bool = False,
 ) -> None:
     """Revoke an operator. Requires the authority key; earlier commands stay valid.
 
-    The operator's temporary limits are lifted. Limits that the operator cancelled stay cancelled.
+    Without --keep-limits, the operator's temporary limits are lifted. Limits that the operator
+    cancelled stay cancelled.
 
     \b
     esnode cluster operator remove ada --note "left the company"
@@ -128,7 +136,7 @@ def remove_operator(
     from esnode.sdk._membership.operators import plan_operator_removal
 
     session = operator_session(ctx, operator_dir, cluster_name, socket_path)
-    plan = plan_operator_removal(session, name, reason)
+    plan = plan_operator_removal(session, name, reason, keeps_limits=keeps_limits)
     for line in plan.warnings:
         note(f"! {line}")
     confirm(

@@ -12,10 +12,12 @@ from cluster.base.files import (
     create_folder,
 )
 from cluster.base.ids import NodeName, parse_node_name, parse_rack
+from cluster.base.structs import replace
 from cluster.identity.chains import OperatorIdentity
 from cluster.identity.enrolment import AuthorityKeys, OperatorKeys, add_operator
 from cluster.identity.extensions import _RACKS_BYTES_MAX
 from cluster.identity.keyring import write_certificates_pem
+from cluster.identity.limit_records import TemporaryLimit, limit_id
 from cluster.identity.operator_records import CertificateRevoked, OperatorAdded
 from cluster.identity.permissions import OperatorRole, Permissions
 from esnode.client import AgentUnreachable
@@ -24,8 +26,8 @@ from esnode.runtime.clock import unix_seconds
 from esnode.runtime.times import utc_text
 from esnode.sdk._base.errors import InvalidRequest, Rejected, Unreachable
 from esnode.sdk._base.keys import require_authority
-from esnode.sdk._base.log import log_heads
-from esnode.sdk._base.plan import RecordPlan
+from esnode.sdk._base.log import VerifiedLog, limit_records, log_heads
+from esnode.sdk._base.plan import RecordPlan, Run
 from esnode.sdk._base.revocation import revocation_loss
 from esnode.sdk._base.session import Session
 
@@ -35,6 +37,36 @@ class OperatorRemovalPlan(RecordPlan):
     """The revocation of an operator's key."""
 
     operator: OperatorIdentity
+    keeps_limits: bool = False
+    """Whether the authority key first signs the operator's temporary limits again."""
+
+    def _execute(self, run: Run) -> bool:
+        if self.keeps_limits:
+            self._sign_limits_again(run)
+        return super()._execute(run)
+
+    def _sign_limits_again(self, run: Run) -> None:
+        session = run.session
+        require_authority(session.path, session.keys, "it is required to remove an operator")
+        authority_only = replace(session.keys, operator_keys=None)
+        for limit in _pending_limits(session.read_log(), self.operator):
+            # With the original time, a repeated command signs the same record.
+            records = limit_records(
+                session.read_log(),
+                authority_only,
+                limit.terms,
+                now_unix_seconds=limit.written_unix_seconds,
+            )
+            run.post(f"limit {limit.id}", records, is_last=False)
+            session.note(f"temporary limit {limit.id} continues as {limit_id(records[-1].hash)}")
+
+
+def _pending_limits(log: VerifiedLog, operator: OperatorIdentity) -> list[TemporaryLimit]:
+    return [
+        limit
+        for limit in log.limit_log.limits
+        if limit.signed_by == operator.operator_id and limit.is_pending(int(unix_seconds()))
+    ]
 
 
 def create_operator(
@@ -102,7 +134,9 @@ def new_operator(
     )
 
 
-def plan_operator_removal(session: Session, name: str, reason: str) -> OperatorRemovalPlan:
+def plan_operator_removal(
+    session: Session, name: str, reason: str, *, keeps_limits: bool = False
+) -> OperatorRemovalPlan:
     """Plan the revocation of the operator with this name, ID or serial."""
     log = session.read_log()
     operators = log.log.operators.values()
@@ -127,14 +161,15 @@ def plan_operator_removal(session: Session, name: str, reason: str) -> OperatorR
     return OperatorRemovalPlan(
         steps=(f"revoke operator {operator.name}",),
         warnings=tuple(
-            f"this lifts temporary limit {limit.id} ({limit.terms.reason})"
-            for limit in log.limit_log.limits
-            if limit.signed_by == operator.operator_id and limit.is_pending(int(unix_seconds()))
+            f"this lifts temporary limit {limit.id} ({limit.terms.reason}); --keep-limits keeps it"
+            for limit in _pending_limits(log, operator)
+            if not keeps_limits
         ),
         log_heads=log_heads(log),
         statement=CertificateRevoked(serial=operator.serial, note=reason),
         by_authority=True,
         operator=operator,
+        keeps_limits=keeps_limits,
     )
 
 
