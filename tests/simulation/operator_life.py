@@ -147,6 +147,58 @@ def removed_key_keeps_its_commands():
     assert "pump" in site.run("n2", "power status").output
 
 
+def removed_key_keeps_its_limits_on_request():
+    site = BusySite("r01", "r01")
+    site.sign("n1", "power budget set r01 2.2kW")
+    operations.add_key(site.life, "n1")
+    site.wait(6)
+    for terms in ("--to 1500W", "--to 1400W --from +2h --daily"):
+        command = f"power limit add r01 {terms} --for 1h --reason utility --yes"
+        assert site.life.sign(site.life.servers["n1"], command, "ops").exit_code == 0
+    site.wait(5)
+    site.keep({("r01",): 1500})
+
+    removal = words(site.sign("n1", "cluster operator remove ops --keep-limits"))
+    site.wait(40)
+
+    assert "lifts" not in removal
+    limits = site.run("n2", "power limit list --json").document["limits"]
+    assert [limit["operator"] for limit in limits] == ["authority", "authority"]
+    site.keep({})
+    for limit in limits:
+        assert limit["id"] in removal
+        site.sign("n1", f"power limit cancel {limit['id']}")
+    site.until(lambda: site.caps_in(("r01",)) > 2000)
+
+
+def one_stopped_agent_leaves_frozen_limits():
+    site = BusySite("r01", "r01", "r01")
+    site.sign("n1", "power budget set r01 2.7kW --peak 3.6kW")
+    site.wait(5)
+    assert site.keyed("n1", "cluster freeze --rack r01 --reason test").exit_code == 0
+    site.wait(25)
+    frozen_watts = site.limit("n1")
+
+    site.life.servers["n3"].stop()
+    site.wait(30)
+
+    assert site.limit("n1") >= 0.98 * frozen_watts, (site.limit("n1"), frozen_watts)
+
+
+def drained_peer_holds_a_backup():
+    site = BusySite("r01", "r01")
+    site.sign("n1", "cluster drain n2")
+    site.wait(3)
+    site.run("n1", "job submit --name train --preemptible --gpus 1 -- true")
+    site.wait(5)
+    site.life.servers.pop("n1").power_off()
+    site.wait(20)
+
+    site.sign("n2", "cluster recover n1 --powered-off")
+
+    assert "queued" in site.run("n2", "job show train").output
+
+
 def row_counts_a_fixed_rack_as_it_is():
     site = BusySite("r01", "r02")
     site.restart_as("n2", "0.3.0")

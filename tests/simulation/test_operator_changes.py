@@ -69,6 +69,18 @@ def test_hand_over_keeps_the_frozen_limits_only_without_a_peak(peak):
     play("hand_over", peak)
 
 
+def test_removed_key_keeps_its_limits_on_request():
+    play("removed_key_keeps_its_limits_on_request")
+
+
+def test_one_stopped_agent_leaves_frozen_limits():
+    play("one_stopped_agent_leaves_frozen_limits")
+
+
+def test_drained_peer_holds_a_backup():
+    play("drained_peer_holds_a_backup")
+
+
 def test_predictions_name_what_they_leave_out():
     play("predictions_name_what_they_leave_out")
 

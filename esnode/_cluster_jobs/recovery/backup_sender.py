@@ -458,6 +458,16 @@ class BackupSender:
             ),
         )
 
+    def _by_preference(self, peers: Sequence[PeerNode]) -> list[list[PeerNode]]:
+        """Return other racks' peers, this rack's, and drained ones, which may soon be off."""
+        drained = self.peers.decrees().drained
+        in_service = [peer for peer in peers if peer.node_id not in drained]
+        return [
+            [peer for peer in in_service if self._is_remote(peer)],
+            [peer for peer in in_service if not self._is_remote(peer)],
+            [peer for peer in peers if peer.node_id in drained],
+        ]
+
     def _own_id_and_name(self) -> tuple[str, str]:
         own = self.peers.own()
         return ("", "") if own is None else (own.node_id.hex(), own.name)
@@ -481,16 +491,9 @@ class BackupSender:
         holder = None
         searches = previous.searches if previous else 0
 
-        # Try the peers of other racks first, and then those of this rack.
         if encoded_job:
             groups = [
-                _candidates(
-                    job,
-                    [peer for peer in peers if self._is_remote(peer) is is_remote],
-                    informed,
-                    searches,
-                )
-                for is_remote in (True, False)
+                _candidates(job, group, informed, searches) for group in self._by_preference(peers)
             ]
             holder, reason = await self._find_holder(
                 backup, groups, previous.holder if previous else None

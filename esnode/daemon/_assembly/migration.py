@@ -269,8 +269,10 @@ def _backups(
     peers: ClusterPeers,
     cluster: ClusterService,
 ) -> tuple[BackupSender, RecoveryPlanner]:
+    # A drained node starts no job, but can keep one until another node takes it.
+    admission = replace(admission, why_closed=lambda: "")
     store = BackupStore(ownership=ownership, admission=admission, roster=peers.roster)
-    planner = RecoveryPlanner(store=store, admission=replace(admission, why_closed=lambda: ""))
+    planner = RecoveryPlanner(store=store, admission=admission)
     sender = BackupSender(work=ownership.work, peers=peers)
 
     async def back_up(requester: NodeIdentity, body: bytes) -> Iterable[bytes]:

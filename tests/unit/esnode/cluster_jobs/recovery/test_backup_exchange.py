@@ -44,6 +44,7 @@ class Node:
     def __init__(self, nodes, folder, node_id, name, rack):
         self.nodes, self.peer = nodes, PeerNode(node_id=node_id, name=name, rack=rack)
         self.refusal, self.received, self.reclaimed = "", b"", {}
+        self.drained = {}
         self.folder = folder / name
         self.folder.mkdir(exist_ok=True)
         unmetered = SimpleNamespace(energy_joules=None, tokens=None)
@@ -78,7 +79,7 @@ class Node:
         return True
 
     def decrees(self):
-        return WorkloadCommands(reclaimed=self.reclaimed)
+        return WorkloadCommands(reclaimed=self.reclaimed, drained=self.drained)
 
     def name_of(self, node_id):
         return self.nodes[node_id].peer.name
@@ -641,3 +642,13 @@ async def test_cancelling_a_stopped_job_closes_its_backup(
         await trio.sleep(300 if is_closing_lost else 5)
 
         assert not holder.store.latest(JOB).is_unfinished
+
+
+@pytest.mark.parametrize(("drained", "holder"), [([HOLDER], "n3"), ([HOLDER, OTHER], "n2")])
+async def test_drained_peer_is_the_last_choice(tmp_path, autojump_clock, drained, holder):
+    async with cluster(tmp_path) as (owner, *_):
+        owner.drained = dict.fromkeys(drained, "repair")
+        owner.put(job())
+        await trio.sleep(10)
+
+        assert owner.sender.status(job()) == (holder, "")
