@@ -16,12 +16,13 @@ import csv
 import json
 import math
 import re
+import sys
 from collections import Counter, defaultdict
-from collections.abc import Callable, Iterable, Iterator, Sequence
-from contextlib import contextmanager, suppress
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import contextmanager
 from datetime import UTC, datetime
 from functools import cached_property, lru_cache
-from itertools import islice, pairwise
+from itertools import compress, islice, pairwise
 from statistics import multimode
 from typing import NamedTuple, NoReturn
 
@@ -29,6 +30,7 @@ from esnode.inputs.errors import BadDocument, BadValue, shortened, shortened_lis
 from esnode.recordings import RecordingError, metrics
 from esnode.recordings import _log_columns as columns
 from esnode.recordings._labels import normalized
+from esnode.recordings._line_index import IsWanted, LineIndex
 from esnode.recordings._log_files import LogFile
 from esnode.recordings._plausibility import names_gpu, names_other_load, other_loads_error
 from esnode.recordings._wide_columns import WideColumn, legend_columns, named_columns
@@ -50,8 +52,8 @@ _DAY_MS = 86_400_000
 _TORN_COUNT_MAX = 10
 _TORN_RATIO_MAX = 0.1
 """More unreadable lines than both together mean that the format was misunderstood."""
-# Splits a time before its seconds: `2026-11-30 12:00:` and `07.25`.
-_SECONDS = re.compile(r"(.*\d:\d\d:)([0-5]\d(?:\.\d+)?)")
+_SECONDS = re.compile(r"[0-5]\d(?:\.\d+)?")
+_CLOCK_LENGTH = len("hh:mm")
 _POWER_WORD = re.compile(r"power|pwr|watt|draw|[\W_][mk]?w\W?$", re.IGNORECASE)
 _PREFIX = re.compile(r"\S+: ")
 """pdsh and clush put the node's name before each line."""
@@ -100,6 +102,9 @@ class LogTable:
         self._torn: dict[int, BadDocument] = {}
         self._messages: set[int] = set()
         """The lines that hold no reading, such as a driver's error."""
+        self._index: LineIndex | None = None
+        """Set after a whole pass, if each row has its date and its GPU without the earlier rows."""
+        self._has_dates = True
         with self._located():
             self._delimiter, self._skipped, self._header, self._names = self._find_header()
             names = self._names
@@ -165,6 +170,15 @@ class LogTable:
     def _cells(self) -> Iterator[list[str]]:
         lines = islice(self._file.lines(), self._skipped, None)
         return _split(lines, self._delimiter, self._header)
+
+    def _numbered_cells(self, is_wanted: IsWanted | None) -> Iterator[tuple[int, list[str]]]:
+        """Return each line's number and cells, without the blocks that the index rules out."""
+        if self._index is None or is_wanted is None:
+            return enumerate(self._cells(), self._skipped + 1)
+        numbers = compress(range(self._skipped + 1, sys.maxsize), self._index.selectors(is_wanted))
+        lines = islice(self._file.lines(), self._skipped, None)
+        selected = compress(lines, self._index.selectors(is_wanted))
+        return zip(numbers, _split(selected, self._delimiter, self._header), strict=False)
 
     def _wide_columns(self) -> list[tuple[int, SeriesKey]]:
         """Return the position and series of each GPU column of a wide log; empty for a long log.
@@ -320,7 +334,7 @@ class LogTable:
                 "--gpus N or --columns gpu=NAME"
             )
 
-    def _rows(self) -> Iterator[tuple[int, str, list[str]]]:
+    def _rows(self, is_wanted: IsWanted | None = None) -> Iterator[tuple[int, str, list[str]]]:
         """Yield each row's time, node and cells. The node is empty if the row names none.
 
         Repeated headers are skipped. A row of data that cannot be parsed is recorded with `_skip`,
@@ -333,7 +347,8 @@ class LogTable:
         is_one_node = self._node is None and not {"series", "uuid"} & {*self._names}
         latest_ms: dict[str, int] = {}
         rows_by_series: Counter[tuple[str, ...]] = Counter()
-        for line, cells in enumerate(self._cells(), self._skipped + 1):
+        index = None if self._index else LineIndex()
+        for line, cells in self._numbered_cells(is_wanted):
             if not any(cells):
                 continue
             # Remove the `NODE: ` prefix of pdsh or clush.
@@ -343,8 +358,9 @@ class LogTable:
                 is_after_header = True
                 continue
             self._line = line
-            self._last_line = max(line, self._last_line)
-            if len(cells) < width or any(cells[width:]):
+            if line > self._last_line:
+                self._last_line = line
+            if len(cells) != width and (len(cells) < width or any(cells[width:])):
                 if any(map(_is_number, cells)):
                     self._skip(BadDocument(f"has {len(cells)} cells, but the header has {width}"))
                 else:
@@ -354,7 +370,9 @@ class LogTable:
             if self._node is not None:
                 node = cells[self._node]
             if self._times:
-                text = " ".join([cells[column] for column in self._times])
+                text = cells[self._times[0]]
+                if len(self._times) > 1:  # a date and a time of day
+                    text += f" {cells[self._times[1]]}"
                 try:
                     at_ms = self._time(text, latest_ms.get(node))
                 except BadDocument as error:
@@ -367,14 +385,20 @@ class LogTable:
                 key = node, *(cells[column] for column in self._labels)
                 at_ms = self._counted_time(rows_by_series[key])
                 rows_by_series[key] = rows_by_series[key] + 1
-            if is_after_header and is_one_node and at_ms < latest_ms.get(node, 0):
+            if is_after_header and index and is_one_node and at_ms < latest_ms.get(node, 0):
                 raise BadDocument(
                     "starts again at an earlier time, as if several nodes' files were joined; "
                     "pass each with its own --file"
                 )
             is_after_header = False
             latest_ms[node] = at_ms
+            if index:
+                index.add(line - self._skipped - 1, at_ms)
             yield at_ms, node, cells
+        if index is None:  # an earlier pass has checked the whole log
+            return
+        if self._times and self._has_dates and not self._is_ordered:
+            self._index = index
         # A short log stays below `_TORN_COUNT_MAX` even if much of it is unreadable.
         if self._torn and 2 * len(self._torn) > row_count:
             self._refuse()
@@ -384,19 +408,18 @@ class LogTable:
         try:
             if self._options.time_format:
                 return _formatted_time(text, self._options.time_format)
-            if found := _SECONDS.fullmatch(text):  # one cached parse for each minute
-                with suppress(BadValue):
-                    within_ms = round(1000 * float(found[2]))
-                    if len(found[1]) > len("hh:mm:"):
-                        return parse_cell_time(f"{found[1]}00") + within_ms
-                    clock_ms = parse_cell_time(f"1970-01-01 {found[1]}00") + within_ms
-                    self.warnings["The logs have no dates, so they count from one day."] = None
-                    # A clock that goes back by over two hours has passed midnight.
-                    since = (
-                        latest_ms - _DAY_MS // 12 if latest_ms else self._options.undated_start_ms
-                    )
-                    return since + (clock_ms - since) % _DAY_MS
-            return parse_cell_time(text)
+            minute, _, seconds = text.rpartition(":")
+            within_ms = _within_minute_ms(seconds)
+            if within_ms is None or (minute_ms := _minute_ms(minute)) is None:
+                return parse_cell_time(text)
+            at_ms = minute_ms + within_ms
+            if len(minute) > _CLOCK_LENGTH:
+                return at_ms
+            self._has_dates = False
+            self.warnings["The logs have no dates, so they count from one day."] = None
+            # A clock that goes back by over two hours has passed midnight.
+            since = latest_ms - _DAY_MS // 12 if latest_ms else self._options.undated_start_ms
+            return since + (at_ms - since) % _DAY_MS
         except BadValue as error:
             advice = "or pass --time-format, as in '%d/%m/%Y %H:%M:%S'"
             raise BadDocument(f"{shortened(text)!r} {error}, {advice}") from error
@@ -414,7 +437,7 @@ class LogTable:
         return self._options.undated_start_ms + rounds * interval_ms
 
     def readings(
-        self, is_wanted: Callable[[int], bool], *, only_draws: bool = False
+        self, is_wanted: IsWanted, *, only_draws: bool = False
     ) -> Iterator[tuple[SeriesKey, int, float]]:
         """Yield the series, time and watts of each cell at the wanted times."""
 
@@ -431,7 +454,7 @@ class LogTable:
         """By node: the time of its previous row, and the rows so far in the present round."""
         position = ""
         with self._located():
-            for at_ms, node, cells in self._rows():
+            for at_ms, node, cells in self._rows(is_wanted):
                 # Without a GPU column, the GPU's index is the row's position within its round.
                 if self._is_ordered:
                     before_ms, count = latest.get(node, (at_ms, 0))
@@ -440,7 +463,7 @@ class LogTable:
                     size = self._options.gpu_count or self.round_sizes.get(node, _GPUS_MAX)
                     position = str(count % size)
                     latest[node] = (at_ms, count + 1)
-                if is_wanted(at_ms):
+                if is_wanted(at_ms, at_ms):
                     for column, key in series(node, position, *[cells[at] for at in self._labels]):
                         try:
                             if cells[column]:
@@ -506,9 +529,11 @@ def _split(lines: Iterable[str], delimiter: str, keys: Sequence[str] | None) -> 
             yield [prefix + cell for cell in cells[:1]] + cells[1:]
     else:
         # The open quote of a torn line would swallow the following lines.
-        closed = (_TORN_LINE if line.count('"') % 2 else line for line in lines)
+        closed = (
+            _TORN_LINE if line.count('"') % 2 else line.replace("\xa0", " ") for line in lines
+        )
         for cells in csv.reader(closed, delimiter=delimiter, skipinitialspace=True):
-            yield [cell.replace("\xa0", " ").strip() for cell in cells]
+            yield list(map(str.strip, cells))
 
 
 def quantity_of(key: SeriesKey) -> Quantity:
@@ -538,6 +563,23 @@ def _is_number(cell: str) -> bool:
         return not math.isnan(parse_cell_watts(cell))
     except BadValue:
         return False
+
+
+@lru_cache(maxsize=1 << 12)
+def _within_minute_ms(seconds: str) -> int | None:
+    return round(1000 * float(seconds)) if _SECONDS.fullmatch(seconds) else None
+
+
+@lru_cache(maxsize=1 << 11)
+def _minute_ms(text: str) -> int | None:
+    """Parse a time without its seconds, once for all its rows. A time of day counts from 0."""
+    if not re.search(r"\d:\d\d$", text):
+        return None
+    date = "" if len(text) > _CLOCK_LENGTH else "1970-01-01 "
+    try:
+        return parse_cell_time(f"{date}{text}:00")
+    except BadValue:
+        return None
 
 
 @lru_cache(maxsize=16)

@@ -65,7 +65,7 @@ class LogSource:
         period_ms: tuple[int, int],
         on_progress: Callable[[str], None],
     ) -> None:
-        self._period = range(period_ms[0], period_ms[1] + 1)
+        self._since_ms, self._until_ms = period_ms
         self._on_progress = on_progress
         tables = [LogTable(file, options) for file in files]
         self._scans = {table: self._scan(table) for table in tables}
@@ -77,12 +77,15 @@ class LogSource:
 
     @staticmethod
     def _has_rows(tables: Sequence[LogTable]) -> bool:
-        return any(next(table.readings(lambda _: True), None) for table in tables)
+        return any(next(table.readings(lambda *_: True), None) for table in tables)
+
+    def _overlaps_period(self, first_ms: int, last_ms: int) -> bool:
+        return self._since_ms <= last_ms and first_ms <= self._until_ms
 
     def _scan(self, table: LogTable) -> dict[SeriesKey, _Scanned]:
         """Make the first pass over a log, and note what may make its series misleading."""
         scans: dict[SeriesKey, _Scanned] = {}
-        readings = table.readings(self._period.__contains__, only_draws=True)
+        readings = table.readings(self._overlaps_period, only_draws=True)
         for count, (key, at_ms, watts) in enumerate(readings):
             if count % _PROGRESS_READINGS == 0:
                 self._on_progress(f"reading {table.path}: {count:,} readings")
@@ -182,11 +185,11 @@ class LogSource:
         window_ms = window_ms_for(round(median_low(gaps or [0]), -3))
         starts = windows_of(tracks, len(gpus), window_ms)
 
-        def is_wanted(at_ms: int) -> bool:
-            started_count = bisect_right(starts, at_ms)
-            if not started_count:
+        def is_wanted(first_ms: int, last_ms: int) -> bool:
+            started_count = bisect_right(starts, last_ms)
+            if not started_count or first_ms >= starts[started_count - 1] + window_ms:
                 return False
-            return at_ms < starts[started_count - 1] + window_ms and at_ms in self._period
+            return self._overlaps_period(first_ms, last_ms)
 
         # The second pass keeps at most one sample per `STEP_MS_MIN` of each series.
         for table in tables:

@@ -16,6 +16,8 @@ Labels = Mapping[str, str]
 class Quantity(Enum):
     """What a series holds."""
 
+    __hash__ = object.__hash__  # that of `Enum` is slow, and every reading of a log needs it
+
     DRAW = auto()
     LIMIT = auto()
     LOWEST_LIMIT = auto()

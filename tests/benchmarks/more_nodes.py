@@ -74,8 +74,7 @@ def tally_work(trace, limits):
                 served = min(1, *(limit[gpu] / wanted[gpu] for gpu in gpus))
                 jobs[f"{name} {unused_count[name]}"] = work, served
         if at >= demand_score.WARM_UP_SECONDS:
-            for job, (work, served) in jobs.items():
-                tally.add(job, work, served)
+            tally.add(jobs)
             tally.end_step()
     return tally
 

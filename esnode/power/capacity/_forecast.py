@@ -10,6 +10,7 @@ from typing import NamedTuple
 
 from cluster.rack.units import WATTS_MAX
 from esnode.power.capacity._domain_part import Setting, in_node_watts
+from esnode.power.capacity._prediction_cache import PredictionCache
 from esnode.power.capacity._premises import lifted, with_load, with_meters
 from esnode.power.capacity.model import Prediction, _work_watts
 from esnode.power.capacity.rack import (
@@ -33,14 +34,21 @@ class Gain(NamedTuple):
 
 
 def forecast(
-    setting: Setting, demands: Demands, *, added: int = 0, fixed_setting: Setting | None = None
+    setting: Setting,
+    demands: Demands,
+    *,
+    added: int = 0,
+    fixed_setting: Setting | None = None,
+    cache: PredictionCache | None = None,
 ) -> "Forecast":
     """Forecast this demand under a budget, with `added` more nodes like the known ones.
 
     `fixed_setting` replaces `setting` for limits that cannot follow the load. In a row, those can
     count only on the part that the rack gets while all racks are busy.
     """
-    return Forecast(in_node_watts(setting), demands, added, in_node_watts(fixed_setting or setting))
+    return Forecast(
+        in_node_watts(setting), demands, added, in_node_watts(fixed_setting or setting), cache
+    )
 
 
 @dataclass(frozen=True)
@@ -55,6 +63,7 @@ class Forecast:
     demands: Demands
     added: int
     fixed_setting: Setting
+    cache: PredictionCache | None = None
 
     @cached_property
     def now(self) -> Prediction:
@@ -96,7 +105,14 @@ class Forecast:
             return self.tuned
         demands = with_meters(self.demands)
         with_peak = predict_rack(
-            layout, budget_watts, demands, self.added, peak_watts, is_static=True, knows_demand=True
+            layout,
+            budget_watts,
+            demands,
+            self.added,
+            peak_watts,
+            is_static=True,
+            knows_demand=True,
+            cache=self.cache,
         )
         return _faster(self.tuned, with_peak)
 
@@ -147,13 +163,15 @@ class Forecast:
         if not self.has_gpus:
             return UNKNOWN
         layout, budget_watts, peak_watts = self.setting
-        return predict_rack(layout, budget_watts, demands, self.added, peak_watts)
+        return predict_rack(layout, budget_watts, demands, self.added, peak_watts, cache=self.cache)
 
     def _fixed(self, demands: Demands, budget_watts: int, peak_watts: int | None) -> Prediction:
         if not self.has_gpus:
             return UNKNOWN
         layout = self.fixed_setting.layout
-        return predict_rack(layout, budget_watts, demands, self.added, peak_watts, is_static=True)
+        return predict_rack(
+            layout, budget_watts, demands, self.added, peak_watts, is_static=True, cache=self.cache
+        )
 
 
 def gain_over(ours: Prediction, theirs: Prediction) -> Gain | None:

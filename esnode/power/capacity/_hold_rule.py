@@ -15,4 +15,6 @@ def held_demand(held_watts: _Watts, recent_watts: _Watts, tuned_watts: _Watts | 
     otherwise. The caps total at most the peak, so a held cap is one that no borrower can use. Only
     the recent demand is therefore held above that cap.
     """
-    return held_watts if tuned_watts is None else max(recent_watts, tuned_watts)
+    if tuned_watts is None:
+        return held_watts
+    return recent_watts if recent_watts > tuned_watts else tuned_watts

@@ -11,7 +11,6 @@ A capacity report predicts the speed of a rack's recorded work under five *metho
 A node's *reserve* is the power set aside for its parts that cannot be capped, such as fans.
 """
 
-from bisect import bisect_left
 from collections.abc import Callable
 from functools import partial
 from math import inf
@@ -20,7 +19,8 @@ from cluster.base.structs import replace
 from cluster.rack.ledger.commands import SLOTS_MAX
 from cluster.rack.ledger.layout import Layout
 from esnode.power.capacity._forecast import Gain, gain_over
-from esnode.power.capacity.comparison import Comparison, Method
+from esnode.power.capacity._prediction_cache import PredictionCache
+from esnode.power.capacity.comparison import Comparison, Method, _count_until
 from esnode.power.capacity.model import NodeDemand, Prediction
 from esnode.power.capacity.rack import Demands, empty_slot_count
 
@@ -44,13 +44,14 @@ class Outlook(Comparison):
         peak_watts: int | None,
         demands: Demands,
         on_predict: Callable[[int], None] = lambda nodes: None,
+        cache: PredictionCache | None = None,
     ) -> None:
-        compare = partial(Comparison, layout, budget_watts, on_predict=on_predict)
+        compare = partial(Comparison, layout, budget_watts, on_predict=on_predict, cache=cache)
         if peak_watts is None:
             peak_watts = _propose_peak(
                 budget_watts, lambda watts: compare(watts, demands).predict("peak", 0)
             )
-        super().__init__(layout, budget_watts, peak_watts, demands, on_predict)
+        super().__init__(layout, budget_watts, peak_watts, demands, on_predict, cache)
         self.layout = layout
         self.demands = demands
         self.peak_watts = peak_watts
@@ -71,7 +72,7 @@ class Outlook(Comparison):
         if is_too_slow(0):
             return 0
         room = SLOTS_MAX - len(self.layout.slots) + empty_slot_count(self.layout)
-        return bisect_left(range(1, room + 1), True, key=is_too_slow)
+        return _count_until(is_too_slow, range(1, room + 1))
 
     def best_method(self) -> Method | None:
         """Return the set-up that beats tuned static caps, if any.

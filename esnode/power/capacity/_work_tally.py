@@ -6,7 +6,8 @@ uncapped speed.
 """
 
 from collections import defaultdict
-from math import ceil
+from collections.abc import Mapping
+from math import ceil, floor
 
 from esnode.readings._speed_curves import Points
 from esnode.readings.interpolation import interpolate
@@ -15,6 +16,21 @@ BUSIEST_RATIO = 0.05
 """The part of the time, with the highest demand, that counts as the busiest period."""
 _BINS = 500
 """The curves are nearly straight within so small a part of the demand."""
+
+
+class _Bin:
+    """The work of which about the same part is served."""
+
+    def __init__(self, speed: float) -> None:
+        self.speed = speed
+        self.work = 0.0
+        self.served_work = 0.0
+
+
+class _JobWork:
+    def __init__(self) -> None:
+        self.work = 0.0
+        self.done = 0.0
 
 
 class WorkTally:
@@ -26,11 +42,8 @@ class WorkTally:
 
     def __init__(self, curve: Points) -> None:
         self._curve = curve
-        self._speeds: dict[int, float] = {}
-        self._work_by_bin: defaultdict[int, float] = defaultdict(float)
-        self._served_by_bin: defaultdict[int, float] = defaultdict(float)
-        self._work_by_job: defaultdict[str | int, float] = defaultdict(float)
-        self._done_by_job: defaultdict[str | int, float] = defaultdict(float)
+        self._bins: dict[int, _Bin] = {}
+        self._jobs: defaultdict[str | int, _JobWork] = defaultdict(_JobWork)
         self._steps: list[tuple[float, float]] = []
         """The work demanded and done at each step."""
         self._done_on_own_curves = 0.0
@@ -38,14 +51,16 @@ class WorkTally:
         self._step_done = 0.0
         self.work = 0.0
 
-    def add(self, job: str | int, work: float, served: float) -> None:
-        """Add work of a job to the present step."""
-        bin_number = int(_BINS * served)
-        self._work_by_bin[bin_number] += work
-        self._served_by_bin[bin_number] += work * served
-        if bin_number not in self._speeds:
-            self._speeds[bin_number] = interpolate(self._curve, served)
-        self._count(job, work, work * self._speeds[bin_number])
+    def add(self, jobs: Mapping[str | int, tuple[float, float]]) -> None:
+        """Add each job's work, and the part that is served, to the present step."""
+        for job, (work, served) in jobs.items():
+            number = floor(_BINS * served)
+            if number not in self._bins:
+                self._bins[number] = _Bin(interpolate(self._curve, served))
+            work_bin = self._bins[number]
+            work_bin.work += work
+            work_bin.served_work += work * served
+            self._count(job, work, work * work_bin.speed)
 
     def add_at_speed(self, job: str | int, work: float, speed: float) -> None:
         """Add work of a job that has its own curve, and so the same speed on all others."""
@@ -53,8 +68,9 @@ class WorkTally:
         self._count(job, work, work * speed)
 
     def _count(self, job: str | int, work: float, done: float) -> None:
-        self._work_by_job[job] += work
-        self._done_by_job[job] += done
+        total = self._jobs[job]
+        total.work += work
+        total.done += done
         self._step_work += work
         self._step_done += done
 
@@ -67,8 +83,8 @@ class WorkTally:
     def speed_ratio(self, curve: Points) -> float:
         """Return the speed of all work on a curve."""
         done = sum(
-            work * interpolate(curve, self._served_by_bin[number] / work)
-            for number, work in self._work_by_bin.items()
+            work_bin.work * interpolate(curve, work_bin.served_work / work_bin.work)
+            for work_bin in self._bins.values()
         )
         return (done + self._done_on_own_curves) / self.work
 
@@ -81,7 +97,7 @@ class WorkTally:
     @property
     def job_speed_ratios(self) -> dict[str | int, float]:
         """The speed of each job."""
-        return {job: self._done_by_job[job] / work for job, work in self._work_by_job.items()}
+        return {job: total.done / total.work for job, total in self._jobs.items()}
 
     @property
     def worst_job_speed_ratio(self) -> float:

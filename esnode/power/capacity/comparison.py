@@ -11,6 +11,7 @@ from cluster.rack.ledger.commands import SLOTS_MAX
 from cluster.rack.ledger.layout import Layout
 from esnode.power.capacity._domain_part import Setting
 from esnode.power.capacity._forecast import UNKNOWN, Forecast, forecast
+from esnode.power.capacity._prediction_cache import PredictionCache
 from esnode.power.capacity.model import Prediction
 from esnode.power.capacity.rack import (
     Demands,
@@ -36,12 +37,14 @@ class Comparison:
         peak_watts: int | None,
         demands: Demands,
         on_predict: Callable[[int], None] = lambda nodes: None,
+        cache: PredictionCache | None = None,
     ) -> None:
         self._layout = layout
         self._demands = demands
         self._budget_watts = budget_watts
         self._peak_watts = peak_watts
         self._on_predict = on_predict
+        self._cache = cache or PredictionCache()
         self._rough_demands = thinned(demands, _ROUGH_GPU_STEPS)
         self._node_count = len(node_slots(layout))
         self._forecasts: dict[tuple[int, int | None], Forecast] = {}
@@ -67,6 +70,7 @@ class Comparison:
                 Setting(self._layout, self._budget_watts, peak_watts),
                 self._rough_demands if added else self._demands,
                 added=added,
+                cache=self._cache,
             )
         return self._forecasts[added, peak_watts]
 
@@ -85,4 +89,17 @@ class Comparison:
                 self.predict(method, nodes - self._node_count).speed_ratio or 0
             ) < FULL_SPEED_RATIO
 
-        return bisect_left(range(1, SLOTS_MAX + 1), True, key=is_too_slow)
+        # A prediction for fewer nodes replays several groups, so stay near the present number.
+        present = self._node_count
+        if is_too_slow(present):
+            fewer = range(present - 1, 0, -1)
+            return len(fewer) - _count_until(lambda nodes: not is_too_slow(nodes), fewer)
+        return present + _count_until(is_too_slow, range(present + 1, SLOTS_MAX + 1))
+
+
+def _count_until(is_reached: Callable[[int], bool], values: range) -> int:
+    """Count the values before `is_reached` becomes true. The search is quickest if they are few."""
+    end = 1
+    while end <= len(values) and not is_reached(values[end - 1]):
+        end *= 2
+    return bisect_left(values, True, end // 2, min(end - 1, len(values)), key=is_reached)

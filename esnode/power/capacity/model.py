@@ -14,13 +14,15 @@ speed.
 
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
-from itertools import accumulate, islice, repeat
+from itertools import accumulate, islice, pairwise, repeat
 from math import inf
+from operator import add, sub
 from statistics import fmean, median
 from typing import NamedTuple
 
 from cluster.base.structs import dataclass, replace
 from cluster.rack.regulator import _BUSY_ROOM_RATIO_MIN
+from esnode.power.capacity._elementwise import at_least, at_most, maxima, minima
 from esnode.power.capacity._hold_rule import held_demand
 from esnode.power.capacity._thinned_steps import record_of
 from esnode.power.capacity._work_tally import WorkTally
@@ -138,9 +140,10 @@ class Prediction:
 
 
 class _Allocation(NamedTuple):
-    """Each GPU's demand at one step, and the limit that it gets for it."""
+    """Each GPU's demand at one step, the limit that it asks for, and the limit that it gets."""
 
     steps: Sequence[DemandStep]
+    asked: list[float]
     limits: list[float]
 
 
@@ -161,7 +164,8 @@ class _StepLimits(NamedTuple):
 
 def _work_watts(gpu: GpuDemand, step: DemandStep) -> float:
     """Return the part of a GPU's demand that does work."""
-    return max(0.0, step.watts - _IDLE_RATIO * gpu.highest_watts)
+    watts = step.watts - _IDLE_RATIO * gpu.highest_watts
+    return watts if watts > 0.0 else 0.0
 
 
 def predict(
@@ -207,6 +211,8 @@ class _Budget:
         """The positions of this budget's GPUs among all GPUs."""
         gpus = [gpu for node in nodes for gpu in node.gpus]
         self._gpus = gpus
+        self._lowest = [gpu.lowest_watts for gpu in gpus]
+        self._highest = [gpu.highest_watts for gpu in gpus]
 
         # `_bases` are the GPUs' limits at their nodes' floors, and `_pool` the watts to add to
         # them.
@@ -224,16 +230,18 @@ class _Budget:
             ceiling = _water_level(equal, self._metered_pool)
             self.tuned = [min(limit, ceiling) for limit in equal]
 
-    def lower(self, limits: list[float], all_steps: Sequence[DemandStep]) -> None:
-        """Lower the limits of this budget's GPUs until the budget holds."""
+    def lower(self, limits: list[float], all_steps: Sequence[DemandStep]) -> list[float]:
+        """Lower the limits of this budget's GPUs until it holds, and return what they asked for."""
         steps = [all_steps[column] for column in self.columns]
         ceilings = [limits[column] for column in self.columns]
-        allocated = _allocate(self._gpus, self._bases, steps, self._pool, self.tuned, ceilings)
+        asked = _wanted_limits(self._gpus, steps, self.tuned or [None] * len(steps))
+        allocated = _fill(self._bases, asked, self._highest, self._pool, ceilings)
         level = inf
         if self._metered_pool < inf:
-            draws = [min(step.watts, limit) for step, limit in zip(steps, allocated, strict=True)]
+            draws = minima([step.watts for step in steps], allocated)
             level = _water_level(draws, self._regulated_pool)
         self._apply(limits, allocated, level)
+        return asked
 
     def lower_fixed(self, limits: list[float], *, knows_demand: bool) -> None:
         """Lower fixed limits until the budget holds at full load, or else for the known demand."""
@@ -247,8 +255,11 @@ class _Budget:
         self._apply(limits, allocated, level)
 
     def _apply(self, limits: list[float], allocated: Sequence[float], level: float) -> None:
-        for column, gpu, limit in zip(self.columns, self._gpus, allocated, strict=True):
-            limits[column] = min(limits[column], limit, max(gpu.lowest_watts, level))
+        if level < inf:
+            allocated = minima(allocated, at_least(self._lowest, level))
+        for column, limit in zip(self.columns, allocated, strict=True):
+            if limit < limits[column]:
+                limits[column] = limit
 
 
 def _budgets(
@@ -296,7 +307,7 @@ def _level_for_every_minute(
     if not records or sum(limits) <= pool:
         return inf
     draws = [
-        [min(step.watts, limit) for step in record]
+        at_most([step.watts for step in record], limit)
         for record, limit in zip(records, limits, strict=True)
     ]
     rows = list(zip(*draws, strict=True))
@@ -305,7 +316,7 @@ def _level_for_every_minute(
     level = inf
     # Fit the busiest minute. Under that lower level, another minute may be the busiest.
     while True:
-        totals = [0.0, *accumulate(sum(map(min, row, repeat(level))) for row in rows)]
+        totals = [0.0, *accumulate(sum(at_most(row, level)) for row in rows)]
         minutes = [end - start for start, end in zip(totals, totals[count:], strict=False)]
         first = minutes.index(max(minutes))
         busiest = [watts for row in rows[first : first + count] for watts in row]
@@ -321,25 +332,28 @@ def _limits_by_step(
     """Yield the most that each GPU may draw, at each step of the demand."""
     gpus = [gpu for node in nodes for gpu in node.gpus]
     budgets = _budgets(nodes, shared_watts, metered_watts)
-
-    def limits_for(steps: Sequence[DemandStep]) -> list[float]:
-        limits = [gpu.ceiling_watts for gpu in gpus]
-        for budget in budgets:
-            budget.lower(limits, steps)
-        return limits
-
     tuned = _lowest_tuned_limits(budgets, len(gpus))
+    ceilings = [gpu.ceiling_watts for gpu in gpus]
+    delay = _RaiseDelay(nodes, tuned)
+
+    def allocation_for(steps: Sequence[DemandStep]) -> _Allocation:
+        limits = ceilings.copy()
+        for budget in budgets:
+            asked = budget.lower(limits, steps)
+        if len(budgets) > 1:  # each has its own tuned caps
+            asked = _wanted_limits(gpus, steps, tuned)
+        return _Allocation(steps, asked, limits)
+
     records = [record_of(gpu.steps) for gpu in gpus]
     positions = records[0].positions if records else ()
     before = before_position = None
     for position, *steps in zip(positions, *(gpu.steps for gpu in gpus), strict=True):
-        after = _Allocation(steps, limits_for(steps))
-        late_ratio = max(step.late_ratio for step in steps) if position else 0.0
+        after = allocation_for(steps)
+        late_ratio = max([step.late_ratio for step in steps]) if position else 0.0
         if late_ratio:
             if before is None or before_position != position - 1:  # thinning left that step out
-                earlier_steps = [record.steps[position - 1] for record in records]
-                before = _Allocation(earlier_steps, limits_for(earlier_steps))
-            yield _StepLimits(after.limits, _early_limits(nodes, tuned, before, after), late_ratio)
+                before = allocation_for([record.steps[position - 1] for record in records])
+            yield _StepLimits(after.limits, delay.early_limits(before, after), late_ratio)
         else:
             yield _StepLimits(after.limits)
         before, before_position = after, position
@@ -354,56 +368,62 @@ def _lowest_tuned_limits(budgets: Sequence[_Budget], gpu_count: int) -> list[flo
     return lowest
 
 
-def _early_limits(
-    nodes: Sequence[NodeDemand],
-    tuned: Sequence[float | None],
-    before: _Allocation,
-    after: _Allocation,
-) -> list[float]:
-    """Return the limits while watts are on their way between the nodes.
+class _RaiseDelay:
+    """The limits while watts are on their way between the nodes."""
 
-    A node that gives watts has already lowered its cap, and a node that receives them still divides
-    what it had. A job resumes at its previous limit. Under a peak, it can count only on the limit
-    that it had asked for, which is at least the tuned cap.
-    """
-    limits = []
-    end = 0
-    for node in nodes:
-        own = slice(end, end + len(node.gpus))
-        end = own.stop
-        asked = _wanted_limits(node.gpus, before.steps[own], tuned[own])
-        cap_watts = _dependable_watts(node.gpus, asked, before.limits[own])
-        divided = after.limits[own]
-        if cap_watts < sum(divided):
-            lowest = [gpu.lowest_watts for gpu in node.gpus]
-            wanted = _wanted_limits(node.gpus, after.steps[own], tuned[own])
-            divided = _fill(node.gpus, lowest, wanted, cap_watts - sum(lowest), divided)
-        for limit, step, previous_limit, asked_watts, tuned_watts in zip(
-            divided, before.steps[own], before.limits[own], asked, tuned[own], strict=True
+    def __init__(self, nodes: Sequence[NodeDemand], tuned: Sequence[float | None]) -> None:
+        gpus = [gpu for node in nodes for gpu in node.gpus]
+        self._tuned = tuned
+        self._lowest = [gpu.lowest_watts for gpu in gpus]
+        self._highest = [gpu.highest_watts for gpu in gpus]
+        self._reachable = [min(gpu.highest_watts, gpu.ceiling_watts) for gpu in gpus]
+        edges = accumulate((len(node.gpus) for node in nodes), initial=0)
+        self._node_columns = [slice(start, end) for start, end in pairwise(edges)]
+
+    def early_limits(self, before: _Allocation, after: _Allocation) -> list[float]:
+        """Return the limits at the start of the step `after`.
+
+        A job resumes at its previous limit. Under a peak, it can count only on the limit that it
+        had asked for, which is at least the tuned cap.
+        """
+        limits = self._divided_caps(before, after)
+        for column, (step, asked_watts, resumed_watts, tuned_watts) in enumerate(
+            zip(before.steps, before.asked, before.limits, self._tuned, strict=True)
         ):
-            resumed_watts = previous_limit
             if tuned_watts is not None:
-                resumed_watts = max(tuned_watts, min(previous_limit, asked_watts))
-            limits.append(min(limit, resumed_watts) if step.has_process else limit)
-    return limits
+                if resumed_watts > asked_watts:
+                    resumed_watts = asked_watts
+                if resumed_watts < tuned_watts:
+                    resumed_watts = tuned_watts
+            if resumed_watts < limits[column] and step.has_process:
+                limits[column] = resumed_watts
+        return limits
+
+    def _divided_caps(self, before: _Allocation, after: _Allocation) -> list[float]:
+        """A node that gives watts has lowered its cap. A receiver still divides what it had."""
+        used = minima(before.limits, maxima(self._lowest, before.asked))
+        limits = after.limits.copy()
+        for own in self._node_columns:
+            cap_watts = _dependable_watts(
+                sum(before.limits[own]), sum(used[own]), sum(self._reachable[own])
+            )
+            if cap_watts < sum(limits[own]):
+                lowest = self._lowest[own]
+                pool = cap_watts - sum(lowest)
+                limits[own] = _fill(lowest, after.asked[own], self._highest[own], pool, limits[own])
+        return limits
 
 
-def _dependable_watts(
-    gpus: Sequence[GpuDemand], wanted: Sequence[float], limits: Sequence[float]
-) -> float:
+def _dependable_watts(limits_watts: float, used_watts: float, reachable_watts: float) -> float:
     """Return the sum of a node's limits that a rise in its demand can count on.
 
     Agents spread spare watts late, and lose them to any burst elsewhere. Those watts therefore
     count in proportion to how plentiful they are: in full once every GPU is at its maximum.
     """
-    used_watts = sum(
-        min(limit, max(gpu.lowest_watts, watts))
-        for gpu, watts, limit in zip(gpus, wanted, limits, strict=True)
-    )
-    spare_watts = sum(limits) - used_watts
-    room_watts = sum(min(gpu.highest_watts, gpu.ceiling_watts) for gpu in gpus) - used_watts
+    spare_watts = limits_watts - used_watts
+    room_watts = reachable_watts - used_watts
     if spare_watts >= room_watts:
-        return sum(limits)
+        return limits_watts
     return used_watts + spare_watts * spare_watts / room_watts
 
 
@@ -421,6 +441,8 @@ def _score(nodes: Sequence[NodeDemand], limits_by_step: Iterable[_StepLimits]) -
     weighted_draw = 0.0
     all_steps = zip(*(gpu.steps for gpu in gpus), strict=True)
     for steps, (settled, early, early_ratio) in zip(all_steps, limits_by_step, strict=True):
+        if early == settled:
+            early_ratio = 0.0
         for limits, time_ratio in ((early, early_ratio), (settled, 1 - early_ratio)):
             if time_ratio:
                 weighted_draw += _add_work(tally, gpus, steps, limits, time_ratio)
@@ -450,22 +472,27 @@ def _add_work(
     # By job: its work, and the smallest fraction of demand that any of its GPUs may draw.
     jobs: dict[str | int, tuple[float, float]] = {}
     own_speeds: dict[str | int, float] = {}
-    for index, (gpu, step) in enumerate(zip(gpus, steps, strict=True)):
-        work = time_ratio * (step.watts - _IDLE_RATIO * gpu.highest_watts)
-        if work > 0:
-            draw = min(step.watts, limits[index])
-            # A job runs at the pace of its slowest GPU. A GPU without a job stands alone.
-            job = step.job or index
-            total, served = jobs.get(job, (0.0, 1.0))
-            jobs[job] = total + work, min(served, draw / step.watts)
-            weighted_draw += work * draw
-            if step.load in LOAD_CURVES:
-                own_speeds[job] = min(_gpu_speed(gpu, step, draw), own_speeds.get(job, 1.0))
-    for job, (work, served) in jobs.items():
-        if job in own_speeds:
-            tally.add_at_speed(job, work, own_speeds[job])
+    for index, step in enumerate(steps):
+        watts = step.watts
+        work = time_ratio * (watts - _IDLE_RATIO * gpus[index].highest_watts)
+        if work <= 0.0:
+            continue
+        draw = watts if watts < limits[index] else limits[index]
+        served = draw / watts
+        weighted_draw += work * draw
+        # A job runs at the pace of its slowest GPU. A GPU without a job stands alone.
+        job = step.job or index
+        if job in jobs:
+            total, least = jobs[job]
+            jobs[job] = total + work, served if served < least else least
         else:
-            tally.add(job, work, served)
+            jobs[job] = work, served
+        if step.load in LOAD_CURVES:
+            own_speeds[job] = min(_gpu_speed(gpus[index], step, draw), own_speeds.get(job, 1.0))
+    for job, speed in own_speeds.items():
+        work, _ = jobs.pop(job)
+        tally.add_at_speed(job, work, speed)
+    tally.add(jobs)
     return weighted_draw
 
 
@@ -558,7 +585,8 @@ def _allocate(
     present demand. Under a peak, `tuned` has the GPUs' tuned static caps.
     """
     wanted = _wanted_limits(gpus, steps, tuned or [None] * len(gpus))
-    return _fill(gpus, bases, wanted, pool, ceilings or [gpu.ceiling_watts for gpu in gpus])
+    highest = [gpu.highest_watts for gpu in gpus]
+    return _fill(bases, wanted, highest, pool, ceilings or [gpu.ceiling_watts for gpu in gpus])
 
 
 def _wanted_limits(
@@ -570,16 +598,15 @@ def _wanted_limits(
         recent_watts = step.expected_watts if step.recent_watts is None else step.recent_watts
         kept_watts = tuned_watts if step.has_process else None
         reserve_watts = gpu.reserve_watts if tuned_watts is None else gpu.peak_reserve_watts
-        wanted.append(
-            max(reserve_watts, held_demand(step.expected_watts, recent_watts, kept_watts))
-        )
+        held_watts = held_demand(step.expected_watts, recent_watts, kept_watts)
+        wanted.append(held_watts if held_watts > reserve_watts else reserve_watts)
     return wanted
 
 
 def _fill(
-    gpus: Sequence[GpuDemand],
     bases: Sequence[float],
     expected: Sequence[float],
+    highest: Sequence[float],
     pool: float,
     ceilings: Sequence[float],
 ) -> list[float]:
@@ -588,13 +615,10 @@ def _fill(
 
     # The first round fills up to the expected demand, and the second up to the GPUs' maximum. In
     # each, a GPU gets its need or the common `level`, whichever is lower.
-    for targets in (expected, [gpu.highest_watts for gpu in gpus]):
-        needs = [
-            max(0.0, min(target, ceiling) - limit)
-            for ceiling, target, limit in zip(ceilings, targets, limits, strict=True)
-        ]
+    for targets in (expected, highest):
+        needs = at_least(map(sub, minima(targets, ceilings), limits), 0.0)
         level = _water_level(needs, pool)
-        limits = [limit + min(need, level) for limit, need in zip(limits, needs, strict=True)]
+        limits = list(map(add, limits, needs if level == inf else at_most(needs, level)))
         pool -= sum(needs)
         if pool <= 0:
             break
@@ -610,9 +634,12 @@ def _limit_at_floor(node: NodeDemand, gpu: GpuDemand) -> float:
 
 def _water_level(needs: Sequence[float], pool: float) -> float:
     """Return the most that any need gets if `pool` is shared equally; infinite if all fit."""
-    ordered = sorted(need for need in needs if need > 0)
-    for served, need in enumerate(ordered):
-        if need * (len(ordered) - served) > pool:
-            return pool / (len(ordered) - served)
+    if sum(needs) <= pool:
+        return inf
+    waiting_count = len(needs)
+    for need in sorted(needs):
+        if need * waiting_count > pool and need > 0:
+            return pool / waiting_count
         pool -= need
+        waiting_count -= 1
     return inf

@@ -16,6 +16,7 @@ from cluster.base.ids import NodeId
 from cluster.base.structs import replace
 from cluster.rack.ledger.commands import Slot
 from cluster.rack.ledger.layout import Layout
+from esnode.power.capacity._prediction_cache import PredictionCache
 from esnode.power.capacity._thinned_steps import thinned_steps
 from esnode.power.capacity.demand import typical_meter
 from esnode.power.capacity.model import (
@@ -107,6 +108,7 @@ def predict_rack(
     *,
     is_static: bool = False,
     knows_demand: bool = False,
+    cache: PredictionCache | None = None,
 ) -> Prediction:
     """Predict the speed of a rack with `added` more nodes, or fewer if that is negative.
 
@@ -114,7 +116,9 @@ def predict_rack(
     meters its budget. With `knows_demand` as well, only each minute of this demand keeps it.
     """
     known = list(_known_nodes(layout, demands).values())
-    model = partial(predict, is_static=is_static, knows_demand=knows_demand)
+    model = partial(
+        cache.predict if cache else predict, is_static=is_static, knows_demand=knows_demand
+    )
     bounds = _shared_and_metered_watts(layout, budget_watts, peak_watts, added)
     return _predict_scaled(model, known, len(node_slots(layout)) + added, *bounds)
 

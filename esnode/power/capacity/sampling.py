@@ -89,4 +89,6 @@ def resample(
 def nearest(times: Sequence[int], instant: int) -> int:
     """Return the closest of the ascending times."""
     after = bisect_left(times, instant)
-    return min(times[max(0, after - 1) : after + 1], key=lambda time: abs(time - instant))
+    if after == len(times) or (after and instant - times[after - 1] <= times[after] - instant):
+        return times[after - 1]
+    return times[after]

@@ -11,6 +11,7 @@ set-up, and lists alternatives to it.
 import math
 import shlex
 from collections.abc import Callable, Mapping, Sequence
+from itertools import takewhile
 from typing import get_args
 
 from cluster.base.ids import NodeId
@@ -26,6 +27,7 @@ from esnode.power.capacity._outlook import (
     Outlook,
     calibrated,
 )
+from esnode.power.capacity._prediction_cache import PredictionCache
 from esnode.power.capacity._premises import lifted, with_meters
 from esnode.power.capacity._track import RackDraw
 from esnode.power.capacity.comparison import FULL_SPEED_RATIO, Comparison
@@ -98,9 +100,11 @@ def describe_capacity(
     instants_ms = max((reading.instants_ms for reading in readings.values()), key=len)
     draws = list(zip(instants_ms, uncapped_watts(layout, demands), strict=False))
     demands = dict(thinned(demands))
+    cache = PredictionCache()
 
     # An idle rack shows nothing about its demand, so assume that every GPU is busy.
-    is_idle = forecast(Setting(layout, budget_watts), demands).planned.speed_ratio is None
+    strict = forecast(Setting(layout, budget_watts), demands, cache=cache)
+    is_idle = strict.planned.speed_ratio is None
     if is_idle:
         demands = dict(at_full_load(demands))
     nodes = [
@@ -116,6 +120,7 @@ def describe_capacity(
         peak_watts,
         demands,
         lambda count: on_progress(f"predicting {count} nodes"),
+        cache,
     )
     busy = Comparison(layout, budget_watts, peak_watts, at_full_load(demands))
 
@@ -136,6 +141,7 @@ def describe_capacity(
         feeds,
         is_present,
         fallback_peak_watts,
+        cache,
     )
     fallback = None
     if fallback_watts:
@@ -204,12 +210,12 @@ def _describe_fallback(setting: Setting, demands: Demands, added: int) -> Fallba
 
 def _fitting(layout: Layout, budget_watts: int) -> list[int]:
     """Return the numbers of added nodes whose floors fit a budget."""
-    return [
-        count
-        for count in range(SLOTS_MAX)
-        if len((grown := with_room_for(layout, count)).slots) <= SLOTS_MAX
-        and grown.lowest_budget_watts <= budget_watts
-    ]
+
+    def fits(count: int) -> bool:
+        grown = with_room_for(layout, count)
+        return len(grown.slots) <= SLOTS_MAX and grown.lowest_budget_watts <= budget_watts
+
+    return list(takewhile(fits, range(SLOTS_MAX)))
 
 
 def _describe_sizes(
@@ -244,6 +250,7 @@ def _describe_outlook(
     feeds: Sequence[str],
     is_present: bool,
     fallback_peak_watts: int | None,
+    cache: PredictionCache,
 ) -> tuple[Outlook, CapacityOutlook]:
     """Predict the rack with the site's limits lifted, and then under other premises.
 
@@ -270,7 +277,12 @@ def _describe_outlook(
     ) -> Outlook:
         slots, nodes = calibrated(layout, node_demands, uncalibrated if is_calibrated else {})
         return Outlook(
-            slots, budget_watts, peak, nodes, lambda count: on_progress(f"predicting {count} nodes")
+            slots,
+            budget_watts,
+            peak,
+            nodes,
+            lambda count: on_progress(f"predicting {count} nodes"),
+            cache,
         )
 
     # Each alternative changes one premise of the main prediction.
