@@ -45,7 +45,7 @@ def test_damaged_log_only_raises_a_recording_error(form, at, length, text):
     data = data[:at] + text.encode() + data[at + length :]
     with suppress(RecordingError):
         table = LogTable(LogFile("log", lambda: io.BufferedReader(io.BytesIO(data))), LogOptions())
-        assert all(isinstance(watts, float) for _, _, watts in table.readings(lambda _: True))
+        assert all(isinstance(watts, float) for _, _, watts in table.readings(lambda *_: True))
 
 
 def log(busy_watts, steps=40):

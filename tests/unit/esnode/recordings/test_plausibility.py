@@ -85,7 +85,7 @@ def test_wide_log_with_full_labels_is_read(tmp_path, node_count):
 
     table = LogTable(LogFile(str(path), lambda: path.open("rb")), LogOptions())
 
-    assert len({key for key, _, _ in table.readings(lambda _: True)}) == 8 * node_count
+    assert len({key for key, _, _ in table.readings(lambda *_: True)}) == 8 * node_count
 
 
 def long_log(header, cells_at):
