@@ -108,7 +108,7 @@ nav:
           - Rules for temporary limits: reference/limit-rules.md
           - Freeze rules: reference/freeze-rules.md
           - Allocation rules for special workloads: reference/allocation-rules.md
-          - Feedback and lending under a peak: reference/peak-feedback.md
+          - Feedback under a peak: reference/peak-feedback.md
       - Meters:
           - Measuring a node's draw: reference/node-draw.md
           - Meter settings and protocols: reference/meter-protocols.md

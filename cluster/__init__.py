@@ -3,5 +3,10 @@
 from cluster import _aliases, _compat
 
 _compat.register(
-    _aliases.MODULES, _aliases.NAMES, _aliases.MEMBERS, _aliases.PARAMETERS, _aliases.FIELDS
+    _aliases.MODULES,
+    _aliases.NAMES,
+    _aliases.MEMBERS,
+    _aliases.PARAMETERS,
+    _aliases.FIELDS,
+    _aliases.RETIRED_METHODS,
 )

@@ -5,5 +5,6 @@ from cluster._aliases.members import MEMBERS
 from cluster._aliases.modules import MODULES
 from cluster._aliases.names import NAMES
 from cluster._aliases.parameters import PARAMETERS
+from cluster._aliases.retired_methods import RETIRED_METHODS
 
-__all__ = ("FIELDS", "MEMBERS", "MODULES", "NAMES", "PARAMETERS")
+__all__ = ("FIELDS", "MEMBERS", "MODULES", "NAMES", "PARAMETERS", "RETIRED_METHODS")

@@ -60,6 +60,7 @@ MODULES = {
     "cluster.rack.activation": "cluster.rack.enforcement_grade",
     "cluster.rack.adding": "cluster.rack.conservation",
     "cluster.rack.demand": "cluster._aliases._retired.demand",
+    "cluster.rack.loans": "cluster._aliases._retired.loans",
     "cluster.rack.throughput": "cluster._aliases._retired.throughput",
     "cluster.rack.ledger.book": "cluster.rack.ledger.state",
     "cluster.rack.ledger.book_wire": "cluster.rack.ledger.state_wire",

@@ -13,7 +13,7 @@ These only lower a cap below what the node's shares are worth:
 
 - `limit_schedule` and `limit_enforcer`: temporary limits, and the fallback that `_feeds` triggers.
 - `_confirmed`: the budget at which a silent member counts, and for which its peers compensate.
-- `continuous_budget`, `regulator` and `loans`: the mean draw under a peak.
+- `continuous_budget`, `regulator` and `_minute_account`: the mean draw under a peak.
 - `emergency`: the throttle after a `meter` has shown an overload.
 - `freeze`: static caps on an operator's command.
 

@@ -134,6 +134,8 @@ class NodeState:
     """None for agents before 0.7.0."""
     work: WorkDigest | None = None
     """None for agents before 0.7.0, and if the state has no room for it."""
+    pooled_draw_watts: float | None = None
+    """The draw by which the node regulates; None while it keeps within its own allowance."""
 
     def gpu_mean(self, values: "tuple[float | None, ...]") -> float | None:
         """The mean of one value over the GPUs that have it."""

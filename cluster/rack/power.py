@@ -19,7 +19,7 @@ Terms:
   caps: feedback also holds the node's mean draw, floor included, within its *allowance*.
 - A node is *parked* at its floor, with its gate closed, while a domain that must contain it does
   not.
-- A *loan* is energy that a node has left unused of its allowance, and gives to a peer (`loans`).
+- Nodes *pool* their allowances: each may use what the others leave unused (`_minute_account`).
 - After a restart, a ledger *checks for a rollback*: it asks its peers whether it is an old copy.
   Its cap cannot rise meanwhile, and falls to the floor if a peer has seen a later state. If two
   peers have, the ledger is *quarantined* permanently.
@@ -43,8 +43,8 @@ from cluster.rack._confirmed import Confirmations
 from cluster.rack._derating import Derating
 from cluster.rack._gangs import balanced_demand
 from cluster.rack._highest_draw import Maxima
-from cluster.rack._lending import Borrowing, divide_energy
 from cluster.rack._metered_current import MeteredCurrent
+from cluster.rack._minute_account import PooledDraw
 from cluster.rack._recent_caps import RecentCaps, ReportedCap
 from cluster.rack.actuator import Actuator
 from cluster.rack.continuous_budget import scaled_demand
@@ -77,8 +77,10 @@ DECIDE_SECONDS = 0.03
 """Delay that batches demand changes before rebalancing."""
 ROUNDS_MAX = 4
 """Iterations between actuator and ledgers. Two suffice unless changes overlap."""
-_LOAN_SECONDS = 30.0
-"""For this long after a loan, the cap follows the energy on offer, also in a pause."""
+_EXTRA_SECONDS = 30.0
+"""For this long after it could exceed its allowance, a node's cap may also rise in a pause."""
+_EXTRA_RATIO_MIN = 0.02
+"""A smaller part of the allowance is within the regulator's tolerance."""
 _OPENING_SECONDS_MAX = 2.0
 """After this long, a slow disk leaves a node that has no cap yet at its floor."""
 _UNCOVERED_SECONDS_MAX = 10.0
@@ -89,8 +91,7 @@ class RackPower:
     """Controls one node's share of rack power.
 
     It has one `PowerDomain` for each budget over the node, and one `Actuator` for the node's cap.
-    In a regulated domain, `MeanRegulator` and `Borrowing` decide how far the cap may exceed the
-    allowance.
+    In a regulated domain, `MeanRegulator` decides how far the cap may exceed the allowance.
 
     Each method that returns effects passes its input to these parts, and ends in `_settle`. That
     chooses the target cap, passes the resulting bound to the ledgers, and returns all queued
@@ -154,18 +155,19 @@ class RackPower:
         self._effects: list[Effect] = []
         self._trade_delay_seconds = decide_seconds
 
-        # Regulation of the mean draw, and loans
+        # Regulation of the mean draw
         self._regulator = MeanRegulator()
         self._draw_bound_watts: float | None = None
         self._has_first_cap = False
         """Whether a cap of this run has settled, or the last run's cap was kept."""
         self._resumed_cap_watts: int | None = None
         """The last run's cap above the floor, until the regulator has taken it over."""
-        self._loan_seconds = float("-inf")
-        """When loans last changed this node's draw notably."""
-        self._borrowing = Borrowing()
+        self._extra_seconds = -inf
+        """When the pool last changed this node's permitted draw notably."""
         self.may_lend = False
-        """Whether to lend unused allowance."""
+        """Whether to pool the allowance."""
+        self._pooled_draw_watts: float | None = None
+        """The draw to gossip; None while this node keeps within its own allowance."""
         self._floor_watts = 0
         self._floor_covered_seconds = inf
         """When the allowance last covered the floor, or did not need to."""
@@ -214,9 +216,7 @@ class RackPower:
         if isinstance(message, OverloadReport):
             domain.handle_overload(sender, message, now)
         elif isinstance(message, AllowanceLoan):
-            if domain.is_regulated:
-                self._borrowing.receive(self._regulated_domains, sender, message, now)
-            return []  # a loan changes nothing before the next reading, and a row sends many
+            return []  # only agents before 0.9.0 lend
         elif isinstance(message, RackReport):
             was_checking = domain.ledger.is_checking_rollback
             domain.handle_rack_report(sender, message, now)
@@ -278,7 +278,7 @@ class RackPower:
             is_parked=self._is_parked,
             budget_control=self.budget_control(now),
             allowance_watts=self._allowance_watts(),
-            borrowed_watts=max(0, round(self._borrowing.watts)),
+            borrowed_watts=self._borrowed_watts(),
         )
 
     @property
@@ -297,8 +297,8 @@ class RackPower:
             ceiling = domain.ceiling_watts(self._demand)
             if is_held_by_share:
                 return ceiling
-            borrowed_watts = max(0, round(self._borrowing.watts_in(domain_id)))
-            return self._busy_cap_watts(domain, ceiling, now, borrowed_watts)
+            extra_watts = max(0, round(self._extra_watts(domain)))
+            return self._busy_cap_watts(domain, ceiling, now, extra_watts)
 
         return min(sorted(self._domains), key=cap_watts)
 
@@ -368,6 +368,13 @@ class RackPower:
             else:
                 domain._recent_caps = RecentCaps()
 
+    def _record_draws(self, draws: Mapping[NodeId, PooledDraw]) -> None:
+        """Record the draws that the rack's other nodes have gossiped."""
+        for domain in self._regulated_domains:
+            for node_id, (watts, at_seconds) in draws.items():
+                if node_id != self._own:
+                    domain._record_draw(node_id, watts, at_seconds)
+
     def _derate(self, ratios: Mapping[PowerDomainId, float]) -> None:
         """Count this node's draw at these ratios, from the next demand on."""
         for domain_id, domain in self._domains.items():
@@ -381,7 +388,7 @@ class RackPower:
                 domain.rebalancer.add_observers({node: shares.get(node, 0) for node in peers})
 
     def set_lending(self, *, may_lend: bool) -> None:
-        """Allow or forbid loans of unused allowance."""
+        """Allow or forbid pooling this node's allowance with those of its peers."""
         self.may_lend = may_lend
 
     def set_leaving(self, *, is_leaving: bool) -> None:
@@ -673,26 +680,26 @@ class RackPower:
         demand = self._demand
         if self._unlisted_in in self._circuits:  # parked, perhaps until an operator acts
             return _at_most(demand, 0)
-        borrowed_watts = self._borrowing.watts_in(domain.domain_id)
+        own_extra_watts = self._extra_watts(domain)
         caps = []
         for other in self._domains.values():
             usable_watts = None if other is domain else other.usable_watts(demand)
             if usable_watts is None:
                 continue
-            # Loans from other racks are usable only as far as this domain's own shares cover them.
-            extra_watts = max(0, round(self._borrowing.watts_in(other.domain_id) - borrowed_watts))
+            # What other racks leave unused is usable only as far as this domain's shares cover it.
+            extra_watts = max(0, round(self._extra_watts(other) - own_extra_watts))
             caps.append(self._busy_cap_watts(other, usable_watts, now, extra_watts))
         return _at_most(demand, min(caps)) if caps else demand
 
     def _busy_cap_watts(
-        self, domain: PowerDomain, share_watts: int, now: float, borrowed_watts: int = 0
+        self, domain: PowerDomain, share_watts: int, now: float, extra_watts: int = 0
     ) -> int:
         """Return the cap that shares of this value give a busy node."""
         if not domain.is_regulated:
             return share_watts
         allowance = int(domain.allowance_ratio * (self._floor_watts + share_watts))
         slack = self._regulator.busy_slack_watts(allowance, now)
-        return min(share_watts, max(0, allowance + slack + borrowed_watts - self._floor_watts))
+        return min(share_watts, max(0, allowance + slack + extra_watts - self._floor_watts))
 
     def _resume_cap(self, in_force_watts: int) -> None:
         """Keep the cap that feedback had found before a restart of a few seconds."""
@@ -725,32 +732,49 @@ class RackPower:
         # What the node drew before its first cap is no debt. Repaying it would hold the node at its
         # lowest limits for half a minute.
         self._has_first_cap |= self._actuator.view(now).is_gate_open
-        if draw_watts is None or allowance is None or in_force is None or not self._has_first_cap:
+        if in_force is None or not self._has_first_cap:
+            draw_watts = None
+        regulated = self._regulated_domains
+        is_pooled = self.may_lend and regulated and all(domain._may_pool for domain in regulated)
+        self._pooled_draw_watts = draw_watts if is_pooled else None
+        for domain in regulated:
+            domain._account_for_draw(self._pooled_draw_watts, now)
+        if draw_watts is None or allowance is None or in_force is None:
             self._regulator.lose_meter()
-            self._borrowing.suspend()
         else:
-            own_watts = draw_watts - self._borrowing.watts
-            if self._borrowing.is_notable(allowance) and not self.may_lend:
-                self._loan_seconds = now
-            is_busy = self._demand.is_busy and now - self._loan_seconds > _LOAN_SECONDS
-            self._regulator.observe(
-                own_watts,
-                self._floor_watts + in_force,
-                allowance,
-                now,
-                is_busy=is_busy,
-                bound_watts=self._draw_bound_watts,
-            )
-            regulated = self._regulated_domains
-            allowances = {
-                domain.domain_id: domain.allowance_watts(self._floor_watts, self._demand)
-                for domain in regulated
-            }
-            joules = self._borrowing.settle(self._regulator.unused_watts, allowances, now)
-            if self.may_lend or self._is_at_ceiling(allowance, now):
-                self._effects += divide_energy(regulated, joules, now)
+            self._regulate(draw_watts, self._floor_watts + in_force, allowance, now)
         self._report_demand(now)
         return self._settle(now)
+
+    def _regulate(
+        self, draw_watts: float, cap_watts: int, allowance_watts: int, now: float
+    ) -> None:
+        """Give the regulator the part of the draw that counts against the lowest allowance."""
+        regulated = self._regulated_domains
+        is_free = all(domain._minute.is_free for domain in regulated)
+        if not is_free:
+            extra_watts = min(map(self._permitted_watts, regulated)) - allowance_watts
+            if abs(extra_watts) > _EXTRA_RATIO_MIN * allowance_watts:
+                self._extra_seconds = now
+            draw_watts -= extra_watts
+        self._regulator.observe(
+            draw_watts,
+            cap_watts,
+            allowance_watts,
+            now,
+            is_busy=self._demand.is_busy and now - self._extra_seconds > _EXTRA_SECONDS,
+            bound_watts=self._draw_bound_watts,
+        )
+        if is_free:
+            self._regulator._rest()
+
+    def _borrowed_watts(self) -> int:
+        """Return how far the node now draws above its allowance, with the pool's permission."""
+        allowance = self._allowance_watts()
+        if allowance is None or self._pooled_draw_watts is None:
+            return 0
+        permitted_watts = min(map(self._permitted_watts, self._regulated_domains))
+        return max(0, round(min(self._pooled_draw_watts, permitted_watts) - allowance))
 
     def _is_at_ceiling(self, allowance_watts: int, now: float) -> bool:
         """Whether the peak keeps the cap from rising, so that unused energy is of no use here."""
@@ -806,9 +830,14 @@ class RackPower:
         )
 
     def _permitted_watts(self, domain: PowerDomain) -> float:
-        """Return the mean draw that a domain permits this node, including loans."""
-        allowance = domain.allowance_watts(self._floor_watts, self._demand)
-        return allowance + self._borrowing.watts_in(domain.domain_id)
+        """Return the draw that a domain permits this node at present."""
+        return domain.allowance_watts(self._floor_watts, self._demand) + self._extra_watts(domain)
+
+    def _extra_watts(self, domain: PowerDomain) -> float:
+        """Return how far a domain lets this node exceed its allowance; negative to repay."""
+        if not (domain.is_regulated and domain._minute.extra_ratio):
+            return 0.0
+        return domain._minute.extra_ratio * domain.allowance_watts(self._floor_watts, self._demand)
 
     def _allowance_watts(self) -> int | None:
         """Return this node's part of the continuous budget, at the inlet; None without a peak."""
@@ -917,7 +946,7 @@ class RackPower:
             if self._resumed_cap_watts is not None:
                 self._take_over_cap(allowance, now)
             cap = allowance + self._regulator.slack_watts(allowance, now)
-            if self._borrowing.watts > 0:  # loans can lift the lowest allowance above another
+            if regulated._minute.extra_ratio > 0:  # the lowest allowance may not be what binds
                 regulated = min(self._regulated_domains, key=self._permitted_watts)
             is_limited = regulated.limits.mean_watts is not None
             bound = "temporary mean limit" if is_limited else "continuous budget"

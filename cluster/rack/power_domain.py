@@ -26,15 +26,16 @@ Terms:
 import math
 import random
 from collections import Counter, deque
-from collections.abc import Collection, Container, Iterable, Mapping, Sequence
+from collections.abc import Container, Iterable, Mapping, Sequence
 from typing import NamedTuple
 
 from cluster.base.ids import NodeId
 from cluster.base.structs import replace
 from cluster.rack._derating import Derating
+from cluster.rack._feeds import BREAKER_RATIO
 from cluster.rack._highest_draw import Maxima
-from cluster.rack._lending import divide_energy
 from cluster.rack._metered_current import MeteredCurrent
+from cluster.rack._minute_account import Member, MinuteAccount
 from cluster.rack._recent_caps import RecentCaps
 from cluster.rack.conservation import ConservationMonitor
 from cluster.rack.continuous_budget import OverloadWindow, _bounds_of, _ratio_at_level
@@ -129,6 +130,7 @@ class PowerDomain:
     - `exchange` carries those reports between racks.
     - `limits` lowers the value of the shares under a temporary limit.
     - `emergency` throttles the node after a measured overload.
+    - `_minute` decides how far the node may exceed its allowance.
 
     The results are `ceiling_watts`, the highest cap, and in a regulated domain `allowance_watts`,
     the highest mean draw. `RackPower` calls the periodic steps, and owns the queue of effects.
@@ -167,8 +169,6 @@ class PowerDomain:
         self.covered_changes: tuple[str, ...] = ()
         """The acknowledged layout changes for which the cap also covers unconfirmed members."""
         self.is_short = False
-        self._short_members: Collection[NodeId] = ()
-        """The members with unmet demand, as `find_short` last saw them."""
         self.level_watts: float | None = None
         """The allocation per unit of weight of the nodes that are short; None if none is."""
         self._target_watts = 0
@@ -179,6 +179,9 @@ class PowerDomain:
         self._minimum_watts: int | None = None
         """This node's minimum, while not all minima fit. Whatever it holds beyond that is already
         being drawn by a parked node."""
+        self._minute = MinuteAccount()
+        self._members: Mapping[NodeId, Member] = {}
+        """The parts of the live members that regulate under this node's budget."""
         self._recent_caps = RecentCaps()
         self._isolated_cap_watts: int | None = None
         """While this node hears no member: the cap at the inlet at which they count it."""
@@ -195,10 +198,10 @@ class PowerDomain:
         self._effects = effects
         self._rng = rng
         self._version_seconds = now
+        """When the newest budget arrived."""
         self._epoch: Epoch | None = None
         self._epoch_seconds = -math.inf
         """When this run last saw the epoch change."""
-        """When the newest budget arrived."""
         self._is_resumed = False
         """Whether this node had complied with the newest budget before it restarted."""
         self._announced_seconds = now - ANNOUNCE_SECONDS
@@ -209,8 +212,6 @@ class PowerDomain:
         self._planned_cuts: list[_PlannedCut] = []
         self._metered_cut: list[BroadcastEmergency] = []
         self._trade_due_seconds = now
-        self._lent_seconds: dict[NodeId, float] = {}
-        """When each member last sent a loan."""
         self._transfer_started_seconds: dict[NodeId, float] = {}
         """Start time of each transfer, by recipient."""
 
@@ -396,6 +397,8 @@ class PowerDomain:
     def handle_rack_report(self, sender: NodeId, report: RackReport, now: float) -> None:
         """Handle another rack's report."""
         for node in self.exchange.nodes_of(sender, report):
+            load = node.load
+            self._record_draw(node.node_id, load.pooled_draw_watts, now - load.age_seconds)
             if (row := self.exchange.record(node, now)) is None:
                 continue
             self._conservation.record_report(row, now - node.row_age_seconds)
@@ -533,11 +536,6 @@ class PowerDomain:
             demand = replace(demand, gang="", gpu_model="", need_watts=None)
         return demand
 
-    def _borrowed_joules(self, lender: NodeId, joules: int) -> int:
-        """Return what this node may use of the energy that a lender has left unused."""
-        counted_joules = joules * self._portions.of(lender).parts // self._portion.parts
-        return int(counted_joules / self._derating.ratio)
-
     @property
     def is_capped_by_peak(self) -> bool:
         """Whether the shares divide a peak, rather than the budget or a temporary limit."""
@@ -564,42 +562,35 @@ class PowerDomain:
         counted_watts = int(self.allowance_ratio * cap_watts) - cover_watts
         return max(1, int(counted_watts / self._derating.ratio))
 
-    def lend(self, joules: int, now: float) -> None:
-        """Divide unused energy among the members whose demand is not met."""
-        self._effects += divide_energy([self], joules, now)
-
-    def _short_peers(self, now: float) -> list[NodeId]:
-        """Return the other members whose demand is not met."""
-        if self.is_rack:  # a larger domain is surveyed only when it trades, to save CPU time
-            self.find_short(now)
-        own_id = self.ledger.state.node_id
-        return [
-            peer
-            for peer in self._short_members
-            if peer != own_id and self.rebalancer.is_alive(peer, now)
-        ]
-
-    def record_lender(self, lender: NodeId, now: float) -> None:
-        """Note that a member has energy to spare."""
-        self._lent_seconds[lender] = now
-
-    def accepts_loan(self, lender: NodeId, now: float) -> bool:
-        """Whether a node's allowance is a part of the same budget as this node's."""
-        state = self.ledger.state
-        row = self.rebalancer.row(lender)
-        return (
-            self._may_lend_or_borrow
-            and row is not None
-            and lender in state.members
-            and self.rebalancer.is_alive(lender, now)
-            and (row.epoch, row.version) == (state.epoch, self.ledger.reported_version)
-        )
-
     @property
-    def _may_lend_or_borrow(self) -> bool:
-        """False while the allowances may total more than the budget."""
+    def _may_pool(self) -> bool:
+        """False while peers would overestimate this node's allowance, or all may total too much."""
         is_cut = self.cover_watts or self.emergency.deadline() is not None
-        return not (is_cut or self.ledger.is_checking_rollback) and self._minimum_watts is None
+        is_lowered = self._minimum_watts is not None or self._derating.ratio != 1
+        return not (is_cut or is_lowered or self.ledger.is_checking_rollback)
+
+    def _record_draw(self, node_id: NodeId, watts: float | None, at_seconds: float) -> None:
+        """Record a member's pooled draw at its inlet."""
+        if watts is not None:
+            watts *= self._portions.of(node_id).ratio
+        self._minute.record(node_id, watts, at_seconds)
+
+    def _account_for_draw(self, own_watts: float | None, now: float) -> None:
+        """Update the minute's account of a regulated domain, once a second."""
+        assert self.config is not None
+        own_id = self.ledger.state.node_id
+        self._record_draw(own_id, own_watts, now)
+        fallback = self.config.fallback
+        # If a lost feed would overload the other, a longer excess would make that more likely.
+        can_overload = fallback and self.config.limit_watts > BREAKER_RATIO * fallback.watts
+        self._minute.update(
+            own_id,
+            self._members,
+            now,
+            may_be_free=self.limits.mean_watts is None and not can_overload,
+            settle_seconds=self._settle_seconds,
+            relay_seconds=self._relay_seconds,
+        )
 
     def throttle_watts(self, demand: PowerDemand) -> int:
         """Return the emergency reduction of the cap."""
@@ -754,7 +745,6 @@ class PowerDomain:
             short = self.rebalancer.short_watts(
                 row, state.members, self._shared_watts, now, last_in=state.last_in
             )
-            self._short_members = short
             self.is_short = bool(short)
 
     def _check_conservation(self, row: AccountReport, now: float) -> None:
@@ -830,6 +820,7 @@ class PowerDomain:
             self.allowance_ratio = 1.0
             self._minimum_watts = None
             self._isolated_cap_watts = None
+            self._members = {}
             return
 
         # A limit's peak takes the place of the domain's own, and coverage lowers the level further.
@@ -841,7 +832,7 @@ class PowerDomain:
             if self.limits.is_covering:
                 members = self._trading_members  # the others do not follow the limit's mean either
         rows = self.rebalancer.partners(own_row, members, now)
-        regulating = holdings(rows, own_row.node_id, state.last_in)
+        regulating = balances = holdings(rows, own_row.node_id, state.last_in)
         minima = sum(row.demand.minimum_watts for row in rows.values())
         is_overcommitted = minima > watts_of(sum(regulating.values()), level_watts)
         self._minimum_watts = own_row.demand.minimum_watts if is_overcommitted else None
@@ -869,6 +860,16 @@ class PowerDomain:
         is_small_increase = 0 <= ratio - self.allowance_ratio < _RATIO_STEP_MIN
         if not is_small_increase:
             self.allowance_ratio = ratio
+        self._members = {
+            node_id: self._member(slot.floor_watts, watts_of(balances[node_id], level_watts))
+            for slot in config.slots
+            if (node_id := slot.node_id) is not None and node_id in regulating
+            if node_id in rows and rows[node_id].version == own_row.version
+        }
+
+    def _member(self, floor_watts: int, share_watts: int) -> Member:
+        cap_watts = floor_watts + share_watts
+        return Member(self.allowance_ratio * cap_watts, floor_watts, cap_watts)
 
     def _follow_silent_members(self, now: float) -> Maxima:
         """Update `_isolated_cap_watts`, and return the most that each member can draw."""

@@ -117,4 +117,4 @@ class PowerView:
     allowance_watts: int | None = None
     """Under a peak: the mean draw that this node may have, including its floor."""
     borrowed_watts: int = 0
-    """What the node may draw above its allowance, on loan from peers."""
+    """What the node draws above its allowance, because its domains have room."""

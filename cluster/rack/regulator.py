@@ -9,7 +9,8 @@ continuous budget, and the allowances total at most that budget. A cap overstate
 it reserves the most that fans, CPUs and idle GPUs could use. The regulator therefore adds *slack*
 to the allowance while the meter shows room, and removes it when the node overdraws. Overdrawn
 energy is *debt*, and is repaid by drawing less; unused energy is not saved up. So in any period,
-the node uses at most its allowance plus its largest debt.
+the node uses at most its allowance plus its largest debt. The caller deducts from each reading what
+the domain's `MinuteAccount` answers for.
 
 Without an estimate there is no slack, and the cap alone bounds the draw. Watts are at the inlet.
 """
@@ -49,7 +50,8 @@ _BUSY_READINGS = 4
 _BUSY_EXCESS_RATIO = 0.015
 """What a busy node may overdraw between pauses, as a part of its allowance."""
 _RAISE_GAIN = 0.7
-"""Below 1, because fans and supplies add to every watt that a GPU draws."""
+_CUT_GAIN = 0.85
+"""Both are below 1, because fans and supplies add to every watt that a GPU draws."""
 
 
 class BudgetControl(StrEnum):
@@ -90,7 +92,7 @@ class MeanRegulator:
         self._error_watts = 0.0
         """The mean of draw minus allowance."""
         self._allowance_watts = self._cap_watts = 0
-        self._cap_fell_seconds = -inf
+        self._cap_fell_seconds = self._rested_seconds = -inf
         self._gaps: deque[_Gap] = deque()
         self._read_seconds = self._changed_seconds = self._lowered_seconds = -inf
 
@@ -121,6 +123,13 @@ class MeanRegulator:
         self._slack_watts = slack_watts
         self._read_seconds = self._changed_seconds = now
 
+    def _rest(self) -> None:
+        """Allow the highest cap, because the domain's account answers for the last reading."""
+        self._slack_watts = SLACK_RATIO_MAX * self._allowance_watts
+        self._debt_joules = 0.0
+        self._lowered_seconds = -inf
+        self._rested_seconds = self._read_seconds
+
     def lose_meter(self) -> None:
         """Drop the slack at once."""
         self._read_seconds = -inf
@@ -144,6 +153,13 @@ class MeanRegulator:
         self._record_gap(draw_watts, bound_watts or draw_watts, cap_watts, now)
         error_watts = draw_watts - allowance_watts
         self._record_error(error_watts, allowance_watts, now)
+        if now - self._rested_seconds < _RESPONSE_SECONDS:
+            # Cut at once. Until that shows, a debt would be repaid twice: also by the account.
+            self._debt_joules = 0.0
+            if error_watts > 0 and self._lowered_seconds < self._rested_seconds:
+                self._slack_watts = cap_watts - allowance_watts - _CUT_GAIN * error_watts
+                self._changed_seconds = self._lowered_seconds = now
+            return
 
         debt_joules = self._debt_joules
         is_pulsed = is_busy and self._has_pauses()

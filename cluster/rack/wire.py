@@ -50,6 +50,7 @@ _CLEAR_DOMAINS_MAX = 6
 _COUNTS_MAX = 16
 _ROWS_MAX = 8
 _CHANGES_MAX = 8
+_INFORMATIVE_FIELDS = 3
 _WAITING_AT = 25
 """Field index of the counts of non-running jobs."""
 _CONTROLS: dict[BudgetControl | None, int] = {
@@ -110,7 +111,7 @@ def encode_node_state(state: NodeState) -> bytes:
         _encode_meters(state.domain_meters),
         encode_checks(state.power_checks),
     )
-    trimmed_after = _trim_defaults(after_conditions)
+    trimmed_after = _trim_defaults((*after_conditions, *_last_fields(state, ())))
     if state.conditions or state.omitted_condition_count:
         free_bytes = STATE_BYTES_MAX - len(
             encode_document((*fields, *before_conditions, *trimmed_after))
@@ -120,7 +121,13 @@ def encode_node_state(state: NodeState) -> bytes:
     # or conditions.
     for extras in _informative_fields(state):
         data = encode_document(
-            (*fields, *before_conditions, conditions, *after_conditions, *extras)
+            (
+                *fields,
+                *before_conditions,
+                conditions,
+                *after_conditions,
+                *_last_fields(state, extras),
+            )
         )
         if len(data) <= STATE_BYTES_MAX:
             return data
@@ -129,8 +136,16 @@ def encode_node_state(state: NodeState) -> bytes:
     )
 
 
+def _last_fields(state: NodeState, informative: tuple[Value, ...]) -> tuple[Value, ...]:
+    """Append the pooled draw. Peers rely on that field, so it is never omitted for lack of room."""
+    if state.pooled_draw_watts is None:
+        return informative
+    omitted = (None,) * (_INFORMATIVE_FIELDS - len(informative))
+    return (*informative, *omitted, _scale(max(1.0, state.pooled_draw_watts), 1))
+
+
 def _informative_fields(state: NodeState) -> Iterator[tuple[Value, ...]]:
-    """Yield the last fields of a node state, in ever shorter forms."""
+    """Yield the work digest and the GPUs' demands, in ever shorter forms."""
     if demands := _encode_demands(state.gpus[:GPUS_MAX]):
         yield (encode_work(state.work), *demands)
     if state.work is not None:
@@ -213,6 +228,7 @@ def decode_node_state(data: bytes) -> NodeState:
         power_checks=decode_checks(after_waiting.next()),
         work=decode_work(after_waiting.next()),
         gpus=_with_demands(state.gpus, after_waiting.next(), after_waiting.next()),
+        pooled_draw_watts=after_waiting.scaled_or_none(1),
     )
 
 

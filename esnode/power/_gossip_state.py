@@ -46,7 +46,10 @@ def gossiped_power(
         in_force = governor.actuator.view(now).in_force_watts
         cap = None if in_force is None else float(governor.floor_watts + in_force)
         state = replace(
-            state, power_cap_watts=cap, acknowledged_changes=governor.power.acknowledged
+            state,
+            power_cap_watts=cap,
+            acknowledged_changes=governor.power.acknowledged,
+            pooled_draw_watts=governor.power._pooled_draw_watts,
         )
         state = fit_state(state, governor.power.rows(now))
     elif state.meters or state.domain_meters:

@@ -39,7 +39,7 @@ from cluster.rack.actuator import Actuator, GateClosed, GateOpened, HardwareRefu
 from cluster.rack.domain_ids import is_rack_domain
 from cluster.rack.equal_shares import static_watts
 from cluster.rack.freeze import Freeze, active_freezes, freeze_of
-from cluster.rack.ledger.messages import AllowanceLoan, ClosingMessage, decode_message
+from cluster.rack.ledger.messages import ClosingMessage, decode_message
 from cluster.rack.ledger.rack_report import RackReport
 from cluster.rack.ledger.state import LedgerState
 from cluster.rack.limit_schedule import RackLimit
@@ -77,7 +77,7 @@ from esnode.runtime._beat import next_snapshot
 POWER_CHANNEL = 1
 """Application channel for power messages."""
 _RACK_REPORT_CHANNEL = 2
-"""Older agents ignore this channel, but would count rack reports and loans as malformed."""
+"""Older agents ignore this channel, but would count rack reports as malformed."""
 POWER_CHANNELS = (POWER_CHANNEL, _RACK_REPORT_CHANNEL)
 POLL_SECONDS = 0.2
 """The usual pause between two polls of the devices' limits. A steady load lengthens it."""
@@ -254,6 +254,7 @@ class PowerGovernor:
             weights=self._weights(),
             slot_floor_watts=self._slot_floor,
             older_peers=self._deps.rack_state.older_peers(),
+            may_pool=self._deps.rack_state._relays_pooled_draws(),
             observers=observers,
             is_leaving=self.freeze is None and self._deps.departure.is_leaving,
             is_vacant=self.freeze is None and self._deps.departure.is_vacant,
@@ -481,6 +482,7 @@ class PowerGovernor:
         now = self._deps.clock()
         self._link.apply(self._policy())
         self.power._record_members(deps.rack_state._maxima(), deps.rack_state._caps())
+        self.power._record_draws(deps.rack_state._pooled_draws())
         for alarm in self._link.observe(snapshot):
             deps.alarm(alarm, is_standing=True)
         for domain_id, row in rows:
@@ -586,7 +588,7 @@ class PowerGovernor:
                     "the epoch cannot end; retire fewer nodes at a time, or report this as a bug"
                 )
             return
-        is_unknown_to_older_agents = isinstance(effect.message, RackReport | AllowanceLoan)
+        is_unknown_to_older_agents = isinstance(effect.message, RackReport)
         channel = _RACK_REPORT_CHANNEL if is_unknown_to_older_agents else POWER_CHANNEL
         message = Application(channel=channel, priority=0, payload=payload)
         self._send_once(effect.to, message)

@@ -96,6 +96,11 @@ class Feature(Enum):
         "bank. Reports the budget as above the rating",
         "Refused. After a downgrade, its peers stay within the breaker's ratings",
     )  # fmt: skip
+    POOLING = (
+        "Pooled allowances under a peak", (0, 9),
+        "Keeps within its own allowance, and borrows only from other older agents",
+        "Its peers pool without it. In a row or feed, its whole rack keeps out of the pool",
+    )  # fmt: skip
 
     def __init__(self, title: str, release: Release, older_agent: str, handling: str) -> None:
         self.title = title

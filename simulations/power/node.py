@@ -7,6 +7,7 @@ from typing import NamedTuple, Protocol
 from cluster.base.ids import NodeId
 from cluster.base.signatures import Signer, Verifier
 from cluster.base.structs import dataclass
+from cluster.rack._minute_account import PooledDraw
 from cluster.rack._recent_caps import ReportedCap
 from cluster.rack.actuator import Actuator, GateClosed, GateOpened, HardwareRefused
 from cluster.rack.domain_ids import rack_domain_id
@@ -72,6 +73,7 @@ class _CapReport(NamedTuple):
     stamp: int
     cap_watts: int | None
     maximum_watts: int
+    pooled_draw_watts: float | None
 
 
 Datagram = RowGossip | tuple[PowerDomainId, Message]
@@ -143,6 +145,7 @@ class PowerNode:
         """Virtual time is the true Unix time, and this is the node's offset from it."""
         self.rows: dict[tuple[PowerDomainId, NodeId], AccountReport] = {}
         self._caps: dict[NodeId, _CapReport] = {}
+        self._draws: dict[NodeId, PooledDraw] = {}
         self.peers: Callable[[], list[NodeId]] = list
         self.racks: Mapping[NodeId, str] = {}
         """Each node's rack; empty if there is only one."""
@@ -197,6 +200,7 @@ class PowerNode:
         self.is_up = True
         self.rows = {}
         self._caps = {}
+        self._draws = {}
         self._meter = NodeMeterCheck()
         self._wake_at = None
         if not self._is_same_boot:
@@ -349,6 +353,8 @@ class PowerNode:
             if known is None or known.stamp < report.stamp:
                 self._caps[report.node_id] = report
                 new[report.node_id] = ReportedCap(report.cap_watts, self.now)
+                self._draws[report.node_id] = PooledDraw(report.pooled_draw_watts, self.now)
+        power._record_draws({node_id: self._draws[node_id] for node_id in new})
         power._record_members({key: one.maximum_watts for key, one in self._caps.items()}, new)
 
     def _gossiped_caps(
@@ -363,6 +369,7 @@ class PowerNode:
             stamp=max((row.stamp for _, row in own_rows), default=0),
             cap_watts=None if in_force is None else power._floor_watts + in_force,
             maximum_watts=power._floor_watts + power._actuator._maximum_watts,
+            pooled_draw_watts=power._pooled_draw_watts,
         )
         self._record_caps(power, [own])
         return tuple(self._caps.values())
@@ -433,12 +440,15 @@ class PowerNode:
     def _gossip_by_rack(self, power: RackPower) -> None:
         """As an agent does, send rows only to rack peers, and report the rack to the others."""
         rack = [peer for peer in self.peers() if self.racks[peer] == self.racks[self.node_id]]
-        gossip = RowGossip(power.rows(self.now), self.records_count)
+        rows = power.rows(self.now)
+        gossip = RowGossip(rows, self.records_count, caps=self._gossiped_caps(power, rows))
         for peer in rack:
             self._send(peer, gossip)
         for peer in self._some_peers(1):
             self._send(peer, RowGossip((), self.records_count))
         loads = dict.fromkeys((self.node_id, *rack), NodeLoad())
+        for node_id, (watts, at_seconds) in self._draws.items():
+            loads[node_id] = NodeLoad(age_seconds=self.now - at_seconds, pooled_draw_watts=watts)
         self._carry_out(power.report_rack(loads, None, self.now))
 
     @property

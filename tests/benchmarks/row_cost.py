@@ -41,7 +41,7 @@ class Row(Unchecked, NestedSite):
 
 
 class PeakRow(Row):
-    """Every budget has a peak, and every node lends what it leaves unused."""
+    """Every budget has a peak, and every node pools its allowance."""
 
     def _make_operator(self, *arguments):
         operator = super()._make_operator(*arguments)
@@ -51,12 +51,12 @@ class PeakRow(Row):
 
     def _fill(self, *arguments):
         super()._fill(*arguments)
-        self.world.after(1.0, self._allow_loans)
+        self.world.after(1.0, self._allow_pooling)
 
-    def _allow_loans(self):
+    def _allow_pooling(self):
         for node in self.nodes.values():
-            node.power.set_lending(may_lend=node.machine.demand_watts < node.machine.maximum_watts)
-        self.world.after(1.0, self._allow_loans)
+            node.power.set_lending(may_lend=True)
+        self.world.after(1.0, self._allow_pooling)
 
 
 def measure(site, seconds, after_step=lambda: None):

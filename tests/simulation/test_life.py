@@ -501,13 +501,13 @@ def test_limit_that_is_repeated_within_a_second_has_the_expected_effect(order):
 
 
 @pytest.mark.slow
-def test_lending_keeps_each_minute_within_the_budget_when_the_server_wakes():
+def test_pooling_keeps_each_minute_within_the_budget_when_the_server_wakes():
     steps = "budget n1 0.2 1.2 admin 8; reserve n1 on; load n2 1.0; wait 30; explain n1"
 
     text = transcript(TWO_NODES, f"{steps}; explain n2; load n1 1.0; wait 70")
 
     assert "serving reserve for the whole node" in text
-    assert "is on loan from nodes with paused work" in text
+    assert "is in use, because the budget has room in this minute" in text
 
 
 def test_restart_of_a_racks_only_node_keeps_a_temporary_limit():

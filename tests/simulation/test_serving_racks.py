@@ -1,4 +1,4 @@
-"""Serving reserves and loans in racks of simulated agents, on generated demand."""
+"""Serving reserves and pooled allowances in racks of simulated agents, on generated demand."""
 
 import random
 from functools import partial
@@ -7,12 +7,12 @@ from itertools import product
 import pytest
 
 from cluster.base.structs import replace
-from cluster.rack.ledger.messages import AllowanceLoan
 from cluster.rack.rebalancing import DEADBAND_WATTS_MIN
 from esnode.drivers.simulated.sensors import parse_sensors
 from esnode.readings.app import AppReading
 from esnode.readings.gpu import GpuProcess
 from esnode.readings.snapshot import AppState
+from simulations.power.node import RowGossip
 from simulations.power.trace_node import TraceGpus
 from simulations.power.trace_rack import TraceRack
 from simulations.replay import demand_score
@@ -41,7 +41,8 @@ class ServerRack(TraceRack):
     """The first `servers` nodes serve. `delays(message)` gives the delay of each delivered copy."""
 
     def __init__(self, trace, budget, servers, delays=lambda message: (0,), **options):
-        self._servers, self._delays, self.loans = list(trace.nodes)[:servers], delays, 0
+        self._servers, self._delays = list(trace.nodes)[:servers], delays
+        self.has_borrowed = False
         super().__init__(trace, budget, **options)
 
     def _make_gpus(self, name, sensors, rng):
@@ -50,7 +51,7 @@ class ServerRack(TraceRack):
 
     def send(self, sender, to, datagram):
         message = datagram[1] if isinstance(datagram, tuple) else datagram
-        self.loans += isinstance(message, AllowanceLoan)
+        self.has_borrowed |= self.nodes[sender].power._borrowed_watts() > 0
         for delay in self._delays(message):
             self.world.after(delay, super().send, sender, to, datagram)
 
@@ -66,7 +67,7 @@ def test_idle_server_keeps_its_reserve_without_transfers_or_writes():
     assert idle <= 210
     assert training > 400
     assert [activity(rack)] == before
-    assert rack.loans == 0
+    assert not rack.has_borrowed
 
 
 def test_reserve_never_gets_more_than_a_busy_gpu():
@@ -89,10 +90,10 @@ def network(fault, rack_of):
     rng = random.Random(1)
 
     def delays(message):
-        is_loan = isinstance(message, AllowanceLoan)
+        has_draws = isinstance(message, RowGossip)
         if fault == "half of all messages lost":
             return (0,) * (rng.random() < 0.5)
-        if fault == "loans late and repeated" and is_loan:
+        if fault == "draws late and repeated" and has_draws:
             return 4 + rng.random(), 6 + 20 * rng.random()
         is_cut = fault == "partition at the wake" and rack_of().world.now > WAKE_SECONDS + 7
         return () if is_cut else (0,)
@@ -108,7 +109,7 @@ def run_under_a_peak(load, servers, fault, meter, seconds=130, peak_ratio=1.25):
         peak_watts=int(peak_ratio * budget), sensors=sensors,
     )  # fmt: skip
     limits = rack.play()
-    assert rack.loans
+    assert rack.has_borrowed
     assert max(map(sum, limits)) <= demand_score.pool_watts(trace, int(peak_ratio * budget))
     return limits, demand_score.highest_minute_watts(trace, limits, sensors) / budget
 
@@ -129,7 +130,7 @@ def test_neighbours_borrow_while_idle_servers_keep_their_limits():
 @pytest.mark.parametrize("meter", METERS)
 @pytest.mark.parametrize(
     "fault",
-    ["none", "half of all messages lost", "loans late and repeated", "partition at the wake"],
+    ["none", "half of all messages lost", "draws late and repeated", "partition at the wake"],
 )
 def test_every_minute_stays_within_the_budget_when_all_servers_wake(fault, meter):
     ratios = [run_under_a_peak(waking, servers, fault, meter)[1] for servers in (1, 3)]
@@ -139,7 +140,7 @@ def test_every_minute_stays_within_the_budget_when_all_servers_wake(fault, meter
 @pytest.mark.slow
 @pytest.mark.parametrize(("period", "peak_ratio"), list(product((4, 14, 40), (1.25, 2.0))))
 def test_every_minute_stays_within_the_budget_when_servers_wake_repeatedly(period, peak_ratio):
-    load, fault = pulsing(period), "loans late and repeated"
+    load, fault = pulsing(period), "draws late and repeated"
     ratio = run_under_a_peak(load, 2, fault, METERS[1], 160, peak_ratio)[1]
     assert ratio <= 1
 
@@ -148,7 +149,7 @@ def test_every_minute_stays_within_the_budget_when_servers_wake_repeatedly(perio
 @pytest.mark.parametrize("meter", METERS)
 @pytest.mark.parametrize("peak_ratio", [1.25, 2.0])
 def test_every_minute_stays_within_the_budget_when_the_first_load_ends(peak_ratio, meter):
-    """An agent that has seen only one load can underestimate a lower one, and lend too much."""
+    """An agent that has seen only one load can underestimate a lower one, and leave too much."""
 
     def ending(at, gpu):
         return 700 if at < 40 else 120

@@ -45,6 +45,7 @@ class NodeLoad:
     """The IDs of the pending slot and margin changes for which the node has made room."""
     domain_meters: bytes = b""
     """As `cluster.rack.wire.encode_meters` gives them."""
+    pooled_draw_watts: float | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -99,8 +100,14 @@ def encode_reported_node(node: ReportedNode) -> Document:
         node.revision,
         _tenths(node.row_age_seconds),
         None if node.row is None else encode_document(encode_row(node.row)),
-        *((load.domain_meters,) if load.domain_meters else ()),
+        *_optional_fields(load),
     )
+
+
+def _optional_fields(load: NodeLoad) -> Document:
+    if load.pooled_draw_watts is not None:
+        return load.domain_meters, _watts(load.pooled_draw_watts)
+    return (load.domain_meters,) if load.domain_meters else ()
 
 
 def decode_rack_report(document: Document) -> RackReport:
@@ -132,6 +139,7 @@ def _read_node(value: Value) -> ReportedNode:
             bytes() | None as row,
             *optional_fields,
         ):
+            meters, pooled_draw, *_ = *optional_fields, None, None
             load = NodeLoad(
                 age_seconds=_read_seconds(age),
                 draw_watts=_read_watts(draw),
@@ -147,9 +155,10 @@ def _read_node(value: Value) -> ReportedNode:
                     read_printable(change, CHANGE_ID_CHARACTERS)
                     for change in read_array(changes, _CHANGES_MAX)
                 ),
-                domain_meters=optional_fields[0]
-                if optional_fields and isinstance(optional_fields[0], bytes)
-                else b"",
+                domain_meters=meters if isinstance(meters, bytes) else b"",
+                pooled_draw_watts=_read_watts(pooled_draw)
+                if isinstance(pooled_draw, int)
+                else None,
             )
             node = ReportedNode(
                 node_id=NodeId.from_wire(node_id),

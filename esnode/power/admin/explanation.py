@@ -350,7 +350,7 @@ def _explain_draw(cap: CapStatus) -> list[str]:
         (cap.get("throttle_watts"), "is withheld by the rack's emergency throttle"),
         (
             cap.get("borrowed_watts"),
-            "above the node's allowance is on loan from nodes with paused work",
+            "above the node's allowance is in use, because the budget has room in this minute",
         ),
     ):
         if watts:

@@ -12,7 +12,7 @@ def held_demand(held_watts: _Watts, recent_watts: _Watts, tuned_watts: _Watts | 
     """Return the limit that a device asks for.
 
     `tuned_watts` is the tuned static cap that a device with a process keeps under a peak, and None
-    otherwise. The caps total at most the peak, so a held cap is one that no borrower can use. Only
+    otherwise. The caps total at most the peak, so a held cap is one that no peer can use. Only
     the recent demand is therefore held above that cap.
     """
     if tuned_watts is None:

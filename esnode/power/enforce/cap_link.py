@@ -4,8 +4,8 @@ The *core* (`RackPower`) trades power with the node's peers and decides the node
 I/O. The *writer* turns a cap into device limits, and the *actuator* tracks which cap the hardware
 has confirmed. The *floor* is the power that the budget always reserves for the node, and the
 *demand* is what its work would use. A *revision* is a counter that increases whenever a device's
-demand changes. Under a *peak*, the caps may total more than the budget, and a node can *lend* the
-energy that it leaves unused.
+demand changes. Under a *peak*, the caps may total more than the budget, and a node can *pool* its
+part of the budget with those of its peers.
 
 The core counts watts above the slot's floor; the writer counts watts at the inlet. This module
 converts between them.
@@ -41,8 +41,6 @@ _STEADY_SECONDS = 10.0
 """Polls slow down once no demand has changed for this long."""
 _STEADY_DELAY_SECONDS = 0.8
 """How much longer the pause between polls then is."""
-_LENDING_DELAY_SECONDS = 1.5
-"""A shorter pause is part of a training step. Loans for it would make the ranks' caps unequal."""
 _BURST_WATTS = 100
 """A device whose draw has risen by this much since the last poll ends the longer pause."""
 _STATIC_POLL_SECONDS = 0.7
@@ -186,7 +184,7 @@ class CapLink:
         ):
             self.poll_delay_seconds = 0.0
             self.wake()
-        self._update_lending(tracker, now)
+        self._update_pooling(tracker, now)
         self.power.set_draw_bound(tracker.bound_watts)
         self.execute(
             self.power.handle_node_draw(
@@ -195,14 +193,13 @@ class CapLink:
         )
         return (*alarms, _SLOW_DRIVER_ALARM) if self._is_static else alarms
 
-    def _update_lending(self, tracker: NodeDrawTracker, now: float) -> None:
-        """Decide whether the node lends unused energy, which happens only under a peak.
+    def _update_pooling(self, tracker: NodeDrawTracker, now: float) -> None:
+        """Decide whether the node pools its allowance, which happens only under a peak.
 
         A busy device keeps at least the limit that it would have under well-tuned static caps.
         """
         devices = self.writer.devices
-        has_spare = devices.draws.unthrottled_seconds > _LENDING_DELAY_SECONDS
-        self.power.set_lending(may_lend=has_spare and not devices.policy.is_frozen)
+        self.power.set_lending(may_lend=devices.policy.may_pool and not devices.policy.is_frozen)
         is_lending = self.power.budget_control(now) is not BudgetControl.CAP
         devices.draws.set_lending(is_lending=is_lending)
         allowance_watts = self.power.equal_allowance_watts

@@ -7,7 +7,7 @@ A device's *demand* is the limit that its work needs: its highest recent draw, w
 through pauses. A *serving reserve* is a minimum demand for a GPU of a model server, whose requests
 arrive in bursts. A *decode* worker only generates tokens, and needs little power. A node is
 *lending* while feedback regulates its draw, as under a *peak*, where the caps may total more than
-the budget. Peers can then borrow what the node leaves unused.
+the budget. Peers can then use what the node leaves unused.
 """
 
 from collections.abc import Container, Iterable, Mapping, Sequence

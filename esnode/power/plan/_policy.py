@@ -20,6 +20,8 @@ class CapPolicy:
     weights: Mapping[str, int] = field(default_factory=dict)
     """Each device's share under contention; 1 by default."""
     slot_floor_watts: int | None = None
+    may_pool: bool = True
+    """Whether every member would learn this node's draw, so that it can pool its allowance."""
     older_peers: Collection[NodeId] = ()
     """Peers that would compute other targets from a gain."""
     observers: Collection[NodeId] = ()

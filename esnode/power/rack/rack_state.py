@@ -16,6 +16,7 @@ from cluster.base.structs import replace
 from cluster.node.member_state import state_of
 from cluster.rack._feeds import FeedReading, newest_readings
 from cluster.rack._highest_draw import Maxima
+from cluster.rack._minute_account import PooledDraw
 from cluster.rack._recent_caps import ReportedCap
 from cluster.rack.conditions import GATE_CLOSED_PREFIX, ConditionKind
 from cluster.rack.domain_ids import domain_argument, is_rack_domain
@@ -352,6 +353,7 @@ class RackStateCache:
 
     def loads(self, now: float) -> dict[NodeId, NodeLoad]:
         """Return what the other racks need to know about this rack's nodes."""
+        pooled = {node_id: draw.watts for node_id, draw in self._pooled_draws().items()}
         return {
             node_id: NodeLoad(
                 age_seconds=report.age_seconds or 0.0,
@@ -366,6 +368,7 @@ class RackStateCache:
                 budget_control=report.budget_control,
                 acknowledged_changes=report.acknowledged_changes,
                 domain_meters=encode_meters(report.domain_meters),
+                pooled_draw_watts=pooled.get(node_id),
             )
             for node_id, report in self.peer_reports(now).items()
         }
@@ -454,6 +457,21 @@ class RackStateCache:
         for node_id, (_, state, at) in self._rack_peers.items():
             caps[node_id] = ReportedCap(None if state.is_power_unset else state.power_cap_watts, at)
         return caps
+
+    def _pooled_draws(self) -> dict[NodeId, PooledDraw]:
+        """Return the last pooled draw of each node in this rack."""
+        return {
+            node_id: PooledDraw(state.pooled_draw_watts, at)
+            for node_id, (_, state, at) in self._rack_peers.items()
+        }
+
+    def _relays_pooled_draws(self) -> bool:
+        """Whether other racks learn this node's pooled draw. An older peer's reports omit it."""
+        return not self._remote or not any(
+            lacks(Feature.POOLING, peer.state.agent_version)
+            for node_id, peer in self._rack_peers.items()
+            if node_id not in self._unanswering
+        )
 
     def older_peers(self) -> frozenset[NodeId]:
         """Return the budget's members whose agents cannot be relied on to hold a mean.

@@ -68,7 +68,7 @@ class CapStatus(TypedDict):
     is_draw_estimated: NotRequired[bool]
     demand_watts: int | None
     borrowed_watts: NotRequired[int]
-    """What the node may draw above its allowance, on loan from model servers."""
+    """What the node draws above its allowance, because its budgets have room."""
     allowance_watts: NotRequired[int]
     binding_domain: NotRequired[str]
     """The rack, row or other domain that sets the node's cap."""

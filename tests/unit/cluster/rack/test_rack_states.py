@@ -67,6 +67,7 @@ states = some.builds(
     loop_lag_seconds=thousandths,
     power_lowest_watts=tenths,
     power_highest_watts=tenths,
+    pooled_draw_watts=some.none() | some.integers(1, 200_000).map(float),
 )
 
 

@@ -14,13 +14,13 @@ def bursty(tmp_path):
 
 @pytest.mark.parametrize("is_frozen", [False, True])
 @pytest.mark.parametrize("is_busy", [False, True])
-def test_node_lends_unless_it_is_frozen_or_throttled(tmp_path, is_busy, is_frozen):
+def test_node_pools_its_allowance_unless_it_is_frozen(tmp_path, is_busy, is_frozen):
     watts = 700 if is_busy else 120
     rack, node = rack_of(tmp_path, lambda at: [watts, watts, 700, 700])
     node._link.apply(CapPolicy(is_frozen=is_frozen))
     rack.world.run_until(12)
 
-    assert node.power.may_lend == (not is_frozen and not is_busy)
+    assert node.power.may_lend == (not is_frozen)
 
 
 def test_gain_is_neutral_beside_older_peers_and_zero_while_frozen(bursty):

@@ -1,14 +1,12 @@
-"""Loans between the racks of a row, among simulated agents on generated demand."""
+"""Pooled allowances between the racks of a row, among simulated agents on generated demand."""
 
 import random
-from collections import Counter
 
 import pytest
 
 from cluster.base.structs import replace
 from cluster.identity.limit_records import DAY_SECONDS, Period
-from cluster.rack._lending import REMOTE_BORROWERS_MAX
-from cluster.rack.ledger.messages import AllowanceLoan
+from cluster.rack.ledger.rack_report import RackReport
 from cluster.rack.units import PowerDomainId
 from esnode.drivers.simulated.sensors import parse_sensors
 from simulations.power.operator import rack_limit
@@ -54,27 +52,25 @@ def layout_of(trace, *, rack_ratio=1.25, peak_ratio=PEAK_RATIO, feed_ratio=None)
 class FaultyRow(TraceSite):
     def __init__(self, trace, layout, fault="none", meter="ideal"):
         self._fault, self._rng = fault, random.Random(1)
-        self.remote_loans = Counter()
-        """By lender and stamp."""
+        self.has_borrowed = False
         self._layout = layout
         domains = list(layout.domains.values())
         super().__init__(trace, domains, layout.nodes, sensors=parse_sensors(meter))
 
     def send(self, sender, to, datagram):
         message = datagram[1] if isinstance(datagram, tuple) else datagram
-        is_loan = isinstance(message, AllowanceLoan)
+        has_draws = isinstance(message, RackReport)
         racks = {self._racks[sender], self._racks[to]}
-        if is_loan and len(racks) > 1:
-            self.remote_loans[sender, message.stamp] += 1
-        for delay in self._delays(is_loan, racks):
+        self.has_borrowed = self.has_borrowed or self.nodes[sender].power._borrowed_watts() > 0
+        for delay in self._delays(has_draws, racks):
             self.world.after(delay, super().send, sender, to, datagram)
 
-    def _delays(self, is_loan, racks):
+    def _delays(self, has_draws, racks):
         if self._fault == "half of all messages lost":
             return (0,) * (self._rng.random() < 0.5)
-        if self._fault == "loans late and repeated" and is_loan:
+        if self._fault == "draws late and repeated" and has_draws:
             return 4 + self._rng.random(), 6 + 20 * self._rng.random()
-        is_cut = self._fault == "the lenders' rack cut off" and self.world.now > WAKE_SECONDS + 7
+        is_cut = self._fault == "the idle rack cut off" and self.world.now > WAKE_SECONDS + 7
         return () if is_cut and len(racks) > 1 and rack_name(0) in racks else (0,)
 
     def checked_limits(self):
@@ -104,13 +100,13 @@ def test_training_borrows_from_another_rack_whose_jobs_keep_their_limits():
 
 @pytest.mark.slow
 @pytest.mark.parametrize("bounds", [{"rack_ratio": 1.03}, {"feed_ratio": 1.02}], ids=str)
-def test_loan_never_exceeds_a_budget_that_its_lender_is_not_part_of(bounds):
+def test_idle_rack_raises_no_budget_that_it_is_not_part_of(bounds):
     trace = trace_of(110, 120, 120, 700, 700, 700, 700)
     row = FaultyRow(trace, layout_of(trace, peak_ratio=1.6, **bounds))
 
     limits = row.checked_limits()
 
-    assert row.remote_loans
+    assert row.has_borrowed
     assert min(limits[-1][2 * GPUS :]) >= tuned_watts(trace) - 10
 
 
@@ -119,20 +115,20 @@ def test_loan_never_exceeds_a_budget_that_its_lender_is_not_part_of(bounds):
 @pytest.mark.parametrize("load", [waking, pulsing])
 @pytest.mark.parametrize(
     "fault",
-    ["none", "half of all messages lost", "loans late and repeated", "the lenders' rack cut off"],
+    ["none", "half of all messages lost", "draws late and repeated", "the idle rack cut off"],
 )
-def test_every_minute_holds_at_every_level_when_all_lenders_wake(fault, load, meter):
+def test_every_minute_holds_at_every_level_when_all_idle_nodes_wake(fault, load, meter):
     trace = trace_of(120, load, load, load, 700, 700, 700)
     row = FaultyRow(trace, layout_of(trace, feed_ratio=1.1), fault, meter)
 
     row.checked_limits()
 
-    assert row.remote_loans
+    assert row.has_borrowed
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("is_mean", [False, True])
-def test_limit_on_the_borrowers_rack_holds_while_other_racks_could_lend(is_mean):
+def test_limit_on_the_borrowers_rack_holds_while_other_racks_have_room(is_mean):
     """A feed's fallback is such a limit."""
     trace = trace_of(130, 700, 700, 120, 120, 120, 120)
     layout = layout_of(trace)
@@ -156,11 +152,10 @@ def test_limit_on_the_borrowers_rack_holds_while_other_racks_could_lend(is_mean)
 
 
 @pytest.mark.slow
-def test_lender_sends_a_bounded_number_of_loans_in_a_large_row():
+def test_every_busy_node_of_a_large_row_gains_from_an_idle_rack():
     trace = trace_of(70, 120, 120, *[700] * 12)
     row = FaultyRow(trace, layout_of(trace))
 
     limits = row.checked_limits()
 
-    assert max(row.remote_loans.values()) == REMOTE_BORROWERS_MAX
     assert min(limits[-1][2 * GPUS :]) > tuned_watts(trace)

@@ -3,10 +3,10 @@
 import random
 
 import pytest
+from cluster.rack.loans import Loans
 
 from cluster.base.ids import NodeId
 from cluster.rack.ledger.messages import AllowanceLoan
-from cluster.rack.loans import Loans
 
 LENDER, ALLOWANCE = NodeId(bytes(16)), 6000
 
