@@ -18,6 +18,7 @@ from esnode.recordings.matchers import parse_matchers
 from esnode.recordings.metrics import Labels, Quantity
 
 LEGEND = "{{Hostname}}{{hostname}} GPU {{gpu}}"
+RECORD_COMMAND = "`nvidia-smi --query-gpu=timestamp,index,name,power.draw --format=csv -l 5`"
 QUANTITIES = {
     "power": Quantity.DRAW,
     "limit": Quantity.LIMIT,
@@ -32,10 +33,11 @@ _ROLES = {
     "power": (
         "power_draw",
         "power_draw_average",
-        r"((average|avg|current|graphics|package|socket|board)_)*(power|pwr|draw|watts)"
-        r"(_?(draw|usage|consumption|instant|avg))*",
+        r"((average|avg|current|graphics|package|socket|board|chip)_)*(power|pwr|draw|watts)"
+        r"(_?(draw|usage|used|consumption|instant|avg))*",
         "|".join(metrics.DRAW_METRICS).lower(),
         "value",
+        "[mk]w",
     ),
     "limit": ("(power_)?limit|power_cap",),
     "enforced_limit": ("enforced_power_limit",),
@@ -59,6 +61,9 @@ _UNIT = re.compile(r"\s*[\[(](.*)[\])]$|[_ ]([mk]?w|watts)$|\s*#[a-z]$")
 _GPU_WATTS = re.compile(r"gpu[_ ]?[\[(]?([mk]?w|watts)[\])]?")
 """A header such as `gpu [W]`. It holds a draw, although `gpu` alone would be a GPU's index."""
 _SCALES = {"mw": 0.001, "kw": 1000.0}
+_ELAPSED = re.compile(
+    r"(?:(?:elapsed|time|timestamp|t)(?:[ _]|\b))*[\[(]?(ms|s|secs?|seconds)[\])]?"
+)
 # A legend with an optional node and a GPU's index: `3`, `node1 GPU 0`, `node1:gpu0 power [W]`.
 _LEGEND = re.compile(
     r"(?:power[ _.])?(?:(?P<node>\S+?)(?:\s*[:/|,]\s*|\s+-?\s*|[-_.](?=gpu)))?(?:gpu[ #_]?)?"
@@ -100,7 +105,14 @@ def column_names(header: Sequence[str], renames: Sequence[tuple[str, str]] = ())
 def scale_of(header_cell: str) -> float:
     """Return the watts in the unit that a column's header names."""
     unit = _UNIT.search(header_cell.lower())
-    return _SCALES.get(unit[1] or unit[2], 1.0) if unit else 1.0
+    return _SCALES.get(unit[1] or unit[2], 1.0) if unit else _SCALES.get(header_cell.lower(), 1.0)
+
+
+def elapsed_unit_ms(header_cell: str) -> int | None:
+    """Return the unit of a column such as `elapsed_s` or `Time (ms)`; None for other names."""
+    if not (found := _ELAPSED.fullmatch(header_cell.lower())):
+        return None
+    return 1 if found[1] == "ms" else 1000
 
 
 def guess_header(cells: Sequence[str]) -> list[str]:

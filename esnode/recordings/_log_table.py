@@ -19,10 +19,10 @@ import re
 import sys
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from datetime import UTC, datetime
 from functools import cached_property, lru_cache
-from itertools import compress, islice, pairwise
+from itertools import compress, islice, pairwise, product
 from statistics import multimode
 from typing import NamedTuple, NoReturn
 
@@ -53,7 +53,12 @@ _TORN_COUNT_MAX = 10
 _TORN_RATIO_MAX = 0.1
 """More unreadable lines than both together mean that the format was misunderstood."""
 _SECONDS = re.compile(r"[0-5]\d(?:\.\d+)?")
+_ELAPSED_MAX = 1e9
+"""A higher number is a Unix time."""
 _CLOCK_LENGTH = len("hh:mm")
+# The formats that an error can suggest for --time-format.
+_DATE_FORMATS = ("%d/%m/%Y", "%m/%d/%Y", "%d-%m-%Y", "%m-%d-%Y", "%d/%m/%y", "%m/%d/%y", "%d %b %Y")
+_CLOCK_FORMATS = ("%H:%M:%S", "%H:%M:%S.%f", "%H:%M", "%I:%M:%S %p", "%I:%M %p")
 _POWER_WORD = re.compile(r"power|pwr|watt|draw|[\W_][mk]?w\W?$", re.IGNORECASE)
 _PREFIX = re.compile(r"\S+: ")
 """pdsh and clush put the node's name before each line."""
@@ -105,10 +110,13 @@ class LogTable:
         self._index: LineIndex | None = None
         """Set after a whole pass, if each row has its date and its GPU without the earlier rows."""
         self._has_dates = True
+        self._elapsed_unit_ms: int | None = None
+        """Set if the times count from the start of the log."""
         with self._located():
             self._delimiter, self._skipped, self._header, self._names = self._find_header()
             names = self._names
             self._times = [names.index(role) for role in ("date", "time") if role in names]
+            self._find_elapsed_times()
             self._scales = list(map(columns.scale_of, self._header))
             wanted = {*_LABELS, options.group_label.lower()}
             self._labels = [column for column, name in enumerate(names) if name in wanted]
@@ -134,7 +142,8 @@ class LogTable:
         candidates = []
         # Try each early line with each delimiter. Prefer a real delimiter to spaces, then more
         # recognised roles, then the earlier line, then more cells.
-        for number, line in enumerate(islice(self._file.lines(), _PREAMBLE_LINES)):
+        for number, text in enumerate(islice(self._file.lines(), _PREAMBLE_LINES)):
+            line, _, _ = text.partition("\0")  # GPU-Z can end its header with a null character
             delimiters = _JSON if line.startswith(_JSON) else f",;\t|{_SPACES}"
             for delimiter in delimiters:
                 try:
@@ -151,8 +160,10 @@ class LogTable:
                 if len(cells) == len(header) and roles and not is_prose and (is_data or not given):
                     # A header line is skipped. A first line of data, or of JSON, is read again as a
                     # row.
-                    is_header_line = header is cells and delimiter != _JSON
+                    is_header_line = header is cells
                     skipped = number + 1 if is_header_line else number
+                    if delimiter == _JSON:  # has no titles, so earlier lines count as unreadable
+                        skipped = 0
                     is_delimited = delimiter != _SPACES and len(cells) > 1
                     rank = (is_delimited, len(roles), -number, len(cells))
                     candidates.append((rank, (delimiter, skipped, header, names)))
@@ -161,7 +172,8 @@ class LogTable:
         if not candidates:
             raise BadDocument(
                 "has no header with a time column or a draw; name all columns in order, as in "
-                "--columns time,gpu,power"
+                "--columns time,gpu,power. If the file is not a table, record one with "
+                f"{columns.RECORD_COMMAND}"
             )
         _, (delimiter, skipped, header, names) = max(candidates)
         self._line = max(1, skipped)
@@ -170,6 +182,24 @@ class LogTable:
     def _cells(self) -> Iterator[list[str]]:
         lines = islice(self._file.lines(), self._skipped, None)
         return _split(lines, self._delimiter, self._header)
+
+    def _find_elapsed_times(self) -> None:
+        """Accept times that count from the log's start, if their column names the unit."""
+        if self._options.time_format or (self._options.interval_ms and not self._times):
+            return
+        rows = list(islice(self._cells(), _PREAMBLE_LINES))
+        for at, name in enumerate(self._header):
+            unit_ms = columns.elapsed_unit_ms(name)
+            if not unit_ms or self._times not in ([], [at]):
+                continue
+            cells = [row[at] for row in rows if len(row) > at and row[at]]
+            if 2 * sum(map(_is_elapsed_time, cells)) > len(cells):
+                self._times = [at]
+                self._elapsed_unit_ms = unit_ms
+                self.warnings[
+                    f"The column {shortened(name, 30)} counts from the start of a log, so all logs "
+                    "count as concurrent, and the dates are made up."
+                ] = None
 
     def _numbered_cells(self, is_wanted: IsWanted | None) -> Iterator[tuple[int, list[str]]]:
         """Return each line's number and cells, without the blocks that the index rules out."""
@@ -247,7 +277,7 @@ class LogTable:
     def _legend_columns(self, rows: Sequence[list[str]], taken: set[int]) -> list[WideColumn]:
         """Read the columns that are not `taken` as Grafana's series names, or raise why not."""
         if {"gpu", "uuid"} & {*self._names}:
-            raise columns.missing_column("power.draw", "power", self._header)
+            raise self._missing_draw()
         taken = {*taken, *self._times, *self._labels}
         found, errors = legend_columns(
             {at: name for at, name in enumerate(self._header) if name and at not in taken}
@@ -263,15 +293,29 @@ class LogTable:
         ]
         found = [column for column in found if column.at not in other_loads]
         ignored = sorted((*ignored, *other_loads))
+        # One draw among other quantities is one GPU's. Several may be one for each GPU.
+        if not found and len(self._possible_draws(ignored)) == 1:
+            raise self._missing_draw()
         if not found and (other_loads or any(names_other_load(self._header[at]) for at in ignored)):
             raise other_loads_error([self._header[at] for at in ignored])
         if not found:
-            missing = columns.missing_column("power.draw", "power", self._header)
-            raise errors[ignored[0]] if ignored else missing
+            raise errors[ignored[0]] if ignored else self._missing_draw()
         if ignored:
             names = shortened_list([shortened(self._header[at], 30) for at in ignored])
             self.warnings[f"Columns that name no GPU's draw were ignored: {names}."] = None
         return found
+
+    def _possible_draws(self, positions: Iterable[int]) -> list[str]:
+        """Return the names among these columns that could be a GPU's draw."""
+        names = (self._header[at] for at in positions if self._names[at] not in columns.QUANTITIES)
+        return [name for name in names if _POWER_WORD.search(name) and not names_other_load(name)]
+
+    def _missing_draw(self) -> BadDocument:
+        names = self._possible_draws(range(len(self._header))) or self._header
+        error = columns.missing_column("power.draw", "power", names)
+        return BadDocument(
+            f"{error}. If none is a GPU's draw, record that with {columns.RECORD_COMMAND}"
+        )
 
     @cached_property
     def names_gpus(self) -> bool:
@@ -408,6 +452,10 @@ class LogTable:
         try:
             if self._options.time_format:
                 return _formatted_time(text, self._options.time_format)
+            if self._elapsed_unit_ms:
+                if not _is_elapsed_time(text):
+                    raise BadDocument(f"{shortened(text)!r} is not a time since the log's start")
+                return self._options.undated_start_ms + round(float(text) * self._elapsed_unit_ms)
             minute, _, seconds = text.rpartition(":")
             within_ms = _within_minute_ms(seconds)
             if within_ms is None or (minute_ms := _minute_ms(minute)) is None:
@@ -421,8 +469,7 @@ class LogTable:
             since = latest_ms - _DAY_MS // 12 if latest_ms else self._options.undated_start_ms
             return since + (at_ms - since) % _DAY_MS
         except BadValue as error:
-            advice = "or pass --time-format, as in '%d/%m/%Y %H:%M:%S'"
-            raise BadDocument(f"{shortened(text)!r} {error}, {advice}") from error
+            raise BadDocument(f"{shortened(text)!r} {error}, {_time_advice(text)}") from error
 
     def _counted_time(self, count: int) -> int:
         """Make up a time for a row of a log without times, from its number in its series."""
@@ -563,6 +610,26 @@ def _is_number(cell: str) -> bool:
         return not math.isnan(parse_cell_watts(cell))
     except BadValue:
         return False
+
+
+def _is_elapsed_time(text: str) -> bool:
+    try:
+        return 0 <= float(text) < _ELAPSED_MAX
+    except ValueError:
+        return False
+
+
+def _time_advice(text: str) -> str:
+    """Say how to read a time that was not understood, with its own format where that is found."""
+    if _is_elapsed_time(text):
+        return "or, if it counts from the log's start, name its column time_s or time_ms"
+    fitting = []
+    for time_format in map(" ".join, product(_DATE_FORMATS, _CLOCK_FORMATS)):
+        with suppress(BadDocument):
+            _formatted_time(text, time_format)
+            fitting.append(repr(time_format))
+    examples = " or ".join(fitting) or "'%d/%m/%Y %H:%M:%S'"
+    return f"or pass --time-format, as in {examples}"
 
 
 @lru_cache(maxsize=1 << 12)

@@ -14,6 +14,7 @@ from collections.abc import Collection
 from esnode.inputs.errors import BadDocument, shortened, shortened_list
 from esnode.readings._gpu_models import find_model
 from esnode.recordings import RecordingError
+from esnode.recordings._log_columns import RECORD_COMMAND
 
 _GPU_WATTS_MAX = 3000
 _UNKNOWN_MODEL_WATTS_MAX = 1800
@@ -38,10 +39,7 @@ _MANY_RATIO = 0.2
 _PLACEHOLDERS = frozenset({9999.0, 32767.0, 65535.0, 99999.0, 655.35e3})
 _PLACEHOLDER_WATTS_MIN = 4e6
 """Exporters write such constants for a missing value. The lowest is 2**32 mW."""
-_NEEDS_GPUS = (
-    "The estimate needs each GPU's draw, as from `nvidia-smi --query-gpu=timestamp,index,"
-    "power.draw --format=csv -l 5` or dcgm-exporter"
-)
+_NEEDS_GPUS = f"The estimate needs each GPU's draw, as from {RECORD_COMMAND} or dcgm-exporter"
 # A word in a column's name that points to something other than a GPU: `n1_watts`, `PSU 2`.
 _OTHER_LOAD = re.compile(
     r"(?<![a-z])(n(?=[0-9])|node|host|server|srv|sys|system|chassis|rack|total|psu?|pdu|ups|outlet"
@@ -153,7 +151,8 @@ def require_watts(origin: str, highest_watts: float) -> None:
     if 0 < highest_watts < _BUSY_WATTS_MIN:
         raise RecordingError(
             f"{origin}: the highest reading is {highest_watts:g}, which is too low for a GPU in "
-            f"watts. {_unit_advice('kilowatts', 'kW')}. If the GPUs were idle, record a typical day"
+            f"watts. {_unit_advice('kilowatts', 'kW')}. If the name wrongly says mW, change it to "
+            "power_w. If the GPUs were idle, record a typical day"
         )
 
 

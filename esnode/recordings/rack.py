@@ -105,7 +105,10 @@ class RecordedRack:
         self._options = options
         self._nodes = series.rack_nodes()
         if not self._nodes:
-            raise RecordingError(f"{series.origin} has no GPU reading between 2 W and 3,000 W")
+            raise RecordingError(
+                f"{series.origin} has no GPU reading between 2 W and 3,000 W. Check that the GPUs "
+                "report their draw in watts, and record them under load"
+            )
         self._gpus = [gpu for node in self._nodes.values() for gpu in node.gpus.values()]
         self._interval_ms = series.interval_ms
 

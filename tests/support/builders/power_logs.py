@@ -103,6 +103,7 @@ FORMS = {
     "milliwatts": _one("Date\tTime\tHost\tGPU\tPower (mW)", "{at:%F\t%T}\t{n}\t{g}\t{w}000"),
     "time format": _each("time,gpu,watts", "{at:%b %d %Y %T},{g},{w}", "--time-format=%b %d %Y %X"),
     "amd-smi": _each("timestamp,gpu,power_usage,hotspot_temperature", "{s},{g},{w},50"),
+    "GPU-Z": _each("Date , GPU , GPU Chip Power Draw [W] ,\0 0 , 0 ,", "{at:%F %T} , {g} , {w} ,"),
     "spaces": _each("timestamp gpu power", "{at:%F %T}  {g}  {w} W"),
     "dmon -o DT": _each(
         "#Date       Time        gpu    pwr  gtemp  mtemp",
