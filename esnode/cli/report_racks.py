@@ -179,6 +179,7 @@ def prediction_lines(report: Report) -> Iterator[str]:
             f"{prediction['recorded_until']}."
         )
         yield "It misses bursts of under a second, as in LLM serving; such work would slow more."
+        yield from prediction.get("warnings", ())
         if names := prediction["assumed_nodes"]:
             yield f"Average demand is assumed for {shortened_list(names)}: no record was read."
         if names := prediction["estimated_nodes"]:

@@ -129,14 +129,14 @@ def command_cost(*words):
 
 
 def logs(options):
-    """Four nodes of eight GPUs, read every 5 s."""
-    for days in (1, 7):
+    """Four nodes of eight GPUs, read every `--interval` seconds."""
+    for days in map(int, options.days.split(",")):
         with tempfile.TemporaryDirectory() as name:
             for node, rng in enumerate(map(random.Random, range(4))):
                 with Path(name, f"n{node}.csv").open("w") as file:
                     file.write("timestamp, index, name, power.draw [W], power.limit [W]\n")
                     levels = rng.choices((80, 400, 650, 650), k=24 * days)
-                    for at in range(0, 86400 * days, 5):
+                    for at in range(0, 86400 * days, options.interval):
                         clock = time.strftime("%Y/%m/%d %H:%M:%S", time.gmtime(1_790_000_000 + at))
                         rest = (
                             f"{H100.name}, {levels[at // 3600] + rng.uniform(0, 40):.2f} W, 700 W"
@@ -166,7 +166,10 @@ def main():
     command.add_argument("--nodes", default="8,80", help="of eight GPUs each")
     command.add_argument("--days", type=float, default=30)
     command.set_defaults(run=cost)
-    commands.add_parser("logs").set_defaults(run=logs)
+    command = commands.add_parser("logs")
+    command.add_argument("--days", default="1,7")
+    command.add_argument("--interval", type=int, default=5, help="in seconds")
+    command.set_defaults(run=logs)
     options = parser.parse_args()
     options.run(options)
 

@@ -309,6 +309,14 @@ def predictions_name_what_they_leave_out():
         assert f"the freeze of r02; temporary limit {limit}; the budget of row-a." in text
     explained = site.run("n3", "power explain n3").output
     assert ("is frozen" in explained, "is available to other nodes" in explained) == (True, False)
+    site.wait(10)
+    capacity = site.run("n3", "power capacity r02").output
+    assert "! A freeze holds r02 at static caps" in capacity
+    assert "! A temporary limit holds r02 to 950 W" in capacity
+    assert "! A freeze" not in site.run("n1", "power capacity r01").output
+    site.keyed("n1", "cluster freeze --rack r01 --reason test")
+    for command in ("power status", "report"):
+        assert "A freeze holds r01" in site.run("n1", command).output
 
 
 def raise_under_a_full_row_predicts_no_gain():

@@ -111,7 +111,10 @@ def recorded_draw(document: RackCapacity) -> Iterator[str]:
     bound = "its assumed part" if document.get("is_part_assumed") else "the budget"
     verdict = f"above {bound} for {duration(above)}" if above else f"never above {bound}"
     noun = domain_kind(domain_id_of(document["rack"])) if document["rack"] else "rack"
-    gaps = " The draw during gaps is unknown." if recording["coverage_ratio"] < 0.99 else ""
+    gaps = ""
+    if recording["coverage_ratio"] < 0.99:
+        verdict = verdict if above else f"not seen above {bound}"
+        gaps = " The draw during gaps is unknown; a missing GPU or node counts at its mean."
     yield (
         f"The highest draw was {kilowatts(recording['highest_watts'])} ({basis}), at "
         f"{_minute(recording['highest_at'])} UTC. The {noun} was {verdict}.{gaps}"
@@ -186,7 +189,7 @@ def _benefit(outlook: CapacityOutlook) -> str:
     )
 
 
-def recommendation(document: RackCapacity) -> Iterator[str]:
+def recommendation(document: RackCapacity, *, with_steps: bool = True) -> Iterator[str]:
     """Yield the nodes that can be added, and the set-up to choose or why there is none."""
     outlook = document["outlook"]
     # The first row is for the present number of nodes.
@@ -205,7 +208,7 @@ def recommendation(document: RackCapacity) -> Iterator[str]:
         if (watts := document["budget_watts"]) < _PLAUSIBLE_WATTS_MIN:
             yield f"The budget is in watts; did you mean {watts}kW?"
         elif "origin" in document and not outlook.get("is_after_calibration"):
-            yield "Check that reserve under the assumptions; --rest changes it."
+            yield "Check that reserve, which is the non-GPU draw below; --rest changes it."
     elif document.get("is_part_assumed"):
         yield "No set-up is recommended for this rack alone: a budget above it binds first."
     elif "recommendation" not in outlook:  # saved by an earlier release
@@ -226,7 +229,7 @@ def recommendation(document: RackCapacity) -> Iterator[str]:
             yield f"The recommended set-up is already set: {setup}. {benefit}"
         else:
             yield f"Recommended: esnode with {setup}. {benefit}"
-        for number, step in enumerate(advice["steps"], 1):
+        for number, step in enumerate(advice["steps"] if with_steps else (), 1):
             yield f"{number}. {step}" if len(advice["steps"]) > 1 else step
     else:
         yield from _no_gain(document)
@@ -261,6 +264,32 @@ def _gains_with_a_peak(case: Alternative) -> bool:
     points = round(100 * (peak_speed - static_speed))
     added = case["added_nodes"]
     return points > GAIN_POINTS_MIN or added["peak"] > added["tuned_static"]
+
+
+def next_steps(document: RackCapacity) -> Iterator[str]:
+    """Yield what to do now. A site without agents gets only the first step of its rollout."""
+    steps = document["outlook"].get("recommendation", {}).get("steps", [])
+    due = [step for step in steps if not step.startswith("Later")]
+    for index, step in enumerate(due[:1] if "origin" in document else due):
+        yield f"{'Then' if index else 'Next'}: {step}"
+
+
+def caveats(document: RackCapacity) -> Iterator[str]:
+    """Yield the premises and costs without which the brief answer would mislead."""
+    outlook = document["outlook"]
+    row = outlook["rows"][0]
+    yield from _premises(outlook)
+    if worst := row.get("worst_job_speed_ratio"):
+        yield f"The slowest job runs at {percent(worst)}. Short jobs and bursts can lose more."
+    for case in outlook.get("alternatives", ()):
+        speed = percent(case["peak_speed_ratio"])
+        if case["case"] == "unmetered" and outlook["method"] == "peak" and row["speed_ratio"]:
+            is_slower = speed != percent(row["speed_ratio"])
+            cost = f"; without them, the speed is {speed}" if is_slower else ""
+            yield f"This assumes a rack meter or node meters{cost}."
+    for assumption in document.get("assumptions", ()):
+        if assumption["option"] == "--rest":
+            yield f"Non-GPU draw (--rest): {assumption['text']}."
 
 
 def comparisons(document: RackCapacity) -> Iterator[str]:

@@ -39,7 +39,7 @@ _LATEST_SECONDS = 1e10
     "added",
     type=click.IntRange(0, 200),
     metavar="N",
-    help="Show up to N more nodes. Default: until the floors no longer fit.",
+    help="Show up to N more nodes. Implies --wide, which goes on until the floors no longer fit.",
 )
 @click.option("--budget", metavar="WATTS", help="Assume this budget instead of the rack's.")
 @click.option(
@@ -74,6 +74,9 @@ _LATEST_SECONDS = 1e10
 )
 @with_recording_options
 @click.option(
+    "--wide", "is_wide", is_flag=True, help="Show all steps, node counts, set-ups and assumptions."
+)
+@click.option(
     "--json",
     "as_json",
     is_flag=True,
@@ -95,6 +98,7 @@ def capacity(
     by: str | None = None,
     fallback: str | None = None,
     with_second_feed: bool = False,
+    is_wide: bool = False,
 ) -> None:
     """Predict the speed and total work of RACK with more nodes or another budget.
 
@@ -111,7 +115,7 @@ def capacity(
     esnode power capacity --file logs/*.csv.gz --budget 12kW --peak 15kW
     """
     from esnode.cli.power._capacity_ranking import rank_racks, ranking_page, render_ranking
-    from esnode.cli.power.capacity_screen import capacity_page, render_capacity
+    from esnode.cli.power.capacity_screen import _render_summary, capacity_page, render_capacity
     from esnode.cli.power.rack_reader import relay_endpoint
     from esnode.sdk import Agent
     from esnode.sdk._forecast.capacity import DomainParts, check_bounds, read_capacity
@@ -163,7 +167,8 @@ def capacity(
                 document = read(rack)
     if not is_ranking:
         single = cast("RackCapacity", document)
-        echo(json.dumps(single, indent=2) if as_json else render_capacity(single))
+        render = render_capacity if is_wide or added is not None else _render_summary
+        echo(json.dumps(single, indent=2) if as_json else render(single))
         write_html(ctx, lambda: capacity_page(single))
         return
     ranking = cast("CapacityRanking", document)

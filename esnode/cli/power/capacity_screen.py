@@ -55,12 +55,11 @@ _HEADINGS = {
 
 
 def render_capacity(document: RackCapacity) -> str:
-    """Render the capacity document."""
+    """Render the whole capacity document, as `--wide` shows it."""
     document = _with_outlook(document)
     head, cells = _table(document)
     answer, *advice = _answer_first(document)
-    bars = [(name, speed, percent(speed)) for name, speed in _present_speeds(document)]
-    chart = f"{_speed_heading(document)}:\n{ratio_bars(bars)}" if bars else ""
+    chart = _speed_chart(document, _methods(document))
     sections = [
         _lines(f"CAPACITY of {_subject(document)}"),
         _lines(*_second_feed_lines(document)),  # present only if asked for
@@ -82,6 +81,37 @@ def render_capacity(document: RackCapacity) -> str:
     return "\n\n".join(filter(None, sections))
 
 
+def _render_summary(document: RackCapacity) -> str:
+    """Render the answer, its warnings and the next step."""
+    outlook = document["outlook"]
+    answer, *advice = _answer_first(document, with_steps=False)
+    methods: list[Method] = ["tuned_static", "strict"]
+    if (outlook["recommendation"]["method"] or outlook["method"]) == "peak":
+        methods = ["best_fixed", "peak"]
+    elif outlook["method"] == "peak":  # the given peak is not recommended
+        methods.append("peak")
+    chart = _speed_chart(document, methods)
+    # An indented line continues a warning.
+    warnings = [line for line in _demand_lines(document) if line.startswith(("!", " "))]
+    sections = [
+        _lines(f"CAPACITY of {_subject(document)}"),
+        _lines(*_second_feed_lines(document)),
+        "\n".join(filter(None, (_lines(answer), chart, _lines(*advice)))),
+        _lines(
+            *_fallback_lines(document),
+            *verdict.caveats(document),
+            *verdict.what_was_read(document),
+            *verdict.recorded_draw(document),
+            *warnings,
+        ),
+        _lines(
+            *verdict.next_steps(document),
+            "Add --wide for all steps, node counts, set-ups and assumptions.",
+        ),
+    ]
+    return "\n\n".join(filter(None, sections))
+
+
 def capacity_page(document: RackCapacity) -> "Page":
     """Return the capacity document as an HTML page."""
     from esnode.display import html_page as html
@@ -90,7 +120,9 @@ def capacity_page(document: RackCapacity) -> "Page":
     notes = _demand_lines(document)
     answer, *advice = _answer_first(document)
     page = html.Page(f"Predicted capacity of {_subject(document)}", [answer], is_headline=True)
-    speeds = [(name, round(100 * speed)) for name, speed in _present_speeds(document)]
+    speeds = [
+        (name, round(100 * speed)) for name, speed in _present_speeds(document, _methods(document))
+    ]
     page.add(_speed_heading(document), html._speed_bars(speeds))
     page.add("What to do", html.paragraphs(advice))
     # Notes that start with "! " are cautions, and go here. The others go under Assumptions.
@@ -161,9 +193,9 @@ def capacity_page(document: RackCapacity) -> "Page":
     return page
 
 
-def _answer_first(document: RackCapacity) -> list[str]:
+def _answer_first(document: RackCapacity, *, with_steps: bool = True) -> list[str]:
     """Order the recommendation. It leads with the nodes that fit or, if none does, the gain."""
-    lines = list(verdict.recommendation(document))
+    lines = list(verdict.recommendation(document, with_steps=with_steps))
     outlook = document["outlook"]
     added = outlook.get("added_nodes")
     is_feasible = bool(outlook.get("recommendation", {}).get("command"))
@@ -173,10 +205,15 @@ def _answer_first(document: RackCapacity) -> list[str]:
     return lines or [""]
 
 
-def _present_speeds(document: RackCapacity) -> list[tuple[str, float]]:
+def _speed_chart(document: RackCapacity, methods: list[Method]) -> str:
+    bars = [(name, speed, percent(speed)) for name, speed in _present_speeds(document, methods)]
+    return f"{_speed_heading(document)}:\n{ratio_bars(bars)}" if bars else ""
+
+
+def _present_speeds(document: RackCapacity, methods: list[Method]) -> list[tuple[str, float]]:
     """Return the speed of the present nodes under each set-up that fits."""
     row = document["outlook"]["rows"][0]
-    speeds = ((NAMES[method], speed_of(row, method)) for method in _methods(document))
+    speeds = ((NAMES[method], speed_of(row, method)) for method in methods)
     return [(name, speed) for name, speed in speeds if speed is not None]
 
 
@@ -348,7 +385,9 @@ def _demand_lines(document: RackCapacity) -> list[str]:
         if node["source"] != "history":
             groups.setdefault((node["source"], node["reason"]), []).append(node["node"])
     for (source, reason), names in groups.items():
-        basis = "Present demand of" if source == "present" else "! Average demand assumed for"
+        basis = "! Average demand assumed for"
+        if source == "present":  # without any record, the first line has warned already
+            basis = "! Present demand of" if recorded else "Present demand of"
         lines.append(f"{basis} {sentence_list(names)}: {reason}.")
     if serving := [node for node in nodes if node.get("serving_gpus")]:
         count = sum(node["serving_gpus"] for node in serving)
@@ -358,7 +397,7 @@ def _demand_lines(document: RackCapacity) -> list[str]:
     if problem := document["enforcement_problem"]:
         lines.append(f"! Rack {document['rack']}: {problem}.")
         lines.append(
-            "  The table assumes enforced caps; `esnode power status` shows the real draw."
+            "  The prediction assumes enforced caps; `esnode power status` shows the real draw."
         )
     if document["is_full_load_assumed"]:
         lines.append("! The GPUs were idle, so full load is assumed instead.")

@@ -171,6 +171,9 @@ def _summary(domain: DomainStatus, style: TableStyle, meter: MeterTotal | None) 
         answer = (protection, *coverage_lines(verdict), *work_lines(verdict))
         lines += [*(f" {line}" for line in answer), ""]
     lines.append(figures([*totals, *_prediction(domain)], right=(), indent=" "))
+    if "prediction" in domain:
+        warnings = cast("PredictedDomainStatus", domain)["prediction"].get("warnings", ())
+        lines += (f" ! {cell_text(line)}" for line in warnings)
     return "\n".join([*lines, *_domain_notes(domain)])
 
 

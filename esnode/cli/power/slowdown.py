@@ -32,6 +32,7 @@ from esnode.power.capacity.rack import (
 )
 from esnode.power.site.changes import occupied_layout
 from esnode.sdk._forecast.demand import NodeReading, known_demands, power_documents, read_demand
+from esnode.sdk._forecast.restrictions import node_warnings
 from esnode.sdk._forecast.slowdown import (
     floor_lines,
     read_slots,
@@ -135,7 +136,8 @@ def _limit_effect(
         limited = Setting(layout, min(watts, config.budget_watts), peak_watts)
     expected = forecast(limited, present)
     cells = _compared(expected, forecast(setting_of(config), present).planned)
-    return cells, _short_record_note(readings, expected, has_peak=is_mean)
+    restrictions = node_warnings(power_documents(readings).values())
+    return cells, [*_short_record_note(readings, expected, has_peak=is_mean), *restrictions]
 
 
 def _fallback_effect(
@@ -278,6 +280,7 @@ def _describe(
             "without one, add up the parts' ratings. Set the result as `power_rest_watts` on every "
             "node, and restart the agents."
         )
+    lines += (f"! {line}" for line in node_warnings(power_documents(readings).values()))
     lines += site_limit_warnings(expected, readings, rating_watts)
     return ("" if is_brief else _answer(loads)) + "\n".join((*lines, *warnings))
 

@@ -11,6 +11,8 @@ from array import array
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import groupby
+from operator import add
+from statistics import fmean
 from typing import NamedTuple
 
 from esnode.power.capacity.model import MeterLine
@@ -132,10 +134,12 @@ class NodeTracks(NamedTuple):
     """
     line: MeterLine
     """The linear function that converts the sum of `parts` into the draw of the whole node."""
+    present_watts: float | None = None
+    """Stands in if the node has no record at all."""
 
 
 class RackDraw(NamedTuple):
-    """A rack's draw in each step, which is a lower bound where a node has no reading."""
+    """A rack's draw in each step, which is an estimate where a node has no reading."""
 
     start_ms: int
     step_ms: int
@@ -151,7 +155,9 @@ def rack_draw(nodes: Mapping[str, NodeTracks], interval_ms: int = 0) -> RackDraw
     """Add up the nodes' draw in each time step; None if no node has a record.
 
     `interval_ms` is a lower bound on the length of a step. In each step, a node counts with its
-    meter's reading, or else with the estimate from its parts.
+    meter's reading, or else with the estimate from its parts. While others have readings, a part or
+    a node without one counts at its own mean, and a node without any record at its present draw, or
+    else as an average node.
     """
     tracks = [
         track
@@ -169,27 +175,49 @@ def rack_draw(nodes: Mapping[str, NodeTracks], interval_ms: int = 0) -> RackDraw
     step_ms = step_ms_for(max(shortest_ms, (max(times) - min(times)) / STEPS_MAX))
     steps = range(min(times) // step_ms, max(times) // step_ms + 1)
     total = _zeros(len(steps))
+    read_steps: set[int] = set()
     coverage = {}
     metered_count = 0
     for name, node in nodes.items():
-        meter_series = _merged(node.meters, steps, step_ms)
-        covered_steps = 0.0
-        part_series = [_merged(part, steps, step_ms) for part in node.parts]
-        # In a merged series, 0 means that the step has no reading.
-        for index, (metered, *part_draws) in enumerate(
-            zip(meter_series, *part_series, strict=True)
-        ):
-            if metered:
-                total[index] += metered
-                metered_count += 1
-                covered_steps += 1
-            elif watts := sum(part_draws):
-                total[index] += node.line.base_watts + node.line.slope * watts
-                # The step counts as covered in proportion to the parts that have a reading.
-                covered_steps += 1 - part_draws.count(0) / len(part_draws)
-        coverage[name] = covered_steps / len(steps)
+        draw = _node_draw(node, steps, step_ms)
+        total = array("f", map(add, total, _without_gaps(draw.watts)))
+        read_steps.update(index for index, watts in enumerate(draw.watts) if watts)
+        coverage[name] = draw.covered_steps / len(steps)
+        metered_count += draw.metered_steps
+    unrecorded = [node for name, node in nodes.items() if not coverage[name]]
+    average_watts = fmean(total) / (len(nodes) - len(unrecorded))
+    assumed_watts = sum(node.present_watts or average_watts for node in unrecorded)
+    for index, watts in enumerate(total):
+        total[index] = watts + assumed_watts if index in read_steps else 0
     metered_ratio = metered_count / len(steps) / sum(coverage.values())
     return RackDraw(steps[0] * step_ms, step_ms, total, coverage, metered_ratio)
+
+
+class _NodeDraw(NamedTuple):
+    watts: Sequence[float]
+    """0 where the node has no reading."""
+    covered_steps: float
+    metered_steps: int
+
+
+def _node_draw(node: NodeTracks, steps: range, step_ms: int) -> _NodeDraw:
+    watts = list(_merged(node.meters, steps, step_ms))
+    metered_steps = len(watts) - watts.count(0)
+    covered_steps = float(metered_steps)
+    parts = [_merged(part, steps, step_ms) for part in node.parts]
+    totals = map(sum, zip(*map(_without_gaps, parts), strict=True))
+    for index, (parts_watts, *readings) in enumerate(zip(totals, *parts, strict=True)):
+        if not watts[index] and any(readings):
+            watts[index] = node.line.base_watts + node.line.slope * parts_watts
+            # The step counts as covered in proportion to the parts that have a reading.
+            covered_steps += 1 - readings.count(0) / len(readings)
+    return _NodeDraw(watts, covered_steps, metered_steps)
+
+
+def _without_gaps(series: Sequence[float]) -> Sequence[float]:
+    """Replace each 0, which marks a step without a reading, by the mean of the readings."""
+    mean = sum(series) / max(1, len(series) - series.count(0))
+    return array("f", [watts or mean for watts in series])
 
 
 def _merged(tracks: Iterable[Track], steps: range, step_ms: int) -> Sequence[float]:

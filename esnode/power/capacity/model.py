@@ -67,6 +67,8 @@ class GpuDemand:
     """The same under a peak, where peers borrow the unused energy."""
     ceiling_watts: float = inf
     """A limit that the site has set, and that a budget does not raise."""
+    is_reserve_off: bool = False
+    """The GPU gives up its watts in pauses, and so keeps no tuned cap under a peak."""
 
 
 class MeterLine(NamedTuple):
@@ -373,7 +375,9 @@ class _RaiseDelay:
 
     def __init__(self, nodes: Sequence[NodeDemand], tuned: Sequence[float | None]) -> None:
         gpus = [gpu for node in nodes for gpu in node.gpus]
-        self._tuned = tuned
+        self._tuned = [
+            None if gpu.is_reserve_off else watts for gpu, watts in zip(gpus, tuned, strict=True)
+        ]
         self._lowest = [gpu.lowest_watts for gpu in gpus]
         self._highest = [gpu.highest_watts for gpu in gpus]
         self._reachable = [min(gpu.highest_watts, gpu.ceiling_watts) for gpu in gpus]
@@ -383,8 +387,8 @@ class _RaiseDelay:
     def early_limits(self, before: _Allocation, after: _Allocation) -> list[float]:
         """Return the limits at the start of the step `after`.
 
-        A job resumes at its previous limit. Under a peak, it can count only on the limit that it
-        had asked for, which is at least the tuned cap.
+        A job resumes at its previous limit. Under a peak, a job that keeps its reserve can count
+        only on the limit that it had asked for, which is at least the tuned cap.
         """
         limits = self._divided_caps(before, after)
         for column, (step, asked_watts, resumed_watts, tuned_watts) in enumerate(
@@ -596,7 +600,7 @@ def _wanted_limits(
     wanted = []
     for gpu, step, tuned_watts in zip(gpus, steps, tuned, strict=True):
         recent_watts = step.expected_watts if step.recent_watts is None else step.recent_watts
-        kept_watts = tuned_watts if step.has_process else None
+        kept_watts = tuned_watts if step.has_process and not gpu.is_reserve_off else None
         reserve_watts = gpu.reserve_watts if tuned_watts is None else gpu.peak_reserve_watts
         held_watts = held_demand(step.expected_watts, recent_watts, kept_watts)
         wanted.append(held_watts if held_watts > reserve_watts else reserve_watts)

@@ -40,6 +40,7 @@ def demand_steps(
     interval_ms: int = 0,
     *,
     followed_ratio: float = 0.0,
+    is_reserve_off: bool = False,
 ) -> list[DemandStep]:
     """Turn a GPU's samples, at ascending times and `interval_ms` apart, into model input.
 
@@ -51,7 +52,14 @@ def demand_steps(
         for at_ms, watts, sample in zip(times_ms, demand, samples, strict=False)
     ]
     return list(
-        _held_steps(readings, highest_watts, interval_ms / 1000, followed_ratio, assumed_watts)
+        _held_steps(
+            readings,
+            highest_watts,
+            interval_ms / 1000,
+            followed_ratio,
+            assumed_watts,
+            is_reserve_off=is_reserve_off,
+        )
     )
 
 
@@ -68,6 +76,8 @@ def _held_steps(
     interval_seconds: float,
     followed_ratio: float,
     busy_watts: float | None,
+    *,
+    is_reserve_off: bool,
 ) -> Iterator[DemandStep]:
     """Yield each reading with the demand that an agent would have held at that time.
 
@@ -80,6 +90,7 @@ def _held_steps(
     previous = [readings[0]._replace(watts=busy_watts)] if readings and busy_watts else []
     for window in _windows(readings, max(HOLD_SECONDS, 2 * interval_seconds)):
         hold = DemandHold(limits)
+        hold.is_short = is_reserve_off
         previous_use = _use(window[0], unused_watts)
         hold.set_use(previous_use)
         # The work began earlier, so it is past its start and has already reached its highest draw.

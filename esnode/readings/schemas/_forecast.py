@@ -1,6 +1,6 @@
 """What `power status` and `report` predict for a rack in shadow mode."""
 
-from typing import TypedDict
+from typing import NotRequired, TypedDict
 
 from esnode.readings.schemas.power import DomainStatus
 
@@ -31,6 +31,8 @@ class BudgetEffect(TypedDict):
     best_fixed_slowdown_ratio: float | None
     gain_points: float | None
     """Over the best fixed limits, in percent of the uncapped speed."""
+    warnings: NotRequired[list[str]]
+    """What else sets the limits now, such as a freeze or unequal priorities."""
 
 
 class ShadowPrediction(BudgetEffect):

@@ -49,10 +49,12 @@ from esnode.sdk._forecast.capacity_document import describe_capacity
 from esnode.sdk._forecast.demand import (
     NodeReading,
     known_demands,
+    power_documents,
     read_demand,
     read_draw,
     read_present_load,
 )
+from esnode.sdk._forecast.restrictions import restriction_warnings
 
 
 def check_bounds(budget_watts: int, peak_watts: int | None, fallback_watts: int | None) -> None:
@@ -178,7 +180,9 @@ def read_capacity(
             f"The prediction includes the present budgets of {shortened_list(sorted(inner))}, "
             "which added nodes would share"
         )
-    return {**document, "is_part_assumed": bool(note), "warnings": [f"{line}." for line in notes]}
+    warnings = [f"{line}." for line in notes]
+    warnings += restriction_warnings(power_documents(readings).values())
+    return {**document, "is_part_assumed": bool(note), "warnings": warnings}
 
 
 def _with_budgets(

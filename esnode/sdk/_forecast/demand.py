@@ -275,7 +275,7 @@ def read_draw(
                         track.add(time_ms, watts)
 
         # The estimate already covers the whole node, so the line leaves it unchanged.
-        return NodeTracks([metered], [[estimated]], MeterLine(0, 1))
+        return NodeTracks([metered], [[estimated]], MeterLine(0, 1), machine.draw_watts)
 
     with ThreadPoolExecutor(_THREADS) as pool:
         names = [machine.name for machine in machines]

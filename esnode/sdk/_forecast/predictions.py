@@ -37,8 +37,15 @@ from esnode.sdk._forecast.capacity import (
     read_domain,
     status_setting,
 )
-from esnode.sdk._forecast.demand import NodeReading, known_demands, read_demand, read_present_load
+from esnode.sdk._forecast.demand import (
+    NodeReading,
+    known_demands,
+    power_documents,
+    read_demand,
+    read_present_load,
+)
 from esnode.sdk._forecast.present_work import WORK_SECONDS_MIN
+from esnode.sdk._forecast.restrictions import restriction_warnings
 
 
 def predict_observed_racks(
@@ -206,6 +213,8 @@ def describe_effect(expected: Forecast, readings: Mapping[NodeId, NodeReading]) 
             "present_slowdown_ratio": slowdown(expected.now),
             "lifted_gain_points": gain_points(expected.lifted),
         }
+    # The status predicts under a temporary limit, and a report describes the past.
+    warnings = restriction_warnings(power_documents(readings).values(), with_limits=False)
     return {
         "slowdown_ratio": added_slowdown(expected.planned),
         "static_slowdown_ratio": added_slowdown(expected.static),
@@ -215,6 +224,7 @@ def describe_effect(expected: Forecast, readings: Mapping[NodeId, NodeReading]) 
         "total_slowdown_ratio": slowdown(expected.planned),
         "best_fixed_slowdown_ratio": slowdown(expected.best_fixed),
         "gain_points": gain_points(expected.planned),
+        "warnings": list(warnings),
     }
 
 

@@ -213,13 +213,13 @@ def test_node_power_of_another_exporter_is_used(folder, url, words):
 
 
 def test_text_gives_the_verdict_and_the_options(folder, url):
-    text = run(folder, f"{url}/graph?g0.expr=up", "plain")
+    text = run(folder, f"{url}/graph?g0.expr=up", "plain", "--wide")
 
     assert re.search(r"static caps +[#.]+ +77%\n +esnode +[#.]+ +99%", text)
     assert "the best fixed limits" in text
     assert "Nodes that fit at 95% speed: 1 with static caps, 2 with esnode." in text
     assert "--gpu-min, --gpu-max" in text
-    assert "gains nothing" in run(folder, url, "plain", "--budget=20kW")
+    assert "gains nothing" in run(folder, url, "plain", "--budget=20kW", "--wide")
 
 
 @pytest.mark.slow

@@ -1,5 +1,7 @@
 """The forecast's speeds, and its baseline: the best fixed limits."""
 
+from math import inf
+
 import pytest
 
 from cluster.base.structs import replace
@@ -7,7 +9,7 @@ from esnode.cli.power._capacity_verdict import recommendation
 from esnode.power.capacity._domain_part import Setting
 from esnode.power.capacity._forecast import forecast
 from esnode.power.capacity.demand import GpuSample
-from esnode.power.capacity.model import MeterLine
+from esnode.power.capacity.model import MeterLine, _limits_by_step
 from esnode.power.capacity.rack import thinned
 from esnode.power.report._held_demand import demand_steps
 from esnode.sdk._forecast.capacity_document import describe_capacity
@@ -103,3 +105,19 @@ def test_capacity_says_so_if_fixed_limits_do_as_well():
     text = " ".join(recommendation(describe_capacity("r01", *PEAKED, readings, 0)))
 
     assert "The best fixed limits do as well, but they keep the budget only while demand" in text
+
+
+@pytest.mark.parametrize("metered_watts", [inf, 2600])
+def test_pausing_job_without_a_reserve_gives_its_watts_to_a_busy_one(metered_watts):
+    def limits(*, is_reserve_off):
+        """Return the busy GPU's limit in the pause, and the other's when its burst begins."""
+        samples = [GpuSample(watts, 700, job="bursts") for watts in (700, 120, 120, 120, 120, 700)]
+        steps = demand_steps(samples, range(0, 30_000, 5000), 700, is_reserve_off=is_reserve_off)
+        busy = node(*6 * [700])
+        gpu = replace(busy.gpus[0], steps=steps, is_reserve_off=is_reserve_off)
+        pausing = replace(busy, gpus=(gpu,))
+        *_, pause, burst = _limits_by_step([busy, pausing], 625, metered_watts)
+        return pause.settled[0], burst.early[1]
+
+    assert limits(is_reserve_off=False) == pytest.approx((450, 450), abs=11)
+    assert limits(is_reserve_off=True) == pytest.approx((700, 200))

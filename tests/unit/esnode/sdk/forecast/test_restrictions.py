@@ -1,0 +1,23 @@
+"""A forecast warns of what it leaves out, and only while that applies."""
+
+from esnode.sdk._forecast.restrictions import restriction_warnings
+
+
+def node(name, priority=1, held_by="budget"):
+    slots = [{"node": name, "priority": priority}, {"node": "elsewhere", "priority": 3}]
+    return {
+        "node": name,
+        "rack": "r01",
+        "devices": [{"held_by": held_by}],
+        "currencies": [{"currency": "row:a", "slots": slots}],
+    }
+
+
+def test_ordinary_rack_has_no_warning():
+    assert list(restriction_warnings([node("n1"), node("n2"), node("n3", None)])) == []
+
+
+def test_hot_nodes_and_low_priorities_are_named():
+    heat, priority = restriction_warnings([node("n1", 0, "thermal"), node("n2")])
+    assert "Thermal control lowers power limits on n1." in heat
+    assert priority.endswith("the lowest priority: n2.")
