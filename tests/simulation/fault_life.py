@@ -269,7 +269,7 @@ def stopped_jobs_of_a_dead_node(row):
     row.wait(5)
     assert "warning" not in row.run("n4", "job stop once pinned").output
     row.wait(5)
-    assert "unprotected: no peer accepts the job" in words(row.run("n4", "job show once"))
+    assert re.search(r"backup +on n[12]", row.run("n4", "job show once").output)  # though drained
     row.sign("n1", "cluster undrain n[1-3]")
     row.wait(30)
     assert re.search(r"backup +on n[12]", row.run("n4", "job show once").output)
