@@ -78,6 +78,17 @@ def gained_points(samples, tuned_watts):
     return {key: round(100 * gained[key] / possible[key], 1) for key in sorted(possible)}
 
 
+def breaker_ratios(site, samples):
+    """Return the highest current and the highest minute, as parts of their ratings."""
+    peaks = BreakerPeaks()
+    for at, machines in samples.items():
+        draws = {name: chassis_power_watts(machine) for name, machine in machines.items()}
+        peaks.record(breaker_amperes(site, draws), at)
+    full_ratio = highest_ratio(site, peaks.highest_amperes)
+    minute_ratio = highest_ratio(site, peaks.highest_minute_amperes) / CONTINUOUS_RATIO
+    return full_ratio, minute_ratio
+
+
 def measure(folder):
     """Return the highest current and minute as parts of their ratings, and each failure's work."""
     lines = ("[racks.r01]", *site_lines("a-and-b", "n[1-4]", AMPERES))
@@ -99,12 +110,7 @@ def measure(folder):
         samples = dict(machines_between(rack, applied_seconds, boottime_seconds()))
 
     site = physical_site("a-and-b", rack.names, AMPERES).with_failed_feed("b")
-    peaks = BreakerPeaks()
-    for at, machines in samples.items():
-        draws = {name: chassis_power_watts(machine) for name, machine in machines.items()}
-        peaks.record(breaker_amperes(site, draws), at)
-    full_ratio = highest_ratio(site, peaks.highest_amperes)
-    minute_ratio = highest_ratio(site, peaks.highest_minute_amperes) / CONTINUOUS_RATIO
+    full_ratio, minute_ratio = breaker_ratios(site, samples)
     tuned_watts = tuned_limit_watts(site)
     points = {
         name: gained_points((samples[at] for at in samples if start <= at < end), tuned_watts)

@@ -304,7 +304,7 @@ def name_the_bound(row: Row) -> None:
 
 def borrow_up_to_the_rack(row: Row) -> None:
     """An idle rack lifts the row's allowance above that of a rack with a dead agent."""
-    row.sign("n1", "power budget set r01 1.55kW --peak 2.5kW")
+    row.sign("n1", "power budget set r01 1.65kW --peak 2.5kW")
     row.sign("n1", "power budget set row:a 2.7kW --peak 3.1kW --racks r01,r02")
     row.sign("n3", "power budget set r02 2kW --peak 2.5kW")
     row.load(1.0, "n1", "n2")

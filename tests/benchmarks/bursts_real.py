@@ -1,0 +1,68 @@
+"""`python -m tests.benchmarks.bursts_real DEMAND...`: bursts among four real agents, in real time.
+
+The servers have late, noisy meters, and are on A and B PDUs with banks. DEMAND is as for
+`more_nodes`, and the breaker gives about the budget of 134 nodes.
+"""
+
+import argparse
+import sys
+import tempfile
+from contextlib import ExitStack
+from itertools import repeat
+from math import sqrt
+from pathlib import Path
+
+from esnode.drivers.simulated.demand_traces import write_demand_trace
+from tests.benchmarks.fixed_limits import best_fixed_limit
+from tests.benchmarks.more_nodes import make_trace, name_of, scores
+from tests.benchmarks.single_failures_real import breaker_ratios, machines_between
+from tests.simulation.cords_life import CONTINUOUS_RATIO
+from tests.simulation.single_failure_life import VOLTS, physical_site, site_lines
+from tests.support.harness.power_racks import boottime_seconds
+from tests.support.harness.trace_racks import TraceRack
+
+AMPERES = 90
+BUDGET_WATTS = int(CONTINUOUS_RATIO * sqrt(3) * VOLTS * AMPERES)
+BEHIND_POINTS_MAX = 1.0
+
+
+def play(trace, folder):
+    """Return the limits in force, and the highest current and minute as parts of their ratings."""
+    write_demand_trace(folder / "demand.csv", trace, trace.rows)
+    lines = ("[racks.r01]", *site_lines("a-and-b", "n[1-4]", AMPERES))
+    (folder / "site.toml").write_text("\n".join(lines))
+    with ExitStack() as stack:
+        rack = TraceRack(folder, stack, folder / "demand.csv")
+        rack.form()
+        rack.run("power", "site", "apply", str(folder / "site.toml"), "--yes")
+        applied_seconds = boottime_seconds()
+        rack.start_trace()
+        limits = rack.finish_trace().limits
+        samples = dict(machines_between(rack, applied_seconds, boottime_seconds()))
+    site = physical_site("a-and-b", rack.names, AMPERES).with_failed_feed("b")
+    return limits, *breaker_ratios(site, samples)
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("demands", nargs="+", metavar="DEMAND")
+    is_met = True
+    for kind in parser.parse_args().demands:
+        trace = make_trace(kind, 1)
+        with tempfile.TemporaryDirectory() as folder:
+            limits, full_ratio, minute_ratio = play(trace, Path(folder))
+        fixed_watts = best_fixed_limit(trace, BUDGET_WATTS)
+        mean, _, worst = scores(trace, limits)
+        fixed_mean, _, fixed_worst = scores(trace, repeat([fixed_watts] * len(trace.columns)))
+        print(
+            f"{name_of(kind)}: {mean:.1f}% slower, worst job {worst:.1f}%; "
+            f"fixed at {fixed_watts:.0f} W: {fixed_mean:.1f}%, {fixed_worst:.1f}%; "
+            f"{full_ratio:.1%} of a full rating, {minute_ratio:.1%} of a continuous one",
+            flush=True,
+        )
+        is_met &= max(full_ratio, minute_ratio) <= 1 and mean - fixed_mean <= BEHIND_POINTS_MAX
+    return 0 if is_met else 1
+
+
+if __name__ == "__main__":
+    sys.exit(main())
