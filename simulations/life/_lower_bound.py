@@ -2,7 +2,8 @@
 
 That is the lowest of a node's equal parts of its rack, its circuits and each domain above them.
 An absent node counts with its real shares, at the highest budget since all nodes were last in
-touch, and a lost GPU at its maximum. `_exemptions` lists where safety requires less.
+touch, and a lost GPU at its maximum. A node without its ledger counts as absent.
+`_exemptions` lists where safety requires less.
 """
 
 from collections.abc import Iterator
@@ -69,11 +70,16 @@ def lose_gpu(life: Cluster, node: str) -> None:
 
 
 def count_check(life: Cluster, rack: str) -> None:
-    """Record whether a rack with a budget was checked or exempt."""
-    if life.expected.budget(rack).watts < inf:
+    """Record whether a rack was checked or exempt, if there was anything to check."""
+    if _is_enforced(life, rack):
         outcome = next(_exemptions(life, rack), CHECKED)
         life._lower_bound_checks.append(outcome)
         life.trace(f"lower bound of {rack}: {outcome}")
+
+
+def _is_enforced(life: Cluster, rack: str) -> bool:
+    """Whether a rack has a budget, and a running agent that enforces it."""
+    return life.expected.budget(rack).watts < inf and bool(_regulating(life, rack))
 
 
 def _live(life: Cluster, rack: str) -> list[Server]:
@@ -94,15 +100,8 @@ def _regulating(life: Cluster, domain: str) -> list[Server]:
         for server in _live(life, domain)
         if life.has_slot(server) and not server.is_observing
         if not (needs_new_agent and server.old_version)
-        if not _lacks_a_ledger(life, server)
+        if not life._lacks_a_ledger(server)
     ]
-
-
-def _lacks_a_ledger(life: Cluster, server: Server) -> bool:
-    if server.agent is None or server.name not in life._ledger_lost_seconds:
-        return False
-    power = server.agent.power
-    return bool(power.error or (power.governor and power.governor.power.quarantined))
 
 
 def _circuits_of(life: Cluster, servers: list[Server]) -> list[str]:
@@ -120,18 +119,9 @@ def _exemptions(life: Cluster, rack: str) -> Iterator[str]:
     assert config is not None
     if life.network.isolated or not all(map(life.is_current, live)):
         yield "across a partition, each side must assume the worst of the other"
-    if not _regulating(life, rack):
-        yield "no running agent enforces the budget"
     lost = (server for server in life.destroyed.values() if server.rack == rack)
     if any(server.is_observing and life.has_slot(server) for server in lost):
         yield "a node that was lost in shadow mode has confirmed no budget"
-    confirmed_seconds = life.expected.budget(rack).signed_seconds + _ORDERS_SECONDS
-    for server in live:
-        if (
-            _lacks_a_ledger(life, server)
-            and life._ledger_lost_seconds[server.name] < confirmed_seconds
-        ):
-            yield "a node without a ledger cannot confirm a new budget"
     if any(view.is_closing for view in _ledgers(live, config)):
         yield "a retirement stops trading until every member has signed"
     for domain in _domains_above(life, rack):
@@ -308,4 +298,4 @@ def is_exempt(life: Cluster, rack: str) -> bool:
 
 def has_lower_bound(life: Cluster, rack: str) -> bool:
     """Whether `saturate` would check a rack now."""
-    return life.expected.budget(rack).watts < inf and not any(_exemptions(life, rack))
+    return _is_enforced(life, rack) and not any(_exemptions(life, rack))

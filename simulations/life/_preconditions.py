@@ -263,6 +263,7 @@ def _slots(life: Cluster, arguments: _Arguments) -> _Steps:
     """Every server of the node's rack has a slot."""
     for server in life.rack(_rack(life, arguments)):
         if not life.has_slot(server):
+            yield f"budget {arguments['node']} 1.2 0 admin 8"  # room for another floor
             yield f"give-slot {server.name} {arguments['node']}"
 
 

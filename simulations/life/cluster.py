@@ -103,8 +103,8 @@ class Cluster:
         """When each rack last drew more than a fallback that had long begun."""
         self._earlier_joules: dict[str, float] = {}
         """What each server used before years passed, and so before a report's period."""
-        self._ledger_lost_seconds: dict[str, float] = {}
-        """When each server last lost a ledger."""
+        self._lost_ledgers: set[str] = set()
+        """The servers that have ever lost a ledger."""
         self._lower_bound_checks: list[str] = []
         self._signing: Server | None = None
         self._records = dict[bytes, SignedRecord]()
@@ -248,6 +248,13 @@ class Cluster:
     def config(self, rack: str) -> DomainConfig | None:
         """Return a rack's slots and margin, as the operator signed them."""
         return self._configs.get(domain_id_of(rack))
+
+    def _lacks_a_ledger(self, server: Server) -> bool:
+        """Whether a running agent has lost a ledger, and so can confirm no budget."""
+        if server.agent is None or server.name not in self._lost_ledgers:
+            return False
+        power = server.agent.power
+        return bool(power.error or (power.governor and power.governor.power.quarantined))
 
     def has_slot(self, server: Server, domain: str = "") -> bool:
         """Whether the operator gave a server a slot in a domain; by default, in its rack."""

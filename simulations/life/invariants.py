@@ -104,7 +104,8 @@ class Invariants:
             if cluster.now - cluster.calm_since_seconds >= SPREAD_SECONDS:
                 for server in powered:
                     self._expected.informed_seconds[server.name] = cluster.now - SPREAD_SECONDS
-                if len(powered) == len(cluster.servers) and not cluster.unrecovered:
+                is_whole = len(powered) == len(cluster.servers) and not cluster.unrecovered
+                if is_whole and not any(map(cluster._lacks_a_ledger, powered)):
                     self._expected.all_informed_seconds = cluster.now - SPREAD_SECONDS
             for rack in sorted({server.rack for server in powered}):
                 self._check_minute(rack)

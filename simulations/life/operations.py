@@ -174,7 +174,7 @@ def lose_ledger(life: Cluster, node: str) -> None:
     server.ledger_path.unlink()
     life.expected.needs_reset.add(server.rack)
     life.expected.has_lost_ledger = True
-    life._ledger_lost_seconds[server.name] = life.now
+    life._lost_ledgers.add(server.name)
     up(life, node)
 
 

@@ -131,7 +131,7 @@ def lose_ledgers(life: Cluster, node: str) -> None:
         path.unlink()
     life.expected.needs_reset.add(server.rack)
     life.expected.has_lost_ledger = True
-    life._ledger_lost_seconds[server.name] = life.now
+    life._lost_ledgers.add(server.name)
     operations.up(life, node)
 
 

@@ -510,6 +510,15 @@ def test_pooling_keeps_each_minute_within_the_budget_when_the_server_wakes():
     assert "is in use, because the budget has room in this minute" in text
 
 
+@pytest.mark.slow
+def test_lower_bound_is_checked_after_a_cut_that_a_node_without_a_ledger_cannot_confirm():
+    steps = "budget n1 0.7 0 admin 8; lose-ledger n2; wait 30; budget n1 0.4 0 admin 8; saturate n1"
+
+    result = report(TWO_NODES, steps)
+
+    assert (result["violation"], result["lower_bound_checks"][0]) == (None, "checked")
+
+
 def test_restart_of_a_racks_only_node_keeps_a_temporary_limit():
     limited = "destroy n1 server; budget n2 0.7 1.2 admin 0; limit n2 0.1 3600 admin; wait 1"
 
