@@ -150,6 +150,8 @@ class RackPower:
         self._is_refused = False
         """Whether the ledgers must be notified of a failure to lower the cap."""
         self._was_refusing = False
+        self._unverified_watts: int | None = None
+        """The first target of the running rollback check."""
         self._reported_demand_watts: dict[PowerDomainId, int] = {}
         """The demand in each domain's last urgent announcement."""
         self._effects: list[Effect] = []
@@ -635,6 +637,7 @@ class RackPower:
 
     def recheck_rollback(self, now: float) -> list[Effect]:
         """Restart rollback checks after gossip detects a possible restore of memory and disk."""
+        self._unverified_watts = None
         for domain in self._domains.values():
             domain.queue_ledger_effects(domain.ledger.recheck_rollback(now))
         return self._settle(now)
@@ -881,6 +884,11 @@ class RackPower:
         self, in_force_watts: int | None, now: float, *, taken_seconds: float | None = None
     ) -> list[Effect]:
         """Handle a finished `SetCap` and its read-back; see `Actuator.handle_write_result`."""
+        if self._unverified_watts is not None and in_force_watts is not None:
+            # A rollback check may undo only the reductions that this run has asked for.
+            wanted_watts = self._actuator.view(now).wanted_watts or 0
+            if in_force_watts < wanted_watts:
+                self._unverified_watts = min(self._unverified_watts, in_force_watts)
         effects = self._actuator.handle_write_result(
             in_force_watts, now, taken_seconds=taken_seconds
         )
@@ -933,7 +941,7 @@ class RackPower:
         return effects
 
     def _target_watts(self, now: float) -> int | None:
-        """Return the target cap, or None if there is none. It never rises in a rollback check."""
+        """Return the target cap, if any. In a rollback check, none exceeds the first."""
         if self._awaits_configs or self._awaits_first_shares(now):
             return None
         # Each claim is an upper bound on the cap, with its reason. The lowest applies.
@@ -968,10 +976,12 @@ class RackPower:
             view = self._actuator.view(now)
             if view.in_force_watts is None:
                 return None
-            held_watts = view.in_force_watts
-            if view.wanted_watts is not None:
-                held_watts = min(held_watts, view.wanted_watts)
-            claims.append((held_watts, "waiting for peers to verify the ledger"))
+            if self._unverified_watts is None:
+                caps = (view.in_force_watts, view.wanted_watts, min(claims)[0])
+                self._unverified_watts = min(watts for watts in caps if watts is not None)
+            claims.append((self._unverified_watts, "waiting for peers to verify the ledger"))
+        else:
+            self._unverified_watts = None
         if not claims:
             return None
         if all(domain.config is not None for domain in self._domains.values()):

@@ -136,7 +136,7 @@ def _exemptions(life: Cluster, rack: str) -> Iterator[str]:
     if any(map(is_parked_by_wiring, live)):
         yield "a node is parked until its phase admits it"
     if _is_regulated_alone(life, rack, config, live):
-        yield "a restarted node that hears no peer cannot undo what its feedback has lowered"
+        yield "a restarted node that hears no peer stays within its first cap"
     if _is_throttled_for_an_overload(life, rack):
         yield "the throttle after a real overload is released slowly"
 

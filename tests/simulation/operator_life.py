@@ -171,6 +171,25 @@ def removed_key_keeps_its_limits_on_request():
     site.until(lambda: site.caps_in(("r01",)) > 2000)
 
 
+def lone_restarted_node_recovers_from_a_limit():
+    site = BusySite("r01", "r01")
+    site.sign("n1", "power budget set r01 2kW")
+    site.wait(10)
+    site.life.servers["n2"].kill()
+    site.restart_as("n1", "")
+    start_watts = site.limit("n1")
+
+    site.sign("n1", "power limit add r01 --to 1.8kW --for 20s --reason test --wait 0s")
+    site.until(lambda: site.limit("n1") < 0.9 * start_watts)
+    site.wait(50)
+    assert site.limit("n1") == start_watts
+
+    # No peer has verified the ledger, so the node takes no more than it had.
+    site.sign("n1", "power budget set r01 2.3kW --wait 0s")
+    site.wait(15)
+    assert site.limit("n1") == start_watts
+
+
 def one_stopped_agent_leaves_frozen_limits():
     site = BusySite("r01", "r01", "r01")
     site.sign("n1", "power budget set r01 2.7kW --peak 3.6kW")

@@ -73,6 +73,10 @@ def test_removed_key_keeps_its_limits_on_request():
     play("removed_key_keeps_its_limits_on_request")
 
 
+def test_lone_restarted_node_recovers_from_a_limit():
+    play("lone_restarted_node_recovers_from_a_limit")
+
+
 def test_one_stopped_agent_leaves_frozen_limits():
     play("one_stopped_agent_leaves_frozen_limits")
 
