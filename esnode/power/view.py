@@ -432,6 +432,7 @@ def _device_facts(controller: PowerController) -> tuple[DeviceFact, ...]:
             limited_by=device.limited_by,
             held_by=device.held_by,
             reserve=device.reserve,
+            is_reserve_off=controller.hardware.devices.draws.has_short_hold(device.range.device),
             original_watts=device.original_watts,
             uncapped_ratio=controller.uncapped_draws.ratio(device.range.device),
             declared_work=controller.declared_work.get(device.range.device),

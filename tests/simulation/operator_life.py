@@ -338,6 +338,24 @@ def predictions_name_what_they_leave_out():
         assert "A freeze holds r01" in site.run("n1", command).output
 
 
+def prediction_follows_a_reserve_that_is_off():
+    site = BusySite("r01", "r01")
+    site.declare(rack_watts=3000)
+    site.apply()
+    site.wait(30)
+    site.load(0.2, "n2")
+    site.wait(90)
+
+    def speed():
+        document = site.run("n1", "power capacity --budget 1700 --add 0 --json").document
+        return document["rows"][0]["strict_speed_ratio"]
+
+    with_reserve = speed()
+    operations.reserve(site.life, "n2", "off")
+    site.wait(10)
+    assert speed() > with_reserve + 0.03
+
+
 def raise_under_a_full_row_predicts_no_gain():
     site = BusySite("r01", "r02")
     site.declare(rack_watts=1000, a=(1600, "r01", "r02"))

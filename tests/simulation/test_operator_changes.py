@@ -85,6 +85,10 @@ def test_drained_peer_holds_a_backup():
     play("drained_peer_holds_a_backup")
 
 
+def test_prediction_follows_a_reserve_that_is_off():
+    play("prediction_follows_a_reserve_that_is_off")
+
+
 def test_predictions_name_what_they_leave_out():
     play("predictions_name_what_they_leave_out")
 

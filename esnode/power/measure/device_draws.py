@@ -154,6 +154,10 @@ class DrawTracker:
             if gpu in self._holds
         }
 
+    def has_short_hold(self, device: str) -> bool:
+        """Whether a device gives up its watts after a few idle seconds."""
+        return device in self._holds and self._holds[device].is_short
+
     def set_short_holds(self, gpus: Container[str]) -> None:
         """Replace the GPUs that give up their watts after a few idle seconds."""
         for device, hold in self._holds.items():

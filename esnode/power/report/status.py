@@ -78,8 +78,9 @@ class DeviceFact:
     lowest_draw_watts: int | None = None
     """Set if the device cannot get down to its minimum limit under load."""
     reserve: ReserveView | None = None
-    declared_work: DeclaredWork | None = None
     """The power that is kept ready for a model server on this GPU."""
+    declared_work: DeclaredWork | None = None
+    is_reserve_off: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -381,6 +382,7 @@ def describe_devices(status: PowerStatus) -> list[DeviceStatus]:
                 "limited_by": fact.limited_by,
                 "held_by": fact.held_by,
                 "serving_reserve": _describe_reserve(fact.reserve),
+                "is_reserve_off": fact.is_reserve_off,
                 "uncapped_draw_watts": whole(
                     fact.uncapped_ratio and fact.uncapped_ratio * fact.range.maximum_watts
                 ),

@@ -139,6 +139,8 @@ class DeviceStatus(TypedDict):
     is_refusing: bool
     refusal: str
     serving_reserve: NotRequired[ServingReserveStatus | None]
+    is_reserve_off: NotRequired[bool]
+    """The GPU gives up its watts in pauses, by `power_serving_reserve` or its job's `reserve`."""
 
 
 class SlotStatus(TypedDict):

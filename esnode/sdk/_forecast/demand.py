@@ -492,7 +492,8 @@ def _gpu_demand(
     else:
         samples = resample(recorded or {0: gpu.present_sample(highest)}, instants)
     uncapped_watts = status.get("uncapped_draw_watts") or status.get("expected_watts")
-    steps = demand_steps(samples, instants, highest, uncapped_watts)
+    is_reserve_off = status.get("is_reserve_off", False)
+    steps = demand_steps(samples, instants, highest, uncapped_watts, is_reserve_off=is_reserve_off)
 
     # No record has a job's `load`, so it is known only for the job that runs now.
     load = status.get("load")
@@ -504,6 +505,7 @@ def _gpu_demand(
         lowest_watts=gpu.lowest_watts,
         highest_watts=highest,
         steps=steps,
+        is_reserve_off=is_reserve_off,
         reserve_watts=min(highest, reserve["watts"]) if reserve else 0,
         peak_reserve_watts=min(highest, reserve["burst_watts"] or reserve["watts"])
         if reserve
