@@ -4,7 +4,7 @@ import contextlib
 import os
 
 from cluster.base import system
-from esnode.cli.job._command_files import input_files, script_texts, shell_code
+from esnode.cli.job._command_files import input_files, launch_code, script_texts
 from esnode.readings.schemas._job_spec import SpecDocument
 from esnode.workloads._model.caller import (
     FILES_MAX,
@@ -16,7 +16,6 @@ from esnode.workloads._model.caller import (
 from esnode.workloads._model.container_command import container_command
 from esnode.workloads._model.gpu_options import _without_comments
 from esnode.workloads._model.outside_sessions import uses_outside_session
-from esnode.workloads._model.script_arguments import code_with_arguments
 from esnode.workloads._model.several_nodes import spans_several_nodes
 from esnode.workloads.supervisor._submitted_files import checksum
 
@@ -37,10 +36,7 @@ def add_caller_process(
     # In a private directory, only absolute names refer to existing files.
     with contextlib.suppress(OSError), contextlib.chdir(document.get("workdir", directory or "/")):
         paths = input_files(command)[:FILES_MAX]
-        scripts = {
-            path: _without_comments(text) for path, text in shell_code(command).items() if path
-        }
-        code = _without_comments(code_with_arguments(command, scripts))
+        code = launch_code(command)
         all_code = _without_comments("\n".join(script_texts(command)))
     caller = CallerProcess(
         umask=PRIVATE_UMASK if has_private_defaults else _umask(),

@@ -12,6 +12,7 @@ from itertools import islice, pairwise
 from esnode.cli.job._caller_directory import local_references, shell_scripts
 from esnode.workloads._model.container_command import container_command
 from esnode.workloads._model.gpu_options import _without_comments
+from esnode.workloads._model.script_arguments import code_with_arguments
 from esnode.workloads._process.runnable import local_scripts
 
 _SCRIPT_NAME = re.compile(r"(?i)\.(py|sh|bash|sbatch|slurm|R|jl)$|makefile$|justfile$")
@@ -45,6 +46,12 @@ def shell_code(command: Sequence[str]) -> dict[str, str]:
         return {}
     texts = {"": "\n".join(shell_scripts(command)) or " ".join(command), **_read_scripts(command)}
     return {path: text for path, text in texts.items() if not path.endswith(_OTHER_LANGUAGES)}
+
+
+def launch_code(command: Sequence[str]) -> str:
+    """Return the command line and its shell scripts as one text, with their arguments filled in."""
+    scripts = {path: _without_comments(text) for path, text in shell_code(command).items() if path}
+    return _without_comments(code_with_arguments(command, scripts))
 
 
 def input_files(command: Sequence[str]) -> list[str]:

@@ -11,13 +11,14 @@ from collections.abc import Iterator, Sequence
 
 from cluster.base import system
 from esnode.cli.job._caller_environment import left_out_variables
-from esnode.cli.job._command_files import script_texts
+from esnode.cli.job._command_files import launch_code, script_texts
 from esnode.cli.job._sbatch import ignored_note
 from esnode.display.text import one_line
 from esnode.inputs.errors import shortened, shortened_list
 from esnode.workloads._model.caller import caller_process
 from esnode.workloads._model.container_command import container_command
 from esnode.workloads._model.gpu_options import _without_comments
+from esnode.workloads._model.several_nodes import is_node_count_unknown
 from esnode.workloads._model.spec import JobSpec
 from esnode.workloads._process.ports import PORT_VARIABLE
 
@@ -100,8 +101,19 @@ def shell_differences(spec: JobSpec) -> Iterator[str]:
         yield f"`{code}` will fail, because a job cannot gain privileges."
     if "SSH_AUTH_SOCK" in os.environ and (code := _find(_USES_SSH, text)):
         yield f"`{code}` cannot use your ssh-agent in a job. It needs a key without a passphrase."
+    caller = caller_process(dict(spec.environment))
+    if caller.uses_outside_session:
+        yield (
+            "the job uses a tmux or screen session that it does not start. Its windows run "
+            "outside the job, without the job's GPUs or limits."
+        )
     # The parts of a training on several nodes need a fixed port.
-    is_alone = not caller_process(dict(spec.environment)).has_several_nodes
+    is_alone = not caller.has_several_nodes
+    if not is_alone and is_node_count_unknown(launch_code(spec.command), dict(spec.environment)):
+        yield (
+            "the training may span several nodes, so its launcher keeps its usual port, which "
+            f"another job may hold. On one node, give the launcher the port ${PORT_VARIABLE}."
+        )
     if is_alone and (code := _find(_LAUNCHERS, scripts)):
         option = "--master_port" if code == "deepspeed" else "--main_process_port"
         yield (

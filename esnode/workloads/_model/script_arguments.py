@@ -6,8 +6,12 @@ import shlex
 from collections.abc import Mapping, Sequence
 
 _ARGUMENT = re.compile(r"\$(?:([1-9@])|\{([1-9@])(?::?-([^{}]*)|:?\?[^{}]*)?\})")
-_RENUMBERING = re.compile(r"\bshift\b|\bset --|\(\)\s*\{|\bfunction\s|\Z")
-"""From here on, `$1` may be another value."""
+_RENUMBERING = re.compile(
+    r"(?P<function>(?:\(\)|\bfunction +[\w-]+)\s*\{(?:[^\n]*; *\}|(?s:.*?)(?:\n\}|\Z)))"
+    r"|(?P<shift>\bshift(?: +(?P<count>\d))? *[;\n])|\bshift\b|\bset --|\Z"
+)
+"""In a function, and after the others, `$1` may be another value."""
+_CONDITIONAL = re.compile(r"\b(if|case|while|until|for)\b|&&|\|\|")
 _WORD_CHARACTERS_MAX = 200
 
 
@@ -45,5 +49,16 @@ def _substituted(text: str, arguments: Sequence[str]) -> str:
         given = arguments if position == "@" else arguments[int(position) - 1 : int(position)]
         return " ".join(given)[:_WORD_CHARACTERS_MAX] or match[3] or match[0]
 
-    head = _RENUMBERING.split(text, maxsplit=1)[0]
-    return _ARGUMENT.sub(value, head.replace('"$@"', "$@")) + text[len(head) :]
+    result = ""
+    start = 0
+    is_conditional = False
+    for change in _RENUMBERING.finditer(text):
+        part = text[start : change.start()]
+        result += _ARGUMENT.sub(value, part.replace('"$@"', "$@")) + change[0]
+        start = change.end()
+        is_conditional |= bool(_CONDITIONAL.search(part))
+        if change["shift"] and not is_conditional:
+            arguments = arguments[int(change["count"] or 1) :]
+        elif not change["function"]:
+            break
+    return result + text[start:]

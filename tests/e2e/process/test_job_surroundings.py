@@ -66,9 +66,10 @@ def test_files_are_compared_with_the_rights_of_the_jobs_user(jobs, public, mode,
     ("variable", "start", "window", "end"),
     [
         ("TMUX_TMPDIR", "tmux new -d", "tmux new -d", "tmux kill-server"),
+        ("TMUX_TMPDIR", "tmux new -d", "tmux has && :", "tmux kill-server"),
         ("SCREENDIR", "screen -dmS a", "screen -S a -X screen", "screen -S a -X quit"),
     ],
-    ids=["tmux", "screen"],
+    ids=["tmux", "tmux-has", "screen"],
 )
 def test_a_window_stays_in_the_job_beside_an_earlier_server(
     jobs, public, variable, start, window, end

@@ -177,3 +177,34 @@ def test_any_script_can_be_submitted(tmp_path, parts):
     (tmp_path / "run.sh").write_text("".join(parts) + " ~\0/a.yaml")
 
     assert all(map(str.isprintable, missing_functions(spec("bash run.sh"))))
+
+
+@pytest.mark.parametrize(
+    ("text", "nodes"),
+    [
+        ("shift; N=$1", "one"),
+        ("shift 2\nN=$1", "several"),
+        ("log() { echo $1; }\nN=$2", "one"),
+        ("function log {\n  shift\n}\nN=$3", "several"),
+        ("N=1\nwhile [ $1 ]; do N=$1; shift; done", "unknown"),
+        ("N=1; if [ -e hosts ]; then N=2; fi", "unknown"),
+        ("N=1; read -r N < count", "unknown"),
+        ("[ -e hosts ] && shift; N=$1", "unknown"),
+        ("choose() { N=$2; }; choose a 2", "unknown"),
+    ],
+)
+def test_an_unknown_count_of_nodes_keeps_the_default_port_with_a_note(tmp_path, text, nodes):
+    (tmp_path / "run.sh").write_text(f"{text}\ntorchrun --nnodes $N --node_rank 0 a.py")
+
+    job = spec("bash run.sh name 1 2")
+
+    assert caller_process(dict(job.environment)).has_several_nodes is (nodes != "one")
+    assert ("may span several nodes" in " ".join(shell_differences(job))) is (nodes == "unknown")
+
+
+def test_a_note_says_whether_tmux_runs_inside_the_job(tmp_path):
+    (inside,) = notes_for_script(tmp_path, "tmux has -t own || tmux new -ds own top")
+    (outside,) = notes_for_script(tmp_path, "tmux send -t desk top Enter")
+
+    assert "the job ends when its command exits" in inside
+    assert "outside the job" in outside

@@ -201,6 +201,12 @@ def test_a_renumbered_argument_is_not_taken_for_one_node(script):
         ("N=own; tmux new -ds $N; tmux send -t own top", False),
         ("screen -dmS own; screen -S own -X stuff top", False),
         ("tmux", False),
+        ("tmux has || tmux new -d top", False),
+        ("tmux has -t own || tmux new -d \\\n -s own", False),
+        ("screen -ls | grep own || screen -S own -dm top", False),
+        ("tmux new -ds $N top; tmux send -t desk done", True),
+        ("tmux attach -t desk", True),
+        ("screen -r desk", True),
     ],
 )
 def test_only_a_session_that_the_script_does_not_start_is_outside(code, is_outside):
