@@ -174,9 +174,14 @@ class ChangedState:
             and (slot.kind != WEIGHTS or path not in self._started)
         ]
         script = script_of(slots)
-        # These are restored, and so the new process never has the effect.
-        triggers = script.trigger_names()
-        lost += (path for path in storable & differing.keys() if name_of(path) in triggers)
+        # These are restored, and so the new process may never have the effect.
+        deciding = script.deciding_names()
+        lost += (path for path in storable & differing.keys() if name_of(path) in deciding)
+        # The sample of a large value can miss a change of single items.
+        indexed = script.indexed_names()
+        for path in slots.keys() - changed.keys():
+            if name_of(path) in indexed and slots[path].size_bytes > plain_data.HASHED_BYTES_MIN:
+                lost.append(path)
         beside_effects = script.assigned - script.plain
         for path, slot in changed.items():
             if name_of(path) in beside_effects:

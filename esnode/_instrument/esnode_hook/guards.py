@@ -18,7 +18,7 @@ import types
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from .digest import base_names
-from .user_code import is_user_file
+from .user_code import is_user_file, user_classes
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -26,13 +26,13 @@ if TYPE_CHECKING:
 _COLLECTION_CHANGE = re.compile(r"add|(append|extend|pop)(left)?|update|remove|discard|clear")
 _HARMLESS_METHOD = re.compile(
     r"\w+_|((named|reset)_)?parameters|(named_)?modules|children|train|eval|(un)?freeze|zero_grad"
-    r"|item|detach|clone|mean|std|items|values|keys|startswith|endswith"
-    r"|(load_)?state_dict|deepcopy|parameters_to_vector|vector_to_parameters|update_bn"
+    r"|items|keys|startswith|endswith|step|(manual_)?backward"
+    r"|(load_)?state_dict|parameters_to_vector|vector_to_parameters|update_bn"
 )
 _HARMLESS_FUNCTION = re.compile(
     r"print|len|int|float|bool|abs|round|sum|min|max|any|all|zip|range|enumerate|sorted|isinstance"
     r"|list|set|super|self|self\.(print|log|log_dict)|warnings\.warn|logging\.(debug|info|warning)"
-    r"|(torchvision\.utils\.)?save_image"
+    r"|(torchvision\.utils\.)?save_image|copy\.deepcopy"
 )
 _CALCULATION = re.compile(r"(math|numpy|torch|torch\.nn\.functional)\.(?!load|from|memmap)[a-z]\w*")
 """Functions that are harmless if the script uses their result."""
@@ -40,6 +40,8 @@ _CALCULATION = re.compile(r"(math|numpy|torch|torch\.nn\.functional)\.(?!load|fr
 _AT_FIRST = re.compile(r"n (==|<=?) (-1|0|1)|n < 2|(-1|0|1) (==|>=?) n|n is None")
 _LATER = re.compile(r"n (!=|>=?) (-1|0|1)|n >= 2|(-1|0|1) (!=|<=?) n|n is not None")
 _FRAMEWORK_COUNTERS = {"global_step", "current_epoch"}
+_CHOICES = (ast.If, ast.IfExp, ast.While, ast.BoolOp, ast.Try)
+_JUMPS = (ast.Return, ast.Continue, ast.Break)
 
 
 class _Block(NamedTuple):
@@ -50,7 +52,7 @@ class _Block(NamedTuple):
     assigned: set[str]
     is_conditional: bool
     guards: list[tuple[set[str], set[Any]]]
-    """For each branch, the variables that limit it to a first use, and its unused expressions."""
+    """For each branch, the variables that limit it to a first use, and its actions."""
 
 
 class Script:
@@ -102,11 +104,36 @@ class Script:
                 found |= _triggers(branch) & self.assigned
         return found
 
-    def trigger_names(self) -> set[str]:
-        """Return the variables of which one value causes an effect: `if n == 100: connect()`."""
+    def deciding_names(self) -> set[str]:
+        """Return the variables on which it may depend whether an effect happens."""
+        found: set[str] = set()
+        for code in self._functions:
+            whole = _parse(code)[0]
+            effects = whole.nodes & self._effects
+            for choice in (node for node in whole.nodes if effects and isinstance(node, _CHOICES)):
+                if any(node in effects or isinstance(node, _JUMPS) for node in ast.walk(choice)):
+                    tested = _below([getattr(choice, "test", choice)])
+                    found |= _uses(tested, code)[0]
+                    found.update(str(n.value) for n in tested if isinstance(n, ast.Constant))
+                    # A local variable may derive from anything that its function reads.
+                    derived = {n.id for n in whole.nodes if _is_store(n) and hasattr(n, "id")}
+                    if derived.intersection(map(_name, tested)):
+                        found |= whole.read
+        unread = set(self._functions)
+        while called := {code for code in unread if code.co_name in found}:
+            unread -= called
+            found.update(*(_parse(code)[0].read for code in called))
+        return found & self.assigned
+
+    def indexed_names(self) -> set[str]:
+        """Return the variables of which the script assigns single items."""
         return {
-            name for _, branch in self._branches_with_effects() for name in _triggers(branch)
-        } & self.assigned
+            name
+            for code in self._functions
+            for node in _parse(code)[0].nodes
+            if isinstance(node, ast.Subscript) and _is_store(node)
+            for name in _uses(_below([node.value]), code)[0]
+        }
 
     def single_effects(self) -> list[str]:
         """Name the effects at one step or epoch, which a later attempt never has."""
@@ -135,20 +162,21 @@ class Script:
 
     def _is_effect(self, node: Any, code: types.CodeType, is_used: bool) -> bool:
         is_call = isinstance(node, ast.Call)
-        if not is_call and not isinstance(getattr(node, "ctx", None), ast.Store):
+        if not is_call and not _is_store(node):
             return False
         first, dot, rest = _source(node.func if is_call else node).partition(".")
         module: Any = self._functions[code].__globals__.get(first)
         is_in_module = inspect.ismodule(module) and bool(dot)
-        if not is_call:
-            return is_in_module  # as in `os.environ`
+        if not is_call:  # as in `os.environ`
+            return is_in_module or (inspect.isclass(module) and not user_classes(module))
         name, path = _name(node.func), (module.__name__ if is_in_module else first) + dot + rest
         called = self._values[name]
         codes = {item.__code__ for item in called if type(item) is types.FunctionType}
         if path in (name, f"self.{name}") and codes and codes <= self._functions.keys():
             self._callees[code] |= codes
             return any(map(self._find_effects, codes))
-        if _HARMLESS_FUNCTION.fullmatch(path) or (dot and _HARMLESS_METHOD.fullmatch(name)):
+        is_method = dot and (not is_in_module or path.startswith("torch."))
+        if _HARMLESS_FUNCTION.fullmatch(path) or (is_method and _HARMLESS_METHOD.fullmatch(name)):
             return False
         if is_in_module and "(" not in rest:
             return not (is_used and _CALCULATION.fullmatch(path))
@@ -227,7 +255,7 @@ def _compared_for_equality(test: ast.expr) -> set[str]:
 
 
 def _triggers(branch: ast.If) -> set[str]:
-    """Return the variables that time a branch: by one value, as a deadline, or as its last run."""
+    """Return the variables that time a branch: by a value, a period, a deadline or a last run."""
     tested = _below([branch.test])
     tests = (node for node in tested if isinstance(node, ast.Compare))
     pairs = ({_name(test.left), _name(test.comparators[0])} for test in tests)
@@ -237,6 +265,7 @@ def _triggers(branch: ast.If) -> set[str]:
     intervals = {_name(node.right) for node in sums if isinstance(node.op, ast.Sub)}
     intervals |= {_name(node.left) for node in sums if isinstance(node.op, ast.Add)}
     found = _compared_for_equality(branch.test)
+    found.update(map(_name, _below(node.left for node in sums if isinstance(node.op, ast.Mod))))
     for node in branch.body:
         if isinstance(node, (ast.Assign, ast.AugAssign)):
             name = _name(node.target if isinstance(node, ast.AugAssign) else node.targets[0])
@@ -250,7 +279,12 @@ def _below(tops: Iterable[ast.AST]) -> frozenset[ast.AST]:
 
 
 def _actions(nodes: Iterable[Any]) -> set[Any]:
-    return {node.value for node in nodes if isinstance(node, ast.Expr)}
+    """Return the unused expressions, and the targets of assignments."""
+    return {n.value for n in nodes if isinstance(n, ast.Expr)}.union(filter(_is_store, nodes))
+
+
+def _is_store(node: Any) -> bool:
+    return isinstance(getattr(node, "ctx", None), (ast.Store, ast.Del))
 
 
 def _name(node: Any) -> str:
@@ -264,7 +298,7 @@ def _name(node: Any) -> str:
 
 def _uses(nodes: frozenset[Any], code: types.CodeType) -> tuple[set[str], set[str]]:
     """Return the names that some nodes read, and those that they change, without local ones."""
-    changed = {n for n in nodes if isinstance(getattr(n, "ctx", None), (ast.Store, ast.Del))}
+    changed = set(filter(_is_store, nodes))
     methods = (node for node in nodes if isinstance(node, ast.Attribute))
     changed |= {node.value for node in methods if _COLLECTION_CHANGE.fullmatch(node.attr)}
     shared = {node for node in nodes if getattr(node, "id", None) not in code.co_varnames}

@@ -350,6 +350,8 @@ class _Run:
         self._progress.restore()
         self._first_step = self._trainer.state.global_step
         self._call.start(self._first_step, has_resumed=self._first_step > 0)
+        if reason := huggingface_state.limit_of_older_trainer(self._trainer):
+            self._call.expect(APPROXIMATE, f"this version of Trainer may not resume {reason}")
 
     def _on_epoch_begin(self) -> None:
         while self._loaded_groups:  # the checkpoint includes the changes of `on_train_begin`

@@ -11,6 +11,7 @@ import contextlib
 import json
 import os
 import time
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 from .files import read_document, replace_file
@@ -53,11 +54,17 @@ def stalls(settings: Settings) -> int | None:
     return count if isinstance(count, int) else None
 
 
-def set_stalls(settings: Settings, count: int) -> None:
-    """Persist the result of `stalls` as far as possible. Every node of a job may write it."""
-    content = json.dumps({"schema": NOTES_SCHEMA, "count": count}).encode()
+def places(settings: Settings) -> list[Path]:
+    """Return where earlier attempts have written."""
+    fields = read_document(settings.job_folder / _STALLS_FILE, NOTES_SCHEMA) or {}
+    return [Path(path) for path in fields.get("places", ())]
+
+
+def record_stop(settings: Settings, count: int, written: list[Path]) -> None:
+    """Persist `stalls` and `places` as far as possible. Every node of a job may write them."""
+    fields = {"schema": NOTES_SCHEMA, "count": count, "places": list(map(str, written))}
     with contextlib.suppress(OSError):
-        replace_file(settings.job_folder / _STALLS_FILE, content)
+        replace_file(settings.job_folder / _STALLS_FILE, json.dumps(fields).encode())
 
 
 def warnings(settings: Settings) -> list[str]:

@@ -126,7 +126,7 @@ def _exit_code(ending: Ending, settings: Settings, progress: Progress) -> int:
     # A program that chooses this code by itself asks for its restart, with or without esnode.
     is_own_choice = not (ending.has_saved or ending.is_killed) and signal_code == formats.EXIT_CODE
     if not assessment.refusal or is_own_choice:
-        job_notes.set_stalls(settings, assessment.stalls)
+        job_notes.record_stop(settings, assessment.stalls, progress.places())
         return formats.EXIT_CODE
     log(f"stopped, and a restart would not help: {assessment.refusal}")
     has_scheduler = "SLURM_JOB_ID" in os.environ or "KUBERNETES_SERVICE_HOST" in os.environ

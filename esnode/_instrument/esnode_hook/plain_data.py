@@ -32,6 +32,7 @@ _SEQUENCES = (list, tuple, collections.deque, set, frozenset)
 _VALUE_PACKAGES = ("datetime", "decimal", "fractions")
 _ITEMS = 1024
 """How many items are hashed for one value. Nested collections divide this budget."""
+HASHED_BYTES_MIN = 8 * _ITEMS
 _ITEMS_MIN = 16
 _NUMBERS_MAX = 1 << 20
 _TENSOR_ELEMENTS = 1 << 14

@@ -18,7 +18,13 @@ from . import job_notes, process_reports
 from .formats import STARTS_OVER
 from .read_watch import ReadWatch
 from .resume_record import load_records
-from .saved_files import CLOCK_SKEW_SECONDS, SETTINGS_SUFFIXES, named_paths, saved_files
+from .saved_files import (
+    CLOCK_SKEW_SECONDS,
+    SETTINGS_SUFFIXES,
+    named_paths,
+    saved_files,
+    written_paths,
+)
 from .volatile import Volatile
 
 if TYPE_CHECKING:
@@ -110,12 +116,17 @@ class Progress:
             return Assessment(f"the job has made no progress in {stalls} attempts", stalls)
         return Assessment(stalls=stalls)
 
+    def places(self) -> list[Path]:
+        """Return where this attempt and earlier ones are known to have written."""
+        return written_paths(self._settings.report_folder, job_notes.places(self._settings))
+
     def _written(self, since_unix_seconds: float) -> list[Path]:
         """Return the newer files of the places where the program may save."""
         tops = [self._settings.checkpoint_folder, self._directory]
         # A named path may be a large data set, so look there only if the checkpoint is elsewhere.
-        if all(path.suffix in SETTINGS_SUFFIXES for path, _ in saved_files(tops[0])):
-            tops += [] if load_records(self._settings) else named_paths(self._command)
+        is_empty = all(path.suffix in SETTINGS_SUFFIXES for path, _ in saved_files(tops[0]))
+        if is_empty and not load_records(self._settings):
+            tops += named_paths(self._command) + self.places()
         # Under `srun`, the job's log is the output of another process, perhaps on another node.
         output = set()
         for link in glob.glob("/proc/[0-9]*/fd/1") + glob.glob("/proc/[0-9]*/fd/2"):
@@ -123,7 +134,7 @@ class Progress:
                 output.add(Path(link).readlink())
         return [
             path
-            for top in tops
+            for top in dict.fromkeys(tops)
             if top != top.parent  # a container may start in `/`
             for path, written in saved_files(top, with_logs=True)
             if written >= since_unix_seconds

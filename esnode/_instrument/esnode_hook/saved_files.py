@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from .environment import STATE_FOLDER
+from .write_watch import WRITTEN_FILE
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -25,6 +26,11 @@ _SKIPPED_FOLDERS = (".git", "__pycache__", "site-packages")
 _OUTSIDE_PATH = re.compile(r"(?<![\w/:.}])(?:~|\.\.|\$\{?\w+\}?)?(?:/[\w.${}-]+)+")
 _SCRIPT = re.compile(r"[\w./-]{1,500}\.(?:py|sh|ya?ml|toml)\b")
 _SYSTEM_FOLDERS = ("/proc/", "/sys/", "/dev/", "/usr/")
+_SCRATCH = re.compile(
+    r"/(tmp\w{8}|torch(inductor|elastic)_\w*|\.triton|\.(cache|config)/(huggingface|matplotlib))/"
+)
+_SHARED_FOLDERS = ("/", "/tmp", "~", "~/.cache", "~/.config", os.environ.get("TMPDIR", "/"))
+"""Other programs write there all the time."""
 _NAMED_MAX = 16
 _SCRIPT_CHARACTERS_MAX = 200_000
 
@@ -44,9 +50,30 @@ def named_paths(command: list[str]) -> list[Path]:
     for word in _OUTSIDE_PATH.findall(" ".join([text, *map(os.environ.__getitem__, variables)])):
         path = os.path.realpath(os.path.expanduser(os.path.expandvars(word)))
         found.append(path if os.path.exists(path) else os.path.dirname(path))  # `run/step-{n}.pt`
-    shared = ("/", "/tmp", os.path.expanduser("~"))  # other programs write there all the time
-    own = (path for path in found if path not in shared and not path.startswith(_SYSTEM_FOLDERS))
-    return [Path(path) for path in dict.fromkeys(own) if os.path.exists(path)][:_NAMED_MAX]
+    return _own_places(found)
+
+
+def written_paths(launcher_folder: Path, earlier: list[Path]) -> list[Path]:
+    """Return the places where the job's Python processes have written, the latest first."""
+    found = []
+    with contextlib.suppress(OSError):
+        report = os.fsdecode((launcher_folder / WRITTEN_FILE).read_bytes())
+        for path in reversed(report.split("\0")):
+            is_of_hook = STATE_FOLDER in path or path.startswith(str(launcher_folder))
+            if not is_of_hook and not _SCRATCH.search(f"{path}/"):
+                folder = os.path.dirname(path)
+                found.append(folder if os.path.isfile(path) and _is_own(folder) else path)
+    return _own_places([*found, *map(str, earlier)])
+
+
+def _own_places(paths: list[str]) -> list[Path]:
+    own = filter(_is_own, dict.fromkeys(paths))
+    return [Path(path) for path in own if os.path.exists(path)][:_NAMED_MAX]
+
+
+def _is_own(path: str) -> bool:
+    is_shared = path in map(os.path.expanduser, _SHARED_FOLDERS)
+    return not is_shared and not path.startswith(_SYSTEM_FOLDERS)
 
 
 def saved_files(top: Path, *, with_logs: bool = False) -> Iterator[tuple[Path, float]]:

@@ -32,6 +32,10 @@ def start() -> None:
         after_import("numpy.random", _seed_numpy)
         after_import("torch", _seed_torch)
         after_import("torch.distributed.distributed_c10d", lambda module: _apply(".ranks", module))
+    if launcher_folder := os.environ.get(environment.LAUNCHER_FOLDER):
+        from . import write_watch
+
+        write_watch.install(launcher_folder)
     if os.environ.get(environment.SHIELD):
         from . import signal_shield
 

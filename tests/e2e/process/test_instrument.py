@@ -228,6 +228,37 @@ def test_job_that_saves_outside_its_directories_is_restarted(runs, tmp_path_fact
     assert [runs.evicted(command, "written").exit_code for _ in range(4)] == [143] * 4
 
 
+TORCH_SAVING = """
+import os, time, torch
+path = os.path.join({}, "state.pt")
+step = torch.compile(lambda value: value + 1, backend="eager")
+torch.save(step(torch.load(path) if os.path.exists(path) else torch.zeros(1)), path)
+print("written", flush=True)
+time.sleep(3600)
+"""
+
+
+@pytest.mark.parametrize(
+    "module",
+    [pytest.param(NUMBERING, id="open"), pytest.param(TORCH_SAVING, id="torch", marks=slow)],
+)
+def test_job_whose_path_only_a_module_knows_is_restarted(runs, tmp_path_factory, module):
+    python = sys.executable if module == NUMBERING else training_environment().program("python")
+    (runs.folder / "saving.py").write_text(module.format(repr(str(tmp_path_factory.mktemp("far")))))
+    os.utime(runs.folder / "saving.py", (0, 0))
+    command = [python, "-c", "import saving"]
+
+    assert [runs.evicted(command, "written").exit_code for _ in range(3)] == [143] * 3
+
+
+@slow
+def test_temporary_files_of_libraries_earn_no_restart(runs):
+    program = f"import torch._dynamo, torch.distributed.nn; {LOADING[-1]}"
+    command = [training_environment().program("python"), "-c", program]
+
+    assert runs.evicted(command, "loading").exit_code == 137
+
+
 def test_job_that_never_reads_its_log_is_restarted_only_once(runs):
     command = [sys.executable, "-c", APPENDING, "out/metrics.jsonl"]
 

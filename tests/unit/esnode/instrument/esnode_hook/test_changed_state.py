@@ -193,11 +193,14 @@ def callback_class(folder, body):
     """A class of the job's own code. `os.getpid()` serves as a call that the hook does not know."""
     path = folder / "script.py"
     path.write_text(
-        "import os\n"
+        "import gc, os\n"
         "class Callback:\n"
         "    def __init__(self): self.n, self.seen, self.phase = 0, set(), 'a'\n"
         "    def connect(self): os.getpid()\n"
         "    def is_new(self): return 1 not in self.seen and not self.seen.add(1)\n"
+        "    def is_due(self): return self.n in (0, 50)\n"
+        "    @property\n"
+        "    def is_early(self): return self.is_due()\n"
         "    def announce(self): print()\n"
         f"    def step(self):\n{textwrap.indent(body, ' ' * 8)}\n"
     )
@@ -237,8 +240,16 @@ def test_counter_that_guards_a_first_use_is_named(resume, tmp_path, guard, is_re
         ("if self.is_new(): os.getpid()", False, ["trainer.seen"]),
         ("self.n += 100\nif self.n == 100: self.connect()", True, ["trainer.n"]),
         ("if self.n is None: self.connect()\nself.n = 7", False, ["trainer.n"]),
-        ("x = -1\nif self.n is None or x < self.n: self.connect(); self.n = x", True, []),
-        ("if self.n is not None and self.n > 9: return\nself.connect(); self.n = 5", True, []),
+        (
+            "x = -1\nif self.n is None or x < self.n: self.connect(); self.n = x",
+            True,
+            ["trainer.n"],
+        ),
+        (
+            "if self.n is not None and self.n > 9: return\nself.connect(); self.n = 5",
+            True,
+            ["trainer.n"],
+        ),
         ("x = 1\nif x > self.n: self.connect(); self.n += 9", True, ["trainer.n"]),
         ("x = 1\nif x > self.n: self.connect(); self.n += 9\nos.getpid()", False, ["trainer.n"]),
         (
@@ -251,7 +262,11 @@ def test_counter_that_guards_a_first_use_is_named(resume, tmp_path, guard, is_re
         ("x = 9\nif x > self.n + 5: self.connect(); self.n = x\nos.getpid()", False, ["trainer.n"]),
         ("self.n += 100\nif self.n == 100: self.connect()\nos.getpid()", False, ["trainer.n"]),
         ("self.n += 100\nif self.n == 100: self.announce()", True, []),
-        ("self.n += 100\nif self.n % 10 == 0: self.connect()", True, []),
+        ("self.n += 100\nif self.n % 10 == 0: self.connect()", True, ["trainer.n"]),
+        ("if self.n % 10 == 0: self.connect()\nself.n += 1; os.getpid()", False, ["trainer.n"]),
+        ("if self.n % 10 == 0: self.announce()\nself.n += 1; os.getpid()", True, []),
+        ("if self.phase == 'a': gc.unfreeze(); self.phase = 'b'", False, ["trainer.phase"]),
+        ("if self.n == 0: gc.garbage[:] = []\nself.n += 1", False, ["trainer.n"]),
         ("self.phase = os.getcwd()", False, ["trainer.phase"]),
     ],
 )
@@ -266,6 +281,40 @@ def test_flag_is_restored_unless_an_effect_may_depend_on_it(
 
     assert vars(resumed) == vars(stopped if is_restored else kind())
     assert state.unrestorable() == named
+
+
+@pytest.mark.parametrize(
+    "guard",
+    [
+        "if self.n < 3: self.connect()",
+        "if self.n == 0: session = os.getpid()",
+        "is_first = self.n == 0\nif is_first: self.connect()",
+        "if self.is_due(): self.connect()",
+        "if self.is_early: self.connect()",
+        "if getattr(self, 'n') == 0: self.connect()",
+        "self.n or self.connect()",
+        "None if self.n else self.connect()",
+        "while self.n < 1: self.connect(); break",
+        "for _ in 'a':\n if self.n: continue\n self.connect()",
+        "try: 1 / self.n\nexcept ZeroDivisionError: self.connect()",
+    ],
+)
+def test_number_that_decides_on_an_effect_is_named_in_any_form(tmp_path, guard):
+    state = watched(callback := callback_class(tmp_path, f"{guard}\nself.n += 1")())
+
+    callback.step()
+
+    assert state.unrestorable() == ["trainer.n"]
+
+
+def test_change_that_a_sample_misses_is_named(tmp_path):
+    callback = callback_class(tmp_path, "self.scores[1] = 0.5")()
+    callback.scores = dict.fromkeys(range(5000), 1.0)
+    state = watched(callback)
+
+    callback.step()
+
+    assert state.unrestorable() == ["trainer.scores"]
 
 
 def test_set_keeps_its_identity(resume, tmp_path):
