@@ -146,12 +146,13 @@ def add(
             is_mean=is_mean,
             reason=reason,
         )
+    predicts = dry_run or not is_sure
     preview = preview_limit(
         plan.session,
-        plan.context,
+        plan._context_with_nodes() if predicts else plan.context,
         plan.targets,
         plan.terms,
-        predicts=dry_run or not is_sure,
+        predicts=predicts,
         remarks=plan.notes,
     )
     lines = (preview, *(f"! {line}" for line in plan.shortfalls))

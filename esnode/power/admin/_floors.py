@@ -33,11 +33,12 @@ _SPARE_RATIO = 1.05
 
 def needed_floors(config: DomainConfig, machines: Sequence[InventoryNode]) -> tuple[Slot, ...]:
     """Return the slots whose nodes cannot be capped to their floors, at the floors they need."""
+    holders = set(config.holders)
     lowest = {
         node.node_id: config.portions.of(node.node_id).on_circuit(ceil(node.lowest_watts or 0))
         for node in machines
+        if node.node_id in holders
     }
-    holders = set(config.holders)
     return tuple(
         Slot(name=slot.name, floor_watts=lowest[slot.node_id])
         for slot in config.slots

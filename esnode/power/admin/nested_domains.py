@@ -29,6 +29,8 @@ from esnode.power.admin.layout_changes import check_no_pending_change
 
 def racks_in(config: DomainConfig, machines: Iterable[InventoryNode]) -> frozenset[str]:
     """Return the racks that a domain above racks contains."""
+    if is_rack_domain(config.domain_id):  # spares a pass over all nodes for each rack
+        return frozenset()
     return contained_racks(config, {node.node_id: node.rack for node in machines})
 
 

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING
 from cluster.base.structs import base_dataclass
 from esnode.readings._power_states import SlotState
 from esnode.readings.schemas._rack_power import PowerDocument, RackPowerStatus
+from esnode.readings.schemas.cluster import ClusterStatus
 from esnode.readings.schemas.power import NodePowerStatus
 from esnode.runtime.clock import monotonic_seconds
 from esnode.sdk._base.errors import InvalidRequest, Unreachable, parsing_response
@@ -51,6 +52,8 @@ class PowerContext:
     """The power document of the queried agent."""
     removed_configs: "Mapping[PowerDomainId, DomainConfig]" = field(default_factory=dict)
     """The domains whose budget was removed. Their slots are kept."""
+    summarized_racks: Mapping[str, bool] = field(default_factory=dict)
+    """The racks whose nodes `machines` omits, and whether each is known to be metered."""
 
     @property
     def all_domain_configs(self) -> "Mapping[PowerDomainId, DomainConfig]":
@@ -69,7 +72,9 @@ class PowerContext:
     @property
     def racks(self) -> tuple[str, ...]:
         """The racks that have nodes."""
-        return tuple(dict.fromkeys(node.rack for node in self.machines))
+        return tuple(
+            dict.fromkeys([*(node.rack for node in self.machines), *self.summarized_racks])
+        )
 
     @property
     def rack_domains(self) -> "dict[str, PowerDomainId]":
@@ -256,6 +261,20 @@ def is_complete_view(power: PowerDocument, domain_id: "PowerDomainId") -> bool:
 def fetch_context(session: Session) -> PowerContext:
     """Fetch a snapshot. The cluster status comes first, to detect keys of another cluster."""
     return session.fetch("context", lambda: _read_context(session))
+
+
+def context_of_status(session: Session, status: ClusterStatus) -> PowerContext:
+    """Complete a snapshot from a cluster status that may omit the nodes of healthy racks."""
+    from cluster.base.structs import replace
+
+    with session.snapshot():
+        session.fetch("status", lambda: status)
+        context = fetch_context(session)
+    if "summarized_racks" not in status:
+        return context
+    grades = {rack["id"]: rack["domain"]["grade"] for rack in status["racks"] if "domain" in rack}
+    summarized = {rack: grades.get(rack) == "A" for rack in status["summarized_racks"]}
+    return replace(context, summarized_racks=summarized)
 
 
 def _read_context(session: Session, *, is_fresh: bool = False) -> PowerContext:

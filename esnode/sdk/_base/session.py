@@ -23,6 +23,7 @@ if TYPE_CHECKING:
     from cluster.identity.operator_records import OperatorStatement, SignedRecord
     from esnode.client import AgentEndpoint
     from esnode.power.admin.inventory import InventoryNode
+    from esnode.readings._routes.route import Query
     from esnode.sdk._base.log import VerifiedLog
 
 STATUS_SECONDS = 30.0
@@ -147,13 +148,25 @@ class Session:
 
         If each of `racks` is the name of a rack, the nodes of other racks may be missing.
         """
-        from esnode._fetch import fetch
         from esnode.client import _problems_query
+
+        document = self._read_status(_problems_query(*racks) if racks else None)
+        if "summarized_racks" in document and {*racks} - {rack["id"] for rack in document["racks"]}:
+            return self.status()
+        return document
+
+    def brief_status(self, racks: Collection[str]) -> ClusterStatus:
+        """Like `status`, but a rack with an all-clear is read only if it is one of a few named."""
+        from esnode.client import _problems_query
+
+        return self._read_status(_problems_query(*racks) or _problems_query())
+
+    def _read_status(self, query: "Query | None") -> ClusterStatus:
+        from esnode._fetch import fetch
         from esnode.readings._routes.cluster import CLUSTER_STATUS
         from esnode.sdk._base.log import check_cluster
 
         authority = self.keys.authority
-        query = _problems_query(*racks) if racks else None
         document = fetch(self.endpoint, CLUSTER_STATUS, query=query)
         with parsing_response(self.endpoint.shown):
             check_cluster(document, authority, self.path)
@@ -162,8 +175,6 @@ class Session:
                 (node["id"], node["name"], node["rack"], node["state"])
                 for node in document["nodes"]
             ]
-        if "summarized_racks" in document and {*racks} - {rack["id"] for rack in document["racks"]}:
-            return self.status()
         return document
 
     def read_log(self) -> "VerifiedLog":

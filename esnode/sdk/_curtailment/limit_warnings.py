@@ -13,9 +13,11 @@ Terms:
 from collections.abc import Collection, Iterator, Sequence
 from math import ceil
 
+from cluster.base.ids import NodeId
 from cluster.identity.limit_records import LimitAdded
-from cluster.rack.domain_ids import is_rack_domain
+from cluster.rack.domain_ids import is_rack_domain, rack_domain_id
 from cluster.rack.regulator import SLACK_RATIO_MAX
+from esnode.inputs.errors import shortened_list
 from esnode.power.admin._floors import (
     explain_floor,
     is_reserve_contradicted,
@@ -38,11 +40,22 @@ def _unmetered(context: PowerContext) -> list[InventoryNode]:
     return [node for node in context.machines if not node.has_meter]
 
 
+def _with_unknown_meter(context: PowerContext) -> dict[NodeId, str]:
+    """Return the rack of each omitted node whose rack's summary does not confirm its meters."""
+    return {
+        node_id: rack
+        for rack, is_metered in context.summarized_racks.items()
+        if not is_metered and (config := context.domain_configs.get(rack_domain_id(rack)))
+        for node_id in config.holders
+    }
+
+
 def metered_racks(context: PowerContext) -> set[str]:
     """Return the racks and other domains in which every node reports a metered draw."""
     unmetered = _unmetered(context)
-    ids = {node.node_id for node in unmetered}
+    ids = {node.node_id for node in unmetered}.union(_with_unknown_meter(context))
     racks = {node.rack for node in context.machines} - {node.rack for node in unmetered}
+    racks.update(rack for rack, is_metered in context.summarized_racks.items() if is_metered)
     domains = {
         domain_id
         for domain_id, config in context.domain_configs.items()
@@ -155,6 +168,9 @@ def limit_notes(
         names = [node.name for node in unmetered if node.rack in racks or node.node_id in holders]
         if names:
             yield f"without a meter reading, {sentence_list(names)} will count the whole reserve"
+        unknown = _with_unknown_meter(context)
+        if unread := sorted({unknown[node_id] for node_id in holders & unknown.keys()}):
+            yield f"in {shortened_list(unread)}, nodes without a meter will count the whole reserve"
         if any(target.watts < target.reachable_watts for target in targets):
             yield "the limit is below the floors, and holds only if the nodes draw less than those"
     for other in fetch_limits(session.endpoint)["limits"]:

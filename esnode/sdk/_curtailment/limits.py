@@ -36,7 +36,7 @@ from esnode.power.curtailment.plan import RackTarget, divide_limit, target_watts
 from esnode.power.site.divisions import leaf_budgets, top_budgets
 from esnode.runtime.clock import unix_seconds
 from esnode.runtime.times import utc_text
-from esnode.sdk._base.context import PowerContext, fetch_context
+from esnode.sdk._base.context import PowerContext, context_of_status, fetch_context
 from esnode.sdk._base.errors import Incomplete, InvalidRequest, NotAllowed, Rejected
 from esnode.sdk._base.log import VerifiedLog, check_limit_allowed, limit_records, log_heads
 from esnode.sdk._base.plan import Plan, Run
@@ -49,6 +49,7 @@ from esnode.sdk._curtailment.limit_warnings import (
     shortfalls,
     tighter_domain_notes,
 )
+from esnode.sdk._curtailment.summaries import are_summaries_enough, unread_slots
 
 
 @dataclass(frozen=True, kw_only=True, eq=False, repr=False)
@@ -68,6 +69,11 @@ class LimitPlan(Plan):
     notes: tuple[str, ...]
     shortfalls: tuple[str, ...]
     """Why the limit cannot be met."""
+
+    def _context_with_nodes(self) -> PowerContext:
+        """Return a snapshot that lists every limited node. This may read every rack."""
+        is_partial = unread_slots(self.context, (target.config for target in self.targets))
+        return fetch_context(self.session) if is_partial else self.context
 
     def _execute(self, run: Run) -> bool:
         session = run.session
@@ -184,9 +190,14 @@ def plan_limit(
         return plan_periods(start_text, until_text, duration, is_daily=is_daily, now=now)
 
     periods = periods_at(int(unix_seconds()))
-    with session.snapshot(expand_names(racks or ())):
-        context = fetch_context(session)
+    status = session.brief_status(expand_names(racks or ()))
+    context = context_of_status(session, status)
     targets, unlimited = _targets(session, context, racks or (), target)
+    if context.summarized_racks and not are_summaries_enough(
+        context, targets, status["cluster"]["versions"], is_total=racks is None, is_mean=is_mean
+    ):
+        context = fetch_context(session)
+        targets, unlimited = _targets(session, context, racks or (), target)
     terms = LimitAdded(
         rack_watts=tuple((RackId(part.rack), part.watts) for part in targets),
         periods=_within_lifetime(session, periods),

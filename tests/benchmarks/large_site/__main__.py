@@ -11,11 +11,25 @@ The stand-ins share one core, so judge a timeout by the agent's CPU time.
 import argparse
 import re
 import signal
+import statistics
 import sys
 import time
 
 from tests.benchmarks.large_site.site import Site
 from tests.benchmarks.large_site.stand_ins import RACK_WATTS
+
+
+def compare_cut_with_status(site, scope):
+    """Print the CPU time until a cut is signed, as a multiple of that of `cluster status`."""
+    # A later start leaves the site the same for every run, and the command ends at the signature.
+    cut = f"power limit add {scope} --reduce 10% --from +2h --for 1h --reason grid --yes"
+    cpu_seconds = {"cluster status": [], cut: []}
+    for command in [*cpu_seconds] * 3:
+        result = site.run(*command.split())
+        assert command != cut or result.exit == 0, result.text
+        cpu_seconds[command].append(round(result.cpu + result.agent_cpu, 2))
+    status, signed = map(statistics.median, cpu_seconds.values())
+    print(f"until signed: {signed / status:.1f} times the status (target: 3)", cpu_seconds)
 
 
 def main():
@@ -79,6 +93,9 @@ def main():
                 print("web view", vars(site.open_page()))
                 show("cluster status")
         top = "site" if site.count > 256 else "row-n0"
+        if re.search(options.only, "until signed"):
+            compare_cut_with_status(site, top)
+            compare_cut_with_status(site, "--all")
         for command in (
             "cluster status",
             "cluster alerts",
