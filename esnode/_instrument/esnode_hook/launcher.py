@@ -73,7 +73,7 @@ def _run(command: list[str], variables: dict[str, str], folder: Path, words: lis
     if settings := read_settings(variables):
         state_folder.take_out(settings.checkpoint_folder, settings.job_id)
         settings = read_settings(variables) or settings
-        progress = Progress(settings, command)
+        progress = Progress(settings, command, folder)
         # A script may refuse a mount point that is not empty. Resume arguments must survive a kill.
         if words or not settings.job_folder.is_relative_to(settings.checkpoint_folder):
             progress.record_start()

@@ -45,7 +45,8 @@ class Assessment(NamedTuple):
 class Progress:
     """Follows one attempt. Create this before the command starts."""
 
-    def __init__(self, settings: Settings, command: list[str]) -> None:
+    def __init__(self, settings: Settings, command: list[str], launcher_folder: Path) -> None:
+        self._launcher_folder = launcher_folder
         self._command = command
         self._settings = settings
         self._directory = Path.cwd()
@@ -118,7 +119,7 @@ class Progress:
 
     def places(self) -> list[Path]:
         """Return where this attempt and earlier ones are known to have written."""
-        return written_paths(self._settings.report_folder, job_notes.places(self._settings))
+        return written_paths(self._launcher_folder, job_notes.places(self._settings))
 
     def _written(self, since_unix_seconds: float) -> list[Path]:
         """Return the newer files of the places where the program may save."""

@@ -174,3 +174,23 @@ def test_peak_memory_is_within_5_percent(server, tmp_path, tensor):
     alone_kib, hooked_kib = (int(run.output.split()[-1]) for run in runs)
     print(f"{tensor}: {alone_kib} KiB alone, {hooked_kib} KiB with the hook")
     assert hooked_kib <= 1.05 * alone_kib
+
+
+UNEVEN_ACCUMULATION = """
+import functools
+transformers.TrainingArguments = functools.partial(
+    transformers.TrainingArguments, gradient_accumulation_steps=2
+)
+"""
+
+
+def test_accumulation_that_does_not_divide_the_epoch_gets_a_true_verdict(server, tmp_path):
+    script = StatefulScript({}, stop=3)
+
+    resume = trial_of(server, tmp_path, script, before_training=UNEVEN_ACCUMULATION).by_hook()
+
+    if any(server.training.folder.glob("lib/*/site-packages/transformers-4.49.*")):
+        assert resume.verdict == "approximate"
+        assert "does not divide the epoch" in resume.log
+    else:
+        assert (resume.outcome, resume.verdict) == (SAME, "exact"), resume.log
