@@ -16,7 +16,7 @@ The nodes need not agree. Each sees the whole pool's excess, and cuts further wh
 """
 
 from collections import deque
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from math import inf
 from typing import NamedTuple
 
@@ -132,12 +132,13 @@ class MinuteAccount:
         }
         minutes = list(self._minutes(now))
         mean_age = sum(now - draw.at_seconds for draw in latest.values()) / len(latest)
+        repayable_watts = _repayable_watts(pool.values())
         self.is_free = (
             may_be_free
             and own_id in pool
             and len(fresh) == len(pool)
             and (self.is_free or self._has_room(minutes[-1], excess_watts, allowed_watts))
-            and _can_keep(minutes, excess_watts, _repayable_watts(pool), mean_age + settle_seconds)
+            and _can_keep(minutes, excess_watts, repayable_watts, mean_age + settle_seconds)
         )
 
         if self.is_free:
@@ -203,12 +204,12 @@ class MinuteAccount:
         return min(SLACK_RATIO_MAX, unused_watts / users_watts) if users_watts >= 1 else 0.0
 
 
-def _repayable_watts(pool: Mapping[NodeId, Member]) -> float:
+def _repayable_watts(pool: Collection[Member]) -> float:
     """Return how far the pool can stay below its allowances, even if an agent dies at its cap."""
-    allowed_watts = sum(member.allowance_watts for member in pool.values())
-    lowest_watts = sum(member.floor_watts for member in pool.values()) + max(
+    allowed_watts = sum(member.allowance_watts for member in pool)
+    lowest_watts = sum(member.floor_watts for member in pool) + max(
         min(member.cap_watts, (1 + SLACK_RATIO_MAX) * member.allowance_watts) - member.floor_watts
-        for member in pool.values()
+        for member in pool
     )
     return max(0.0, min(_REPAYMENT_RATIO * allowed_watts, allowed_watts - lowest_watts))
 

@@ -6,6 +6,8 @@ from esnode.drivers.simulated.demand_traces import read_demand_trace
 from esnode.drivers.simulated.sensors import REALISTIC
 from simulations.replay.demand import evaluate
 from tests.benchmarks.capacity_scrapes import estimate
+from tests.benchmarks.forecast import predicted_scores, replayed_limits
+from tests.benchmarks.more_nodes import budget_for, make_trace, scores
 
 NEIGHBOURS = {
     "pausing": lambda second: 690 if second % 35 < 10 else 120,
@@ -29,6 +31,20 @@ def test_predicted_speed_is_near_the_replay(tmp_path, neighbour, peak_watts, met
         trace, 12_500, peak_watts, has_job_labels=False, has_meters=meters != "none"
     )
 
-    # Without a meter, all of this gain is lent, and the model lends energy without delay.
+    # Without a meter, all of this gain is a peer's unused allowance, which the model passes on
+    # without delay.
     points = 5 if (neighbour, meters) == ("pausing", "none") else 3
     assert predicted == pytest.approx(replayed["work_percent"], abs=points)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("wave", ["wave-120-10-10", "wave-120-70-170"])
+def test_predicted_slowdown_of_joint_bursts_is_near_the_replay(wave):
+    trace = make_trace(wave, 1)
+    budget_watts = budget_for(trace, 134)
+    peak_watts = round(1.25 * budget_watts)
+
+    replayed, *_ = scores(trace, replayed_limits(trace, budget_watts, peak_watts, None))
+    predicted, _ = predicted_scores(trace, budget_watts, peak_watts)
+
+    assert predicted == pytest.approx(replayed, abs=1.5)

@@ -9,6 +9,7 @@ from functools import cached_property
 from typing import TYPE_CHECKING
 
 from cluster.base.ids import NodeId
+from cluster.rack.ledger._fallback import Fallback
 from cluster.rack.ledger.layout import Layout
 from esnode.power.capacity._domain_part import Setting
 from esnode.power.capacity._nested import JointPrediction
@@ -43,6 +44,9 @@ class SiteSlowdowns:
                 changed_node_ids |= _node_ids(change.layout)
             elif change.layout is not None and (setting := self._after.get(change.domain_id)):
                 self._after[change.domain_id] = setting._replace(layout=change.layout)
+        fallbacks = _planned_fallbacks(plan)
+        for domain_id, setting in self._after.items():
+            self._after[domain_id] = setting.with_fallback(fallbacks.get(domain_id))
 
         layouts = (setting.layout for setting in (*self._before.values(), *self._after.values()))
         self.node_ids = _connected(changed_node_ids, list(map(_node_ids, layouts)))
@@ -70,6 +74,17 @@ class SiteSlowdowns:
     def _predictions(self) -> tuple[JointPrediction, JointPrediction]:
         demands = known_demands(self.readings)
         return JointPrediction(demands, self._before), JointPrediction(demands, self._after)
+
+
+def _planned_fallbacks(plan: "SitePlan") -> dict[str, Fallback | None]:
+    """Return each domain's fallback after the plan."""
+    fallbacks: dict[str, Fallback | None] = {
+        domain_id: config.fallback for domain_id, config in plan.context.domain_configs.items()
+    }
+    for change in plan.changes:
+        if change.action is Action.FALLBACK:
+            fallbacks[change.domain_id] = change.fallback
+    return fallbacks
 
 
 def _slowdown(prediction: JointPrediction, node_ids: set[NodeId]) -> float | None:

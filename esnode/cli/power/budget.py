@@ -269,6 +269,7 @@ def set_(
     rating_watts = rating.full_watts if rating else None
     wiring = plan_breaker(operator._session, plan, new_wiring, states_feeds=bool(feeds or fallback))
     warnings = (*kept_warnings, *wiring.warnings)
+    planned_fallback = plan.fallback.after if plan.fallback else None
     # Preview the plan, and choose the question to confirm.
     if isinstance(plan, FirstBudgetPlan):
         name = domain_argument(rack)
@@ -279,6 +280,7 @@ def set_(
             plan.peak_watts,
             rating_watts,
             is_brief=not is_wide,
+            fallback=planned_fallback,
         )
         genesis, planned = planned_setting(plan)
         slowdown = with_other_bounds(slowdown, context, [genesis], reader, planned)
@@ -314,7 +316,9 @@ def set_(
             if not dry_run:
                 apply_plan(operator, plan, as_json=as_json, wait_seconds=wait_seconds)
             return
-        slowdown = budget_slowdown(endpoint, context.machines, config, plan.effect, rating_watts)
+        slowdown = budget_slowdown(
+            endpoint, context.machines, config, plan.effect, rating_watts, fallback=planned_fallback
+        )
         _, planned = planned_setting(plan)
         slowdown = with_other_bounds(slowdown, context, [config], reader, planned)
         preview = preview_restored_budget if config.is_removed else preview_budget

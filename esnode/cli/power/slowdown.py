@@ -22,7 +22,7 @@ from esnode.power.admin.budgets import BudgetPlan
 from esnode.power.admin.genesis import GenesisPlan
 from esnode.power.admin.inventory import InventoryNode
 from esnode.power.admin.layout_changes import ChangePlan
-from esnode.power.capacity._domain_part import Setting, in_node_watts
+from esnode.power.capacity._domain_part import NO_BURSTS, Setting, in_node_watts
 from esnode.power.capacity._forecast import Forecast, forecast
 from esnode.power.capacity.model import Prediction
 from esnode.power.capacity.rack import (
@@ -60,10 +60,11 @@ def genesis_slowdown(
     rating_watts: int | None = None,
     *,
     is_brief: bool = False,
+    fallback: Fallback | None = None,
 ) -> str:
     """Describe the effect of a rack's first budget."""
     layout = Layout(margin_ppm=plan.genesis.margin_ppm, slots=plan.genesis.slots)
-    after = Setting(layout, plan.genesis.budget_watts, peak_watts)
+    after = Setting(layout, plan.genesis.budget_watts, peak_watts).with_fallback(fallback)
     return _describe(socket, machines, None, after, rating_watts=rating_watts, is_brief=is_brief)
 
 
@@ -73,11 +74,13 @@ def budget_slowdown(
     config: DomainConfig,
     plan: BudgetPlan,
     rating_watts: int | None = None,
+    *,
+    fallback: Fallback | None = None,
 ) -> str:
-    """Describe the effect of a new budget."""
+    """Describe the effect of a new budget, with the fallback that it will have."""
     layout = occupied_layout(config)
     before = setting_of(config)
-    after = Setting(layout, plan.new_watts, plan.command.peak_watts)
+    after = Setting(layout, plan.new_watts, plan.command.peak_watts).with_fallback(fallback)
     # The plan's own notes name these nodes' floors, with the command that raises each.
     low_slots = {slot.name for slot in needed_floors(config, machines)}
     noted = {slot.node_id for slot in config.slots if slot.name in low_slots}
@@ -91,7 +94,9 @@ def change_slowdown(
 ) -> str:
     """Describe the effect of a change to slots or margin."""
     before, after = (
-        Setting(occupied_layout(config, layout), plan.budget_watts, config.peak_watts)
+        setting_of(config)._replace(
+            layout=occupied_layout(config, layout), budget_watts=plan.budget_watts
+        )
         for layout in (plan.before, plan.after)
     )
     return _describe(socket, machines, before, after, has_peak_option=False)
@@ -133,7 +138,7 @@ def _limit_effect(
     limited = Setting(layout, max(layout.lowest_budget_watts, min(watts, config.budget_watts)))
     if is_mean:
         peak_watts = config.peak_watts or config.budget_watts
-        limited = Setting(layout, min(watts, config.budget_watts), peak_watts)
+        limited = Setting(layout, min(watts, config.budget_watts), peak_watts, NO_BURSTS)
     expected = forecast(limited, present)
     cells = _compared(expected, forecast(setting_of(config), present).planned)
     restrictions = node_warnings(power_documents(readings).values())
@@ -147,7 +152,7 @@ def _fallback_effect(
     readings = read_slots(socket, machines, layout)
     present = known_demands(readings)
     peak_watts = fallback.peak_watts if fallback.peak_watts > fallback.watts else None
-    expected = forecast(Setting(layout, fallback.watts, peak_watts), present)
+    expected = forecast(Setting(layout, fallback.watts, peak_watts, NO_BURSTS), present)
     if not any(node.gpus for node in present.values()):
         return "Caps with a feed lost are unknown: no node reports GPUs with a power limit."
     rows = []

@@ -9,11 +9,13 @@ A *layout* lists a budget's loads, each with a *floor* that is always reserved.
 """
 
 from collections.abc import Sequence
-from math import ceil
+from math import ceil, inf
 from statistics import fmean
 from typing import NamedTuple
 
 from cluster.base.structs import replace
+from cluster.rack._feeds import BREAKER_RATIO
+from cluster.rack.ledger._fallback import Fallback
 from cluster.rack.ledger._portions import Portion
 from cluster.rack.ledger.commands import MILLION
 from cluster.rack.ledger.layout import Layout
@@ -35,6 +37,26 @@ class Setting(NamedTuple):
     layout: Layout
     budget_watts: int
     peak_watts: int | None = None
+    burst_peak_watts: float = inf
+    """The highest peak under which the nodes burst together above the budget."""
+
+    @property
+    def may_burst(self) -> bool:
+        """Whether the nodes burst together while the minute has room."""
+        return (self.peak_watts or 0) <= self.burst_peak_watts
+
+    def with_fallback(self, fallback: Fallback | None) -> "Setting":
+        """Return the setting of a domain that has this fallback, while all its feeds work."""
+        return self._replace(burst_peak_watts=burst_peak_for(fallback.watts if fallback else None))
+
+
+NO_BURSTS = 0.0
+"""The `burst_peak_watts` of a limit on the mean, and of a fallback in force."""
+
+
+def burst_peak_for(fallback_watts: int | None) -> float:
+    """Return the highest peak at which a lost feed would not overload the others."""
+    return BREAKER_RATIO * fallback_watts if fallback_watts else inf
 
 
 def in_node_watts(setting: Setting) -> Setting:
@@ -42,7 +64,7 @@ def in_node_watts(setting: Setting) -> Setting:
 
     That is exact if all portions are equal, or if the nodes draw the same.
     """
-    layout, budget_watts, peak_watts = setting
+    layout, budget_watts, peak_watts, _ = setting
     portions = layout.portions
     if not portions.is_partial or not (nodes := node_slots(layout)):
         return setting
@@ -60,6 +82,7 @@ def in_node_watts(setting: Setting) -> Setting:
         Layout(margin_ppm=layout.margin_ppm, slots=slots),
         min(WATTS_MAX, mean.at_node(budget_watts)),
         peak_watts and mean.at_node(peak_watts),
+        inf if setting.may_burst else NO_BURSTS,
     )
 
 
@@ -84,7 +107,12 @@ def rack_part(
     budget_watts = min(rack.budget_watts, peak_watts)
     if domain.peak_watts:
         budget_watts = min(budget_watts, _part_watts(domain, racks, nodes, is_mean=True))
-    return Setting(rack.layout, budget_watts, peak_watts if peak_watts > budget_watts else None)
+    part = rack._replace(
+        budget_watts=budget_watts, peak_watts=peak_watts if peak_watts > budget_watts else None
+    )
+    if part == rack or (rack.may_burst and domain.may_burst):
+        return part
+    return part._replace(burst_peak_watts=NO_BURSTS)
 
 
 def _caps_watts(setting: Setting) -> int:

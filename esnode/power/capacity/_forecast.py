@@ -11,7 +11,7 @@ from typing import NamedTuple
 from cluster.rack.units import WATTS_MAX
 from esnode.power.capacity._domain_part import Setting, in_node_watts
 from esnode.power.capacity._prediction_cache import PredictionCache
-from esnode.power.capacity._premises import lifted, with_load, with_meters
+from esnode.power.capacity._premises import lifted, with_load, with_meters, without_bursts
 from esnode.power.capacity.model import Prediction, _work_watts
 from esnode.power.capacity.rack import (
     Demands,
@@ -100,7 +100,7 @@ class Forecast:
         """
         if self._has_site_limits:
             return replace(self, demands=lifted(self.demands)).best_fixed
-        layout, budget_watts, peak_watts = self.fixed_setting
+        layout, budget_watts, peak_watts, _ = self.fixed_setting
         if peak_watts is None or not self.has_gpus:
             return self.tuned
         demands = with_meters(self.demands)
@@ -138,7 +138,7 @@ class Forecast:
 
     def caps(self) -> dict[str, int]:
         """Return the cap of each known node at the end of the demand, by slot."""
-        layout, budget_watts, peak_watts = self.setting
+        layout, budget_watts, peak_watts, _ = self.setting
         return predict_rack_caps(layout, budget_watts, self.demands, peak_watts)
 
     @property
@@ -162,7 +162,9 @@ class Forecast:
     def _traded(self, demands: Demands) -> Prediction:
         if not self.has_gpus:
             return UNKNOWN
-        layout, budget_watts, peak_watts = self.setting
+        layout, budget_watts, peak_watts, _ = self.setting
+        if not self.setting.may_burst:
+            demands = without_bursts(demands)
         return predict_rack(layout, budget_watts, demands, self.added, peak_watts, cache=self.cache)
 
     def _fixed(self, demands: Demands, budget_watts: int, peak_watts: int | None) -> Prediction:

@@ -23,7 +23,7 @@ def budget_parts(settings: Mapping[str, Setting]) -> dict[NodeId, tuple[_BudgetP
     """
     parts: dict[NodeId, tuple[_BudgetPart, ...]] = {}
     for domain, setting in settings.items():
-        layout, budget_watts, peak_watts = in_node_watts(setting)
+        layout, budget_watts, peak_watts, _ = in_node_watts(setting)
         slots = node_slots(layout)
         shared_watts = max(0, layout.spare_watts(peak_watts or budget_watts))
         mean_watts = layout.spare_watts(budget_watts) if peak_watts else inf
@@ -33,6 +33,7 @@ def budget_parts(settings: Mapping[str, Setting]) -> dict[NodeId, tuple[_BudgetP
                 domain,
                 slot.floor_watts + shared_watts / len(slots),
                 slot.floor_watts + mean_watts / len(slots),
+                setting.may_burst,
             )
             parts[slot.node_id] = (*parts.get(slot.node_id, ()), part)
     return parts

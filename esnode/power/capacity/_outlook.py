@@ -45,13 +45,30 @@ class Outlook(Comparison):
         demands: Demands,
         on_predict: Callable[[int], None] = lambda nodes: None,
         cache: PredictionCache | None = None,
+        *,
+        burst_peak_watts: float = inf,
     ) -> None:
-        compare = partial(Comparison, layout, budget_watts, on_predict=on_predict, cache=cache)
+        compare = partial(
+            Comparison,
+            layout,
+            budget_watts,
+            on_predict=on_predict,
+            cache=cache,
+            burst_peak_watts=burst_peak_watts,
+        )
         if peak_watts is None:
             peak_watts = _propose_peak(
                 budget_watts, lambda watts: compare(watts, demands).predict("peak", 0)
             )
-        super().__init__(layout, budget_watts, peak_watts, demands, on_predict, cache)
+        super().__init__(
+            layout,
+            budget_watts,
+            peak_watts,
+            demands,
+            on_predict,
+            cache,
+            burst_peak_watts=burst_peak_watts,
+        )
         self.layout = layout
         self.demands = demands
         self.peak_watts = peak_watts

@@ -16,6 +16,11 @@ def lifted(demands: Demands) -> Demands:
     }
 
 
+def without_bursts(demands: Demands) -> Demands:
+    """Return the same nodes under a budget that does not let them burst together."""
+    return {node_id: replace(node, may_burst=False) for node_id, node in demands.items()}
+
+
 def with_load(demands: Demands, load: str) -> Demands:
     """Return the same nodes with this `load` for all their work."""
 

@@ -6,6 +6,7 @@
 
 from bisect import bisect_left
 from collections.abc import Callable
+from math import inf
 
 from cluster.rack.ledger.commands import SLOTS_MAX
 from cluster.rack.ledger.layout import Layout
@@ -38,11 +39,14 @@ class Comparison:
         demands: Demands,
         on_predict: Callable[[int], None] = lambda nodes: None,
         cache: PredictionCache | None = None,
+        *,
+        burst_peak_watts: float = inf,
     ) -> None:
         self._layout = layout
         self._demands = demands
         self._budget_watts = budget_watts
         self._peak_watts = peak_watts
+        self._burst_peak_watts = burst_peak_watts
         self._on_predict = on_predict
         self._cache = cache or PredictionCache()
         self._rough_demands = thinned(demands, _ROUGH_GPU_STEPS)
@@ -67,7 +71,7 @@ class Comparison:
         if (added, peak_watts) not in self._forecasts:
             self._on_predict(self._node_count + added)
             self._forecasts[added, peak_watts] = forecast(
-                Setting(self._layout, self._budget_watts, peak_watts),
+                Setting(self._layout, self._budget_watts, peak_watts, self._burst_peak_watts),
                 self._rough_demands if added else self._demands,
                 added=added,
                 cache=self._cache,

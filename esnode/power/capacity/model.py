@@ -8,12 +8,13 @@ metered mean. Node figures are at the *inlet*, so they include fans and supply l
 At each *step* of the recorded demand, every GPU starts from its *base*, the limit that its node's
 floor pays for. The *pool*, the shared watts converted to GPU watts, is then divided by max-min
 fairness, as the agents would. A raise takes time, so the first part of a step runs under the
-previous step's limits. A speed curve turns the part of each job's demand that is met into its
-speed.
+previous step's limits. Under a peak, the draw is also held to what the minute's account allows. A
+speed curve turns the part of each job's demand that is met into its speed.
 """
 
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
+from functools import cached_property
 from itertools import accumulate, islice, pairwise, repeat
 from math import inf
 from operator import add, sub
@@ -21,7 +22,10 @@ from statistics import fmean, median
 from typing import NamedTuple
 
 from cluster.base.structs import dataclass, replace
-from cluster.rack.regulator import _BUSY_ROOM_RATIO_MIN
+from cluster.rack._minute_account import Member, _repayable_watts
+from cluster.rack.regulator import _BUSY_ROOM_RATIO_MIN, SLACK_RATIO_MAX
+from cluster.rack.units import WATTS_MAX
+from esnode.power.capacity._bursts import allowed_excess, shows_bursts
 from esnode.power.capacity._elementwise import at_least, at_most, maxima, minima
 from esnode.power.capacity._hold_rule import held_demand
 from esnode.power.capacity._thinned_steps import record_of
@@ -64,7 +68,7 @@ class GpuDemand:
     reserve_watts: float = 0.0
     """The serving reserve: the least demand that the agent plans for."""
     peak_reserve_watts: float = 0.0
-    """The same under a peak, where peers borrow the unused energy."""
+    """The same under a peak, where peers can draw what the GPU leaves unused."""
     ceiling_watts: float = inf
     """A limit that the site has set, and that a budget does not raise."""
     is_reserve_off: bool = False
@@ -85,6 +89,7 @@ class _BudgetPart(NamedTuple):
     caps_watts: float
     mean_watts: float
     """Infinite without a peak."""
+    may_burst: bool = True
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -106,6 +111,8 @@ class NodeDemand:
     """A cap that covers the limits of the node's superchips, and so lowers no GPU's limit."""
     budget_parts: tuple[_BudgetPart, ...] = ()
     """The budgets that cover the node besides the predicted one, such as the racks of a row."""
+    may_burst: bool = True
+    """Whether the node may join its peers in a burst above their budget, under a peak."""
 
     @property
     def gpu_range_watts(self) -> float:
@@ -209,6 +216,9 @@ class _Budget:
         metered_watts: float,
     ) -> None:
         nodes, shared_watts = _with_reachable_floors(nodes, shared_watts)
+        self._nodes = nodes
+        self._shared_watts = shared_watts
+        self._metered_watts = metered_watts
         self.columns = columns
         """The positions of this budget's GPUs among all GPUs."""
         gpus = [gpu for node in nodes for gpu in node.gpus]
@@ -232,8 +242,13 @@ class _Budget:
             ceiling = _water_level(equal, self._metered_pool)
             self.tuned = [min(limit, ceiling) for limit in equal]
 
-    def lower(self, limits: list[float], all_steps: Sequence[DemandStep]) -> list[float]:
-        """Lower the limits of this budget's GPUs until it holds, and return what they asked for."""
+    def lower(
+        self, limits: list[float], all_steps: Sequence[DemandStep], position: int
+    ) -> list[float]:
+        """Lower the limits of this budget's GPUs until it holds, and return what they asked for.
+
+        `position` is that of the steps in the whole record.
+        """
         steps = [all_steps[column] for column in self.columns]
         ceilings = [limits[column] for column in self.columns]
         asked = _wanted_limits(self._gpus, steps, self.tuned or [None] * len(steps))
@@ -241,9 +256,57 @@ class _Budget:
         level = inf
         if self._metered_pool < inf:
             draws = minima([step.watts for step in steps], allocated)
-            level = _water_level(draws, self._regulated_pool)
+            level = _water_level(draws, self._burst_pools.get(position, self._regulated_pool))
         self._apply(limits, allocated, level)
         return asked
+
+    @cached_property
+    def _burst_pools(self) -> dict[int, float]:
+        """What the GPUs may draw during bursts and their repayment, by position in the record.
+
+        This reads the whole record, because sampled steps do not show how long a burst lasts.
+        """
+        nodes = self._nodes
+        if not self._gpus or self._metered_watts <= 0:
+            return {}
+        if not all(node.may_burst for node in nodes):
+            return {}
+        records = [record_of(gpu.steps).steps for gpu in self._gpus]
+        if not any(shows_bursts(step.seconds) for step in records[0]):
+            return {}
+
+        # However high the peak is, the caps exceed the budget by at most the highest slack.
+        floors_watts = sum(node.floor_watts for node in nodes)
+        slack_watts = (1 + SLACK_RATIO_MAX) * self._metered_watts - floors_watts
+        limits_watts = sum(self._bases) + min(self._pool, slack_watts * _gpu_watts_ratio(nodes))
+        if limits_watts <= self._regulated_pool:
+            return {}
+        totals = (self._free_draw(steps, limits_watts) for steps in zip(*records, strict=True))
+
+        budget_gpu_watts = self._metered_watts / _mean_slope(nodes)
+        asked = (
+            (step.seconds, (watts - self._regulated_pool) / budget_gpu_watts)
+            for step, watts in zip(records[0], totals, strict=True)
+        )
+        repayable_ratio = _repayable_ratio(nodes, self._shared_watts, self._metered_watts)
+        return {
+            position: min(limits_watts, self._regulated_pool + ratio * budget_gpu_watts)
+            for position, ratio in enumerate(allowed_excess(asked, repayable_ratio))
+        }
+
+    def _free_draw(self, steps: Sequence[DemandStep], limits_watts: float) -> float:
+        """Estimate what the GPUs draw if only the sum of their limits is bounded.
+
+        A paused GPU keeps a limit that no other can use. Allocating every step would take too long.
+        """
+        assert self.tuned is not None
+        demand_watts = 0.0
+        for gpu, step, tuned_watts in zip(self._gpus, steps, self.tuned, strict=True):
+            watts = step.watts
+            demand_watts += watts if watts < gpu.ceiling_watts else gpu.ceiling_watts
+            if watts < tuned_watts and step.has_process and not gpu.is_reserve_off:
+                limits_watts -= tuned_watts - watts
+        return min(demand_watts, limits_watts)
 
     def lower_fixed(self, limits: list[float], *, knows_demand: bool) -> None:
         """Lower fixed limits until the budget holds at full load, or else for the known demand."""
@@ -277,7 +340,10 @@ def _budgets(
             members[part.domain].append((node, columns, part))
     budgets = [
         _Budget(
-            [node for node, _, _ in entries],
+            [
+                replace(node, may_burst=node.may_burst and part.may_burst)
+                for node, _, part in entries
+            ],
             [column for _, columns, _ in entries for column in columns],
             max(0.0, sum(part.caps_watts - node.floor_watts for node, _, part in entries)),
             sum(part.mean_watts for _, _, part in entries),
@@ -338,10 +404,10 @@ def _limits_by_step(
     ceilings = [gpu.ceiling_watts for gpu in gpus]
     delay = _RaiseDelay(nodes, tuned)
 
-    def allocation_for(steps: Sequence[DemandStep]) -> _Allocation:
+    def allocation_for(steps: Sequence[DemandStep], position: int) -> _Allocation:
         limits = ceilings.copy()
         for budget in budgets:
-            asked = budget.lower(limits, steps)
+            asked = budget.lower(limits, steps, position)
         if len(budgets) > 1:  # each has its own tuned caps
             asked = _wanted_limits(gpus, steps, tuned)
         return _Allocation(steps, asked, limits)
@@ -350,11 +416,12 @@ def _limits_by_step(
     positions = records[0].positions if records else ()
     before = before_position = None
     for position, *steps in zip(positions, *(gpu.steps for gpu in gpus), strict=True):
-        after = allocation_for(steps)
+        after = allocation_for(steps, position)
         late_ratio = max([step.late_ratio for step in steps]) if position else 0.0
         if late_ratio:
             if before is None or before_position != position - 1:  # thinning left that step out
-                before = allocation_for([record.steps[position - 1] for record in records])
+                skipped = [record.steps[position - 1] for record in records]
+                before = allocation_for(skipped, position - 1)
             yield _StepLimits(after.limits, delay.early_limits(before, after), late_ratio)
         else:
             yield _StepLimits(after.limits)
@@ -556,8 +623,26 @@ def _metered_pool(nodes: Sequence[NodeDemand], metered_watts: float) -> float:
     if metered_watts >= sum(node.unthrottled_watts for node in nodes):
         return inf
     base_watts = sum(node.feedback_line.base_watts for node in nodes)
-    slopes = [node.feedback_line.slope for node in nodes if node.gpus]
-    return (metered_watts - base_watts) / fmean(slopes or [1.0])
+    return (metered_watts - base_watts) / _mean_slope(nodes)
+
+
+def _mean_slope(nodes: Sequence[NodeDemand]) -> float:
+    """Return the metered watts that one watt of GPU draw adds."""
+    return fmean([node.feedback_line.slope for node in nodes if node.gpus] or [1.0])
+
+
+def _repayable_ratio(
+    nodes: Sequence[NodeDemand], shared_watts: float, metered_watts: float
+) -> float:
+    """Return how far below their budget nodes with equal shares can stay, to repay a burst."""
+    share_watts = min(shared_watts, WATTS_MAX) / len(nodes)  # the shared watts may be infinite
+    caps = [node.floor_watts + share_watts for node in nodes]
+    allowance_ratio = metered_watts / sum(caps)
+    members = [
+        Member(allowance_ratio * cap_watts, node.floor_watts, cap_watts)
+        for node, cap_watts in zip(nodes, caps, strict=True)
+    ]
+    return _repayable_watts(members) / metered_watts
 
 
 def _regulated_watts(nodes: Sequence[NodeDemand], metered_watts: float) -> float:

@@ -31,7 +31,7 @@ from esnode.power._wiring.ids import (
 from esnode.power._wiring.ratings import Rating
 from esnode.power.admin.inventory import InventoryNode, number_of, read_machines
 from esnode.power.admin.proposal import propose, read_local_bounds
-from esnode.power.capacity._domain_part import Setting, rack_part
+from esnode.power.capacity._domain_part import Setting, burst_peak_for, rack_part
 from esnode.power.capacity._nested import budget_parts
 from esnode.power.capacity.model import NodeDemand
 from esnode.power.capacity.rack import Demands, at_full_load, node_slots, thinned
@@ -90,6 +90,7 @@ def read_capacity(
     """Return the capacity document. The control socket relays requests to other nodes."""
     watts = budget_watts
     note = ""
+    may_burst = True
     cluster = fetch(endpoint, CLUSTER_STATUS)
     with parsing_response(endpoint.shown):
         machines = read_machines(cluster)
@@ -120,7 +121,8 @@ def read_capacity(
             peak_watts = peak_watts or domain.get("peak_watts")
             parts = parts or DomainParts(endpoint, socket, period_ms)
             part, note = parts.of_rack(rack, Setting(layout, watts, peak_watts), cluster)
-            _, watts, peak_watts = part
+            _, watts, peak_watts, _ = part
+            may_burst = part.may_burst
         check_bounds(watts, peak_watts, fallback_watts)
         fallback = domain.get("fallback") if domain else None
         present_fallback_watts = fallback["watts"] if fallback else None
@@ -141,7 +143,7 @@ def read_capacity(
         readings = read_demand(endpoint, socket, members, period_ms)
         parts = parts or DomainParts(endpoint, socket, period_ms)
         inner = parts.inner_settings(rack, domains)
-        readings = _with_budgets(readings, inner)
+        readings = _with_budgets(readings, inner, may_burst=may_burst)
         draw = read_draw(endpoint, socket, members, readings)
     if not any(reading.demand and reading.demand.gpus for reading in readings.values()):
         reasons = (
@@ -186,13 +188,18 @@ def read_capacity(
 
 
 def _with_budgets(
-    readings: Mapping[NodeId, NodeReading], settings: Mapping[str, Setting]
+    readings: Mapping[NodeId, NodeReading], settings: Mapping[str, Setting], *, may_burst: bool
 ) -> dict[NodeId, NodeReading]:
-    """Put each node's demand under the budgets that cover the node."""
+    """Put each node's demand under the budgets that cover the node.
+
+    `may_burst` is false if a binding domain above them allows no joint bursts.
+    """
     parts = budget_parts(settings)
 
     def bounded(node_id: NodeId, demand: NodeDemand | None) -> NodeDemand | None:
-        return demand and replace(demand, budget_parts=parts.get(node_id, ()))
+        return demand and replace(
+            demand, budget_parts=parts.get(node_id, ()), may_burst=may_burst and demand.may_burst
+        )
 
     return {
         node_id: replace(
@@ -337,10 +344,10 @@ class DomainParts:
         others = [self._setting(name) for name in domain["racks"] if name != rack]
         # Without all the budgets, fall back to a part in proportion to them.
         if whole is None or None in others:
-            layout, watts, peak_watts = setting
+            layout, watts, peak_watts, _ = setting
             alone: ClusterStatus = {**cluster, "domains": [domain]}
             watts, peak_watts, _ = part_of_domains(rack, watts, peak_watts, layout, alone)
-            return Setting(layout, watts, peak_watts)
+            return setting._replace(budget_watts=watts, peak_watts=peak_watts)
         node_ids = {slot.node_id for slot in node_slots(whole.layout)}
         if node_ids.isdisjoint(slot.node_id for slot in node_slots(setting.layout)):
             return setting  # the domain counts the rack's whole budget as a static load
@@ -365,7 +372,13 @@ class DomainParts:
 
 def status_setting(domain: DomainStatus) -> Setting:
     """Return the slots and the budget of an entry of the power status."""
-    return Setting(layout_of(domain), domain["budget_watts"], domain.get("peak_watts"))
+    fallback = domain.get("fallback")
+    return Setting(
+        layout_of(domain),
+        domain["budget_watts"],
+        domain.get("peak_watts"),
+        burst_peak_for(fallback["watts"] if fallback else None),
+    )
 
 
 def _part_note(rack: str, setting: Setting, domain: str, part: Setting) -> str:

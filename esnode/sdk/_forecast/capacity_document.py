@@ -20,7 +20,7 @@ from cluster.rack._feeds import BREAKER_RATIO
 from cluster.rack.ledger.commands import SLOTS_MAX
 from cluster.rack.ledger.layout import Layout
 from esnode.power._wiring.ratings import Rating
-from esnode.power.capacity._domain_part import Setting
+from esnode.power.capacity._domain_part import NO_BURSTS, Setting, burst_peak_for
 from esnode.power.capacity._forecast import forecast
 from esnode.power.capacity._outlook import (
     GROWTH_SPEED_RATIO,
@@ -121,6 +121,7 @@ def describe_capacity(
         demands,
         lambda count: on_progress(f"predicting {count} nodes"),
         cache,
+        burst_peak_watts=burst_peak_for(fallback_watts),
     )
     busy = Comparison(layout, budget_watts, peak_watts, at_full_load(demands))
 
@@ -151,6 +152,7 @@ def describe_capacity(
             best.layout,
             feed_lost_watts,
             lost_peak_watts if lost_peak_watts > feed_lost_watts else None,
+            NO_BURSTS,
         )
         fallback = _describe_fallback(setting, best.demands, added or 0)
     method: Method = "peak" if expected.has_peak else "strict"
@@ -189,7 +191,7 @@ def describe_capacity(
 
 def _describe_fallback(setting: Setting, demands: Demands, added: int) -> FallbackCapacity:
     """Predict the speed with a feed lost."""
-    layout, watts, _ = setting
+    layout, watts, *_ = setting
     fitting = _fitting(layout, watts)
 
     def speed(nodes: Demands, count: int) -> float | None:
@@ -283,6 +285,7 @@ def _describe_outlook(
             nodes,
             lambda count: on_progress(f"predicting {count} nodes"),
             cache,
+            burst_peak_watts=burst_peak_for(fallback_watts),
         )
 
     # Each alternative changes one premise of the main prediction.

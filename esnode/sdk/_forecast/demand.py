@@ -48,6 +48,7 @@ from esnode.power.capacity.sampling import (
     resample,
 )
 from esnode.power.report._held_demand import demand_steps, present_work_count
+from esnode.readings._features import Feature, lacks
 from esnode.readings._feedback import RACK_METER
 from esnode.readings._routes.node import DEMAND, HISTORY
 from esnode.readings._routes.power import NODE_POWER
@@ -530,6 +531,7 @@ def _node_demand(node: _Node, gpus: Sequence[GpuDemand]) -> NodeDemand:
         meter=_meter_line(node),
         speed_curve=tuple((power, speed) for power, speed in cap.get("speed_curve", ())),
         unthrottled_watts=node.highest_watts if without_modules else inf,
+        may_burst=not lacks(Feature.POOLING, node.machine.version),
     )
 
 

@@ -47,7 +47,8 @@ def overlapping_domains(
 
 def setting_of(config: DomainConfig) -> Setting:
     """Return a domain's present layout and budget."""
-    return Setting(occupied_layout(config), config.budget_watts, config.peak_watts)
+    setting = Setting(occupied_layout(config), config.budget_watts, config.peak_watts)
+    return setting.with_fallback(config.fallback)
 
 
 def other_slowdowns(

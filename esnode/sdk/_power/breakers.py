@@ -277,7 +277,7 @@ def plan_breaker(
         domain, setting = planned_setting(budget)
     domain_id = domain.domain_id
     name = domain_argument(domain_id)
-    layout, budget_watts, peak_watts = setting
+    layout, budget_watts, peak_watts, _ = setting
     signed = wiring_of(context.log.log, name)
     if wiring is None or is_circuit_domain(name):
         wiring = signed

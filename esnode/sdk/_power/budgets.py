@@ -196,11 +196,14 @@ def planned_setting(
     """Return the domain of a budget plan, and the budget that it would have."""
     from esnode.power.capacity._domain_part import Setting
 
+    fallback = plan.fallback.after if plan.fallback else None
     if isinstance(plan, FirstBudgetPlan):
         genesis = plan.effect.genesis
         _, layout = plan._domain()
-        return genesis, Setting(layout, genesis.budget_watts, plan.peak_watts)
-    return plan.config, Setting(occupied_layout(plan.config), plan.watts, plan.peak_watts)
+        setting = Setting(layout, genesis.budget_watts, plan.peak_watts)
+        return genesis, setting.with_fallback(fallback)
+    setting = Setting(occupied_layout(plan.config), plan.watts, plan.peak_watts)
+    return plan.config, setting.with_fallback(fallback)
 
 
 def predict_slowdown(session: Session, plan: Plan, is_full_load: bool) -> float | None:

@@ -148,7 +148,7 @@ def test_preview_report_and_capacity_agree_under_a_sites_limits():
     expected = forecast(setting, known_demands(readings))
     previewed = expected.slowdown_ratio()
     reported = describe_effect(expected, readings)
-    (row,) = describe_capacity("r01", *setting, readings, 0)["outlook"]["rows"]
+    (row,) = describe_capacity("r01", *setting[:3], readings, 0)["outlook"]["rows"]
 
     assert previewed == pytest.approx(1 - row["strict_speed_ratio"], abs=1e-3)
     assert previewed == pytest.approx(reported["site_limits"]["kept_slowdown_ratio"], abs=1e-3)

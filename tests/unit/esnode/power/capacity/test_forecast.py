@@ -90,7 +90,7 @@ def test_capacity_states_its_gain_against_the_best_fixed_limits():
     readings = {key: NodeReading(name="n", demand=demand) for key, demand in demands.items()}
     expected = forecast(PEAKED, demands)
 
-    document = describe_capacity("r01", *PEAKED, readings, 0)
+    document = describe_capacity("r01", RACK, 2500, 3000, readings, 0)
 
     advice = document["outlook"]["recommendation"]
     assert advice["best_fixed_gain"]["points"] == pytest.approx(expected.gain().points, abs=0.01)
@@ -102,7 +102,7 @@ def test_capacity_says_so_if_fixed_limits_do_as_well():
     demands = rack([550] * 24, [70] * 24)
     readings = {key: NodeReading(name="n", demand=demand) for key, demand in demands.items()}
 
-    text = " ".join(recommendation(describe_capacity("r01", *PEAKED, readings, 0)))
+    text = " ".join(recommendation(describe_capacity("r01", RACK, 2500, 3000, readings, 0)))
 
     assert "The best fixed limits do as well, but they keep the budget only while demand" in text
 
