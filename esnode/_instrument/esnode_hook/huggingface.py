@@ -234,7 +234,8 @@ class _Run:
 
     def loaders(self) -> list[Any]:
         """Return the training loader."""
-        return [self._trainer.callback_handler.train_dataloader]
+        loader = self._trainer.callback_handler.train_dataloader
+        return [getattr(self._trainer.state, "train_dataloader", loader)]  # 4.49 keeps it there
 
     def _choose_checkpoint(self) -> None:
         """Set `resume_from_checkpoint` to the hook's checkpoint, or repair the script's
@@ -350,7 +351,7 @@ class _Run:
         self._progress.restore()
         self._first_step = self._trainer.state.global_step
         self._call.start(self._first_step, has_resumed=self._first_step > 0)
-        if reason := huggingface_state.limit_of_older_trainer(self._trainer):
+        if reason := huggingface_state.limit_of_older_trainer(self._trainer, self.loaders()[0]):
             self._call.expect(APPROXIMATE, f"this version of Trainer may not resume {reason}")
 
     def _on_epoch_begin(self) -> None:

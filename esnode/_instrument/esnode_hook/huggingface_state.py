@@ -272,13 +272,12 @@ def flush_logs(trainer: Any) -> None:
             writer.flush()
 
 
-def limit_of_older_trainer(trainer: Any) -> str:
+def limit_of_older_trainer(trainer: Any, loader: Any) -> str:
     """Name a feature of the training that older versions resume wrongly; empty if it has none."""
     if hasattr(trainer, "_init_training_state"):
         return ""
     if trainer.args.world_size > 1 and trainer.args.device.type == "cpu":
         return "several CPU ranks"
-    loader = trainer.callback_handler.train_dataloader
     if not sys.modules["transformers.trainer"].has_length(loader):
         return "a stream with `set_epoch()`" if hasattr(trainer.train_dataset, "set_epoch") else ""
     if len(loader) % trainer.args.gradient_accumulation_steps:
