@@ -167,6 +167,8 @@ class LogTable:
                     is_delimited = delimiter != _SPACES and len(cells) > 1
                     rank = (is_delimited, len(roles), -number, len(cells))
                     candidates.append((rank, (delimiter, skipped, header, names)))
+        if not candidates and re.match(r"\s*\[\s*\{", "".join(islice(self._file.lines(), 2))):
+            raise BadDocument("is a JSON array; convert it to JSON lines with `jq -c '.[]' FILE`")
         if not candidates and given:
             raise BadDocument(f"has no row of {len(given)} cells with a power; check --columns")
         if not candidates:
@@ -192,7 +194,7 @@ class LogTable:
             unit_ms = columns.elapsed_unit_ms(name)
             if not unit_ms or self._times not in ([], [at]):
                 continue
-            cells = [row[at] for row in rows if len(row) > at and row[at]]
+            cells = [self._with_point(row[at]) for row in rows if len(row) > at and row[at]]
             if 2 * sum(map(_is_elapsed_time, cells)) > len(cells):
                 self._times = [at]
                 self._elapsed_unit_ms = unit_ms
@@ -200,6 +202,10 @@ class LogTable:
                     f"The column {shortened(name, 30)} counts from the start of a log, so all logs "
                     "count as concurrent, and the dates are made up."
                 ] = None
+
+    def _with_point(self, number: str) -> str:
+        """Replace a decimal comma. Under other delimiters, a comma may separate thousands."""
+        return number.replace(",", ".") if self._delimiter == ";" else number
 
     def _numbered_cells(self, is_wanted: IsWanted | None) -> Iterator[tuple[int, list[str]]]:
         """Return each line's number and cells, without the blocks that the index rules out."""
@@ -453,9 +459,10 @@ class LogTable:
             if self._options.time_format:
                 return _formatted_time(text, self._options.time_format)
             if self._elapsed_unit_ms:
-                if not _is_elapsed_time(text):
+                number = self._with_point(text)
+                if not _is_elapsed_time(number):
                     raise BadDocument(f"{shortened(text)!r} is not a time since the log's start")
-                return self._options.undated_start_ms + round(float(text) * self._elapsed_unit_ms)
+                return self._options.undated_start_ms + round(float(number) * self._elapsed_unit_ms)
             minute, _, seconds = text.rpartition(":")
             within_ms = _within_minute_ms(seconds)
             if within_ms is None or (minute_ms := _minute_ms(minute)) is None:
@@ -621,8 +628,11 @@ def _is_elapsed_time(text: str) -> bool:
 
 def _time_advice(text: str) -> str:
     """Say how to read a time that was not understood, with its own format where that is found."""
-    if _is_elapsed_time(text):
-        return "or, if it counts from the log's start, name its column time_s or time_ms"
+    if _is_elapsed_time(text.replace(",", "").rstrip(" ms")):
+        return (
+            "or, if it counts from the log's start, name its column time_s or time_ms, and write "
+            "every time as a plain number, such as 1234.5"
+        )
     fitting = []
     for time_format in map(" ".join, product(_DATE_FORMATS, _CLOCK_FORMATS)):
         with suppress(BadDocument):

@@ -68,6 +68,7 @@ def test_time_without_any_reading_stays_unknown(tmp_path):
     ("header", "row"),
     [
         ("sec,mw", "{seconds}.5,400000"),
+        ("time_s;gpu_power", "{seconds},25;400,0"),
         ("Time (s),Power Used", "{seconds},400"),
         ("elapsed_ms,gpu_power", "{seconds}000,400"),
         ("time_s,gpu_power", "1790000{seconds:03},400"),
@@ -80,6 +81,18 @@ def test_times_may_count_from_the_start(tmp_path, header, row):
 
     assert "The record spans only 10 minutes" in text
     assert "The highest draw was 0.68 kW" in text
+
+
+@pytest.mark.parametrize(
+    ("text", "advice"),
+    [
+        ("time_s,gpu_power\n15 s,400\n30 s,400", "as a plain number"),
+        ('time_s,gpu_power\n"1,015.5",400\n"1,030.5",400', "as a plain number"),
+        ('[\n  {\n    "ts": 1790000000,\n    "power_w": 400\n  }\n]', "is a JSON array"),
+    ],
+)
+def test_refusal_names_the_unreadable_form(tmp_path, text, advice):
+    assert advice in run(tmp_path, text).stderr
 
 
 @pytest.mark.parametrize("time", ["04-03-2021 13:32:{}", "4/3/21 1:32:{} PM"])
