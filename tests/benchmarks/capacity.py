@@ -32,8 +32,8 @@ LOWEST, HIGHEST = H100.limit_min_watts, H100.limit_max_watts
 TOLERANCE_POINTS = 3
 
 
-def recorded_demand(trace, limits, columns):
-    every = round(Config().scrape_interval / trace.step_seconds)
+def recorded_demand(trace, limits, columns, interval_seconds=None):
+    every = round((interval_seconds or Config().scrape_interval) / trace.step_seconds)
     rows = list(zip(trace.rows, limits, strict=True))[every::every]
     times_ms = [round(1000 * at) for at in trace.seconds[every::every]]
     processes = TraceProcesses(trace)

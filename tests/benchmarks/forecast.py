@@ -3,7 +3,7 @@
 Compares the slowdown that `esnode power capacity` predicts with a replay of the agent's own
 allocation. DEMAND is a trace file, or a pattern of generated demand. NODES sets the budget as in
 `more_nodes`, where 100 fit without caps. The prediction sees only an uncapped recording, with one
-reading of each GPU every 5 s.
+reading of each GPU every 5 s, or every `--interval`.
 """
 
 import argparse
@@ -34,10 +34,13 @@ def replayed_limits(trace, budget_watts, peak_watts, cache_file):
     return limits
 
 
-def predicted_scores(trace, budget_watts, peak_watts):
+def predicted_scores(trace, budget_watts, peak_watts, interval_seconds=None):
     """Return the predicted slowdown of all work and of the slowest job, in percent."""
     uncapped = [[H100.limit_max_watts] * len(trace.columns)] * len(trace.rows)
-    nodes = {name: recorded_demand(trace, uncapped, gpus) for name, gpus in trace.nodes.items()}
+    nodes = {
+        name: recorded_demand(trace, uncapped, gpus, interval_seconds)
+        for name, gpus in trace.nodes.items()
+    }
     planned = forecast(Setting(layout_of(nodes), budget_watts, peak_watts), nodes).planned
     return 100 * (1 - planned.speed_ratio), 100 * (1 - planned.worst_job_speed_ratio)
 
@@ -50,7 +53,7 @@ def compare(demand, nodes, seed, options):
     peak = None if options.strict else round(PEAK_RATIO * budget)
     cache_file = options.cache and options.cache / f"{name}, {budget}, {peak}.json"
     replayed, _, replayed_worst = scores(trace, replayed_limits(trace, budget, peak, cache_file))
-    predicted, predicted_worst = predicted_scores(trace, budget, peak)
+    predicted, predicted_worst = predicted_scores(trace, budget, peak, options.interval)
     print(
         f"| {name} | {nodes:g} | {predicted:.1f}% | {replayed:.1f}% | {predicted - replayed:+.2f} "
         f"| {predicted_worst:.1f}% | {replayed_worst:.1f}% |",
@@ -64,6 +67,7 @@ def main():
     option = parser.add_argument
     option("cases", nargs="*", metavar="DEMAND:NODES", default=DEFAULT_CASES)
     option("--seeds", default="1", help="of the generated demand")
+    option("--interval", type=int, help="seconds between the recorded readings")
     option("--strict", action="store_true", help="allow no peak")
     option("--cache", type=Path, help="a folder that keeps the replays; stale if the agent changes")
     options = parser.parse_args()
