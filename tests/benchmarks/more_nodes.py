@@ -19,6 +19,7 @@ from math import sqrt
 from pathlib import Path
 from typing import NamedTuple
 
+from cluster.base.structs import replace
 from cluster.rack.units import PowerDomainId
 from esnode.drivers.simulated.demand_traces import read_demand_trace
 from esnode.drivers.simulated.sensors import REALISTIC
@@ -45,6 +46,7 @@ RACK_RATIO = 1.25
 UNUSED_WATTS_MAX, IDLE_WATTS = 77, 135
 LOSS_POINTS = 1.0
 """A job loses if it is this much slower than with the best fixed limit."""
+DIP_SECONDS = 15
 WAVE = re.compile(r"wave-(\d+)-(\d+)-([1-9]\d*)")
 
 
@@ -196,6 +198,22 @@ class Comparison(NamedTuple):
     behind_points: list[float]
     """How much slower each job is than the same job with the fixed limit."""
     highest_minute_ratio: float
+    dip_points: float | None
+
+
+def dip_points(trace, limits, budget):
+    """Return how far the work of the worst 15 s is behind that of tuned caps."""
+    tuned = next(iter(demand_score.tuned_static_limits(trace, budget)))
+    length = round(DIP_SECONDS / trace.step_seconds)
+    first = round(demand_score.WARM_UP_SECONDS / trace.step_seconds)
+    dips = []
+    for start in range(first, len(limits) - length, max(1, round(1 / trace.step_seconds))):
+        rows = slice(start, start + length)
+        part = replace(trace, seconds=trace.seconds[rows], rows=trace.rows[rows])
+        if any(max(row) > IDLE_WATTS for row in part.rows):
+            ours, theirs = (tally_work(part, each) for each in (limits[rows], repeat(tuned)))
+            dips.append(100 * (theirs.speed_ratio(DEFAULT) - ours.speed_ratio(DEFAULT)))
+    return max(dips)
 
 
 def compare(case):
@@ -220,6 +238,7 @@ def compare(case):
             100 * (speed - speeds[job]) for job, speed in fixed.job_speed_ratios.items()
         ],
         highest_minute_ratio=result["highest_minute_ratio"],
+        dip_points=dip_points(trace, limits, budget) if WAVE.fullmatch(kind) else None,
     )
 
 
@@ -233,6 +252,7 @@ def comparison_row(row):
         f"{losing / jobs:.0%} ({losing} of {jobs})",
         f"{max(row.behind_points):+.1f}",
         f"{row.highest_minute_ratio:.1%}",
+        "" if row.dip_points is None else f"{row.dip_points:+.1f}",
     )
     return f"| {' | '.join(cells)} |"
 
@@ -246,7 +266,8 @@ def print_comparisons(options):
     ]
     print(
         "| Demand | Nodes | Seed | Fixed limit | Mean slowdown (fixed) | Worst job (fixed) "
-        "| Jobs over a point behind | Furthest behind, in points | Highest minute |"
+        "| Jobs over a point behind | Furthest behind, in points | Highest minute "
+        "| A wave's worst 15 s, behind tuned caps |"
     )
     comparisons = []
     for comparison in run_all(compare, cases, options.jobs):

@@ -139,7 +139,7 @@ def _read_node(value: Value) -> ReportedNode:
             bytes() | None as row,
             *optional_fields,
         ):
-            meters, pooled_draw, *_ = *optional_fields, None, None
+            meters, pooled_draw = [*optional_fields, None, None][:2]
             load = NodeLoad(
                 age_seconds=_read_seconds(age),
                 draw_watts=_read_watts(draw),
