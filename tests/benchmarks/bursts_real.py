@@ -11,8 +11,11 @@ from contextlib import ExitStack
 from itertools import repeat
 from math import sqrt
 from pathlib import Path
+from statistics import linear_regression
 
 from esnode.drivers.simulated.demand_traces import write_demand_trace
+from esnode.drivers.simulated.physics import chassis_power_watts, operate
+from esnode.power.capacity.model import MeterLine
 from tests.benchmarks.fixed_limits import best_fixed_limit
 from tests.benchmarks.more_nodes import make_trace, name_of, scores
 from tests.benchmarks.single_failures_real import breaker_ratios, machines_between
@@ -26,8 +29,19 @@ BUDGET_WATTS = int(CONTINUOUS_RATIO * sqrt(3) * VOLTS * AMPERES)
 BEHIND_POINTS_MAX = 1.0
 
 
+def meter_line(samples):
+    """Fit the servers' true draw to their GPUs'. They draw more than the replay's nodes."""
+    machines = [machine for by_name in samples.values() for machine in by_name.values()]
+    gpu_watts = [
+        sum(operate(gpu, machine.inlet_celsius).draw_watts for gpu in machine.gpus)
+        for machine in machines
+    ]
+    slope, base_watts = linear_regression(gpu_watts, list(map(chassis_power_watts, machines)))
+    return MeterLine(base_watts=base_watts, slope=slope)
+
+
 def play(trace, folder):
-    """Return the limits in force, and the highest current and minute as parts of their ratings."""
+    """Return the limits in force, the best fixed limit, and the `breaker_ratios`."""
     write_demand_trace(folder / "demand.csv", trace, trace.rows)
     lines = ("[racks.r01]", *site_lines("a-and-b", "n[1-4]", AMPERES))
     (folder / "site.toml").write_text("\n".join(lines))
@@ -40,7 +54,8 @@ def play(trace, folder):
         limits = rack.finish_trace().limits
         samples = dict(machines_between(rack, applied_seconds, boottime_seconds()))
     site = physical_site("a-and-b", rack.names, AMPERES).with_failed_feed("b")
-    return limits, *breaker_ratios(site, samples)
+    fixed_watts = best_fixed_limit(trace, BUDGET_WATTS, meter_line(samples))
+    return limits, fixed_watts, *breaker_ratios(site, samples)
 
 
 def main():
@@ -50,8 +65,7 @@ def main():
     for kind in parser.parse_args().demands:
         trace = make_trace(kind, 1)
         with tempfile.TemporaryDirectory() as folder:
-            limits, full_ratio, minute_ratio = play(trace, Path(folder))
-        fixed_watts = best_fixed_limit(trace, BUDGET_WATTS)
+            limits, fixed_watts, full_ratio, minute_ratio = play(trace, Path(folder))
         mean, _, worst = scores(trace, limits)
         fixed_mean, _, fixed_worst = scores(trace, repeat([fixed_watts] * len(trace.columns)))
         print(

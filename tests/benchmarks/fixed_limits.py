@@ -17,9 +17,9 @@ from simulations.power.trace_node import inlet_watts
 from simulations.power.trace_rack import node_watts
 
 
-def best_fixed_limit(trace, budget_watts):
+def best_fixed_limit(trace, budget_watts, meter=None):
     """Return the best limit for every GPU of a trace, under a budget with the usual peak."""
-    return _best_limit(true_demands(trace), budget_watts)
+    return _best_limit(true_demands(trace, meter), budget_watts)
 
 
 def fixed_limit_budget(trace, limit_watts):
@@ -44,8 +44,11 @@ def layout_of(nodes):
     return Layout(margin_ppm=MARGIN_PPM_DEFAULT, slots=slots)
 
 
-def true_demands(trace):
-    """Return every row of a trace as the forecast's input, by node."""
+def true_demands(trace, meter=None):
+    """Return every row of a trace as the forecast's input, by node.
+
+    The default `meter` is that of the replay's nodes.
+    """
     seconds = trace.step_seconds
     gpus = [
         GpuDemand(
@@ -60,7 +63,8 @@ def true_demands(trace):
             floor_watts=round(node_watts(len(columns), H100.limit_min_watts)),
             lowest_watts=node_watts(len(columns), H100.limit_min_watts),
             highest_watts=node_watts(len(columns), H100.limit_max_watts),
-            meter=MeterLine(base_watts=inlet_watts(0, len(columns)), slope=inlet_watts(1, 0)),
+            meter=meter
+            or MeterLine(base_watts=inlet_watts(0, len(columns)), slope=inlet_watts(1, 0)),
             gpus=tuple(gpus[column] for column in columns),
         )
         for name, columns in trace.nodes.items()
