@@ -18,9 +18,10 @@ from esnode.drivers.simulated.physics import chassis_power_watts, operate
 from esnode.power.capacity.model import MeterLine
 from tests.benchmarks.fixed_limits import best_fixed_limit
 from tests.benchmarks.more_nodes import make_trace, name_of, scores
-from tests.benchmarks.single_failures_real import breaker_ratios, machines_between
+from tests.benchmarks.single_failures_real import breaker_ratios, draws_of, machines_between
 from tests.simulation.cords_life import CONTINUOUS_RATIO
 from tests.simulation.single_failure_life import VOLTS, physical_site, site_lines
+from tests.support.harness.nvml_racks import NvmlRack
 from tests.support.harness.power_racks import boottime_seconds
 from tests.support.harness.trace_racks import TraceRack
 
@@ -40,32 +41,52 @@ def meter_line(samples):
     return MeterLine(base_watts=base_watts, slope=slope)
 
 
-def play(trace, folder):
+def play_simulated(rack):
+    start_seconds = boottime_seconds()
+    rack.start_trace()
+    limits = rack.finish_trace().limits
+    samples = dict(machines_between(rack, start_seconds, boottime_seconds()))
+    return limits, meter_line(samples), draws_of(samples)
+
+
+def play_nvml(rack):
+    """These servers draw what the replay's nodes draw."""
+    run = rack.play()
+    draws = [
+        (at, {name: watts[row] for name, watts in run.draws_watts.items()})
+        for row, at in enumerate(rack.trace.seconds)
+    ]
+    return run.limits, None, draws
+
+
+def play(trace, folder, is_simulated):
     """Return the limits in force, the best fixed limit, and the `breaker_ratios`."""
     write_demand_trace(folder / "demand.csv", trace, trace.rows)
     lines = ("[racks.r01]", *site_lines("a-and-b", "n[1-4]", AMPERES))
     (folder / "site.toml").write_text("\n".join(lines))
     with ExitStack() as stack:
-        rack = TraceRack(folder, stack, folder / "demand.csv")
+        rack = (TraceRack if is_simulated else NvmlRack)(folder, stack, folder / "demand.csv")
         rack.form()
         rack.run("power", "site", "apply", str(folder / "site.toml"), "--yes")
-        applied_seconds = boottime_seconds()
-        rack.start_trace()
-        limits = rack.finish_trace().limits
-        samples = dict(machines_between(rack, applied_seconds, boottime_seconds()))
+        limits, meter, draws = play_simulated(rack) if is_simulated else play_nvml(rack)
     site = physical_site("a-and-b", rack.names, AMPERES).with_failed_feed("b")
-    fixed_watts = best_fixed_limit(trace, BUDGET_WATTS, meter_line(samples))
-    return limits, fixed_watts, *breaker_ratios(site, samples)
+    return limits, best_fixed_limit(trace, BUDGET_WATTS, meter), *breaker_ratios(site, draws)
 
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("demands", nargs="+", metavar="DEMAND")
+    parser.add_argument(
+        "--simulated", action="store_true", help="use `simulated:h100x8` instead of stand-in NVML"
+    )
+    options = parser.parse_args()
     is_met = True
-    for kind in parser.parse_args().demands:
+    for kind in options.demands:
         trace = make_trace(kind, 1)
         with tempfile.TemporaryDirectory() as folder:
-            limits, fixed_watts, full_ratio, minute_ratio = play(trace, Path(folder))
+            limits, fixed_watts, full_ratio, minute_ratio = play(
+                trace, Path(folder), options.simulated
+            )
         mean, _, worst = scores(trace, limits)
         fixed_mean, _, fixed_worst = scores(trace, repeat([fixed_watts] * len(trace.columns)))
         print(

@@ -78,11 +78,15 @@ def gained_points(samples, tuned_watts):
     return {key: round(100 * gained[key] / possible[key], 1) for key in sorted(possible)}
 
 
-def breaker_ratios(site, samples):
+def draws_of(samples):
+    for at, machines in samples.items():
+        yield at, {name: chassis_power_watts(machine) for name, machine in machines.items()}
+
+
+def breaker_ratios(site, timed_draws):
     """Return the highest current and the highest minute, as parts of their ratings."""
     peaks = BreakerPeaks()
-    for at, machines in samples.items():
-        draws = {name: chassis_power_watts(machine) for name, machine in machines.items()}
+    for at, draws in timed_draws:
         peaks.record(breaker_amperes(site, draws), at)
     full_ratio = highest_ratio(site, peaks.highest_amperes)
     minute_ratio = highest_ratio(site, peaks.highest_minute_amperes) / CONTINUOUS_RATIO
@@ -110,7 +114,7 @@ def measure(folder):
         samples = dict(machines_between(rack, applied_seconds, boottime_seconds()))
 
     site = physical_site("a-and-b", rack.names, AMPERES).with_failed_feed("b")
-    full_ratio, minute_ratio = breaker_ratios(site, samples)
+    full_ratio, minute_ratio = breaker_ratios(site, draws_of(samples))
     tuned_watts = tuned_limit_watts(site)
     points = {
         name: gained_points((samples[at] for at in samples if start <= at < end), tuned_watts)

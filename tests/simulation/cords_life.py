@@ -365,7 +365,7 @@ def failed_supply(folder):
 
 
 def static_supply(folder):
-    """A node that is never capped also shifts its draw to its remaining cords."""
+    """A node in a static slot also shifts its draw to its remaining cords."""
     racks = CordedRacks(folder, {"n1": "r01"})
     racks.sign("n1", "power budget set r01 --breaker 16A --volts 400 --phases 3 --cords 6")
     racks.life.add("n2", "r01")
@@ -375,7 +375,7 @@ def static_supply(folder):
     hardware.apply(FaultInjected(gpu=hardware.gpus[0].uuid, kind="supply-failed"))
     racks.until(lambda: list(racks.unmet("n1")) == ["supplies_failed"])
 
-    assert 'set `power_control = "observe"`' in racks.run("n2", "power status").output
+    racks.until(lambda: racks.is_open("n2") and racks.limit("n2") == 700)  # the slot covers that
     racks.life.servers["n2"].is_observing = True
     operations.power_off(racks.life, "n2")
     operations.up(racks.life, "n2")

@@ -68,6 +68,8 @@ def test_two_nodes_form_a_capped_cluster_and_run_a_job(packages, tmp_path):
         first.run(init)
         second.run(join.replace("TOKEN", first.run(f"{invite} 2>/dev/null")))
         first.wait_for("test $(esnode gpus | grep -c '^n[12]') = 4")
+        site = re.search(r"(?s)```toml\n(.*?)```", README)[1].replace("gpu-[01-04]", "n[1-2]")
+        first.run("cat > site.toml", input=site)
         first.run(f"{budget} --yes; esnode power gate")
         submitted = first.run(f"cd /; runuser -u alice -- {submit}")
 

@@ -17,11 +17,11 @@ from tests.support.harness.power_racks import NAMES
 from tests.support.harness.programs import write_program
 
 pytestmark = [pytest.mark.process, pytest.mark.slow]
+README = (REPOSITORY / "README.md").read_text(encoding="utf-8")
 
 
 def readme_command(start):
-    text = (REPOSITORY / "README.md").read_text(encoding="utf-8")
-    return re.search(rf"(?m)^    ({start}.*?) +# ", text)[1]
+    return re.search(rf"(?m)^    ({start}.*?) +# ", README)[1]
 
 
 class SeparateHomes(MovingRack):
@@ -56,7 +56,10 @@ def rack(tmp_path):
 def test_budget_is_cut_jobs_are_recovered_and_a_node_is_added(rack, lost):
     rack.form()
     rack.shell(readme_command("tar "))
-    rack.run(*shlex.split(readme_command("esnode power budget set"))[1:], "--yes")
+    *words, name = shlex.split(readme_command("esnode power site apply"))[1:]
+    site_file = rack.folder / name
+    site_file.write_text(re.search(r"(?s)```toml\n(.*?)```", README)[1])
+    rack.run(*words, str(site_file), "--yes")
     rack.run("power", "gate", on=lost)
     job = rack.submit(lost, "idempotent: true\n")
     assert rack.wait_for(job) == lost

@@ -46,6 +46,7 @@ class NvmlMachine:
         folder.mkdir()
         self.library = NvmlLibrary(folder, gpu_count=8)
         self.disk = SlowDisk(folder)
+        self.draws_watts = []
         self._joules, self._at = [0.0] * 8, boottime_seconds()
         sensors = parse_sensors(f"{METERS[min(number, 2)]},{GPUS_AND_FANS}")
         rng = random.Random(number)
@@ -91,6 +92,7 @@ class NvmlMachine:
             }
         self.library.change(values)
         self._at, true_watts = now, lagging_inlet_watts(sum(draws), 8, self._fans, now)
+        self.draws_watts.append(true_watts)
         microwatts = round(self._meter.read(true_watts, now)) * 10**6
         os.pwrite(self._meter_file, f"{microwatts:<12}\n".encode(), 0)
         return true_watts
@@ -126,6 +128,8 @@ class NvmlRun:
     highest_minute_watts: float
     states: set[str]
     """Every power state that a node reported."""
+    draws_watts: dict[str, list[float]]
+    """Each node's true draw in each row of the trace."""
 
 
 class NvmlRack(TraceRack):
@@ -184,8 +188,9 @@ class NvmlRack(TraceRack):
                 limits, watts = self._step(demand)
                 rows.append(limits)
                 draws.append(watts)
+            by_node = {name: one.draws_watts[-len(rows) :] for name, one in self.machines.items()}
         done.set()
         watcher.join()
         count = min(len(draws), round(60 / trace.step_seconds))
         minutes = (sum(draws[first : first + count]) for first in range(len(draws) - count + 1))
-        return NvmlRun(rows, max(minutes) / count, states)
+        return NvmlRun(rows, max(minutes) / count, states, by_node)
