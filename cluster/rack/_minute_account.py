@@ -146,7 +146,9 @@ class MinuteAccount:
             self.extra_ratio = SLACK_RATIO_MAX
         else:
             self._cut_ratio = self._needed_cut_ratio(minutes, allowed_watts)
-            unused_ratio = self._unused_ratio(fresh, allowed_watts) if own_id in pool else 0.0
+            unused_ratio = (
+                self._unused_ratio(own_id, fresh, allowed_watts) if own_id in pool else 0.0
+            )
             self.extra_ratio = unused_ratio - self._cut_ratio
         if self.extra_ratio > 0:
             self._extra_seconds = now
@@ -191,17 +193,21 @@ class MinuteAccount:
         )
         return min(_CUT_RATIO_MAX, max((0.0, *cuts)))
 
-    def _unused_ratio(self, fresh: Mapping[NodeId, Member], allowed_watts: float) -> float:
-        """Return what some members leave unused, as a part of the other members' allowances."""
+    def _unused_ratio(
+        self, own_id: NodeId, fresh: Mapping[NodeId, Member], allowed_watts: float
+    ) -> float:
+        """Divide what some members leave unused among the others, and return this node's ratio."""
         unused_watts = 0.0
         users_watts = allowed_watts
         for node_id, member in fresh.items():
             usable_watts = (1 - _UNUSED_RATIO_MIN - self._cut_ratio) * member.allowance_watts
             draw_watts = max(draw.watts for draw in self._draws[node_id])
             if draw_watts < usable_watts:
+                if node_id == own_id:
+                    return 0.0
                 unused_watts += usable_watts - draw_watts
                 users_watts -= member.allowance_watts
-        return min(SLACK_RATIO_MAX, unused_watts / users_watts) if users_watts >= 1 else 0.0
+        return min(SLACK_RATIO_MAX, unused_watts / max(1.0, users_watts))
 
 
 def _repayable_watts(pool: Collection[Member]) -> float:

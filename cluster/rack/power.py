@@ -740,8 +740,9 @@ class RackPower:
         regulated = self._regulated_domains
         is_pooled = self.may_lend and regulated and all(domain._may_pool for domain in regulated)
         self._pooled_draw_watts = draw_watts if is_pooled else None
+        is_recovering = self._regulator._is_recovering(allowance or 0, now)
         for domain in regulated:
-            domain._account_for_draw(self._pooled_draw_watts, now)
+            domain._account_for_draw(self._pooled_draw_watts, now, is_recovering=is_recovering)
         if draw_watts is None or allowance is None or in_force is None:
             self._regulator.lose_meter()
         else:

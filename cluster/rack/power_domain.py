@@ -575,7 +575,9 @@ class PowerDomain:
             watts *= self._portions.of(node_id).ratio
         self._minute.record(node_id, watts, at_seconds)
 
-    def _account_for_draw(self, own_watts: float | None, now: float) -> None:
+    def _account_for_draw(
+        self, own_watts: float | None, now: float, *, is_recovering: bool
+    ) -> None:
         """Update the minute's account of a regulated domain, once a second."""
         assert self.config is not None
         own_id = self.ledger.state.node_id
@@ -583,11 +585,13 @@ class PowerDomain:
         fallback = self.config.fallback
         # If a lost feed would overload the other, a longer excess would make that more likely.
         can_overload = fallback and self.config.limit_watts > BREAKER_RATIO * fallback.watts
+        # A draw that the node's own feedback holds low does not show that its demand has fallen.
+        is_held = is_recovering and not self._minute.is_free
         self._minute.update(
             own_id,
             self._members,
             now,
-            may_be_free=self.limits.mean_watts is None and not can_overload,
+            may_be_free=self.limits.mean_watts is None and not (can_overload or is_held),
             settle_seconds=self._settle_seconds,
             relay_seconds=self._relay_seconds,
         )

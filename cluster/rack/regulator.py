@@ -118,6 +118,12 @@ class MeanRegulator:
         """Return the slack to expect under full load."""
         return min(self.reserve_watts, self.slack_watts(allowance_watts, now))
 
+    def _is_recovering(self, allowance_watts: int, now: float) -> bool:
+        """Whether a cut still holds a busy node below its allowance."""
+        usual_watts = min(self.reserve_watts, int(SLACK_RATIO_MAX * allowance_watts))
+        is_recent = now - self._lowered_seconds < 2 * _REPAY_SECONDS
+        return is_recent and self.slack_watts(allowance_watts, now) < usual_watts
+
     def _resume(self, slack_watts: int, now: float) -> None:
         """Start with the slack of the last run. It expires like any other without readings."""
         self._slack_watts = slack_watts

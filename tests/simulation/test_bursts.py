@@ -94,6 +94,16 @@ def test_lasting_rise_is_repaid_gently_and_then_stays_at_the_tuned_caps():
     assert all(abs(watts - rack.tuned_watts) < 25 for row in limits[100:] for watts in row)
 
 
+def test_repaying_a_debt_is_not_taken_for_a_fall_of_demand():
+    """Beside a dead agent, the only other node would alternate between excess and cut."""
+    rack = BurstRack(rising, 2, meter="ideal")
+    rack.at(RISE_SECONDS, next(iter(rack.nodes.values())).stop)
+
+    limits = [row[-1] for row in rack.checked_limits()[RISE_SECONDS + 12 :]]
+
+    assert max(limits) < limits[-1] + 20
+
+
 def test_bursts_keep_their_limits_beside_a_dead_agent():
     rack = BurstRack(wave(14, 6), 8, seconds=80)
     rack.at(25, next(iter(rack.nodes.values())).stop)
