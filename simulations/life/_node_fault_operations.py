@@ -40,7 +40,7 @@ def _conditions(server: Server) -> set[str]:
     return {condition.kind for condition in monitor.conditions}
 
 
-@operation("node-faults", 1, node=NODES, job=("b", "d"))
+@operation("node-faults", 1, node=NODES, job=("b", "d", "c"))
 def crash_loop(life: Cluster, node: str, job: str) -> None:
     """Let a job crash its server whenever it starts, then repair the job and resume it."""
     server = _running_job(life, node, job)

@@ -26,7 +26,7 @@ def lost_gpu(folder):
     rack = BusyRack(folder, "one-pdu", 2, 20)
     rack.keep_sites(rack.site)
     rack.load(0.0, "n2")
-    rack.until(lambda: rack.limit("n2") < 250, seconds=90)
+    rack.until(lambda: rack.limit("n1") > rack.limit("n2") + 250, seconds=90)  # shares have moved
     rack.fail("lost-gpu")
     rack.wait(25)
     assert rack.is_open("n2")
