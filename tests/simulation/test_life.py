@@ -489,7 +489,7 @@ def test_abandoned_calibration_lowers_the_limits_and_restores_them():
 
 def test_recovery_dates_the_reason_why_a_job_has_no_backup():
     # An agent that has just started refuses a backup.
-    text = transcript(TWO_NODES, "switch-version n1; submit n2 timed 0; wait 10; destroy n2 server")
+    text = transcript(TWO_NODES, "switch-version n1; submit n2 timed 0; wait 3; destroy n2 server")
 
     assert "it has no backup; the last attempt ended with: no peer accepts the job (n1: " in text
 
