@@ -47,13 +47,31 @@ def bounds_of(form, rating):
     return budget_watts, peak_watts if form == "overload" else None
 
 
+class TwoFeedRack(TraceRack):
+    """Its agents know their fallback from the start, and so allow no longer overload."""
+
+    def __init__(self, fallback, *arguments, **options):
+        self._fallback = fallback
+        super().__init__(*arguments, **options)
+
+    def _make_operator(self, *arguments):
+        operator = super()._make_operator(*arguments)
+        configs = operator.domain_configs
+        operator.domain_configs = lambda *known: {
+            key: replace(config, fallback=self._fallback) for key, config in configs(*known).items()
+        }
+        return operator
+
+
 def replay(trace, form, rating, seed, lost_seconds=None):
     budget_watts, peak_watts = bounds_of(form, rating)
-    rack = TraceRack(trace, budget_watts, peak_watts=peak_watts, seed=seed, sensors=REALISTIC)
+    fallback = rating_fallback(rating, ("a", "b"))
+    rack = TwoFeedRack(
+        fallback, trace, budget_watts, peak_watts=peak_watts, seed=seed, sensors=REALISTIC
+    )
 
     def fall_back():
         ((domain_id, config),) = rack.operator.domain_configs(rack.operator.count).items()
-        config = replace(config, fallback=rating_fallback(rating, ("a", "b")))
         for node in rack.nodes.values():
             node.receive_limits(fallback_limits(config, {domain_id: ("lost", 0)}))
 

@@ -316,6 +316,25 @@ def borrow_up_to_the_rack(row: Row) -> None:
     assert cap["reason"] == "the continuous budget of rack:r01"
 
 
+def pool_across_racks(row: Row) -> None:
+    """Busy nodes use what another rack leaves, unless an older agent relays their rack's draws."""
+
+    def borrowed_watts() -> int:
+        return row.run("n1", "power status --json").document["cap"].get("borrowed_watts", 0)
+
+    row.sign("n1", "power budget set row:a 2.7kW --peak 3.4kW --racks r01,r02")
+    row.load(1.0, "n1", "n2")
+    row.wait(40)
+    assert borrowed_watts() > 100
+
+    older = row.life.servers["n2"]
+    older.stop()
+    older.old_version = "0.8.0"
+    row.life.start(older)
+    row.wait(20)
+    assert borrowed_watts() == 0
+
+
 def main(scenario: str) -> int:
     with tempfile.TemporaryDirectory() as folder:
         os.chdir(folder)

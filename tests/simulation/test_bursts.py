@@ -5,10 +5,12 @@ from statistics import fmean
 import pytest
 
 from esnode.drivers.simulated.sensors import parse_sensors
+from esnode.power._wiring.ratings import Rating
 from simulations.power._trace_pdu import set_meters
 from simulations.power.trace_node import TraceNode
 from simulations.power.trace_rack import TraceRack
 from simulations.replay import demand_score
+from tests.benchmarks import second_feed
 from tests.support.builders.demand_traces import budget_for, trace_of
 
 RISE_SECONDS = 30
@@ -116,6 +118,15 @@ def test_limit_on_the_mean_allows_no_longer_excess():
     rack.add_limit(rack.budget_watts - 1, is_mean=True)
 
     assert max(rack.checked_limits()[FAULT_SECONDS]) <= rack.tuned_watts
+
+
+def test_second_feed_with_brief_overload_allows_no_longer_excess():
+    trace = trace_of(45, *[rising] * 4)
+    full_watts = budget_for(trace, 400)
+
+    limits = second_feed.replay(trace, "overload", Rating(int(0.8 * full_watts), full_watts), 1)
+
+    assert second_feed.draws_of(trace, limits)[10 * FAULT_SECONDS] < full_watts
 
 
 @pytest.mark.parametrize(

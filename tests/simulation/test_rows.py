@@ -26,7 +26,7 @@ SITE = PowerDomainId("site:main")
         "grow",
         "trade_under_limit",
         "name_the_bound",
-        *slow_cases(["operate", "extend", "borrow_up_to_the_rack"]),
+        *slow_cases(["operate", "extend", "borrow_up_to_the_rack", "pool_across_racks"]),
     ],
 )
 def test_row_commands_keep_the_limits_within_the_row(scenario: str) -> None:
