@@ -89,6 +89,11 @@ class MinuteAccount:
         self._cut_ratio = 0.0
         self._updated_seconds = self._extra_seconds = -inf
 
+    @property
+    def is_bursting(self) -> bool:
+        """Whether the pool draws more than its allowances, which cannot last."""
+        return self.is_free and bool(self._steps) and self._steps[-1].excess_joules > 0
+
     def record(self, node_id: NodeId, watts: float | None, at_seconds: float) -> None:
         """Record a member's draw; None if the member keeps out of the pool."""
         draws = self._draws.setdefault(node_id, deque())
@@ -156,8 +161,10 @@ class MinuteAccount:
     def _add_step(self, excess_watts: float, now: float) -> None:
         elapsed = now - self._updated_seconds
         if elapsed > _STEP_SECONDS_MAX:
-            self._steps.clear()
-        else:
+            # Caps stay while an agent is paused, so an excess may have lasted. Nothing was saved.
+            excess_watts = max(0.0, excess_watts) if self.extra_ratio > 0 else 0.0
+            self.is_free = False
+        if elapsed <= _MINUTE_SECONDS:
             self._steps.append(_Step(self._updated_seconds, excess_watts * elapsed))
         self._updated_seconds = now
         while self._steps and now - self._steps[0].start_seconds > _MINUTE_SECONDS:

@@ -308,6 +308,8 @@ class RackPower:
         """Whether the peak of `binding_domain` holds this node back, rather than its budget."""
         domain_id = self.binding_domain(now)
         domain = self._domains.get(domain_id) if domain_id else None
+        if any(each._minute.is_bursting for each in self._regulated_domains):
+            return False  # the budget binds if this load lasts
         return domain is not None and domain.is_capped_by_peak and self._is_held_by_share(now)
 
     def _is_held_by_share(self, now: float) -> bool:
@@ -962,6 +964,8 @@ class RackPower:
             if is_limited and regulated.limits.is_fallback:
                 bound = "fallback"
             reason = f"the {bound} of {regulated.domain_id}"
+            if regulated._minute.extra_ratio < -_EXTRA_RATIO_MIN:
+                reason += ", lowered for up to a minute to repay a burst"
             claims.append((max(0, cap - self._floor_watts), reason))
             claims += self._isolation_claims()
         if self._retired_from:

@@ -310,7 +310,7 @@ def borrow_up_to_the_rack(row: Row) -> None:
     row.load(1.0, "n1", "n2")
     row.wait(30)
     row.life.servers["n2"].kill()
-    row.wait(30)
+    row.wait(75)  # until any excess is repaid
     cap = row.run("n1", "power status --json").document["cap"]
     assert cap["binding_domain"] == "rack:r01"
     assert cap["reason"] == "the continuous budget of rack:r01"

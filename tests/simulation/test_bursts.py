@@ -96,6 +96,18 @@ def test_lasting_rise_is_repaid_gently_and_then_stays_at_the_tuned_caps():
     assert all(abs(watts - rack.tuned_watts) < 25 for row in limits[100:] for watts in row)
 
 
+def test_lasting_rise_is_blamed_on_the_budget_and_its_repayment_is_named():
+    rack = BurstRack(rising, meter="ideal", seconds=55)
+    node = next(iter(rack.nodes.values()))
+    blames_peak = []
+    rack.at(FAULT_SECONDS, lambda: blames_peak.append(node.power.is_peak_binding(node.now)))
+
+    rack.play()
+
+    assert blames_peak == [False]
+    assert node.power.view(node.now).reason.endswith("to repay a burst")
+
+
 def test_repaying_a_debt_is_not_taken_for_a_fall_of_demand():
     """Beside a dead agent, the only other node would alternate between excess and cut."""
     rack = BurstRack(rising, 2, meter="ideal")

@@ -345,11 +345,15 @@ def _explain_draw(cap: CapStatus) -> list[str]:
                 "The node's meter shows more, and the agent has yet to rule out noise and lag. "
                 "`esnode power status` on that node gives the meter's figure."
             )
+    borrowed_watts = cap.get("borrowed_watts", 0)
+    if draw is not None and (allowance_watts := cap.get("allowance_watts")):
+        # Feedback uses a higher estimate than the draw that is shown.
+        borrowed_watts = min(borrowed_watts, max(0, round(draw) - allowance_watts))
     for watts, meaning in (
         (cap.get("cover_watts"), "is withheld until all nodes confirm the lower budget"),
         (cap.get("throttle_watts"), "is withheld by the rack's emergency throttle"),
         (
-            cap.get("borrowed_watts"),
+            borrowed_watts,
             "above the node's allowance is in use, because the budget has room in this minute",
         ),
     ):

@@ -50,6 +50,19 @@ def test_stale_draw_ends_freedom_and_leaves_nothing_unused():
     assert domain.run(2, 1000, ...).extra_ratio == 0
 
 
+def test_paused_agent_keeps_the_debt_and_adds_the_excess_of_its_pause():
+    steady, paused = Domain(), Domain()
+    for domain in (steady, paused):
+        domain.run(30, 400, 400)
+        domain.run(8, 1200, 1200)
+    paused._now += 6
+
+    cut_ratio = steady.run(7, 1200, 1200).extra_ratio
+
+    assert cut_ratio < 0
+    assert paused.run(1, 1200, 1200).extra_ratio == pytest.approx(cut_ratio)
+
+
 def test_member_outside_the_pool_neither_gives_nor_takes():
     assert Domain().run(60, 1000, None).extra_ratio == 0
     assert Domain().run(60, None, 400, 1000).extra_ratio == 0
