@@ -8,6 +8,7 @@ import sys
 import tempfile
 import traceback
 from pathlib import Path
+from statistics import fmean
 
 from esnode.drivers.simulated.machine import CLEAR
 from simulations.life.hardware import Hardware
@@ -41,7 +42,15 @@ def lost_gpu(folder):
     rack.life.start(rack.victim)
     rack.wait(30)
     assert rack.is_open("n2")
-    assert min(rack.limit("n1"), rack.limit("n2")) > 280
+    # Feedback lowers a limit for some seconds after each excess, so one reading can be anywhere.
+    limits = {"n1": [], "n2": []}
+    for _ in range(30):
+        for name, seen in limits.items():
+            seen.append(rack.limit(name))
+        rack.wait(2)
+    for seen in limits.values():
+        assert fmean(seen) > 280
+        assert min(seen) > 250  # an unknown range would leave the node at its floor of 200 W
 
     rack.inject(CLEAR)
     rack.until(lambda: limit_watts(rack.victim.hardware.gpus[3]) > 280)
