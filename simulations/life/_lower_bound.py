@@ -8,6 +8,7 @@ touch, and a lost GPU at its maximum. A node without its ledger counts as absent
 
 from collections.abc import Iterator
 from math import inf
+from statistics import fmean
 
 from cluster.rack._feeds import BREAKER_RATIO
 from cluster.rack.domain_ids import domain_argument
@@ -135,8 +136,6 @@ def _exemptions(life: Cluster, rack: str) -> Iterator[str]:
         yield from _exemptions(life, circuit)
     if any(map(is_parked_by_wiring, live)):
         yield "a node is parked until its phase admits it"
-    if _is_regulated_alone(life, rack, config, live):
-        yield "a restarted node that hears no peer stays within its first cap"
     if _is_throttled_for_an_overload(life, rack):
         yield "the throttle after a real overload is released slowly"
 
@@ -150,7 +149,11 @@ def _has_load_without_slot(life: Cluster, domain: str) -> bool:
     )
 
 
-def _is_regulated_alone(life: Cluster, rack: str, config: DomainConfig, live: list[Server]) -> bool:
+def _is_regulated_alone(life: Cluster, rack: str) -> bool:
+    """Whether the only running agent under a mean limit has heard no peer since its start."""
+    live = _live(life, rack)
+    config = life.config(rack)
+    assert config is not None
     has_mean_limit = any(
         limit.rack == rack and limit.is_mean and life.now < limit.end_seconds
         for limit in life.expected.limits
@@ -264,6 +267,9 @@ def _shortfall(life: Cluster, rack: str) -> str:
         healthy = [gpu for gpu in server.hardware.gpus if not gpu.is_lost]
         lost_count = len(server.hardware.gpus) - len(healthy)
         equal_watts -= lost_count * max(0, MODEL.limit_max_watts - equal_watts) / len(healthy)
+        if any(_is_regulated_alone(life, domain) for domain in domains):
+            # Its ledger may be an old copy, so it cannot undo the last agent's feedback.
+            equal_watts = min(equal_watts, fmean(server._first_limits[gpu.uuid] for gpu in healthy))
         claimed = _claimed_gpus(server)
         for gpu in healthy:
             if gpu.uuid not in claimed:
@@ -291,6 +297,7 @@ def is_exempt(life: Cluster, rack: str) -> bool:
         or life.expected.has_lost_ledger
         or _regulating(life, rack) != live
         or not all(life.has_slot(one) and not one.is_observing for one in life.rack(rack))
+        or _is_regulated_alone(life, rack)
         or rack in life.expected.frozen
         or any(map(_claimed_gpus, live))
     )

@@ -642,6 +642,15 @@ def test_node_that_restarts_alone_leaves_no_member_out_of_a_new_budget():
     assert "cannot propose a floor for n2" in late
 
 
+def test_node_that_restarts_alone_under_a_mean_limit_has_a_lower_bound():
+    steps = (
+        f"{BUDGET}; load n1 1.0; load n2 1.0; mean-limit n1 0.3 admin; wait 10; down n2 stop; "
+        "restart n1 kill; saturate n1"
+    )
+
+    assert "lower bound of r01: checked" in transcript(TWO_NODES, steps)
+
+
 def limit_writes(text):
     """The limits of all servers after each write, without the time."""
     return [
