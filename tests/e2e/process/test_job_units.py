@@ -18,9 +18,10 @@ FOLDER = "/run/jobs"
 pytestmark = [
     pytest.mark.process,
     needs_root,
+    pytest.mark.slow,
     pytest.mark.skipif(
-        any(Path(one).is_relative_to("/tmp") for one in (sys.executable, REPOSITORY)),
-        reason="the machine has a /tmp of its own: it sees neither this Python nor this checkout",
+        any(Path(one).stat().st_dev != Path("/").stat().st_dev for one in (sys.prefix, REPOSITORY)),
+        reason="the machine copies only the root file system, which lacks this Python or checkout",
     ),
     pytest.mark.skipif(not SCRIPT.is_file(), reason="no private systemd is beside this checkout"),
     pytest.mark.skipif(
@@ -63,8 +64,14 @@ class Machine:
 def machine(tmp_path):
     made = Machine(tmp_path / "systemd")
     started = made.call("start")
-    if "running" not in started and "degraded" not in started:
+    if not any(state in started for state in ("starting", "running", "degraded")):
         pytest.skip(f"systemd does not come up here: {started.strip()}")
+    # Units of installed programs may wait for a network, which the machine lacks.
+    made.run("/bin/systemctl", "start", "basic.target")
+    made.run("/bin/systemctl", "cancel")
+    made.run("/bin/systemctl", "mask", "--now", "systemd-networkd-wait-online.service")
+    # Its empty /tmp would hide a Python or a checkout in the copy of this machine's.
+    made.run("/bin/umount", "--lazy", "/tmp")
     yield made
     with contextlib.suppress(AssertionError):
         made.run("/bin/systemctl", "kill", "--signal=KILL", "agent.service")
