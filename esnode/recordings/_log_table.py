@@ -566,7 +566,7 @@ def _split(lines: Iterable[str], delimiter: str, keys: Sequence[str] | None) -> 
         for line in lines:
             try:
                 row = json.loads(line)
-                yield list(row) if keys is None else [str(row.get(key, "")) for key in keys]
+                yield list(row) if keys is None else [_json_cell(row.get(key)) for key in keys]
             except (AttributeError, RecursionError, ValueError):
                 yield [line.strip()]
     elif delimiter == _SPACES:
@@ -588,6 +588,10 @@ def _split(lines: Iterable[str], delimiter: str, keys: Sequence[str] | None) -> 
         )
         for cells in csv.reader(closed, delimiter=delimiter, skipinitialspace=True):
             yield list(map(str.strip, cells))
+
+
+def _json_cell(value: object) -> str:
+    return "" if value is None else str(value)
 
 
 def quantity_of(key: SeriesKey) -> Quantity:

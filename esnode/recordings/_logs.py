@@ -102,6 +102,7 @@ class LogSource:
                     )
             if GPU_WATTS_MIN <= watts <= GPU_WATTS_MAX:
                 scanned.track.add(at_ms, watts)
+        _require_names(table.path, [dict(labels) for _, labels in scans])
         if any(scanned.has_repeated_times for scanned in scans.values()):
             table.warnings[
                 f"{table.path} has several readings of one GPU at the same time. If it holds "
@@ -210,3 +211,17 @@ class LogSource:
             if table.skipped_warning:
                 series.warnings[table.skipped_warning] = None
             series.round_sizes.update(table.round_sizes.values())
+
+
+def _require_names(path: str, label_sets: Sequence[Labels]) -> None:
+    """Refuse readings that lack a name which others have. They would count as one more GPU."""
+    names: dict[str, Sequence[object]] = {
+        "node": [origin_of(labels, metrics.NODE_LABELS) for labels in label_sets],
+        "GPU": [metrics.uuid_of(labels) or metrics.index_of(labels) for labels in label_sets],
+    }
+    for noun, found in names.items():
+        if any(found) and not all(found):
+            raise RecordingError(
+                f"{path}: some readings name their {noun}, and others do not; complete or remove "
+                "those"
+            )

@@ -301,3 +301,18 @@ def test_second_feed_fits_more_nodes_that_are_slower_on_one_feed(tmp_path):
     assert ordinary["one_feed_speed_ratio"] == ordinary["speed_ratio"]
     assert above["one_feed_speed_ratio"] < within["one_feed_speed_ratio"] < within["speed_ratio"]
     assert run(tmp_path, files, "--second-feed", "--fallback=3kW").exit_code == 2
+
+
+@pytest.mark.parametrize("key", ["node", "gpu"])
+@pytest.mark.parametrize("value", [None, ""])
+def test_reading_without_a_name_is_not_counted_as_another_gpu(tmp_path, key, value):
+    rows = [
+        {"ts": 1_790_000_000 + 15 * step, "node": "n1", "gpu": gpu, "power_w": 400}
+        for step in range(40)
+        for gpu in range(2)
+    ]
+    rows[6][key] = value
+
+    result = run(tmp_path, {"log.jsonl": "\n".join(map(json.dumps, rows))})
+
+    assert f"log.jsonl: some readings name their {key}," in result.stderr.lower()
