@@ -120,9 +120,6 @@ def _exemptions(life: Cluster, rack: str) -> Iterator[str]:
     assert config is not None
     if life.network.isolated or not all(map(life.is_current, live)):
         yield "across a partition, each side must assume the worst of the other"
-    lost = (server for server in life.destroyed.values() if server.rack == rack)
-    if any(server.is_observing and life.has_slot(server) for server in lost):
-        yield "a node that was lost in shadow mode has confirmed no budget"
     if any(view.is_closing for view in _ledgers(live, config)):
         yield "a retirement stops trading until every member has signed"
     for domain in _domains_above(life, rack):
@@ -193,6 +190,12 @@ def _ledgers(servers: list[Server], config: DomainConfig) -> Iterator[LedgerView
             yield from (view for view in views if view.domain_id == config.domain_id)
 
 
+def _has_silent_observer(life: Cluster, domain: str) -> bool:
+    """Whether a member fell silent in shadow mode. It confirmed no budget, and may now enforce."""
+    servers = (*life.servers.values(), *life.destroyed.values())
+    return any(one.is_observing and not one.agent and life.has_slot(one, domain) for one in servers)
+
+
 def _absent_watts(life: Cluster, rack: str, config: DomainConfig, live: list[Server]) -> float:
     """Return what the members other than these may draw above their floors."""
     if len(live) == len(config.holders):
@@ -200,7 +203,10 @@ def _absent_watts(life: Cluster, rack: str, config: DomainConfig, live: list[Ser
     ratio = 1 - sum(view.own_shares for view in _ledgers(live, config)) / SHARES_TOTAL
     first_seconds = life.expected.budgets[rack][0].signed_seconds
     since = max(first_seconds, life.expected.all_informed_seconds)
-    highest = max(budget.caps_watts for budget in life.expected.budgets_since(rack, since))
+    budgets = life.expected.budgets_since(rack, since)
+    if _has_silent_observer(life, rack):
+        budgets = life.expected.budgets[rack]
+    highest = max(budget.caps_watts for budget in budgets)
     floors = min(
         config.layout.charged_watts, sum(slot.floor_watts for slot in config.genesis.slots)
     )

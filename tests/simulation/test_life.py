@@ -228,7 +228,7 @@ def drawn_life(seed, *words):
 
 @shares_drawn_lives
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", seeds(DRAWN_COUNT, failed=[49, 910053, 910067]))
+@pytest.mark.parametrize("seed", seeds(DRAWN_COUNT, failed=[49, 910053, 910067, 920215]))
 def test_drawn_lives_keep_every_invariant(seed):
     assert drawn_life(seed)["violation"] is None
 
