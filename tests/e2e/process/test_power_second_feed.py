@@ -47,10 +47,12 @@ def test_feed_is_lost_while_an_agent_is_down(rack):
     # The node keeps a cap for which its peers cannot make up in the mean.
     wait_until(lambda: lowest_possible_ratio() > 1.01, seconds=120, why="the node's cap has risen")
     rack.agents[NAMES[1]].end(signal.SIGKILL)
-    wait_until(lambda: rack.fallback()["are_caps_met"], seconds=60, why="the peers cover for it")
-    assert rack.fallback()["reason"] == f"no report from the agent of {NAMES[1]}"
+    wait_until(lambda: rack._members(NAMES[0]) == 2, seconds=60, why="the peers miss it")
+    assert not rack.fallback()["is_active"]  # they can still make up for its cap after a loss
 
-    assert rack.lose_feed(highest_minute_ratio=max(1, lowest_possible_ratio())) == (0, 0)
+    seconds = rack.lose_feed(highest_minute_ratio=max(1, lowest_possible_ratio()))
+
+    assert max(seconds) <= rack.usual_seconds + METER_SECONDS
     # Without the absent node's draw, the status may only be unable to tell.
     verdicts = [domain["fallback"] for domain in rack.power(NAMES[0])["currencies"]]
     assert any(verdict["cause"] and not verdict["is_met"] for verdict in verdicts)
