@@ -40,8 +40,18 @@ def write_trace(file):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("older", [(), ("n2", "n5")], ids=["current", "with 0.6.0"])
-def test_training_uses_the_energy_of_another_racks_idle_servers(tmp_path, tmp_path_factory, older):
+@pytest.mark.parametrize(
+    ("older", "gain_watts"),
+    [
+        pytest.param((), 10, id="current"),
+        pytest.param(("n5",), 10, id="0.6.0 in a third rack"),
+        # An older agent relays no pooled draws, so training only has about its tuned caps.
+        pytest.param(("n2", "n5"), -10, id="0.6.0 among the servers"),
+    ],
+)
+def test_training_uses_the_energy_of_another_racks_idle_servers(
+    tmp_path, tmp_path_factory, older, gain_watts
+):
     write_trace(tmp_path / "demand.csv")
     (tmp_path / "site.toml").write_text(SITE_FILE)
     with ExitStack() as stack:
@@ -75,4 +85,4 @@ def test_training_uses_the_energy_of_another_racks_idle_servers(tmp_path, tmp_pa
     # A fully busy rack at its equal part does no better than tuned caps.
     (tuned_watts, *_) = next(iter(demand_score.tuned_static_limits(trace, ROW_WATTS)))
     print(f"training: {training_watts:.0f} W, with fixed racks {tuned_watts:.0f} W")
-    assert training_watts > tuned_watts + 10
+    assert training_watts > tuned_watts + gain_watts
