@@ -152,6 +152,8 @@ class RackPower:
         self._was_refusing = False
         self._unverified_watts: int | None = None
         """The first target of the running rollback check."""
+        self._unchanged_ledgers: set[PowerDomainId] = set()
+        """The ledgers that this process has verified in its previous run."""
         self._reported_demand_watts: dict[PowerDomainId, int] = {}
         """The demand in each domain's last urgent announcement."""
         self._effects: list[Effect] = []
@@ -640,9 +642,34 @@ class RackPower:
     def recheck_rollback(self, now: float) -> list[Effect]:
         """Restart rollback checks after gossip detects a possible restore of memory and disk."""
         self._unverified_watts = None
+        self._unchanged_ledgers.clear()
         for domain in self._domains.values():
             domain.queue_ledger_effects(domain.ledger.recheck_rollback(now))
         return self._settle(now)
+
+    def _may_be_old_copy(self, domain: PowerDomain) -> bool:
+        is_unchanged = domain.domain_id in self._unchanged_ledgers
+        return domain.ledger.is_checking_rollback and not is_unchanged
+
+    def _verified_ledgers(self) -> list[LedgerState]:
+        """Return the durable states that have passed their check, and that no peer disputes."""
+        return [
+            domain.ledger.state
+            for domain in self._domains.values()
+            if not self._may_be_old_copy(domain) and not domain.ledger.is_outdated
+        ]
+
+    def _continue_from(self, verified: Iterable[LedgerState]) -> None:
+        """Trust the stored ledgers that are still as this process's previous run verified them.
+
+        A reset of one domain starts a new run at the floor. The node would stay there while the
+        only peer in another domain cannot answer.
+        """
+        self._unchanged_ledgers = {
+            state.domain_id
+            for state in verified
+            if self._stored_ledgers.get(state.domain_id) == state
+        }
 
     def set_demand(self, demand: PowerDemand, now: float) -> list[Effect]:
         """Update local demand, announcing significant changes immediately."""
@@ -976,7 +1003,7 @@ class RackPower:
             claims.append((0, f"its static slot in {self._rack_domain_id}"))
         if self._constraint is not None:
             claims.append((self._constraint.watts, self._constraint.reason))
-        if any(domain.ledger.is_checking_rollback for domain in self._domains.values()):
+        if any(map(self._may_be_old_copy, self._domains.values())):
             # The ledger may be an old copy, so its shares must not raise the cap yet.
             view = self._actuator.view(now)
             if view.in_force_watts is None:

@@ -142,6 +142,8 @@ class PowerController:
         """The index and model of each GPU, by UUID."""
         self.reset_tokens = ResetTokens(deps.rng)
         self._ledgers = LedgerLoader(deps, self.reset_tokens)
+        self._verified_ledgers: list[LedgerState] = []
+        """Passed from a governor that asked for a restart to the next one."""
         self._is_folder_intact = False
         deps.record(is_observing=deps.settings.is_observing, static_reason=self.static_reason)
 
@@ -279,6 +281,7 @@ class PowerController:
             if effect.message.channel in POWER_CHANNELS and self.governor is not None:
                 self.governor.handle_message(effect)
         elif isinstance(effect, PersistEpoch):
+            self._verified_ledgers.clear()
             if self.governor is not None:
                 self.governor.handle_newer_incarnation()
         elif isinstance(effect, OperatorRecordAccepted):
@@ -806,6 +809,8 @@ class PowerController:
             may_create_ledger=not is_lost,
             weights=lambda: self._weights,
         )
+        governor.power._continue_from(self._verified_ledgers)
+        self._verified_ledgers.clear()
         self.governor = governor
         try:
             async with trio.open_nursery() as nursery:
@@ -814,6 +819,7 @@ class PowerController:
                     self._persistence.keep_on, self.hardware, self.deps.read_boot_id()
                 )
                 await governor.run()
+                self._verified_ledgers = governor.power._verified_ledgers()
                 nursery.cancel_scope.cancel()
         finally:
             self.governor = None
