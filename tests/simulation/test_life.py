@@ -228,7 +228,7 @@ def drawn_life(seed, *words):
 
 @shares_drawn_lives
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", seeds(DRAWN_COUNT, failed=[49, 910053, 910067, 920215]))
+@pytest.mark.parametrize("seed", seeds(DRAWN_COUNT, failed=[49, 910053, 910067]))
 def test_drawn_lives_keep_every_invariant(seed):
     assert drawn_life(seed)["violation"] is None
 
@@ -649,6 +649,38 @@ def test_node_that_restarts_alone_under_a_mean_limit_has_a_lower_bound():
     )
 
     assert "lower bound of r01: checked" in transcript(TWO_NODES, steps)
+
+
+@pytest.mark.slow
+def test_silent_node_in_shadow_mode_counts_at_the_highest_budget():
+    steps = "budget n2 1.2 0 admin 0; budget n2 0.4 0 admin 0; wait 10; blackout n2"
+
+    assert report(920215, steps)["violation"] is None
+
+
+@pytest.mark.slow
+def test_reset_does_not_park_a_node_whose_peer_is_quarantined_in_another_domain():
+    steps = (
+        "handover n1; wait 1; budget n1 0.4 0 admin 0; load n1 0.0; submit n1 c 0; wait 3; "
+        "contend c waiting; reboot c offline; load n1 0.0; submit n1 a 0; wait 3; reboot a "
+        "together; wire n1 paired 1.15 15; wait 10; lose-ledger n1; load n1 1.0; load n2 1.0; "
+        "second-feed n2 dual 2 each feed b; wait 1; add-key n1; policy n2 300; wait 1; "
+        "delete-policy n2; wait 3; reset n1; freeze n1 rack 0; wait 3; saturate n2"
+    )
+
+    assert report(920330, steps)["violation"] is None
+
+
+@pytest.mark.slow
+def test_grade_shows_a_peer_on_the_higher_branch_of_a_forked_budget():
+    steps = (
+        "budget n1 0.7 0 admin 8; miss-cut n1; wait 3; load n1 0.0; load n2 0.0; submit n1 a 0; "
+        "wait 3; finish-during a stop; submit n1 once 0; wait 3; outage once 3; submit n1 c 0; "
+        "wait 3; interrupt c migration power-cut 0.1; add-key n1; wait 3; budget n2 0.4 1.2 ops "
+        "8; wait 1; power-off n2; load n1 1.0; wait 3; up n2; wait 3; fork-budget n2"
+    )
+
+    assert report(920349, steps)["violation"] is None
 
 
 def limit_writes(text):

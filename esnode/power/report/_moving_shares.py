@@ -23,6 +23,8 @@ def overlap_watts(status: PowerStatus, config: DomainConfig) -> int:
         account = status.rows.get((config.domain_id, node_id))
         if account is None or account.row.version.sequence != config.version.sequence:
             return 0
+        if config.version.replaces(account.row.version):
+            return 0  # a higher budget from another branch of the log has the same number
         accounts.append(account)
     credit_ages = _credit_ages(accounts)
     if not credit_ages:

@@ -29,7 +29,7 @@ def member_budget_watts(status: PowerStatus, config: DomainConfig, node_id: Node
 
 def silent_cap_watts(row: AccountReport, config: DomainConfig) -> int:
     """Return how far above its floor a node that missed a cut may go, whatever its last cap was."""
-    if row.version.sequence >= config.version.sequence:
+    if not config.version.replaces(row.version):
         return 0
     watts = watts_of(row.shares, highest_budget_watts(config.budgets, row))
     return min(watts, row.demand.maximum_watts)

@@ -696,7 +696,7 @@ def _missed_cut_watts(status: PowerStatus, config: DomainConfig) -> int:
         fact = _row(status, config, slot.node_id)
         if fact is None or fact.age_seconds <= ROW_ALIVE_SECONDS or _is_retired(config, slot):
             continue
-        if fact.row.version.sequence < config.version.sequence:
+        if config.version.replaces(fact.row.version):
             allowed = slot.floor_watts + watts_of(fact.row.shares, config.version.watts)
             total += max(0, round(_observe_slot(status, config, slot).cap_watts or 0) - allowed)
     return total
