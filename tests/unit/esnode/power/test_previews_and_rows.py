@@ -134,6 +134,18 @@ def test_gpu_that_cannot_reach_its_lowest_limit_gets_the_same_watts_from_a_cap(l
     assert demand.lowest_watts - demand.gpus[0].lowest_watts == 800
 
 
+@pytest.mark.parametrize(("version", "may_burst"), [("0.8.0", False), ("0.9.0", True)])
+def test_forecast_expects_no_joint_bursts_from_an_agent_without_pooling(version, may_burst):
+    gpu = {"kind": "gpu", "device": "gpu", "draw_watts": 700, "held_by": "vendor"}
+    gpu |= {"minimum_watts": 200, "maximum_watts": 700}
+    cap = {"lowest_watts": 1000, "highest_watts": 1500}
+    machine = InventoryNode(node_id=OWN, name="n1", rack="r01", state="alive", version=version)
+    read = _Node(machine=machine, get=lambda *_, **__: {"cap": cap, "devices": [gpu]})
+    _read_present(read)
+
+    assert _reading(read, [0]).demand.may_burst is may_burst
+
+
 def test_advised_peak_ends_the_warning():
     readings = site_limited(METER)
     expected = forecast(Setting(layout(OWN), 1250, 1300), known_demands(readings))

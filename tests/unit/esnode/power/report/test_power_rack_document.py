@@ -296,6 +296,21 @@ def test_silent_nodes_watts_are_stranded() -> None:
     assert described["grade"] == "B"
 
 
+@pytest.mark.parametrize(
+    "sequence", [VERSION.sequence - 1, VERSION.sequence], ids=["earlier", "conflicting"]
+)
+def test_silent_node_counts_at_the_higher_budget_that_it_last_used(sequence) -> None:
+    higher = replace(VERSION, sequence=sequence, watts=SHARED + 1000)
+    known = replace(
+        KNOWN,
+        domain_configs={RACK: replace(CONFIG, budgets=(higher, VERSION))},
+        rows={**KNOWN.rows, (RACK, B): RowFact(row=row_of(B, version=higher), age_seconds=70.0)},
+        peer_reports={A: peer("gpu-01"), B: peer("gpu-02", age_seconds=70.0)},
+    )
+
+    assert domain_id(known)["stranded_watts"] == higher.watts // 2
+
+
 def test_transfers_between_live_nodes_are_not_stranded() -> None:
     promised = PendingTransfer(to=B, sequence=1, shares=HALF // 2)
     rows = (row_of(A, shares=HALF // 2, promises=(promised,)), row_of(B))
