@@ -218,6 +218,8 @@ def parse_count(value: object) -> int:
 def parse_address(value: object) -> Address:
     """Parse ``HOST:PORT``, ``[IPv6]:PORT`` or ``:PORT`` (all interfaces)."""
     text = parse_text(value)
+    if "://" in text:
+        raise BadValue("is a URL; write only HOST:PORT, e.g. 127.0.0.1:9100")
     host, colon, port_text = text.rpartition(":")
     if not colon or not port_text.isascii() or not port_text.isdigit():
         raise BadValue("is not an address; write HOST:PORT, e.g. 127.0.0.1:9100 or [::1]:9100")

@@ -154,6 +154,12 @@ FILE_MISTAKES = [
         id="ipv6-without-brackets",
     ),
     pytest.param(
+        "listen_address = 'http://127.0.0.1:9100'",
+        "esnode.toml:1: listen_address: 'http://127.0.0.1:9100' is a URL; write only HOST:PORT, "
+        "e.g. 127.0.0.1:9100",
+        id="url-for-an-address",
+    ),
+    pytest.param(
         "listen_address = '127.0.0.1:65536'",
         "esnode.toml:1: listen_address: '127.0.0.1:65536' has a port above 65535",
         id="port-too-high",
