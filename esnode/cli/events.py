@@ -112,7 +112,7 @@ def events(
         echo_colored(fitted("\n".join(lines), indent=6))
     else:
         note("no events" + (f" for {gpu}" if gpu else "") + (" in that period" if since else ""))
-        note("These are this node's GPU faults. For all changes, run `esnode cluster events`.")
+        note("These are this node's error events. For all changes, run `esnode cluster events`.")
 
 
 @events.command()
