@@ -11,6 +11,7 @@ from typing import Literal
 from cluster.base import system
 from cluster.base.structs import dataclass
 from esnode.config.values import Address
+from esnode.drivers.files import Unreadable, read_text
 
 State = Literal["ok", "note", "missing", "broken"]
 """``note``: informational. ``missing``: not present. ``broken``: present but not working."""
@@ -108,7 +109,8 @@ def check_energy_counters(sysfs: Path) -> Check:
             detail="no RAPL zones: a virtual machine, or the module is not loaded",
             advice="modprobe intel_rapl_common (bare metal only)",
         )
-    if not any(os.access(counter, os.R_OK) for counter in counters):
+    # `os.access` would ignore the capability that the advice names.
+    if all(isinstance(read_text(str(counter)), Unreadable) for counter in counters):
         return Check(
             subject="energy counters",
             state=_denied_state(),
