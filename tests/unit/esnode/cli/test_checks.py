@@ -1,6 +1,5 @@
 """What `esnode diagnostics` looks at besides the collectors."""
 
-import os
 import socket
 from pathlib import Path
 
@@ -124,7 +123,7 @@ def test_a_file_in_place_of_the_state_folder_is_broken(tmp_path: Path) -> None:
     assert check.advice == "choose another directory with --state-dir"
 
 
-@pytest.mark.skipif(os.geteuid() == 0, reason="root may enter every folder")
+@pytest.mark.usefixtures("enforced_file_modes")
 def test_inaccessible_state_directory_is_reported_broken(tmp_path: Path) -> None:
     (tmp_path / "locked").mkdir(mode=0)
 
@@ -169,8 +168,9 @@ def test_clock_check_reports_the_clock_source(tmp_path: Path) -> None:
     assert check_clock(sysfs).detail.startswith("source tsc; ")
 
 
-@pytest.mark.skipif(os.geteuid() == 0, reason="root can read every file")
-def test_sources_that_only_root_may_read_are_not_broken(tmp_path: Path) -> None:
+@pytest.mark.usefixtures("enforced_file_modes")
+def test_sources_that_only_root_may_read_are_not_broken(tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.setattr("os.geteuid", lambda: 1000)
     counter = tmp_path / "class/powercap/intel-rapl:0/energy_uj"
     counter.parent.mkdir(parents=True)
     counter.touch(mode=0)

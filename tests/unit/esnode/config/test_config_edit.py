@@ -291,7 +291,7 @@ def test_missing_directory_gives_one_line_error(tmp_path: Path) -> None:
     ]
 
 
-@pytest.mark.skipif(os.geteuid() == 0, reason="root may write into every folder")
+@pytest.mark.usefixtures("enforced_file_modes")
 def test_unwritable_directory_gives_one_line_error(tmp_path: Path) -> None:
     file = write(tmp_path, "")
     tmp_path.chmod(0o500)

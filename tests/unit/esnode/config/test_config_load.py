@@ -217,7 +217,7 @@ def test_a_named_file_that_is_missing_is_an_error(
     assert caught.value.problems == (f"{how}: no file nowhere.toml; create it or name another",)
 
 
-@pytest.mark.skipif(os.geteuid() == 0, reason="root may look into every folder")
+@pytest.mark.usefixtures("enforced_file_modes")
 def test_inaccessible_directory_is_skipped_in_config_search(tmp_path: Path) -> None:
     locked = tmp_path / "locked"
     locked.mkdir(mode=0)

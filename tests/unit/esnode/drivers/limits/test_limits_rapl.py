@@ -261,7 +261,7 @@ def test_unwritable_file_gives_a_reason(path: str, reason: str) -> None:
     assert reason in failure.reason
 
 
-@pytest.mark.skipif(os.geteuid() == 0, reason="root may write any file")
+@pytest.mark.usefixtures("enforced_file_modes")
 def test_root_owned_file_reports_needs_root(tmp_path: Path) -> None:
     write_tree(tmp_path, zone())
     limit_file(tmp_path).chmod(0o444)

@@ -84,7 +84,7 @@ def test_a_refused_file_says_which_privilege_helps() -> None:
     assert refused.reason == "/sys/x permission denied: needs root or CAP_DAC_READ_SEARCH"
 
 
-@pytest.mark.skipif(os.geteuid() == 0, reason="root can read every file")
+@pytest.mark.usefixtures("enforced_file_modes")
 def test_a_file_without_read_permission_is_refused(tmp_path: Path) -> None:
     secret = tmp_path / "secret"
     secret.write_text("1")
