@@ -230,6 +230,8 @@ async def test_abandoned_checkpoint_releases_its_space(
     async with destination.running():
         assert "has changed" in await destination.fetch(job, checkpoint)
         destination.receiver.fetch(fetch_of(job, checkpoint))  # and its trouble is never heard
+        # Retention starts when the transfer fails. `progress_of` would consume the error.
+        await until(lambda: destination.receiver._transfers[checkpoint.digest].error)
         await trio.sleep(0.3)
         assert part.exists()
         destination.ahead_seconds += 610.0
