@@ -69,6 +69,9 @@ class User:
         outputs = set(map(self._job_output, printed)) if as_job else set(printed)
         results = {shell.returncode == 0 for shell, _ in shells}
         notes = re.findall(r"(?m)^(?:note|warning|esnode): (.*)", printed[0]) if as_job else []
+        if copies > 1:
+            # Whichever copy is submitted second is rightly warned of the first.
+            notes = [note for note in notes if f"also uses {self._project}," not in note]
         return (results, outputs, self._files()), notes
 
     def _start(self, line, variables):
