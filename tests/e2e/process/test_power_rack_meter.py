@@ -36,6 +36,11 @@ def domain(rack):
     return rack.power(NAMES[0])["currencies"][0]
 
 
+def is_metered_within_budget(rack):
+    watts = rack.power(NAMES[0])["rack_meter"]["watts"]
+    return watts is not None and watts < BUDGET_WATTS
+
+
 def wait_for_sources(rack, *sources, seconds=120):
     wait_until(
         lambda: tuple(slot["feedback_source"] for slot in domain(rack)["slots"]) == sources,
@@ -73,7 +78,9 @@ def test_busy_gpus_reach_the_tuned_limit_as_predicted(tmp_path):
         # The PDU is late, and at first still shows the draw from before the budget.
         status = (f"--state-dir={rack.state_dir(NAMES[0])}", "power", "status")
         wait_until(
-            lambda: run_esnode(rack.folder, *status).returncode == 0,
+            lambda: (
+                is_metered_within_budget(rack) and run_esnode(rack.folder, *status).returncode == 0
+            ),
             seconds=120,
             why="the PDU shows the capped draw",
         )
