@@ -164,6 +164,11 @@ def test_no_breaker_exceeds_its_bound_and_a_wrong_cord_raises_the_alert(tmp_path
         alerts = " ".join(rack.run("cluster", "alerts", on=OTHER, code=1).split())
         print(alerts, rack.run("power", "status", on=ADDED, code=1))
         assert re.search(r"Bank 2 of r01 carries [\d.]+ A, but the stated wiring gives", alerts)
-        page = rack.agents[OTHER].get("/?rack=r01", Accept="text/html").text
-        assert re.search(r'data-figure="r01 bank2">\d\.\d A<', page)
-        assert "contradict the stated wiring" in page
+
+        def shows_the_wrong_cord():
+            page = rack.agents[OTHER].get("/?rack=r01", Accept="text/html").text
+            assert re.search(r'data-figure="r01 bank2">\d\.\d A<', page)
+            assert "contradict the stated wiring" in page
+
+        # A page waits only briefly for another rack's nodes.
+        eventually(shows_the_wrong_cord)
