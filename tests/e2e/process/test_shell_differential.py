@@ -26,6 +26,7 @@ pytestmark = [pytest.mark.process, pytest.mark.xdist_group("shell-differential")
 CASES = DEVELOPED_WITH | CHOSEN_AFTERWARDS
 QUICK = ("umask", "open files", "torchrun twice", "variable of a module")
 NO_DIFFERENCE = ("the job runs in", "the job is unprotected", "the job gets your")
+JOB_ID = re.compile(r"\((\w{26})\): ")
 AS_A_SERVICE = ("sh", "-c", 'umask 077; ulimit -Sn 512; ulimit -Ss 8192; exec "$@"', "sh")
 
 
@@ -69,9 +70,10 @@ class User:
         outputs = set(map(self._job_output, printed)) if as_job else set(printed)
         results = {shell.returncode == 0 for shell, _ in shells}
         notes = re.findall(r"(?m)^(?:note|warning|esnode): (.*)", printed[0]) if as_job else []
-        if copies > 1:
-            # Whichever copy is submitted second is rightly warned of the first.
-            notes = [note for note in notes if f"also uses {self._project}," not in note]
+        if copies > 1 and (other := JOB_ID.search(printed[1])):
+            # A copy is warned of the other if that one was accepted before its own reply.
+            shared = rf"job {other[1]} \(.*\) also uses {re.escape(str(self._project))},"
+            notes = [note for note in notes if not re.match(shared, note)]
         return (results, outputs, self._files()), notes
 
     def _start(self, line, variables):
@@ -98,7 +100,7 @@ class User:
         return shell, screen
 
     def _job_output(self, printed):
-        job = re.search(r"\((\w{26})\): ", printed)
+        job = JOB_ID.search(printed)
         return output(self.agent, job[1]) if job and self._has_output(job[1]) else ""
 
     def _has_output(self, job):
