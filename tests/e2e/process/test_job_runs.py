@@ -62,6 +62,8 @@ def test_output_flood_is_bounded_and_does_not_block_the_job(place, monkeypatch, 
         "perl -e 'print 1 + 1, qq(\\n); sleep 600'",
         "(echo 1; sleep 600) | sed s/1/2/",
     ],
+    # Results are recorded by name, and the interpreter's path differs in each release check.
+    ids=["python", "tee", "perl", "sed"],
 )
 def test_a_line_is_logged_at_once_and_unchanged_by_programs_that_buffer_a_pipe(place, script):
     job = place.bash(script)
