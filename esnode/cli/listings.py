@@ -36,6 +36,7 @@ from esnode.readings._job_states import FAILED_GPU_STATES, GpuAvailability, JobS
 from esnode.readings._routes.cluster import CLUSTER_STATUS
 from esnode.readings._routes.jobs import CLUSTER_GPUS
 from esnode.readings._routes.node import STATUS
+from esnode.readings.sample import _UNREAD_STATES
 from esnode.readings.schemas._jobs import AnyJob, ClusterJobList, NodeJobList
 from esnode.readings.schemas.gpus import ClusterGpus, GpuRow
 from esnode.readings.schemas.status import NodeStatus
@@ -118,10 +119,14 @@ def nodes(
 
     def render(document: NodeStatus) -> tuple[str, list[str]]:
         reading = document.get("node_power")
+        is_unread = not document["gpus"] and any(
+            source["collector"] == "gpu" and source["state"] in _UNREAD_STATES
+            for source in document["sources"]
+        )
         row = {
             "name": document["hostname"],
             "state": "standalone",
-            "gpu_count": len(document["gpus"]),
+            "gpu_count": None if is_unread else len(document["gpus"]),
             "draw_watts": document["node_power_watts"],
             "is_draw_estimated": reading is not None and reading["estimated"],
         }

@@ -17,6 +17,7 @@ from esnode.federation.cluster_peers import ClusterPeers
 from esnode.federation.fanout import ask_all, json_parts
 from esnode.readings._job_states import GpuUse
 from esnode.readings.gpu import GpuReading
+from esnode.readings.sample import _UNREAD_STATES
 from esnode.readings.schemas.gpus import ClusterGpus, GpuRow
 from esnode.readings.snapshot import GpuState, Snapshot
 from esnode.readings.thermal_severity import _thermal_level
@@ -29,7 +30,7 @@ from esnode.workloads.scheduler._availability import Availability
 
 GPU_LIST_RPC = "gpu-list/1"
 _SCHEMA = "esnode.cluster_gpus/1"
-_DRIVER_FAILED = "its GPU driver does not work; run `esnode diagnostics` on that node"
+_UNREAD = "its GPU driver does not work or is still starting; run `esnode diagnostics` on that node"
 
 
 class GpuLister:
@@ -85,7 +86,7 @@ class GpuLister:
         return {
             "schema": _SCHEMA,
             "gpus": [row for row in rows if row["uuid"]],
-            "unreachable": unreachable | dict.fromkeys(unread, _DRIVER_FAILED),
+            "unreachable": unreachable | dict.fromkeys(unread, _UNREAD),
             "unidentified": dict(Counter(lost)),
             "warning": warning,
         }
@@ -100,16 +101,17 @@ class GpuLister:
 
     def _own_rows(self) -> list[GpuRow]:
         snapshot = self._jobs.work.snapshot
-        if snapshot is None:
-            return []
-        faulty = faulty_gpus(snapshot)
         node_name = self._peers.own_name()
+        unread = _row(node_name, GpuState(uuid="", is_up=None), [])
+        if snapshot is None:
+            return [unread | {"users": []}]
+        faulty = faulty_gpus(snapshot)
         rows = [_row(node_name, gpu, self._holders(snapshot, gpu.uuid)) for gpu in snapshot.gpus]
         # Peers get these as rows without a UUID, which older agents can also read.
         unidentified = GpuState(uuid="", is_up=False)
         rows += [_row(node_name, unidentified, []) for _ in range(_unidentified_count(snapshot))]
-        if not rows and _has_failed_driver(snapshot):
-            rows.append(_row(node_name, GpuState(uuid="", is_up=None), []))
+        if not rows and _is_driver_unread(snapshot):
+            rows.append(unread)
         for row in rows:
             if row["uuid"] in faulty and row["state"] != GpuUse.DOWN:
                 row["state"] = GpuUse.FAULTY.value
@@ -169,11 +171,10 @@ def _unidentified_count(snapshot: Snapshot) -> int:
     return sum(loss.what not in known for loss in inventory.lost)
 
 
-def _has_failed_driver(snapshot: Snapshot) -> bool:
-    """Whether a GPU driver is installed, but cannot even count the GPUs."""
+def _is_driver_unread(snapshot: Snapshot) -> bool:
+    """Whether a GPU driver may be installed, but has not even counted the GPUs."""
     return any(
-        source.name == "gpu" and source.state in ("failed", "stalled")
-        for source in snapshot.sources
+        source.name == "gpu" and source.state in _UNREAD_STATES for source in snapshot.sources
     )
 
 

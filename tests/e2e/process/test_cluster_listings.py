@@ -72,6 +72,23 @@ def test_listings_work_without_a_cluster(tmp_path: Path) -> None:
         assert "job work started" in run("cluster", "events", "--since", "yesterday")
 
 
+def test_starting_driver_is_not_listed_as_no_gpus(tmp_path: Path) -> None:
+    library = NvmlLibrary(tmp_path, gpu_count=2)
+    library.change({"hang.nvmlInit_v2": 1})
+    with running_agent(tmp_path, **library.environment) as agent:
+        run = partial(run_esnode, tmp_path, "--state-dir", str(agent.state_dir))
+        assert json.loads(agent.get("/v1/cluster/gpus").text)["unreachable"]
+        listed = run("gpus")
+        assert listed.returncode == 1
+        assert "is still starting" in listed.stderr
+        assert run("nodes").stdout.splitlines()[1].split()[2] == "-"
+
+        library.change({"hang.nvmlInit_v2": None})
+
+        wait_until(lambda: run("gpus").stdout.count("H100") == 2, seconds=60, why="it has started")
+        assert run("nodes").stdout.splitlines()[1].split()[2] == "2"
+
+
 def test_failed_driver_is_not_listed_as_no_gpus(tmp_path: Path) -> None:
     library = NvmlLibrary(tmp_path, gpu_count=2)
     library.fail("nvmlInit_v2", NVML_ERROR_DRIVER_NOT_LOADED)
