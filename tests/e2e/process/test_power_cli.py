@@ -83,6 +83,11 @@ def test_node_with_cap_unset_by_a_torn_file_is_reported_faulty(tmp_path: Path) -
             seconds=30,
             why="power control knows the cause",
         )
+        wait_until(
+            lambda: "its cap is not set" in rack.agents[NAMES[0]].get("/v1/power").text,
+            seconds=30,
+            why="power control has found its ledger",
+        )
 
         power = rack.run("power", "status", code=1)
         cluster = rack.run("cluster", "status", code=1, with_stderr=True)
