@@ -125,11 +125,10 @@ def _gpu_groups(scene: Scene, nodes: Sequence[MemberStatus]) -> list[Group]:
     for name, gpus in by_node.items():
         note = "no GPUs"
         if listing is None or name in listing["unreachable"]:
-            note = (
-                "no answer"
-                if states.get(name) in RESPONDING_STATES
-                else states.get(name, "unknown")
-            )
+            state = states.get(name, "unknown")
+            note = "GPUs unknown" if state in RESPONDING_STATES else state
+        elif name in listing.get("unidentified", {}):
+            note = "no GPU answers"
         cells = [_gpu_cell(gpu, scene.address.measure, scale) for gpu in gpus]
         groups.append(Group(name, link(node=name), cells, "" if cells else note))
     return groups

@@ -27,6 +27,7 @@ from esnode.cli.shared.text import echo, one_line, terminal_width
 from esnode.cli.watch import refresh
 from esnode.display import fields
 from esnode.display._free_gpus import availability_lines
+from esnode.display._no_gpus import why_gpus_are_unknown
 from esnode.display.filter import parse_filter, parse_order, sort_rows
 from esnode.display.gpus import CLUSTER_GPU_COLUMNS, missing_gpus
 from esnode.display.jobs import _speed_notes, job_state, missing_jobs
@@ -36,7 +37,6 @@ from esnode.readings._job_states import FAILED_GPU_STATES, GpuAvailability, JobS
 from esnode.readings._routes.cluster import CLUSTER_STATUS
 from esnode.readings._routes.jobs import CLUSTER_GPUS
 from esnode.readings._routes.node import STATUS
-from esnode.readings.sample import _UNREAD_STATES
 from esnode.readings.schemas._jobs import AnyJob, ClusterJobList, NodeJobList
 from esnode.readings.schemas.gpus import ClusterGpus, GpuRow
 from esnode.readings.schemas.status import NodeStatus
@@ -119,14 +119,10 @@ def nodes(
 
     def render(document: NodeStatus) -> tuple[str, list[str]]:
         reading = document.get("node_power")
-        is_unread = not document["gpus"] and any(
-            source["collector"] == "gpu" and source["state"] in _UNREAD_STATES
-            for source in document["sources"]
-        )
         row = {
             "name": document["hostname"],
             "state": "standalone",
-            "gpu_count": None if is_unread else len(document["gpus"]),
+            "gpu_count": None if why_gpus_are_unknown(document) else len(document["gpus"]),
             "draw_watts": document["node_power_watts"],
             "is_draw_estimated": reading is not None and reading["estimated"],
         }
@@ -371,7 +367,9 @@ def gpus(
 
     def render(document: ClusterGpus) -> tuple[str, list[str]]:
         empty_text = "no free GPUs" if is_free else "no GPUs"
-        if names and not summary:
+        if _gpu_notes(document):
+            empty_text += " listed"
+        elif names and not summary:
             empty_text += f" on a node named {' or '.join(map(repr, names))}"
             empty_text += "; `esnode nodes` lists the nodes"
         notes = [*([] if as_json else summary), *_gpu_notes(document)]
@@ -459,7 +457,7 @@ def _top_screen(endpoint: "AgentEndpoint") -> str:
         blocks = (
             "\n".join(notes),
             job_table(job_list["jobs"]) or "no queued or running jobs",
-            _gpu_table(gpu_list) or "no GPUs",
+            _gpu_table(gpu_list) or ("no GPUs listed" if _gpu_notes(gpu_list) else "no GPUs"),
         )
     return "\n\n".join(filter(None, blocks))
 

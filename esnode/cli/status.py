@@ -62,6 +62,13 @@ def _has_warning(document: "NodeStatus") -> bool:
     return any(condition["severity"] != "info" for condition in document.get("conditions", ()))
 
 
+def _awaits_gpus(document: "NodeStatus") -> bool:
+    return any(
+        source["collector"] == "gpu" and source["state"] == "pending"
+        for source in document["sources"]
+    )
+
+
 def render(document: "NodeStatus", *, is_colored: bool, is_wide: bool = True) -> str:
     """Render the status screen. `is_wide` adds absent hardware other than GPUs."""
     document = sanitize_document(document)  # tags and remote documents are untrusted
@@ -87,6 +94,9 @@ def _summary(document: "NodeStatus", paint: Any) -> str:
         color = "yellow"
     elif _has_warning(document):
         word = "DEGRADED"
+        color = "yellow"
+    elif _awaits_gpus(document):
+        word = "starting (GPUs not read yet)"
         color = "yellow"
     else:
         word = "healthy"

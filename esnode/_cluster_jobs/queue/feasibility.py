@@ -243,9 +243,10 @@ class FeasibilityChecker:
                 source.collector == "gpu" and source.state not in ("ok", "unavailable")
                 for source in snapshot.sources
             )
-            if spec.gpu_count and inventory and inventory.lost:
+            if spec.gpu_count and is_gpu_data_incomplete:
                 reason += " (not counting GPUs that do not answer)"
-            return _Verdict(reason, is_certain=not (spec.gpu_count and is_gpu_data_incomplete))
+                return _Verdict(reason, is_certain=False)
+            return _Verdict(reason)
         with files_deadline(FILES_SECONDS):
             return _Verdict(await check_user_files(missing_files, spec, paths))
         return _Verdict("checking the job's files timed out", is_certain=False)

@@ -8,6 +8,7 @@ from esnode.console.store import EVENTS, View
 from esnode.console.table import Table
 from esnode.console.theme import GREEN, LEVELS, level_of
 from esnode.display import fields
+from esnode.display._no_gpus import no_gpus_text
 from esnode.display.cluster_text import cell_text
 from esnode.display.columns import ALWAYS, Column
 from esnode.display.events import cause_text
@@ -113,7 +114,7 @@ def _risks(status: NodeStatus) -> Table[RiskRow]:
         _RISKS,
         risks,
         caption="a score from 0 to 100, not a prediction",
-        empty=_why_off(status) or "No GPUs detected.",
+        empty=_why_off(status) or no_gpus_text(status),
         notes=few(factors, "info"),
         identity="gpu_id",
         level=lambda row: level_of(row["level"]),

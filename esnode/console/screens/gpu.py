@@ -12,6 +12,7 @@ from esnode.console.store import JOBS, POWER, SCHEDULER, STATUS, View
 from esnode.console.table import Table
 from esnode.console.theme import marked, span
 from esnode.display import fields
+from esnode.display._no_gpus import no_gpus_text
 from esnode.display._node_power import node_power_label
 from esnode.display.cluster_text import cell_text, count, find
 from esnode.display.columns import ALWAYS, Column
@@ -146,7 +147,7 @@ def gpu_table(view: View) -> Table[GpuStatus]:
         columns,
         status["gpus"],
         caption=caption,
-        empty=" ".join(["No GPUs detected.", *reasons[:1]]),
+        empty=" ".join([no_gpus_text(status), *reasons[:1]]),
         notes=few(_down_notes(status), "critical"),
         identity="uuid",
         level=gpu_level,

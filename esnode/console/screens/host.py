@@ -10,6 +10,7 @@ from esnode.console.screens.common import degradation, health, usage
 from esnode.console.store import View
 from esnode.console.table import Table
 from esnode.display import fields
+from esnode.display._no_gpus import no_gpus_text
 from esnode.display.cluster_text import cell_text
 from esnode.display.columns import ALWAYS, Column
 from esnode.display.text import UNKNOWN, duration, number, size
@@ -89,7 +90,7 @@ def _power(view: View) -> list[Fact]:
         *gpu.node_power(view),
         ("Peak in 24 h", _spikes(view)),
         ("Temperature", _temperatures(status)),
-        ("GPUs", gpus if status["gpus"] else "No GPUs detected."),
+        ("GPUs", gpus if status["gpus"] else no_gpus_text(status)),
         (
             "GPU util",
             gauge(utilization.read(status), 100, f"{utilization.text(status)} avg", warns=False),

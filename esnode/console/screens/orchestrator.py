@@ -7,6 +7,7 @@ from esnode.console.store import CONTROL, JOBS, SETTINGS, View
 from esnode.console.table import Table
 from esnode.console.theme import marked
 from esnode.display import fields
+from esnode.display._no_gpus import no_gpus_text, why_gpus_are_unknown
 from esnode.display.columns import ALWAYS, Column
 from esnode.display.jobs import LIVE_STATES
 from esnode.display.text import UNKNOWN
@@ -51,10 +52,11 @@ def page(view: View) -> Page:
     control = view.require(view.of_node(CONTROL))
     running = [job for job in jobs or () if job["state"] in LIVE_STATES]
     queued = sum(job["phase"] == Phase.QUEUED for job in jobs or ())
+    managed = UNKNOWN if why_gpus_are_unknown(status) else f"{len(status['gpus'])} GPUs managed"
     facts: list[Fact] = [
         ("Autonomy", _autonomy(control)),
         ("Degradation", degradation(status)),
-        ("Devices", f"{len(status['gpus'])} GPUs managed"),
+        ("Devices", managed),
         ("Tasks", UNKNOWN if jobs is None else f"{len(running)} running, {queued} pending"),
     ]
     devices = [_device(device, running, control) for device in status["gpus"]]
@@ -65,7 +67,7 @@ def page(view: View) -> Page:
     return [
         [Facts("Orchestrator", facts), _exposure(view)],
         [
-            Table("Devices", _DEVICES, devices, empty="No GPUs detected.", level=gpu.gpu_level),
+            Table("Devices", _DEVICES, devices, empty=no_gpus_text(status), level=gpu.gpu_level),
             Table(
                 "Automatic control", _FEATURES, control["features"], notes=few([control["trouble"]])
             ),

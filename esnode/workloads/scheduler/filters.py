@@ -253,7 +253,9 @@ def _too_few(request: ResourceRequest, free_count: int, reasons: Sequence[_GpuRe
     requested = "1 GPU" if request.gpu_count == 1 else f"{request.gpu_count} GPUs"
     total_count = len(reasons) + free_count
     if request.gpu_count > total_count:
-        line = f"needs {requested} on one node, but the node has {total_count}"
+        # A node whose driver has failed also lists no GPU.
+        found = f"has {total_count}" if total_count else "reports none"
+        line = f"needs {requested} on one node, but the node {found}"
         return Refusal(what="gpu", line=line)
     are_free = f"{free_count} of {total_count} {'is' if free_count == 1 else 'are'} free"
     why = f": {', '.join(phrases)}" if phrases else ""

@@ -82,6 +82,11 @@ def test_starting_driver_is_not_listed_as_no_gpus(tmp_path: Path) -> None:
         assert listed.returncode == 1
         assert "is still starting" in listed.stderr
         assert run("nodes").stdout.splitlines()[1].split()[2] == "-"
+        (name,) = json.loads(run("gpus", "--json").stdout)["unreachable"]
+        for words in (("gpus",), ("gpus", name), ("top", "--once")):
+            assert run(*words).stdout.splitlines()[-1] == "no GPUs listed"
+        submitted = run("job", "submit", "--gpus", "3", "--", "true")
+        assert "not counting GPUs that do not answer" in submitted.stderr
 
         library.change({"hang.nvmlInit_v2": None})
 

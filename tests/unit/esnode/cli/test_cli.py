@@ -18,6 +18,7 @@ from esnode.api.status import describe
 from esnode.cli import COMMANDS, SUMMARIES, cli
 from esnode.cli.metrics import PROFILES
 from esnode.metrics import PROFILES as SERVED_PROFILES
+from esnode.readings.sample import SourceStatus
 from esnode.readings.snapshot import Snapshot
 from tests.support.builders.snapshots import rich_snapshot
 from tests.support.fakes.metrics_servers import Answer, send, serve
@@ -251,12 +252,14 @@ def status_bytes(snapshot: Snapshot) -> bytes:
 
 
 HEALTHY = Snapshot(taken_at_seconds=1.0, sequence=1)
+STARTING = Snapshot(taken_at_seconds=1.0, sequence=1, sources=(SourceStatus(collector="gpu"),))
 
 
 @pytest.mark.parametrize(
     ("snapshot", "code", "word"),
     [
         pytest.param(HEALTHY, 0, "node-07  healthy", id="healthy"),
+        pytest.param(STARTING, 0, "node-07  starting (GPUs not read yet)", id="starting"),
         pytest.param(rich_snapshot(), 1, "node-07  NOT HEALTHY", id="failing"),
     ],
 )

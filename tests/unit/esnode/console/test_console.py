@@ -1,6 +1,7 @@
 """Keys and content of the console, through Textual's pilot."""
 
 import copy
+import re
 
 import pytest
 from rich.cells import cell_len
@@ -74,6 +75,28 @@ def line_of(lines, text):
 def test_overview_counts_a_gpu_that_was_not_read_yet(backend):
     backend.documents["/status"]["gpus"][0]["up"] = None
     assert "1/2 up" in line_of(drawn(backend, "overview"), "avg draw")
+
+
+@pytest.mark.parametrize(
+    ("state", "lost", "text"),
+    [
+        ("pending", [], "The GPUs are unknown: the driver is still starting."),
+        ("stalled", [], "The GPUs are unknown: the driver cannot be read."),
+        ("failed", [], "The GPUs are unknown: the driver cannot be read."),
+        ("ok", [{"what": "gpu:0", "reason": "off the bus"}], "no GPU answers|off the bus"),
+        ("unavailable", [], "No GPUs detected."),
+    ],
+)
+def test_unread_gpus_are_not_shown_as_none(backend, state, lost, text):
+    status = backend.documents["/status"]
+    driver = next(row for row in status["sources"] if row["collector"] == "gpu")
+    status |= {"gpus": [], "risk_assessments": [], "sources": [driver | {"state": state}]}
+    status["gpu_driver"]["lost"] = lost
+
+    for screen in ("overview", "gpu", "orchestrator", "aiops"):
+        shown = "\n".join(drawn(backend, screen, width=200))
+        assert re.search(text, shown), screen
+        assert state == "unavailable" or not ("No GPUs" in shown or "0 GPUs" in shown)
 
 
 @on_asyncio

@@ -96,6 +96,25 @@ async def test_users_text_stays_text_and_nothing_is_inline_or_foreign(query):
     assert query == "node=n2" or "<script>alert(1)" in visible_text(markup)
 
 
+@pytest.mark.parametrize("is_standalone", [False, True])
+@pytest.mark.parametrize(
+    "missing", [{"unreachable": {"n1": "it is starting"}}, {"unidentified": {"n1": 8}}]
+)
+async def test_unread_gpus_are_not_shown_as_none(is_standalone, missing):
+    served = documents()
+    listing = served["/v1/cluster/gpus"]
+    listing |= {"gpus": [], "unreachable": {}} | missing
+    listing["unreachable"]["n2"] = "it is starting"
+    if is_standalone:
+        del served["/v1/cluster"]
+
+    for query in ("", "view=gpus&show=free"):
+        text = visible_text(await pages_of(served).html(query))
+
+        assert "of n1" in text
+        assert not re.search("No GPUs|No GPU is free|No answer", text)
+
+
 async def test_unknown_values_are_dashes_and_a_failed_node_is_marked_stale():
     pages = pages_of(documents(second=MemberState.FAILED))
 

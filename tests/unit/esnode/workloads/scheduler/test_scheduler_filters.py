@@ -144,6 +144,12 @@ def test_unknown_value_blocks_only_jobs_that_depend_on_it(place: dict[str, Any])
     assert fit(need(), machine(places=[gpu(**place)])).refusals == ()
 
 
+def test_node_that_lists_no_gpu_is_not_said_to_have_none() -> None:
+    (refusal,) = fit(need(gpu_count=1), machine(places=())).refusals
+
+    assert refusal.line == "needs 1 GPU on one node, but the node reports none"
+
+
 def test_cpu_job_ignores_gpu_state() -> None:
     place = machine(places=gpus(2, is_up=False), cpu_count=4)
 
