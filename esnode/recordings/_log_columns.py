@@ -172,5 +172,6 @@ def series_of(legend: str) -> tuple[Quantity, Labels] | None:
         return Quantity.DRAW, labels
     raise BadDocument(
         f"cannot tell the GPU of {shortened(legend)!r}; export one series per GPU with the legend "
-        f"{LEGEND}. If the log is of one GPU, pass --columns power=NAME"
+        f"{LEGEND}. If each row is one reading, pass --columns power=NAME, or --columns "
+        "power=NAME,gpu=NAME for several GPUs"
     )

@@ -281,6 +281,8 @@ def caveats(document: RackCapacity) -> Iterator[str]:
     yield from _premises(outlook)
     if worst := row.get("worst_job_speed_ratio"):
         yield f"The slowest job runs at {percent(worst)}. Short jobs and bursts can lose more."
+    if outlook["method"] == "peak" and document["peak_watts"] is None:
+        yield "The breakers must be rated for the proposed peak."
     for case in outlook.get("alternatives", ()):
         speed = percent(case["peak_speed_ratio"])
         if case["case"] == "unmetered" and outlook["method"] == "peak" and row["speed_ratio"]:

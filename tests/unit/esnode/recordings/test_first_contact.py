@@ -44,6 +44,25 @@ def test_answer_warnings_and_next_step_fit_one_screen(tmp_path):
     assert brief[-2].startswith("Next: Install esnode")
 
 
+def test_proposed_peak_names_what_the_breakers_need(tmp_path):
+    proposed = run(tmp_path, two_nodes(), "--budget=2.8kW").stdout
+    given = run(tmp_path, two_nodes(), "--budget=2.8kW", "--peak=3.5kW").stdout
+
+    assert "Recommended: esnode with a peak" in proposed
+    assert "The breakers must be rated for the proposed peak." in proposed
+    assert "proposed" not in given
+
+
+def test_advice_for_unknown_columns_of_several_gpus_works(tmp_path):
+    text = two_nodes().replace("time,host,gpu,power", "time,host,SLOT,VAL")
+
+    refused = run(tmp_path, text)
+    advised = run(tmp_path, text, "--columns=power=VAL,gpu=SLOT")
+
+    assert "--columns power=NAME,gpu=NAME" in refused.stderr
+    assert "Read 2 nodes with 4 GPUs" in advised.stdout
+
+
 @pytest.mark.parametrize("gpus", [(0,), (0, 1)])
 def test_gap_during_an_overload_does_not_hide_it(tmp_path, gpus):
     text = two_nodes(lambda step, node, gpu: step >= 25 and node == 1 and gpu in gpus)
