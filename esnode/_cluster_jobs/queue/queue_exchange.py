@@ -114,7 +114,11 @@ class QueueExchange:
 
     def is_informed(self) -> bool:
         """Whether the plan covers the peers' queues, as far as they answer."""
-        return self._informed.is_set() or not self._partners()
+        return self._informed.is_set() or not (self._partners() or self._expects_partners())
+
+    def _expects_partners(self) -> bool:
+        """Just after a restart, having no partners means only that none is known yet."""
+        return self.clock() < self._restart_ends_at and self.peers.has_others()
 
     async def wait_until_informed(self) -> None:
         """Wait briefly until the plan covers this node's latest jobs and the peers' queues."""
@@ -199,10 +203,7 @@ class QueueExchange:
             if self._is_due(peer.node_id, link, len(partners)):
                 link.is_busy = True
                 nursery.start_soon(self._exchange, peer, link)
-        # Just after a restart, having no partners means only that none is known yet.
-        if self._awaits_peers_after_restart() or (
-            not partners and self.clock() < self._restart_ends_at
-        ):
+        if self._awaits_peers_after_restart() or (not partners and self._expects_partners()):
             return
         if self._waiting_since is not None and not self._informed.is_set():
             links = self._links.values()

@@ -53,7 +53,8 @@ def test_stopped_jobs_are_cancelled_by_name_or_state_from_any_node(rack):
     assert all(rack.job(THERE, job)["is_cancelled"] for job in jobs)
 
 
-def test_restarted_node_waits_for_the_queue_of_a_slow_peer(rack):
+@pytest.mark.parametrize("slow_nodes", [(THERE,), (THERE, THIRD)], ids=["one", "all"])
+def test_restarted_node_waits_for_the_queue_of_a_slow_peer(rack, slow_nodes):
     def started():
         return [name for name in rack.output.read_text().split() if name != "busy"]
 
@@ -64,7 +65,9 @@ def test_restarted_node_waits_for_the_queue_of_a_slow_peer(rack):
     rack.agents[HERE].end(signal.SIGKILL)
     end_all(rack.state_dir(HERE))
 
-    with rack.paused(THERE):
+    with ExitStack() as pauses:
+        for node in slow_nodes:
+            pauses.enter_context(rack.paused(node))
         rack.start(HERE)
         time.sleep(5)  # the fault itself: longer than a new queue waits for its peers
 
