@@ -72,6 +72,15 @@ def test_peak_survives_a_lost_meter_and_a_kill_and_can_be_removed(tmp_path):
 
         rack.run("simulated", "fault", "all", "clear", on=NAMES[1])
         allowance = rack.power(NAMES[0])["cap"]["allowance_watts"]
+        # Two peers share what the silent node's recent cap exceeds its allowance by.
+        wait_until(
+            lambda: (
+                (domain(rack)["slots"][2]["cap_watts"] or 0)
+                > rack.power(NAMES[2])["cap"]["allowance_watts"] + 2 * 105
+            ),
+            seconds=90,
+            why="the node to be killed has a cap well above its allowance",
+        )
         rack.agents.pop(NAMES[2]).end(signal.SIGKILL)
         wait_until(
             lambda: rack.power(NAMES[0])["cap"]["allowance_watts"] < allowance - 100,
