@@ -65,6 +65,11 @@ def test_first_log_line_after_a_loss_reports_the_count(tmp_path: Path) -> None:
     reader = make_full_pipe(tmp_path / "hangs")
     with serving_agent(tmp_path, READER_HANGS) as agent:
         order(agent, "list")  # control requests wait until start-up has been logged
+        wait_until(
+            lambda: all(source["state"] != "pending" for source in agent.status()["sources"]),
+            seconds=60,
+            why="every collector's first result, which is logged too",
+        )
         os.read(reader, 1 << 20)  # all that filled it
         agent.end()
         reported = [json.loads(line) for line in os.read(reader, 1 << 16).splitlines()]
