@@ -44,7 +44,8 @@ def status(ctx: click.Context, as_json: bool, *, is_wide: bool = False) -> None:
     esnode status                               the agent of this machine
     esnode --agent http://node7:9100 status     another one
 
-    Exit codes: 0 healthy, 1 degraded or a collector is failing, 3 agent unreachable.
+    Exit codes: 0 healthy or starting, 1 degraded or a collector is failing, 3 agent unreachable.
+    `healthy` in the JSON is also true while starting; `/readyz` waits for the first readings.
     """
     from esnode.cli.shared.options import read_agent
     from esnode.client import fetch_status
