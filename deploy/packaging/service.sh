@@ -3,6 +3,7 @@
 # The wheel has this script in share/esnode. There, it also copies and removes the unit files.
 # For operators: service.sh allow-jobs lets the agent run users' jobs, as unrestricted root.
 set -eu
+umask 022
 
 here=$(dirname "$(readlink -f "$0")")
 drop_ins=/etc/systemd/system/esnode.service.d
@@ -28,6 +29,25 @@ check_wheel() {
     if [ -z "$found" ] || [ "$(readlink -f "$found")" != "$(readlink -f "$prefix/bin/esnode")" ]; then
         die "the service would not find this installation. Run: sudo ln -sf $prefix/bin/esnode /usr/local/bin/"
     fi
+    warn_of_private_files
+}
+
+# pip and pipx apply root's umask, which is 027 on hardened servers. This only warns, because the
+# agent can read the files, and a site may have closed them on purpose.
+warn_of_private_files() {
+    repair=''
+    if [ -n "$(find "$prefix/bin/esnode" "$prefix"/lib/python3*/*-packages -name __pycache__ -prune \
+        -o ! -perm -o=r -print -quit 2> /dev/null)" ]; then
+        repair="sudo chmod -R o+rX $prefix"
+    fi
+    directory=$prefix
+    while [ -n "$directory" ]; do
+        if [ -n "$(find "$directory" -maxdepth 0 ! -perm -o=x)" ]; then
+            repair="${repair:+$repair && }sudo chmod o+x $directory"
+        fi
+        directory=${directory%/*}
+    done
+    [ -z "$repair" ] || echo "warning: other users cannot run esnode, because they cannot read its files. Run: $repair" >&2
 }
 
 # Under SELinux, a service leaves systemd's own domain, which can open no GPU, only if its file is bin_t.
@@ -91,7 +111,8 @@ join_video_group() {
 # By default, logind deletes a user's shared memory at logout, although that user's jobs still run.
 logind_settings=/etc/systemd/logind.conf.d/60-esnode.conf
 keep_shared_memory() {
-    printf '[Login]\nRemoveIPC=no\n' | install -D -m 644 /dev/stdin $logind_settings
+    mkdir -p "${logind_settings%/*}"
+    printf '[Login]\nRemoveIPC=no\n' > $logind_settings
     if_running kill --signal=HUP systemd-logind.service 2> /dev/null || true  # it may not be running
 }
 

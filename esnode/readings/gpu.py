@@ -71,6 +71,8 @@ class GpuInventory:
     back ends that cannot be used beside others (``driver:NAME``)."""
     parts: tuple["GpuInventory", ...] = ()
     """Inventory of each back end, if several have devices."""
+    has_nvswitches: bool = False
+    """Whether this host's driver manages NVSwitches. Those of an NVL72 rack are in other trays."""
 
     def inventory_of(self, uuid: str) -> "GpuInventory":
         """Return the inventory of the back end that owns the device."""

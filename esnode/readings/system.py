@@ -3,6 +3,8 @@
 Values are in base units. Unreadable ones are ``None``, never zero; `absent` gives the reason.
 """
 
+from typing import Literal
+
 from cluster.base.structs import dataclass
 from esnode.readings.host import Absence
 
@@ -199,3 +201,5 @@ class UnitsReading:
     failed: tuple[str, ...] = ()
     """Unit names."""
     absent: tuple[Absence, ...] = ()
+    fabric_manager: Literal["starting", "failed"] | None = None
+    """The state of NVIDIA's Fabric Manager unit; ``None`` if it is active, stopped or absent."""

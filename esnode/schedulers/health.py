@@ -17,6 +17,7 @@ from esnode.readings.snapshot import Snapshot
 from esnode.schedulers.decisions import Conditions, headroom_of
 from esnode.schedulers.dependencies import SchedulerDependencies
 from esnode.schedulers.model import Headroom
+from esnode.telemetry._first_readings import unread_gpus
 
 HEADROOM_POLLS = 4
 REPORT_AGE_SECONDS_MAX = 60.0
@@ -80,7 +81,9 @@ class NodeHealth:
             if cause and (problem.is_confirmed or cause == drain):
                 drains.setdefault(cause, problem.condition.text)
         read_gpus = [gpu for gpu in snapshot.gpus if gpu.reading]
-        lacks_detail = drain == Cause.FABRIC and any(gpu.detail is None for gpu in read_gpus)
+        lacks_detail = drain == Cause.FABRIC and (
+            any(gpu.detail is None for gpu in read_gpus) or bool(unread_gpus(snapshot))
+        )
         if drain in _GPU_CAUSES and (not read_gpus or lacks_detail):
             drains.setdefault(Cause(drain), "the GPUs have not been read yet")
         return drains

@@ -2,12 +2,15 @@
 
 from esnode.readings.sample import SourceStatus
 from esnode.readings.snapshot import Snapshot
+from esnode.telemetry._gpu_problems import gpus_on_local_switches
 
 FIRST_ANSWER_SECONDS = 30.0
 """Cold GPUs can miss the ordinary deadline. After this, `stalled_source` is the only effect."""
 
 _EXCLUDING_COLLECTORS = ("kubelet", "job_files", "gpu_detail", "kernel_log", "gpu_events")
 """They report other schedulers' allocations, the NVLink fabric and faults."""
+_UNIT_LISTINGS_MAX = 2
+"""During a boot, systemd can be too busy to answer the first request in time."""
 
 
 def unread_gpus(snapshot: Snapshot) -> dict[str, str]:
@@ -17,6 +20,9 @@ def unread_gpus(snapshot: Snapshot) -> dict[str, str]:
     for source in snapshot.sources:
         if source.collector in _EXCLUDING_COLLECTORS and _is_awaited(source, snapshot):
             awaited |= dict.fromkeys([source.target] if source.target else uuids, source.collector)
+        elif source.collector == "units" and _are_units_awaited(source, snapshot):
+            switched = [gpu.uuid for gpu in gpus_on_local_switches(snapshot)]
+            awaited |= dict.fromkeys(switched, "Fabric Manager")
     return {uuid: f"waiting for the first {name} reading" for uuid, name in awaited.items()}
 
 
@@ -25,6 +31,12 @@ def _is_awaited(source: SourceStatus, snapshot: Snapshot) -> bool:
     if since is None or source.last_success_at_seconds is not None:
         return source.state == "pending"
     return snapshot.taken_at_seconds - since < FIRST_ANSWER_SECONDS
+
+
+def _are_units_awaited(source: SourceStatus, snapshot: Snapshot) -> bool:
+    if source.state == "failed" and source.last_success_at_seconds is None:
+        return source.errors_total < _UNIT_LISTINGS_MAX
+    return _is_awaited(source, snapshot)
 
 
 def _without_detail_source(snapshot: Snapshot) -> list[str]:

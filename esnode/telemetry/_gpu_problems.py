@@ -38,7 +38,7 @@ class GpuProblem:
 
 def gpu_problems(snapshot: Snapshot) -> list[GpuProblem]:
     """Return every known reason why a GPU cannot work, the most specific first."""
-    return [*_gpu_faults(snapshot), *_driver_mismatch(snapshot), *_unready_fabric(snapshot)]
+    return [*_gpu_faults(snapshot), *_driver_mismatch(snapshot), *_fabric_problems(snapshot)]
 
 
 def faulty_gpus(snapshot: Snapshot) -> set[str]:
@@ -108,7 +108,45 @@ def _driver_mismatch(snapshot: Snapshot) -> Iterator[GpuProblem]:
     )
 
 
-def _unready_fabric(snapshot: Snapshot) -> Iterator[GpuProblem]:
+def _fabric_problems(snapshot: Snapshot) -> Iterator[GpuProblem]:
+    """Yield what keeps CUDA from starting on GPUs that are connected through NVSwitches.
+
+    NVML reports a GPU's registration with the fabric only from Hopper on. For an A100, the state
+    of Fabric Manager's unit is all that is known. A stopped or absent unit proves nothing, because
+    Fabric Manager may run in a container or on a virtual machine's host.
+    """
+    gpus = gpus_on_local_switches(snapshot)
+    state = snapshot.units.fabric_manager if gpus and snapshot.units else None
+    if state == "failed":
+        yield _fabric_manager_problem(gpus, "has failed", is_confirmed=True)
+        return
+    yield from _unregistered_gpus(snapshot)
+    # A GPU's own registration is more recent than the list of units.
+    waiting = [gpu for gpu in gpus if gpu.detail is None or gpu.detail.fabric is None]
+    if state == "starting" and waiting:
+        # No grace period is needed: systemd fails a unit whose start takes too long.
+        yield _fabric_manager_problem(waiting, "is starting", is_confirmed=False)
+
+
+def gpus_on_local_switches(snapshot: Snapshot) -> list[GpuState]:
+    """Return the GPUs that depend on this host's Fabric Manager. MIG uses no NVLink."""
+    if snapshot.gpu_inventory is None or not snapshot.gpu_inventory.has_nvswitches:
+        return []
+    return [gpu for gpu in snapshot.gpus if not (gpu.reading and gpu.reading.is_mig_enabled)]
+
+
+def _fabric_manager_problem(gpus: list[GpuState], state: str, *, is_confirmed: bool) -> GpuProblem:
+    reason = f"Fabric Manager {state}"
+    message = f"{reason}, and CUDA needs it; see `systemctl status nvidia-fabricmanager`"
+    return GpuProblem(
+        condition=Condition.of(ConditionKind.FABRIC_NOT_READY, message),
+        gpus=tuple(gpu.uuid for gpu in gpus),
+        reason=reason,
+        is_confirmed=is_confirmed,
+    )
+
+
+def _unregistered_gpus(snapshot: Snapshot) -> Iterator[GpuProblem]:
     """Yield one problem for the GPUs that are overdue, and one for those with time left."""
     groups: dict[bool, list[GpuState]] = {}
     states: dict[str, str] = {}

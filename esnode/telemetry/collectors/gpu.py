@@ -14,6 +14,7 @@ from typing import Any
 from cluster.base.structs import dataclass, replace
 from esnode.drivers.accelerators import AcceleratorScanner
 from esnode.drivers.base import DeviceFault, DriverUnavailable, GpuDriver
+from esnode.drivers.files import Unreadable, list_folder
 from esnode.readings.gpu import GpuIdentity, GpuInventory, GpuProcess, GpuReading
 from esnode.readings.host import Absence
 from esnode.telemetry.collectors._slurm_job_ids import SlurmJobIds
@@ -148,9 +149,17 @@ class GpuCollector:
                 gpus=tuple(gpu for gpu in selection.gpus if gpu.uuid in present),
                 lost=lost,
                 absent=(*inventory.absent, *selection.absent, *unmonitored, *self._unlisted(known)),
+                has_nvswitches=self._has_nvswitches(),
             ),
             targets={gpu.uuid: gpu for gpu in selection.gpus},
         )
+
+    def _has_nvswitches(self) -> bool:
+        """Ask the driver's files, because the links do not name their peers until they are up."""
+        if self._scanner is None:  # simulated GPUs, or not Linux
+            return False
+        switches = list_folder(f"{self._procfs}/driver/nvidia-nvswitch/devices")
+        return not isinstance(switches, Unreadable) and bool(switches)
 
     def _unlisted(self, gpus: tuple[GpuIdentity, ...]) -> tuple[Absence, ...]:
         """Explain the accelerators that the driver has never listed."""

@@ -273,3 +273,70 @@ def test_cap_and_jobs_outlast_an_upgrade_a_reboot_and_a_power_loss(machine, pack
     """)
     wait_for_limits(machine, 1400 - RESERVE_WATTS)
     assert machine.run("systemctl is-active esnode-power") == "active"
+
+
+# Like NVIDIA's unit, the stand-in starts after the network. The test decides when each is ready.
+HGX_A100_FILES = {
+    "etc/systemd/system/network-wait.service": (
+        "[Service]\nType=oneshot\nRemainAfterExit=yes\n"
+        "ExecStart=/bin/sh -c 'until [ -e /run/online ]; do sleep 1; done'\n"
+    ),
+    "etc/systemd/system/nvidia-fabricmanager.service": (
+        "[Unit]\nDescription=NVIDIA fabric manager service\n"
+        "Wants=network-wait.service\nAfter=network-wait.service\n"
+        "[Service]\nType=oneshot\nRemainAfterExit=yes\n"
+        "ExecStart=/bin/sh -c 'until [ -e /run/trained ]; do sleep 1; done; mv /run/trained "
+        "/run/fabric; test ! -s /run/fabric'\n"
+    ),
+    "etc/systemd/system/nvswitch-driver.service": (
+        "[Unit]\nBefore=esnode.service\n[Service]\nType=oneshot\n"
+        "ExecStart=/bin/mount -t tmpfs none /proc/driver\n"
+        "ExecStart=/bin/mkdir -p /proc/driver/nvidia-nvswitch/devices/0000:c4:00.0\n"
+    ),
+    "etc/esnode/esnode.env": FILES["etc/esnode/esnode.env"].replace("UNITS=false", "UNITS=true"),
+    "srv/cuda.json": json.dumps(
+        {"name": "cuda", "command": ["test", "-e", "/run/fabric"], **ON_A_GPU}
+    ),
+}
+
+
+def wait_until_held(machine, reason):
+    wait_for_output(machine, LIST_JOBS, lambda text: reason in text, reason)
+    wait_for(machine, cuda=("queued", 0))
+
+
+def test_a100_is_capped_at_once_and_its_jobs_wait_for_fabric_manager(tmp_path, packages):
+    (shared := tmp_path / "shared").mkdir()
+    run("dpkg-deb", "--raw-extract", packages.deb, tmp_path / "new")
+    run("dpkg-deb", "-Znone", "--build", tmp_path / "new", shared / "new.deb")
+    NvmlLibrary(shared, gpu_count=3).change({"gpu.fabric_state": 0})  # not supported
+    units = ("nvidia-fabricmanager.service", "nvswitch-driver.service")
+    state = "systemctl show --value -p ActiveState nvidia-fabricmanager"
+
+    with virtual_machine(tmp_path, FILES | HGX_A100_FILES, units) as machine:
+        machine.boot()
+        machine.run("touch /run/online; echo error > /run/trained")
+        machine.run("cp /mnt/nvml-library/* /usr/lib; chown ada /srv")
+        install(machine, "new")
+        machine.run("/usr/lib/esnode/service.sh allow-jobs; usermod -aG esnode-users ada")
+        machine.run("esnode cluster init lab")
+        status = "busybox wget -qO- http://127.0.0.1:9100/status || true"
+        wait_for_output(machine, status, lambda text: "fabric_not_ready" in text, "the condition")
+        machine.run(f"esnode power budget set r01 {BUDGET_WATTS}W --yes")
+        wait_for_limits(machine, BUDGET_WATTS - RESERVE_WATTS)
+        submit(machine, "cuda")
+        wait_until_held(machine, "Fabric Manager has failed")
+
+        machine.shut_down()
+        machine.boot()
+        wait_for_limits(machine, BUDGET_WATTS - RESERVE_WATTS)
+        machine.run("esnode power gate --timeout 2m")
+        assert machine.run(state) == "inactive"
+        wait_until_held(machine, "Fabric Manager is starting")
+
+        machine.run("touch /run/online; sleep 65")  # longer than the interval between listings
+        assert machine.run(state) == "activating"
+        wait_until_held(machine, "Fabric Manager is starting")
+
+        machine.run("touch /run/trained")
+        wait_for(machine, cuda=("succeeded", 1))

@@ -172,3 +172,26 @@ def test_reinstallation_reports_root_and_a_purge_ends_it(host):
 
     assert "as root" not in host.run(f"{script} remove; {postrm} purge; {script} install")
     assert host.unit("esnode", "User") == "esnode"
+
+
+def test_environment_made_under_umask_027_gets_a_repair_that_works(host):
+    prefix = "/opt/pipx/venvs/esnode"
+    script = f"{prefix}/share/esnode/service.sh"
+    host.run(f"""
+        useradd op
+        tar -C /tmp -xf /tmp/checkout.tar deploy
+        umask 027
+        mkdir -p {prefix}/share/esnode {prefix}/bin {prefix}/lib/python3.11/site-packages
+        cp -r /tmp/deploy/systemd /tmp/deploy/packaging/service.sh {prefix}/share/esnode
+        printf '#!/bin/sh\\n[ "$1" = agent ] || exit 0\\n{READY_AGENT}\\n' > {prefix}/bin/esnode
+        chmod +x {prefix}/bin/esnode
+        ln -sf {prefix}/bin/esnode /usr/local/bin/
+    """)
+    assert not host.succeeds("runuser -u op -- /usr/local/bin/esnode version")
+
+    output = host.run(f"umask 027; {script} allow-jobs")
+    host.run(re.search("other users cannot run esnode.* Run: (.*)", output)[1].replace("sudo ", ""))
+
+    host.run("runuser -u op -- /usr/local/bin/esnode version")
+    assert "other users" not in host.run(f"umask 027; {script} allow-jobs")
+    assert host.run("stat -c %a /etc/systemd/logind.conf.d/60-esnode.conf") == "644"

@@ -7,7 +7,7 @@ from typing import Any
 
 from esnode.config import Config
 from esnode.daemon.node import Node
-from esnode.readings.gpu import GpuReading
+from esnode.readings.gpu import GpuInventory, GpuReading
 from esnode.readings.gpu_detail import GpuDetail
 from esnode.readings.snapshot import Snapshot
 from tests.support.builders.job_records import NOW, OTHER, SPEC, submitted
@@ -50,6 +50,7 @@ class TickedAgent:
         *,
         seconds: float = 1.0,
         detail: GpuDetail | None = None,
+        inventory: GpuInventory | None = None,
         **parts: Any,
     ) -> None:
         """Advance the clock, and observe a reading with these further parts."""
@@ -57,6 +58,8 @@ class TickedAgent:
         self.now += seconds
         details = {GPU: sample(detail or GpuDetail(uuid=GPU), self.now)}
         reading = replace(gpus_at(self.now, {0: gpu}), **{"gpu_details": details, **parts})
+        if inventory is not None:
+            reading = replace(reading, gpu=sample(inventory, self.now))
         self.snapshot = node._pipeline.tick(reading, now=self.now).snapshot
         for name, controller in node._controllers.items():
             if name in ("thermal", "conditions", "jobs", "scheduler"):
