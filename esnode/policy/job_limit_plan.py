@@ -6,6 +6,7 @@ A power limit applies to a whole GPU, so a job gets one only on the GPUs that it
 from collections.abc import Collection, Sequence
 from typing import NamedTuple
 
+from esnode.readings._helper_pods import is_reservation
 from esnode.readings.snapshot import GpuJob, Snapshot
 from esnode.workloads._inventory.workloads import OWN, Workload
 
@@ -75,7 +76,9 @@ def _why_shared(
     gpu: str, workload: Workload, snapshot: Snapshot, workloads: Sequence[Workload]
 ) -> str:
     """Return why the workload does not hold the GPU alone; empty if it does."""
-    uses = [use for use in snapshot.gpu_jobs.jobs if use.uuid == gpu]
+    uses = [
+        use for use in snapshot.gpu_jobs.jobs if use.uuid == gpu and not is_reservation(use.pod)
+    ]
     reading = next((state.reading for state in snapshot.gpus if state.uuid == gpu), None)
     if (reading and reading.is_mig_enabled) or any(use.mig_uuid for use in uses):
         return "the GPU is in MIG mode"

@@ -11,8 +11,8 @@ from collections.abc import Collection
 from urllib.parse import quote
 
 from esnode.kubernetes.client import Object
-from esnode.kubernetes.pods import PodWatch, uses_gpus
-from esnode.schedulers.kubernetes import objects
+from esnode.kubernetes.pods import PodWatch
+from esnode.schedulers.kubernetes import _gpu_sharing, objects
 from esnode.schedulers.kubernetes.api import NodeApi
 from esnode.schedulers.kubernetes.objects import DRAIN_TAINT, HEADROOM, MIGRATION_TAINT, OPT_IN
 from esnode.schedulers.model import (
@@ -73,7 +73,12 @@ class KubernetesBackend:
     ) -> list[SchedulerJob]:
         """Return the GPU pods, from the watch."""
         pods = [(pod, objects.job_of(pod)) for pod in self._live_pods().values()]
-        return [job for pod, job in pods if uses_gpus(pod) or {job.id, job.cgroup_id} & seen]
+        return [
+            job
+            for pod, job in pods
+            if (_gpu_sharing.asks_for_gpus(pod) or {job.id, job.cgroup_id} & seen)
+            and not _gpu_sharing.is_reservation_pod(pod)
+        ]
 
     async def local_jobs(self) -> Collection[str]:
         """Return nothing: telemetry already has the kubelet's pods."""
@@ -125,7 +130,8 @@ class KubernetesBackend:
         for name in random.Random().sample(names, min(PROBES_MAX, len(names))):
             params = {"fieldSelector": f"spec.nodeName={name}", "resourceVersion": "0"}
             pods = (await self._api.request("GET", "/api/v1/pods", params=params))["items"] or ()
-            if objects.gpu_requests([pod]) <= capacities[name] - objects.gpu_requests(pods):
+            free_gpus = capacities[name] - objects.gpu_requests(pods)
+            if _gpu_sharing.gpus_for_replacement(pod) <= free_gpus:
                 return name
         raise SchedulerError("no other node with room for the pod was found")
 

@@ -81,7 +81,7 @@ def _gang_of(pod: Object, tags: Object) -> str:
     from the indexed Job that owns the pod. Different roles of one workload are different gangs.
 
     Volcano also groups a Deployment's independent replicas, under the name of their owner. Such a
-    group is ignored.
+    group is ignored, and so is the group of one pod that some versions of KAI make for a Job's pod.
     """
     owner = controller_of(pod)
     namespace = pod["metadata"]["namespace"]
@@ -93,8 +93,10 @@ def _gang_of(pod: Object, tags: Object) -> str:
         tags.get("scheduling.volcano.sh/group-min-member", "1") == "1"
     )
     ignored = ("", f"podgroup-{owner['uid']}") if is_replica else ("",)
-    names = (tags[key] for key in _GANG_KEYS if tags.get(key, "") not in ignored)
     is_indexed = owner.get("kind") == "Job" and _COMPLETION_INDEX in tags
+    if is_indexed:
+        ignored = ("", f"pg-{pod['metadata']['name']}-{owner.get('uid')}")
+    names = (tags[key] for key in _GANG_KEYS if tags.get(key, "") not in ignored)
     name = next(names, owner["name"] if is_indexed else "")
     roles = (tags[key] for key in _ROLE_KEYS if tags.get(key))
     return "/".join((namespace, name, *roles)) if name else ""

@@ -6,12 +6,17 @@ workloads that share a GPU are listed.
 An *allocation* ties a device name to a pod or a job. Each source names devices in its own way, and
 the patterns below cover those forms. MIG (Multi-Instance GPU) partitions a GPU into instances, and
 DRA is Kubernetes' Dynamic Resource Allocation. A job of the kind ``hpc`` comes from a mapping file.
+
+An allocation is not use. On a whole GPU, a pod with a process replaces the allocated pods that have
+none: under KAI's GPU sharing, a reservation pod is allocated the GPU, and the user's pod is
+allocated nothing. While no pod has a process, the allocated pods hold the GPU. Monitors never do.
 """
 
 import re
 from collections.abc import Iterable, Iterator, Mapping
 
 from cluster.base.structs import replace
+from esnode.readings._helper_pods import is_monitor
 from esnode.readings.gpu import GpuIdentity
 from esnode.readings.sample import Reading, Sample
 from esnode.readings.snapshot import GpuJob, GpuJobs, GpuState
@@ -108,17 +113,25 @@ def derive_gpu_jobs(reading: Reading, gpus: tuple[GpuState, ...], *, now: float)
             )  # two files may name one GPU
     known_pods = reading.work.value.pods if reading.work else ()
     pods = {uid: (namespace, name) for uid, namespace, name in known_pods}
-    from_processes = list(_jobs_from_processes(gpus, pods))
+    from_processes = [job for job in _jobs_from_processes(gpus, pods) if not is_monitor(job.pod)]
     pod_uids = {job.name: job.job_id for job in from_processes if job.pod}
     jobs = [
         replace(job, pod_uid=pod_uids.get(job.name, ""))
         for job in allocated.values()
-        if not _duplicates_process_job(job, from_processes)
+        if not _duplicates_process_job(job, from_processes) and not is_monitor(job.pod)
     ]
-    has_pods = {job.uuid for job in jobs if job.kind == "kubernetes"}
+    running_pods = _running_pods(gpus, jobs, from_processes)
+    jobs = [
+        job
+        for job in jobs
+        if not (job.pod and job.uuid in running_pods) or job.name in running_pods[job.uuid]
+    ]
+    listed_pods = {(job.uuid, job.name) for job in jobs if job.kind == "kubernetes"}
+    # Where the processes cannot be matched with pods, the kubelet's list takes precedence.
+    unmatched_gpus = {uuid for uuid, _ in listed_pods} - running_pods.keys()
     for job in from_processes:
-        # The kubelet's list takes precedence over pods that were found by their processes.
-        if not (job.kind == "kubernetes" and job.uuid in has_pods):
+        is_listed = job.uuid in unmatched_gpus or (job.uuid, job.name) in listed_pods
+        if not (job.kind == "kubernetes" and is_listed):
             # A Slurm job that replaces entries of the mapping files takes over their MIG instances.
             mapped = (
                 entry.mig_uuid for entry in allocated if _duplicates_process_job(entry, [job])
@@ -129,6 +142,25 @@ def derive_gpu_jobs(reading: Reading, gpus: tuple[GpuState, ...], *, now: float)
         jobs=tuple(sorted(jobs, key=lambda job: (job.uuid, job.kind, job.job_id, job.pod))),
         unplaced=tuple(unplaced),
     )
+
+
+def _running_pods(
+    gpus: Iterable[GpuState], allocated: list[GpuJob], from_processes: list[GpuJob]
+) -> dict[str, set[str]]:
+    """Return the names of the pods with a process, for each whole GPU on which all are known."""
+    shared = {job.uuid for job in allocated if job.mig_uuid or job.is_time_sliced}
+    running = {}
+    for gpu in gpus:
+        reading = gpu.reading
+        if reading is None or reading.is_mig_enabled or gpu.uuid in shared:
+            continue
+        pods = [job for job in from_processes if (job.uuid, job.kind) == (gpu.uuid, "kubernetes")]
+        is_complete = not reading.unlisted_process_count and all(
+            process.owner for process in reading.work_processes
+        )
+        if pods and is_complete and all(job.pod for job in pods):
+            running[gpu.uuid] = {job.name for job in pods}
+    return running
 
 
 def _allocated(

@@ -91,3 +91,12 @@ def test_gang_covers_an_indexed_job_and_only_one_role(marks, gang):
     worker["metadata"]["ownerReferences"][0]["name"] = "train"
 
     assert job_of(worker).gang == gang
+
+
+def test_indexed_job_is_one_gang_although_kai_groups_each_pod_alone():
+    worker = pod(
+        {"pod-group-name": "pg-a-77", "batch.kubernetes.io/job-completion-index": "0"}, owner="Job"
+    )
+    worker["metadata"]["ownerReferences"][0]["name"] = "train"
+
+    assert job_of(worker).gang == "ml/train"
