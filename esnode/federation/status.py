@@ -53,6 +53,7 @@ from esnode.federation.status_warnings import ClusterFaults, find_warnings
 from esnode.power.report._cause import cause_in
 from esnode.power.report._rack_verdict import describe_work, verdict_of_summary, work_of_nodes
 from esnode.power.report.status import BudgetConsumers
+from esnode.readings.older_agents import parse_release
 from esnode.readings.schemas._cluster_parts import MembershipView, PeerMembershipView
 from esnode.readings.schemas._membership import RackDetail
 from esnode.readings.schemas._verdict import RackVerdict
@@ -550,7 +551,9 @@ def _versions(rows: Sequence[NodeRow], racks: Sequence[RackRow]) -> dict[str, in
     for rack in racks:
         if rack.source == "summary":
             versions.update(dict(rack.state.versions))
-    return dict(sorted(versions.items()))
+    # As text, 0.10 would come before 0.9.
+    in_order = sorted(versions, key=lambda version: (parse_release(version) or (0, 0), version))
+    return {version: versions[version] for version in in_order}
 
 
 def _sum_totals(totals: Sequence[Total]) -> Total:

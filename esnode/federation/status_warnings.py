@@ -36,6 +36,7 @@ from esnode.power.report._verdict import bound_problem
 from esnode.power.report.shadow import OBSERVING_FLAG, is_observing
 from esnode.readings._domain_draw import exceeded_bound
 from esnode.readings.codes import WarningCode, warning_code_of
+from esnode.readings.older_agents import parse_release
 from esnode.readings.schemas.cluster import ClusterWarning, DomainSummary
 from esnode.readings.schemas.power import DomainStatus
 
@@ -501,11 +502,4 @@ def _version_warnings(
 def _releases(rows: Sequence[NodeRow], racks: Sequence[RackRow]) -> dict[tuple[int, int], str]:
     versions = dict.fromkeys(row.state.agent_version for row in rows if row.state is not None)
     versions |= dict.fromkeys(name for rack in racks for name, _ in rack.state.versions)
-    return {release: text for text in versions if (release := _release(text)) is not None}
-
-
-def _release(version: str) -> tuple[int, int] | None:
-    parts = version.split(".")
-    if len(parts) < 2 or not (parts[0].isdecimal() and parts[1].isdecimal()):
-        return None
-    return int(parts[0]), int(parts[1])
+    return {release: text for text in versions if (release := parse_release(text)) is not None}

@@ -146,7 +146,7 @@ trio.run(StateFile(folder / "migrations.json", dict).save, {"7": migration})
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("version", ["0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0", "0.7.0", "0.8.0"])
+@pytest.mark.parametrize("version", [*MIDDLE, NEWEST])
 def test_scheduler_stores_survive_an_upgrade_and_a_rollback(tmp_path, tmp_path_factory, version):
     """Slurm is unreachable, so the agent knows only what it has stored."""
     release = install(tmp_path_factory.mktemp("release"), version)

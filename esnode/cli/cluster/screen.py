@@ -311,7 +311,7 @@ def _nodes(document: ClusterStatus) -> str:
 
 def _versions(cluster: ClusterSummary) -> str:
     known = cluster.get("versions") or {}
-    most_first = sorted(known.items(), key=lambda item: (-(figure(item[1]) or 0.0), item[0]))
+    most_first = sorted(known.items(), key=lambda item: -(figure(item[1]) or 0.0))
     return ", ".join(f"{cell_text(version)} ×{count(nodes)}" for version, nodes in most_first)  # noqa: RUF001
 
 

@@ -1,6 +1,7 @@
 """The cluster document, made from what one agent knows."""
 
 from dataclasses import replace
+from types import SimpleNamespace
 
 import pytest
 
@@ -8,7 +9,7 @@ from cluster.base._members import MemberState
 from cluster.base.ids import NodeName, RackId
 from cluster.rack.model import NodeState, RackBudgetSummary, RackState, Total
 from esnode._aliases._retired.status import describe_cluster, describe_one_rack
-from esnode.federation.status import RemoteView, ReportedNodeState, disagreements
+from esnode.federation.status import RemoteView, ReportedNodeState, _versions, disagreements
 from esnode.federation.status_rows import rack_state
 from esnode.federation.status_warnings import ClusterFaults
 from esnode.power.report.status import BudgetConsumers
@@ -283,7 +284,19 @@ def test_expiring_certificate_gives_an_early_warning() -> None:
     assert document["cluster"]["state"] == "degraded"
 
 
-@pytest.mark.parametrize(("version", "is_warned"), [("0.9.0", False), ("0.8.0", True)])
+def test_versions_are_listed_in_the_order_of_their_releases() -> None:
+    state = known().own_state
+    rows = [
+        SimpleNamespace(rack="r01", state=replace(state, agent_version=version))
+        for version in ("0.10.0", "0.9.0", "0.10.0")
+    ]
+
+    assert list(_versions(rows, ()).items()) == [("0.9.0", 1), ("0.10.0", 2)]
+
+
+@pytest.mark.parametrize(
+    ("version", "is_warned"), [("0.10.0", False), ("0.9.0", False), ("0.8.0", True)]
+)
 def test_expiry_without_an_issuer_matters_only_to_older_agents(version, is_warned) -> None:
     seen = known()
     late = seen.now_unix_seconds + 800 * 86_400
