@@ -157,7 +157,41 @@ def ended_overload(folder):
     racks.until(lambda: not racks.throttled(), seconds=300)
 
 
+def _queue_with_slow_peers(folder, *slow_names):
+    """A restarted node gives its free GPUs to a peer's waiting job of higher priority."""
+    racks = WiredRack(folder, 3)
+    servers = racks.life.servers
+    gpus = f"--gpus {len(servers['n1'].hardware.gpus)}"
+    for name in servers:
+        racks.run(name, f"job submit --name busy {gpus} --node {name} -- true")
+    racks.until(lambda: all(server.hardware.running for server in servers.values()))
+    racks.run("n1", f"job submit --name low {gpus} --priority 2 -- true")
+    racks.run("n2", f"job submit --name high {gpus} -- true")
+    racks.wait(3)
+    restarted = servers["n1"]
+    restarted.kill()
+    restarted.hardware.finish(*restarted.hardware.running)
+
+    racks.life.network.isolated = {servers[name].host for name in slow_names}
+    racks.life.start(restarted)
+    racks.wait(5)  # longer than a new queue waits for its peers
+    racks.life.network.isolated = set()
+
+    racks.until(lambda: restarted.hardware.running, seconds=60)
+    assert [process.name for process in restarted.hardware.running] == ["high"]
+
+
+def queue_of_a_slow_peer(folder):
+    _queue_with_slow_peers(folder, "n2")
+
+
+def queues_of_slow_peers(folder):
+    _queue_with_slow_peers(folder, "n2", "n3")
+
+
 SCENARIOS = (
+    queue_of_a_slow_peer,
+    queues_of_slow_peers,
     fast_clock,
     fast_clock_after_reboot,
     load_without_a_slot,

@@ -14,3 +14,11 @@ def test_restriction_outlasts_a_restart(scenario):
     done = run_life("tests.simulation.restart_life", scenario)
 
     assert done.returncode == 0, done.stdout[-3000:] + done.stderr
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("scenario", ["queue_of_a_slow_peer", "queues_of_slow_peers"])
+def test_restarted_node_waits_for_the_queue_of_a_slow_peer(scenario):
+    done = run_life("tests.simulation.restart_life", scenario)
+
+    assert done.returncode == 0, done.stdout[-3000:] + done.stderr

@@ -1,14 +1,11 @@
 """Commands and the queue's order, for jobs on another node than the user's."""
 
 import json
-import signal
-import time
 from contextlib import ExitStack
 
 import pytest
 
-from tests.support.harness.agents import eventually, forked_commands, wait_until
-from tests.support.harness.job_agents import end_all
+from tests.support.harness.agents import eventually, forked_commands
 from tests.support.harness.migration_racks import MovingRack
 
 pytestmark = [pytest.mark.process, pytest.mark.slow]
@@ -51,25 +48,3 @@ def test_stopped_jobs_are_cancelled_by_name_or_state_from_any_node(rack):
     assert run("job cancel q*") == f"1 job cancelled note: {remedy}"
     assert "2 jobs cancelled" in run("job cancel --state stopped q*")
     assert all(rack.job(THERE, job)["is_cancelled"] for job in jobs)
-
-
-@pytest.mark.parametrize("slow_nodes", [(THERE,), (THERE, THIRD)], ids=["one", "all"])
-def test_restarted_node_waits_for_the_queue_of_a_slow_peer(rack, slow_nodes):
-    def started():
-        return [name for name in rack.output.read_text().split() if name != "busy"]
-
-    for node in rack.names:
-        rack.wait_for(submit(rack, node, "busy", "--gpus=1", f"--node={node}"), node)
-    submit(rack, HERE, "low", "--gpus=1", "--priority=2")
-    submit(rack, THERE, "high", "--gpus=1")
-    rack.agents[HERE].end(signal.SIGKILL)
-    end_all(rack.state_dir(HERE))
-
-    with ExitStack() as pauses:
-        for node in slow_nodes:
-            pauses.enter_context(rack.paused(node))
-        rack.start(HERE)
-        time.sleep(5)  # the fault itself: longer than a new queue waits for its peers
-
-    wait_until(started, seconds=60, why="a waiting job starts")
-    assert started() == ["high"]
