@@ -55,6 +55,7 @@ class UnmetKind(StrEnum):
     WIRING_UNUSUAL = "wiring_unusual"
     ABOVE_STATIC_SLOT = "above_static_slot"
     GPU_LOST = "gpu_lost"
+    CPUS_UNCAPPED = "cpus_uncapped"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -280,6 +280,9 @@ class Actuator:
         self._drawn_watts = drawn_watts
         polled_at = now if begun is None else begun
         if self._writing_watts is None:
+            polled_watts = in_force_watts or 0
+            if polled_watts > (self._in_force_watts or 0) and self.is_lower_wanted(polled_watts):
+                self._next_write_seconds = None  # undoing another's raise bypasses the backoff
             self._record_cap(in_force_watts, None, polled_at=polled_at, now=now)
         else:
             self._extend_bound(in_force_watts, self._writing_watts, polled_at)

@@ -14,6 +14,7 @@ from esnode.control.cooling.policy import ThermalDecision
 from esnode.control.guardrails.rules import EVERYTHING, GAP_SECONDS, Guardrails
 from esnode.control.guardrails.types import Mode
 from esnode.federation.condition_flags import OBSERVE, RATE_LIMITED, condition_of_flag
+from esnode.readings._clock_causes import is_power_throttled
 from esnode.readings.schemas._migrations import SchedulerCondition
 from esnode.readings.snapshot import Snapshot
 from esnode.readings.thermal_severity import ThermalLevel, worst_of
@@ -121,7 +122,7 @@ def gpu_conditions(
     capped = [
         names[gpu.uuid]
         for gpu in snapshot.gpus
-        if gpu.reading is not None and "sw_power_cap" in (gpu.reading.throttle_reasons or ())
+        if gpu.reading is not None and is_power_throttled(gpu.reading)
     ]
     if capped:
         text = f"Power-capped as intended: GPU {', '.join(capped)}"

@@ -19,6 +19,7 @@ from esnode.history.recorder import Recorder
 from esnode.history.series import series_key
 from esnode.power.capacity import record
 from esnode.power.controller import PowerController
+from esnode.readings._clock_causes import is_power_throttled
 from esnode.readings.gpu import SW_POWER_CAP
 from esnode.readings.schemas._verdict import RackVerdict
 from esnode.readings.snapshot import Snapshot
@@ -93,10 +94,9 @@ def _node_samples(snapshot: Snapshot) -> Iterator[tuple[str, float | None]]:
         if (reading := gpu.reading) is None:
             continue
         labels = {"uuid": gpu.uuid}
-        reasons = reading.throttle_reasons
         yield series_key(record.DRAW, labels), reading.power_watts
         yield series_key(record.LIMIT, labels), reading.power_limit_enforced_watts
-        if reasons is not None:
+        if (is_throttled := is_power_throttled(reading)) is not None:
             key = series_key(record.THROTTLE, {**labels, "reason": SW_POWER_CAP})
-            yield key, SW_POWER_CAP in reasons
+            yield key, is_throttled
         yield series_key(record.JOB, labels), jobs.get(gpu.uuid)

@@ -23,7 +23,7 @@ from esnode.power._mode import Mode
 from esnode.power.controller import PowerController
 from esnode.power.report.status_rack import describe_domain
 from esnode.power.view import power_status_of
-from esnode.readings.gpu import SW_POWER_CAP
+from esnode.readings._clock_causes import is_power_throttled
 from esnode.readings.snapshot import Snapshot
 from esnode.runtime.times import utc_text
 
@@ -97,9 +97,7 @@ def is_site_limited(power: PowerController, snapshot: Snapshot) -> bool:
     if governor is None or writer is None or governor.freeze:
         return False
     throttled = {
-        gpu.uuid
-        for gpu in snapshot.gpus
-        if gpu.reading and SW_POWER_CAP in (gpu.reading.throttle_reasons or ())
+        gpu.uuid for gpu in snapshot.gpus if gpu.reading and is_power_throttled(gpu.reading)
     }
     views = writer.devices.views() if throttled else ()
     if not any(view.held_by == "site" and view.range.device in throttled for view in views):

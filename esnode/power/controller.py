@@ -378,7 +378,7 @@ class PowerController:
             is_cap_unreachable = governor.actuator.is_lower_wanted(
                 devices.lowest_watts - governor.floor_watts
             )
-            # A higher floor is no remedy if another program holds the limits up.
+            # A higher floor is no remedy if another program raises the limits.
             if is_cap_unreachable and not devices.is_held_above:
                 lowest_watts = devices.lowest_watts
                 reserve_source = devices.floor_parts["reserve_source"]
@@ -496,6 +496,7 @@ class PowerController:
             marker_problem=deps.budget_marker.problem,
             meter_problem=self.governor.feedback_problem if self.governor else "",
             unconfirmed_watts=deps.demand_estimator.tracker.unconfirmed_watts,
+            uncapped_cpus=(writer and writer.devices._uncapped_cpus) or "",
             failed_supplies=self._failed_supplies,
             pdu_conflicts=deps.meters._pdu_conflicts,
             clock_offset=self._clock_offset,

@@ -34,10 +34,34 @@ def core_clock_max_hertz(reading: GpuReading) -> float | None:
     return reading.clock_sm_max_hertz or reading.clock_graphics_max_hertz
 
 
+def is_far_below_limit(draw_watts: float | None, limit_watts: float | None) -> bool:
+    """Whether a draw is known to be so low that only short bursts could reach the limit."""
+    return draw_watts is not None and limit_watts is not None and 2 * draw_watts < limit_watts
+
+
+def is_idle(reading: GpuReading) -> bool:
+    """Whether a GPU ran no work at this reading, by its load and by its draw."""
+    has_no_load = reading.utilization_ratio == 0 or not reading.has_work
+    limit_watts = reading.power_limit_enforced_watts
+    return has_no_load and is_far_below_limit(reading.power_watts, limit_watts)
+
+
+def is_power_throttled(reading: GpuReading) -> bool | None:
+    """Whether the power limit holds a GPU's work back; None if the driver does not say.
+
+    Some drivers set the flag on an idle GPU. A working GPU can reach its limit in bursts that its
+    mean draw does not show, so there the flag counts.
+    """
+    if reading.throttle_reasons is None:
+        return None
+    return SW_POWER_CAP in reading.throttle_reasons and not is_idle(reading)
+
+
 def clock_cause(reading: GpuReading) -> ClockCause | None:
     """Return the main cause; None if the GPU reports none."""
     reasons = reading.throttle_reasons or ()
-    return next((cause for reason, cause in _CAUSES.items() if reason in reasons), None)
+    cause = next((cause for reason, cause in _CAUSES.items() if reason in reasons), None)
+    return None if cause == "power" and is_idle(reading) else cause
 
 
 def is_brake_only(kind: str, detail: str) -> bool:

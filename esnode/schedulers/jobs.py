@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable
 
 from msgspec import Struct, field
 
-from esnode.readings.gpu import SW_POWER_CAP
+from esnode.readings._clock_causes import is_power_throttled
 from esnode.readings.snapshot import GpuState, Snapshot
 from esnode.schedulers.gpu_numbering import numberings
 from esnode.schedulers.model import SchedulerJob
@@ -112,6 +112,4 @@ def gpus_by_job(snapshot: Snapshot) -> dict[str, set[str]]:
 
 
 def _is_capped(gpu: GpuState) -> bool | None:
-    if gpu.reading is None or gpu.reading.throttle_reasons is None:
-        return None
-    return SW_POWER_CAP in gpu.reading.throttle_reasons
+    return None if gpu.reading is None else is_power_throttled(gpu.reading)

@@ -1,16 +1,22 @@
-"""Slow disks, slow or stalled drivers, and misleading draws."""
+"""Slow disks, slow or stalled drivers, misleading draws, and a second writer of limits."""
 
 from functools import cache
 from typing import Any
 
 import trio
 
+from esnode.drivers.simulated.machine import LimitSet
 from esnode.power.enforce.setter import Reply, Request
-from simulations.life.cluster import Cluster
+from simulations.life import operations
+from simulations.life.cluster import Cluster, Skip
 from simulations.life.operations import NODES, operation, wait
 from simulations.life.sandbox import patch
 from simulations.life.server import CURRENT
 from simulations.power._defects import KINDS, STALL
+
+_UNDO_SECONDS = 2.0
+"""The longest pause between polls, a write, and the GPU's delay in applying it."""
+_RAISE_PERIOD_SECONDS = 4
 
 
 @operation("defects", 3, node=NODES, kind=KINDS)
@@ -29,6 +35,29 @@ def stall_driver(life: Cluster, node: str, seconds: int) -> None:
     active.add(STALL)
     wait(life, seconds)
     active.remove(STALL)
+
+
+@operation("second-writer", 1, node=NODES, raises=(1, 6))
+def second_writer(life: Cluster, node: str, raises: int) -> None:
+    """Let another program reset a capped server's GPU limits, as a Slurm prolog does."""
+    server = life.running(node)
+    hardware = server.hardware
+    assert server.agent is not None
+    gate = server.agent.power.deps.gate
+    writer = server.agent.power.limits.writer
+    is_healthy = not (hardware.defects.active or any(gpu.faults for gpu in hardware.gpus))
+    if not (writer and is_healthy and gate.is_open and gate.is_governed):
+        raise Skip
+    for _ in range(raises):
+        life.disturb()
+        life._raise_due_seconds = life.now + _UNDO_SECONDS
+        for gpu in hardware.gpus:
+            hardware.apply(LimitSet(gpu=gpu.uuid, watts=hardware.original_watts(gpu)))
+        wait(life, _RAISE_PERIOD_SECONDS)
+    if not life.wait_for(lambda: gate.is_open, seconds=_RAISE_PERIOD_SECONDS):
+        life.fail("gate", f"{node} starts no work after a second writer: {gate.reason}")
+    if writer.devices._is_any_contested:
+        operations.restart(life, node, "kill")  # the alarm would outlast the life
 
 
 @cache

@@ -324,6 +324,7 @@ _NEEDS: Mapping[str, tuple[Callable[[Cluster, _Arguments], _Steps], ...]] = {
     **dict.fromkeys(("finish", "migrate"), (_running, _job)),
     **dict.fromkeys(_ON_A_JOB, (_running, _named_job)),
     "lose-gpu": (_running, _budget),
+    "second-writer": (_running, _enforcing, _budget),
     "miss-cut": (_peers, _enforcing, _budget_of(0.7)),
     "wake": (_peers, _idle, _enforcing, _budget_of(0.7)),
     "drain-busy": (_peers, _enforcing, _budget_of(0.4)),

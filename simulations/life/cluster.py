@@ -101,6 +101,8 @@ class Cluster:
         """Whether any site file has stated breakers, which the ending must remove."""
         self._fallback_exceeded_seconds: dict[str, float] = {}
         """When each rack last drew more than a fallback that had long begun."""
+        self._raise_due_seconds = 0.0
+        """When an agent must have undone the latest raise of another program."""
         self._earlier_joules: dict[str, float] = {}
         """What each server used before years passed, and so before a report's period."""
         self._lost_ledgers: set[str] = set()

@@ -180,6 +180,8 @@ class Invariants:
 
     def _check_hardware(self, server: Server) -> None:
         self._cluster.read_log()
+        if self._cluster.now < self._cluster._raise_due_seconds:
+            return  # no agent can prevent another program's write, only undo it
         for domain in (server.rack, *self._cluster.domains, *self._cluster.circuits):
             self._check_rack(domain)
         self._breaker_checks.check_limits()

@@ -36,6 +36,7 @@ _RARE_FEATURES = {
     "queue": 0.15,
     "rows": 0.3,
     "second-feed": 0.2,
+    "second-writer": 0.15,
     "site-age": 0.1,
 }
 _JOINT_FEATURES = (

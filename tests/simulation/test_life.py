@@ -245,7 +245,9 @@ def test_no_operation_is_rare_in_the_drawn_lives():
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", seeds(2))
-@pytest.mark.parametrize("feature", ["rows", "second-feed", "cabling", "lost-gpus"])
+@pytest.mark.parametrize(
+    "feature", ["rows", "second-feed", "cabling", "lost-gpus", "second-writer"]
+)
 def test_drawn_lives_with_a_feature_keep_every_invariant(feature, seed):
     assert drawn_life(seed, "--feature", feature)["violation"] is None
 

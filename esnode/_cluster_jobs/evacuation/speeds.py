@@ -9,7 +9,8 @@ measured for this job if possible, and otherwise taken from the model's rating.
 from collections.abc import Sequence
 
 from esnode._cluster_jobs.queue.node_selection import NodeOption
-from esnode.readings.gpu import SW_POWER_CAP, GpuReading
+from esnode.readings._clock_causes import is_power_throttled
+from esnode.readings.gpu import GpuReading
 from esnode.readings.snapshot import Snapshot
 from esnode.workloads._model.job import Job
 from esnode.workloads._placement.running_curve import running_curve
@@ -64,9 +65,7 @@ def speed_ratio(reading: GpuReading, curve: PowerCurve) -> float | None:
     highest = reading.power_limit_max_watts
     if limit is None or not highest:
         return None
-    is_unhindered = reading.throttle_reasons is not None and (
-        SW_POWER_CAP not in reading.throttle_reasons
-    )
+    is_unhindered = is_power_throttled(reading) is False
     return 1.0 if is_unhindered else min(1.0, curve.work_ratio(limit / highest))
 
 

@@ -142,8 +142,12 @@ class RaplLimits:
         limit = self._read_microwatts(device, "constraint_0_power_limit_uw")
         if isinstance(limit, Unreadable):
             raise DeviceFault(limit.reason)
-        watts = _to_watts(limit)
         is_enforced = self._why_unusable(device) is None
+        if not is_enforced:
+            tdp = self._read_microwatts(device, "constraint_0_max_power_uw")
+            if not isinstance(tdp, Unreadable) and limit > _TDP_RATIO_MAX * tdp:
+                limit = tdp  # the firmware's value means no limit, and says nothing about the draw
+        watts = _to_watts(limit)
         return EnforcedLimit(
             device=device, enforced_watts=watts if is_enforced else None, requested_watts=watts
         )

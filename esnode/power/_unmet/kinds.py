@@ -59,7 +59,8 @@ TRAITS: dict[str, Traits] = {
     UnmetKind.LIMITS_OVERRIDDEN: Traits(
         Effect.VOIDS_GUARANTEE,
         "another program keeps raising GPU limits above the node's cap",
-        "Find that program, and stop it.",
+        "The agent undoes each raise, but the draw can exceed the budget until it has. Stop that "
+        "program, which may be a Slurm prolog or a power agent.",
     ),
     UnmetKind.GPU_UNBOUNDED: Traits(
         Effect.BLOCKS_WORK,
@@ -205,6 +206,13 @@ TRAITS: dict[str, Traits] = {
         "aside for them, and the node may exceed its cap until the agent has confirmed that",
         "If this happens while the node is idle or steadily busy, raise power_rest_watts there, or "
         "run `esnode power calibrate -- LOAD_COMMAND`.",
+    ),
+    UnmetKind.CPUS_UNCAPPED: Traits(
+        Effect.RISK,
+        "its CPUs accept no power limit, and the default reserve adds nothing for them, so busy "
+        "CPUs can take the node above its cap",
+        "Set power_rest_watts there to the figure that `esnode power status` names on that node, "
+        "or measure it with `esnode power calibrate -- LOAD_COMMAND`.",
     ),
     UnmetKind.CLOCK_OFFSET: Traits(
         Effect.RISK,

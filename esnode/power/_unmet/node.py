@@ -48,6 +48,8 @@ class NodeEvidence:
     meter_problem: str = ""
     unconfirmed_watts: int | None = None
     """What the node's meter suggests, while neither the reserve nor recent load explains it."""
+    uncapped_cpus: str = ""
+    """Set if CPUs accept no limit, and the reserve has no allowance for them."""
     clock_offset: str = ""
     failed_supplies: str = ""
     """Set if more power supplies have failed than the rack's wiring allows."""
@@ -87,6 +89,8 @@ def check_node(node: NodeEvidence) -> Iterator[Finding]:
         yield Finding(UnmetKind.CLOCK_OFFSET, node.clock_offset)
     if node.meter_problem:
         yield Finding(UnmetKind.NODE_METER, node.meter_problem)
+    if node.uncapped_cpus:
+        yield Finding(UnmetKind.CPUS_UNCAPPED, node.uncapped_cpus)
     if node.unconfirmed_watts is not None:
         detail = f"the meter suggests about {node.unconfirmed_watts:,} W for the whole node"
         yield Finding(UnmetKind.RESERVE_TOO_LOW, detail)

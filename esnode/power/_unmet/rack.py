@@ -165,7 +165,7 @@ def _node_conditions(rack: RackFacts) -> Iterator[UnmetCondition]:
                 # Shadow mode excuses every finding except a missing slot.
                 is_fault = not is_risk and (kind is UnmetKind.NO_SLOT or not node.is_observing)
                 node_details = groups[kind, is_fault].setdefault(node.name, [])
-                if detail:
+                if detail and not detail.startswith(TRAITS[kind].problem):
                     node_details.append(detail)
     for (kind, is_fault), details in groups.items():
         yield UnmetCondition(

@@ -315,6 +315,7 @@ class CapLink:
             and not self._is_static  # a slow poll would expire during the longer pause
             and view.bound_watts == view.in_force_watts
             and not devices.is_raise_waiting
+            and not devices._is_any_contested  # the next raise lasts until a poll finds it
         )
 
     async def _write(self, request: SetCap) -> None:

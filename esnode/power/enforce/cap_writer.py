@@ -32,12 +32,7 @@ from esnode.power.enforce.setter import (
 from esnode.power.enforce.setter.messages import ClockLimitResult, SetClockLimit, _SetPersistence
 from esnode.power.enforce.setter.remote import Setter
 from esnode.power.plan.device_limits import PowerDevices
-from esnode.power.plan.external_writers import (
-    ExternallyRaised,
-    Finding,
-    LimitContested,
-    LimitReset,
-)
+from esnode.power.plan.external_writers import ExternallyLowered, Finding, LimitContested
 from esnode.readings._busy_driver import BusyDriverCheck
 from esnode.readings.codes import ReasonCode
 from esnode.readings.host import Absence
@@ -233,7 +228,7 @@ class CapWriter:
         findings = self.devices.record_poll(reply.limits, self._clock())
         for finding in findings:
             self._handle_finding(finding)
-        if any(isinstance(finding, ExternallyRaised | LimitReset) for finding in findings):
+        if not all(isinstance(finding, ExternallyLowered) for finding in findings):
             await self.rebalance("a limit was changed externally")
         return self.devices.in_force_watts
 

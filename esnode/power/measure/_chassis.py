@@ -21,6 +21,8 @@ from esnode.power.measure.uncapped_bound import (
 from esnode.readings.limits import EnforcedLimit, LimitRange
 
 Ranges = Mapping[str, LimitRange]
+_CPU_ZONE = "-rapl"
+"""Part of the name of every CPU package, as in ``intel-rapl:0``."""
 
 
 class _Module(NamedTuple):
@@ -38,6 +40,8 @@ class NodeChassis(UncappedLoadBound):
         self._may_be_workstation = may_be_workstation
         self._modules: dict[str, _Module] = {}
         """The module of each GPU that is part of a superchip."""
+        self._uncapped_cpu_watts: dict[str, int] = {}
+        """The firmware's limit of each CPU that accepts no other."""
         self._default_inputs: object = None
         self._default_watts = 0
         """The default reserve, which is read many times per tick and changes with the devices."""
@@ -65,6 +69,29 @@ class NodeChassis(UncappedLoadBound):
         name = entry.module or (known.name if known else "")
         if name:
             self._modules[entry.device] = _Module(name, entry.module_watts)
+
+    def record_unlimited(self, entry: EnforcedLimit) -> None:
+        """Record the poll of a device without a limit range."""
+        if _CPU_ZONE in entry.device and entry.requested_watts:
+            self._uncapped_cpu_watts[entry.device] = entry.requested_watts
+
+    def uncapped_cpus(self, ranges: Ranges, rest_watts: int) -> str | None:
+        """Name the watts of the CPUs that cannot be capped, and a reserve that covers them.
+
+        The floor counts a CPU that has a limit on top of the default reserve. Adding these as well
+        would park or slow the nodes of existing budgets, so the operator decides.
+        """
+        cpus = [watts for cpu, watts in self._uncapped_cpu_watts.items() if cpu not in ranges]
+        if self.is_configured or not cpus:
+            return None
+        if len(cpus) == 1 and self._may_be_workstation and is_workstation(ranges.values()):
+            return None  # a workstation's default has an allowance for its CPU
+        needed_watts = self.nominal_watts + self._extra_reserve_watts(ranges) + sum(cpus)
+        subject = "1 CPU" if len(cpus) == 1 else f"{len(cpus)} CPUs"
+        return (
+            f"{subject} with a locked or disabled power limit can draw {sum(cpus):,} W; "
+            f"power_rest_watts = {max(needed_watts, rest_watts)} covers that"
+        )
 
     def module_watts(self, device: str) -> int | None:
         """Return the limit of a device's module, if any."""

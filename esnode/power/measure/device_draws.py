@@ -58,6 +58,8 @@ class DeviceLoad:
     """The SM clock. Polls have it only while the device is throttled."""
     clock_max_hertz: float | None = None
     """Only snapshots have it."""
+    is_idle: bool = False
+    """The device ran no work. Only snapshots show that."""
 
 
 class _Poll(NamedTuple):

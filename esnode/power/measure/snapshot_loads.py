@@ -9,9 +9,13 @@ from cluster.base.structs import dataclass
 from esnode.power.measure.device_draws import DeviceLoad
 from esnode.power.measure.supply import Efficiency
 from esnode.power.measure.uncapped_estimate import UncappedLoadEstimator
-from esnode.readings._clock_causes import core_clock_hertz, core_clock_max_hertz
+from esnode.readings._clock_causes import (
+    core_clock_hertz,
+    core_clock_max_hertz,
+    is_idle,
+    is_power_throttled,
+)
 from esnode.readings._gpu_capabilities import LimitControl
-from esnode.readings.gpu import SW_POWER_CAP
 from esnode.readings.snapshot import GpuState, Snapshot
 
 FRESH_SECONDS = 2.0
@@ -103,10 +107,10 @@ def _gpu_load(state: GpuState) -> DeviceLoad:
     reading = state.reading
     if reading is None:
         return DeviceLoad(draw_watts=None, is_capped=None)
-    reasons = reading.throttle_reasons
     return DeviceLoad(
         draw_watts=reading.power_watts,
-        is_capped=None if reasons is None else SW_POWER_CAP in reasons,
+        is_capped=is_power_throttled(reading),
+        is_idle=is_idle(reading),
         age_seconds=state.age_seconds,
         clock_hertz=core_clock_hertz(reading),
         clock_max_hertz=core_clock_max_hertz(reading),

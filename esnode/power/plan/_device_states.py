@@ -7,9 +7,12 @@ Terms:
 - The *upper bound* is the higher of the two.
 - The *settle time* is how long a device may still draw at a limit after it was replaced.
 - The *peak* is the highest limit that a device has had within the settle time.
-- A device is *contested* if another program keeps raising its limit, and *locked* if it is a CPU
-  that rejects limits or a lost GPU. Neither is *settable*: the first counts at the highest limit
-  seen, and the second at its maximum.
+- A device is *locked* if it is a CPU that rejects limits, or a lost GPU. It counts at its maximum.
+- A device is *contested* if another program keeps raising its limit. Each raise is reverted. If the
+  cap has room for the raises, the device counts at the highest limit seen, so that the cap holds
+  during a raise too. Otherwise the node is *held above* its cap: it reports that the budget is not
+  enforced, and plans the device like any other, because slowing the rest would not restore the cap.
+- A device is *settable* unless it counts at a limit that this agent did not choose.
 
 Invariant: no device that obeys its limit is counted below what it may draw, except that another
 program's raise counts only from the next poll. A raise counts from the moment it is requested, and
@@ -39,6 +42,7 @@ from esnode.power.plan.arbiter import ClaimSource, LimitClaim, arbitrate, narrow
 from esnode.power.plan.external_writers import ExternalWriters, Finding
 from esnode.power.plan.rejected_raises import PROBE_WATTS, RejectedRaises
 from esnode.power.plan.split import NodePart, _lowest, bound_watts, floor_watts, maximum_watts
+from esnode.readings._clock_causes import is_far_below_limit
 from esnode.readings._gpu_problem import GpuProblem
 from esnode.readings.limits import EnforcedLimit, Limit, LimitOutcome, LimitRange, LimitRefused
 from esnode.readings.schemas._floors import FloorParts
@@ -223,6 +227,11 @@ class DeviceStates:
         return (*lost, *self.unlisted, *uncounted, *unreadable)
 
     @property
+    def _uncapped_cpus(self) -> str | None:
+        """Describes the CPUs that accept no limit, unless the reserve allows for them."""
+        return self._uncapped_load.uncapped_cpus(self._ranges, self.chassis.rest_watts)
+
+    @property
     def is_rest_configured(self) -> bool:
         """Whether an operator set `power_rest_watts`."""
         return self._uncapped_load.is_configured
@@ -245,7 +254,7 @@ class DeviceStates:
     @property
     def is_any_settable(self) -> bool:
         """Whether any device accepts a limit."""
-        return any(map(self._is_settable, self._ranges.values()))
+        return not all(map(self._is_locked, self._ranges.values()))
 
     @property
     def names(self) -> tuple[str, ...]:
@@ -275,12 +284,13 @@ class DeviceStates:
     @property
     def lowest_watts(self) -> int:
         """Lowest enforceable cap, allowing for fans and CPUs at full load."""
-        return floor_watts(self._bounds(), self.chassis)
+        return floor_watts(self._bounds(counts_raises=self._counts_raises), self.chassis)
 
     @property
     def floor_parts(self) -> FloorParts:
         """The floor that this node needs. A GPU that idles above its lowest limit raises it."""
-        parts = tuple(map(self._with_idle_draw, self._bounds()))
+        # The remedy for a contested device is to stop the other program, not a higher floor.
+        parts = tuple(map(self._with_idle_draw, self._bounds(counts_raises=False)))
         chassis = self.chassis
         lowest = {"gpu": 0, "cpu": 0}
         for part in parts:
@@ -308,21 +318,22 @@ class DeviceStates:
         """`highest_watts` if no module had a limit; None without modules."""
         if (chassis := self.chassis).load_watts_max is None:
             return None
-        unclaimed = self._bounds(ignore_claims=True)
+        unclaimed = self._bounds(counts_raises=False, ignore_claims=True)
         return maximum_watts(unclaimed, replace(chassis, load_watts_max=None))
 
     @property
     def highest_watts(self) -> int:
         """Maximum node draw, ignoring this agent's claims."""
-        unclaimed = self._bounds(ignore_claims=True)
+        unclaimed = self._bounds(counts_raises=False, ignore_claims=True)
         return maximum_watts(unclaimed, self.chassis)
 
     @property
     def in_force_watts(self) -> int | None:
         """The cap that current device limits enforce; None if any limit is unknown."""
         limits_watts = 0
+        counts_raises = self._counts_raises
         for limits in self._ranges.values():  # as `bound_watts`; `parts` is too slow for each poll
-            if not self._is_settable(limits):
+            if not self._is_settable(limits, counts_raises=counts_raises):
                 limits_watts += self._counted_range(limits).maximum_watts
             elif (watts := self.upper_bound_watts(limits.device)) is None:
                 return None
@@ -351,11 +362,21 @@ class DeviceStates:
 
     @property
     def is_held_above(self) -> bool:
-        """Whether an external writer holds devices too high for the others to compensate."""
-        is_any_contested = any(map(self.external_writers.is_contested, self._ranges))
+        """Whether an external writer raises devices too high for the others to compensate."""
         return (
-            is_any_contested and self.cap_watts is not None and self.lowest_watts > self.cap_watts
+            self._is_any_contested
+            and self.cap_watts is not None
+            and floor_watts(self._bounds(counts_raises=True), self.chassis) > self.cap_watts
         )
+
+    @property
+    def _is_any_contested(self) -> bool:
+        return any(map(self.external_writers.is_contested, self._ranges))
+
+    @property
+    def _counts_raises(self) -> bool:
+        """Whether contested devices count at the highest limit seen."""
+        return self._is_any_contested and not self.is_held_above
 
     def drawn_watts(self, now: float) -> int | None:
         """Bound the draw, counting noncompliant devices as measured; None if all comply."""
@@ -377,7 +398,12 @@ class DeviceStates:
 
     def record_poll(self, limits: Iterable[EnforcedLimit], now: float) -> tuple[Finding, ...]:
         """Record polled limits and return new findings about external writers."""
-        polls = [self._with_throttle_flag(poll) for poll in limits if poll.device in self._ranges]
+        polls = []
+        for poll in limits:
+            if poll.device in self._ranges:
+                polls.append(self._with_throttle_flag(poll))
+            else:
+                self._uncapped_load.record_unlimited(poll)
         for poll in polls:
             self._note_current(poll.device, now)
             if was_lowered_unconfirmed(self._limits.get(poll.device), poll):
@@ -405,15 +431,18 @@ class DeviceStates:
         return self.external_writers.detect(polls, now)
 
     def _with_throttle_flag(self, poll: EnforcedLimit) -> EnforcedLimit:
-        """Fill in a poll's missing throttle flag from telemetry.
+        """Check a poll's throttle flag against telemetry, or fill in a missing one.
 
         A job with idle gaps is throttled while it draws well below its limit, so the flag is taken
-        for any device that draws at least half of its limit.
+        for any device that draws at least half of its limit. Below that, an idle device's is false.
         """
-        if poll.is_held_back is not None or 2 * (poll.draw_watts or 0) < (poll.enforced_watts or 0):
-            return poll
         load = self.draws.snapshot_loads.get(poll.device)
-        return replace(poll, is_held_back=True) if load and load.is_capped else poll
+        if load is None:
+            return poll
+        if is_far_below_limit(poll.draw_watts or 0, poll.enforced_watts):
+            return replace(poll, is_held_back=False) if load.is_idle and poll.is_held_back else poll
+        is_missing = poll.is_held_back is None
+        return replace(poll, is_held_back=True) if is_missing and load.is_capped else poll
 
     def forget_timeouts(self) -> None:
         """Stop reporting the writes that a busy driver left unanswered as refusals."""
@@ -486,7 +515,12 @@ class DeviceStates:
 
     def parts(self) -> tuple[NodePart, ...]:
         """Return the devices as input for `split`."""
-        return tuple(map(self._part, self._ranges.values()))
+        return self._parts(counts_raises=self._counts_raises)
+
+    def _parts(self, *, counts_raises: bool) -> tuple[NodePart, ...]:
+        return tuple(
+            self._part(limits, counts_raises=counts_raises) for limits in self._ranges.values()
+        )
 
     def original_watts(self, device: str) -> int | None:
         """Return the limit that the device would have without this agent; None if unknown."""
@@ -499,16 +533,17 @@ class DeviceStates:
         refused = self._refusals.get(limits.device)
         return limits.kind == "cpu" and refused is not None and not refused.is_postponed
 
-    def _is_settable(self, limits: LimitRange) -> bool:
-        return not (self.external_writers.is_contested(limits.device) or self._is_locked(limits))
+    def _is_settable(self, limits: LimitRange, *, counts_raises: bool) -> bool:
+        is_counted_higher = counts_raises and self.external_writers.is_contested(limits.device)
+        return not (is_counted_higher or self._is_locked(limits))
 
-    def _bounds(self, *, ignore_claims: bool = False) -> list[NodePart]:
+    def _bounds(self, *, counts_raises: bool, ignore_claims: bool = False) -> list[NodePart]:
         """Like `parts`, without the demands, on which the node's lowest and highest draw do not
         depend. `ignore_claims` omits this agent's claims and the original limits.
         """
         parts = []
         for limits in self._ranges.values():
-            if is_settable := self._is_settable(limits):
+            if is_settable := self._is_settable(limits, counts_raises=counts_raises):
                 reach = self._reachable_range(limits, ignore_claims=ignore_claims)
             else:
                 reach = self._counted_range(limits)
@@ -540,12 +575,11 @@ class DeviceStates:
         highest = max(lowest, allowed.maximum_watts)
         return replace(allowed, minimum_watts=lowest, maximum_watts=highest)
 
-    def _part(self, limits: LimitRange, *, ignore_contest: bool = False) -> NodePart:
-        """Describe a device for `split`. `ignore_contest` treats a contested one as settable."""
+    def _part(self, limits: LimitRange, *, counts_raises: bool) -> NodePart:
+        """Describe a device for `split`."""
         device = limits.device
         demand = self.draws.demand_watts(device)
-        is_contested = self.external_writers.is_contested(device) and not ignore_contest
-        if is_contested or self._is_locked(limits):
+        if not self._is_settable(limits, counts_raises=counts_raises):
             return NodePart(
                 range=self._counted_range(limits),
                 demand_watts=demand,

@@ -22,7 +22,7 @@ class DeviceView:
     set_by: str
     """``esnode``, ``other``, ``default``, ``firmware``, or ``unknown`` if it is unreadable."""
     is_given_up: bool
-    """Another program keeps raising the limit, so the agent lowers it only periodically."""
+    """Another program keeps raising the limit."""
     is_refusing: bool
     """The device rejects raises, so its unused power goes to other devices."""
     refusal: str
@@ -104,7 +104,7 @@ class DeviceViews(DeviceStates):
         if module_watts and module_watts <= enforced:
             return "module"
         original = self.original_watts(device) or limits.maximum_watts
-        if enforced != original and not writers.is_contested(device):
+        if enforced != original:
             return None if self.cap_watts is None else "budget"
         return "vendor" if enforced == (limits.default_watts or limits.maximum_watts) else "site"
 

@@ -119,7 +119,7 @@ class PowerDevices(DeviceViews):
         return (
             *immediate,
             *self._fit_raises(raises, room_watts, now),
-            *self._contested_reductions(cap_watts),
+            *self._contested_limits(cap_watts, parts, can_raise=can_raise),
         )
 
     def _split(self, cap_watts: int, parts: tuple[NodePart, ...]) -> tuple[Limit, ...]:
@@ -160,7 +160,7 @@ class PowerDevices(DeviceViews):
             original = self.original_watts(device) or entry.default_watts or entry.maximum_watts
             claims = (claim.watts for claim in self._lasting_claims(device))
             watts = min(original, entry.maximum_watts, *claims)
-            if self._is_settable(entry) and watts >= entry.minimum_watts:
+            if not self._is_locked(entry) and watts >= entry.minimum_watts:
                 limits.append(Limit(device=device, watts=watts))
         return tuple(limits)
 
@@ -213,17 +213,29 @@ class PowerDevices(DeviceViews):
         last_watts = min(last_watts, self._lowest_known_watts.get(limit.device, last_watts))
         return replace(limit, watts=min(limit.watts, max(last_watts, room_watts, lowest)))
 
-    def _contested_reductions(self, cap_watts: int) -> list[Limit]:
-        """Return the periodic reductions due for contested devices, at their normal split."""
-        if not any(map(self.external_writers.is_reduction_due, self._ranges)):
+    def _contested_limits(
+        self, cap_watts: int, parts: tuple[NodePart, ...], *, can_raise: bool
+    ) -> list[Limit]:
+        """Return the normal split for the devices that count at another program's higher limit."""
+        counted_watts = {
+            part.range.device: part.range.maximum_watts
+            for part in parts
+            if not (part.is_settable or self._is_locked(part.range))
+        }
+        if not counted_watts:
             return []
-        parts = tuple(self._part(entry, ignore_contest=True) for entry in self._ranges.values())
-        return [
-            limit
-            for limit in map(self._writable_limit, self._split(cap_watts, parts))
-            if self.external_writers.is_reduction_due(limit.device)
-            and limit.watts < (self.upper_bound_watts(limit.device) or 0)
-        ]
+        limits = []
+        for limit in self._split(cap_watts, self._parts(counts_raises=False)):
+            device = limit.device
+            current_watts = self.pending_lower_watts(device) or self.upper_bound_watts(device)
+            if device not in counted_watts or current_watts is None:
+                continue
+            # The cap has room for the limit at which the device counts, and for no higher one.
+            highest_watts = counted_watts[device] if can_raise else current_watts
+            limit = self._writable_limit(replace(limit, watts=min(limit.watts, highest_watts)))
+            if limit.watts != current_watts:
+                limits.append(limit)
+        return limits
 
     def _plan_without_cap(self, now: float) -> tuple[Limit, ...]:
         """Return limits for claimed devices only, for use without a node cap."""
@@ -236,10 +248,6 @@ class PowerDevices(DeviceViews):
             watts = min(max(claim.watts, limits.minimum_watts), limits.maximum_watts)
             upper_watts = self.upper_bound_watts(device)
             is_raise = upper_watts is not None and watts > upper_watts
-            if self.external_writers.is_contested(device) and (
-                is_raise or not self.external_writers.is_reduction_due(device)
-            ):
-                continue  # a contested device gets only its periodic reduction
             if watts == upper_watts and self.external_writers.written_watts(device) is not None:
                 continue  # a limit that is not yet ours is written, to detect later changes
             if not (is_raise and self._raises.is_backing_off(device, now)):

@@ -3,12 +3,11 @@
 1. A lower limit becomes the device's ceiling and is reported once. An in-band ceiling lasts until
   `release`, to avoid undoing a manual change. The hardware itself enforces an out-of-band ceiling,
   so that expires after some minutes unobserved and is probed again.
-2. A higher limit is reverted immediately, up to three times. The device is then contested ("given
-  up"): it raises one alarm and counts at the highest limit seen. It is still lowered once a minute,
-  in case the writer has stopped.
+2. A higher limit is reverted immediately, every time, because a breaker depends on it. At the
+  fourth raise the device is contested ("given up"), which raises one alarm.
 3. The count resets after ten minutes without a higher limit.
-4. Devices are not checked while a write settles or their limit is unknown. A limit that we
-  requested counts as ours even if the reply was lost.
+4. Devices are not checked while their limit is unknown, or while a write settles, unless a poll has
+  already confirmed that write. A limit that we requested counts as ours even if the reply was lost.
 5. A limit that returns higher after being unknown indicates a driver reload and is always
   rewritten. After `release`, this applies to lower limits too.
 """
@@ -24,7 +23,7 @@ CORRECTIONS_MAX = 3
 QUIET_SECONDS = 600.0
 """How long it takes for the count of reversions, and an unseen out-of-band ceiling, to expire."""
 CONTESTED_RETRY_SECONDS = 60.0
-"""Interval between reductions of a contested device; slow, to avoid thrashing."""
+"""Unused; kept for compatibility."""
 SETTLE_SECONDS = 2.0
 """Default of `power_settle`."""
 
@@ -61,9 +60,9 @@ class ExternallyRaised:
     @property
     def reason(self) -> str:
         """Message for the audit log."""
-        progress = f"{self.attempt_count} of {CORRECTIONS_MAX}"
+        progress = f"{self.attempt_count} of {CORRECTIONS_MAX} before an alarm"
         if self.attempt_count > CORRECTIONS_MAX:
-            progress = f"from now on every {CONTESTED_RETRY_SECONDS:g} s"
+            progress = "as after every further raise"
         return (
             f"an unknown writer raised the limit from {self.watts} W to {self.found_watts} W: "
             f"lowered again ({progress})"
@@ -91,8 +90,7 @@ class LimitReset:
 class LimitContested:
     """Finding: an external writer keeps raising the limit, and an operator must intervene.
 
-    `split` counts the device as not settable, at the limit found. It is still lowered periodically;
-    see `ExternalWriters.is_reduction_due`.
+    This raise must be reverted too, like an `ExternallyRaised`.
     """
 
     device: str
@@ -105,9 +103,8 @@ class LimitContested:
         return (
             f"an unknown writer raised the limit from {self.written_watts} W "
             f"to {self.found_watts} W "
-            f"again after {CORRECTIONS_MAX} corrections: find and stop it; the device is "
-            "counted at "
-            f"{self.found_watts} W and lowered every {CONTESTED_RETRY_SECONDS:g} s"
+            f"again after {CORRECTIONS_MAX} corrections: find and stop it; the agent undoes each "
+            "raise, but the higher limit applies until it has"
         )
 
 
@@ -127,8 +124,8 @@ class _DeviceState:
     is_given_up: bool = False
     raised_watts: int = 0
     """Highest external limit since the attempt count was reset."""
-    lowered_seconds: float = 0.0
-    """When a correction was last requested."""
+    is_confirmed: bool = False
+    """A poll has shown our last write in force, so a higher request is another program's."""
     is_to_lower: bool = False
     is_out_of_sight: bool = False
     """The limit was unreadable and has not been rewritten since."""
@@ -161,6 +158,7 @@ class ExternalWriters:
         else:
             state.ours_watts = watts
             state.quiet_until_seconds = quiet_until
+            state.is_confirmed = False
             state.is_to_lower = False
             state.is_out_of_sight = False
             state.is_released = False
@@ -198,20 +196,27 @@ class ExternalWriters:
             if limit.enforced_watts is None:
                 state.is_out_of_sight = True
                 continue
-            if now < state.quiet_until_seconds:
-                continue
             found = _last_requested_watts(limit)
+            # Under a changing load, writes can follow each other within the settle time for
+            # minutes. Waiting for all of them would hide every raise from the alarm.
+            is_raised_again = state.is_confirmed and (found or 0) > state.ours_watts
+            state.is_confirmed |= limit.enforced_watts == found == state.ours_watts
+            if now < state.quiet_until_seconds and not is_raised_again:
+                continue
             if found != state.ours_watts and found in state.asked_watts:
                 self.record_write(limit.device, found, now)  # the reply was lost or late
                 continue
             state.is_to_lower = False
             finding: Finding | None
-            if _is_unattributed(state, limit.enforced_watts):
-                finding = self._request_rewrite(state, limit.device, limit.enforced_watts, now)
-            elif limit.enforced_watts > state.ours_watts:
-                # A lower BMC limit can hide the request, and be lifted at any time.
-                state.raised_watts = max(state.raised_watts, limit.requested_watts or 0)
-                finding = self._classify_higher(state, limit.device, limit.enforced_watts, now)
+            # A request counts before it applies. Otherwise the planner would undo it unnoticed,
+            # or a lower BMC limit would hide it.
+            highest_watts = max(limit.enforced_watts, limit.requested_watts or 0)
+            is_higher = highest_watts > state.ours_watts
+            changed_watts = highest_watts if is_higher else limit.enforced_watts
+            if _is_unattributed(state, changed_watts):
+                finding = self._request_rewrite(state, limit.device, changed_watts, now)
+            elif is_higher:
+                finding = self._classify_higher(state, limit.device, highest_watts, now)
             else:
                 state.is_out_of_sight = False
                 state.is_released = False
@@ -232,7 +237,7 @@ class ExternalWriters:
         return state is not None and state.is_ceiling_out_of_band
 
     def is_contested(self, device: str) -> bool:
-        """Whether the device is contested and only lowered periodically."""
+        """Whether another program keeps raising the device's limit."""
         state = self._states.get(device)
         return state is not None and state.is_given_up
 
@@ -242,7 +247,7 @@ class ExternalWriters:
         return state.raised_watts if state is not None and state.is_given_up else 0
 
     def is_reduction_due(self, device: str) -> bool:
-        """Whether a contested device is due for its periodic reduction."""
+        """Whether a contested device has a raise that is not yet reverted."""
         state = self._states.get(device)
         return state is not None and state.is_given_up and state.is_to_lower
 
@@ -263,6 +268,7 @@ class ExternalWriters:
     ) -> Finding:
         """Request a rewrite. The flags clear only on success, so failures are retried."""
         state.quiet_until_seconds = now + self._settle_seconds
+        state.is_confirmed = False
         state.is_to_lower = True
         return LimitReset(device=device, written_watts=state.ours_watts, found_watts=found_watts)
 
@@ -273,19 +279,16 @@ class ExternalWriters:
         state.ceiling_watts = None
         state.disturbed_at_seconds = now
         state.raised_watts = max(state.raised_watts, found_watts)
-        if state.attempt_count >= CORRECTIONS_MAX and not state.is_given_up:
+        state.attempt_count += 1
+        state.is_confirmed = False
+        state.is_to_lower = True
+        # Do not count the same raise again while the correction settles.
+        state.quiet_until_seconds = now + self._settle_seconds
+        if state.attempt_count > CORRECTIONS_MAX and not state.is_given_up:
             state.is_given_up = True
             return LimitContested(
                 device=device, written_watts=state.ours_watts, found_watts=found_watts
             )
-        if state.is_given_up:
-            if now - state.lowered_seconds < CONTESTED_RETRY_SECONDS:
-                return None
-            state.is_to_lower = True
-        state.lowered_seconds = now
-        state.attempt_count += 1
-        # Do not count the same raise again while the correction settles.
-        state.quiet_until_seconds = now + self._settle_seconds
         return ExternallyRaised(
             device=device,
             watts=state.ours_watts,

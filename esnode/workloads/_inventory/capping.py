@@ -1,8 +1,9 @@
 """The one definition of a power-capped GPU, for `gpus`, `jobs`, `why` and `report`."""
 
 from esnode.power.capacity.demand import GpuSample
+from esnode.readings._clock_causes import is_power_throttled
 from esnode.readings._gpu_capabilities import LimitControl
-from esnode.readings.gpu import SW_POWER_CAP, GpuReading
+from esnode.readings.gpu import GpuReading
 
 
 def is_power_capped(gpu: GpuReading, full_watts: float | None = None) -> bool:
@@ -11,6 +12,6 @@ def is_power_capped(gpu: GpuReading, full_watts: float | None = None) -> bool:
     full_watts = full_watts or gpu.power_limit_default_watts or gpu.power_limit_max_watts
     if limit is None or full_watts is None or gpu.capabilities.limit is LimitControl.FIRMWARE:
         return False
-    if gpu.throttle_reasons is not None:
-        return limit < full_watts and SW_POWER_CAP in gpu.throttle_reasons
+    if (is_throttled := is_power_throttled(gpu)) is not None:
+        return limit < full_watts and is_throttled
     return gpu.power_watts is not None and GpuSample(gpu.power_watts, limit).is_capped(full_watts)

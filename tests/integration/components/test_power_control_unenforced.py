@@ -15,7 +15,6 @@ from esnode.power import controller as driver_module
 from esnode.power.controller import PowerController
 from esnode.power.dependencies import NodePowerSettings
 from esnode.power.plan import device_limits as devices_module
-from esnode.power.plan import external_writers as foreign_module
 from esnode.power.readiness import power_gate_of
 from esnode.power.report.status_rack import describe_power
 from esnode.power.view import power_status_of
@@ -165,7 +164,6 @@ async def test_externally_raised_gpu_is_unprotected_and_lowered_repeatedly(
     rack: Rack, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(devices_module, "SETTLE_SECONDS", 0.1)
-    monkeypatch.setattr(foreign_module, "CONTESTED_RETRY_SECONDS", 0.5)
     async with rack.first.running() as node:
         rack.sign(rack.genesis(150, node))
         await until(lambda: slot_of(node, "gpu-01").get("grade") == "A")

@@ -442,3 +442,12 @@ def test_refusal_ends_without_the_backoff_once_the_target_can_be_met() -> None:
     assert writes(actuator.set_target(500, 10.0)) == [500]
     actuator.handle_write_result(500, 10.1)
     assert not actuator.is_refusing
+
+
+def test_backoff_of_a_failed_raise_does_not_delay_a_reduction() -> None:
+    actuator = settled(500)
+    actuator.set_target(900, 10.0)
+    actuator.handle_write_result(500, 10.0)
+    assert writes(actuator.handle_poll(500, 10.1)) == []
+
+    assert writes(actuator.handle_poll(1000, 10.2)) == [900]

@@ -1,5 +1,3 @@
-from itertools import pairwise
-
 from esnode.power.plan.external_writers import (
     ExternallyLowered,
     ExternallyRaised,
@@ -123,7 +121,7 @@ def test_an_operator_can_lift_a_ceiling() -> None:
     assert foreign.ceiling_watts("a") is None
 
 
-def test_external_raise_is_reverted_three_times_then_given_up() -> None:
+def test_fourth_external_raise_is_an_alarm_and_later_ones_are_still_reverted() -> None:
     foreign = writers()
     findings = []
 
@@ -136,9 +134,10 @@ def test_external_raise_is_reverted_three_times_then_given_up() -> None:
         ExternallyRaised(device="a", watts=400, found_watts=700, attempt_count=2),
         ExternallyRaised(device="a", watts=400, found_watts=700, attempt_count=3),
         LimitContested(device="a", written_watts=400, found_watts=700),
+        ExternallyRaised(device="a", watts=400, found_watts=700, attempt_count=5),
     ]
     assert foreign.is_contested("a")
-    assert findings[-1].reason.endswith("the device is counted at 700 W and lowered every 60 s")
+    assert "find and stop it; the agent undoes each raise" in findings[3].reason
 
 
 def test_external_raise_counts_once_until_the_rewrite_settles() -> None:
@@ -188,21 +187,37 @@ def test_given_up_device_recovers_after_a_quiet_period() -> None:
     assert not foreign.is_contested("a")
 
 
-def test_given_up_device_is_lowered_once_a_minute_while_raised() -> None:
+def test_every_raise_of_a_contested_device_is_reverted_at_the_next_poll() -> None:
     foreign = writers()
     now = insist(foreign, 10.0)
+    foreign.record_write("a", 400, now)
 
-    lowered = []
-    for second in range(1, 601):
-        for finding in foreign.detect(found(700, 700), now + second):
-            assert isinstance(finding, ExternallyRaised)
-            lowered.append(second)
-            foreign.record_write("a", 400, now + second)
+    for second in range(15, 601, 15):
+        (finding,) = foreign.detect(found(700, 700), now + second)
+        assert isinstance(finding, ExternallyRaised)
+        assert foreign.is_reduction_due("a")
+        foreign.record_write("a", 400, now + second)
 
-    assert len(lowered) == 10
-    assert min(b - a for a, b in pairwise(lowered)) == 60
     assert foreign.is_contested("a")
     assert foreign.raised_watts("a") == 700
+
+
+def test_raise_counts_before_the_device_applies_it() -> None:
+    assert writers().detect(found(400, 700), 10.0) == (
+        ExternallyRaised(device="a", watts=400, found_watts=700, attempt_count=1),
+    )
+
+
+def test_raise_of_a_confirmed_write_counts_within_the_settle_time() -> None:
+    """Under a changing load, the agent's own writes can follow each other for minutes."""
+    foreign = writers()
+
+    assert foreign.detect(found(700, 700), 0.1) == ()  # the driver may not show the write yet
+    assert foreign.detect(found(400, 400), 0.2) == ()
+    assert foreign.detect(found(700, 400), 0.3) == ()  # an earlier write of ours, applied late
+    (finding,) = foreign.detect(found(700, 700), 0.5)
+    assert isinstance(finding, ExternallyRaised)
+    assert foreign.detect(found(700, 700), 0.7) == ()
 
 
 def test_higher_limit_after_a_read_gap_is_not_blamed_on_a_writer() -> None:

@@ -2,6 +2,7 @@
 
 import pytest
 
+from esnode.power.plan.arbiter import ClaimSource, LimitClaim
 from esnode.power.plan.device_limits import PowerDevices
 from esnode.power.plan.external_writers import ExternallyRaised, LimitContested
 from esnode.readings.limits import (
@@ -128,8 +129,13 @@ def test_repeatedly_raised_device_counts_at_its_observed_limit() -> None:
     machine.in_force["gpu0"] = 650
     machine.see(60.0)
     machine.write(61.0)
-    assert machine.in_force == {"gpu0": 650, "gpu1": 250}
+    assert machine.in_force == {"gpu0": 450, "gpu1": 250}  # the cap holds during the next raise
     assert machine.devices.in_force_watts == 1000
+    assert not machine.devices.is_held_above
+
+    machine.devices.cap_watts = 1500
+    machine.write(70.0)
+    assert machine.in_force == {"gpu0": 650, "gpu1": 700}  # no higher than it is counted
 
 
 def test_driver_reloads_do_not_count_as_external_writes() -> None:
@@ -154,21 +160,23 @@ def test_driver_reloads_do_not_count_as_external_writes() -> None:
     assert not any(one.is_given_up for one in machine.devices.views())
 
 
-def test_repeated_external_raises_are_counted_and_reverted_each_minute() -> None:
+def test_every_external_raise_is_reverted_by_the_next_write() -> None:
     machine = Machine()
     machine.devices.cap_watts = 1000
     machine.write(0.0)
-    low_seconds = 0
     for second in range(1, 301):
-        if second % 30 == 0:
+        if second % 15 == 0:
             machine.in_force = dict.fromkeys(machine.names, 700)
         machine.see(float(second))
+        assert machine.devices.in_force_watts == (1000 if second % 15 else 1500)
         machine.write(float(second))
-        low_seconds += second > 150 and sum(machine.in_force.values()) <= 900
+        assert machine.in_force == {"gpu0": 450, "gpu1": 450}
 
-    assert low_seconds >= 60
     assert machine.devices.is_held_above
-    assert machine.devices.in_force_watts == 1500
+    # These two decide whether the node says that it cannot set limits, or needs a higher floor.
+    assert machine.devices.is_any_settable
+    assert machine.devices.floor_parts["floor_watts"] == 500
+    assert {limit.watts for limit in machine.devices.restored_limits()} == {700}
 
     for second in range(301, 1000):  # whoever it was has stopped
         machine.see(float(second))
@@ -342,3 +350,15 @@ def test_plan_contains_limits_only_for_discovered_devices() -> None:
 
     assert {limit.device for limit in machine.devices.plan(2.0)} == {"gpu0", "gpu1"}
     assert all(isinstance(limit, Limit) for limit in machine.devices.plan(2.0))
+
+
+def test_every_external_raise_above_a_claim_is_reverted_without_a_cap() -> None:
+    machine = Machine()
+    claim = LimitClaim(source=ClaimSource.THERMAL, watts=300)
+    machine.devices.claim(ClaimSource.THERMAL, {"gpu0": claim})
+    machine.write(0.0)
+
+    for second in range(15, 121, 15):
+        machine.in_force["gpu0"] = 700
+        machine.see(float(second))
+        assert machine.write(float(second)) == {"gpu0": 300}
