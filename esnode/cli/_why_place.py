@@ -6,6 +6,7 @@ from typing import NamedTuple
 import click
 
 from cluster.base._members import RESPONDING_STATES
+from cluster.rack.domain_ids import is_rack_domain
 from esnode._fetch import fetch
 from esnode.cli.power.explain import _explanation
 from esnode.client import (
@@ -16,13 +17,15 @@ from esnode.client import (
 )
 from esnode.display._budget_advice import budget_advice
 from esnode.display._verdict import verdict_lines
-from esnode.display._watt_holders import watt_holders
+from esnode.display._watt_holders import binding_domain, watt_holders
 from esnode.display.alerts import alert_place, alert_text
 from esnode.inputs.names import fold_name
+from esnode.power._wiring.ids import is_circuit_domain
 from esnode.power.admin.errors import PowerCommandError
 from esnode.readings._routes.cluster import CLUSTER_STATUS
 from esnode.readings._routes.power import NODE_POWER
 from esnode.readings.schemas.cluster import ClusterStatus, MemberStatus
+from esnode.readings.schemas.power import NodePowerStatus
 from esnode.sdk._alerts import list_alerts
 
 _ALERTS_MAX = 10
@@ -70,7 +73,7 @@ def explain_place(ctx: click.Context, endpoint: AgentEndpoint, text: str) -> Pla
     )
     if node := next(capped_nodes, None):
         # A node's explanation names the holders already.
-        sentences += filter(None, [_advice(endpoint, node, with_holders=kind == "rack")])
+        sentences += filter(None, _advice(endpoint, node, with_holders=kind == "rack").split("\n"))
     problems = [
         f"{alert['severity']}: {alert_place(alert)}: {alert_text(alert).removesuffix('.')}. "
         + (alert["next_step"] or "")
@@ -120,7 +123,24 @@ def _advice(endpoint: AgentEndpoint, node: MemberStatus, *, with_holders: bool) 
     except (AgentRefused, AgentUnreachable):
         return ""
     holders = watt_holders(power) if with_holders else ""
-    return f"{holders} {budget_advice(power)}".strip()
+    return f"{holders} {budget_advice(power, _ways_out(endpoint, power))}".strip()
+
+
+def _ways_out(endpoint: AgentEndpoint, power: NodePowerStatus) -> list[str]:
+    """Say what a strict budget costs, if such a budget holds the node back."""
+    from esnode.sdk._forecast.predictions import present_strict_advice
+
+    domain = binding_domain(power)
+    if domain is not None and is_circuit_domain(domain["currency"]):
+        # A phase or bank takes its peak from its rack.
+        racks = (entry for entry in power["currencies"] if is_rack_domain(entry["currency"]))
+        domain = next(racks, None)
+    if domain is None or domain.get("peak_watts") or domain.get("limit"):
+        return []
+    try:
+        return present_strict_advice(endpoint, domain)
+    except (AgentRefused, AgentUnreachable):
+        return []
 
 
 def _read_cluster(endpoint: AgentEndpoint, name: str) -> ClusterStatus | None:

@@ -35,13 +35,24 @@ class _Reserve(NamedTuple):
 
     watts: int
     text: str
+    remedy: str = ""
+    """For the watts that fans and CPUs leave unused."""
 
 
-def budget_advice(power: NodePowerStatus) -> str:
+def budget_advice(power: NodePowerStatus, ways_out: Sequence[str] = ()) -> str:
     """Name the largest reserve in the budget that holds a node back; empty if that is unknown.
 
     `power` is the node's own power document, because only it says whether it is calibrated.
+    `ways_out` is the advice on a strict budget, which replaces the remedies for fans and CPUs.
     """
+    return "\n".join(
+        filter(
+            None, (_largest_reserve(power, has_ways_out=bool(ways_out)), *map(one_line, ways_out))
+        )
+    )
+
+
+def _largest_reserve(power: NodePowerStatus, *, has_ways_out: bool) -> str:
     domain = binding_domain(power)
     # There is no headroom under a temporary limit, or while the draw is unknown.
     if domain is None or not (headroom := domain.get("headroom")):
@@ -53,7 +64,9 @@ def budget_advice(power: NodePowerStatus) -> str:
     is_calibrated = power["cap"].get("is_calibrated")
     largest = max(_reserves(domain, headroom, power["node"], is_calibrated=is_calibrated))
     if largest.watts > NOTABLE_RATIO * domain["budget_watts"]:
-        return one_line(largest.text)
+        return one_line(
+            largest.text if has_ways_out else f"{largest.text} {largest.remedy}".strip()
+        )
     name = domain_argument(domain["currency"])
     if headroom["usable_watts"] > NOTABLE_RATIO * domain["budget_watts"]:
         return one_line(
@@ -128,7 +141,8 @@ def _reserves(
     yield _Reserve(
         watts,
         f"{watts:,} W of the budget are in the floors of nodes that draw less: "
-        f"{_names(below_floor)}. {remedy}",
+        f"{_names(below_floor)}.",
+        remedy,
     )
 
     over_demanding = [slot for slot in others if _undrawn_demand_watts(slot) > _SHORTFALL_WATTS]
@@ -168,7 +182,8 @@ def _reserve_of_busy_nodes(
         )
     return _Reserve(
         watts,
-        f"{watts:,} W of the budget are reserved for the fans and CPUs of busy nodes. {remedy}",
+        f"{watts:,} W of the budget are reserved for the fans and CPUs of busy nodes.",
+        remedy,
     )
 
 

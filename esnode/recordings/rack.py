@@ -23,7 +23,7 @@ from cluster.base.structs import dataclass, replace
 from esnode.inputs.errors import shortened_list
 from esnode.power.admin.proposal import LOWEST_LIMIT_RATIO
 from esnode.power.capacity._track import NodeTracks, RackDraw, rack_draw
-from esnode.power.capacity.demand import BUSY_RATIO, GpuSample, fit_meter, typical_meter
+from esnode.power.capacity.demand import BUSY_RATIO, GpuSample, _fit_settled_meter, typical_meter
 from esnode.power.capacity.model import GpuDemand, MeterLine, NodeDemand
 from esnode.power.capacity.sampling import choose_instants, nearest, resample
 from esnode.power.measure._reserve import default_reserve_watts
@@ -240,10 +240,10 @@ class RecordedRack:
                 for at, gpu_at in matches
                 if abs(gpu_at - at) <= reach_ms
             }
-        pairs = [(total, node.metered[at]) for at, total in totals.items()]
-        meter = fit_meter(*zip(*pairs, strict=True)) if pairs else None
+        pairs = {at: (total, node.metered[at]) for at, total in totals.items()}
+        meter = _fit_settled_meter(pairs, sum(self._highest_watts(node))) if pairs else None
         # A meter below its GPUs' draw measures something else, such as one of two supplies.
-        return meter if sum(metered - total for total, metered in pairs) > 0 else None
+        return meter if sum(metered - total for total, metered in pairs.values()) > 0 else None
 
     def _highest_watts(self, node: RecordedNode) -> list[int]:
         return [self._ranges[gpu.model].highest_watts for gpu in node.gpus.values()]

@@ -10,7 +10,7 @@ import traceback
 from pathlib import Path
 from statistics import fmean
 
-from esnode.drivers.simulated.machine import CLEAR
+from esnode.drivers.simulated.machine import CLEAR, LimitSet
 from simulations.life.hardware import Hardware
 from simulations.life.invariants import limit_watts, wall_watts
 from simulations.life.sandbox import patch
@@ -57,6 +57,29 @@ def lost_gpu(folder):
     assert 0.9 < rack.highest_minute_ratio(rack.site) <= 1
 
 
+def second_writer(folder):
+    """Every raise is undone within a poll and a write, and work still starts between raises."""
+    rack = BusyRack(folder, "one-pdu", 2, 20)
+    hardware = rack.victim.hardware
+    for _ in range(6):
+        raised_seconds = rack.life.now
+        for gpu in hardware.gpus:
+            hardware.apply(LimitSet(gpu=gpu.uuid, watts=600))
+        rack.wait(1.2)
+        assert max(gpu.limit_requested_watts for gpu in hardware.gpus) < 500
+        # A Slurm prolog waits a minute for the gate, and then drains the node.
+        rack.until(lambda: rack.is_open("n2"), seconds=12)
+        rack.wait(raised_seconds + 15 - rack.life.now)
+
+    assert grade(rack) == "C"
+    assert list(rack.unmet()) == ["limits_overridden"]
+    status = rack.run("n2", "power status").output
+    print(status)
+    assert "another program keeps raising" in status
+    assert "cannot set power limits" not in status
+    assert min(rack.limit("n1"), rack.limit("n2")) > 280
+
+
 def isolated_node_dies(folder):
     """A node that pauses while it is cut off must not raise the cap at which its peer counts it."""
     rack = BusyRack(folder, "one-pdu", 2)
@@ -88,7 +111,7 @@ def more_hardware(folder):
 
 def bank_raised_by_an_earlier_release(folder):
     """A lone node keeps its bank's full rating, although the signed peak is higher."""
-    patch("esnode.power._wiring.wanted:_tolerates_an_absent_agent", lambda *_: True)
+    patch("esnode.power._wiring.second_feed:_tolerates_an_absent_agent", lambda *_: True)
     rack = BusyRack(folder, "two-feeds", 2, 18)
     config = rack.life.config("bank:r01.a-4")
     assert config.peak_watts > config.fallback.peak_watts
@@ -103,7 +126,7 @@ def bank_raised_by_an_earlier_release(folder):
 
 def lost_feed_with_unwatched_bank(folder):
     """The rack's total fits one feed, but nobody holds the mean of a dead agent's banks."""
-    patch("esnode.power._wiring.wanted:_tolerates_an_absent_agent", lambda *_: True)
+    patch("esnode.power._wiring.second_feed:_tolerates_an_absent_agent", lambda *_: True)
     rack = BusyRack(folder, "two-feeds", 2)
     rack.load(0.0, "n1")
     rack.victim.kill()
@@ -157,6 +180,7 @@ def static_slot(folder):
 
 SCENARIOS = (
     lost_gpu,
+    second_writer,
     isolated_node_dies,
     more_hardware,
     bank_raised_by_an_earlier_release,

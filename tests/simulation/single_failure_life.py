@@ -136,7 +136,9 @@ def speed(gpu, watts=None):
 class BusyRack(CordedRacks):
     """Servers with eight busy H100s behind metered PDUs."""
 
-    def __init__(self, folder, wiring, count, amperes_per_node=AMPERES_PER_NODE, victim_gpus=GPUS):
+    def __init__(
+        self, folder, wiring, count, amperes_per_node=AMPERES_PER_NODE, victim_gpus=GPUS, gpus=GPUS
+    ):
         self.life = Cluster(SEED, folder, lambda line: print(line, file=sys.__stdout__, flush=True))
         self.sites = []
         self.life.on_join = self._watch
@@ -144,7 +146,7 @@ class BusyRack(CordedRacks):
         self.life._sensors = "realistic"
         names = [f"n{number}" for number in range(1, count + 1)]
         for name in names:
-            self.life._gpus_count = victim_gpus if name == VICTIM else GPUS
+            self.life._gpus_count = victim_gpus if name == VICTIM else gpus
             self.life.add(name, "r01")
         self.victim = self.life.servers[VICTIM]
         self.load(1.0, *names)

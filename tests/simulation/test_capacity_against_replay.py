@@ -7,7 +7,8 @@ from esnode.drivers.simulated.sensors import REALISTIC
 from simulations.replay.demand import evaluate
 from tests.benchmarks.capacity_scrapes import estimate
 from tests.benchmarks.forecast import predicted_scores, replayed_limits
-from tests.benchmarks.more_nodes import budget_for, make_trace, scores
+from tests.benchmarks.more_nodes import budget_for, make_trace
+from tests.benchmarks.scoring import scores
 
 NEIGHBOURS = {
     "pausing": lambda second: 690 if second % 35 < 10 else 120,

@@ -282,7 +282,7 @@ def caveats(document: RackCapacity) -> Iterator[str]:
     if worst := row.get("worst_job_speed_ratio"):
         yield f"The slowest job runs at {percent(worst)}. Short jobs and bursts can lose more."
     if outlook["method"] == "peak" and document["peak_watts"] is None:
-        yield "The breakers must be rated for the proposed peak."
+        yield "The breakers must be rated for the proposed peak. A contract may forbid it."
     for case in outlook.get("alternatives", ()):
         speed = percent(case["peak_speed_ratio"])
         if case["case"] == "unmetered" and outlook["method"] == "peak" and row["speed_ratio"]:

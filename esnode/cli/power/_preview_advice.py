@@ -1,16 +1,16 @@
 """What a preview adds to its table: the site's own limits, a peak, and compute-bound work."""
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from math import ceil
 
 from cluster.base.ids import NodeId
-from cluster.rack._feeds import BREAKER_RATIO
 from cluster.rack.ledger.commands import MILLION
 from esnode.cli.power.text import sentence_list
 from esnode.power.capacity._domain_part import Setting
 from esnode.power.capacity._forecast import Forecast, forecast, gain_over
 from esnode.power.capacity.rack import is_metered, node_slots
 from esnode.sdk._forecast.demand import NodeReading, known_demands
+from esnode.sdk._forecast.strict_budget import strict_advice
 
 _NOTABLE_RATIO = 0.03
 """Compute-bound work is mentioned if its slowdown exceeds the typical one by this much."""
@@ -33,14 +33,30 @@ def compute_bound_note(expected: Forecast) -> Iterator[str]:
         )
 
 
+def peak_advice(
+    name: str,
+    expected: Forecast,
+    readings: Mapping[NodeId, NodeReading],
+    rating_watts: int | None,
+    *,
+    is_in_force: bool,
+) -> Iterable[str]:
+    """Say what a strict budget costs, or else what a higher peak would gain."""
+    if expected.setting.peak_watts:
+        return breaker_note(expected, rating_watts)
+    return strict_advice(
+        name,
+        expected.setting,
+        readings,
+        rating_watts=rating_watts,
+        peak_step="add `--peak breaker`" if rating_watts else "add `--peak {watts}W`",
+        is_in_force=is_in_force,
+    )
+
+
 def breaker_note(expected: Forecast, rating_watts: int | None) -> Iterator[str]:
-    """Give the speed with the breaker's rating as the peak, or a usual one, if that is faster."""
+    """Give the speed with the breaker's rating as the peak, if that is faster."""
     setting = expected.setting
-    options = "`--peak breaker`"
-    if not rating_watts and not setting.peak_watts:
-        # The rating is unknown, so assume the usual one for this budget.
-        rating_watts = round(BREAKER_RATIO * setting.budget_watts)
-        options = f"`--breaker` and `--peak breaker`, if that is rated for {rating_watts:,} W"
     if not rating_watts or rating_watts <= (setting.peak_watts or setting.budget_watts):
         return
 
@@ -56,7 +72,7 @@ def breaker_note(expected: Forecast, rating_watts: int | None) -> Iterator[str]:
         if planned is not None and possible is not None and round(possible, 2) < round(planned, 2):
             effects.append(f"{possible:.0%} {load}")
     if effects:
-        yield f"With {options}, the slowdown would be {' and '.join(effects)}."
+        yield f"With `--peak breaker`, the slowdown would be {' and '.join(effects)}."
 
 
 def site_limit_warnings(

@@ -54,10 +54,19 @@ class SiteSlowdowns:
         self.readings: dict[NodeId, NodeReading] = {}
         """The caller fills this before it asks for a slowdown."""
 
+    def planned(self, domain_id: str) -> Setting | None:
+        """Return a domain's setting after the plan; None if it then has no budget."""
+        return self._after.get(domain_id)
+
+    def readings_of(self, layout: Layout) -> dict[NodeId, NodeReading]:
+        """Return the readings of a layout's nodes, as far as they were read."""
+        node_ids = _node_ids(layout) & self.readings.keys()
+        return {node_id: self.readings[node_id] for node_id in sorted(node_ids)}
+
     def of(self, layout: Layout) -> tuple[float | None, float | None]:
         """Return the slowdown of a layout's nodes before and after the plan; None if unknown."""
         node_ids = _node_ids(layout)
-        readings = {node_id: self.readings[node_id] for node_id in node_ids & self.readings.keys()}
+        readings = self.readings_of(layout)
         if not readings or blocks_work(layout, power_documents(readings)):
             return None, None
         before, after = self._predictions

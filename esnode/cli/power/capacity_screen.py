@@ -15,6 +15,7 @@ from esnode.cli.power.text import sentence_list, whole_watts
 from esnode.cli.shared.since import parse_since
 from esnode.cli.shared.text import UNKNOWN, fitted, labelled, table
 from esnode.display._bars import ratio_bars
+from esnode.power.capacity._outlook import SPEED_ERROR_POINTS
 from esnode.readings.schemas._capacity import CapacityRow, DrawPoint, Method, RackCapacity, speed_of
 
 if TYPE_CHECKING:
@@ -64,6 +65,7 @@ def render_capacity(document: RackCapacity) -> str:
         _lines(f"CAPACITY of {_subject(document)}"),
         _lines(*_second_feed_lines(document)),  # present only if asked for
         "\n".join(filter(None, (_lines(answer), chart, _lines(*advice)))),
+        _lines(*_strict_advice(document)),
         _lines(*verdict.what_was_read(document)),
         table(head, cells, right=range(len(head) - 1)),
         _lines(
@@ -97,6 +99,8 @@ def _render_summary(document: RackCapacity) -> str:
         _lines(f"CAPACITY of {_subject(document)}"),
         _lines(*_second_feed_lines(document)),
         "\n".join(filter(None, (_lines(answer), chart, _lines(*advice)))),
+        # A recommended peak is the way out already, and `--wide` has the other.
+        _lines(*([] if methods == ["best_fixed", "peak"] else _strict_advice(document))),
         _lines(
             *_fallback_lines(document),
             *verdict.caveats(document),
@@ -124,7 +128,7 @@ def capacity_page(document: RackCapacity) -> "Page":
         (name, round(100 * speed)) for name, speed in _present_speeds(document, _methods(document))
     ]
     page.add(_speed_heading(document), html._speed_bars(speeds))
-    page.add("What to do", html.paragraphs(advice))
+    page.add("What to do", html.paragraphs([*advice, *_strict_advice(document)]))
     # Notes that start with "! " are cautions, and go here. The others go under Assumptions.
     cautions = (f"Caution: {line[2:]}" for line in notes if line.startswith("! "))
     basis = (*verdict.what_was_read(document), *verdict.recorded_draw(document), *cautions)
@@ -205,6 +209,10 @@ def _answer_first(document: RackCapacity, *, with_steps: bool = True) -> list[st
     return lines or [""]
 
 
+def _strict_advice(document: RackCapacity) -> list[str]:
+    return document.get("strict_budget_advice", [])  # an earlier release saved none
+
+
 def _speed_chart(document: RackCapacity, methods: list[Method]) -> str:
     bars = [(name, speed, percent(speed)) for name, speed in _present_speeds(document, methods)]
     return f"{_speed_heading(document)}:\n{ratio_bars(bars)}" if bars else ""
@@ -219,7 +227,8 @@ def _present_speeds(document: RackCapacity, methods: list[Method]) -> list[tuple
 
 def _speed_heading(document: RackCapacity) -> str:
     count = document["outlook"]["rows"][0]["nodes"]
-    return f"Speed of {count:,} node{'' if count == 1 else 's'}, relative to no caps"
+    nodes = "1 node" if count == 1 else f"{count:,} nodes"
+    return f"Speed of {nodes}, relative to no caps (±{SPEED_ERROR_POINTS} points)"
 
 
 def _with_outlook(document: RackCapacity) -> RackCapacity:
@@ -278,6 +287,11 @@ def _second_feed_lines(document: RackCapacity) -> Iterator[str]:
         if row["form"] == "b":
             text += ". A lost feed can overload the other breaker for seconds"
         yield f"{text}."
+    if "second_feed" in document and "origin" in document:
+        yield (
+            "A recording shows no phases or banks. A node that is alone on one gains little from "
+            "brief overload."
+        )
 
 
 def _fallback_lines(document: RackCapacity) -> Iterator[str]:

@@ -6,8 +6,9 @@ slowdown of their present load before and after the plan.
 
 from typing import TYPE_CHECKING
 
+from esnode.cli.power._site_advice import budget_advice
 from esnode.cli.power._site_slowdowns import SiteSlowdowns
-from esnode.cli.shared.text import UNKNOWN, progress_line, table
+from esnode.cli.shared.text import UNKNOWN, fitted, progress_line, table
 from esnode.client import AgentEndpoint
 from esnode.display.cluster_text import cell_text
 from esnode.inputs.errors import shortened_list
@@ -75,6 +76,7 @@ def plan_document(
         "schema": "esnode.site_plan/1",
         "steps": list(map(step, plan.steps, plan.changes)),
         "warnings": [*plan.warnings, *preview_lines(unmet)],
+        "advice": budget_advice(plan, slowdowns),
     }
 
 
@@ -91,6 +93,7 @@ def render_plan(document: SitePlanDocument) -> str:
     is_predicted = any(step["slowdown_ratio"] is not None for step in steps)
     if is_predicted:
         lines.append("SLOWDOWN is predicted for the present load, under all planned budgets.")
+    lines += (fitted(line, indent=2) for line in document.get("advice", ()))
     if unreachable := sorted({name for step in steps for name in step["unreachable_nodes"]}):
         lines.append(
             f"! not reachable: {shortened_list(unreachable, _NAMES_MAX)}. The other nodes lower "

@@ -8,10 +8,11 @@ were set outside esnode. `rating_watts` is the full rating of the rack's breaker
 from collections.abc import Container, Mapping, Sequence
 
 from cluster.base.ids import NodeId
+from cluster.rack.domain_ids import domain_argument
 from cluster.rack.ledger._fallback import Fallback
 from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.ledger.layout import Layout
-from esnode.cli.power._preview_advice import breaker_note, compute_bound_note, site_limit_warnings
+from esnode.cli.power._preview_advice import compute_bound_note, peak_advice, site_limit_warnings
 from esnode.cli.power.text import sentence_list
 from esnode.cli.shared.text import UNKNOWN, table
 from esnode.client import AgentEndpoint
@@ -38,6 +39,7 @@ from esnode.sdk._forecast.slowdown import (
     read_slots,
     setting_of,
 )
+from esnode.sdk._forecast.strict_budget import excess_notice, may_exceed_budget
 from esnode.sdk._power.unmet import planned_conditions, preview_lines, slot_floors
 
 _PRESENT_LOAD = "present load"
@@ -65,7 +67,10 @@ def genesis_slowdown(
     """Describe the effect of a rack's first budget."""
     layout = Layout(margin_ppm=plan.genesis.margin_ppm, slots=plan.genesis.slots)
     after = Setting(layout, plan.genesis.budget_watts, peak_watts).with_fallback(fallback)
-    return _describe(socket, machines, None, after, rating_watts=rating_watts, is_brief=is_brief)
+    name = domain_argument(plan.genesis.domain_id)
+    return _describe(
+        socket, machines, None, after, rating_watts=rating_watts, name=name, is_brief=is_brief
+    )
 
 
 def budget_slowdown(
@@ -85,7 +90,14 @@ def budget_slowdown(
     low_slots = {slot.name for slot in needed_floors(config, machines)}
     noted = {slot.node_id for slot in config.slots if slot.name in low_slots}
     return _describe(
-        socket, machines, None if config.is_removed else before, after, config, rating_watts, noted
+        socket,
+        machines,
+        None if config.is_removed else before,
+        after,
+        config,
+        rating_watts,
+        noted,
+        name=domain_argument(config.domain_id),
     )
 
 
@@ -99,7 +111,7 @@ def change_slowdown(
         )
         for layout in (plan.before, plan.after)
     )
-    return _describe(socket, machines, before, after, has_peak_option=False)
+    return _describe(socket, machines, before, after)
 
 
 def _newcomer_warnings(socket: AgentEndpoint, machine: InventoryNode) -> list[str]:
@@ -189,20 +201,20 @@ def _describe(
     rating_watts: int | None = None,
     noted_floors: Container[NodeId | None] = (),
     *,
-    has_peak_option: bool = True,
+    name: str = "",
     is_brief: bool = False,
 ) -> str:
     """Read the nodes' demand, and describe the slowdown with its assumptions and warnings.
 
     `before` is None if the rack has no budget now. `noted_floors` are the nodes about whose low
-    floors the preview warns elsewhere. `has_peak_option` says whether the command accepts `--peak`.
+    floors the preview warns elsewhere. `name` is the rack, if the command accepts `--peak`.
     `is_brief` omits the chart and the explanations, but no warning.
     """
     if after.layout.portions.is_partial:
         # The advice below is about a rack's own watts and slots.
         after = in_node_watts(after)
         config = rating_watts = None
-        has_peak_option = False
+        name = ""
     readings = read_slots(socket, machines, after.layout)
     present_demands = known_demands(readings)
     floors = {
@@ -212,6 +224,8 @@ def _describe(
     }
     unmet = planned_conditions(floors, power_documents(readings))
     warnings = [f"! {line}" for line in preview_lines(unmet)]
+    if name and may_exceed_budget(after, readings):
+        warnings.insert(0, excess_notice(name, after, "omit --peak"))
     if any(condition.blocks_work for condition in unmet):
         explained = floor_lines(readings, config, only_oversized=config is not None)
         return "\n".join((_BLOCKED, *explained, *warnings))
@@ -237,8 +251,10 @@ def _describe(
     lines += compute_bound_note(expected)
     if not is_brief:
         lines.append(_FULL_LOAD_NOTE)
-    if has_peak_option:
-        lines += breaker_note(expected, rating_watts)
+    if name:
+        lines += peak_advice(
+            name, expected, readings, rating_watts, is_in_force=not is_first_budget
+        )
 
     # Name every assumption that the figures rest on.
     if capped := [reading.name for reading in readings.values() if reading.capped_ratio]:

@@ -13,12 +13,13 @@ from collections.abc import Collection
 from typing import NamedTuple
 
 from cluster.rack.ledger._fallback import Fallback
+from cluster.rack.ledger.layout import Layout
 from cluster.rack.units import PowerDomainId
 from esnode.inputs.errors import BadValue, shortened_list
 from esnode.power._wiring.electrical import survives_lost_pdu
 from esnode.power._wiring.model import Wiring
 from esnode.power._wiring.ratings import Rating, raised_rating
-from esnode.power.admin._fallback import read_fallback, read_feeds
+from esnode.power.admin._fallback import read_fallback, read_feeds, tolerance
 
 FEEDS_MAX = 3
 """More feeds leave too little reserve for the usual imbalance between them."""
@@ -32,6 +33,15 @@ class SecondFeed(NamedTuple):
     budget_watts: int
     limit_watts: int
     """What the caps may total."""
+
+    def circuit_of(
+        self, layout: Layout, total: Rating, rating: Rating, *, is_strict: bool
+    ) -> tuple[tuple[int, int | None], Fallback] | None:
+        """Like `circuit`. The circuit may overload only if its nodes tolerate an absent agent."""
+        raised = self.circuit(total, rating, is_strict=is_strict)
+        if raised is None or _tolerates_an_absent_agent(layout, *raised):
+            return raised
+        return self.circuit(total, rating, is_strict=is_strict, may_overload=False)
 
     def circuit(
         self, total: Rating, rating: Rating, *, is_strict: bool, may_overload: bool = True
@@ -53,6 +63,16 @@ class SecondFeed(NamedTuple):
             return None
         fallback = rating_fallback(rating, self.feeds)._replace(follows=self.domain_id)
         return (budget_watts, peak_watts), fallback
+
+
+def _tolerates_an_absent_agent(
+    layout: Layout, budget: tuple[int, int | None], fallback: Fallback
+) -> bool:
+    """Whether the other nodes of a circuit can restore its full rating for any one node."""
+    budget_watts, peak_watts = budget
+    # Without maxima: a signed peak outlasts the hardware, and a node too small to overload its
+    # circuit gains nothing from the raise.
+    return tolerance(fallback.peak_watts, peak_watts or budget_watts, layout, {}).absent_count > 0
 
 
 def second_feed_of(

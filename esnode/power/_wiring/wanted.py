@@ -26,7 +26,7 @@ from esnode.power._wiring.model import NODE_CIRCUITS_MAX, NODE_DOMAINS_MAX, Circ
 from esnode.power._wiring.ratings import Allowance, Rating, resolve_budget, within_rating
 from esnode.power._wiring.second_feed import SecondFeed
 from esnode.power._wiring.signed import outside_slots
-from esnode.power.admin._fallback import maxima_of, tolerance
+from esnode.power.admin._fallback import maxima_of
 from esnode.power.admin.errors import PowerCommandError
 from esnode.power.admin.genesis_file import MARGIN_PPM_DEFAULT
 from esnode.power.admin.inventory import InventoryNode
@@ -233,20 +233,16 @@ def _raised(
     """Let a circuit use the second feed if its rack or busway does, whose rating is `total`."""
     if planned.second_feed is None or rating is None or total is None:
         return wanted
-    raise_circuit = partial(planned.second_feed.circuit, total, rating, is_strict=planned.is_strict)
-    raised = raise_circuit(may_overload=True)
-    if raised is not None and not _tolerates_an_absent_agent(wanted, *raised):
-        raised = raise_circuit(may_overload=False)
+    raised = planned.second_feed.circuit_of(
+        _layout_of(wanted), total, rating, is_strict=planned.is_strict
+    )
     if raised is None:
         return wanted
     budget, fallback = raised
     return replace(wanted, budget=budget, fallback=fallback)
 
 
-def _tolerates_an_absent_agent(
-    wanted: WantedDomain, budget: tuple[int, int | None], fallback: Fallback
-) -> bool:
-    """Whether the other nodes of a circuit can restore its full rating for any one node."""
+def _layout_of(wanted: WantedDomain) -> Layout:
     slots = tuple(
         Slot(
             name=load.name,
@@ -257,8 +253,4 @@ def _tolerates_an_absent_agent(
         for load, portion in wanted.portions.items()
     )
     by_node = {load.node_id: portion for load, portion in wanted.portions.items() if load.node_id}
-    layout = Layout(margin_ppm=wanted.margin_ppm, slots=slots, portions=Portions(by_node=by_node))
-    budget_watts, peak_watts = budget
-    # Without maxima: a signed peak outlasts the hardware, and a node too small to overload its
-    # circuit gains nothing from the raise.
-    return tolerance(fallback.peak_watts, peak_watts or budget_watts, layout, {}).absent_count > 0
+    return Layout(margin_ppm=wanted.margin_ppm, slots=slots, portions=Portions(by_node=by_node))

@@ -23,15 +23,20 @@ from esnode.power.capacity._prediction_cache import PredictionCache
 from esnode.power.capacity.comparison import Comparison, Method, _count_until
 from esnode.power.capacity.model import NodeDemand, Prediction
 from esnode.power.capacity.rack import Demands, empty_slot_count
+from esnode.power.measure.uncapped_bound import EFFICIENCY
 
 GAIN_POINTS_MIN = 1
 """A smaller difference is within the model's error."""
+SPEED_ERROR_POINTS = 3
+"""How far a replay of recorded demand can be from its predicted speed, on the same speed curve."""
 GROWTH_SPEED_RATIO = 0.98
 """The mean speed at which added nodes are counted, in whole percent as the table shows it."""
 _PEAK_RATIOS = (1.05, 1.1, 1.15, 1.2, 1.25)
 """A North American breaker is rated for 1.25 times its continuous load."""
 _ENOUGH_RATIO = 0.003
 """A lower peak is proposed if it costs at most this much speed."""
+_CALIBRATION_MARGIN_RATIO = 0.05
+"""The default of `esnode power calibrate --margin`."""
 
 
 class Outlook(Comparison):
@@ -139,6 +144,9 @@ def unused_reserve_watts(node: NodeDemand) -> int:
     at_lowest = node.lowest_watts - base - slope * sum(gpu.lowest_watts for gpu in node.gpus)
     at_highest = node.highest_watts - base - slope * sum(gpu.highest_watts for gpu in node.gpus)
     unused = min(at_lowest, at_highest)
+    # A calibration adds a margin to the reserve that it measures.
+    gpus_watts = EFFICIENCY.wall_watts(sum(gpu.lowest_watts for gpu in node.gpus))
+    unused -= _CALIBRATION_MARGIN_RATIO * max(0.0, node.lowest_watts - gpus_watts - unused)
     return int(unused) if unused > 0.01 * node.highest_watts else 0
 
 

@@ -3,7 +3,9 @@
 The draw of a capped GPU is only a lower bound on its demand.
 """
 
-from collections.abc import Sequence
+from bisect import bisect_left
+from collections.abc import Mapping, Sequence
+from itertools import accumulate
 from statistics import fmean, linear_regression, pstdev
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -18,6 +20,8 @@ FOLLOWED_RATIO = 1 - RAISE_SECONDS / 5
 """The part of a step of 5 s for which a GPU's limit has followed a rise in demand."""
 _AT_LIMIT_RATIO = 0.97
 """A draw of this part of the limit counts as capped, even without a throttle flag."""
+_IDLE_RATIO = 0.193
+"""Draw below this part of a GPU's maximum limit does no work: 135 W on an H100."""
 _ASSUMPTION_WEIGHT = 3
 """How many uncapped samples the assumption counts as."""
 _RAMP_RATIO = 0.5
@@ -30,6 +34,10 @@ _BASE_WATTS_PER_GPU = 1450 / 8
 """The intercept of the same fit."""
 _SPREAD_RATIO_MIN = 0.1
 """The slope is fitted only if the GPUs' draw varies by more than this part of its mean."""
+_RAMP_MS = 150_000
+_RECENT_MS = 30_000
+_CHANGE_RATIO = 0.08
+"""A smaller change of the GPUs' draw, as a part of their maximum, hardly moves the fans."""
 
 
 class GpuSample(NamedTuple):
@@ -44,7 +52,9 @@ class GpuSample(NamedTuple):
     def is_capped(self, highest_watts: float) -> bool:
         """Whether the GPU would have drawn more at its maximum limit."""
         is_at_limit = self.draw_watts >= _AT_LIMIT_RATIO * self.limit_watts
-        return self.limit_watts < highest_watts and (self.is_throttled or is_at_limit)
+        # Some drivers set the flag on an idle GPU.
+        is_throttled = self.is_throttled and self.draw_watts > _IDLE_RATIO * highest_watts
+        return self.limit_watts < highest_watts and (is_throttled or is_at_limit)
 
 
 def estimate_demand(
@@ -93,3 +103,28 @@ def fit_meter(gpu_watts: Sequence[float], node_watts: Sequence[float]) -> "Meter
     if pstdev(gpu_watts) > _SPREAD_RATIO_MIN * fmean(gpu_watts):
         slope = min(_SLOPE_MAX, max(_SLOPE_MIN, linear_regression(gpu_watts, node_watts).slope))
     return MeterLine(fmean(node_watts) - slope * fmean(gpu_watts), slope)
+
+
+def _fit_settled_meter(
+    readings: Mapping[int, tuple[float, float]], highest_gpu_watts: float
+) -> "MeterLine":
+    """Fit the GPUs' and the node's draw, by time in milliseconds, without the fans' ramps.
+
+    For minutes after the load changes, the fans and the meter lag. After a job's start, the node
+    would then seem to need less than it does.
+    """
+    times = sorted(readings)
+    totals = list(accumulate((readings[time_ms][0] for time_ms in times), initial=0.0))
+
+    def is_ramp(index: int) -> bool:
+        """Whether the last half minute differs from the minutes before, or those are unknown."""
+        first = bisect_left(times, times[index] - _RAMP_MS)
+        middle = bisect_left(times, times[index] - _RECENT_MS)
+        if first == middle:
+            return True
+        earlier_watts = (totals[middle] - totals[first]) / (middle - first)
+        recent_watts = (totals[index + 1] - totals[middle]) / (index + 1 - middle)
+        return abs(recent_watts - earlier_watts) > _CHANGE_RATIO * highest_gpu_watts
+
+    settled = [readings[time_ms] for index, time_ms in enumerate(times) if not is_ramp(index)]
+    return fit_meter(*zip(*(settled or readings.values()), strict=True))

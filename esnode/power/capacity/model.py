@@ -30,12 +30,11 @@ from esnode.power.capacity._elementwise import at_least, at_most, maxima, minima
 from esnode.power.capacity._hold_rule import held_demand
 from esnode.power.capacity._thinned_steps import record_of
 from esnode.power.capacity._work_tally import WorkTally
+from esnode.power.capacity.demand import _IDLE_RATIO
 from esnode.readings._speed_curves import DEFAULT, LOAD_CURVES, MEASURED, Points
 from esnode.readings.interpolation import interpolate
 
 SPEED_CURVE = DEFAULT
-_IDLE_RATIO = 0.193
-"""Draw below this part of a GPU's maximum limit does no work: 135 W on an H100."""
 
 
 class DemandStep(NamedTuple):

@@ -11,8 +11,8 @@ from itertools import takewhile
 from typing import NamedTuple
 
 from esnode.power.capacity._hold_rule import RAISE_SECONDS
-from esnode.power.capacity.demand import GpuSample, estimate_demand
-from esnode.power.capacity.model import _IDLE_RATIO, DemandStep
+from esnode.power.capacity.demand import _IDLE_RATIO, GpuSample, estimate_demand
+from esnode.power.capacity.model import DemandStep
 from esnode.power.measure.demand._gpu_uses import GpuUse
 from esnode.power.measure.demand._hold import HOLD_SECONDS, START_SECONDS, DemandHold
 from esnode.readings._gpu_models import MODELS

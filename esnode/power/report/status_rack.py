@@ -190,6 +190,7 @@ def _carried(report: PeerPowerReport, portion: Portion) -> PeerPowerReport:
 def describe_domain(status: PowerStatus, domain_id: PowerDomainId) -> DomainStatus:
     """Return one power domain as JSON."""
     from esnode.power._wiring.coverage import circuit_coverage_text, coverage_text, reliance_text
+    from esnode.power._wiring.electrical import rack_rating
 
     config = status.domain_configs[domain_id]
     noun = domain_kind(domain_id)
@@ -279,6 +280,8 @@ def describe_domain(status: PowerStatus, domain_id: PowerDomainId) -> DomainStat
         unmet = _unmet_conditions(status, config)
         document["unmet_conditions"] = [condition.describe() for condition in unmet]
         document["coverage"] = coverage_text(status.wiring)
+        if rating := rack_rating(status.wiring.wiring):
+            document["rating_watts"] = rating.full_watts
         if reliance := reliance_text(status.wiring, config):
             document["relies_on"] = reliance
         if status.pdus:

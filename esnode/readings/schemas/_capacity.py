@@ -195,6 +195,8 @@ class RackCapacity(RackSizes):
     fit_speed_ratio: float
     outlook: CapacityOutlook
     fallback: FallbackCapacity | None
+    strict_budget_advice: NotRequired[list[str]]
+    """What a budget without a peak costs, and how to get that speed back."""
     second_feed: NotRequired[list[FeedFormCapacity]]
     """With `--second-feed`, or for a rack that uses its second feed."""
     recording: RecordedPeriod | None

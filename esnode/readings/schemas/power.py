@@ -228,6 +228,8 @@ class DomainStatus(TypedDict):
     nesting_support: NotRequired[dict[str, bool]]
     relies_on: NotRequired[str]
     """Of a rack that exceeds a breaker's rating while all feeds work: what protects it then."""
+    rating_watts: NotRequired[int]
+    """Of a rack whose breakers are recorded: the highest peak that they allow."""
     coverage: NotRequired[str]
     """The breakers that the budget protects. For a rack, that holds while no condition is unmet."""
     unmet_conditions: NotRequired[list[UnmetConditionStatus]]
@@ -289,3 +291,5 @@ class SitePlanDocument(TypedDict):
     schema: str
     steps: list[SiteStep]
     warnings: list[str]
+    advice: NotRequired[list[str]]
+    """What a strict budget costs, and that a peak lets the draw exceed a budget."""

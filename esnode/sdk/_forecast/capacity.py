@@ -8,7 +8,7 @@ rack can then count only on its *part* of that domain, which `DomainParts` estim
 a set of slots together with a budget and a peak.
 """
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import cache
 
 from cluster.base.ids import NodeId
@@ -46,6 +46,7 @@ from esnode.readings.schemas.cluster import ClusterStatus, DomainSummary
 from esnode.readings.schemas.power import DomainStatus
 from esnode.sdk._base.errors import InvalidRequest, Rejected, parsing_response
 from esnode.sdk._forecast.capacity_document import describe_capacity
+from esnode.sdk._forecast.capacity_feeds import RatedCircuit
 from esnode.sdk._forecast.demand import (
     NodeReading,
     known_demands,
@@ -166,6 +167,8 @@ def read_capacity(
         feeds=feeds,
         is_present=is_present,
         feed_rating=feed_rating,
+        circuits=parts.rated_circuits(rack, inner) if feed_rating else None,
+        present=domain,
     )
     recommendation = document["outlook"]["recommendation"]
     others = [name for name in _other_budgets(rack, domains) if name not in inner]
@@ -173,6 +176,7 @@ def read_capacity(
     # `note` is set if the rack was predicted at an assumed part of a domain's budget.
     if note:  # as a budget, the assumed part would be a cut, and gain nothing
         recommendation |= {"method": None, "gain": None, "command": None, "steps": []}
+        document["strict_budget_advice"] = []
     elif others and recommendation["steps"]:
         check = f"Check that the budgets of {shortened_list(others)} leave room for this set-up"
         recommendation["steps"].insert(0, f"{check}, with any peak: the gain assumes that they do.")
@@ -293,7 +297,7 @@ class DomainParts:
         self._endpoint = endpoint
         self._socket = socket
         self._period_ms = period_ms
-        self._setting = cache(self._read_setting)
+        self._status = cache(self._read_status)
         self._demands: dict[str, Demands] = {}
 
     def of_rack(
@@ -362,12 +366,28 @@ class DomainParts:
         demands = at_full_load(demands) if is_full else demands
         return rack_part(setting, whole, list(filter(None, others)), demands)
 
-    def _read_setting(self, name: str) -> Setting | None:
+    def rated_circuits(self, rack: str, inner: Iterable[str]) -> dict[str, RatedCircuit]:
+        """Return a rack's phases and banks. On a second feed, the rating is the fallback."""
+        circuits = {}
+        for name in inner:
+            if rack_tag_in(name) == rack_tag(rack) and (domain := self._status(name)):
+                fallback = domain.get("fallback")
+                rating = planned_rating(domain["budget_watts"], domain.get("peak_watts"))
+                if fallback:
+                    rating = planned_rating(fallback["watts"], fallback.get("peak_watts"))
+                circuits[name] = RatedCircuit(layout_of(domain), rating)
+        return circuits
+
+    def _setting(self, name: str) -> Setting | None:
+        domain = self._status(name)
+        return status_setting(domain) if domain else None
+
+    def _read_status(self, name: str) -> DomainStatus | None:
         try:
             domain, _ = read_domain(self._endpoint, name, is_own=False)
         except (AgentRefused, AgentUnreachable):
             return None
-        return status_setting(domain) if domain else None
+        return domain
 
 
 def status_setting(domain: DomainStatus) -> Setting:

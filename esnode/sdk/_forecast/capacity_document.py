@@ -55,9 +55,11 @@ from esnode.readings.schemas._capacity import (
     RackSizes,
     RecordedPeriod,
 )
+from esnode.readings.schemas.power import DomainStatus
 from esnode.runtime.times import utc_text
-from esnode.sdk._forecast.capacity_feeds import compare_forms
+from esnode.sdk._forecast.capacity_feeds import RatedCircuit, compare_forms
 from esnode.sdk._forecast.demand import NodeReading, known_demands
+from esnode.sdk._forecast.strict_budget import peak_command, strict_advice
 
 _ROWS_MAX = 17
 _DRAWS_MAX = 400
@@ -90,11 +92,14 @@ def describe_capacity(
     feeds: Sequence[str] = (),
     is_present: bool = False,
     feed_rating: Rating | None = None,
+    circuits: Mapping[str, RatedCircuit] | None = None,
+    present: DomainStatus | None = None,
 ) -> RackCapacity:
     """Predict each number of nodes, up to `added` more or the first that does not fit.
 
     `is_present` says that the rack has this budget, peak and fallback now. `feed_rating` is what
-    its breakers carry with a feed lost, and adds the forms of using all feeds.
+    its breakers carry with a feed lost, and adds the forms of using all feeds, in which its
+    `circuits` rise with it. `present` is the rack's status, if it has a budget now.
     """
     demands = {node_id: reading.demand for node_id, reading in readings.items() if reading.demand}
     instants_ms = max((reading.instants_ms for reading in readings.values()), key=len)
@@ -179,12 +184,24 @@ def describe_capacity(
             for time_ms, watts in spread(draws, _DRAWS_MAX)
         ],
     }
+    name = rack or "RACK"
+    rating_watts = present.get("rating_watts") if present else None
+    document["strict_budget_advice"] = strict_advice(
+        name,
+        Setting(layout, budget_watts, peak_watts, burst_peak_for(fallback_watts)),
+        readings,
+        rating_watts=rating_watts,
+        peak_step=peak_command(name, budget_watts, has_breaker=bool(rating_watts)),
+        is_in_force=present is not None,
+        cache=cache,
+    )
     if feed_rating is not None:
         document["second_feed"] = compare_forms(
             best.layout,
             feed_rating,
             best.demands,
             lambda count: on_progress(f"predicting {count} nodes"),
+            circuits or {},
         )
     return document
 
@@ -355,7 +372,8 @@ def _describe_outlook(
         steps.append(
             f"Run `{breaker_command}`, with the figures of the circuit. The prediction needs a "
             f"rating of {best.peak_watts:,} W or more; `--peak {best.peak_watts}W` in place of "
-            "those options sets exactly that."
+            "those options sets exactly that. First check that no contract or PDU alarm forbids "
+            f"seconds above {budget_watts:,} W."
         )
     elif not is_set:
         steps.append(f"Run `{command}`.")

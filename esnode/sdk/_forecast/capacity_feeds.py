@@ -1,33 +1,58 @@
 """Predicts how many nodes fit a rack with redundant feeds, and their speed when one is lost."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
+from types import MappingProxyType
+from typing import NamedTuple
 
+from cluster.base.ids import NodeId
+from cluster.base.structs import replace
 from cluster.rack.ledger.layout import Layout
+from cluster.rack.units import PowerDomainId
 from esnode.power._wiring.ratings import Rating, raised_rating
-from esnode.power.capacity._domain_part import NO_BURSTS, burst_peak_for
+from esnode.power._wiring.second_feed import SecondFeed
+from esnode.power.capacity._domain_part import NO_BURSTS, Setting, burst_peak_for
+from esnode.power.capacity._nested import budget_parts
 from esnode.power.capacity._outlook import Outlook
+from esnode.power.capacity.model import NodeDemand
 from esnode.power.capacity.rack import Demands, node_slots, spare_watts
 from esnode.readings.schemas._capacity import FeedForm, FeedFormCapacity, Method
 
 
+class RatedCircuit(NamedTuple):
+    """A phase or bank of the rack, and what it carries with a feed lost."""
+
+    layout: Layout
+    rating: Rating
+
+
 def compare_forms(
-    layout: Layout, rating: Rating, demands: Demands, on_predict: Callable[[int], None]
+    layout: Layout,
+    rating: Rating,
+    demands: Demands,
+    on_predict: Callable[[int], None],
+    circuits: Mapping[str, RatedCircuit] = MappingProxyType({}),
 ) -> list[FeedFormCapacity]:
     """Add nodes under each form while they keep their speed, and their floors fit one feed."""
-    one_feed = Outlook(layout, *rating, demands, on_predict)
-    feed_lost = Outlook(layout, *rating, demands, on_predict, burst_peak_watts=NO_BURSTS)
+    within_ratings = _under_circuits(demands, circuits, rating, None, is_strict=False)
+    one_feed = Outlook(layout, *rating, within_ratings, on_predict)
+    feed_lost = Outlook(layout, *rating, within_ratings, on_predict, burst_peak_watts=NO_BURSTS)
     raised = raised_rating(rating)
-    all_feeds = Outlook(
-        layout,
-        *raised,
-        demands,
-        on_predict,
-        burst_peak_watts=burst_peak_for(rating.continuous_watts),
-    )
+
+    def all_feeds(*, is_strict: bool) -> Outlook:
+        limit_watts = raised.continuous_watts if is_strict else raised.full_watts
+        second_feed = SecondFeed(PowerDomainId(""), (), raised.continuous_watts, limit_watts)
+        return Outlook(
+            layout,
+            *raised,
+            _under_circuits(demands, circuits, rating, second_feed, is_strict=is_strict),
+            on_predict,
+            burst_peak_watts=burst_peak_for(rating.continuous_watts),
+        )
+
     forms: list[tuple[FeedForm, Outlook, Method, Rating]] = [
         ("ordinary", one_feed, "peak", rating),
-        ("a", all_feeds, "strict", raised),
-        ("b", all_feeds, "peak", raised),
+        ("a", all_feeds(is_strict=True), "strict", raised),
+        ("b", all_feeds(is_strict=False), "peak", raised),
     ]
     rows: list[FeedFormCapacity] = []
     for form, outlook, method, (budget_watts, peak_watts) in forms:
@@ -47,6 +72,34 @@ def compare_forms(
             }
         )
     return rows
+
+
+def _under_circuits(
+    demands: Demands,
+    circuits: Mapping[str, RatedCircuit],
+    total: Rating,
+    second_feed: SecondFeed | None,
+    *,
+    is_strict: bool,
+) -> Demands:
+    """Give the circuits the budgets that `site apply` would sign for this use of the feeds."""
+    if not circuits:
+        return demands
+    settings = {}
+    for name, (layout, rating) in circuits.items():
+        settings[name] = Setting(layout, *rating)
+        if second_feed and (
+            raised := second_feed.circuit_of(layout, total, rating, is_strict=is_strict)
+        ):
+            budget, fallback = raised
+            settings[name] = Setting(layout, *budget).with_fallback(fallback)
+    parts = budget_parts(settings)
+
+    def bounded(node_id: NodeId, node: NodeDemand) -> NodeDemand:
+        others = (part for part in node.budget_parts if part.domain not in circuits)
+        return replace(node, budget_parts=(*others, *parts.get(node_id, ())))
+
+    return {node_id: bounded(node_id, node) for node_id, node in demands.items()}
 
 
 def _rounded(ratio: float | None) -> float | None:

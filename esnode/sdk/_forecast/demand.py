@@ -28,7 +28,7 @@ from esnode.power.capacity._track import (
     step_ms_for,
     window_count_for,
 )
-from esnode.power.capacity.demand import GpuSample, fit_meter
+from esnode.power.capacity.demand import GpuSample, _fit_settled_meter, fit_meter
 from esnode.power.capacity.model import GpuDemand, MeterLine, NodeDemand
 from esnode.power.capacity.record import (
     DRAW,
@@ -474,12 +474,12 @@ def _meter_line(node: _Node) -> MeterLine | None:
 
     # An estimate of a long period fits the recorded (GPU draw, node draw) pairs.
     gpus = node.recording.values()
-    pairs = [
-        (sum(samples[time_ms].draw_watts for samples in gpus), watts)
-        for time_ms, watts in sorted(node.metered.items())
+    pairs = {
+        time_ms: (sum(samples[time_ms].draw_watts for samples in gpus), watts)
+        for time_ms, watts in node.metered.items()
         if all(time_ms in samples for samples in gpus)
-    ] or [(gpu_watts, present_watts)]
-    return fit_meter(*zip(*pairs, strict=True))
+    } or {0: (gpu_watts, present_watts)}
+    return _fit_settled_meter(pairs, sum(gpu.status["maximum_watts"] for gpu in node.gpus))
 
 
 def _gpu_demand(

@@ -46,6 +46,9 @@ from esnode.sdk._forecast.demand import (
 )
 from esnode.sdk._forecast.present_work import WORK_SECONDS_MIN
 from esnode.sdk._forecast.restrictions import restriction_warnings
+from esnode.sdk._forecast.strict_budget import peak_command, strict_advice
+
+_ADVISED_NODES_MAX = 64
 
 
 def predict_observed_racks(
@@ -127,6 +130,24 @@ def predict_present(
             "assumed_nodes": _assumed_nodes(domain, layout, expected.demands),
         },
     }
+
+
+def present_strict_advice(socket: AgentEndpoint, domain: DomainStatus) -> list[str]:
+    """Return what a domain's strict budget costs, and its ways out for the present load."""
+    setting = status_setting(domain)
+    machines = _members(setting.layout, read_machines(fetch(socket, CLUSTER_STATUS)))
+    # Each node takes a request, so the first nodes of a large domain stand for the others.
+    readings = read_present_load(socket, socket, machines[:_ADVISED_NODES_MAX])
+    name = domain_argument(domain["currency"])
+    rating_watts = domain.get("rating_watts")
+    return strict_advice(
+        name,
+        setting,
+        readings,
+        rating_watts=rating_watts,
+        peak_step=peak_command(name, setting.budget_watts, has_breaker=bool(rating_watts)),
+        is_in_force=True,
+    )
 
 
 def predict_period(

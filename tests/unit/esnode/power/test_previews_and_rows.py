@@ -176,16 +176,6 @@ def test_breaker_is_advised_as_a_busy_racks_peak_only_with_meters():
     assert not list(breaker_note(forecast(setting, {OWN: node(500)}), 1560))
 
 
-def test_strict_preview_without_a_breaker_says_what_one_would_gain():
-    demands = {OWN: replace(node(500), meter=METER)}
-
-    (note,) = breaker_note(forecast(Setting(layout(OWN), 1250), demands), None)
-
-    assert note.startswith("With `--breaker` and `--peak breaker`, if that is rated for 1,562 W")
-    assert not list(breaker_note(forecast(Setting(layout(OWN), 1250, 1300), demands), None))
-    assert not list(breaker_note(forecast(Setting(layout(OWN), 2500), demands), None))
-
-
 def test_peak_without_a_meter_gains_nothing_at_full_load():
     demands = {OWN: node(700), OTHER: node(700)}
     strict, peaked = (Setting(layout(*demands), 2500, peak) for peak in (None, 3100))

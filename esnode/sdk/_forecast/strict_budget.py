@@ -1,0 +1,222 @@
+"""What a strict budget costs, and the two ways to get that speed back.
+
+A *strict* budget has no peak. It bounds the sum of the caps, and each cap sets aside the node's
+*reserve*: the most that its fans and CPUs could draw. A *calibration* replaces the default reserve
+by a measured one, and the budget stays strict. A *peak* lets the GPUs use whatever the reserve
+leaves, at the price of seconds above the budget. So no peak is as safe as a strict budget, and the
+advice always states its conditions.
+
+`power capacity`, the previews of `budget set` and `site plan`, and `why` all print this advice.
+"""
+
+import shlex
+from collections.abc import Iterable, Mapping
+from math import ceil, floor, inf
+from typing import NamedTuple
+
+from cluster.base.ids import NodeId
+from cluster.rack._feeds import BREAKER_RATIO
+from esnode.power.capacity._domain_part import Setting
+from esnode.power.capacity._forecast import Forecast, forecast, gain_over
+from esnode.power.capacity._outlook import calibrated
+from esnode.power.capacity._prediction_cache import PredictionCache
+from esnode.power.capacity.model import _work_watts
+from esnode.power.capacity.rack import Demands, is_metered, node_slots, thinned
+from esnode.sdk._forecast.demand import NodeReading, known_demands
+
+NOTABLE_RATIO = 0.02
+"""A strict budget that slows a fully busy rack by less than this gets no advice."""
+_WORK_SECONDS_MIN = 120
+"""Fans and meters follow a load late, so a shorter record of work supports no gain."""
+_ERROR_POINTS = 2.0
+"""What a gain's range allows for the forecast's own error, beside the spread of the curves."""
+_LEAST_RECOVERED_RATIO = 0.5
+"""A calibration's load can heat a node more than the recorded work did, and so free fewer watts."""
+
+
+class StatedGain(NamedTuple):
+    """A gain for the recorded load and its range, in whole points."""
+
+    points: int
+    low_points: int
+    high_points: int
+
+    def __str__(self) -> str:
+        plural = "" if self.points == 1 else "s"
+        return (
+            f"The recorded load would gain about {self.points} point{plural} of speed "
+            f"({self.low_points} to {self.high_points})."
+        )
+
+
+class StrictCost(NamedTuple):
+    """The figures of the advice. A gain is None if no readings support one."""
+
+    full_load_slowdown_ratio: float
+    has_work: bool
+    """Whether enough work is recorded to state a gain."""
+    can_calibrate: bool
+    calibration_gain: StatedGain | None
+    peak_watts: int | None
+    """None if the breakers leave no room for a peak."""
+    peak_gain: StatedGain | None
+
+
+def strict_cost(
+    setting: Setting,
+    readings: Mapping[NodeId, NodeReading],
+    rating_watts: int | None = None,
+    cache: PredictionCache | None = None,
+) -> StrictCost | None:
+    """Return None for a budget that has a peak, or that costs next to nothing.
+
+    Without the breakers' full rating, the peak is the usual 1.25 times the budget.
+    """
+    if setting.peak_watts:
+        return None
+    demands = thinned(known_demands(readings))
+    strict = forecast(setting, demands, cache=cache)
+    slowdown_ratio = strict.at_full_load().slowdown_ratio() or 0.0
+    if slowdown_ratio < NOTABLE_RATIO:
+        return None
+    has_work = _work_seconds(demands) >= _WORK_SECONDS_MIN
+
+    uncalibrated = {key: demands[key] for key in demands if not readings[key].is_calibrated}
+    calibration_gain = None
+    if has_work and uncalibrated and all(_has_node_meter(readings[key]) for key in uncalibrated):
+        layout, nodes = calibrated(setting.layout, demands, uncalibrated)
+        after = forecast(setting._replace(layout=layout), nodes, cache=cache)
+        calibration_gain = _stated_gain(after, strict, _LEAST_RECOVERED_RATIO)
+
+    peak_watts = rating_watts or round(BREAKER_RATIO * setting.budget_watts)
+    # Beside a fallback, a peak would rely on the agents' reaction to a lost feed.
+    has_room = peak_watts > setting.budget_watts and setting.burst_peak_watts == inf
+    peak_gain = None
+    if has_work and has_room:
+        after = forecast(setting._replace(peak_watts=peak_watts), demands, cache=cache)
+        peak_gain = _stated_gain(after, strict)
+    return StrictCost(
+        full_load_slowdown_ratio=slowdown_ratio,
+        has_work=has_work,
+        can_calibrate=bool(uncalibrated),
+        calibration_gain=calibration_gain,
+        peak_watts=peak_watts if has_room else None,
+        peak_gain=peak_gain,
+    )
+
+
+def strict_advice(
+    name: str,
+    setting: Setting,
+    readings: Mapping[NodeId, NodeReading],
+    *,
+    rating_watts: int | None = None,
+    peak_step: str,
+    is_in_force: bool,
+    cache: PredictionCache | None = None,
+) -> list[str]:
+    """Return the cost of a strict budget and its ways out, a line each; empty if there is no cost.
+
+    `peak_step` tells the reader how to set a peak, and may contain `{watts}`. `is_in_force` says
+    that the rack is capped now.
+    """
+    cost = strict_cost(setting, readings, rating_watts, cache)
+    if cost is None:
+        return []
+    lines = [
+        f"The budget of {name} is strict, so it sets aside the most that fans and CPUs could draw. "
+        f"With all GPUs busy, work runs {cost.full_load_slowdown_ratio:.0%} slower."
+    ]
+    if cost.can_calibrate:
+        step = _calibration_step(setting, readings.values(), is_in_force=is_in_force)
+        lines.append(
+            f"- Calibrate, and the budget stays strict. {step} {cost.calibration_gain or ''}"
+        )
+    if cost.peak_watts:
+        lines.append(
+            f"- Allow a peak, if the breakers are rated for {cost.peak_watts:,} W and no contract "
+            f"or PDU alarm forbids seconds above {setting.budget_watts:,} W: "
+            f"{peak_step.replace('{watts}', str(cost.peak_watts))}."
+        )
+        if not is_metered(known_demands(readings)):
+            lines[-1] += " A fully busy rack gains only with a power meter."
+        lines[-1] += f" {cost.peak_gain or ''}"
+    if len(lines) > 1 and not cost.has_work:
+        lines.append(
+            f"To see the gain, run `esnode power capacity {shlex.quote(name)} --budget "
+            f"{setting.budget_watts}W` once the usual work has run for a few minutes."
+        )
+    return [line.rstrip() for line in lines]
+
+
+def peak_command(name: str, budget_watts: int, *, has_breaker: bool) -> str:
+    """Return the `peak_step` for a budget that is set by the command."""
+    peak = "breaker" if has_breaker else "{watts}W"
+    return f"run `esnode power budget set {shlex.quote(name)} {budget_watts}W --peak {peak}`"
+
+
+def excess_notice(name: str, setting: Setting, strict_step: str) -> str:
+    """Say that a peak lets the draw exceed the stated watts."""
+    return (
+        f"With the peak, {name} will draw more than {setting.budget_watts:,} W for seconds at a "
+        f"time. If a contract or a PDU's alarm allows no excess, {strict_step}."
+    )
+
+
+def may_exceed_budget(setting: Setting, readings: Mapping[NodeId, NodeReading]) -> bool:
+    """Whether a budget has a peak, and its loads could draw more than the budget or are unknown."""
+    if not setting.peak_watts:
+        return False
+    watts: float = setting.layout.charged_watts
+    for slot in node_slots(setting.layout):
+        reading = readings.get(slot.node_id) if slot.node_id else None
+        watts += reading.demand.highest_watts if reading and reading.demand else inf
+        watts -= slot.floor_watts
+    return watts > setting.budget_watts
+
+
+def _calibration_step(
+    setting: Setting, readings: Iterable[NodeReading], *, is_in_force: bool
+) -> str:
+    """A calibration lowers the reserve only on a node with a meter, and without a cap."""
+    nodes = [reading for reading in readings if reading.demand and not reading.is_calibrated]
+    if not any(_has_node_meter(node) or node.is_meter_assumed for node in nodes):
+        return (
+            "That needs a node meter. Without one, add up the ratings of a node's other parts, and "
+            "set the total as `power_rest_watts`."
+        )
+    when = "before you set the budget"
+    if is_in_force:
+        demands = [node.demand for node in nodes if node.demand]
+        needed_watts = max(demand.highest_watts - demand.floor_watts for demand in demands)
+        fits = needed_watts <= setting.layout.spare_watts(setting.budget_watts)
+        when = "while the other nodes are idle" if fits else "outside this budget, which caps it"
+    return (
+        "Run `esnode power calibrate --apply -- LOAD_COMMAND` on a drained node of each kind "
+        f"{when}, give the printed settings to the others, and restart the agents."
+    )
+
+
+def _has_node_meter(reading: NodeReading) -> bool:
+    has_meter = reading.demand is not None and reading.demand.meter is not None
+    return has_meter and not (reading.is_meter_assumed or reading.follows_rack_meter)
+
+
+def _work_seconds(demands: Demands) -> float:
+    """Return the longest time for which any GPU's work is recorded."""
+    gpus = (gpu for node in demands.values() for gpu in node.gpus)
+    return max(
+        (sum(step.seconds for step in gpu.steps if _work_watts(gpu, step)) for gpu in gpus),
+        default=0.0,
+    )
+
+
+def _stated_gain(after: Forecast, before: Forecast, least_ratio: float = 1.0) -> StatedGain | None:
+    gain = gain_over(after.planned, before.planned)
+    if gain is None:
+        return None
+    return StatedGain(
+        points=round(gain.points),
+        low_points=floor(least_ratio * min(gain.by_curve) - _ERROR_POINTS),
+        high_points=ceil(max(gain.by_curve) + _ERROR_POINTS),
+    )

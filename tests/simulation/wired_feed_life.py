@@ -1,0 +1,78 @@
+"""The second feed's gain in a rack with banks: whole agents and real commands, in virtual time.
+
+Run as a program, because the sandbox cannot be undone:
+`python -m tests.simulation.wired_feed_life NODES GPUS AMPERES`. The last line is the result.
+"""
+
+import json
+import os
+import sys
+import tempfile
+import traceback
+from pathlib import Path
+from statistics import fmean
+
+from cluster.base.structs import replace
+from esnode.drivers.simulated.physics import operate
+from esnode.readings._speed_curves import DEFAULT
+from esnode.readings.interpolation import interpolate
+from simulations.life.hardware import MODEL
+from tests.simulation.single_failure_life import BusyRack, site_lines
+
+_SETTLE_SECONDS = 45
+_MEASURED_SECONDS = 60
+
+
+def mean_speed(rack):
+    """Return the GPUs' speed on the forecast's curve, so that only their limits are compared."""
+    speeds = []
+    for _ in range(_MEASURED_SECONDS):
+        rack.wait(1)
+        for _, gpu in rack.working_gpus():
+            uncapped = replace(gpu, limit_in_force_watts=MODEL.limit_max_watts)
+            demand_watts = operate(uncapped, 25.0).draw_watts
+            speeds.append(interpolate(DEFAULT, min(1.0, gpu.limit_in_force_watts / demand_watts)))
+    return fmean(speeds)
+
+
+def measure(folder, count, gpus, amperes):
+    """Return each form's measured speed, and the speed that the ordinary rack predicted for it."""
+    rack = BusyRack(folder, "a-and-b", count, amperes // count, victim_gpus=gpus, gpus=gpus)
+    measured = {"ordinary": mean_speed(rack)}
+    forms = rack.run("n1", "power capacity r01 --second-feed --json").document["second_feed"]
+    for form in forms[1:]:
+        peak = form["peak_watts"] or '"none"'
+        rack.write(
+            *site_lines("a-and-b", f"n[1-{count}]", amperes),
+            'feeds = ["pdu-a", "pdu-b"]',
+            f"budget = {form['budget_watts']}",
+            f"peak = {peak}",
+        )
+        rack.apply()
+        rack.wait(_SETTLE_SECONDS)
+        measured[form["form"]] = mean_speed(rack)
+    return {
+        form["form"]: {
+            "measured": measured[form["form"]],
+            "predicted": form["speed_ratio"],
+            "predicted_nodes": form["nodes"],
+        }
+        for form in forms
+    }
+
+
+def main(*arguments):
+    with tempfile.TemporaryDirectory() as folder:
+        os.chdir(folder)
+        Path("esnode.toml").touch()
+        try:
+            result = measure(Path(folder), *map(int, arguments))
+        except Exception:
+            traceback.print_exc(file=sys.__stderr__)
+            return 1
+    print(json.dumps(result), file=sys.__stdout__, flush=True)
+    return 0
+
+
+if __name__ == "__main__":
+    os._exit(main(*sys.argv[1:]))
