@@ -182,6 +182,8 @@ class TraceNode(CappingNode):
     _meter_history = MeterHistory()
     _left_cap_watts: int | None = None
     serving_reserve: Reserve = AUTO
+    _rest_watts: int | None = None
+    """The node's `power_rest_watts`."""
     exchange_state: Callable[[NodeState], RackSample | None] | None = None
     """In a rack with a meter: gossips this node's state, and returns its view of the rack."""
 
@@ -219,7 +221,7 @@ class TraceNode(CappingNode):
         """Do nothing: snapshots carry the meter."""
 
     def _make_writer(self) -> VirtualWriter:
-        devices = PowerDevices(settle_seconds=SETTLE_SECONDS, rest_watts=None)
+        devices = PowerDevices(settle_seconds=SETTLE_SECONDS, rest_watts=self._rest_watts)
         return VirtualWriter(self.gpus, devices, self._chance, lambda: self.now)
 
     def _start_controllers(self, link: CapLink) -> None:

@@ -61,7 +61,9 @@ class TraceRack:
         seed: int = 1,
         sensors: Sensors = IDEAL,
         loading_seconds: float = LOADING_SECONDS,
+        rest_watts: int | None = None,
     ) -> None:
+        """`rest_watts` is every node's `power_rest_watts`, as a calibration would set it."""
         self.world = World(seed)
         self._trace = trace
         self._columns = trace.nodes
@@ -77,9 +79,10 @@ class TraceRack:
         gpus = len(trace.columns) // len(self._columns)
         slots = {f"u{index:02}": node_id for index, node_id in enumerate(public_keys)}
         self._racks: dict[NodeId, str] = {}
-        self.operator = operator = self._make_operator(
-            budget_watts, slots, round_up(node_watts(gpus, H100.limit_min_watts))
-        )
+        floor_watts = node_watts(gpus, H100.limit_min_watts)
+        if rest_watts is not None:
+            floor_watts = EFFICIENCY.wall_watts(rest_watts + gpus * H100.limit_min_watts)
+        self.operator = operator = self._make_operator(budget_watts, slots, round_up(floor_watts))
         if peak_watts is not None:
             operator.set_budget(budget_watts, peak_watts=peak_watts)
         self.nodes: dict[NodeId, TraceNode] = {}
@@ -103,6 +106,7 @@ class TraceRack:
             )
             node.gpus = self._make_gpus(name, sensors, self.world.chance(f"sensors {slot}"))
             node.gang = self._gang(name)
+            node._rest_watts = rest_watts
             node.racks = self._racks
             node.peers = partial(
                 list, [node_id for node_id in public_keys if node_id != node.node_id]

@@ -17,7 +17,8 @@ from esnode.drivers.simulated.demand_traces import write_demand_trace
 from esnode.drivers.simulated.physics import chassis_power_watts, operate
 from esnode.power.capacity.model import MeterLine
 from tests.benchmarks.fixed_limits import best_fixed_limit
-from tests.benchmarks.more_nodes import make_trace, name_of, scores
+from tests.benchmarks.more_nodes import make_trace, name_of
+from tests.benchmarks.scoring import scores
 from tests.benchmarks.single_failures_real import breaker_ratios, draws_of, machines_between
 from tests.simulation.cords_life import CONTINUOUS_RATIO
 from tests.simulation.single_failure_life import VOLTS, physical_site, site_lines

@@ -19,7 +19,8 @@ from simulations.power.runs import PEAK_RATIO
 from simulations.power.trace_rack import TraceRack
 from tests.benchmarks.capacity import recorded_demand
 from tests.benchmarks.fixed_limits import layout_of
-from tests.benchmarks.more_nodes import budget_for, is_generated, make_trace, name_of, scores
+from tests.benchmarks.more_nodes import budget_for, is_generated, make_trace, name_of
+from tests.benchmarks.scoring import scores
 
 SENSORS = parse_sensors("realistic,gpu-mean=1,flicker=0.1")
 DEFAULT_CASES = ("day:138", "day:150", "short:145", "pauses:145", "idle:145")

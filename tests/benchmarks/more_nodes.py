@@ -13,7 +13,6 @@ import argparse
 import re
 import sys
 from bisect import bisect_left
-from collections import Counter
 from itertools import repeat
 from math import sqrt
 from pathlib import Path
@@ -23,7 +22,6 @@ from cluster.base.structs import replace
 from cluster.rack.units import PowerDomainId
 from esnode.drivers.simulated.demand_traces import read_demand_trace
 from esnode.drivers.simulated.sensors import REALISTIC
-from esnode.power.capacity._work_tally import WorkTally
 from esnode.readings._speed_curves import DEFAULT
 from simulations.driver import run_all
 from simulations.power.runs import PEAK_RATIO
@@ -34,6 +32,7 @@ from simulations.replay._generated_demand import JOB_COUNTS, LEVEL_SECONDS, gene
 from simulations.replay.site_file import SiteLayout
 from tests.benchmarks import bursts, short_jobs
 from tests.benchmarks.fixed_limits import best_fixed_limit, fixed_limit_budget
+from tests.benchmarks.scoring import IDLE_WATTS, scores, slowdown_percent, tally_work
 
 SLOWDOWN_POINTS = 2.0
 TOLERANCE_POINTS = 0.1
@@ -43,42 +42,10 @@ ROW_JOBS, ROW_RACKS, RACK_NODES = 64, 4, 4
 GENERATED_SECONDS = 1200
 RACK_RATIO = 1.25
 """A rack of the row may draw this many times its equal part."""
-UNUSED_WATTS_MAX, IDLE_WATTS = 77, 135
 LOSS_POINTS = 1.0
 """A job loses if it is this much slower than with the best fixed limit."""
 DIP_SECONDS = 15
 WAVE = re.compile(r"wave-(\d+)-(\d+)-([1-9]\d*)")
-
-
-def scores(trace, limits):
-    """Return the slowdown in percent: of all work, in the busiest period, and of the worst job."""
-    tally = tally_work(trace, limits)
-    ratios = tally.speed_ratio(DEFAULT), tally.busiest_speed_ratio, tally.worst_job_speed_ratio
-    return [slowdown_percent(ratio) for ratio in ratios]
-
-
-def slowdown_percent(speed_ratio):
-    return max(0.0, 100 * (1 - speed_ratio))
-
-
-def tally_work(trace, limits):
-    tally = WorkTally(DEFAULT)
-    gpus_of = {}
-    for number, column in enumerate(trace.columns):
-        gpus_of.setdefault(column.job, []).append(number)
-    # GPUs that have been unused run a new job afterwards.
-    unused_count = Counter()
-    for at, wanted, limit in zip(trace.seconds, trace.rows, limits, strict=False):
-        jobs = {}
-        for name, gpus in gpus_of.items():
-            unused_count[name] += wanted[gpus[0]] <= UNUSED_WATTS_MAX
-            if work := sum(max(0, wanted[gpu] - IDLE_WATTS) for gpu in gpus):
-                served = min(1, *(limit[gpu] / wanted[gpu] for gpu in gpus))
-                jobs[f"{name} {unused_count[name]}"] = work, served
-        if at >= demand_score.WARM_UP_SECONDS:
-            tally.add(jobs)
-            tally.end_step()
-    return tally
 
 
 def budget_for(trace, nodes):
@@ -224,7 +191,7 @@ def compare(case):
     fixed_watts = best_fixed_limit(trace, budget)
     ours = tally_work(trace, limits)
     fixed = tally_work(trace, repeat([fixed_watts] * len(trace.columns)))
-    speeds = ours.job_speed_ratios
+    speeds, fixed_speeds = ours.whole_job_speed_ratios, fixed.whole_job_speed_ratios
     return Comparison(
         demand=name_of(kind),
         nodes=nodes,
@@ -232,11 +199,9 @@ def compare(case):
         fixed_watts=fixed_watts,
         mean=slowdown_percent(ours.speed_ratio(DEFAULT)),
         fixed_mean=slowdown_percent(fixed.speed_ratio(DEFAULT)),
-        worst=slowdown_percent(ours.worst_job_speed_ratio),
-        fixed_worst=slowdown_percent(fixed.worst_job_speed_ratio),
-        behind_points=[
-            100 * (speed - speeds[job]) for job, speed in fixed.job_speed_ratios.items()
-        ],
+        worst=slowdown_percent(min(speeds.values())),
+        fixed_worst=slowdown_percent(min(fixed_speeds.values())),
+        behind_points=[100 * (speed - speeds[job]) for job, speed in fixed_speeds.items()],
         highest_minute_ratio=result["highest_minute_ratio"],
         dip_points=dip_points(trace, limits, budget) if WAVE.fullmatch(kind) else None,
     )

@@ -21,7 +21,8 @@ from simulations.power.trace_node import inlet_watts
 from simulations.power.trace_rack import TraceRack
 from simulations.replay._generated_demand import generate_demand
 from tests.benchmarks.fixed_limits import best_fixed_limit
-from tests.benchmarks.more_nodes import USABLE_RATIO, scores
+from tests.benchmarks.more_nodes import USABLE_RATIO
+from tests.benchmarks.scoring import scores
 
 FORMS = {"ordinary": "unused", "within-rating": "within the rating", "overload": "brief overload"}
 """By option, the use of the second feed as the table names it."""

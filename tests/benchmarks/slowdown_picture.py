@@ -26,8 +26,8 @@ def draw(comparisons, path):
         (panels,) = figure.subplots(1, len(demands), sharey=True, squeeze=False)
         for axes, demand in zip(panels, demands, strict=True):
             rows = [row for row in comparisons if row.demand == demand]
-            _plot(axes, [(row.nodes, row.fixed_mean) for row in rows], FIXED_LINE)
-            _plot(axes, [(row.nodes, row.mean) for row in rows], ESNODE_LINE)
+            plot_range(axes, [(row.nodes, row.fixed_mean) for row in rows], FIXED_LINE)
+            plot_range(axes, [(row.nodes, row.mean) for row in rows], ESNODE_LINE)
             axes.set_title(_title(demand), size=10.5, weight="bold")
             axes.xaxis.set_major_locator(MaxNLocator(5, steps=(1, 2, 5, 10), integer=True))
             axes.grid(axis="y", color="#d8dee4")
@@ -48,7 +48,7 @@ def _title(demand):
     return "All GPUs burst together" if demand.startswith("wave-") else TITLES.get(demand, demand)
 
 
-def _plot(axes, points, style):
+def plot_range(axes, points, style):
     counts = sorted({nodes for nodes, _ in points})
     by_count = [[slowdown for nodes, slowdown in points if nodes == count] for count in counts]
     axes.plot(counts, list(map(fmean, by_count)), markersize=4, **style)

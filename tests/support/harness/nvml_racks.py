@@ -154,7 +154,10 @@ class NvmlRack(TraceRack):
 
     def set_demand(self, watts):
         """Set what every GPU wants while no trace plays."""
-        self._demand = [watts] * len(self._demand)
+        self.set_demands([watts] * len(self._demand))
+
+    def set_demands(self, watts_by_gpu):
+        self._demand = list(watts_by_gpu)
 
     def _step(self, demand):
         limits, watts = [0] * len(demand), 0.0

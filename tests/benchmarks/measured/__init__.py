@@ -1,0 +1,1 @@
+"""The benchmark on public recordings of GPU power."""

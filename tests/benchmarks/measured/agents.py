@@ -1,0 +1,188 @@
+"""`python -m tests.benchmarks.measured.agents FOLDER`: follow the advice on a strict budget.
+
+Four real agents play recorded demand in real time, behind a stand-in NVML library and late, noisy
+meters. A second program resets every GPU's limit every 15 s. The run sets a budget in plain watts,
+and then takes both ways out with the commands that esnode prints. It lasts about 20 minutes.
+"""
+
+import argparse
+import copy
+import re
+import shlex
+import shutil
+import sys
+import tempfile
+import threading
+from contextlib import ExitStack, contextmanager
+from itertools import groupby
+from pathlib import Path
+
+from cluster.base.structs import replace
+from esnode.drivers.simulated.demand_traces import write_demand_trace
+from esnode.drivers.simulated.parts import H100
+from simulations.replay.demand_score import tuned_static_limits
+from tests.benchmarks.measured.cases import build_cases
+from tests.benchmarks.scoring import scores
+from tests.support.harness.agents import run_esnode, wait_until
+from tests.support.harness.nvml_racks import IDLE_WATTS, NvmlRack
+from tests.support.harness.power_racks import boottime_seconds
+
+PLAY_SECONDS = 180
+RAISE_PERIOD_SECONDS = 15
+UNDO_SECONDS_MAX = 1.5
+"""The longest pause between two polls, and a write."""
+BEHIND_POINTS_MAX = 1.0
+_GAIN = r"gain about (\d+) points? of speed \((-?\d+) to (\d+)\)"
+
+
+class ConfiguredRack(NvmlRack):
+    """Each agent has a configuration file, which a calibration can edit."""
+
+    def config_file(self, name):
+        path = self.folder / f"{name}.toml"
+        path.touch()
+        return path
+
+    def flags_of(self, name):
+        return (*super().flags_of(name), f"--config={self.config_file(name)}")
+
+    def follow(self, command):
+        """Run a printed command on the first node."""
+        _, *words = shlex.split(command)
+        first = self.names[0]
+        options = (f"--state-dir={self.state_dir(first)}", f"--config={self.config_file(first)}")
+        done = run_esnode(self.folder, *options, *words, timeout_seconds=1500)
+        print(f"$ {command}\n{done.stdout}{done.stderr[-1500:]}", flush=True)
+        return " ".join(done.stdout.split())
+
+    def wait_for_gates(self):
+        def are_open():
+            return all(self.power(name)["gate"]["is_open"] for name in self.names)
+
+        wait_until(are_open, seconds=120, why="every gate is open")
+
+
+@contextmanager
+def second_writer(rack):
+    """Reset all limits periodically, and collect for how many seconds each reset lasted."""
+    lasted_seconds = []
+    has_ended = threading.Event()
+    milliwatts = 1000 * H100.limit_max_watts
+    values = {
+        f"gpu.{gpu}.{key}": milliwatts
+        for gpu in range(8)
+        for key in ("power_limit", "enforced_power_limit")
+    }
+
+    # Copies, because a library remembers how far its user has read.
+    libraries = [copy.deepcopy(machine.library) for machine in rack.machines.values()]
+
+    def is_raised(library):
+        return min(library.limits_watts()) == H100.limit_max_watts
+
+    def run():
+        while not has_ended.wait(RAISE_PERIOD_SECONDS):
+            capped = [library for library in libraries if not is_raised(library)]
+            started = boottime_seconds()
+            for library in capped:
+                library.change(values)
+            while any(map(is_raised, capped)) and not has_ended.wait(0.1):
+                pass
+            lasted_seconds.append(boottime_seconds() - started)
+
+    thread = threading.Thread(target=run)
+    thread.start()
+    try:
+        yield lasted_seconds
+    finally:
+        has_ended.set()
+        thread.join()
+
+
+def play(rack, label, budget_watts):
+    """Return the slowdown, the longest time above the budget, and the highest minute's ratio."""
+    rack.wait_for_gates()
+    with second_writer(rack) as lasted_seconds:
+        run = rack.play()
+    slowdown, _, worst = scores(rack.trace, run.limits)
+    totals = map(sum, zip(*run.draws_watts.values(), strict=True))
+    runs = groupby(watts > budget_watts for watts in totals)
+    above_rows = max((len(list(rows)) for is_above, rows in runs if is_above), default=0)
+    above_seconds = above_rows * rack.trace.step_seconds
+    minute_ratio = run.highest_minute_watts / budget_watts
+    print(
+        f"{label}: {slowdown:.1f}% slower, worst job {worst:.1f}%; {len(lasted_seconds)} raises "
+        f"lasted at most {max(lasted_seconds):.1f} s; above the budget for at most "
+        f"{above_seconds:g} s; highest minute {minute_ratio:.1%}",
+        flush=True,
+    )
+    return slowdown, above_seconds, minute_ratio
+
+
+def calibrate(rack, advice):
+    """Load the first node, calibrate it, and restart all agents with its settings."""
+    command = re.search(r"`(esnode power calibrate .*?)`", advice)[1]
+    first = rack.names[0]
+    columns = rack.trace.nodes[first]
+    rack.set_demands(
+        H100.limit_max_watts if column in columns else IDLE_WATTS
+        for column in range(len(rack.trace.columns))
+    )
+    rack.follow(command.replace("LOAD_COMMAND", "sleep 3600"))
+    rack.set_demand(IDLE_WATTS)
+    for name in rack.names:
+        if name != first:
+            shutil.copy(rack.config_file(first), rack.config_file(name))
+        rack.agents[name].end()
+        rack.start(name)
+
+
+def is_as_stated(points, advice, way_out):
+    """Whether a gain is within the range that the advice states for this way out."""
+    stated, low, high = map(int, re.search(f"{way_out}.*?{_GAIN}", advice).groups())
+    print(f"{way_out}: gained {points:.1f} points; stated: {stated} ({low} to {high})", flush=True)
+    return low <= points <= high
+
+
+def follow_advice(rack, budget_watts):
+    """Return whether every target is met."""
+    rack.form()
+    rack.follow(f"esnode power budget set r01 {budget_watts}W --yes")
+    strict, strict_seconds, _ = play(rack, "Strict", budget_watts)
+    advice = rack.follow("esnode power capacity r01 --wide")
+    calibrate(rack, advice)
+    calibrated, calibrated_seconds, _ = play(rack, "Calibrated", budget_watts)
+    results = [is_as_stated(strict - calibrated, advice, "Calibrate")]
+
+    advice = rack.follow("esnode power capacity r01 --wide")
+    rack.follow(re.search(r"Allow a peak.*?`(esnode .*?)`", advice)[1] + " --yes")
+    peak, _, minute_ratio = play(rack, "Peak", budget_watts)
+    results.append(is_as_stated(calibrated - peak, advice, "Allow a peak"))
+    tuned, _, tuned_worst = scores(rack.trace, tuned_static_limits(rack.trace, budget_watts))
+    print(f"Tuned caps: {tuned:.1f}% slower, worst job {tuned_worst:.1f}%")
+    return (
+        all(results)
+        and max(strict_seconds, calibrated_seconds) <= UNDO_SECONDS_MAX
+        and peak - tuned <= BEHIND_POINTS_MAX
+        and minute_ratio <= 1
+    )
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("folder", type=Path, metavar="FOLDER")
+    parser.add_argument("--workload", default="pretraining", metavar="NAME")
+    options = parser.parse_args()
+    *_, full_rack = build_cases(options.folder, [options.workload], seed=1)
+    count = round(PLAY_SECONDS / full_rack.trace.step_seconds)
+    trace = full_rack.trace
+    trace = replace(trace, seconds=trace.seconds[:count], rows=trace.rows[:count])
+    with tempfile.TemporaryDirectory() as name, ExitStack() as stack:
+        folder = Path(name)
+        write_demand_trace(folder / "demand.csv", trace, trace.rows)
+        rack = ConfiguredRack(folder, stack, folder / "demand.csv")
+        return 0 if follow_advice(rack, full_rack.budget_watts) else 1
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,41 @@
+"""What `esnode power capacity` says about a case, from uncapped readings that are 5 s apart."""
+
+from typing import NamedTuple
+
+from esnode.drivers.simulated.parts import H100
+from esnode.power.capacity._domain_part import Setting
+from esnode.power.capacity._forecast import forecast
+from esnode.power.capacity._prediction_cache import PredictionCache
+from esnode.sdk._forecast.demand import NodeReading
+from esnode.sdk._forecast.strict_budget import StatedGain, strict_cost
+from tests.benchmarks.capacity import recorded_demand
+from tests.benchmarks.fixed_limits import layout_of
+
+
+class Predicted(NamedTuple):
+    """Both are by set-up."""
+
+    slowdowns: dict[str, float]
+    gains: dict[str, StatedGain]
+    """Over the strict budget with the default reserve."""
+
+
+def predict(case) -> Predicted:
+    uncapped = case.fixed(H100.limit_max_watts)
+    nodes = {
+        name: recorded_demand(case.trace, uncapped, gpus) for name, gpus in case.trace.nodes.items()
+    }
+    cache = PredictionCache()
+    strict = Setting(layout_of(nodes), case.budget_watts)
+    settings = {"strict": strict, "peak": strict._replace(peak_watts=case.peak_watts)}
+    slowdowns = {
+        set_up: 100 * forecast(setting, nodes, cache=cache).slowdown_ratio()
+        for set_up, setting in settings.items()
+    }
+    readings = {
+        name: NodeReading(name=name, demand=node, is_calibrated=False)
+        for name, node in nodes.items()
+    }
+    cost = strict_cost(strict, readings, cache=cache)
+    gains = {"calibrated": cost.calibration_gain, "peak": cost.peak_gain} if cost else {}
+    return Predicted(slowdowns, {set_up: gain for set_up, gain in gains.items() if gain})
