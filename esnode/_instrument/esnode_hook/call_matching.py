@@ -15,13 +15,16 @@ record only if the evidence fits, and fits no other record. Otherwise it trains 
 from __future__ import annotations
 
 import os
+import re
 from dataclasses import replace
 from typing import TYPE_CHECKING, NamedTuple
 
 from . import older_records
+from .dictionary_order import canonical
 from .digest import short_hash
 from .evidence import CALLERS, COMMAND_LINE, COUNTER, LOOP_VARIABLE, differences, listed
 from .resume_record import CLAIM_PREFIX, Call, ResumeRecord, load_records
+from .volatile import NOW
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -158,7 +161,10 @@ def _without_counters(call: Call) -> dict[str, str]:
     hashes = call.evidence.required
     kept = {name: found for name, found in hashes.items() if not found.startswith(COUNTER)}
     later = call.later_evidence.get("setup", {})
-    return {name: kept.get(name, "") + later.get(name, "") for name in {**kept, **later}}
+    return {
+        name: f"{canonical(kept.get(name, ''))}{canonical(later.get(name, ''))}"
+        for name in {**kept, **later}
+    }
 
 
 def discard_series(settings: Settings, record: ResumeRecord) -> None:
@@ -249,9 +255,15 @@ def _caveats(evidence: Evidence, call: Call) -> tuple[str, ...]:
     changed = differences(evidence.advisory, call.evidence.advisory)
     if evidence.start != call.evidence.start:
         changed.append("the random initial state (the script sets no fixed seed)")
-    if evidence.folder != call.evidence.folder:
-        changed.append("the output folder (checkpoints stay in the earlier folder)")
-    return (f"this attempt differs from the first in {listed(changed)}",) if changed else ()
+    if _without_run_number(evidence.folder) != _without_run_number(call.evidence.folder):
+        changed.append("the output folder")
+    reason = f"this attempt differs from the first in {listed(changed)}"
+    return (f"{reason}; no step is lost, so act only if that was not intended",) if changed else ()
+
+
+def _without_run_number(folder: str) -> list[str]:
+    """Return a folder's names. A dated name is new at every start, as in `v1-DATE`."""
+    return [re.sub(r"\d+", "", name) if NOW in name else name for name in folder.split(os.sep)]
 
 
 def _mismatch(evidence: Evidence, records: list[ResumeRecord]) -> str:

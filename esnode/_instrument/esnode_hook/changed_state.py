@@ -5,6 +5,43 @@ model, a buffer of samples or a counter. The hook compares every *slot* that tra
 `reachable_state`) before training and at a save. It restores numbers, tensors and generators.
 A flag, a text or a set may stand for something that the new process lacks, so it is only compared,
 unless the script's code shows otherwise (see `guards`).
+
+To *name* a slot is to make the verdict `approximate`, and to warn if it differs after a resume. An
+*unknown call* is any call other than arithmetic, a layer, `backward()`, `step()`, a change of a
+tensor or collection, copying or loading weights, printing, logging, `save_image`, or a function of
+the script that does only those. The hook cannot tell whether such a call must be repeated.
+
+Restored:
+
+- Numbers, tensors, arrays, generators, collections of those, and tensors in a `functools.cache`.
+  What training changed in place is restored in place, so shared memory stays shared.
+- `requires_grad`, a layer's mode, a Transformers configuration, and a flag, string or set that the
+  script changes without an unknown call, as in `if step == 100: model.phase = "tune"`.
+- A number that the script overwrites when it resumes, as in `self.start = state.global_step`.
+
+Restored and named, because the hook does not repeat the call:
+
+- A flag, string or set that is changed beside an unknown call, if no function with such a call
+  reads it.
+- A number on which an unknown call depends, as in `if loss < self.best: upload()`. A counter that
+  decides when the call is made, as in `if n % 10 == 0: connect()`, is not restored if its function
+  makes another unknown call.
+
+Only named. A block whose variables are not restored runs again, as under the framework's resume:
+
+- Other flags, strings and sets, with the other variables of the `if` statement that sets them; a
+  number that guards a first use, as in `if self.calls == 0: wandb.init()`; the monotonic clock.
+- Objects, gradient hooks and views that training has created, sharded tensors, a second optimizer.
+  If an object lacks another object, its other attributes are not restored either.
+- A deleted attribute, an environment variable that the script sets, other caches of its functions,
+  and an unknown call at one step or epoch, as in `if state.global_step == 100: library.call()`.
+- Whatever may have changed unseen: iterators, queues with unfinished items, files open for reading,
+  objects of compiled extensions, a collection of more than 1,024 objects, and a value above 8 KiB
+  whose items the script assigns.
+
+Each process keeps its own times, log files, progress bars and loggers. So it does strings, and
+integers from 1,024 on, that only the start of training sets, such as a port. Such an integer of the
+script is named, or restored if it is set without an unknown call.
 """
 
 from __future__ import annotations
@@ -290,6 +327,15 @@ class ChangedState:
                 free_bytes -= slot.size_bytes
                 paths.add(path)
         return paths - self._unpicklable
+
+
+def saved_weights(file: Path) -> dict[str, str]:
+    """Return the digests of the weights that had changed when `ChangedState.write` ran, by path."""
+    with zipfile.ZipFile(file) as archive:
+        entries = {
+            path: _Entry(*fields) for path, fields in json.loads(archive.read(_INDEX)).items()
+        }
+    return {path: entry.digest for path, entry in entries.items() if entry.kind == WEIGHTS}
 
 
 def _is_small(slot: Slot) -> bool:

@@ -1,4 +1,4 @@
-"""Identifies, flushes and removes a checkpoint, which is a file or a folder."""
+"""Identifies, flushes, links and removes a checkpoint, which is a file or a folder."""
 
 from __future__ import annotations
 
@@ -56,6 +56,35 @@ def remove(checkpoint: Path) -> None:
     else:
         with contextlib.suppress(OSError):
             checkpoint.unlink()
+
+
+def carry_over(source: Path, target: Path) -> None:
+    """Make an earlier attempt's checkpoint appear at a second path, unless that path is taken.
+
+    Hard links cost no space. A file system without them gets a copy. Raises `OSError`.
+    """
+    if os.path.lexists(target) or not source.exists():
+        return
+    target.parent.mkdir(parents=True, exist_ok=True)
+    partial = target.with_name(f".{target.name}.partial")
+    remove(partial)
+    try:
+        if source.is_symlink():
+            partial.symlink_to(os.readlink(source))
+        elif source.is_dir():
+            shutil.copytree(source, partial, symlinks=True, copy_function=_link_or_copy)
+        else:
+            _link_or_copy(source, partial)
+        partial.rename(target)
+    finally:
+        remove(partial)
+
+
+def _link_or_copy(source: Path | str, target: Path | str) -> None:
+    try:
+        os.link(source, target)
+    except OSError:
+        shutil.copy2(source, target)
 
 
 def relative_to(path: Path, folder: Path) -> Path | None:

@@ -24,12 +24,12 @@ import types
 from pathlib import Path, PurePath
 from typing import TYPE_CHECKING, Any
 
-from . import checkpoint_files, random_weights, sampling, user_code
+from . import checkpoint_files, dictionary_order, random_weights, sampling, user_code
 from .patching import replaced
-from .volatile import is_volatile_name
+from .volatile import NOW, is_volatile_name
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from collections.abc import Iterable, Mapping
 
     from .volatile import Volatile
 
@@ -39,6 +39,7 @@ budget among them; the parameter `elements` is the part that is left.
 """
 _ELEMENTS_PER_ITEM = 256
 _SMALL_COLLECTION = 32
+_SORTED_KEYS_MAX = 1 << 20
 _DEPTH_MAX = 40
 _VISITS_MAX = 300_000
 _FILES_MAX = 64
@@ -94,7 +95,7 @@ def own_attributes(value: object) -> dict[str, Any]:
 class Digester:
     """Hashes what a call starts from."""
 
-    def __init__(self, volatile: Volatile) -> None:
+    def __init__(self, volatile: Volatile, *, sorts_keys: bool = False) -> None:
         self.variables: dict[str, str] = {}
         """The environment variables that the hashed code names."""
         self.files: dict[str, str] = {}
@@ -102,6 +103,9 @@ class Digester:
         self._values_count = 0
         self._tried_folders: set[str] = set()
         self._volatile = volatile
+        self._sorts_keys = sorts_keys
+        self._depends_on_order = False
+        """The hash follows the order of a dictionary; see `dictionary_order`."""
         self._is_data = False
         self._is_code = False
         self._has_hooks = False
@@ -120,7 +124,12 @@ class Digester:
         self._is_data, self._has_hooks = is_data, has_hooks
         self._known = {}
         self._visits = 0
-        return short_hash(self._hash(value, _ELEMENTS))
+        self._depends_on_order = False
+        found = short_hash(self._hash(value, _ELEMENTS))
+        if self._depends_on_order and not self._sorts_keys:
+            sorting = Digester(self._volatile, sorts_keys=True)
+            dictionary_order.sorted_hashes[found] = sorting.of(value, has_hooks=has_hooks)
+        return found
 
     def of_each(self, label: str, values: Mapping[str, Any], **options: bool) -> dict[str, str]:
         """Hash values one by one, so that a difference can be named."""
@@ -165,7 +174,7 @@ class Digester:
         if value is None or kind is bool:
             return repr(value)
         if kind in (int, float):
-            return "<now>" if self._volatile.is_time(value) else repr(value)
+            return NOW if self._volatile.is_time(value) else repr(value)
         if issubclass(kind, enum.Enum):
             return str(value.name)
         if issubclass(kind, (str, PurePath)):
@@ -257,7 +266,12 @@ class Digester:
         length = dict.__len__(value)
         chosen, item_elements = _choose_items(length, elements)
         stride = max(1, length // max(1, len(chosen)))
-        pairs = list(itertools.islice(dict.items(value), 0, None, stride))
+        items: Iterable[tuple[Any, Any]] = dict.items(value)
+        if _has_incidental_order(value, is_sampled=stride > 1):
+            self._depends_on_order = True
+            if self._sorts_keys:
+                items = sorted(items, key=lambda pair: pair[0])
+        pairs = list(itertools.islice(items, 0, None, stride))
         if all(type(key) is str for key, _ in pairs):
             pairs = [pair for pair in pairs if not is_volatile_name(pair[0])]
             pairs.sort(key=lambda pair: pair[0])
@@ -352,6 +366,18 @@ class Digester:
 def optimizer_settings(optimizer: Any) -> list[dict[str, Any]]:
     """Return the hyperparameters of each parameter group."""
     return [{**group, "params": len(group["params"])} for group in optimizer.param_groups]
+
+
+def _has_incidental_order(value: dict[Any, Any], *, is_sampled: bool) -> bool:
+    """Return whether sorting a dictionary's keys is possible, and may change its hash."""
+    if not 1 < dict.__len__(value) <= _SORTED_KEYS_MAX or isinstance(
+        value, collections.OrderedDict
+    ):
+        return False
+    kinds = set(map(type, dict.keys(value)))
+    if kinds == {tuple}:  # such as the pairs that a tokenizer merges
+        return {type(part) for key in dict.keys(value) for part in key} in ({str}, {int}, {bytes})
+    return kinds in ({int}, {bytes}) or (kinds == {str} and is_sampled)
 
 
 def _choose_items(length: int, elements: int) -> tuple[list[int], int]:

@@ -37,18 +37,19 @@ def hook_environment(
     request_file: str | None,
     python_path: str | None,
     report_folder: str | None = None,
+    hash_seed: str | None = None,
 ) -> dict[str, str]:
     """Return the variables to add to a job's environment.
 
     Paths must be absolute, because the job may change its directory. `python_path` is the job's
-    own `PYTHONPATH`. `attempt` must differ between the attempts of a job, on all nodes. Without
-    a checkpoint folder the hook only counts steps.
+    own `PYTHONPATH`, and `hash_seed` its own `PYTHONHASHSEED`. `attempt` must differ between the
+    attempts of a job, on all nodes. Without a checkpoint folder the hook only counts steps.
     """
     search_path = [os.fspath(hook_folder)]
     if python_path:
         search_path.append(python_path)
     # An empty value replaces an inherited one.
-    return {
+    variables = {
         "PYTHONPATH": os.pathsep.join(search_path),
         CHECKPOINT_FOLDER: checkpoint_folder or "",
         JOB_ID: job_id,
@@ -56,3 +57,10 @@ def hook_environment(
         REQUEST_FILE: request_file or "",
         REPORT_FOLDER: report_folder or "",
     }
+    if checkpoint_folder:
+        import zlib  # not at the top: every Python of the job imports this module
+
+        # `list(set(labels))` follows Python's hash seed, and would be other data in each attempt.
+        job_seed = zlib.crc32(job_id.encode(errors="backslashreplace"))
+        variables["PYTHONHASHSEED"] = hash_seed or str(job_seed)
+    return variables

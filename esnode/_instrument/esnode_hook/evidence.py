@@ -5,6 +5,16 @@ checkpoint would silently give a wrong model, so the hook stores *evidence* with
 hashes of the call's code, data, settings and place in the script. The next *attempt* (start of the
 job) gathers the evidence again and compares. `began_unix_seconds` is the time of the job's first
 training call; dates from then on are masked before hashing, because they change between attempts.
+
+A call gets a checkpoint only if all of this is the same as when it was saved:
+
+- The command line, the calling functions, and the variables of the loops around the call.
+- The trainer's settings, and the model's attributes, shapes and initial weights. Weights that were
+  drawn without a seed are left out.
+- The data sets: their attributes, and samples of their tensors, tables, files and directories.
+- The code of the script's own model, data and trainer classes, with the globals that it uses.
+- In a loop, also the output folder, the callbacks and the functions' arguments. Outside a loop, a
+  difference in those only causes a warning.
 """
 
 from __future__ import annotations
@@ -20,6 +30,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from . import environment, random_weights, sampling
 from .call_place import Place, current_place
+from .dictionary_order import canonical
 from .digest import Digester, base_names, short_hash
 from .reachable_state import Root
 from .volatile import Volatile
@@ -101,7 +112,8 @@ class Subject(NamedTuple):
 
 def differences(first: Mapping[str, str], second: Mapping[str, str]) -> list[str]:
     """Return the names whose hashes differ."""
-    return [name for name in {**first, **second} if first.get(name) != second.get(name)]
+    names = {**first, **second}
+    return [name for name in names if canonical(first.get(name)) != canonical(second.get(name))]
 
 
 def listed(names: list[str]) -> str:

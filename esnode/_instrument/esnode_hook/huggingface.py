@@ -22,7 +22,15 @@ import sys
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from . import evidence, huggingface_state, job_notes, older_records, seeds, user_code
+from . import (
+    evidence,
+    huggingface_paths,
+    huggingface_state,
+    job_notes,
+    older_records,
+    seeds,
+    user_code,
+)
 from .formats import APPROXIMATE
 from .messages import describe
 from .patching import missing_attribute, replaced, version_problem
@@ -42,6 +50,9 @@ _NEWEST_MAJOR_VERSION = 5
 _REQUIRED = (
     "TrainerCallback",
     "Trainer._get_output_dir",
+    "Trainer._inner_training_loop",
+    "Trainer._load_from_checkpoint",
+    "Trainer._load_optimizer_and_scheduler",
     "Trainer._load_rng_state",
     "Trainer._save_checkpoint",
     "Trainer._maybe_log_save_evaluate",
@@ -134,7 +145,8 @@ class _Run:
         self._loaded_groups: list[Any] = []
         self._first_step = 0
         self._batches: Any = None
-        self._output_dir: str = trainer.args.output_dir
+        self._attached = contextlib.ExitStack()
+        """Undoes `_attach`."""
         self._get_batch_samples = trainer.get_batch_samples
         began = job_notes.began_unix_seconds(settings) if trainer.is_world_process_zero() else 0.0
         self._origin = evidence.find_origin(began, trainer.args.output_dir, seeds.process_seed())
@@ -152,10 +164,12 @@ class _Run:
             return original(*self._bound.args, **self._bound.kwargs)
         with contextlib.ExitStack() as stack:
             stack.callback(call.responder.close)
+            stack.enter_context(self._attached)
             with call.responder.guard():
                 call.watch_state()
                 self._choose_checkpoint()
-                self._attach(stack)
+                self._carry_over_checkpoints()
+                self._attach(self._attached)
             output = original(*self._bound.args, **self._bound.kwargs)
             with call.responder.guard():
                 return self._finish(output)
@@ -218,14 +232,17 @@ class _Run:
             plain = {"save_only_model": False, "push_to_hub": False, "save_strategy": "no"}
             # A subclass may write more into `output_dir` when it saves, as TRL does a model card.
             stack.enter_context(replaced(trainer.args, **plain, output_dir=str(folder)))
-            best = trainer.state.best_model_checkpoint  # the save may point it into `folder`
-            stack.enter_context(replaced(trainer.state, best_model_checkpoint=best))
+            stack.enter_context(huggingface_paths.forgetting(folder, trainer, trainer.state))
             trainer._save_checkpoint(trainer.model_wrapped, None)
         return folder / f"checkpoint-{trainer.state.global_step}"
 
     def details(self) -> dict[str, Any]:
         """Return what Trainer's checkpoint leaves out."""
-        return {**self._progress.details(), "is_epoch_start": self._is_epoch_start}
+        return {
+            **self._progress.details(),
+            "is_epoch_start": self._is_epoch_start,
+            "noted_paths": huggingface_paths.noted_paths(self._trainer),
+        }
 
     def best_checkpoint(self) -> str | None:
         """Return the path of the checkpoint with the best metric."""
@@ -248,20 +265,23 @@ class _Run:
             output_dir = self._trainer.args.output_dir
             arguments[_RESUME] = huggingface_state.avoid_partial(arguments[_RESUME], output_dir)
 
+    def _carry_over_checkpoints(self) -> None:
+        """If the script names a new output folder in each attempt, give it the earlier checkpoints.
+
+        Trainer saves where the script says, so that the script's record of its files stays true.
+        """
+        call, output_dir = self._call, self._trainer.args.output_dir
+        earlier = (call.plan.folders or {}).get("output")
+        if earlier and call.resume_path is not None:
+            found = huggingface_paths.checkpoints(call.present_path(earlier), call.resume_path)
+            call.carry_over({path: Path(output_dir, path.name) for path in found})
+        call.keep_folders({"output": call.stored_path(output_dir)})
+
     def _attach(self, stack: contextlib.ExitStack) -> None:
         """Install the hook's callback and replacements in the trainer. `stack` removes
         them again.
         """
         call, trainer = self._call, self._trainer
-        # If the script names a new output folder in each attempt, return to the first one.
-        if earlier := (call.plan.folders or {}).get("output"):
-            is_moved = earlier != call.stored_path(self._output_dir)
-            if is_moved and os.path.isdir(call.present_path(earlier)):
-                self._output_dir = call.present_path(earlier)
-                stack.enter_context(
-                    replaced(trainer, _get_output_dir=lambda trial=None: self._output_dir)
-                )
-        call.keep_folders({"output": call.stored_path(self._output_dir)})
         stack.enter_context(replaced(trainer, get_batch_samples=self._keep_batches))
         stack.enter_context(self._progress.following(call.plan.details))
         # First, so that no other callback has begun the step when the hook saves.
@@ -269,6 +289,8 @@ class _Run:
         stack.callback(self._remove_callback)
         if call.resume_path is not None:
             stack.enter_context(huggingface_state.without_first_evaluation(trainer))
+            load = functools.partial(self._load_weights, trainer._load_from_checkpoint)
+            stack.enter_context(replaced(trainer, _load_from_checkpoint=load))
         if self._progress.is_past_first_pass and not call.plan.is_finished:
             stack.enter_context(
                 self._progress.skipping_within_pass(self._module, str(call.resume_path))
@@ -277,6 +299,31 @@ class _Run:
                 call.inexact("this version of Trainer counts the passes over a stream from 0 again")
         if call.plan.is_finished:
             stack.enter_context(huggingface_state.only_loading(trainer))
+
+    def _load_weights(self, original: Any, *arguments: Any, **keywords: Any) -> None:
+        """Wrap `_load_from_checkpoint`, which a script may have replaced by an empty function."""
+        call, trainer, base = self._call, self._trainer, self._module.Trainer
+        is_sharded = bool(getattr(trainer, "is_fsdp_enabled", False))
+        # A subclass may load further weights together with the optimizer.
+        later = getattr(trainer._load_optimizer_and_scheduler, "__func__", None)
+        call.load_weights(
+            lambda: original(*arguments, **keywords),
+            lambda: base._load_from_checkpoint(trainer, *arguments, **keywords),
+            can_start_over=not is_sharded and later is base._load_optimizer_and_scheduler,
+            is_sharded=is_sharded,
+        )
+        if call.resume_path is not None:
+            return
+        # The call starts over. `train()` has loaded nothing else yet, and calls this loop next.
+        self._attached.close()
+        loop = trainer._inner_training_loop
+
+        def loop_from_start(*arguments: Any, **keywords: Any) -> Any:
+            return loop(*arguments, **{**keywords, _RESUME: None})
+
+        self._attached.enter_context(replaced(trainer, _inner_training_loop=loop_from_start))
+        with call.responder.guard():
+            self._attach(self._attached)
 
     def _keep_batches(self, *arguments: Any, **keywords: Any) -> Any:
         """Wrap `get_batch_samples`, to remember the batches of the coming step."""
@@ -346,7 +393,9 @@ class _Run:
 
     def _on_train_begin(self) -> None:
         if self._call.resume_path is not None:
-            huggingface_state.complete_resume(self._trainer, self._output_dir)
+            huggingface_state.restore_callbacks(self._trainer)
+            noted = (self._call.plan.details or {}).get("noted_paths", {})
+            huggingface_paths.restore_paths(self._trainer, noted)
             self._loaded_groups = huggingface_state.group_settings(self._trainer)
         self._progress.restore()
         self._first_step = self._trainer.state.global_step

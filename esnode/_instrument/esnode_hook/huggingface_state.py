@@ -206,23 +206,14 @@ def is_finished(trainer: Any) -> bool:
     )
 
 
-def complete_resume(trainer: Any, output_dir: str) -> None:
-    """Restore what Trainer's resume leaves out, or takes from the previous node."""
+def restore_callbacks(trainer: Any) -> None:
+    """Restore the callbacks' state, such as the patience of early stopping, if Trainer has not."""
     state = trainer.state
     if not trainer.args.restore_callback_states_from_checkpoint:
         for callback in trainer.callback_handler.callbacks:
             stored = state.stateful_callbacks.get(type(callback).__name__)
             if isinstance(stored, dict):
                 vars(callback).update(stored.get("attributes", {}))
-    best_step = getattr(state, "best_global_step", None)
-    name = (
-        f"checkpoint-{best_step}"
-        if best_step
-        else os.path.basename(state.best_model_checkpoint or "")
-    )
-    if name:
-        best = os.path.join(output_dir, name)
-        state.best_model_checkpoint = best if os.path.isdir(best) else None
 
 
 def avoid_partial(chosen: Any, output_dir: str) -> Any:

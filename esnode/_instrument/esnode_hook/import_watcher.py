@@ -1,4 +1,4 @@
-"""Runs a function after the script has imported a module."""
+"""Runs a function after the script has imported a module, or around the import of any package."""
 
 from __future__ import annotations
 
@@ -17,11 +17,14 @@ class _Watcher:
 
     def __init__(self) -> None:
         self.actions: dict[str, Callable[[ModuleType], None]] = {}
+        self.around_packages: tuple[Callable[[], object], Callable[[], object]] | None = None
         self._searching: set[str] = set()
+        self._is_in_package = False
 
     def find_spec(self, name: str, path: Any = None, target: Any = None) -> ModuleSpec | None:
         # Another watcher, such as that of a tracing library, may start the search again.
-        if name not in self.actions or name in self._searching:
+        is_outermost = self.around_packages is not None and not self._is_in_package
+        if not (name in self.actions or is_outermost) or name in self._searching:
             return None
         self._searching.add(name)
         try:
@@ -30,10 +33,39 @@ class _Watcher:
             spec = next((spec for spec in specs if spec is not None), None)
         finally:
             self._searching.discard(name)
-        if spec is not None and hasattr(spec.loader, "exec_module"):
+        if spec is None or not hasattr(spec.loader, "exec_module"):
+            return spec
+        if is_outermost and _is_installed_source(spec):
+            self._surround(spec.loader)
+        if name in self.actions:
             loader: Any = _Loader(spec.loader, self.actions[name])
             spec.loader = loader
         return spec
+
+    def _surround(self, loader: Any) -> None:
+        """Wrap one module's own loader, which keeps its type for whoever inspects it."""
+
+        def exec_module(module: ModuleType) -> None:
+            vars(loader).pop("exec_module", None)
+            if self._is_in_package or self.around_packages is None:
+                loader.exec_module(module)
+                return
+            before, after = self.around_packages
+            before()
+            self._is_in_package = True
+            try:
+                loader.exec_module(module)
+            finally:
+                self._is_in_package = False
+                after()
+
+        loader.exec_module = exec_module
+
+
+def _is_installed_source(spec: ModuleSpec) -> bool:
+    origin = spec.origin or ""
+    is_installed = "site-packages" in origin or "dist-packages" in origin
+    return is_installed and type(spec.loader).__name__ == "SourceFileLoader"
 
 
 class _Loader:
@@ -60,6 +92,11 @@ class _Loader:
 
 
 _WATCHER = _Watcher()
+
+
+def around_package_imports(before: Callable[[], object], after: Callable[[], object]) -> None:
+    """Call two functions around the import of an installed module, with all that it imports."""
+    _WATCHER.around_packages = before, after
 
 
 def after_import(name: str, action: Callable[[ModuleType], None]) -> None:

@@ -197,6 +197,7 @@ def _variables(
             request_file=str(folder / REQUEST_FILE),
             python_path=os.environ.get("PYTHONPATH"),
             report_folder=str(folder),
+            hash_seed=os.environ.get("PYTHONHASHSEED"),
         ),
         environment.RUN: identity.run or os.urandom(8).hex(),
         environment.LAUNCHER_FOLDER: str(folder),

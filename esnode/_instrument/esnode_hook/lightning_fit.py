@@ -29,7 +29,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from . import evidence, job_notes, lightning_run, older_records, seeds
-from .digest import Digester, optimizer_settings
+from .digest import Digester, base_names, optimizer_settings
 from .formats import APPROXIMATE, EXIT_CODE, LIGHTNING_FILE
 from .leaving import leave
 from .lightning_data import DataPosition
@@ -39,6 +39,7 @@ from .reachable_state import Root
 from .responder import Responder, report_unsupported
 from .settings import read_settings
 from .training_call import TrainingCall
+from .user_code import members
 from .volatile import Volatile
 
 if TYPE_CHECKING:
@@ -54,6 +55,7 @@ _REQUIRED = (
     "Trainer.save_checkpoint",
     "_CheckpointConnector._restore_modules_and_callbacks",
     "_CheckpointConnector.restore_callbacks",
+    "_CheckpointConnector.restore_model",
     "_CheckpointConnector.restore_training_state",
     "_FitLoop.on_advance_start",
     "_TrainingEpochLoop.advance",
@@ -65,10 +67,13 @@ _SETTINGS = (
     "val_check_interval", "check_val_every_n_epoch", "overfit_batches", "world_size",
     "reload_dataloaders_every_n_epochs",
 )  # fmt: skip
+_SHARDING_STRATEGIES = {"FSDPStrategy", "DeepSpeedStrategy", "ModelParallelStrategy"}
 _ORIGIN = "_esnode_origin"
 """The trainer's attribute that holds the call's origin, or the error that prevented finding it. The
 trainer is pickled into spawned ranks, so the attribute reaches them.
 """
+_VERSIONS = "_esnode_logger_versions"
+"""Likewise, the version of each logger's folder if the script has chosen or read it, or None."""
 
 _fits: dict[int, _Fit] = {}
 """The running calls of `fit()`, by the id of their trainer."""
@@ -93,6 +98,7 @@ def patch(module: Any) -> None:
     _wrap(module._TrainingEpochLoop, "advance", _advance)
     _wrap(module.call, "_call_setup_hook", functools.partial(_set_up, framework))
     _wrap(module._CheckpointConnector, "_restore_modules_and_callbacks", _restore)
+    _wrap(module._CheckpointConnector, "restore_model", _restore_model)
     _wrap(module._CheckpointConnector, "restore_callbacks", _restore_callbacks)
     _wrap(module._CheckpointConnector, "restore_training_state", _restore_training_state)
     fetcher = sys.modules[
@@ -129,6 +135,8 @@ def _fit(
         try:
             began = job_notes.began_unix_seconds(settings)
             folder = lightning_run.chosen_folder(trainer)
+            loggers = lightning_run.folder_loggers(trainer)
+            vars(trainer)[_VERSIONS] = [logger._version for logger in loggers]
             vars(trainer)[_ORIGIN] = evidence.find_origin(began, folder, seeds.process_seed())
         except Exception as error:
             vars(trainer)[_ORIGIN] = describe(error)
@@ -142,6 +150,7 @@ def _fit(
         raise
     finally:
         vars(trainer).pop(_ORIGIN, None)
+        vars(trainer).pop(_VERSIONS, None)
 
 
 def _run(original: Any, trainer: Any, arguments: Any, keywords: Any) -> Any:
@@ -185,6 +194,14 @@ def _restore(original: Any, connector: Any, arguments: Any, keywords: Any) -> An
             fit.choose_checkpoint(bound)
             arguments, keywords = bound.args[1:], bound.kwargs
     return original(connector, *arguments, **keywords)
+
+
+def _restore_model(original: Any, connector: Any, arguments: Any, keywords: Any) -> Any:
+    """Check that Lightning loads the trained weights."""
+    fit = _starting_fit(connector.trainer)
+    if fit is None or fit.call.resume_path is None or not connector._loaded_checkpoint:
+        return original(connector, *arguments, **keywords)
+    return fit.load_weights(lambda: original(connector, *arguments, **keywords))
 
 
 def _restore_callbacks(original: Any, connector: Any, arguments: Any, keywords: Any) -> Any:
@@ -379,7 +396,7 @@ class _Fit:
         call.prepare(origin)
         if call.responder.is_active:
             with call.responder.guard():
-                lightning_run.continue_loggers(trainer, call)
+                lightning_run.continue_loggers(trainer, call, vars(trainer)[_VERSIONS])
                 lightning_run.allow_own_configuration(trainer, call)
                 if trainer.is_global_zero:
                     call.keep_folders({"loggers": lightning_run.describe_loggers(trainer, call)})
@@ -407,6 +424,30 @@ class _Fit:
             # The job wrote the file, and its hyperparameters may be objects of any class.
             bound.arguments["weights_only"] = False
         lightning_run.truncate_csv(self._trainer, call.plan.details.get("csv_rows", []))
+
+    def load_weights(self, load: Callable[[], object]) -> None:
+        """Load the checkpoint's weights, or make Lightning start over without the checkpoint."""
+        trainer, torch = self._trainer, sys.modules["torch"]
+        module, connector = trainer.lightning_module, trainer._checkpoint_connector
+        is_sharded = bool(base_names(trainer.strategy) & _SHARDING_STRATEGIES)
+        # A callback, or a module that keeps a part of the checkpoint, may load weights later.
+        may_load_later = any(
+            {"on_load_checkpoint", "load_state_dict"} & members(type(item)).keys()
+            for item in trainer.callbacks
+        ) or "on_load_checkpoint" in members(type(module))
+        self.call.load_weights(
+            load,
+            lambda: torch.nn.Module.load_state_dict(
+                module, connector._loaded_checkpoint["state_dict"], strict=False
+            ),
+            can_start_over=not is_sharded and not may_load_later,
+            is_sharded=is_sharded,
+        )
+        if self.call.resume_path is None:
+            connector._loaded_checkpoint, connector._ckpt_path = {}, None
+            self._saved = self._script_checkpoint = None
+            with self.call.responder.guard():
+                lightning_run.truncate_csv(trainer, [0] * len(trainer.loggers))
 
     def start(self) -> None:
         """Begin training, after Lightning has restored its loops."""

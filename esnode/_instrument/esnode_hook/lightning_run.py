@@ -13,6 +13,7 @@ import csv
 import dis
 import inspect
 import os
+import shutil
 import sys
 import warnings
 from pathlib import Path
@@ -28,9 +29,8 @@ if TYPE_CHECKING:
 
     from .training_call import TrainingCall
 
-_CHECKPOINT_PATHS = ("dirpath", "best_model_path", "kth_best_model_path", "last_model_path")
+_CHECKPOINT_PATHS = ("best_model_path", "kth_best_model_path", "last_model_path")
 _ASSIGNMENTS = ("STORE_ATTR", "STORE_GLOBAL")
-_LOGGER_ROOTS = ("_root_dir", "_save_dir")
 _METRIC_STATES = ("value", "cumulated_batch_size")
 
 
@@ -60,20 +60,29 @@ def describe_loggers(trainer: Any, call: TrainingCall) -> list[Any]:
     ]
 
 
-def continue_loggers(trainer: Any, call: TrainingCall) -> None:
-    """Point the loggers to the earlier attempt's folders. Call this before their first use."""
+def continue_loggers(trainer: Any, call: TrainingCall, known_versions: list[Any]) -> None:
+    """Continue the earlier attempt's logs. Call this before the loggers' first use.
+
+    A logger takes the earlier `version_N`, unless the script has already chosen or read its folder.
+    The script then relies on that folder, so the earlier logs are copied there.
+    """
     earlier_loggers = (call.plan.folders or {}).get("loggers", [])
-    for logger, (stored_root, name, version) in zip(folder_loggers(trainer), earlier_loggers):
+    for logger, known_version, (stored_root, name, version) in zip(
+        folder_loggers(trainer), known_versions, earlier_loggers
+    ):
+        if known_version is None:
+            logger._version = version
+        if not trainer.is_global_zero:
+            continue
         root = _unless_remote(call.present_path, stored_root)
-        # `_experiment` is the logger's open writer. If it writes to another folder than the
-        # restored one, it is dropped below, so that Lightning creates it again.
-        open_log_dir = logger.log_dir if logger._experiment is not None else None
-        if call.stored_path(logger._root_dir) != stored_root and os.path.isdir(root):
-            vars(logger).update({key: root for key in _LOGGER_ROOTS if key in vars(logger)})
-        logger._name, logger._version = name, version
-        if open_log_dir != logger.log_dir:
-            logger._experiment = None
-        if "CSVLogger" in base_names(logger) and trainer.is_global_zero:
+        leaf = version if isinstance(version, str) else f"version_{version}"
+        earlier, folder = Path(root, name or "", leaf), Path(logger.log_dir)
+        if call.resume_path is not None and "://" not in str(logger.log_dir):
+            for path in (*earlier.glob("metrics.csv"), *earlier.glob("events.out.tfevents.*")):
+                if not (folder / path.name).exists():
+                    folder.mkdir(parents=True, exist_ok=True)
+                    shutil.copy2(path, folder)
+        if "CSVLogger" in base_names(logger):
             _keep_rows(logger)
 
 
@@ -93,7 +102,7 @@ def _keep_rows(logger: Any) -> None:
     """A CSV writer deletes the file that it finds, so it is created while the file is away."""
     path = Path(logger.log_dir, "metrics.csv")
     aside = path.with_name(".metrics.csv.kept")
-    if logger._experiment is None and path.is_file():
+    if path.is_file():
         path.replace(aside)
     with warnings.catch_warnings():
         warnings.filterwarnings("ignore", "Experiment logs directory .* exists and is not empty")
@@ -129,31 +138,38 @@ def _csv_files(trainer: Any, *, flush: bool) -> Iterator[Path]:
 
 
 def keep_best_scores(trainer: Any, call: TrainingCall, checkpoint: dict[str, Any]) -> None:
-    """Give each `ModelCheckpoint` its earlier folder: in any other it would drop its scores."""
+    """Bring each `ModelCheckpoint`'s earlier files and scores to its present folder.
+
+    Lightning drops the scores if the folder differs from that in the checkpoint.
+    """
     # `top` is the path that the job's checkpoint folder had in the attempt that saved.
     earlier_checkpoint_folder = call.plan.details.get("top")
 
-    def moved(path: Any) -> Any:
-        """Translate a local path in the earlier checkpoint folder; return others unchanged."""
-        if earlier_checkpoint_folder and isinstance(path, str) and "://" not in path:
-            inside = os.path.relpath(path or os.sep, earlier_checkpoint_folder)
-            if path and not inside.startswith(os.pardir):
-                return os.path.realpath(call.present_path(inside))
-        return path
+    def present(path: str) -> Path:
+        """Translate a path in the earlier checkpoint folder; return others unchanged."""
+        inside = os.path.relpath(path, earlier_checkpoint_folder or os.sep)
+        is_inside = earlier_checkpoint_folder and not inside.startswith(os.pardir)
+        return Path(call.present_path(inside) if is_inside else path)
 
     for callback in trainer.checkpoint_callbacks:
         state = checkpoint.get("callbacks", {}).get(callback.state_key)
         if not state or not state.get("dirpath"):
             continue
-        state.update({key: moved(state[key]) for key in _CHECKPOINT_PATHS if key in state})
+        if "://" in f"{state['dirpath']}{callback.dirpath}":
+            callback.dirpath = state["dirpath"]  # the hook copies nothing in an object store
+            continue
         scores = state.get("best_k_models", {})
-        state["best_k_models"] = {moved(path): score for path, score in scores.items()}
+        moved = {
+            path: os.path.join(callback.dirpath, os.path.relpath(path, state["dirpath"]))
+            for path in filter(None, (*map(state.get, _CHECKPOINT_PATHS), *scores))
+        }
+        call.carry_over({present(path): Path(target) for path, target in moved.items()})
+        state.update({key: moved[state[key]] for key in _CHECKPOINT_PATHS if state.get(key)})
+        state["best_k_models"] = {moved[path]: score for path, score in scores.items()}
+        state["dirpath"] = callback.dirpath
         # The first rank decides, because the ranks must agree on every later save.
-        paths = (state["dirpath"], state["best_model_path"] or state["dirpath"])
-        found = ["://" in str(path) or os.path.exists(path) for path in paths]
-        has_folder, has_best = call.responder.ranks.gather(found)[0]
-        if has_folder:
-            callback.dirpath = state["dirpath"]
+        best = state["best_model_path"]
+        has_best = call.responder.ranks.gather(not best or os.path.exists(best))[0]
         if not has_best and not call.plan.is_finished:
             del checkpoint["callbacks"][callback.state_key]  # the best is chosen again
 

@@ -1,4 +1,8 @@
-"""Notices whether a script draws from Python's `random` before anything has seeded it."""
+"""Notices whether a script draws from Python's `random` before anything has seeded it.
+
+Draws during the import of an installed package do not count: importing `rich` alone makes one.
+The script's own modules may shuffle data when they are imported, so their draws count.
+"""
 
 from __future__ import annotations
 
@@ -8,25 +12,43 @@ CAVEAT = (
     "the script uses `random` without `random.seed()`, and starts over if that changes its data"
 )
 
-_states: list[object] = []
-"""The generator's state at its import, and just before it was first seeded."""
+
+class _Watch:
+    state: object = None
+    """The generator's state after the last draw that does not count; None once it is seeded."""
+    was_used = False
 
 
 def patch(module: object) -> None:
-    """Wrap `random.seed`, which Trainer calls before the hook sees the training."""
+    """Wrap `seed`, which Trainer calls before the hook sees the training, and `setstate`."""
     functions = vars(module)
-    original = functions["seed"]
-    _states[:] = [functions["getstate"]()]
+    original_seed, original_setstate = functions["seed"], functions["setstate"]
+    _Watch.state, _Watch.was_used = functions["getstate"](), False
 
     def seed(*arguments: object, **keywords: object) -> None:
-        if len(_states) == 1:
-            _states.append(functions["getstate"]())
-        original(*arguments, **keywords)
+        was_used_unseeded()
+        _Watch.state = None
+        original_seed(*arguments, **keywords)
 
-    functions["seed"] = seed
-    seed.__module__, seed.__qualname__ = "random", "seed"  # for pickle, as a `worker_init_fn`
+    def setstate(state: object) -> None:
+        was_used_unseeded()
+        original_setstate(state)  # a resume does this, and draws nothing
+        ignore_draws()
+
+    for wrapper in (seed, setstate):
+        functions[wrapper.__name__] = wrapper
+        # For pickle, as a `worker_init_fn`.
+        wrapper.__module__, wrapper.__qualname__ = "random", wrapper.__name__
 
 
 def was_used_unseeded() -> bool:
     """Return whether the next attempt would draw other numbers."""
-    return bool(_states) and _states[0] != [*_states, sys.modules["random"].getstate()][1]
+    if _Watch.state is not None and _Watch.state != sys.modules["random"].getstate():
+        _Watch.was_used = True
+    return _Watch.was_used
+
+
+def ignore_draws() -> None:
+    """Forget the draws since the last call of `was_used_unseeded`."""
+    if _Watch.state is not None:
+        _Watch.state = sys.modules["random"].getstate()

@@ -16,13 +16,12 @@ import operator
 import os
 import re
 import types
-from datetime import datetime
 from pathlib import PurePath
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from . import guards, plain_data, user_code
 from .digest import base_names, own_attributes
-from .volatile import is_unix_time
+from .volatile import is_time_reading
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterator
@@ -185,7 +184,7 @@ class _Walk:
             self._add_parameter(path, owner, value)
             return
         shown = self._volatile.text(str(value)) if isinstance(value, (str, PurePath)) else value
-        if isinstance(value, datetime) or (type(value) is float and is_unix_time(value)):
+        if is_time_reading(value):
             self._put(path, Slot(PROCESS, "time", owner))
         elif (summary := plain_data.summarize(shown)) is not None:
             digest, size_bytes = summary
@@ -351,6 +350,8 @@ def _describe(value: Any) -> tuple[str, str]:
         return DATA if is_global else OBJECT, name
     package = user_code.package_of(kind)
     is_iterator = hasattr(kind, "__next__") and not user_code.user_classes(kind)
+    if package == "queue" and getattr(value, "unfinished_tasks", None) == 0:
+        return FOREIGN, "idle queue"  # unused, or its consumer has finished every item
     if is_iterator or package in ("queue", "multiprocessing"):
         return UNKNOWN, kind.__name__
     for base in _COLLECTIONS:

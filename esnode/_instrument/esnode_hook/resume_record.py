@@ -9,6 +9,7 @@ reserves the record.
 
 from __future__ import annotations
 
+import contextlib
 import json
 import os
 import time
@@ -16,7 +17,7 @@ from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from . import checkpoint_files
+from . import checkpoint_files, dictionary_order
 from .evidence import Evidence
 from .files import read_document, replace_file
 from .formats import RESUME_SCHEMA
@@ -27,6 +28,7 @@ if TYPE_CHECKING:
 RECORD_FILE = "resume.json"
 CLAIM_PREFIX = "claim-"
 STATE_PREFIX = "state-"
+_KEPT_FOLDER = "not-loaded"
 
 
 @dataclass
@@ -99,12 +101,18 @@ class ResumeRecord:
             call = build(Call, {**fields, "checkpoints": checkpoints, "evidence": evidence})
         except (KeyError, TypeError):
             return None
+        if isinstance(sorted_hashes := fields.get("sorted_hashes"), dict):
+            dictionary_order.sorted_hashes.update(sorted_hashes)
         return cls(settings, folder, call)
 
     def store(self) -> None:
         """Persist the record."""
         self.folder.mkdir(parents=True, exist_ok=True)
-        content = json.dumps({"schema": RESUME_SCHEMA, **asdict(self.call)}, default=str)
+        fields = {"schema": RESUME_SCHEMA, **asdict(self.call)}
+        text = json.dumps(fields, default=str)
+        known = dictionary_order.sorted_hashes
+        fields["sorted_hashes"] = {found: known[found] for found in known if found in text}
+        content = json.dumps(fields, default=str)
         replace_file(self.folder / RECORD_FILE, content.encode(), is_durable=True)
 
     def newest_intact(self) -> Checkpoint | None:
@@ -148,6 +156,17 @@ class ResumeRecord:
         for path in self.folder.iterdir():
             if path.name.startswith(prefixes) and path.name.partition(".")[0] not in kept:
                 checkpoint_files.remove(path)
+
+    def set_aside(self, checkpoint: Checkpoint) -> Path:
+        """Keep a checkpoint from being removed as a leftover, and return its path."""
+        path = self._settings.present_path(checkpoint.path)
+        if checkpoint.is_own:
+            kept = self.folder / _KEPT_FOLDER
+            checkpoint_files.remove(kept)
+            with contextlib.suppress(OSError):
+                checkpoint_files.carry_over(path, kept)  # Trainer still reads the original
+                return kept
+        return path
 
     def delete(self) -> None:
         """Remove the record and the hook's checkpoints."""

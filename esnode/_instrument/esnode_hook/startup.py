@@ -10,8 +10,8 @@ from __future__ import annotations
 import importlib
 import os
 
-from . import environment
-from .import_watcher import after_import
+from . import environment, python_random
+from .import_watcher import after_import, around_package_imports
 
 # For each framework's module, the hook's module that adds saving and resuming to it.
 _ADAPTERS = {
@@ -28,7 +28,8 @@ def start() -> None:
         after_import(name, _patch)
     if os.environ.get(environment.CHECKPOINT_FOLDER):
         take_out_state()
-        after_import("random", lambda module: _apply(".python_random", module))
+        after_import("random", python_random.patch)
+        around_package_imports(python_random.was_used_unseeded, python_random.ignore_draws)
         after_import("numpy.random", _seed_numpy)
         after_import("torch", _seed_torch)
         after_import("torch.distributed.distributed_c10d", lambda module: _apply(".ranks", module))

@@ -12,6 +12,7 @@ proceeds. The terms:
   it switches the hook off, and training continues. `guard()` does that for any exception.
 - The *verdict* says how the call continues after a stop: exactly, approximately, or from its start.
 - A *caveat* is a reason why the resumed training may differ from an undisturbed one.
+- A *doubt* is such a reason that is known before any stop. The resume often turns out exact.
 """
 
 from __future__ import annotations
@@ -27,13 +28,16 @@ from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 
 from . import checkpoint_files, evidence, job_notes, older_records, python_random, random_weights
 from .call_matching import claim_record, discard_series, is_known_only_by_counter, upgrade_records
-from .changed_state import ChangedState
+from .changed_state import ChangedState, saved_weights
+from .dictionary_order import canonical
 from .digest import Digester
+from .doubts import Doubts
 from .formats import APPROXIMATE, EXACT, STARTS_OVER
 from .messages import describe, log
-from .reachable_state import Slot, walk
+from .reachable_state import WEIGHTS, Slot, walk
 from .responder import Responder, SaveFailed
 from .resume_record import STATE_PREFIX, load_records
+from .trained_weights import WeightCheck, WeightsMissing
 from .volatile import Volatile
 
 if TYPE_CHECKING:
@@ -42,7 +46,7 @@ if TYPE_CHECKING:
     from .resume_record import Checkpoint, ResumeRecord
 
 _PATHS_MAX = 100
-_LOGGED_REASONS_MAX = 5
+_STATE_FILE_ERRORS = (OSError, ValueError, KeyError, zipfile.BadZipFile)
 
 _places: set[str] = set()
 """The hashes of the places from which this process has made a call."""
@@ -111,7 +115,7 @@ class TrainingCall:
         self._resumed: Checkpoint | None = None
         self._older_identity: tuple[str, str] | None = None
         self._caveats: list[str] = []
-        self._logged_reasons: set[str] = set()
+        self._doubts = Doubts()
         self._refusal = ""
         """Why the call has started over. Only the first rank knows."""
         self._why_unrecognizable = ""
@@ -120,6 +124,9 @@ class TrainingCall:
         self._state: ChangedState | None = None
         self._state_to_restore: str | None = None
         self._lost: list[str] = []
+        self._weight_check: WeightCheck | None = None
+        self._missing_weights: list[str] = []
+        """The trained weights that no loader has loaded, unless the script does so later."""
         self._is_reviewed = False
         self._is_identity_doubtful = False
         """Only a loop's counter says that the checkpoint belongs to this call."""
@@ -232,6 +239,16 @@ class TrainingCall:
             self._record.call.folders = {**self._record.call.folders, **folders}
             self._store_if_possible()
 
+    def carry_over(self, targets: dict[Path, Path]) -> None:
+        """Make the script's earlier checkpoints appear in this attempt's output folder too."""
+        if self.responder.ranks.is_first:
+            for path, target in targets.items():
+                try:
+                    checkpoint_files.carry_over(path, target)
+                except OSError as error:
+                    self._caveats.append(f"cannot copy {path} to {target}: {describe(error)}")
+        self.responder.ranks.gather(None)
+
     def has_job_used(self, purpose: str, folder: str) -> bool:
         """Return whether a call of this job has recorded a folder. Only the first rank knows."""
         records = load_records(self._settings) if self._record is not None else []
@@ -241,6 +258,70 @@ class TrainingCall:
         """Note the state before training. Call this before the framework loads a checkpoint."""
         if self.responder.is_active:
             self._state = ChangedState(self._walk)
+
+    def load_weights(
+        self,
+        load: Callable[[], object],
+        load_as_framework: Callable[[], object],
+        *,
+        can_start_over: bool,
+        is_sharded: bool = False,
+    ) -> None:
+        """Load the checkpoint's weights, and check that the trained ones have arrived.
+
+        `load` is the script's loader, whose errors reach the script. `load_as_framework` is tried
+        next. If weights are still missing, the call starts over, and `resume_path` becomes None.
+        If it cannot start over, the job fails before its first step.
+        """
+        check = None
+        if self.responder.is_active:
+            with self.responder.guard(), contextlib.suppress(*_STATE_FILE_ERRORS):
+                name = self.plan.state
+                saved = None if name is None else saved_weights(self._state_file(name))
+                check = WeightCheck(self._walk, saved)
+                if can_start_over:
+                    check.back_up()
+        load()
+        if not self.responder.is_active:
+            return
+        with self.responder.guard():
+            gather = self.responder.ranks.gather
+            if not gather(bool(check and check.missing()))[0]:
+                return
+            with contextlib.suppress(Exception):  # the files may have the script's own format
+                load_as_framework()
+            missing = gather(check.missing()[:_PATHS_MAX] if check else [])[0]
+            if not missing or is_sharded:
+                return
+            if can_start_over and all(gather(check is not None and check.undo())):
+                self._start_over(self._give_up_checkpoint(missing))
+                self.plan = Plan(self.plan.folder, has_run_before=True)
+            else:
+                self._weight_check, self._missing_weights = check, missing
+
+    def _require_weights(self) -> None:
+        """Fail the job if it would train on without weights that `load_weights` has missed."""
+        check, self._weight_check = self._weight_check, None
+        missing, self._missing_weights = self._missing_weights, []
+        if not missing:
+            return
+        missing = self.responder.ranks.gather(check.still_missing(missing) if check else [])[0]
+        if missing:
+            reason = self._give_up_checkpoint(missing)
+            self._start_over("")
+            self.responder.status.warn(f"a training failed, and will start over: {reason}")
+            self.responder.status.set_verdict(STARTS_OVER, reason)
+            self.responder.ranks.gather(None)  # a launcher kills all ranks when the first exits
+            raise WeightsMissing(1)
+
+    def _give_up_checkpoint(self, missing: list[str]) -> str:
+        """Keep the checkpoint for the user, and return why the call does not resume from it."""
+        if self._record is not None and self._resumed is not None:
+            log(f"the checkpoint is kept in {self._record.set_aside(self._resumed)}")
+        return (
+            "its trained weights could not be loaded; make the script's checkpoint save and load "
+            f"{evidence.listed(missing)}"
+        )
 
     def begin_epoch(self) -> None:
         """Call this before the script's own callbacks for an epoch."""
@@ -277,12 +358,10 @@ class TrainingCall:
     def expect(self, verdict: str, reason: str) -> None:
         """Say, before any stop, why this call would not resume exactly."""
         status = self.responder.status
-        logged = self._logged_reasons
-        is_new = reason not in logged and len(logged) < _LOGGED_REASONS_MAX
-        if self.responder.ranks.is_first and is_new and status.fields["verdict"] != STARTS_OVER:
-            logged.add(reason)
-            outcome = "would start over" if verdict == STARTS_OVER else "would resume approximately"
-            log(f"after a stop, this training {outcome}: {reason}")
+        if verdict == APPROXIMATE:
+            self._doubts.add(reason)
+        elif self.responder.ranks.is_first and status.fields["verdict"] != STARTS_OVER:
+            log(f"after a stop, this training would start over: {reason}")
         status.set_verdict(verdict, reason)
 
     def restore_state(self, recreate: Callable[[set[str]], bool] | None = None) -> None:
@@ -293,6 +372,7 @@ class TrainingCall:
         name, self._state_to_restore = self._state_to_restore, None
         if self._state is None or name is None or self.plan.checkpoint is None:
             return
+        self._require_weights()
         self._restore(self._state, name)
         if recreate is not None:
             missing = self.responder.ranks.gather(self._state.missing_names())
@@ -302,7 +382,7 @@ class TrainingCall:
     def _restore(self, state: ChangedState, name: str) -> None:
         try:
             state.restore(self._state_file(name), sources=self._adapter.subject().sources)
-        except (OSError, ValueError, KeyError, zipfile.BadZipFile) as error:
+        except _STATE_FILE_ERRORS as error:
             self._lost = [f"its state beside the model ({describe(error)})"]
 
     def _review_resume(self) -> None:
@@ -314,16 +394,26 @@ class TrainingCall:
         lost = self._lost + self._state.lost(replayed=self._adapter.subject().sources)
         if self.has_own_checkpoint and self.plan.state is None:
             lost += self._state.beside_model()  # esnode 0.7.0 and 0.6.0 stored no such state
-        if names := self._of_all_ranks(lost):
-            self.inexact(f"the checkpoint does not hold {names}")
+        slots = self._walk() if lost else {}
+        weights = [path for path in lost if path in slots and slots[path].kind == WEIGHTS]
+        if names := evidence.listed(self._of_all_ranks(weights)):
+            self.inexact(
+                "the loaded weights differ from the trained ones; unless the script rounds them "
+                f"when it saves, check that it saves and loads {names}"
+            )
+        if names := evidence.listed(self._of_all_ranks([p for p in lost if p not in weights])):
+            self.inexact(
+                f"the checkpoint does not hold {names}; "
+                "if that affects the results, derive it from the step number"
+            )
 
     def _update_verdict(self) -> None:
         """Give the verdict on a resume from the present step."""
         if self._state is None:
             return
         sources = self._adapter.subject().sources if self._adapter.reads_ahead else ()
-        if names := self._of_all_ranks(self._state.unrestorable(only_compared=sources)):
-            self.expect(APPROXIMATE, f"the hook cannot restore or check {names}")
+        if paths := self._of_all_ranks(self._state.unrestorable(only_compared=sources)):
+            self.responder.status.set_verdict(APPROXIMATE, self._doubts.add_state(paths))
         # A resume, and the copy to the other ranks, write all weights.
         is_original = self._first_step == 0 and self.responder.ranks.is_first
         if is_original and (names := evidence.listed(self._state.weights_set_by_start_up())):
@@ -332,11 +422,14 @@ class TrainingCall:
             self.expect(APPROXIMATE, "the data loader's workers may draw random numbers")
         if python_random.was_used_unseeded():
             self.expect(APPROXIMATE, python_random.CAVEAT)
-        self.responder.status.set_verdict(EXACT)
+        status = self.responder.status
+        status.set_verdict(EXACT)
+        if self.responder.ranks.is_first and status.fields["verdict"] == APPROXIMATE:
+            self._doubts.log_new()
 
-    def _of_all_ranks(self, paths: list[str]) -> str:
+    def _of_all_ranks(self, paths: list[str]) -> list[str]:
         found = self.responder.ranks.gather(paths[:_PATHS_MAX])
-        return evidence.listed(sorted({path for rank in found for path in rank}))
+        return sorted({path for rank in found for path in rank})
 
     def _walk(self) -> dict[str, Slot]:
         subject = self._adapter.subject()
@@ -359,7 +452,7 @@ class TrainingCall:
         if self._resumed is None or self.has_saved:
             newest.next_batch = batch_digest
             self._store_if_possible()
-        elif self._resumed.next_batch not in (None, batch_digest):
+        elif canonical(self._resumed.next_batch) not in (None, canonical(batch_digest)):
             self.inexact(
                 "the next batch differs from that of an undisturbed run: the data has changed, or "
                 "the data loader draws random numbers or cannot return to its position"

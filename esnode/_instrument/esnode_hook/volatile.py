@@ -17,6 +17,8 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
+NOW = "<now>"
+"""Replaces a date or time at which the job ran."""
 _DAY_SECONDS = 86_400
 _JOB_DAYS_MAX = 400
 _IMPORTED_AT = time.monotonic()
@@ -42,6 +44,15 @@ _DATE = re.compile(
 )
 # Unix time in seconds, milliseconds, microseconds or nanoseconds. The first group is the seconds.
 _UNIX_TIME = re.compile(r"(?<![\d.])(\d{10})(\d{3}|\d{6}|\d{9}|\.\d+)?(?!\d)")
+# A duration as `str(timedelta)` and progress logs write it: `0:00:03`, `2 days, 4:05:06.5`.
+_DURATION = re.compile(r"(\d+ days?, )?\d+:\d\d:\d\d(\.\d+)?")
+
+
+def is_time_reading(value: object) -> bool:
+    """Return whether a value says when this process did something, or how long that took."""
+    if type(value) is str:
+        return _DURATION.fullmatch(value) is not None
+    return isinstance(value, datetime) or (type(value) is float and is_unix_time(value))
 
 
 def is_volatile_name(name: str) -> bool:
@@ -105,7 +116,7 @@ class Volatile:
             date = datetime(int(match[1]), int(match[2]), int(match[3]), tzinfo=timezone.utc)
         except ValueError:
             return match[0]
-        return "<now>" if self._earliest <= date.timestamp() <= self._latest else match[0]
+        return NOW if self._earliest <= date.timestamp() <= self._latest else match[0]
 
     def _mask_unix_time(self, match: re.Match[str]) -> str:
-        return "<now>" if self._earliest <= int(match[1]) <= self._latest else match[0]
+        return NOW if self._earliest <= int(match[1]) <= self._latest else match[0]

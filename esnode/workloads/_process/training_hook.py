@@ -54,6 +54,7 @@ class TrainingHook:
             request_file=str(self._folder / REQUEST_FILE),
             python_path=dict(self._spec.environment).get("PYTHONPATH"),
             report_folder=str(self._folder / REPORT_FOLDER),
+            hash_seed=dict(self._spec.environment).get("PYTHONHASHSEED"),
         )
 
     def request(self, request_id: str, *, then_exit: bool) -> None:

@@ -191,7 +191,12 @@ def test_trainer_under_hydra_keeps_its_best_model(job, server):
     assert found.resumed.results == found.undisturbed.results, found.log
     assert found.resumed.results["hydra"]["best"][0] == "checkpoint-4"
     assert (found.steps_count, found.warnings) == (20, ())
-    assert len({path.parent for path in job.folder.glob("out/*/*/model/checkpoint-*")}) == 1
+    first, last = sorted(job.folder.glob("out/*/*/model"))
+    assert sorted(path.name for path in first.glob("checkpoint-*")) == [
+        "checkpoint-4",
+        "checkpoint-8",
+    ]
+    assert len(list(last.glob("checkpoint-*"))) == 5
 
 
 @slow

@@ -170,6 +170,20 @@ class ForkServer:
         return int(self._process.stdout.readline()) if is_ready else None
 
 
+class FreshInterpreters:
+    """Replaces a fork server, whose scripts share one hash seed and the same imports."""
+
+    def __init__(self, server: ForkServer) -> None:
+        self.training, self.hook_folder = server.training, server.hook_folder
+
+    def start(
+        self, attempt: Attempt, words: list[str], folder: Path, variables: dict[str, str]
+    ) -> None:
+        command = [self.training.program("python"), *words]
+        attempt.folder = folder
+        attempt.spawn(command, folder, self.training.variables | {"HOME": str(folder)} | variables)
+
+
 def _imports(words: list[str]) -> list[str]:
     by_prefix = {
         "torchrun": ["torch.distributed.run"],

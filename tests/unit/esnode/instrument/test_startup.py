@@ -55,6 +55,58 @@ def test_hook_imports_no_framework_and_starts_no_thread(tmp_path, run_python):
 
 
 @pytest.mark.parametrize(
+    ("program", "is_noticed"),
+    [
+        ("import library", False),
+        ("import random, library, library.part", False),
+        ("import library, random; random.seed(0); random.random()", False),
+        ("import random; random.setstate(random.Random(1).getstate())", False),
+        ("import library, random; random.random()", True),
+        ("import random; random.random(); import library; random.seed(0)", True),
+        ("import library; library.draw()", True),
+        ("import own_data", True),
+    ],
+)
+def test_only_draws_during_a_library_s_import_are_ignored(
+    tmp_path, run_python, program, is_noticed
+):
+    drawing = "from random import random as draw; draw()"
+    libraries = tmp_path / "site-packages"
+    write_package(libraries, {"library/__init__.py": drawing, "library/part.py": drawing})
+    write_package(tmp_path / "own", {"own_data.py": f"{drawing}; import library"})
+
+    done = run_python(
+        f"import sys; sys.path.append({str(libraries)!r}); {program}; "
+        "print(sys.modules['esnode_hook.python_random'].was_used_unseeded())"
+    )
+
+    assert (done.stdout, done.stderr) == (f"{is_noticed}\n", "")
+
+
+def test_list_from_a_set_of_strings_has_the_same_order_in_every_attempt(run_python):
+    program = "print(list({f'label{number}' for number in range(50)}))"
+
+    assert run_python(program).stdout == run_python(program).stdout
+
+
+@pytest.mark.parametrize(
+    ("folder", "own", "expected"), [("/out", "random", "random"), (None, None, None)]
+)
+def test_hash_seed_is_left_alone_if_it_is_set_or_nothing_resumes(folder, own, expected):
+    variables = hook_environment(
+        hook_folder="/hook",
+        checkpoint_folder=folder,
+        job_id="job1",
+        attempt=1,
+        request_file=None,
+        python_path=None,
+        hash_seed=own,
+    )
+
+    assert variables.get("PYTHONHASHSEED") == expected
+
+
+@pytest.mark.parametrize(
     ("package", "version", "reason"),
     [
         ("transformers", "4.30.2", "transformers 4.30.2 is not supported; use 4.49 to 5.x"),

@@ -8,6 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from esnode._instrument.esnode_hook.dictionary_order import canonical
 from esnode._instrument.esnode_hook.digest import Digester
 from esnode._instrument.esnode_hook.volatile import Volatile
 
@@ -46,6 +47,18 @@ def test_plain_values_have_equal_hashes_only_if_they_are_equal(first, second):
 )
 def test_times_names_of_runs_and_positions_of_generators_are_no_evidence(first, second):
     assert digest(first) == digest(second)
+
+
+@pytest.mark.parametrize("length", [5, 50_000])
+@pytest.mark.parametrize("key", [str, int, lambda number: (str(number), "b")])
+def test_order_of_a_dictionary_is_no_evidence_but_its_content_is(key, length):
+    pairs = [(key(number), number) for number in range(length)]
+    shuffled = random.Random(0).sample(pairs, length)
+    renumbered = [(name, number + 1) for name, number in shuffled]
+
+    first, second, other = (digest(dict(items)) for items in (pairs, shuffled, renumbered))
+
+    assert canonical(first) == canonical(second) != canonical(other)
 
 
 def scaled(factor):
