@@ -93,9 +93,9 @@ def per_gpu(metric: str, legend: str = "") -> dict[str, str]:
     return {"GPU {{index}}" + legend: f"{metric}{NODE} * on (uuid) group_left (index) {indexes}"}
 
 
-def rate(counter: str) -> str:
-    """The summed rate of a counter of the selected node."""
-    return f"sum(rate({counter}{NODE}[$__rate_interval]))"
+def busiest_interfaces(counter: str) -> str:
+    """One rate for each interface. A sum would count bytes again in each bond, VLAN and bridge."""
+    return f"topk(10, rate({counter}{NODE}[$__rate_interval]))"
 
 
 def fleet(aggregate: str, metric: str, selector: str = CLUSTER) -> str:
@@ -200,7 +200,12 @@ def node_dashboard() -> models.Dashboard:
             "watt",
             per_gpu("esnode_gpu_power_watts") | per_gpu("esnode_gpu_power_limit_watts", " limit"),
         ),
-        graph("GPU utilization", "percentunit", per_gpu("esnode_gpu_utilization_ratio")),
+        graph(
+            "GPU utilization",
+            "percentunit",
+            per_gpu("esnode_gpu_utilization_ratio")
+            | per_gpu("esnode_gpu_mig_utilization_ratio", " MIG {{gpu_instance}}"),
+        ),
         graph("GPU memory used", "bytes", per_gpu("esnode_gpu_memory_used_bytes")),
         graph("GPU temperature", "celsius", per_gpu("esnode_gpu_temperature_celsius")),
         graph("GPU failure risk", "none", per_gpu("esnode_gpu_failure_risk_score")),
@@ -222,8 +227,8 @@ def node_dashboard() -> models.Dashboard:
             "Network",
             "Bps",
             {
-                "received": rate("esnode_network_rx_bytes_total"),
-                "sent": rate("esnode_network_tx_bytes_total"),
+                "{{iface}} received": busiest_interfaces("esnode_network_rx_bytes_total"),
+                "{{iface}} sent": busiest_interfaces("esnode_network_tx_bytes_total"),
             },
         ),
         graph(

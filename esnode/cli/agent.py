@@ -7,6 +7,7 @@ from typing import Any
 import click
 
 from cluster.base.structs import replace
+from esnode.cli.shared._fips import require_cluster_hash_of_member
 from esnode.cli.shared.context import (
     EXIT_DEGRADED,
     EXIT_USAGE,
@@ -68,6 +69,7 @@ def agent(ctx: click.Context, /, live: bool, **options: Any) -> None:
     if socket_option(ctx):
         require_local(ctx, "runs on this machine")
     loaded = config_or_exit(ctx)
+    require_cluster_hash_of_member(ctx)
     # Nearly all objects created at start-up stay alive; collecting took a sixth of the start time.
     gc.disable()
     gc.set_threshold(700)  # the default, which `main` raises for short commands

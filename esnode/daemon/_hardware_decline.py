@@ -1,6 +1,7 @@
-"""Reports hardware that worked better earlier in this boot, or whose errors keep rising.
+"""Reports hardware that works worse than it should, or whose errors keep rising.
 
-A part is compared only with itself, so a card in a narrow slot or an unused port raises nothing.
+Where the hardware tells what to expect, a fault shows from the first reading. Any other part is
+compared with its own best in this boot, so a narrow slot or an unused port raises nothing.
 """
 
 from collections import defaultdict, deque
@@ -110,16 +111,20 @@ class DeclineMonitor:
     def _compare(self, key: str, level: Level, now: float, elapsed_seconds: float) -> None:
         value = level.value or 0.0
         best = self._best.get(key, 0.0)
-        if level.value is None or value >= best:
+        if value != best and (level.value is None or value > best):
+            best = self._best[key] = value
+            self._changed.set()
+        expected = max(best, level.expected)
+        if level.value is None or value >= expected:
             self._declines.pop(key, None)
-            if value != best:
-                self._best[key] = value
-                self._changed.set()
         elif level.is_conclusive:
             decline = self._declines.setdefault(key, _Decline(part=level.part, seen_at_seconds=now))
             decline.seconds += elapsed_seconds
             if decline.seconds > LASTING_SECONDS:
-                decline.text = level.template.format(what=level.what, value=value, best=best)
+                template = level.template
+                if expected > best and level.expected_template:
+                    template = level.expected_template
+                decline.text = template.format(what=level.what, value=value, best=expected)
 
     def _count(self, key: str, errors: ErrorCount, now: float) -> None:
         if errors.total is None:

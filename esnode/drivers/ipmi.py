@@ -320,6 +320,7 @@ _SILENT_VALUES = frozenset({"na", "no reading", "disabled", "not readable", "unk
 _IGNORED_UNITS = frozenset({"Volts", "Amps", "discrete"})
 # A sensor with such a name is reported as absent if its unit is not supported.
 _EXPORTED_KIND = re.compile(r"fan|temp|power|pwr", re.IGNORECASE)
+_CRITICAL_STATES = frozenset({"cr", "nr", "lcr", "lnr"})
 _SILENT_STATES = frozenset({"ns", "na"})
 
 
@@ -432,7 +433,10 @@ def _read_row(name: str, row: _Row) -> PowerSensorReading | BmcSensorReading | A
     if row.unit == "RPM":
         if not 0 <= value <= MAX_FAN_SPEED_RPM:
             return Absence(what=what, reason=f"the BMC reports an implausible {value:g} RPM")
-        return BmcSensorReading(sensor=name, kind="fan", fan_speed_rpm=value)
+        is_critical = row.status.lower() in _CRITICAL_STATES
+        return BmcSensorReading(
+            sensor=name, kind="fan", fan_speed_rpm=value, is_critical=is_critical
+        )
     if row.unit not in _IGNORED_UNITS and _EXPORTED_KIND.search(name):
         shown = ascii(f"{value:g} {row.unit[:40]}".strip())
         return Absence(what=what, reason=f"the BMC reports {shown}: this unit is not supported")

@@ -2,6 +2,9 @@
 
 An alias exports a value under the name that esnode-core or dcgm-exporter uses. An *Xid* is the code
 with which NVIDIA's driver reports a GPU error.
+
+esnode's own event counters persist, but the originals keep theirs in memory. So these aliases show
+only what has happened since the boot, and a site's alert on one of them ends with a reboot.
 """
 
 from collections.abc import Callable, Iterable, Iterator
@@ -23,10 +26,17 @@ def _ecc(error: str) -> Callable[[MetricsView], Iterable[Sample]]:
     return gpu_each(expand)
 
 
+def _counts_of_this_boot(view: MetricsView) -> list[EventCount]:
+    """Return the counters that have risen since the boot."""
+    if view.events is None:
+        return []
+    since = view.events.earlier_boots_until_unix_seconds
+    return [count for count in view.events.counts if count.last_at_unix_seconds > since]
+
+
 def _latest(view: MetricsView, *, is_xid: bool) -> dict[str, EventCount]:
     """Return the last event of each GPU, or its last Xid."""
-    counts = () if view.events is None else view.events.counts
-    of_gpus = [count for count in counts if count.kind not in NODE_EVENT_KINDS]
+    of_gpus = [count for count in _counts_of_this_boot(view) if count.kind not in NODE_EVENT_KINDS]
     matching = [count for count in of_gpus if count.kind == XID or not is_xid]
     return {
         count.device: count
@@ -66,7 +76,7 @@ def _dcgm_xids(view: MetricsView) -> Iterator[Sample]:
 
 def _switch_errors(view: MetricsView) -> Iterator[Sample]:
     """Yield SXid totals per switch; the port appears only in the kernel log."""
-    counts = () if view.events is None else sxid_counts(view.events.counts)
+    counts = sxid_counts(_counts_of_this_boot(view))
     for switch in dict.fromkeys(count.device for count in counts):
         yield (switch, ""), sum(count.events_total for count in counts if count.device == switch)
 

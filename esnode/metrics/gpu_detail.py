@@ -21,7 +21,7 @@ from functools import partial
 
 from esnode.metrics.model import Labels, MetricsView, Sample, Value, as_text, families, gpu_state
 from esnode.readings.gpu import GpuReading
-from esnode.readings.gpu_detail import ACTIVE, ComputeInstance, GpuDetail, GpuInstance, GpuLink
+from esnode.readings.gpu_detail import ComputeInstance, GpuDetail, GpuInstance, GpuLink
 
 Samples = Iterator[tuple[Labels, Value]]
 
@@ -112,8 +112,8 @@ def _fabric_problems(reading: GpuDetail) -> Value:
 
 
 def _active_links(reading: GpuDetail) -> Value:
-    states = [link.state for link in reading.links if link.state is not None]
-    return states.count(ACTIVE) if states else None
+    known = [link for link in reading.links if link.state is not None]
+    return sum(link.is_up for link in known) if known else None
 
 
 def instances(
@@ -157,7 +157,7 @@ GPU_DETAIL = (
         ("gpu_pcie_rx_bytes_total", "counter", "Bytes received over PCIe since the agent started, integrated from the rate.", gpu_state(lambda g: g.pcie_receive_bytes_total)),
         ("gpu_pcie_utilization_ratio", "gauge", "PCIe traffic in the busier direction as a fraction of current link capacity.", gpu_state(lambda g: pcie_utilization_ratio(g.reading, g.detail) if g.reading and g.detail else None)),
         ("gpu_nvlinks", "gauge", "Number of NVLinks.", detail(lambda d: len(d.links) or None)),
-        ("gpu_nvlinks_active", "gauge", "Number of active NVLinks.", detail(_active_links)),
+        ("gpu_nvlinks_active", "gauge", "Number of NVLinks that are up, including those that sleep to save power.", detail(_active_links)),
         ("gpu_fabric_problems", "gauge", "Number of fault types reported by the fabric manager.", detail(_fabric_problems)),
         ("gpu_sram_threshold_exceeded", "gauge", "1 if uncorrectable SRAM errors exceed the vendor's threshold for returning the GPU.", detail(lambda d: d.is_sram_threshold_exceeded)),
         ("gpu_page_retirement_pending", "gauge", "1 if memory pages will be retired at the next reset.", detail(lambda d: d.is_retirement_pending)),

@@ -51,6 +51,11 @@ class GpuLink:
     errors: tuple[tuple[str, int], ...] = ()
     """(kind, count) since driver load; unsupported kinds are omitted."""
 
+    @property
+    def is_up(self) -> bool:
+        """Whether the link works. An idle link may sleep to save power."""
+        return self.state in (ACTIVE, "sleep")
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PcieErrors:
@@ -143,6 +148,10 @@ class GpuDetail:
     """Whether pages will be retired at the next reset."""
     is_sram_threshold_exceeded: bool | None = None
     """Whether uncorrectable SRAM errors qualify the GPU for return."""
+    is_memory_unrepairable: bool | None = None
+    """Whether the GPU has faulty memory that it cannot replace. From Hopper on."""
+    is_repair_pending: bool | None = None
+    """Whether a memory channel or a processing cluster will be replaced at the next reset."""
     remap_banks: tuple[tuple[str, int], ...] = ()
     """(spare rows left: ``max``, ``high``, ``partial``, ``low``, ``none``; banks of memory)."""
     neighbours: tuple[GpuNeighbour, ...] = ()

@@ -83,6 +83,8 @@ class BmcSensorReading:
     """``temperature`` (value in Celsius) or ``fan`` (value in revolutions per minute)."""
     temperature_celsius: float | None = None
     fan_speed_rpm: float | None = None
+    is_critical: bool = False
+    """The BMC rates a fan's speed as critical or non-recoverable."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -80,6 +80,8 @@ def _memory_fault(gpu: GpuState) -> str:
         return ""
     if gpu.reading.is_remap_failed:
         return "memory row remapping failed"
+    if gpu.detail and gpu.detail.is_memory_unrepairable:
+        return "unrepairable memory; replace the GPU"
     has_errors = gpu.has_new_ecc_errors or any(
         count.errors_total
         for count in gpu.reading.ecc

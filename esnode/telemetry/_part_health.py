@@ -1,8 +1,13 @@
-"""Reads from a snapshot how well each link and fan works, and the hardware's error counts."""
+"""Reads from a snapshot how well each link and fan works, and the hardware's error counts.
 
-from collections.abc import Iterator
+A figure has an expected value where the hardware itself tells one. The GPUs on NVSwitches are all
+wired alike, so the best of them tells what the others should have.
+"""
+
+from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
+from esnode.readings.gpu_detail import SWITCH, GpuDetail
 from esnode.readings.snapshot import GpuState, Snapshot
 
 _BUSY_RATIO = 0.5
@@ -12,6 +17,16 @@ _RDMA_ACTIVE = 4
 _BYTES_PER_GIGABIT = 1e9 / 8
 _REPLAYS_PER_MINUTE_MIN = 60
 """A healthy link repeats a packet now and then."""
+_PCIE_6_REPLAYS_PER_MINUTE_MIN = 120
+"""DCGM allows 16 lanes 31 replays a minute with PCIe 5, and 62 with PCIe 6."""
+_RECOVER_IMEX_DOMAIN = 5
+"""A recovery action. IMEX shares GPU memory between the nodes of an NVLink domain."""
+
+# NVLink's error kinds. Blackwell has none of the earlier counters: it repeats the packets with
+# `effective` errors, which are those that forward error correction has left.
+_REPLAYS = ("replay", "effective")
+_RECOVERIES = ("recovery", "recovery_event")
+_PACKET_ERRORS = ("symbol", "receive", "malformed_packet", "link_integrity")
 
 
 class Part(NamedTuple):
@@ -32,6 +47,10 @@ class Level(NamedTuple):
     template: str = "the {what} fell from {best:g} to {value:g}"
     is_conclusive: bool = True
     """False while a low value may only save power."""
+    expected: float = 0.0
+    """What a healthy part has, if that is known without an earlier reading."""
+    expected_template: str = ""
+    """Replaces `template` if the part was never seen at the expected value."""
 
 
 class ErrorCount(NamedTuple):
@@ -45,17 +64,22 @@ class ErrorCount(NamedTuple):
 
 def part_figures(snapshot: Snapshot) -> Iterator[Level | ErrorCount]:
     """Yield the figures that the snapshot has a reading for."""
+    switched = _gpus_on_switches(snapshot)
     for gpu in snapshot.gpus:
         part = Part(gpu.uuid, f"GPU {gpu.index}")
-        yield from _pcie(part, gpu)
-        yield from _nvlink(part, gpu)
+        alike = [other for other in switched if _model(other) == _model(gpu)]
+        yield from _pcie(part, gpu, alike)
+        yield from _nvlink(part, gpu, alike)
     yield from _interfaces(snapshot)
     yield from _infiniband(snapshot)
     # Only a BMC's fans count: those of desktops and graphics cards stop when they are cool.
     for sensor in snapshot.ipmi.sensors if snapshot.ipmi else ():
         if sensor.fan_speed_rpm is not None:
             part = Part(sensor.sensor, f"Fan sensor {sensor.sensor}")
-            yield Level(part, "rotation", float(sensor.fan_speed_rpm > 0), "the fan has stopped")
+            # An empty bay can also read 0 RPM, so only the BMC's rating shows a fan to be expected.
+            turns = float(sensor.fan_speed_rpm > 0)
+            expected = float(sensor.is_critical)
+            yield Level(part, "rotation", turns, "the fan has stopped", expected=expected)
     if hardware := snapshot.hardware:
         for drive in hardware.drives:
             if drive.health:
@@ -67,20 +91,49 @@ def part_figures(snapshot: Snapshot) -> Iterator[Level | ErrorCount]:
             yield ErrorCount(part, "fatal errors", device.fatal_errors_total)
 
 
-def _pcie(part: Part, gpu: GpuState) -> Iterator[Level | ErrorCount]:
+def _gpus_on_switches(snapshot: Snapshot) -> Sequence[GpuState]:
+    """Return all GPUs of a server or tray with NVSwitches; none of any other machine."""
+    has_switches = (snapshot.gpu_inventory and snapshot.gpu_inventory.has_nvswitches) or any(
+        link.peer_kind == SWITCH for gpu in snapshot.gpus if gpu.detail for link in gpu.detail.links
+    )
+    return snapshot.gpus if has_switches else ()
+
+
+def _model(gpu: GpuState) -> str | None:
+    return gpu.reading.identity.name if gpu.reading else None
+
+
+def _pcie(part: Part, gpu: GpuState, alike: Sequence[GpuState]) -> Iterator[Level | ErrorCount]:
     if (reading := gpu.reading) is None:
         return
     is_busy = (reading.work_utilization_ratio or 0.0) >= _BUSY_RATIO
     is_conclusive = is_busy and (reading.performance_state or 0) <= _FULL_SPEED_STATE_MAX
+    others = [other.reading for other in alike if other.reading]
     if generation := reading.pcie_link_generation:
-        yield Level(part, "PCIe generation", generation, is_conclusive=is_conclusive)
+        yield Level(
+            part,
+            "PCIe generation",
+            generation,
+            is_conclusive=is_conclusive,
+            expected=max((other.pcie_link_generation or 0 for other in others), default=0),
+            expected_template="the PCIe generation is {value:g}, and another GPU's is {best:g}",
+        )
     if width := reading.pcie_link_width:
-        template = "the PCIe link fell from {best:g} lanes to {value:g}"
-        yield Level(part, "PCIe width", width, template, is_conclusive)
-    yield ErrorCount(part, "PCIe replays", reading.pcie_replays_total, _REPLAYS_PER_MINUTE_MIN)
+        yield Level(
+            part,
+            "PCIe width",
+            width,
+            "the PCIe link fell from {best:g} lanes to {value:g}",
+            is_conclusive,
+            expected=max((other.pcie_link_width or 0 for other in others), default=0),
+            expected_template="the PCIe link has {value:g} lanes, and another GPU's has {best:g}",
+        )
+    is_pcie_6 = (generation or 0) >= 6
+    replays_min = _PCIE_6_REPLAYS_PER_MINUTE_MIN if is_pcie_6 else _REPLAYS_PER_MINUTE_MIN
+    yield ErrorCount(part, "PCIe replays", reading.pcie_replays_total, replays_min)
 
 
-def _nvlink(part: Part, gpu: GpuState) -> Iterator[Level | ErrorCount]:
+def _nvlink(part: Part, gpu: GpuState, alike: Sequence[GpuState]) -> Iterator[Level | ErrorCount]:
     if gpu.reading is None or (detail := gpu.detail) is None:
         return
     if gpu.reading.is_mig_enabled:  # MIG switches NVLink off
@@ -88,16 +141,30 @@ def _nvlink(part: Part, gpu: GpuState) -> Iterator[Level | ErrorCount]:
         yield Level(part, "fabric", None)
         return
     if detail.links and all(link.state for link in detail.links):
-        count = sum(link.state in ("active", "sleep") for link in detail.links)
-        yield Level(part, "NVLinks", count, "{value:g} of {best:g} NVLinks are up")
+        yield Level(
+            part,
+            "NVLinks",
+            _count_links_up(detail),
+            "{value:g} of {best:g} NVLinks are up",
+            expected=max((_count_links_up(one.detail) for one in alike if one.detail), default=0),
+        )
     if detail.fabric and detail.fabric.is_ready and detail.fabric.problems is not None:
-        problems = ", ".join(detail.fabric.problems).replace("_", " ")
-        yield Level(part, "fabric", float(not problems), f"the NVLink fabric reports {problems}")
-    errors = [error for link in detail.links for error in link.errors]
-    replays = sum(total for kind, total in errors if kind == "replay")
-    yield ErrorCount(part, "NVLink replays", replays, _REPLAYS_PER_MINUTE_MIN)
-    recoveries = sum(total for kind, total in errors if kind == "recovery")
-    yield ErrorCount(part, "NVLink recoveries", recoveries)
+        problems = [problem.replace("_", " ") for problem in detail.fabric.problems]
+        if gpu.reading.recovery_action == _RECOVER_IMEX_DOMAIN:
+            problems.append("an IMEX domain that needs recovery")
+        text = f"the NVLink fabric reports {', '.join(problems)}"
+        yield Level(part, "fabric", float(not problems), text, expected=1.0)
+    yield ErrorCount(part, "NVLink replays", _total(detail, _REPLAYS), _REPLAYS_PER_MINUTE_MIN)
+    yield ErrorCount(part, "NVLink recoveries", _total(detail, _RECOVERIES))
+    yield ErrorCount(part, "NVLink packet errors", _total(detail, _PACKET_ERRORS))
+
+
+def _count_links_up(detail: GpuDetail) -> int:
+    return sum(link.is_up for link in detail.links)
+
+
+def _total(detail: GpuDetail, kinds: tuple[str, ...]) -> int:
+    return sum(total for link in detail.links for kind, total in link.errors if kind in kinds)
 
 
 def _interfaces(snapshot: Snapshot) -> Iterator[Level | ErrorCount]:

@@ -167,6 +167,8 @@ def _gpu_flags(gpus: tuple[GpuState, ...]) -> list[DegradationFlag]:
             memory_faults.append("page retirement waits for a reset")
         if gpu.detail and gpu.detail.is_sram_threshold_exceeded:
             memory_faults.append("SRAM errors exceed the threshold for replacement")
+        if gpu.detail and gpu.detail.is_repair_pending:
+            memory_faults.append("a memory channel or processing cluster waits for a reset")
         if memory_faults:
             flags.append(
                 DegradationFlag(kind="gpu_ecc", subject=gpu.uuid, detail=", ".join(memory_faults))

@@ -50,7 +50,7 @@ async def check_usable(agent, *, is_enforceable=True):
     assert set(states.values()) == {"idle"}
     assert agent.free_gpus() == set(states)
     preview = agent.preview(5000)
-    assert bool(re.search(r"all GPUs busy \d+ W 0%", preview)) is is_enforceable, preview
+    assert bool(re.search(r"all GPUs busy [\d,]+ W 0%", preview)) is is_enforceable, preview
     assert ("NOT be enforced" in preview) is not is_enforceable
     assert await agent.enforce(5000) is is_enforceable
 

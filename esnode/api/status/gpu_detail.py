@@ -1,6 +1,6 @@
 """The slow GPU readings in the status document: totals, faulty links and MIG instances."""
 
-from esnode.readings.gpu_detail import ACTIVE, GpuDetail, GpuInstance, GpuLink
+from esnode.readings.gpu_detail import GpuDetail, GpuInstance, GpuLink
 from esnode.readings.host import Absence
 from esnode.readings.schemas._status_rows import FabricRow, FaultyLinkRow, MigInstanceRow, NvlinkRow
 from esnode.readings.schemas.status import GpuDetailFields
@@ -60,7 +60,7 @@ def _links(reading: GpuDetail) -> NvlinkRow:
     sent, received = link_bytes(reading.links)
     return {
         "links": len(reading.links),
-        "active": sum(link.state == ACTIVE for link in reading.links),
+        "active": sum(link.is_up for link in reading.links),
         "version": reading.links[0].version,
         "tx_bytes_per_sec": reading.nvlink_transmit_bytes_per_second,
         "rx_bytes_per_sec": reading.nvlink_receive_bytes_per_second,
@@ -72,7 +72,8 @@ def _links(reading: GpuDetail) -> NvlinkRow:
 
 
 def _is_faulty(link: GpuLink) -> bool:
-    return link.state not in (ACTIVE, None) or any(count for _, count in link.errors)
+    is_down = link.state is not None and not link.is_up
+    return is_down or any(count for _, count in link.errors)
 
 
 def _link(link: GpuLink) -> FaultyLinkRow:

@@ -18,6 +18,7 @@ import click
 
 from cluster.base._members import RESPONDING_STATES
 from esnode.cli.cluster.enrolment import _warn_of_settings, default_node_name, request_join
+from esnode.cli.shared._fips import require_cluster_hash
 from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_USAGE, agent_options, fail
 from esnode.cli.shared.linux_only import require_linux
 from esnode.cli.shared.options import (
@@ -93,6 +94,8 @@ def init(
     from cluster.base.ids import parse_cluster_name, parse_rack
     from esnode.sdk._membership.authority import create_cluster_keys
 
+    if not keys_only:
+        require_cluster_hash(ctx)
     cluster = parse_cluster_name(name)
     rack_id = parse_rack(rack)
     if keys_only and found_again:

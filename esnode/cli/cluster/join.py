@@ -13,6 +13,7 @@ from esnode.cli.cluster.enrolment import (
     request_join,
     request_rejoin,
 )
+from esnode.cli.shared._fips import require_cluster_hash
 from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_USAGE, fail
 from esnode.cli.shared.options import (
     _locked_identity_folder,
@@ -75,6 +76,7 @@ def join(
     esnode cluster join esnode-invite-1.AbC...
     esnode cluster join
     """
+    require_cluster_hash(ctx)
     text = _read_token(token, token_file)
     joined, is_running = _rejoin(ctx, node) if text is None else _join_with_token(ctx, text, node)
     is_admitted = joined.get("admitted") is not False

@@ -25,6 +25,8 @@ from esnode.readings.meters import MeterStatus
 CONCURRENT_POLLS_MAX = 32
 RETRY_SECONDS = 0.2
 WAIT_SECONDS_MAX = 60.0
+_DISCOVERY_REQUESTS_MAX = 40
+"""The first poll of a GB200 tray's BMC takes 25 requests."""
 
 
 @click.group(cls=CommandGroup)
@@ -44,7 +46,7 @@ def test(ctx: click.Context, ids: tuple[str, ...], as_json: bool) -> None:
     """Query each configured meter from this machine and show its values.
 
     No agent is needed, and the keys `rack` and `nodes` are ignored. For MQTT, the command waits up
-    to a minute for a message.
+    to a minute for a message, or for the meter's `max_age` if that is longer.
 
     \b
     esnode power meter test
@@ -102,10 +104,10 @@ async def _read_all(specs: Sequence[MeterSpec]) -> list[MeterStatus]:
 
 async def _read(device: NetworkMeter) -> MeterStatus:
     """Read a meter. One that pushes its values is polled until its first message."""
-    await device.read()
+    await _read_after_discovery(device)
     if device.status().state is MeterState.PENDING:
         note(f"{device.name}: connected, waiting for a message")
-    with trio.move_on_after(WAIT_SECONDS_MAX):
+    with trio.move_on_after(max(WAIT_SECONDS_MAX, device.spec.max_age_seconds)):
         while device.status().state is MeterState.PENDING:
             await trio.sleep(RETRY_SECONDS)
             await device.read()
@@ -114,6 +116,22 @@ async def _read(device: NetworkMeter) -> MeterStatus:
     status = replace(status, currents=device.status().currents)
     await trio.to_thread.run_sync(device.close().join, device.spec.timeout_seconds)
     return status
+
+
+async def _read_after_discovery(device: NetworkMeter) -> None:
+    """Poll again if the first poll, which also finds the device's values, took too long.
+
+    An agent judges a meter by the later polls, which are much shorter.
+    """
+    await device.read()
+    if device.is_polling:
+        note(f"{device.name}: the first poll is slow, waiting for its end")
+        with trio.move_on_after(_DISCOVERY_REQUESTS_MAX * device.spec.timeout_seconds):
+            while device.is_polling:  # noqa: ASYNC110  # the abandoned thread signals nothing
+                await trio.sleep(RETRY_SECONDS)
+    elif device.status().state is not MeterState.STALE:
+        return
+    await device.read()
 
 
 def _render(spec: MeterSpec, status: MeterStatus) -> str:

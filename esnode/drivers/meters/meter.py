@@ -95,6 +95,11 @@ class NetworkMeter:
         )
 
     @property
+    def is_polling(self) -> bool:
+        """Whether a poll is running. One that `read` has abandoned goes on in its thread."""
+        return self._busy.locked()
+
+    @property
     def are_currents_due(self) -> bool:
         """Whether to call `read_currents` now. Only a device that has just answered is asked."""
         return self._error is None and self._currents is not None and self._currents.is_due

@@ -19,6 +19,7 @@ import pynvml
 
 from cluster.base.structs import dataclass
 from esnode.drivers.nvml._older_functions import older_fabric_info
+from esnode.drivers.nvml._repairs import read_pending_repair, read_unrepairable
 from esnode.drivers.nvml.faults import name_code
 from esnode.drivers.nvml.fields import FieldId, NvmlFieldReader, UnsupportedFields
 from esnode.drivers.nvml.gpm import Sampler, activity_of
@@ -147,6 +148,8 @@ def read_detail(
         ),
         is_retirement_pending=_read_retirement(fields),
         is_sram_threshold_exceeded=_read_sram_threshold(fields),
+        is_memory_unrepairable=read_unrepairable(fields),
+        is_repair_pending=read_pending_repair(fields),
         remap_banks=_read_remap_banks(fields),
         neighbours=_read_neighbours(fields, memory, others),
         instances=instances,

@@ -49,10 +49,14 @@ _ERRORS = {
     "link_integrity": 211,
     "transmit_discard": 212,
     "recovery_failed": 214,
+    "recovery_event": 215,
     "effective": 219,
     "symbol": 221,
 }
-"""Fields whose scope is the number of the link. Source: nvml.h, NVML_FI_DEV_NVLINK_*."""
+"""Fields whose scope is the number of the link. Source: nvml.h, NVML_FI_DEV_NVLINK_*.
+
+The first three end with Hopper, and the others begin with Blackwell.
+"""
 
 _ERRORS_BY_LINK = {
     "crc_flit": (*range(32, 38), *range(96, 102)),

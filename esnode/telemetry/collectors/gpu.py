@@ -24,6 +24,9 @@ from esnode.telemetry.collectors.process_owners import read_process_owner, read_
 PROCESS_COUNT_MAX = 10
 """Default processes listed per GPU. Each is a series, and some nodes run hundreds."""
 
+_COOL_CELSIUS = 55.0
+"""Far below the maximum operating temperature of any NVIDIA GPU or its memory."""
+
 _ALL = frozenset({"", "all"})
 _NONE = frozenset({"none", "void"})
 
@@ -194,9 +197,10 @@ class GpuCollector:
     def read(self, target: GpuIdentity) -> GpuReading:
         """Read one GPU; raise `CollectFailed` if it does not respond."""
         try:
-            reading = _without_impossible_draw(self._driver.read(target))
+            reading = self._driver.read(target)
         except (DeviceFault, DriverUnavailable) as error:
             raise CollectFailed(str(error)) from error
+        reading = _without_impossible_margin(_without_impossible_draw(reading))
         if not reading.processes:
             return reading
         largest = keep_largest(reading.processes, self._process_count_max)
@@ -237,6 +241,23 @@ def _without_impossible_draw(reading: GpuReading) -> GpuReading:
             unknown: dict[str, Any] = {name: None}
             reading = replace(reading, absent=absent, **unknown)
     return reading
+
+
+def _without_impossible_margin(reading: GpuReading) -> GpuReading:
+    """Drop a thermal margin of 0 or less from a cool GPU, so that its temperatures decide.
+
+    Some of NVIDIA's drivers report one (leptonai/gpud, pull request 1208).
+    """
+    margin = reading.temperature_margin_celsius
+    core = reading.temperature_celsius
+    if reading.identity.vendor != "nvidia" or margin is None or margin > 0 or core is None:
+        return reading
+    is_slowed = any("thermal" in reason for reason in reading.throttle_reasons or ())
+    if is_slowed or max(core, reading.memory_temperature_celsius or 0.0) >= _COOL_CELSIUS:
+        return reading
+    reason = f"the driver reports {margin:g} C, which is impossible for a GPU at {core:g} C"
+    absence = Absence(what="temperature_margin_celsius", reason=reason, is_passing=True)
+    return replace(reading, temperature_margin_celsius=None, absent=(*reading.absent, absence))
 
 
 def _match(identities: Sequence[GpuIdentity], entry: str) -> tuple[list[str], str | None]:

@@ -327,7 +327,7 @@ def _head_of(handle: int) -> str:
     """Return a short hash of the file's first line; empty while that line is incomplete."""
     head, separator, _ = os.pread(handle, HEAD_BYTES_MAX, 0).partition(b"\n")
     is_whole = separator or len(head) == HEAD_BYTES_MAX
-    return hashlib.blake2b(head, digest_size=8).hexdigest() if is_whole else ""
+    return _short_hash(head) if is_whole else ""
 
 
 def read_date(text: str, now: float) -> float | None:
@@ -353,3 +353,10 @@ def read_date(text: str, now: float) -> float | None:
         if seconds <= now + _AHEAD_SECONDS:
             return seconds
     return None
+
+
+def _short_hash(text: bytes) -> str:
+    try:
+        return hashlib.blake2b(text, digest_size=8).hexdigest()
+    except (TypeError, ValueError):  # FIPS mode
+        return hashlib.sha256(text).hexdigest()[:16]

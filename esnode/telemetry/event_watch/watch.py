@@ -93,6 +93,8 @@ class EventWatch:
         self._served = StoredEventState()
         """The exported state, updated after each write attempt."""
         self._boot_id = ""
+        self._earlier_boots_until = 0.0
+        """The time of the last restored event of another boot."""
         self._inventory: GpuInventory | None = None
         self._urgent = trio.Event()
         self._changed = trio.Event()
@@ -208,6 +210,9 @@ class EventWatch:
             is_listening=any(source.progress.status().state == "ok" for source in self._sources),
             kernel_log_gaps_total=served.gaps_total if has_log else None,
             kernel_log_lost_messages_total=served.lost_messages_total if has_log else None,
+            earlier_boots_until_unix_seconds=max(
+                self._earlier_boots_until, self._deps.clocks.booted_at()
+            ),
         )
 
     def after(self, event_id: int) -> Sequence[HardwareEvent]:
@@ -311,6 +316,8 @@ class EventWatch:
         self._inventory = None  # makes the next tick map the GPUs' addresses again
         if stored.boot_id != self._boot_id:
             self._tracker.clear_faults()
+            times = (count.last_at_unix_seconds for count in stored.state.counts)
+            self._earlier_boots_until = max(times, default=0.0)
         self._log.position = stored.position
         self._log.gaps_total = stored.gaps_total
         self._log.lost_messages_total = stored.lost_messages_total

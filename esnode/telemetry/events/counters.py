@@ -112,3 +112,5 @@ class EventStats:
     """Whether any event source is healthy, so that a lack of events is meaningful."""
     kernel_log_gaps_total: int | None = None
     kernel_log_lost_messages_total: int | None = None
+    earlier_boots_until_unix_seconds: float = 0.0
+    """An event up to this time happened before the last boot."""

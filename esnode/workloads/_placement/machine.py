@@ -118,7 +118,10 @@ def machine_of(
     groups = groups_of(snapshot.gpus)
     gpus = tuple(
         replace(
-            _gpu_capacity(gpu, holders.get(gpu.uuid), refusals.get(gpu.uuid, ""), power),
+            _with_unified_memory(
+                _gpu_capacity(gpu, holders.get(gpu.uuid), refusals.get(gpu.uuid, ""), power),
+                snapshot,
+            ),
             foreign=other_holders(workloads, gpu.uuid, only_scheduled=gpu.uuid in holders),
             island=groups.islands.get(gpu.uuid),
             switch=groups.switches.get(gpu.uuid),
@@ -208,6 +211,13 @@ def _gpu_capacity(
         default_watts=None if default == reading.power_limit_max_watts else default,
         estimated_peak=unlisted_peak(reading),
     )
+
+
+def _with_unified_memory(gpu: GpuCapacity, snapshot: Snapshot) -> GpuCapacity:
+    """Give the GPU of a DGX Spark the size of the host's memory, because it has none of its own."""
+    if gpu.memory_total_bytes is None and "GB10" in gpu.model.split() and snapshot.memory:
+        return replace(gpu, memory_total_bytes=snapshot.memory.total_bytes)
+    return gpu
 
 
 def is_in_use(gpu: GpuState) -> bool | None:

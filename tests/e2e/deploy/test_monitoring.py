@@ -79,7 +79,7 @@ def test_one_url_finds_the_rack_and_every_dashboard_query_returns_data(tmp_path)
             if re.search(r"_predicted_|esnode_work_|rack_power_(peak|limit)_watts\{", query):
                 assert not server.query(query)  # test_dashboard_states.py has their states
                 continue
-            if "esnode_job_" in query:
+            if "esnode_job_" in query or "_mig_" in query:  # test_layered_host.py has MIG
                 continue
             wait_until(lambda query=query: server.query(query), seconds=30, why=query)
         wait_until(lambda: not alerts(), seconds=30, why="a healthy rack raises no alert")

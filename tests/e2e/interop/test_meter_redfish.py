@@ -1,6 +1,7 @@
 """The Redfish client against BMCs and PDUs shaped by the DMTF schemas."""
 
 import itertools
+import json
 import ssl
 import sysconfig
 import time
@@ -254,3 +255,25 @@ def test_meter_test_says_that_a_node_at_zero_watts_is_ignored(tmp_path):
 
     assert "ok: 0 W" in result.stdout
     assert "ignores a node's meters while their sum is 0 W" in result.stdout
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("enclosures", [1, 16], ids=["older than max_age", "abandoned"])
+def test_meter_test_passes_although_the_discovery_is_slow(tmp_path, enclosures):
+    def slowly(resource):
+        def answer():
+            time.sleep(1)
+            yield json.dumps(resource).encode()
+
+        return answer
+
+    bays = {f"bay{number}": ("Enclosure", {}) for number in range(enclosures)}
+    tree = bmc(server=("RackMount", {"Power": legacy_power(812)}), **bays)
+    with redfish_service({path: slowly(resource) for path, resource in tree.items()}) as service:
+        timing = {"timeout": "3s", "interval": "1s", "max_age": "4s"}
+        meter = table("redfish", 0, target=service.url, role="node", **timing)
+        (config := tmp_path / "esnode.toml").write_text(config_text(meter))
+        result = run_esnode(tmp_path, "power", "meter", "test", "--config", str(config))
+
+    assert "ok: 812 W" in result.stdout, result.stdout + result.stderr
+    assert result.returncode == 0

@@ -44,6 +44,8 @@ FUNCTIONS_SINCE = {
     555: ("DeviceGetDriverModel_v2",),
     565: ("DeviceGetTemperatureV",),
     570: ("DeviceGetMarginTemperature",),
+    580: ("DeviceGetRepairStatus",),
+    590: ("DeviceGetUnrepairableMemoryFlag_v1",),
 }  # fmt: skip
 """The driver branch that brought each function."""
 

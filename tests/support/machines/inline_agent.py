@@ -86,7 +86,7 @@ class InlineAgent:
             await trio.sleep(TICK_SECONDS)
             now = self._ticked.now = trio.current_time()
             self.snapshot = self.node._pipeline.tick(self._collection.reading(), now=now).snapshot
-            for name in ("thermal", "conditions", "jobs"):
+            for name in ("thermal", "hardware", "conditions", "jobs"):
                 self.node._controllers[name].observe(self.snapshot)
         await self.node.power._discovery.discover()
         self.node.power.tick(self.snapshot)
@@ -103,13 +103,14 @@ class InlineAgent:
         """Return the states of `esnode gpus`, by UUID."""
         return {row["uuid"]: row["state"] for row in self._rows}
 
-    def free_gpus(self) -> set[str]:
-        """Return the GPUs on which the queue would start jobs."""
+    def free_gpus(self, **fields: Any) -> set[str]:
+        """Return the GPUs on which the queue would start jobs with these spec fields."""
         table = self.node.work.job_table
         for number in range(len(self.snapshot.gpus)):
             job = f"{OTHER[:-1]}{number}"
             if table.get(job) is None:
-                table.apply(submitted(job, spec=replace(SPEC, name=f"job-{number}", gpu_count=1)))
+                spec = replace(SPEC, name=f"job-{number}", gpu_count=1, **fields)
+                table.apply(submitted(job, spec=spec))
         result = self.node.work.deps.scheduler.decide(table, self.snapshot, NOW)
         self.waits = result.waits
         return {gpu for start in result.starts for gpu in start.given.gpus}

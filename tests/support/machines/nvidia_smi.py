@@ -63,6 +63,11 @@ _NUMBERS = {
     "field.29": ("retired_pages/(multiple_single_bit_retirement/retired_count|single_bit_ecc)", 1),
     "field.30": ("retired_pages/(double_bit_retirement/retired_count|double_bit_ecc)", 1),
     "fabric_state": ("fabric/state", 1),
+    "field.230": ("gpu_recovery_action", 1),
+    "sram_threshold_exceeded": ("ecc_errors/.*sram_threshold_exceeded", 1),
+    "unrepairable_memory": ("ecc_errors/unrepairable_memory", 1),
+    "channel_repair_pending": ("ecc_errors/channel_repair_pending", 1),
+    "tpc_repair_pending": ("ecc_errors/tpc_repair_pending", 1),
 }
 _ECC = {
     f"ecc.{error}.{scope}": f"ecc_errors/{period}/({bits}_bit/total|[sd]ram_{kind}.*)"
@@ -75,8 +80,13 @@ _THROTTLE_REASONS = (
 )  # fmt: skip
 _WORDS = {
     "Enabled": 1, "Disabled": 0, "Yes": 1, "No": 0, "Active": 1, "Not Active": 0, "WDDM": 0,
-    "TCC": 1, "Not Started": 1, "In Progress": 2, "Completed": 3,
+    "TCC": 1, "Not Started": 1, "In Progress": 2, "Completed": 3, "None": 0, "Reset": 1,
 }  # fmt: skip
+_FABRIC_HEALTH = (
+    "bandwidth", "route_recovery_in_progress", "route_unhealthy", "access_timeout_recovery",
+)  # fmt: skip
+"""Two bits each in NVML's health mask."""
+_HEALTH_BITS = {"Degraded": 1, "True": 1, "Full": 2, "False": 2}
 _ARCHITECTURES = ("Kepler", "Maxwell", "Pascal", "Volta", "Turing", "Ampere", "Ada", "Hopper")
 
 
@@ -135,6 +145,10 @@ def _values(lines: Lines, first_pid: int) -> dict[str, Value]:
     ]
     if any(reasons):
         values["clocks_event_reasons"] = sum(any(on) << bit for bit, on in enumerate(reasons))
+    for position, name in enumerate(_FABRIC_HEALTH):
+        for text in texts(f"fabric/health/{name}"):
+            bits = _HEALTH_BITS.get(text, 0) << 2 * position
+            values["fabric_health"] = values.get("fabric_health", 0) | bits
     for device_id in texts("pci/(pci_)?device_id"):
         values["pci_device_id"] = int(device_id, 16)
     for architecture in texts("product_architecture"):

@@ -74,3 +74,38 @@ EXPORT int nvmlDeviceGetRetiredPages_v2(Handle handle, unsigned cause, unsigned 
 {
     return list_pages(__func__, handle, cause, count, addresses, timestamps);
 }
+
+/* nvml.h's structure has only the flag. With `unrepairable_has_version`, it is the binding's. */
+EXPORT int nvmlDeviceGetUnrepairableMemoryFlag_v1(Handle handle, unsigned *status)
+{
+    static const char *const names[] = {"unrepairable_memory"};
+    struct device device;
+    unsigned long long has_version = 0;
+    int code = enter(__func__, handle, &device);
+    if (code)
+        return code;
+    device_number(device, &has_version, "unrepairable_has_version");
+    unsigned *values[] = {status + has_version};
+    return give_each(device, names, values, 1);
+}
+
+EXPORT int nvmlDeviceGetRepairStatus(Handle handle, unsigned status[3])
+{
+    static const char *const names[] = {"channel_repair_pending", "tpc_repair_pending"};
+    struct device device;
+    unsigned *values[] = {status + 1, status + 2};
+    int code = enter(__func__, handle, &device);
+    if (!code && status[0] != (1u << 24 | 12))
+        return ARGUMENT_VERSION_MISMATCH;
+    return code ? code : give_each(device, names, values, 2);
+}
+
+/* A version, eleven 64-bit counters, and the flag. Only the flag is filled. */
+EXPORT int nvmlDeviceGetSramEccErrorStatus(Handle handle, unsigned long long status[13])
+{
+    static const char *const names[] = {"sram_threshold_exceeded"};
+    struct device device;
+    unsigned *values[] = {(unsigned *)(status + 12)};
+    int code = enter(__func__, handle, &device);
+    return code ? code : give_each(device, names, values, 1);
+}

@@ -4,11 +4,12 @@ import pytest
 import trio
 
 from esnode.daemon._hardware_decline import DeclineMonitor
+from esnode.drivers.ipmi import parse_sensors
 from esnode.readings.gpu import GpuIdentity, GpuReading
 from esnode.readings.gpu_detail import GpuDetail, GpuFabric, GpuLink
 from esnode.readings.hardware import RdmaPortReading, RdmaReading
 from esnode.readings.host import InterfaceReading, NetworkReading
-from esnode.readings.power import BmcSensorReading, IpmiReading
+from esnode.readings.power import IpmiReading
 from esnode.readings.snapshot import GpuState, Snapshot
 from esnode.readings.system import LinkReading, NetworkDetail
 
@@ -50,12 +51,9 @@ def infiniband(state):
     return {"rdma": RdmaReading(ports=(port,))}
 
 
-def fan(rpm):
-    return {
-        "ipmi": IpmiReading(
-            sensors=(BmcSensorReading(sensor="FAN1", kind="fan", fan_speed_rpm=rpm),)
-        )
-    }
+def fan(rpm, status="ok"):
+    table = parse_sensors(f"FAN1 | 41h | {status} | 29.1 | {rpm} RPM")
+    return {"ipmi": IpmiReading(sensors=table.sensors)}
 
 
 class Machine:
@@ -76,11 +74,6 @@ class Machine:
         (gpu(), gpu(generation=2), "GPU 0: the PCIe generation fell from 5 to 2"),
         (gpu(load=0), gpu(width=8), "GPU 0: the PCIe link fell from 16 lanes to 8"),
         (gpu(), gpu(link="inactive"), "GPU 0: 1 of 2 NVLinks are up"),
-        (
-            gpu(),
-            gpu(problems=("route_unhealthy",)),
-            "GPU 0: the NVLink fabric reports route unhealthy",
-        ),
         (nic(), nic(carrier=False), "Interface eth0: the link is down"),
         (nic(), nic(gigabits=25), "Interface eth0: the link fell from 100 to 25 Gb/s"),
         (infiniband(4), infiniband(1), "InfiniBand port mlx5_0/1: the link is down"),
@@ -100,6 +93,37 @@ def test_only_a_lasting_decline_is_reported(tmp_path, good, bad, message):
 
 
 @pytest.mark.parametrize(
+    ("good", "bad", "message"),
+    [
+        (
+            gpu(),
+            gpu(problems=("route_unhealthy",)),
+            "GPU 0: the NVLink fabric reports route unhealthy",
+        ),
+        (
+            gpu(),
+            gpu(problems=("incorrect_configuration",)),
+            "GPU 0: the NVLink fabric reports incorrect configuration",
+        ),
+        (
+            gpu(),
+            gpu(recovery_action=5),
+            "GPU 0: the NVLink fabric reports an IMEX domain that needs recovery",
+        ),
+        (fan(9000), fan(0, "cr"), "Fan sensor FAN1: the fan has stopped"),
+        (fan(9000), fan(0, "lnr"), "Fan sensor FAN1: the fan has stopped"),
+    ],
+)
+def test_fault_that_the_device_reports_needs_no_earlier_reading(tmp_path, good, bad, message):
+    machine = Machine(tmp_path)
+
+    for _ in range(2):
+        assert machine.show(bad, 50) == []
+        assert machine.show(bad, 20) == [message]
+        assert machine.show(good, 10) == []
+
+
+@pytest.mark.parametrize(
     ("before", "after"),
     [
         (gpu(), gpu(generation=1, width=1, load=0)),
@@ -111,6 +135,9 @@ def test_only_a_lasting_decline_is_reported(tmp_path, good, bad, message):
         (nic(packets=0), nic(packets=0, carrier=False)),
         (nic(is_wired=False), nic(is_wired=False, carrier=False)),
         (fan(9000), fan(2000)),
+        (fan(0), fan(0)),
+        (fan(0, "ns"), fan(0, "ns")),
+        (fan(300, "cr"), fan(300, "cr")),
     ],
 )
 def test_idle_unused_and_switched_off_parts_raise_nothing(tmp_path, before, after):

@@ -11,6 +11,7 @@ import trio
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from esnode.metrics import MetricsView, served_metrics
 from esnode.runtime.clock import monotonic_seconds
 from esnode.telemetry.event_watch import EventWatch
 from esnode.telemetry.event_watch.flight_files import (
@@ -34,6 +35,7 @@ from esnode.telemetry.events.flight_recorder import AFTER_SECONDS, FlightRecorde
 from esnode.telemetry.events.kernel_text import read_message
 from esnode.telemetry.events.reports import DRIVER, KERNEL_LOG, EventReport, GpuAddressMapping
 from esnode.telemetry.events.state import EventTracker
+from tests.support.builders.expositions import by_name, served
 from tests.support.builders.snapshots import gpu_uuid, rich_snapshot
 
 XID = "NVRM: Xid (PCI:0000:f1:00): {code}, something\n"
@@ -271,3 +273,29 @@ def test_old_flight_records_are_pruned(tmp_path: Path) -> None:
     assert load_recording(tmp_path, 5) is None
     assert load_recording(tmp_path, 6) is not None
     assert len(list((tmp_path / "flights").iterdir())) == FILES_MAX
+
+
+@pytest.mark.parametrize(
+    ("boot_id", "seconds_ago", "code"), [("boot-a", 0, 43), ("boot-0", 0, 0), ("boot-a", 1e8, 0)]
+)
+async def test_aliases_forget_an_xid_at_a_reboot(
+    tmp_path: Path, boot_id: str, seconds_ago: float, code: int
+) -> None:
+    """In the last case, an earlier agent of this boot has already stored the new boot ID."""
+    tracker = EventTracker()
+    at = 1e9 - seconds_ago
+    xid = EventReport(source=DRIVER, kind="xid", code=43, device=gpu_uuid(0), at_unix_seconds=at)
+    tracker.apply([xid], at)
+    (tmp_path / FOLDER).mkdir()
+    state = StoredEventState(boot_id=boot_id, state=tracker.persistable_state())
+    save_event_state(tmp_path / FOLDER, state)
+    (log := tmp_path / "kernel.log").touch()
+    watch = watch_over(tmp_path, log)
+
+    await run_until(watch, watch.restored.is_set)
+
+    view = MetricsView(snapshot=rich_snapshot(), events=replace(watch.stats(), is_listening=True))
+    samples = served(view, served_metrics(("dcgm", "esnode-core"), is_kubernetes=False))
+    assert max(by_name(samples, "DCGM_FI_DEV_XID_ERRORS")) == code
+    assert by_name(samples, "esnode_gpu_last_xid_code") == ([code] if code else [])
+    assert by_name(samples, "esnode_gpu_xid_errors_total") == [1]
