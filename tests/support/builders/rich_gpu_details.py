@@ -82,6 +82,8 @@ def gpu_detail(uuid: str, neighbour: str) -> GpuDetail:
         scope_power_watts=(("module", 900.5),),
         is_retirement_pending=False,
         is_sram_threshold_exceeded=False,
+        is_memory_unrepairable=False,
+        is_repair_pending=False,
         remap_banks=(("max", 2559), ("high", 1)),
         neighbours=(GpuNeighbour(uuid=neighbour, path="SYS", has_nvlink=True),),
         instances=(gpu_instance(uuid),),

@@ -217,6 +217,7 @@ NETWORK_DETAIL = NetworkDetail(
 UNITS = UnitsReading(
     states=(("active", 200), ("failed", 1)),
     failed=("nvidia-fabricmanager.service",),
+    fabric_manager="failed",
     absent=ABSENT,
 )
 
