@@ -8,10 +8,8 @@ from typing import TYPE_CHECKING, Any, Literal, cast
 
 from cluster.rack.domain_ids import domain_argument
 from esnode.sdk._base.errors import InvalidRequest, translated
-from esnode.sdk._base.progress import POLL_SECONDS, OnProgress, check_seconds
+from esnode.sdk._base.progress import POLL_SECONDS, OnProgress, Progress, check_seconds
 from esnode.sdk._base.session import Session
-from esnode.sdk._work.job_search import locate_job
-from esnode.sdk._work.jobs import wait_until_ended
 
 if TYPE_CHECKING:
     from esnode.sdk._agent import Agent
@@ -511,16 +509,31 @@ class Operator:
     ) -> "JobStatus":
         """Wait until a job ends, on any node, and return it. Check its ``result``.
 
+        A name or a pattern covers the same jobs as in `esnode job wait`. Of several jobs, the first
+        that did not succeed is returned, or else the latest. Failed jobs that the selection leaves
+        out are reported as notes.
+
         Raises:
-            TimedOut: the job has not ended; it continues.
+            TimedOut: a job has not ended; it continues.
         """
+        from esnode.sdk._work.wait_selection import select_for_wait
+        from esnode.sdk._work.waiting import JobWatch, ended_jobs
+
         check_seconds("timeout_seconds", timeout_seconds)
-        located = locate_job(self._session, job)
-        node = next((node for node in located.nodes if not node.is_remote), located.owner)
-        report = on_progress or self._session.on_progress
-        return cast(
-            "JobStatus", wait_until_ended(node.endpoint, located.id, timeout_seconds, report)
+        report = on_progress or self._session.on_progress or (lambda progress: None)
+        selection = select_for_wait(self._session, [job])
+        for message in selection.notes:
+            report(Progress(kind="note", message=message))
+        watches = [JobWatch.of(self._session, located) for located in selection.jobs]
+        documents = list(
+            ended_jobs(
+                watches,
+                timeout_seconds,
+                lambda watch: report(Progress(kind="waiting", message=watch.status_text)),
+            )
         )
+        unsuccessful = (document for document in documents if document["result"] != "succeeded")
+        return cast("JobStatus", next(unsuccessful, documents[-1]))
 
 
 def _names(names: str | Sequence[str]) -> Sequence[str]:

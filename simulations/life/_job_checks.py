@@ -8,7 +8,7 @@ import trio
 from esnode.workloads._model.job import Job, Phase
 from esnode.workloads._model.records import Result
 from simulations.life.cluster import Cluster
-from simulations.life.hardware import Process
+from simulations.life.hardware import Process, _label_of
 from simulations.life.server import Server
 
 _FRESH_SAVE_SECONDS = 4.0
@@ -47,9 +47,10 @@ class JobChecks:
     def _note_end(self, server: Server, process: Process) -> None:
         job = self._jobs[process.name]
         job.has_finished = job.has_finished or process.has_finished
+        job.has_failed = job.has_failed or process.has_failed
         if job.is_stop_requested:
             job.stopped_seconds = self._cluster.now
-        if process.has_finished or not job.may_restart:
+        if process.has_finished or process.has_failed or not job.may_restart:
             job.ended_on = server.name
             job.ended_seconds = self._cluster.now
 
@@ -74,9 +75,9 @@ class JobChecks:
         cluster = self._cluster
         if process.attempt == job.attempt and process.started_seconds < server.booted_seconds:
             cluster.fail("lost-job", f"{job.name} is held back since {server.name} has booted")
-        limit = self._jobs[job.name].time_limit_seconds
+        limit = self._jobs[_label_of(job)].time_limit_seconds
         run_seconds = sum(
-            attempt.recorded_seconds(cluster.now) for attempt in self._attempts[job.name]
+            attempt.recorded_seconds(cluster.now) for attempt in self._attempts[_label_of(job)]
         )
         is_settled = not process.end and cluster.now - process.started_seconds > _LATE_STOP_SECONDS
         # A backup does not know how long its job has run.
@@ -87,13 +88,14 @@ class JobChecks:
 
     def _check_result(self, job: Job) -> None:
         cluster = self._cluster
-        expected = self._jobs[job.name]
-        attempts = self._attempts[job.name]
+        expected = self._jobs[_label_of(job)]
+        attempts = self._attempts[_label_of(job)]
         if job.result is Result.SUCCEEDED:
             if not expected.has_finished:
                 cluster.fail("true-result", f"{job.name} has not finished, but is succeeded")
         elif job.result is Result.FAILED:
-            cluster.fail("true-result", f"{job.name} did not fail by itself: {job.reason}")
+            if not expected.has_failed:
+                cluster.fail("true-result", f"{job.name} did not fail by itself: {job.reason}")
         elif attempts and attempts[-1].has_finished:
             cluster.fail("true-result", f"{job.name} has finished, but is {job.result}")
         elif job.reason.startswith("time limit"):

@@ -57,6 +57,7 @@ class Job:
     is_pinned: bool = False
     """It runs only on the server that it was submitted to."""
     has_finished: bool = False
+    has_failed: bool = False
     is_stop_requested: bool = False
     stopped_seconds: float = inf
     """When its user's stop took effect."""

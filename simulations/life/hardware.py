@@ -39,11 +39,17 @@ _PIDS = count(5_000_000)
 """Above the kernel's highest PID, so that no real process can be signalled."""
 
 
+def _label_of(job: Job) -> str:
+    """Return a job's key in the expectations: its name, or for `true LABEL` that label."""
+    return job.spec.command[1] if job.spec and len(job.spec.command) > 1 else job.name
+
+
 @dataclass(slots=True, kw_only=True)
 class Process:
     """One attempt of a job, as its supervisor records it."""
 
     name: str
+    """The job's label."""
     epoch: int
     attempt: int
     gpus: tuple[str, ...]
@@ -62,6 +68,7 @@ class Process:
     is_about_to_finish: bool = False
     """It finishes its work just before the agent's signal arrives."""
     has_finished: bool = False
+    has_failed: bool = False
     has_exited_on_request: bool = False
 
     def recorded_seconds(self, now_seconds: float) -> float:
@@ -156,6 +163,11 @@ class Hardware:
         process.has_finished = True
         self.end(process, "exited")
 
+    def fail(self, process: Process) -> None:
+        """Let a process exit with 1."""
+        process.has_failed = True
+        self.end(process, "exited")
+
     def terminate(self, process: Process, how: str) -> None:
         """Send SIGTERM to a running process, whose supervisor records the end as `how`."""
         process.exit_signal = None if process.name in _EXITS_WITH_ZERO_ON_SIGTERM else 15
@@ -242,7 +254,7 @@ class HardwareAccess:
         if self.is_killed or self.why_not_dead(job):
             raise AdapterFailed("a previous attempt still runs")
         process = Process(
-            name=job.name,
+            name=_label_of(job),
             epoch=job.epoch,
             attempt=job.attempt,
             gpus=given.gpus,
@@ -273,7 +285,7 @@ class HardwareAccess:
             is_ended=bool(end),
             main_pid=process.pid,
             pids=() if process.end else (process.pid,),
-            exit_code=0 if end and process.exit_signal is None else None,
+            exit_code=int(process.has_failed) if end and process.exit_signal is None else None,
             exit_signal=process.exit_signal,
             end=end,
             checkpoint=outcome if end and process.saved_text else None,

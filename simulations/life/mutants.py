@@ -414,6 +414,21 @@ MUTANTS: Mapping[str, Mutant] = {
         summary="a job whose turn has come on another node is not sent there",
         inject=_returning("esnode.workloads._placement.cluster_queue:ClusterQueue.may_ask", False),
     ),
+    "wait-covers-one-job": Mutant(
+        summary="a wait for a name ends with the first job of that name",
+        inject=lambda: patch(
+            "esnode.sdk._work.wait_selection:_meant_jobs",
+            lambda jobs: sorted(jobs, key=lambda job: job.row["id"])[-1:],
+        ),
+    ),
+    "wait-hides-failures": Mutant(
+        summary="a wait does not name a job that failed before the wait began",
+        inject=_returning("esnode.sdk._work.wait_selection:_failures_left_out", []),
+    ),
+    "wait-stays-on-one-node": Mutant(
+        summary="a wait does not search for a job whose node is silent",
+        inject=_returning("esnode.sdk._work.waiting:JobWatch._switch_to_later_owner", False),
+    ),
     "reboot-unnoticed": Mutant(
         summary="a process of a later boot holds a job back",
         inject=_returning("esnode.workloads._process.runner:JobRunner.has_rebooted", False),

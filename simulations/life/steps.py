@@ -16,6 +16,7 @@ from simulations.life import (  # noqa: F401  # they register
     _rack_meter_operations,
     _second_feed_operations,
     _site_age_operations,
+    _wait_operations,
     _wiring_operations,
 )
 from simulations.life.operations import OPERATIONS
@@ -38,6 +39,7 @@ _RARE_FEATURES = {
     "second-feed": 0.2,
     "second-writer": 0.15,
     "site-age": 0.1,
+    "sweeps": 0.1,
 }
 _JOINT_FEATURES = (
     "base", "calibration", "heat", "jobs", "join", "keys", "ledgers", "limits", "losses", "modes",

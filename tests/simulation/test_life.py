@@ -157,6 +157,9 @@ FAULTS = {
     "wide-job-holds-nothing": (TWO_GPUS_EACH, "wait 3; crowd n1 none none", "queue-order"),
     "backfill-ignores-limits": (TWO_GPUS_EACH, "wait 3; backfill n1 none", "queue-order"),
     "extension-delays-holder": (TWO_GPUS_EACH, "wait 3; backfill n1 agent-kill", "queue-command"),
+    "wait-covers-one-job": (THREE_NODES, "wait 3; sweep n1 name none none", "true-wait"),
+    "wait-hides-failures": (THREE_NODES, "wait 3; sweep n1 me early none", "true-wait"),
+    "wait-stays-on-one-node": (THREE_NODES, "wait 3; sweep n1 ids none move-and-down", "late-wait"),
     "waiting-jobs-stay": (TWO_RACKS, "wait 3; crowd n3 none none", "starvation"),
     "reboot-unnoticed": (TWO_NODES, f"{SAVING_JOB}; outage c 3", "lost-job"),
 }
@@ -190,6 +193,9 @@ SLOW_FAULTS = [
     "queues-not-shared",
     "wide-job-holds-nothing",
     "waiting-jobs-stay",
+    "wait-covers-one-job",
+    "wait-hides-failures",
+    "wait-stays-on-one-node",
 ]
 MUTANT_CASES = [*(name for name in FAULTS if name not in SLOW_FAULTS), *slow_cases(SLOW_FAULTS)]
 
@@ -271,6 +277,26 @@ def test_users_jobs_start_as_a_central_queue_would_start_them(words):
     text = transcript(TWO_GPUS_EACH, f"wait 3; crowd n1 {words}")
 
     assert "every start was compared" in text
+
+
+@pytest.mark.parametrize(
+    "words",
+    [
+        "name early move-and-down",
+        *slow_cases(
+            [
+                "name last none",
+                "pattern none idle-node-down",
+                "me early idle-node-down",
+                "ids early move",
+                "me last agent-kill",
+                "name none recover",
+            ]
+        ),
+    ],
+)
+def test_wait_for_a_sweep_gives_its_true_result(words):
+    assert "the wait was true" in transcript(THREE_NODES, f"wait 3; sweep n1 {words}")
 
 
 @pytest.mark.slow

@@ -30,10 +30,11 @@ from esnode.readings._job_states import JobState, Phase
 from esnode.readings.older_agents import _is_backup_pending
 from esnode.readings.schemas._job_spec import SpecDocument
 from esnode.readings.schemas._jobs import JobDocument
-from esnode.sdk._work.jobs import WATCH_ELSEWHERE_SECONDS, wait_until_ended
+from esnode.sdk._work.jobs import WATCH_ELSEWHERE_SECONDS
 
 if TYPE_CHECKING:
     from esnode.client import AgentEndpoint
+    from esnode.sdk._base.session import Session
     from esnode.workloads._model.spec import JobSpec
 
 STANDARD_INPUT = "-"
@@ -284,7 +285,7 @@ def submit(
             f"job {job_id} ({document['name']}) continues: follow it with `esnode job logs -f "
             f"{arguments}`, or stop it with `esnode job stop {arguments}`"
         ):
-            document = _wait(operator.agent.endpoint, job_id)
+            document = _wait(forwarding_session(ctx, operator.agent.endpoint), document)
     if as_json:
         echo(json.dumps(without_values(document)))
     elif is_waiting:
@@ -481,13 +482,14 @@ def _text_of(file: str) -> str:
         raise SpecRefused((str(error),)) from None
 
 
-def _wait(endpoint: "AgentEndpoint", job_id: str) -> JobDocument:
+def _wait(session: "Session", submitted: JobDocument) -> JobDocument:
     """Wait until the job ends, on any node, and return its document."""
-    return wait_until_ended(
-        endpoint,
-        job_id,
+    from esnode.sdk._work.waiting import JobWatch, ended_jobs
+
+    (document,) = ended_jobs(
+        [JobWatch(session, session.endpoint, submitted, fetch_job)],
         math.inf,
-        lambda progress: echo(f"{progress} ...", err=True),
-        fetch=fetch_job,
+        lambda watch: echo(f"{watch.status_text} ...", err=True),
         elsewhere_seconds=WATCH_ELSEWHERE_SECONDS,
     )
+    return document

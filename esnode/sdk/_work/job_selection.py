@@ -39,12 +39,9 @@ def select_jobs(
     patterns: Sequence[str],
     users: Collection[str],
     state: str | None,
-    *,
-    with_ended: bool = False,
 ) -> Selection:
     """Return these users' jobs whose name matches a pattern. No pattern or no state means any.
 
-    `with_ended` also bypasses the listing's cache, and so finds a job that was just submitted.
     Only the state `stopped` selects the jobs that wait for a resume.
     """
     is_stopped = state == "stopped"
@@ -58,7 +55,7 @@ def select_jobs(
         found = (
             _stopped_rows_of(session, listing, node, users)
             if is_stopped
-            else _rows_of(session, listing, node, with_ended)
+            else _rows_of(session, listing, node, with_ended=False)
         )
         try:
             rows = [] if node["trouble"] else list(found)
@@ -71,18 +68,9 @@ def select_jobs(
             if row["user"] in users and is_in_selection(row["name"], row["phase"], patterns, state):
                 owner = JobNode(name=node["name"], endpoint=endpoint, record=row)
                 selection.jobs.append(SelectedJob(row, LocatedJob(id=row["id"], nodes=(owner,))))
-    _drop_left_behind(selection.jobs)
     selection.jobs.sort(key=lambda job: (job.row["phase"] == Phase.QUEUED, job.row["id"]))
     selection.jobs.reverse()
     return selection
-
-
-def _drop_left_behind(jobs: list[SelectedJob]) -> None:
-    """Drop the records of jobs that have left a node, unless their new node was asked too early."""
-    present = {job.row["id"] for job in jobs if job.row["phase"] != Phase.GONE}
-    jobs[:] = [
-        job for job in jobs if job.row["phase"] != Phase.GONE or job.row["id"] not in present
-    ]
 
 
 def _stopped_rows_of(
@@ -111,7 +99,7 @@ def _rows_of(
         rows = document["jobs"]
     for row in rows:
         is_wanted = row["phase"] in (*OWNED_PHASES, Phase.HANDED) or (
-            with_ended and row["phase"] in (Phase.ENDED, Phase.GONE)
+            with_ended and row["phase"] == Phase.ENDED
         )
         if is_wanted and not row.get("scheduler"):
             yield row

@@ -1,11 +1,10 @@
-"""Fetches jobs from an agent, resolves their names and IDs, and follows them to their end.
+"""Fetches jobs from an agent, and resolves their names and IDs.
 
 A node keeps the record of a job that has migrated away. The job's *trace* follows such records from
 node to node, to the job's last known location.
 """
 
 import contextlib
-import time
 from collections.abc import Callable, Iterator, Sequence
 from typing import TYPE_CHECKING, TypeVar
 
@@ -15,9 +14,7 @@ from esnode.readings._routes.jobs import CLUSTER_JOBS, JOB, NODE_JOBS
 from esnode.readings._routes.migration import JOB_TRACE
 from esnode.readings.schemas._jobs import ClusterJobList, JobDocument, JobIdentity, NodeJobList
 from esnode.readings.schemas._migrations import JobTrace
-from esnode.runtime.clock import monotonic_seconds
-from esnode.sdk._base.errors import InvalidRequest, Rejected, TimedOut, Unreachable
-from esnode.sdk._base.progress import OnProgress, Progress
+from esnode.sdk._base.errors import InvalidRequest, Rejected, Unreachable
 
 if TYPE_CHECKING:
     from esnode.client import AgentEndpoint
@@ -188,54 +185,3 @@ def explain_if_migrated(
         where = trace_line(trace) if is_obeyed else location_hint(trace, command)
         line = f"job {job_id} ({trace['name']}) {where}"
         raise AgentRefused(line, status=refused.status, code=refused.code) from None
-
-
-def wait_until_ended(
-    endpoint: "AgentEndpoint",
-    job_id: str,
-    seconds: float,
-    on_progress: OnProgress | None,
-    *,
-    fetch: "Callable[[AgentEndpoint, str], JobDocument]" = fetch_job,
-    elsewhere_seconds: float = WATCH_ELSEWHERE_SECONDS,
-) -> JobDocument:
-    """Wait until a job that the node has or had ends, on any node; return its document."""
-    from esnode.client import AgentRefused, AgentUnreachable
-
-    deadline = monotonic_seconds() + seconds
-    reported = ""
-    while True:
-        pause_seconds = WATCH_SECONDS
-        try:
-            document = fetch(endpoint, job_id)
-            # The job has migrated away. Follow it, and report its state on the other node.
-            if document["phase"] == Phase.GONE:
-                pause_seconds = elsewhere_seconds
-                trace = fetch_trace(endpoint, job_id)
-                status_text = trace_line(trace)
-                document = {
-                    **document,
-                    "phase": trace["phase"] or Phase.GONE,
-                    "state": trace["result"] or "lost",
-                    "result": trace["result"],
-                    "reason": trace["reason"] or trace["trouble"],
-                    "is_cancelled": trace.get("is_cancelled", False),
-                    "to_node": trace["node_name"],
-                }
-            else:
-                status_text = document["state"]
-        except AgentUnreachable:  # jobs survive an agent restart
-            status_text = "the agent does not answer"
-        except AgentRefused as refused:
-            if refused.code not in ("starting", "cluster-unavailable"):
-                raise
-            status_text = str(refused)
-        else:
-            if document["phase"] in TERMINAL_PHASES:
-                return document
-        if on_progress and status_text != reported:
-            on_progress(Progress(kind="waiting", message=status_text))
-            reported = status_text
-        if (remaining_seconds := deadline - monotonic_seconds()) <= 0:
-            raise TimedOut(f"job {job_id} has not ended within {seconds:g} s: {status_text}")
-        time.sleep(min(pause_seconds, remaining_seconds))

@@ -6,15 +6,16 @@ from typing import Any
 import pytest
 
 from esnode.cli.job import submit
-from esnode.client import AgentEndpoint, AgentUnreachable
+from esnode.client import AgentEndpoint, AgentUnreachable, socket_endpoint
+from esnode.sdk._base.session import Session
 
 
 def test_wait_reports_an_unreachable_agent_once(
-    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+    tmp_path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     def fetch(endpoint: AgentEndpoint, job_id: str) -> dict[str, Any]:
         if answers:
-            return {"phase": answers.pop(), "state": "running"}
+            return {"id": job_id, "phase": answers.pop(), "state": "running", "result": None}
         raise AgentUnreachable
 
     def pause(seconds: float) -> None:
@@ -26,6 +27,6 @@ def test_wait_reports_an_unreachable_agent_once(
     monkeypatch.setattr(submit, "fetch_job", fetch)
     monkeypatch.setattr(time, "sleep", pause)
 
-    submit._wait(AgentEndpoint(base_url="http://localhost"), "j")
+    submit._wait(Session(socket_endpoint(tmp_path / "absent")), {"id": "j"})
 
     assert capsys.readouterr().err == "running ...\nthe agent does not answer ...\n"

@@ -1,0 +1,301 @@
+"""Selects the jobs that a wait covers, on all nodes.
+
+A name stands for all of the caller's unfinished jobs of that name, or else for the latest one that
+has ended. A pattern stands for every name that it matches. An ID, and a name that only other users'
+jobs have, resolve as in the commands that change a job.
+
+The jobs of a node that does not answer are known from their backups, and from the records of the
+nodes that sent them there. Such a node matters only if one of those jobs is selected.
+"""
+
+from collections.abc import Collection, Iterable, Sequence
+from datetime import datetime
+from typing import NamedTuple
+
+from cluster.base import system
+from cluster.base.structs import dataclass
+from esnode._fetch import fetch
+from esnode.client import AgentRefused, AgentUnreachable
+from esnode.readings._job_states import (
+    OPEN_PHASES,
+    SENT_PHASES,
+    UNSUCCESSFUL_JOB_STATES,
+    JobState,
+    Phase,
+)
+from esnode.readings._routes.jobs import LOCATE_JOB, NODE_JOBS
+from esnode.readings.schemas._jobs import AnyJob, ClusterJobList, JobIdentity, JobListSource
+from esnode.sdk._base.errors import Rejected, Unreachable
+from esnode.sdk._base.session import Session
+from esnode.sdk._work.job_search import (
+    LOCATE_SECONDS,
+    JobNode,
+    LocatedJob,
+    check_not_held,
+    locate_job,
+    search_jobs,
+)
+from esnode.sdk._work.job_selection import is_pattern
+from esnode.sdk._work.jobs import fetch_cluster_jobs, fetch_jobs
+from esnode.workloads._model.ids import is_job_id
+from esnode.workloads._model.references import is_in_selection
+
+_RELATED_SECONDS = 3600.0
+"""A job that failed this long before the first selected job's submission is still reported."""
+
+
+class WaitSelection(NamedTuple):
+    """The jobs to wait for, and what their results do not say."""
+
+    jobs: list[LocatedJob]
+    """Oldest first."""
+    notes: list[str]
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class _OwnJob:
+    """One of the caller's jobs."""
+
+    row: AnyJob
+    """The record of the job's latest known owner."""
+    located: LocatedJob
+    is_unfinished: bool
+    silent_node: str = ""
+    """The job's node, if that does not answer."""
+
+    @property
+    def state(self) -> str:
+        """The job's state; on a silent node, the state in its backup."""
+        if self.row.get("is_cancelled"):
+            return "cancelled"
+        return str(self.row.get("stopped_state") or self.row["state"])
+
+    @property
+    def label(self) -> str:
+        return f"{self.row['name']} ({self.row['id']})"
+
+
+def select_for_wait(session: Session, texts: Sequence[str]) -> WaitSelection:
+    """Resolve names, patterns and IDs. No text selects all of the caller's unfinished jobs.
+
+    Raises:
+        Rejected: a text matches no job.
+        Unreachable: a selected job is on a node that does not answer.
+    """
+    names = [text for text in texts if not is_job_id(text.lower())]
+    own, silent_nodes = _own_jobs(session, names) if names or not texts else ([], [])
+    matching = [] if texts else list(own)
+    selected = [] if texts else [job for job in own if job.is_unfinished]
+    others: list[LocatedJob] = []
+    for text in texts:
+        named = [job for job in own if text in names and _has_name(job.row, text)]
+        matching += named
+        selected += _meant_jobs(named)
+        if not named:
+            others += _resolve_otherwise(session, text, silent_nodes)
+    for job in selected:
+        _check_answers(session, job)
+
+    jobs = {job.id: job for job in (*others, *(job.located for job in selected))}
+    notes = [
+        *(_silence_note(node) for node in silent_nodes if matching or not texts),
+        *(_ended_note(job) for job in selected if job.row["phase"] == Phase.ENDED),
+        *map(_left_out_note, _failures_left_out(matching, jobs)),
+    ]
+    return WaitSelection([jobs[job_id] for job_id in sorted(jobs)], list(dict.fromkeys(notes)))
+
+
+def _has_name(row: JobIdentity, text: str) -> bool:
+    return is_in_selection(row["name"], row["phase"], [text], None)
+
+
+def _meant_jobs(jobs: Iterable[_OwnJob]) -> list[_OwnJob]:
+    """Return each name's unfinished jobs, or else its latest job."""
+    by_name: dict[str, list[_OwnJob]] = {}
+    for job in jobs:
+        by_name.setdefault(job.row["name"], []).append(job)
+    meant = []
+    for alike in by_name.values():
+        unfinished = [job for job in alike if job.is_unfinished]
+        meant += unfinished or [max(alike, key=lambda job: job.row["id"])]  # IDs sort by time
+    return meant
+
+
+def _resolve_otherwise(session: Session, text: str, silent_nodes: list[str]) -> list[LocatedJob]:
+    """Resolve a text that is not the name of any of the caller's jobs."""
+    if not is_pattern(text):
+        found, _ = search_jobs(session, text)
+        return found or [locate_job(session, text)]  # which raises with the reason
+    if silent_nodes:
+        raise Unreachable(
+            f"you have no job named {text!r} on the nodes that responded. It may be on "
+            f"{', '.join(silent_nodes)}."
+        )
+    raise Rejected(f"you have no job named {text!r}. See `esnode jobs --me --all`.")
+
+
+def _check_answers(session: Session, job: _OwnJob) -> None:
+    if job.silent_node:
+        check_not_held(session.endpoint, job.row["id"])  # which knows more, from the job's backup
+        raise Unreachable(f"the result of {job.label} is unknown: {job.silent_node} is unreachable")
+
+
+def _failures_left_out(matching: Sequence[_OwnJob], selected_ids: Collection[str]) -> list[_OwnJob]:
+    """Return the unsuccessful jobs that may belong to the same sweep as the selected ones."""
+    submissions = {job.row["id"]: _seconds(job.row.get("submitted_at")) or 0.0 for job in matching}
+    first_submission = min(
+        (at for job_id, at in submissions.items() if job_id in selected_ids),
+        default=max(submissions.values(), default=0.0),
+    )
+
+    def is_related(job: _OwnJob) -> bool:
+        ended = _seconds(job.row.get("ended_at"))
+        return ended is None or ended >= first_submission - _RELATED_SECONDS
+
+    return [
+        job
+        for job in matching
+        if job.row["id"] not in selected_ids
+        and job.state in UNSUCCESSFUL_JOB_STATES
+        and is_related(job)
+    ]
+
+
+def _silence_note(node: str) -> str:
+    return f"note: no answer from {node}; no job of this wait is known to be there"
+
+
+def _ended_note(job: _OwnJob) -> str:
+    return f"note: {job.label} ended{_end_time(job)}, before this wait began"
+
+
+def _left_out_note(job: _OwnJob) -> str:
+    return f"warning: {job.label} {job.state}{_end_time(job)}, and is not part of this wait"
+
+
+def _end_time(job: _OwnJob) -> str:
+    return f" at {ended}" if (ended := job.row.get("ended_at")) else ""
+
+
+def _seconds(timestamp: str | None) -> float | None:
+    return datetime.fromisoformat(timestamp).timestamp() if timestamp else None
+
+
+def _own_jobs(session: Session, names: Sequence[str]) -> tuple[list[_OwnJob], list[str]]:
+    """Return the caller's jobs that may match, and the names of the nodes that do not answer."""
+    try:
+        listing = fetch_cluster_jobs(
+            session.endpoint, is_all=True, timeout_seconds=LOCATE_SECONDS, may_be_standalone=True
+        )
+    except AgentRefused as refused:
+        if names and (refused.status == 404 or refused.code == "no-cluster"):  # an older agent
+            return [], []
+        raise
+    if warning := listing.get("warning"):  # without its peers, the agent has no backups either
+        if names and not any(map(is_pattern, names)):
+            session.note(f"warning: jobs on other nodes are left out: {warning}")
+        else:
+            raise Unreachable(f"your jobs on the other nodes are unknown: {warning}")
+
+    caller, node_ids = _where_to_look(session, names, listing)
+    records, silent_nodes = _read_records(session, listing, node_ids)
+    histories: dict[str, list[tuple[AnyJob, JobNode]]] = {}
+    for row, node in sorted(records, key=lambda record: _ownership_order(record[0])):
+        is_named = not names or any(_has_name(row, name) for name in names)
+        if row.get("user") == caller and is_named:
+            histories.setdefault(row["id"], []).append((row, node))
+    jobs = [_describe(session, history, silent_nodes) for history in histories.values()]
+    return jobs, silent_nodes
+
+
+def _where_to_look(
+    session: Session, names: Sequence[str], listing: ClusterJobList
+) -> tuple[str, set[str | None]]:
+    """Return the caller's user name, and the nodes that may have a matching job.
+
+    The agent searches all nodes at once, which spares a large cluster one request for each node.
+    """
+    caller = system.user_name()
+    all_node_ids = {node["node"] for node in listing["nodes"]}
+    own_id = listing["nodes"][0]["node"]
+    if own_id is None:  # not in a cluster
+        return caller, all_node_ids
+    is_exact = bool(names) and not any(map(is_pattern, names))
+    node_ids: set[str | None] = {own_id}
+    # Over SSH, only the agent knows who the caller is, so any selection needs one search.
+    for name in names if is_exact else ["*"]:
+        try:
+            found = fetch(
+                session.endpoint, LOCATE_JOB, query={"job": name}, timeout_seconds=LOCATE_SECONDS
+            )
+        except AgentRefused:
+            return caller, all_node_ids
+        caller = found.get("caller", caller)
+        node_ids |= {record["node"] for record in found["jobs"]}
+        node_ids |= {one["node"] for one in listing["nodes"] if one["name"] in found["unreachable"]}
+    return caller, node_ids if is_exact else all_node_ids
+
+
+def _read_records(
+    session: Session, listing: ClusterJobList, node_ids: Collection[str | None]
+) -> tuple[list[tuple[AnyJob, JobNode]], list[str]]:
+    """Return every node's records, and the names of the silent nodes.
+
+    The listing is cached and limited in size, so it only stands in for a node that is silent.
+    """
+    own_id = listing["nodes"][0]["node"]
+    records: list[tuple[AnyJob, JobNode]] = []
+    silent_nodes = []
+    for node in listing["nodes"]:
+        if node["node"] not in node_ids and not node["trouble"]:
+            continue
+        rows = _node_rows(session, node, is_local=node["node"] == own_id)
+        if rows is None:
+            silent_nodes.append(node["name"])
+            rows = [row for row in listing["jobs"] if row["node"] == node["node"]]
+        endpoint = session.endpoint_for(via=own_id or "", to=node["node"] or "")
+        records += [
+            (row, JobNode(name=node["name"], endpoint=endpoint, record=row))
+            for row in rows
+            if row["phase"] != Phase.DECLINED and not row.get("scheduler")
+        ]
+    return records, silent_nodes
+
+
+def _node_rows(session: Session, node: JobListSource, *, is_local: bool) -> Sequence[AnyJob] | None:
+    """Return all of a node's records; None if the node does not answer."""
+    if is_local:
+        return fetch_jobs(session.endpoint)["jobs"]
+    if node["trouble"]:
+        return None
+    try:
+        document = fetch(
+            session.endpoint, NODE_JOBS, node_id=node["node"], timeout_seconds=LOCATE_SECONDS
+        )
+    except (AgentRefused, AgentUnreachable):
+        return None
+    return document["jobs"]
+
+
+def _ownership_order(row: AnyJob) -> tuple[int, bool, bool]:
+    """Sort a job's latest owner last. The source of a move records the same epoch as its target."""
+    return row.get("epoch", 0), row["phase"] not in SENT_PHASES, row["phase"] != JobState.HELD
+
+
+def _describe(
+    session: Session, history: Sequence[tuple[AnyJob, JobNode]], silent_nodes: Collection[str]
+) -> _OwnJob:
+    row, _ = history[-1]
+    located = LocatedJob(id=row["id"], nodes=tuple(node for _, node in history))
+    is_unfinished = row["phase"] in OPEN_PHASES
+    silent_node = ""
+    if row["phase"] == JobState.HELD:
+        silent_node = located.owner.name
+        is_unfinished = row.get("stopped_state") not in UNSUCCESSFUL_JOB_STATES
+    elif row["phase"] == Phase.GONE and row.get("to_node") in silent_nodes:
+        silent_node = str(row.get("to_node"))  # the job has ended there, or it would have a backup
+    elif row["phase"] == Phase.GONE:
+        # Either the job moved after its new node was read, or that node has forgotten the job.
+        found, _ = search_jobs(session, row["id"])
+        is_unfinished = any(job.owner.record["phase"] != Phase.GONE for job in found)
+    return _OwnJob(row=row, located=located, is_unfinished=is_unfinished, silent_node=silent_node)

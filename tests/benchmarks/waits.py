@@ -1,0 +1,29 @@
+"""Compares `job wait` with the jobs' true results, in sweeps on three agents in virtual time.
+
+    PYTHONHASHSEED=0 python -m tests.benchmarks.waits
+
+Runs every combination of the life's operation `sweep`: a selection, a failed run and a fault.
+"""
+
+from collections import Counter
+from itertools import product
+
+from simulations.life.operations import OPERATIONS
+from simulations.life.runner import Plan, run_life
+
+THREE_NODES = 1013
+
+
+def main():
+    choices = OPERATIONS["sweep"].choices
+    counts = Counter()
+    for words in product(choices["selection"], choices["failure"], choices["fault"]):
+        steps = (("wait", "3"), ("sweep", "n1", *words))
+        result = run_life(Plan(seed=THREE_NODES, seconds=120, steps=steps))
+        counts["skipped" if result.skipped else result.invariant or "right"] += 1
+        print(*words, result.violation, flush=True)
+    print(dict(counts))
+
+
+if __name__ == "__main__":
+    main()

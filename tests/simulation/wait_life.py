@@ -1,0 +1,193 @@
+"""Which jobs a wait covers: whole agents and real commands, in virtual time.
+
+Run as a program, because the sandbox cannot be undone.
+"""
+
+import os
+import sys
+import tempfile
+import traceback
+from pathlib import Path
+
+import trio
+
+from esnode.api.control_socket import NAME as SOCKET_NAME
+from esnode.client import socket_endpoint
+from esnode.sdk import Agent, Operator
+from esnode.sdk._work.wait_selection import select_for_wait
+from esnode.sdk._work.waiting import JobWatch, ended_jobs
+from simulations.life import operations
+from simulations.life.cluster import Cluster
+
+THREE_NODES = 1013
+
+
+class Lab:
+    def __init__(self, folder):
+        self.life = Cluster(THREE_NODES, folder, lambda line: print(line, file=sys.__stdout__))
+        self.life.form()
+        self.life.loop.sleep(3)
+        self._count = 0
+        self._labels = {}
+
+    def run(self, node, command):
+        return self.life.run(self.life.servers[node], command)
+
+    def submit(self, node, name, options="--preemptible", seconds=3):
+        self._count += 1
+        command = f"job submit --name {name} {options} --json -- true run{self._count}"
+        job_id = self.run(node, command).document["id"]
+        self._labels[job_id] = f"run{self._count}"
+        self.life.loop.sleep(seconds)
+        return job_id
+
+    def _end(self, job_id, is_failure):
+        server, process = self.life.process(self._labels[job_id])
+        (server.hardware.fail if is_failure else server.hardware.finish)(process)
+
+    def end(self, job_id, *, is_failure=False):
+        self._end(job_id, is_failure)
+        self.life.loop.sleep(3)
+
+    def later(self, seconds, action):
+        async def act():
+            await trio.sleep(seconds)
+            action()
+
+        self.life.loop.start(act)
+
+    def end_later(self, seconds, job_id, *, is_failure=False):
+        self.later(seconds, lambda: self._end(job_id, is_failure))
+
+    def operator(self, node):
+        return Operator(Agent(socket_endpoint(self.life.servers[node].folder / SOCKET_NAME)))
+
+
+def corrected_job(lab):
+    """As released, the latest job of a name decides. The earlier failure gets a warning."""
+    failed = lab.submit("n2", "train")
+    lab.end(failed, is_failure=True)
+    corrected = lab.submit("n1", "train")
+    lab.end(corrected)
+
+    for selection in ("train", "tr*"):
+        done = lab.run("n1", f"job wait {selection}")
+        assert done.exit_code == 0
+        assert done.stdout == f"train ({corrected}): succeeded, ended with code 0\n"
+        assert f"warning: train ({failed}) failed at 2027-" in done.output
+        assert f"note: train ({corrected}) ended at 2027-" in done.output
+    mine = lab.run("n1", "job wait --me")
+    assert (mine.exit_code, mine.stdout, failed in mine.output) == (0, "", True)
+    assert lab.run("n1", f"job wait {failed}").exit_code == 1
+    assert lab.run("n1", f"job wait {failed[-8:]}").exit_code == 1
+    assert failed not in lab.run("n1", f"job wait {corrected}").output
+    assert lab.run("n1", "job wait absent").exit_code == 1
+    assert lab.run("n1", "job wait absent*").exit_code == 1
+
+
+def earlier_sweep(lab):
+    """As released, a pattern covers an earlier sweep's other names, now with their end's time."""
+    earlier = lab.submit("n2", "sweep-0.1")
+    lab.end(earlier, is_failure=True)
+    lab.end_later(5, lab.submit("n1", "sweep-0.2"))
+
+    done = lab.run("n1", "job wait sweep*")
+
+    assert done.exit_code == 1
+    assert f"note: sweep-0.1 ({earlier}) ended at 2027-" in done.output
+
+
+def library_and_changes(lab):
+    """The library covers both jobs of a name. A change still means the local one."""
+    remote, local = lab.submit("n2", "fold"), lab.submit("n1", "fold")
+    preview = lab.run("n1", "job time 1h fold --dry-run").stdout
+    assert (local in preview, remote in preview) == (True, False)
+    lab.end_later(5, local)
+    lab.end_later(20, remote, is_failure=True)
+
+    job = lab.operator("n1").wait_for_job("fold", timeout_seconds=60)
+
+    assert (job["id"], job["result"]) == (remote, "failed")
+
+
+def many_of_one_name(lab):
+    """A search returns at most 50 jobs of a node, and a wait covers more."""
+    first = lab.submit("n2", "many", "--node n2 --gpus 1")
+    for _ in range(52):
+        lab.submit("n2", "many", "--node n2 --gpus 1", seconds=0.1)
+
+    jobs = select_for_wait(lab.operator("n1")._session, ["many"]).jobs
+
+    assert (len(jobs), jobs[0].id) == (53, first)
+
+
+def job_on_a_silent_node(lab):
+    """As released, the exit code is 3 if a selected job's node is down at the start."""
+    away = lab.submit("n2", "sweep-1")
+    lab.end_later(60, lab.submit("n1", "other"))
+    operations.down(lab.life, "n2", "kill")
+    lab.life.loop.sleep(20)
+
+    for selection in ("sweep-1", "sweep*", "--me", away, "absent*"):
+        assert lab.run("n1", f"job wait {selection}").exit_code == 3, selection
+    done = lab.run("n1", "job wait oth*")
+    assert (done.exit_code, "no answer from n2" in done.output) == (0, True)
+
+
+def node_goes_after_its_job(lab):
+    """A result is read when its job ends, and not only when the earlier jobs have ended."""
+    long, short = lab.submit("n1", "long"), lab.submit("n2", "short")
+    lab.end_later(5, short)
+    lab.end_later(40, long)
+    lab.later(15, lambda: lab.life.network.isolated.add(lab.life.servers["n2"].host))
+
+    assert lab.run("n1", "job wait long short").exit_code == 0
+
+
+def job_lost_with_its_node(lab):
+    """A job that only its removed node could run does not keep the wait going."""
+    pinned = lab.submit("n2", "pinned", "--node n2")
+    session = lab.operator("n1")._session
+    (job,) = select_for_wait(session, [pinned]).jobs
+    watch = JobWatch.of(session, job)
+    watch.poll()
+    lab.life.servers["n2"].power_off()
+    lab.life.loop.sleep(60)
+    for _ in range(20):
+        watch.poll()
+        lab.life.loop.sleep(2)
+    assert not watch.has_ended  # the node may come back
+    lab.life.sign(lab.life.servers["n1"], "cluster recover n2 --powered-off --yes --timeout 20s")
+
+    (document,) = ended_jobs([watch], 120, lambda watch: None)
+
+    assert (document["state"], document["result"]) == ("lost", None)
+
+
+SCENARIOS = (
+    corrected_job,
+    earlier_sweep,
+    library_and_changes,
+    many_of_one_name,
+    job_on_a_silent_node,
+    node_goes_after_its_job,
+    job_lost_with_its_node,
+)
+
+
+def main(name):
+    with tempfile.TemporaryDirectory() as folder:
+        os.chdir(folder)
+        Path("esnode.toml").touch()
+        try:
+            next(one for one in SCENARIOS if one.__name__ == name)(Lab(Path(folder)))
+        except Exception:
+            traceback.print_exc(file=sys.__stderr__)
+            return 1
+        finally:
+            sys.__stdout__.flush()
+    return 0
+
+
+if __name__ == "__main__":
+    os._exit(main(sys.argv[1]))
