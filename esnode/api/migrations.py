@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, TypedDict
 
 from cluster.base.errors import Malformed
 from cluster.base.ids import NodeId
-from esnode._cluster_jobs.evacuation.drain_plan import plan_drain
+from esnode._cluster_jobs.evacuation.drain_plan import effect_of_move, plan_drain
 from esnode._cluster_jobs.queries.document import (
     MOVES_SCHEMA,
     describe_blocked,
@@ -155,9 +155,9 @@ def add_migration_controls(
                 for option in await migration_service.rank_nodes(job, only_node or "")
                 if only_node in (None, option.node)
             ]
-            return json_response(
-                describe_options(job.id, options, migration_service.outbound.refusal_reason(job))
-            )
+            refusal = migration_service.outbound.refusal_reason(job)
+            effect = effect_of_move(workloads, job) if job.is_live and not refusal else None
+            return json_response(describe_options(job.id, options, refusal, effect=effect))
         migration = await migration_service.send(job, to, by=by)
         _set_job_subject(request, job)
         return json_response(

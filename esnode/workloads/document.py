@@ -38,6 +38,7 @@ from esnode.workloads._model.container_command import container_command
 from esnode.workloads._model.job import Job, Phase
 from esnode.workloads._model.resume_verdict import ResumeVerdict, resume_verdict
 from esnode.workloads._model.spec_parser import document_of
+from esnode.workloads._model.stop_loss import StopLoss
 from esnode.workloads._placement.decisions import QueueStanding
 from esnode.workloads._process.adapters import AttemptStatus
 
@@ -220,17 +221,32 @@ def _memory_limit_warning(view: JobView) -> str | None:
     return f"memory is reserved, but not limited on this node: {view.why_no_memory_limit}"
 
 
-def _verdict(view: JobView) -> ResumeVerdict:
-    """Return how a running job would continue after a stop."""
+def _stop_loss(view: JobView) -> StopLoss | None:
+    """Return what a stop would cost a job; None unless the job runs."""
     job, status = view.job, view.seen
-    if job.spec is None or status is None or not job.is_live:
-        return ResumeVerdict(None)
-    verdict = resume_verdict(
-        job.spec, job.checkpoint, status.training, saves_on_request=status.saves_on_request
-    )
+    if job.spec is None or not job.is_live:
+        return None
+    saves_on_request = None if status is None else status.saves_on_request
+    training = None if status is None else status.training
+    verdict = resume_verdict(job.spec, job.checkpoint, training, saves_on_request=saves_on_request)
+    has_saved_before = job.checkpoint is not None and job.checkpoint.has_saved_on_request
     # A program needs time to reach its training loop, or to install its signal handler.
-    is_starting = (status.run_seconds or 0.0) < _START_UP_SECONDS and not _has_trained(view)
-    return ResumeVerdict(None) if is_starting and not verdict.is_certain else verdict
+    run_seconds = (status and status.run_seconds) or 0.0
+    is_starting = run_seconds < _START_UP_SECONDS and not _has_trained(view)
+    return StopLoss(
+        spec=job.spec,
+        verdict=verdict,
+        saves_on_request=has_saved_before or saves_on_request is not False,
+        is_too_early=is_starting and not verdict.is_certain,
+    )
+
+
+def _verdict(view: JobView) -> ResumeVerdict:
+    """Return how a running job would continue after a stop, once that can be told."""
+    loss = _stop_loss(view)
+    if loss is None or view.seen is None or loss.is_too_early:
+        return ResumeVerdict(None)
+    return loss.verdict
 
 
 def _has_trained(view: JobView) -> bool:
@@ -250,8 +266,7 @@ def _resume_warning(view: JobView) -> str | None:
     if spec.checkpoint != "app" and not (spec.is_preemptible and is_training):
         return None
     stop = "a preemption" if spec.is_preemptible else "a stop or a migration"
-    caveat = "" if verdict.is_certain else " unless the program resumes by itself"
-    return f"{stop} loses all work{caveat}: {verdict.reason}"
+    return f"{stop} loses all work{verdict.caveat}: {verdict.reason}"
 
 
 def _describe_checkpoint(view: JobView) -> CheckpointProgress | None:

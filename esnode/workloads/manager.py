@@ -43,10 +43,10 @@ from esnode.workloads._model.records import (
     StopPurpose,
     Submitted,
 )
-from esnode.workloads._model.resume_verdict import resume_verdict
 from esnode.workloads._model.retention import run_retention
 from esnode.workloads._model.spec import JobSpec
 from esnode.workloads._model.state import JobTable, encode_stored_spec
+from esnode.workloads._model.stop_loss import StopLoss
 from esnode.workloads._model.time_limits import time_limit_reason
 from esnode.workloads._model.user_limits import (
     why_over_limits,
@@ -58,7 +58,7 @@ from esnode.workloads._placement.own_report import user_of
 from esnode.workloads._process.adapters import Adapter, JobAllocation
 from esnode.workloads._process.terminal import DISCONNECTED, TerminalContacts
 from esnode.workloads.dependencies import JobRefused, WorkloadDependencies
-from esnode.workloads.document import JobView
+from esnode.workloads.document import JobView, _stop_loss
 from esnode.workloads.legacy_tasks import Tasks
 from esnode.workloads.stopping import StopRequest, resume_record, stop_record
 
@@ -678,29 +678,26 @@ class WorkloadManager:
         return () if runner is None or runner.seen is None else runner.seen.pids
 
     def saved_at(self, job_id: JobId) -> float | None:
-        """Return the Unix time of a running job's last checkpoint; None if unknown."""
+        """Return the Unix time of the checkpoint from which a running job would resume, if any."""
         runner = self.runners.get(job_id)
-        return None if runner is None else runner.saved_unix_seconds
+        job = self.job_table.get(job_id)
+        if runner is None or job is None:
+            return None
+        loss = _stop_loss(JobView(job=job, seen=runner.seen))
+        return None if loss and loss.starts_over else runner.saved_unix_seconds
+
+    def stop_loss(self, job: Job) -> StopLoss | None:
+        """Return what a stop would cost a job; None unless the job runs."""
+        return _stop_loss(self._view(job)) if job.is_live else None
 
     def unsaved_seconds(self, job: Job) -> float:
         """Return the run time that stopping the job now would lose, as far as evidence shows."""
-        if not job.is_live or job.spec is None or not job.started_unix_seconds:
+        loss = self.stop_loss(job)
+        if loss is None or not job.started_unix_seconds:
             return 0.0
-        since = job.started_unix_seconds
-        if job.spec.checkpoint == "app":
-            runner = self.runners.get(job.id)
-            status = None if runner is None else runner.seen
-            training = None if status is None else status.training
-            verdict = resume_verdict(job.spec, job.checkpoint, training, saves_on_request=None)
-            if verdict.outcome == "starts_over":
-                return max(0.0, self.deps.unix_clock() - since)
-            has_saved_before = job.checkpoint is not None and job.checkpoint.has_saved_on_request
-            # A job that saves on request loses nothing. None means not yet known, and counts as
-            # saving.
-            if has_saved_before or (status is not None and status.saves_on_request is not False):
-                return 0.0
-            since = max(since, self.saved_at(job.id) or 0.0)
-        return max(0.0, self.deps.unix_clock() - since)
+        return loss.lost_seconds(
+            started=job.started_unix_seconds, saved=self.saved_at(job.id), now=self.unix_now()
+        )
 
     async def _start(self, chosen: ScheduledStart) -> None:
         job = self.job_table.get(chosen.job)

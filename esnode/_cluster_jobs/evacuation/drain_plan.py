@@ -174,14 +174,13 @@ async def _plan_job(
         return DrainStep(job=job.id, name=job.name, detail=f"no other node can run it{reasons}")
     best = machines[options[0].node]
     filled[best.node] = apply_allocation(request, best, fit(request, best), now)
-    return DrainStep(job=job.id, name=job.name, destination=best.shown, detail=_effect(job))
+    effect = effect_of_move(scheduler.work, job)
+    return DrainStep(job=job.id, name=job.name, destination=best.shown, detail=effect)
 
 
-def _effect(job: Job) -> str:
-    if not job.is_live:
+def effect_of_move(work: WorkloadManager, job: Job) -> str:
+    """Say what a move to another node would do to a job's work."""
+    loss = work.stop_loss(job)
+    if loss is None:
         return "still queued"
-    if may_overlap(job):
-        return "a replacement starts first"
-    if job.spec is not None and job.spec.checkpoint == "app":
-        return "resumes from its checkpoint"
-    return "restarts from the beginning; progress is lost"
+    return "a replacement starts first" if may_overlap(job) else loss.effect

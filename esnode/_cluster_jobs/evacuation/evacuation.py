@@ -113,6 +113,8 @@ class Evacuator:
     """Restarts a job on other GPUs of this node; None if that is not available."""
     forecasts: RackForecasts | None = None
     """Without them, a move for power counts only the speed of the job that moves."""
+    uncooled_gpus: Callable[[], Collection[str]] = tuple
+    """Returns the GPUs that stay hot although their power limit can go no lower."""
     evictions: Evictions = field(init=False)
     """Shared with the scheduler integration and policies."""
     _restored_unix_seconds: list[float] = field(default_factory=list, init=False)
@@ -183,8 +185,24 @@ class Evacuator:
         if self.restarts is not None and job.id in self.restarts.active:
             return replace(candidate, why_fixed="the job is restarting on other GPUs of its node")
         if self._may_restart(job, proposal.cause):  # needs no cluster and no transfer
-            return replace(candidate, why_fixed="")
-        return candidate
+            candidate = replace(candidate, why_fixed="")
+        reason = candidate.why_fixed or self._why_loss_too_high(job, proposal.cause)
+        return replace(candidate, why_fixed=reason)
+
+    def _why_loss_too_high(self, job: Job, cause: Cause) -> str:
+        """A job does not start over to gain power, or while a lower limit may still cool its GPU.
+
+        The verdict can be wrong, because a program may resume by itself. It therefore holds back
+        no move that an operator or a failing GPU asks for.
+        """
+        loss = self.work.stop_loss(job)
+        if loss is None or not loss.is_unwanted_restart:
+            return ""
+        if cause is Cause.SHORTAGE:
+            return f"the job is not moved for power, because it {loss.effect}"
+        if cause is Cause.HEAT and set(job.gpus).isdisjoint(self.uncooled_gpus()):
+            return f"the job moves only if the lowest limit does not cool its GPU; it {loss.effect}"
+        return ""
 
     def why_held(self, job_id: JobId) -> str:
         """Return what prevents a move that the node's conditions call for; empty if nothing."""

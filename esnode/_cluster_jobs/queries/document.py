@@ -129,12 +129,14 @@ def describe_options(
     silent: Sequence[str] = (),
     not_asked_count: int = 0,
     age_seconds: float = 0.0,
+    effect: str | None = None,
 ) -> MigrationOptions:
     """Describe the result of a placement search."""
     return {
         "schema": OPTIONS_SCHEMA,
         "job": job,
         "why_not": why_not,
+        "effect": effect,
         "age_seconds": round(age_seconds, 1),
         "silent": list(silent),
         "not_asked_count": not_asked_count,

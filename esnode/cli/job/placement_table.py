@@ -26,6 +26,8 @@ def options_text(document: MigrationOptions) -> str:
     lines = []
     if document["why_not"]:
         lines.append(f"the job would not be migrated: {document['why_not']}")
+    if effect := document.get("effect"):
+        lines.append(f"effect on the job: {effect}")
     if not document["options"]:
         return "\n".join([*lines, "no other node that accepts jobs responded"])
     return "\n".join([*lines, places_table(document["options"])])

@@ -240,7 +240,7 @@ def submit(
       esnode job submit train.yaml
       esnode job submit --gpus 2 --name sweep -- python sweep.py --fast
       esnode job submit --gpus 1 --interactive
-      esnode job submit --gpus 1 --instrument --checkpoint out -- python train.py
+      esnode job submit --gpus 1 --workdir . --instrument --checkpoint out -- python train.py
     """
     words = _after_dashes(file, command)
     if given.get("interactive") and not words and file is None:

@@ -89,6 +89,8 @@ class ThermalDecision:
     """Evidence and consequences, for display."""
     is_cooling: bool = False
     """The temperature is already below `level`, which falls with a delay."""
+    is_limiting_exhausted: bool = False
+    """The GPU has long been severe and is still hot, although its limit can go no lower."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -366,6 +368,7 @@ class ThermalPolicy:
         has_penalty = now < gpu.penalty_until_seconds
         is_recovered = gpu.level is ThermalLevel.OK and not has_penalty
         must_stop = is_known and min(gpu.level, gpu.newest) is ThermalLevel.CRITICAL
+        is_limiting_exhausted = self._is_limiting_exhausted(gpu, now)
         # A GPU that has never had a sensor gets jobs, unless lost state may have listed it as hot.
         is_taking_work = is_recovered and (is_known or not (was_ever_known or self._was_state_lost))
         return ThermalDecision(
@@ -378,7 +381,8 @@ class ThermalPolicy:
             ceiling_watts=gpu.ceiling_watts,
             must_drain=gpu.level >= ThermalLevel.SEVERE,
             must_stop=must_stop,
-            must_evict=must_stop or self._is_limiting_exhausted(gpu, now),
+            must_evict=must_stop or is_limiting_exhausted,
+            is_limiting_exhausted=is_limiting_exhausted,
             is_degraded=gpu.is_degraded,
             level=gpu.level,
             sample=gpu.sample,

@@ -159,6 +159,7 @@ def make_migration_service(
     )
     evacuator = Evacuator(
         forecasts=forecasts,
+        uncooled_gpus=lambda: [gpu.gpu for gpu in heat.decisions if gpu.is_limiting_exhausted],
         work=outbound.work,
         outbound=outbound,
         scheduler=scheduler,

@@ -75,7 +75,8 @@ def why_immovable(job: Job) -> str:
     if job.is_live and not job.spec.may_move:
         return (
             "the job has neither `checkpoint.class: app` nor `idempotent: true`; it would "
-            "lose its work"
+            "lose its work. A program that resumes with an option needs --checkpoint and "
+            "--resume-args"
         )
     return ""
 

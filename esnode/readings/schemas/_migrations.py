@@ -118,6 +118,8 @@ class MigrationOptions(TypedDict):
     schema: str
     job: str
     why_not: str
+    effect: NotRequired[str | None]
+    """What the move would do to the job's work; null unless a dry run asks about a running job."""
     age_seconds: float
     silent: list[str]
     not_asked_count: NotRequired[int]

@@ -23,6 +23,7 @@ from esnode.workloads._model.records import (
     StopPurpose,
     StopRequested,
 )
+from esnode.workloads._model.resume_verdict import resume_verdict
 
 MACHINE_RESTARTED = "the job's node rebooted"
 SHUT_DOWN = "the job's node shut down"
@@ -237,6 +238,9 @@ def _progress_lost(job: Job, end: AttemptEnd, result: Result | None) -> str:
     outcome = end.checkpoint
     training = end.training
 
+    if training and not training.problem and training.verdict == "starts_over":
+        return "progress lost: the training hook cannot resume this job, so it starts over"
+
     # The training hook's count of unsaved steps is the best evidence.
     if training and training.unsaved_steps is not None and not (outcome and outcome.is_saved):
         loss = _steps_lost(training)
@@ -257,9 +261,14 @@ def _progress_lost(job: Job, end: AttemptEnd, result: Result | None) -> str:
         return INCOMPLETE
     if outcome.unsaved_seconds is None:
         return NOT_SAVED
+    verdict = resume_verdict(job.spec, None, None, saves_on_request=False)
+    if verdict.outcome == "starts_over":
+        continuation = "it starts over unless it resumes by itself"
+    else:
+        continuation = "it resumes from its last checkpoint, with its --resume-args"
     return (
         "progress lost: the job did not save when it was stopped; its last file was written "
-        f"{outcome.unsaved_seconds:,.1f} s earlier, and it starts over unless it resumes by itself"
+        f"{outcome.unsaved_seconds:,.1f} s earlier, and {continuation}"
     )
 
 

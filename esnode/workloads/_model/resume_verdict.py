@@ -21,6 +21,11 @@ class ResumeVerdict(NamedTuple):
     is_certain: bool = True
     """False if the program may resume in a way that esnode does not see."""
 
+    @property
+    def caveat(self) -> str:
+        """Follows a statement that the job starts over."""
+        return "" if self.is_certain else " unless the program resumes by itself"
+
 
 def resume_verdict(
     spec: JobSpec,

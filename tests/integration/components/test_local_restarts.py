@@ -8,13 +8,16 @@ from types import SimpleNamespace
 import pytest
 import trio
 
+from cluster.rack.migration.causes import Cause
 from cluster.rack.migration.policy import MigrationCause, NodeConditions
+from esnode._cluster_jobs.evacuation.drain_plan import effect_of_move
 from esnode._cluster_jobs.evacuation.evacuation import Evacuator
 from esnode._cluster_jobs.evacuation.local_restarts import LocalRestarts
 from esnode.control.guardrails.types import Mode
 from esnode.migration._transfer.outbound import CheckpointProvider
 from esnode.migration._transfer.outbound_manager import OutboundManager
 from esnode.workloads._placement.decisions import JobActionPermit
+from esnode.workloads.document import summarize
 from tests.support.harness.cooling_bench import MOVABLE, CoolingBench
 
 TRAINING = replace(MOVABLE, is_preemptible=False)
@@ -140,3 +143,49 @@ async def test_job_that_exits_after_saving_restarts_once(bench, mock_clock):
         assert bench.on(job) != first
         assert len(bench.jobs.starts) == 2
         assert evacuator.rules.results == [True]
+
+
+def never_saves(bench):
+    look = bench.jobs.look
+    bench.jobs.look = lambda job: replace(look(job), saves_on_request=False, run_seconds=600.0)
+
+
+async def test_job_that_would_start_over_leaves_only_a_gpu_that_no_limit_cools(bench):
+    never_saves(bench)
+    hot = {}
+    async with evacuating(bench, hot) as evacuator:
+        job = await bench.submit(TRAINING)
+        hot[bench.gpus[bench.on(job)]] = "too hot"
+        await bench.run(60)
+        assert len(bench.jobs.starts) == 1
+        assert "lowest limit does not cool its GPU; it starts over" in evacuator.why_held(job)
+
+        evacuator.uncooled_gpus = lambda: hot
+        await bench.run(15)
+
+        assert len(bench.jobs.starts) == 2
+
+
+@pytest.mark.parametrize(
+    ("changes", "held_causes", "effect"),
+    [
+        ({}, {Cause.HEAT, Cause.SHORTAGE}, "starts over unless the program resumes by itself: "),
+        ({"is_preemptible": True}, set(), "starts over unless"),
+        ({"is_idempotent": True}, set(), "starts over unless"),
+        ({"resume_arguments": "--resume"}, set(), "resumes from its last checkpoint; the work"),
+    ],
+)
+async def test_moves_previews_and_warnings_agree_on_the_loss(bench, changes, held_causes, effect):
+    never_saves(bench)
+    async with evacuating(bench, {}) as evacuator:
+        work = evacuator.work
+        job = work.find(await bench.submit(replace(TRAINING, **changes)))
+        await bench.run(100)
+        work.runners[job.id].saved_unix_seconds = work.unix_now() - 5
+        starts_over = effect.startswith("starts over")
+
+        assert {cause for cause in Cause if evacuator._why_loss_too_high(job, cause)} == held_causes
+        assert effect_of_move(work, job).startswith(effect)
+        assert bool(summarize(work.view(job.id))["resume_warning"]) == starts_over
+        assert (work.unsaved_seconds(job) >= 100) == starts_over
+        assert (work.saved_at(job.id) is None) == starts_over  # which orders preemptions

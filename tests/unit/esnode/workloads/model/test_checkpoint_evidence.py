@@ -36,6 +36,19 @@ def test_the_age_of_a_file_is_not_reported_as_the_loss():
     assert not record.checkpoint.has_saved_on_request
 
 
+def test_job_with_resume_arguments_is_not_said_to_start_over():
+    checkpoint = {"class": "app", "resume_args": "--resume"}
+    spec = spec_of({"name": "a", "command": ["true"], "checkpoint": checkpoint})
+    job = Job(id=JOB, epoch=1, phase=Phase.RUNNING, spec=spec, attempt=1)
+    unsaved = replace(SAVED, is_saved=False, unsaved_seconds=1.6)
+
+    record = attempt_end_record(
+        job, AttemptEnd(reason="", is_own=False, checkpoint=unsaved), now_unix_seconds=9
+    )
+
+    assert "1.6 s earlier, and it resumes from its last checkpoint" in record.progress_lost
+
+
 def test_a_save_without_the_hook_claims_no_resume():
     record = record_of(checkpoint=SAVED)
 
