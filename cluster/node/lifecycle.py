@@ -98,7 +98,10 @@ def enrol_node(
         return node
     stored_keys = load_node(folder)
     if not has_left(folder):
-        raise EnrolmentRefused(f"{_describe_node(stored_keys)} already; its keys are in {folder}")
+        raise EnrolmentRefused(
+            f"{_describe_node(stored_keys)} already; its keys are in {folder}. To join again, as "
+            "after a join that no member admitted, run `esnode cluster leave` first"
+        )
     is_other = invite.authority.cluster_id != stored_keys.authority.cluster_id
     is_renamed = name != stored_keys.identity.name
     # Otherwise a mistyped name would cost a node its key, and with it its power shares.

@@ -116,6 +116,8 @@ class UsageMeter:
         self.pending: dict[Bucket, Usage] = {}
         self.speeds: dict[Consumer, Speed] = {}
         """The estimated present speed of each running workload."""
+        self._last_speeds: dict[Consumer, Speed] = {}
+        """`speeds`, and those of ended workloads whose last interval is still to be charged."""
         self.measured: set[Consumer] = set()
         """The workloads whose speed is measured."""
         self.renamed: dict[_KindAndId, Consumer] = {}
@@ -153,6 +155,11 @@ class UsageMeter:
             key: hours for key, hours in self._pauses.items() if self._unused.quiet_seconds(*key)
         }
         saved_watts = self._estimate(consumers, readings, context)
+        charged = {consumer for mark in self.marks.values() for consumer, _ in mark.shares}
+        ended = (charged - self._keys.keys()) & self._last_speeds.keys()
+        self._last_speeds = self.speeds | {
+            consumer: self._last_speeds[consumer] for consumer in ended
+        }
         for workload, latency in self._latency.observe(snapshot, workloads):
             hour = int(context.unix_seconds // HOUR_SECONDS)
             self._usage(hour, self._identify(workload), context).add(latency)
@@ -321,7 +328,7 @@ class UsageMeter:
                     usage.use_known_seconds += held_seconds
                     pause = Usage(unused_seconds=held_seconds, unused_joules=held_joules)
                     self._add_pause(gpu.uuid, consumer, hour, pause, context)
-                if not is_gap and (speed := self.speeds.get(consumer)):
+                if not is_gap and (speed := self._last_speeds.get(consumer)):
                     _add_work(usage, speed, held_seconds, gpu.reading.utilization_ratio)
                     _add_work(self.total, speed, held_seconds, gpu.reading.utilization_ratio)
                     if speed.is_capped and consumer in self.measured:

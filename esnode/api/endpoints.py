@@ -124,7 +124,7 @@ class Endpoints:
             add_calibration_controls(app, self.calibrator)
         self.add_views(app)
         self._add_controls(app)
-        protect(app, Interface.SOCKET, self._recorder)
+        protect(app, Interface.SOCKET, self._recorder, self.cluster_service._wait_for_start)
         self._control_app = app
         self._forwarded = serve_peers(
             app, self.migration, self.cluster_service, recorder=self._recorder
@@ -154,7 +154,7 @@ class Endpoints:
         if self.settings is not None:
             add_settings_view(app, self.settings, shows_file=False)
         self._add_scheduler_routes(app, with_controls=False)
-        protect(app, Interface.TCP, self._recorder)
+        protect(app, Interface.TCP, self._recorder, self.cluster_service._wait_for_start)
         self.cluster_service.rpc_handlers[READ] = partial(answer_read, app, recorder=self._recorder)
         return Server(with_metrics(self.snapshots, app), certificate=_certificate(config))
 

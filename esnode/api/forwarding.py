@@ -29,7 +29,7 @@ from esnode.api.responses import error_response, json_response
 from esnode.api.web import App, Receive, Request, Response, Scope, Send
 from esnode.control.audit.reader import entries_about
 from esnode.federation.peers import PeerRequestFailed
-from esnode.federation.service import ClusterService
+from esnode.federation.service import ClusterService, _refusal_code
 from esnode.readings._routes.jobs import JOB_AUDIT
 from esnode.readings._routes.route import Interface, Route
 from esnode.runtime._thread_pools import thread_pool
@@ -54,7 +54,8 @@ def add_forwarding_routes(
     async def locate_job(request: Request) -> Response:
         local_node = peers.own()
         if local_node is None:
-            return error_response(peers.why_not_now(), 409, "no-cluster")
+            reason = peers.why_not_now()
+            return error_response(reason, 409, _refusal_code(reason))
         text = request.query_params.get("job", "")[:_SEARCH_CHARACTERS_MAX]
         document = await locate(workloads.job_table, local_node, peers, text)
         document["caller"] = await name_of(request_caller(request).uid)

@@ -32,6 +32,7 @@ from esnode.api.request_body import BadRequest, json_body, optional_string
 from esnode.api.responses import error_response, json_response
 from esnode.api.web import App, Request, Response
 from esnode.federation.peers import PeerRequestFailed
+from esnode.federation.service import _refusal_code
 from esnode.inputs.names import fold_name
 from esnode.migration._transfer.outbound import OutboundMigration
 from esnode.readings._routes.jobs import CHECK_JOB
@@ -97,7 +98,7 @@ def add_migration_views(
                 is_all=is_all, rack=_rack_of(request)
             )
         except PeerRequestFailed as failed:
-            return error_response(str(failed), 409, "no-cluster")
+            return error_response(str(failed), 409, _refusal_code(str(failed)))
         return json_response(describe_cluster_jobs(listing))
 
     @app.get("/v1/cluster/job-limits")
@@ -223,7 +224,7 @@ def add_migration_controls(
         try:
             return json_response(await migration_service.recovery.plan(nodes))
         except PeerRequestFailed as failed:
-            return error_response(str(failed), 409, "no-cluster")
+            return error_response(str(failed), 409, _refusal_code(str(failed)))
 
     @app.get("/v1/jobs/{job}/whereabouts")
     async def whereabouts(request: Request) -> Response:

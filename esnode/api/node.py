@@ -24,6 +24,7 @@ from esnode.federation.view import ClusterView
 from esnode.power.controller import PowerController
 from esnode.power.readiness import power_gate_of, why_nvml_is_needed
 from esnode.readings.schemas._agent import Liveness, Readiness
+from esnode.readings.snapshot import Snapshot
 from esnode.workloads.manager import WorkloadManager
 
 KEEP_ALIVE_SECONDS = 15.0
@@ -31,6 +32,8 @@ KEEP_ALIVE_SECONDS = 15.0
 
 TICK_LATE_SECONDS = 5.0
 """`/healthz` fails if a tick is this late."""
+
+_FIRST_READINGS_SECONDS = 1.5
 
 INDEX = f"""esnode {__version__}
 
@@ -105,6 +108,7 @@ def add_status_routes(app: App, snapshots: SnapshotCache, power: PowerController
     @app.get("/status")
     @app.get("/v1/status")
     async def status(request: Request) -> Response:
+        await _wait_for_first_readings(snapshots)
         cached = await snapshots.first()
         if cached is None:
             return error_response("the agent is stopping", 503)
@@ -116,6 +120,18 @@ def add_status_routes(app: App, snapshots: SnapshotCache, power: PowerController
         return event_stream(stream(snapshots, last_event_id))
 
     _add_health(app, snapshots, power)
+
+
+async def _wait_for_first_readings(snapshots: SnapshotCache) -> None:
+    """Wait briefly, so that `healthy` describes the GPUs and not the absence of readings."""
+    with trio.move_on_after(_FIRST_READINGS_SECONDS):
+        cached = await snapshots.first()
+        while cached is not None and _awaits_gpus(cached.snapshot):
+            cached = await snapshots.newer(cached.number)
+
+
+def _awaits_gpus(snapshot: Snapshot) -> bool:
+    return any(source.name == "gpu" and source.state == "pending" for source in snapshot.sources)
 
 
 def _add_health(app: App, snapshots: SnapshotCache, power: PowerController | None) -> None:

@@ -19,12 +19,13 @@ from esnode.display._budget_advice import budget_advice
 from esnode.display._verdict import verdict_lines
 from esnode.display._watt_holders import binding_domain, watt_holders
 from esnode.display.alerts import alert_place, alert_text
+from esnode.inputs._ranges import range_list
 from esnode.inputs.names import fold_name
 from esnode.power._wiring.ids import is_circuit_domain
 from esnode.power.admin.errors import PowerCommandError
 from esnode.readings._routes.cluster import CLUSTER_STATUS
 from esnode.readings._routes.power import NODE_POWER
-from esnode.readings.schemas.cluster import ClusterStatus, MemberStatus
+from esnode.readings.schemas.cluster import Alert, ClusterStatus, MemberStatus
 from esnode.readings.schemas.power import NodePowerStatus
 from esnode.sdk._alerts import list_alerts
 
@@ -42,7 +43,7 @@ class Place(NamedTuple):
 def explain_place(ctx: click.Context, endpoint: AgentEndpoint, text: str) -> Place | None:
     """Explain the node or rack with this name; None if there is none. A node takes precedence.
 
-    The explanation lists the place's alerts, then its state, then advice if it is short of power.
+    The explanation gives the place's state, then advice if it is short of power, then its alerts.
     """
     name = fold_name(text)
     if (cluster := _read_cluster(endpoint, name)) is None:
@@ -74,13 +75,29 @@ def explain_place(ctx: click.Context, endpoint: AgentEndpoint, text: str) -> Pla
     if node := next(capped_nodes, None):
         # A node's explanation names the holders already.
         sentences += filter(None, _advice(endpoint, node, with_holders=kind == "rack").split("\n"))
-    problems = [
-        f"{alert['severity']}: {alert_place(alert)}: {alert_text(alert).removesuffix('.')}. "
-        + (alert["next_step"] or "")
+    alerts = [
+        alert
         for alert in list_alerts(cluster)
         if alert["severity"] != "info" and alert["node" if kind == "node" else "rack"] == name
     ]
-    return Place(kind, name, [*map(str.rstrip, problems[:_ALERTS_MAX]), *sentences])
+    return Place(kind, name, [*sentences, *_alert_lines(alerts)])
+
+
+def _alert_lines(alerts: Sequence[Alert]) -> list[str]:
+    """Give one line to the alerts of one kind, with the first as their example."""
+    groups: dict[tuple[str, str], list[Alert]] = {}
+    for alert in alerts:
+        groups.setdefault((alert["severity"], alert["code"]), []).append(alert)
+    lines = []
+    for first, *others in groups.values():
+        text = alert_text(first).removesuffix(".")
+        if others:
+            text += f"; {len(others)} more like this in `esnode cluster alerts`"
+        places = range_list(map(alert_place, (first, *others)))
+        lines.append(f"{first['severity']}: {places}: {text}. {first['next_step'] or ''}".rstrip())
+    if len(lines) > _ALERTS_MAX:
+        lines[_ALERTS_MAX:] = [f"{len(lines) - _ALERTS_MAX} more; see `esnode cluster alerts`."]
+    return lines
 
 
 def _explain_node(

@@ -105,6 +105,8 @@ def membership_conditions(host: "ClusterHost | None") -> Iterator[Condition]:
         yield Condition.of(ConditionKind.CLUSTER_FAULT, host.disk_error, "not-kept")
     if host.local_status().is_contested:
         yield Condition.of(ConditionKind.CLUSTER_FAULT, KEY_CONTESTED, "key-contested")
+    if not host.peer.roster.is_local_node_admitted and (line := admission_line(host)):
+        yield Condition.of(ConditionKind.CLUSTER_FAULT, line, "not-admitted")
 
 
 def admission_line(host: "ClusterHost") -> str | None:

@@ -67,6 +67,10 @@ SUMMARY_SECONDS = CHECK_SECONDS
 PERSIST_TIMEOUT_SECONDS = 3.0
 """Timeout for persisting an operator record."""
 
+_STARTING = "the agent is starting; try again in a few seconds"
+_RESTARTING = "this agent's cluster service is restarting"
+_START_WAIT_SECONDS = 3.0
+_START_POLL_SECONDS = 0.02
 _NO_CLUSTER = (
     "this agent is in no cluster; run `esnode cluster join TOKEN` on this machine, or create a "
     "cluster with `esnode cluster init`"
@@ -79,6 +83,11 @@ class NotInCluster(Exception):
     def __init__(self, line: str, code: str = "no-cluster") -> None:
         super().__init__(line)
         self.code = code
+
+
+def _refusal_code(reason: str) -> str:
+    """Return the error code of a request about jobs that needs the node's peers, and has none."""
+    return "starting" if reason in (_STARTING, _RESTARTING) else "no-cluster"
 
 
 class ClusterService:
@@ -120,6 +129,7 @@ class ClusterService:
         """Reason why no host is running; empty while one is."""
         self.trouble_code = "no-cluster"
         """The machine-readable form of `error`, such as ``no-cluster`` or ``withdrawn``."""
+        self._note_start()
         self._make_state: Callable[[], NodeState] | None = None
         self._own_state: NodeState | None = None
         """Cached result of `_make_state`."""
@@ -147,9 +157,22 @@ class ClusterService:
                 with trio.move_on_after(wait_seconds):
                     await self._changed.wait()
 
+    def _note_start(self) -> None:
+        """A member whose identity is still to be read must not say that it is in no cluster."""
+        folder = node_folder(self._folder)
+        if self.trouble_code == "no-cluster" and is_node(folder) and not has_left(folder):
+            self._set_error(_STARTING, code="starting")
+
+    async def _wait_for_start(self) -> None:
+        """Wait briefly while the membership starts, so that a request gets its real answer."""
+        with trio.move_on_after(_START_WAIT_SECONDS):
+            while self.trouble_code == "starting":  # noqa: ASYNC110  # several tasks change it
+                await trio.sleep(_START_POLL_SECONDS)
+
     async def _run_incarnation(self) -> float:
         """Run one host incarnation; return the maximum seconds to wait before the next."""
         folder = node_folder(self._folder)
+        self._note_start()
         try:
             if not is_node(folder):
                 self._set_error(_NO_CLUSTER)
@@ -249,7 +272,7 @@ class ClusterService:
             line = f"{host.withdrawn}; run `esnode cluster join TOKEN` to rejoin with a new key"
             self._set_error(line, code="withdrawn", is_error=True)
         else:
-            self._set_error("this agent's cluster service is restarting", code="starting")
+            self._set_error(_RESTARTING, code="starting")
 
     def explain_unusable(self, line: str) -> None:
         """Record that the agent cannot join a cluster because its state directory is unusable."""

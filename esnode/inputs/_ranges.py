@@ -9,6 +9,7 @@ from typing import NamedTuple
 from cluster.base.errors import Malformed
 
 NAMES_MAX = 100_000
+_CHOICES_MAX = 8
 _RANGE = re.compile(r"([0-9]{1,9})(?:-([0-9]{1,9}))?")
 
 _Frame = tuple[str, str | None]
@@ -55,6 +56,12 @@ def _numbers(ranges: str, pattern: str) -> Iterator[str]:
 
 def _invalid(pattern: str) -> Malformed:
     return Malformed(f"{pattern[:60]!r} has an invalid range; write it like 'gpu-[01-16,20]'")
+
+
+def choices_text(names: Iterable[str]) -> str:
+    """List the valid choices in an error: a few names one by one, and many as ranges."""
+    listed = list(names)
+    return range_list(listed) if len(listed) > _CHOICES_MAX else ", ".join(listed) or "none"
 
 
 def range_list(names: Iterable[str], runs_max: int = 8) -> str:

@@ -102,6 +102,8 @@ def library_and_changes(lab):
     remote, local = lab.submit("n2", "fold"), lab.submit("n1", "fold")
     preview = lab.run("n1", "job time 1h fold --dry-run").stdout
     assert (local in preview, remote in preview) == (True, False)
+    assert lab.run("n1", "job time 1h fold").exit_code == 0
+    assert lab.run("n1", "job time +1h fold fold").stdout.startswith("1 job extended")
     lab.end_later(5, local)
     lab.end_later(20, remote, is_failure=True)
 

@@ -20,7 +20,11 @@ from esnode._cluster_jobs.queries.listing_wire import (
     merge_job_lists,
     select,
 )
-from esnode._cluster_jobs.queries.work_digest import unlisted_work, work_digest
+from esnode._cluster_jobs.queries.work_digest import (
+    unlisted_work,
+    without_start_up_speed,
+    work_digest,
+)
 from esnode._cluster_jobs.recovery.recovery import HeldBackup
 from esnode.federation.fanout import CONCURRENT_REQUESTS_MAX, ask_peers
 from esnode.federation.peers import MigrationPeers, PeerNode, PeerRequestFailed
@@ -135,7 +139,9 @@ class JobLister:
             return None
         jobs = self.running_jobs() if self.work.inventory.workloads(self.work.snapshot) else []
         rows = map(self._with_usage, (*jobs, *unlisted_work(self.work.snapshot, jobs)))
-        return replace(work_digest(rows), gpus=self.gpu_counts())
+        now = self.work.unix_now()
+        rows_to_judge = (without_start_up_speed(row, now) for row in rows)
+        return replace(work_digest(rows_to_judge), gpus=self.gpu_counts())
 
     def _observed_jobs(self) -> list[ListedJob]:
         """Return the Slurm jobs and pods that only telemetry knows."""

@@ -2,6 +2,7 @@
 
 from collections.abc import Iterable, Iterator
 
+from cluster.base.structs import replace
 from cluster.rack._work import NamedJob, WorkDigest, add_work
 from esnode._cluster_jobs.queries.listing_wire import ListedJob
 from esnode.readings._clock_causes import HARDWARE_CAUSES
@@ -9,11 +10,20 @@ from esnode.readings.snapshot import Snapshot
 from esnode.workloads._inventory.capping import is_power_capped
 
 _OTHER_WORK = "other GPU work"
+_START_UP_SECONDS = 10.0
+"""A job starts under its idle node's low cap, which the rack raises within this time."""
 
 
 def work_digest(jobs: Iterable[ListedJob]) -> WorkDigest:
     """Return the digest of running jobs that have their usage."""
     return add_work(map(_digest, jobs))
+
+
+def without_start_up_speed(job: ListedJob, now_unix_seconds: float) -> ListedJob:
+    """Keep the slowdown of a job's first seconds out of the headlines."""
+    started = job.started_unix_seconds
+    is_new = started is not None and 0 <= now_unix_seconds - started < _START_UP_SECONDS
+    return replace(job, speed_percent=None) if is_new else job
 
 
 def unlisted_work(snapshot: Snapshot, jobs: Iterable[ListedJob]) -> Iterator[ListedJob]:

@@ -147,6 +147,14 @@ def _describe_full_nodes(reasons: Mapping[str, str]) -> str:
     return f"all {sum(filter(None, counts))} GPUs of {len(counts)} nodes are allocated"
 
 
+def _can_use_any_gpu(job: Job) -> bool:
+    """Otherwise the cluster's count of free GPUs would include some that the job cannot use."""
+    spec = job.spec
+    if spec is None or spec.nodes or spec.racks or spec.is_pinned:
+        return False
+    return not (spec.gpu_models or spec.gpu_memory_bytes)
+
+
 def _summarize_refusals(reasons: Mapping[str, str]) -> str:
     """Join the reasons for which nodes cannot start a job, by node name, into one line.
 
@@ -250,8 +258,7 @@ class ClusterScheduler:
             return reason
         # A job far back in the queue makes no search, and this node's GPUs are not its only ones.
         is_waiting = self.queue.peers and not self.queue.is_starting(job.id)
-        is_restricted = job.spec is None or job.spec.nodes or job.spec.racks or job.spec.is_pinned
-        if is_waiting and not is_restricted and _is_busy_refusal(local_reason):
+        if is_waiting and _can_use_any_gpu(job) and _is_busy_refusal(local_reason):
             return f"waiting for its turn, with {self.queue.describe_free_gpus()}"
         return ""
 

@@ -1,6 +1,7 @@
 """Checks each request against the route table, before its route runs."""
 
 import os
+from collections.abc import Awaitable, Callable
 from typing import Any
 
 from esnode.api._access.recorder import AccessRecorder
@@ -15,17 +16,33 @@ from esnode.runtime._beat import wake_agent
 from esnode.runtime._socket_access import GROUP
 from esnode.runtime.user_directory import UserLookupTimeout, name_of
 
+_PROBES = ("GET /healthz", "GET /readyz")
 
-def protect(app: App, interface: Interface, recorder: AccessRecorder) -> None:
-    """Apply the table to all routes of `app`. Call this after adding any other middleware."""
-    app._guard = _Guard(interface, recorder)
+
+def protect(
+    app: App,
+    interface: Interface,
+    recorder: AccessRecorder,
+    wait_for_start: Callable[[], Awaitable[None]] | None = None,
+) -> None:
+    """Apply the table to all routes of `app`. Call this after adding any other middleware.
+
+    Every request but a probe first awaits `wait_for_start`.
+    """
+    app._guard = _Guard(interface, recorder, wait_for_start)
     app.add_middleware(_RefusalWatcher, interface=interface, recorder=recorder)
 
 
 class _Guard:
     """Runs after the router, so that the row is that of the route which would really run."""
 
-    def __init__(self, interface: Interface, recorder: AccessRecorder) -> None:
+    def __init__(
+        self,
+        interface: Interface,
+        recorder: AccessRecorder,
+        wait_for_start: Callable[[], Awaitable[None]] | None,
+    ) -> None:
+        self._wait_for_start = wait_for_start
         self._interface = interface
         self._recorder = recorder
 
@@ -35,6 +52,8 @@ class _Guard:
             return _refusal(f"{name} is refused, because it is not in the agent's route table")
         if reason := await self._why_refused(route, request.scope):
             return _refusal(reason)
+        if self._wait_for_start is not None and name not in _PROBES:
+            await self._wait_for_start()
         if route.method != "GET":
             wake_agent()
         response = await handler(request)

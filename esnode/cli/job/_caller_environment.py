@@ -17,6 +17,7 @@ from esnode.workloads._model.container_command import container_command, is_clie
 from esnode.workloads._model.gpu_options import GPU_VARIABLES
 from esnode.workloads._model.program import PATH
 from esnode.workloads._model.spec_values import RESERVED, RESERVED_PREFIX
+from esnode.workloads._process.ports import assigned_variables
 
 _PASSED = (
     # Which programs and libraries run
@@ -90,8 +91,9 @@ def caller_environment(command: Sequence[str], *, takes_all: bool = False) -> Ca
     names_in_scripts = _names_in_scripts(command)
     further = whole_environment() if takes_all else {}
     selected = CallerEnvironment({"PATH": _absolute(os.environ.get("PATH") or PATH)}, [], [])
+    left_out = (*_SET_BY_AGENT, *_INTERACTIVE_ONLY, *assigned_variables(os.environ), "PATH")
     for name, value in sorted(os.environ.items()):
-        if name in (*_SET_BY_AGENT, *_INTERACTIVE_ONLY, "PATH") or name.startswith(RESERVED_PREFIX):
+        if name in left_out or name.startswith(RESERVED_PREFIX):
             continue
         is_listed = is_client_variable(name) if container else _is_listed(name)
         is_listed = is_listed or name in further
@@ -112,7 +114,8 @@ def caller_environment(command: Sequence[str], *, takes_all: bool = False) -> Ca
 def whole_environment() -> dict[str, str]:
     """Return the variables of an interactive job: all that mean the same on another node."""
     of_a_job = (*GPU_VARIABLES, "*ENV_*_VISIBLE_DEVICES", "ESNODE_JOB_*", "JOB_*_FOR_ESNODE")
-    left_out = (*_SET_BY_AGENT, *_OF_THIS_LOGIN, *of_a_job, "TMPDIR")  # the spec has TMPDIR
+    ports = assigned_variables(os.environ)
+    left_out = (*_SET_BY_AGENT, *_OF_THIS_LOGIN, *of_a_job, *ports, "TMPDIR")  # the spec has TMPDIR
     return {
         name: value
         for name, value in os.environ.items()

@@ -132,7 +132,7 @@ class _ExecClient(_Client):
         elif reply["phase"] != Phase.RUNNING:
             raise _Ended(EXIT_DEGRADED, f"the job was stopped: {reply['reason'] or 'it is queued'}")
         elif monotonic_seconds() - self._open_at > _OPEN_SECONDS:
-            cause = "was restarted or moved"
+            cause = "was restarted or moved, or whose node has a full state disk"
             if not self._is_open:
                 cause = f"is restarting, or already runs {SESSIONS_MAX} such commands"
             raise _Ended(EXIT_DEGRADED, f"no answer from the job, which {cause}; try again")

@@ -451,7 +451,9 @@ def _selected(session: "Session", selector: Selector, outcome: str) -> tuple[lis
         if not selector.names:
             fail("no job given: name a JOB or a pattern, or pass --me", code=EXIT_USAGE)
         with all_or_none(selector.names, outcome):
-            return [locate_for_change(session, name) for name in selector.names], 0
+            jobs = [locate_for_change(session, name) for name in selector.names]
+        # A job that is named twice must not get its time added twice.
+        return list({job.id: job for job in jobs}.values()), 0
     users = _users_of(selector)
     selection = select_jobs(session, selector.names, users, selector.wanted_state)
     if selection.unreachable:

@@ -43,6 +43,8 @@ def _translated(option: str, value: str) -> str:
         return f"{value}m"
     if option == "--time" and re.fullmatch(r"\d+:\d+", value):
         return f"{value.replace(':', 'm')}s"
+    if option == "--log":  # without arrays and steps, these all stand for the job's ID
+        return re.sub(r"%\d*[AJj](?:[_.-]%\d*a)?", "%j", value)
     if option == "--mem" and value.isdecimal():
         return f"{value}MiB"
     return value

@@ -34,6 +34,15 @@ from esnode.workloads._model.gpu_options import (
     uncorrectable_choice,
 )
 from esnode.workloads._model.spec_values import RESERVED
+from esnode.workloads.supervisor._scripts import (
+    WINDOWS_LINE_ENDS,
+    has_windows_line_ends,
+    script_problem,
+)
+
+_SHELLS = ("sh", "bash", "dash", "ksh", "zsh")
+_UNEXPANDED_PATTERN = re.compile(r"%(?:\d*[AaJNnstu]|\d+j)(?![A-Za-z])")
+"""Slurm's patterns for a log's name, other than `%j` and `%x`."""
 
 
 def command_document(command: Sequence[str], options: SubmitOptions) -> SpecDocument:
@@ -76,6 +85,7 @@ def apply_options(document: SpecDocument, options: SubmitOptions) -> None:
         _refuse_certain_failures(document, is_local=is_local)
     if is_local:
         _warn_of_own_choice(document["command"])
+        _warn_of_broken_scripts(document["command"], document.get("workdir", os.curdir))
         if warning := logout_warning():
             note(warning)
 
@@ -138,6 +148,18 @@ def _warn_of_own_choice(command: Sequence[str]) -> None:
         )
 
 
+def _warn_of_broken_scripts(command: Sequence[str], folder: str) -> None:
+    """Only warn, because another node may have the script's interpreter."""
+    program = os.path.join(folder, command[0])
+    if "/" in command[0] and (problem := script_problem(program)):
+        note(one_line(f"warning: {command[0]} {problem}."))
+    elif os.path.basename(command[0]) in _SHELLS:
+        # A shell runs such a script, and passes the carriage returns on in arguments.
+        script = next((word for word in command[1:] if not word.startswith("-")), "")
+        if has_windows_line_ends(os.path.join(folder, script)):
+            note(one_line(f"warning: {script} {WINDOWS_LINE_ENDS}."))
+
+
 def _apply_gpu_models(document: SpecDocument, texts: Sequence[str]) -> None:
     models = [model.strip() for text in texts for model in text.split(",")]
     if not models:
@@ -174,6 +196,11 @@ def _log_path(path: str, document: SpecDocument, *, is_local: bool) -> str:
     if document.get("interactive"):
         fail(
             "--log: an interactive job writes only to its terminal. Remove --log.", code=EXIT_USAGE
+        )
+    if pattern := _UNEXPANDED_PATTERN.search(os.path.basename(path)):
+        note(
+            f"warning: --log keeps {pattern[0]} as typed. Only %j (the job's ID) and %x (its name) "
+            "are replaced."
         )
     if not is_local:
         return path

@@ -67,7 +67,27 @@ class _SubmitCommand(click.Command):
                 words.append("--interactive")
             elif word != "-d" or not following.startswith("-"):
                 words.append(word)
-        return super().parse_args(ctx, [*words, *args[end:]])
+        try:
+            return super().parse_args(ctx, [*words, *args[end:]])
+        except click.NoSuchOption as error:
+            if "--" not in args:
+                _refuse_command_without_dashes(words, error.option_name, with_value)
+            raise
+
+
+def _refuse_command_without_dashes(words: list[str], unknown: str, with_value: set[str]) -> None:
+    """Exit with a usage error if an unknown option follows a program, and so is the program's."""
+    for index, word in enumerate(words):
+        if word.startswith(unknown):
+            return
+        if word.startswith("-") or (index and words[index - 1] in with_value):
+            continue
+        if shutil.which(word):
+            corrected = shlex.join(
+                ["esnode", "job", "submit", *words[:index], "--", *words[index:]]
+            )
+            fail(f"a command comes after --, as in `{corrected}`", code=EXIT_USAGE)
+        return
 
 
 def _refuse_unsupported(ctx: click.Context, option: click.Parameter, value: str | None) -> None:

@@ -23,6 +23,7 @@ from esnode.cli.shared.options import exits_on_error, note, parsing_response, qu
 from esnode.cli.shared.text import echo, echo_colored, terminal_width
 from esnode.display.cluster_text import Units, colored, plain
 from esnode.display.table import TableStyle
+from esnode.inputs._ranges import choices_text
 from esnode.power.report._verdict import domain_problem
 from esnode.readings._domain_draw import with_draw
 from esnode.readings._older_power import draw_of_domain
@@ -182,9 +183,7 @@ def _read_rack(endpoint: "AgentEndpoint", rack: str | None) -> _Status:
         if rack_row is None and any(rack in entry["racks"] for entry in domains):
             fail(f"rack {rack} has no node in the cluster", code=EXIT_DEGRADED)
         if rack_row is None:
-            choices = (
-                ", ".join(str(entry["id"]) for entry in (*document["racks"], *domains)) or "none"
-            )
+            choices = choices_text(entry["id"] for entry in (*document["racks"], *domains))
             fail(f"unknown rack {rack}; known racks: {choices}", code=EXIT_USAGE)
 
     totals = rack_row.get("power") or {}

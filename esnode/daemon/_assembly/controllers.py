@@ -176,5 +176,6 @@ def _explain_missing_controllers(components: Components) -> None:
     """The routes of the controllers that need Linux stay, and report these errors."""
     advice = "; select a node with --socket ssh://NODE"
     components.cluster.error = system.needs_linux("cluster membership") + advice
+    components.cluster.trouble_code = "no-cluster"
     components.power.error = system.needs_linux("power control") + advice
     components.work.error = system.needs_linux("job scheduling")

@@ -20,6 +20,8 @@ from esnode.runtime.tls import client_context
 
 SECRET_BYTES_MAX = 4096
 NOT_AVAILABLE = "the device reports no value"
+_DATE_ERRORS = (9, 10)
+"""OpenSSL's codes for a certificate that is not yet valid, and for one that has expired."""
 _OLDER_CIPHERS = ("ECDHE+AES+SHA1", "kRSA+AESGCM", "kRSA+AES+SHA256", "kRSA+AES+SHA1")
 """TLS 1.2 ciphers that OpenSSL accepts by default, but Python does not."""
 _CIPHERS_FROM_SYSTEM = 2
@@ -133,6 +135,12 @@ def connection_error(error: BaseException) -> MeterError:
     cause: BaseException | None = error
     while cause is not None and not isinstance(cause, OSError):
         cause = cause.__cause__ or cause.__context__
+    if isinstance(cause, ssl.SSLCertVerificationError) and cause.verify_code in _DATE_ERRORS:
+        return MeterError(
+            MeterState.MISCONFIGURED,
+            f"the TLS certificate is not valid now ({cause.verify_message}); renew it on the "
+            "device, or check this node's clock",
+        )
     if isinstance(cause, ssl.SSLCertVerificationError):
         return MeterError(
             MeterState.MISCONFIGURED,

@@ -22,6 +22,7 @@ from cluster.rack.ledger.commands import MILLION, BudgetSet, Slot
 from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.rows import PowerDemand
 from cluster.rack.units import SHARES_TOTAL, WATTS_MAX, PowerDomainId
+from esnode.inputs._ranges import choices_text
 from esnode.power.admin._floors import needed_floors, needed_layout
 from esnode.power.admin.errors import PowerCommandError, _FloorsDoNotFit
 from esnode.power.admin.inventory import InventoryDomain, InventoryNode
@@ -83,7 +84,7 @@ def find_domain_config(
             "and its slots, and run `esnode power create --file FILE`"
         )
     if rack not in racks:
-        choices = ", ".join(sorted(racks)) or "none"
+        choices = choices_text(sorted(racks))
         raise PowerCommandError(f"unknown rack {rack}; known racks: {choices}", is_usage=True)
     raise PowerCommandError(
         f"{domain_id} has no budget yet. Create one with `esnode power budget set {rack} WATTS` "

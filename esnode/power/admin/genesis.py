@@ -28,6 +28,7 @@ from cluster.rack.ledger.commands import (
 )
 from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.units import SHARES_TOTAL, PowerDomainId, watts_of
+from esnode.inputs._ranges import choices_text
 from esnode.inputs.errors import shortened_list
 from esnode.power.admin.budgets import oversized_notes
 from esnode.power.admin.errors import PowerCommandError, _FloorsDoNotFit, raise_if_any
@@ -143,7 +144,7 @@ def check_new(
             "`esnode power budget set`, `slot`, `margin`, `join` or `retire`"
         )
     if is_rack_domain(domain_id) and rack_of(domain_id) not in racks:
-        choices = ", ".join(sorted(racks)) or "none"
+        choices = choices_text(sorted(racks))
         raise PowerCommandError(
             f"unknown rack {rack_of(domain_id)}; known racks: {choices}", is_usage=True
         )

@@ -13,6 +13,7 @@ from collections.abc import Sequence
 from cluster.base._members import CURRENT_MEMBER_STATES
 from cluster.base.structs import dataclass
 from cluster.rack.domain_ids import rack_domain_id
+from esnode.inputs._ranges import choices_text
 from esnode.power._floor_advice import round_up_to_step
 from esnode.power.admin.errors import PowerCommandError
 from esnode.power.admin.genesis_file import MARGIN_PPM_DEFAULT, RackSpec, SlotSpec
@@ -98,7 +99,7 @@ def propose(
     )
     if not members:
         racks = sorted({node.rack for node in machines if node.state in CURRENT_MEMBER_STATES})
-        choices = ", ".join(racks) or "none"
+        choices = choices_text(racks)
         raise PowerCommandError(
             f"no node is in rack {rack}; racks with nodes are {choices}", is_usage=True
         )

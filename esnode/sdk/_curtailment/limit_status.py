@@ -2,7 +2,7 @@
 
 from collections.abc import Collection, Mapping
 
-from cluster.rack.domain_ids import domain_id_of
+from cluster.rack.domain_ids import domain_id_of, is_rack_domain
 from esnode._fetch import fetch
 from esnode.client import AgentEndpoint
 from esnode.inputs.errors import shortened
@@ -35,7 +35,9 @@ class Compliance(Watch):
 
     def __init__(self, endpoint: AgentEndpoint, rack_watts: Mapping[str, int]) -> None:
         goals = (LimitGoal(domain_id_of(rack), watts) for rack, watts in rack_watts.items())
-        super().__init__(endpoint, goals, "racks are within the limit")
+        are_racks = all(is_rack_domain(domain_id_of(rack)) for rack in rack_watts)
+        noun = "racks" if are_racks else "power domains"
+        super().__init__(endpoint, goals, f"{noun} are within the limit")
         self._racks = list(rack_watts)
 
     def failure(self, last_line: str) -> TimedOut:

@@ -109,7 +109,7 @@ class JobWatch:
         self.status_text = document["state"]
         if trace is not None:
             self.status_text = trace_line(trace)
-            self._node_name = trace["node_name"]
+            self._node_name = trace["node_name"] or ""
             document = {
                 **document,
                 "phase": trace["phase"] or Phase.GONE,

@@ -9,10 +9,13 @@ from collections.abc import Mapping
 
 _VALUE = r"""["']?([^\s"';]{1,200})"""
 _COUNT = re.compile(r"(?:--(?:nnodes?|num[_-]machines)[= ]+|\bPET_NNODES=)" + _VALUE)
-_COUNT_BESIDE_RANK = re.compile(r"num[_-]nodes[= ]+" + _VALUE)
+_COUNT_BESIDE_RANK = re.compile(r"(?i)(?:num[_-]|\bn[_-]?|--)nodes[= ]+" + _VALUE)
 """Without a rank, this may as well be the size of a graph."""
 _RANK = re.compile(r"--(?:node|machine)[_-]rank\b|\bNODE_RANK=")
 _WORLD_SIZE = re.compile(r"\bWORLD_SIZE=" + _VALUE)
+_OWN_RANK = re.compile(r"\bRANK=" + _VALUE)
+_IN_BACKGROUND = re.compile(r"(?<![&>|])&(?![&>])")
+_ONLY_SOME_RUN_HERE = re.compile(r"\b(?:else|elif|ssh|srun|pdsh)\b|;;")
 _VARIABLE = re.compile(r"\$\{?(\w+)(?::?[-=](.*))?\}|\$(\w+)")
 _LAUNCH_VARIABLES = ("PET_NNODES", "NODE_RANK", "RANK", "WORLD_SIZE", "MASTER_PORT")
 _COUNTS_MAX = 20
@@ -42,11 +45,46 @@ def _node_counts(code: str, environment: Mapping[str, str]) -> set[str]:
     counts = _COUNT.findall(code)
     if not counts and re.search(r"\bRANK=", code):  # each job is one rank, without a launcher
         counts = _WORLD_SIZE.findall(code)
+        if _starts_every_rank(code, _expanded(counts[:_COUNTS_MAX], code, environment)):
+            return set()
     if not counts and _RANK.search(code):
         counts = _COUNT_BESIDE_RANK.findall(code)
         if not counts:  # torchrun's default is one node; the others may have it in a file
             return set() if "torchrun" in code else {""}
     return _expanded(counts[:_COUNTS_MAX], code, environment)
+
+
+def _starts_every_rank(code: str, world_sizes: set[str]) -> bool:
+    """Whether a script starts all ranks side by side, one by one or in a loop."""
+    size = next(iter(world_sizes), "")
+    if len(world_sizes) != 1 or not re.fullmatch("[0-9]{1,3}", size):
+        return False
+    assignments = list(_OWN_RANK.finditer(code))[:_EXPANSIONS_MAX]
+    if not assignments:
+        return False
+    ranks = {assignment[1] for assignment in assignments}
+    start, end = assignments[0].start(), assignments[-1].start()
+    if len(ranks) == 1 and (variable := _VARIABLE.fullmatch(assignments[0][1])):
+        name = variable[1] or variable[3]
+        loop = re.search(rf"(?s)\bfor {name} in ([^;\n]*).*?\bdone\b", code)
+        if loop is None:
+            return False
+        ranks = _loop_values(loop[1].strip(), int(size))
+        start, end = loop.span()
+    line_start = code.rfind("\n", 0, start) + 1
+    return (
+        ranks == set(map(str, range(int(size))))
+        and bool(_IN_BACKGROUND.search(code, start, end))
+        and not _ONLY_SOME_RUN_HERE.search(code, line_start, end)
+    )
+
+
+def _loop_values(words: str, world_size: int) -> set[str]:
+    """Evaluate the list of a `for` loop: `0 1`, `{0..1}` or `$(seq 0 1)`."""
+    last = world_size - 1
+    ranges = (f"{{0..{last}}}", f"$(seq0{last})", "$(seq0$((WORLD_SIZE-1)))")
+    is_whole_range = words.replace(" ", "").replace("$WORLD_SIZE", "WORLD_SIZE") in ranges
+    return set(map(str, range(world_size))) if is_whole_range else set(words.split())
 
 
 def _expanded(counts: list[str], code: str, environment: Mapping[str, str]) -> set[str]:

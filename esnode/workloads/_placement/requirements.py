@@ -23,8 +23,11 @@ def missing_hardware(spec: JobSpec, machine: NodeCapacity) -> str:
     if spec.gpu_count > len(machine.gpus):
         return f"needs {gpus} on one node, but the node has {len(machine.gpus)}"
     reasons = [reason for gpu in machine.gpus if (reason := _mismatch(spec, gpu, machine))]
-    if len(machine.gpus) - len(reasons) < spec.gpu_count:
-        return f"needs {gpus} {reasons[0]}"
+    if (suitable_count := len(machine.gpus) - len(reasons)) < spec.gpu_count:
+        need, _, found = reasons[0].partition(", but ")
+        if suitable_count and not spec.gpu_models:  # a refusal by model lists the node's models
+            found = f"the node has only {suitable_count} of them"
+        return f"needs {gpus} {need}, but {found}"
     memory = machine.memory_total_bytes
     if memory is not None and spec.memory_bytes > memory:
         needed = f"{spec.memory_bytes / GIB:,.1f} GiB"

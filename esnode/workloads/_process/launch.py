@@ -280,6 +280,7 @@ def _environment(
         "ESNODE_JOB_EPOCH": str(job.epoch),
         "ESNODE_JOB_ATTEMPT": str(job.history.attempts),
         "ESNODE_JOB_AGENT": agent,
+        **({"ESNODE_JOB_CPUS": str(spec.cpu_count)} if spec.cpu_count else {}),
     }
 
 

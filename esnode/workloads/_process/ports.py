@@ -7,7 +7,7 @@ Sources: PyTorch's `distributed/run.py`, DeepSpeed's `launcher/runner.py` and Ac
 import secrets
 import socket
 import threading
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 
 from esnode.workloads._model.gpu_options import _after
 from esnode.workloads._model.ids import JobId
@@ -48,6 +48,17 @@ class JobPorts:
         """Forget the ports of an attempt that has ended."""
         with self._lock:
             self._given.pop(job, None)
+
+
+def assigned_variables(environment: Mapping[str, str]) -> tuple[str, ...]:
+    """Return the port variables that still have the agent's value, in a job's environment."""
+    if PORT_VARIABLE not in environment:
+        return ()
+    plain, for_torchrun = (environment.get(name, "") for name in MASTER_VARIABLES)
+    if not (for_torchrun.isdecimal() and int(for_torchrun) in _PORTS):
+        return ()
+    # The agent gives both the same port, so a different `MASTER_PORT` is the user's.
+    return MASTER_VARIABLES if plain == for_torchrun else MASTER_VARIABLES[1:]
 
 
 def on_own_port(command: Sequence[str], port: str | None) -> list[str]:

@@ -1,7 +1,8 @@
 """Hard placement constraints for one job on one node.
 
-Usage is the greater of reserved and observed, so jobs never start on top of unmanaged processes. An
-unknown value rejects a job only if the job depends on it.
+The use of GPUs and memory is the greater of reserved and observed, so jobs never start on top of
+unmanaged processes. CPUs can be shared, so only their reservations count. An unknown value rejects
+a job only if the job depends on it.
 
 A *need* is a job's resource request, and a *machine* is a node's capacity. Each job is *guaranteed*
 a minimum power for each GPU. A node's *committed* power is its draw once all its jobs use their

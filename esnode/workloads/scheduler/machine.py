@@ -172,10 +172,10 @@ class NodeCapacity:
 
     @property
     def cpu_free_count(self) -> float | None:
-        """CPUs that are neither reserved nor busy."""
+        """CPUs that no job has reserved. Load does not count: it yields to a reservation."""
         if self.cpu_count is None:
             return None
-        return max(0.0, self.cpu_count - max(self.cpu_reserved_count, self.cpu_busy_count or 0.0))
+        return max(0.0, self.cpu_count - self.cpu_reserved_count)
 
     @property
     def memory_free_bytes(self) -> int | None:

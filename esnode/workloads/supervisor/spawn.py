@@ -4,12 +4,14 @@ The job gets its own session, cgroups, user, priority, signal handling and envir
 """
 
 import ctypes
+import errno
 import fcntl
 import os
 import resource
 import signal
 from typing import Any, NoReturn
 
+from esnode.workloads.supervisor._scripts import program_path, script_problem
 from esnode.workloads.supervisor.processes import Cgroup
 
 PR_SET_NO_NEW_PRIVS = 38
@@ -56,7 +58,7 @@ def exec_job(launch: dict[str, Any], cgroup: Cgroup, output: int, told: int) -> 
         if launch.get("files"):
             _submitted_files.report_changes(launch["files"], changes_record)
         step = launch["argv"][0]
-        os.execvpe(launch["argv"][0], launch["argv"], launch["environment"])
+        _execute(launch["argv"], launch["environment"])
     except OSError as error:
         where = step or str(error.filename or "")
         line = f"{where}: {error.strerror}" if where else str(error.strerror)
@@ -65,6 +67,17 @@ def exec_job(launch: dict[str, Any], cgroup: Cgroup, output: int, told: int) -> 
         os.write(error_fd, f"{step}: {error}".encode(errors="replace")[:ERROR_BYTES_MAX])
     finally:
         os._exit(EXIT_NOT_STARTED)
+
+
+def _execute(argv: list[str], environment: dict[str, str]) -> None:
+    """Replace this process, or raise an `OSError` that gives the true cause."""
+    try:
+        os.execvpe(argv[0], argv, environment)
+    except OSError as error:
+        path = program_path(argv[0], environment.get("PATH", os.defpath))
+        if error.errno in (errno.ENOENT, errno.ENOEXEC) and (problem := script_problem(path)):
+            raise OSError(error.errno, f"the script {problem}") from None
+        raise
 
 
 def _copy_output_to(path: str, environment: dict[str, str]) -> None:

@@ -180,6 +180,7 @@ chmod 600 .ssh/config
 until [ $(esnode gpus --free | grep -c H100) = 4 ]; do sleep 1; done
 {submit[1]} --node n1{submit[2]}
 ssh -n gpu 'echo $(id -un) in $ESNODE_JOB_NAME with GPU $CUDA_VISIBLE_DEVICES'
+ssh -n gpu 'echo tmux in $TMUX_TMPDIR, screen in $SCREENDIR, port $MASTER_PORT'
 ssh -n -tt gpu tty
 head -c 300000 /dev/urandom > sent
 printf 'put sent there\\nget there back\\n' | sftp -b - gpu
@@ -188,6 +189,7 @@ cmp sent back"""
         output = machine.run(ADA, on(0, script))
 
     assert re.search(rf"{ADA} in edit with GPU \w", output)
+    assert re.search(r"tmux in /\S+, screen in /\S+, port \d+", output)
     assert "/dev/pts/" in output
 
 

@@ -20,7 +20,7 @@ JOB_LABEL = "io.esnode.job"
 AGENT_LABEL = "io.esnode.agent"
 _DROPPED = ("-d", "--detach", "-i", "--interactive", "--restart", "--name")
 """The client must stay attached, has no input, and only the job's owner may restart it."""
-_JOB_VARIABLES = ("ESNODE_JOB_ID", "ESNODE_JOB_NAME", "ESNODE_JOB_ATTEMPT")
+_JOB_VARIABLES = ("ESNODE_JOB_ID", "ESNODE_JOB_NAME", "ESNODE_JOB_ATTEMPT", "ESNODE_JOB_CPUS")
 _NO_AGENT = "container"
 """The value of `ESNODE_JOB_AGENT` inside a container.
 

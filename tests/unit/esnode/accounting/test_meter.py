@@ -69,6 +69,14 @@ def test_exclusive_job_gets_measured_energy_and_the_rest_is_idle():
     assert bench.of("unmanaged") == Usage()
 
 
+def test_capped_time_is_known_until_a_short_jobs_end():
+    bench = Bench()
+    bench.run(10, 500, slurm("1"))
+    bench.run(2, 500)  # readings lag behind the exit
+    bench.run(3, 70)
+    assert bench.of("1").limit_known_seconds == bench.of("1").gpu_seconds == 13
+
+
 def test_shared_gpu_is_split_equally_and_marked_estimated():
     bench = Bench()
     bench.run(10, 400, pod("a"), pod("b"), GpuJob(uuid=GPU, kind="systemd", job_id="dcgm"))

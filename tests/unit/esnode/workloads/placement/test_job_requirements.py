@@ -144,3 +144,15 @@ def test_program_on_the_job_path_is_found(tmp_path: Path):
     spec = replace(SPEC, command=("tool",), environment=(("PATH", str(tmp_path)),))
 
     assert missing_files(spec, ()) == ""
+
+
+def test_refusal_on_a_node_with_mixed_gpus_counts_those_that_suit():
+    large, small = gpus(2)
+    small = replace(small, memory_total_bytes=24 * 1024**3)
+    spec = spec_with("devices: {gpu: 2, gpu_memory: 40GiB}")
+
+    mixed = missing_hardware(spec, machine(gpus=(large, small)))
+    uniform = missing_hardware(spec, machine(gpus=(small, small)))
+
+    assert mixed == "needs 2 GPUs with 40 GiB, but the node has only 1 of them"
+    assert uniform == "needs 2 GPUs with 40 GiB, but the node's have 24"

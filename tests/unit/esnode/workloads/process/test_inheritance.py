@@ -156,6 +156,17 @@ def test_files_that_do_not_fit_into_a_spec_are_left_out():
         ("python a.py --trainer.num_nodes=2", {"NODE_RANK": "0"}, False),
         ("N=${N:-1}; torchrun --nnodes $N a.py", {"N": "2"}, False),
         ("torchrun --nnodes $1 a.py", {}, False),
+        ("python a.py --nodes 2 --node_rank 0", {}, False),
+        ("python a.py --node_rank 0", {}, False),
+        ("export WORLD_SIZE=4; RANK=0 python a.py & RANK=1 python a.py", {}, False),
+        ("WORLD_SIZE=2; if [ $H = a ]; then RANK=0; else RANK=1; fi; python a.py &", {}, False),
+        ("export WORLD_SIZE=2; RANK=0 python a.py & ssh b RANK=1 python a.py", {}, False),
+        ("export WORLD_SIZE=4; for r in 2 3; do RANK=$r python a.py & done", {}, False),
+        ("python a.py --nodes 1 --node_rank 0", {}, True),
+        ("NNODES=1 NODE_RANK=0 python a.py", {}, True),
+        ("export WORLD_SIZE=2; RANK=0 python a.py & RANK=1 python a.py", {}, True),
+        ("export WORLD_SIZE=2; for r in 0 1; do RANK=$r python a.py & done; wait", {}, True),
+        ("export WORLD_SIZE=4; for r in $(seq 0 3); do RANK=$r python a.py & done", {}, True),
         ("N=${N:-1}; torchrun --nnodes $N a.py", {}, True),
         ("torchrun --nnodes $1 --master_port $MASTER_PORT a.py", {}, True),
         ("torchrun --nnodes 1 --node_rank 0 a.py", {}, True),
@@ -211,3 +222,11 @@ def test_a_renumbered_argument_is_not_taken_for_one_node(script):
 )
 def test_only_a_session_that_the_script_does_not_start_is_outside(code, is_outside):
     assert uses_outside_session(code) is is_outside
+
+
+@pytest.mark.parametrize(("cpu_count", "value"), [(8, "8"), (0, None)])
+def test_job_is_told_its_cpus_and_nothing_else_changes(tmp_path, cpu_count, value):
+    document = launched(tmp_path, cpu_count=cpu_count)
+
+    assert document["environment"].get("ESNODE_JOB_CPUS") == value
+    assert ("OMP_NUM_THREADS" in document["environment"], document["cpus"]) == (False, [])

@@ -38,10 +38,10 @@ def test_fitting_job_gets_gpus_and_reserved_watts() -> None:
         ),
         pytest.param(
             {"cpu_count": 8},
-            {"cpu_busy_count": 60.0},
+            {"cpu_reserved_count": 60, "cpu_busy_count": 64.0},
             "cpu",
             "needs 8 CPUs; n1 has 4 free",
-            id="cpus that nobody reserved are busy",
+            id="only reserved cpus are taken",
         ),
         pytest.param(
             {"cpu_count": 1},

@@ -1,0 +1,109 @@
+"""A submission names the true cause of a common mistake, and passes on only the user's settings."""
+
+import os
+import sys
+
+import pytest
+from click.testing import CliRunner
+
+from esnode.cli import cli
+from esnode.cli.job._caller_environment import caller_environment, whole_environment
+from esnode.cli.job._sbatch import equivalent_options
+from esnode.cli.job.options import apply_options, command_document
+from esnode.workloads.supervisor.spawn import _execute
+
+BROKEN_SCRIPTS = [
+    (b"#!/bin/sh\r\necho\r\n", "has Windows line ends"),
+    (b"#!/deleted/env/bin/python\n", "names the interpreter /deleted/env/bin/python"),
+    (b"echo\n", "has no `#!` line"),
+]
+
+
+@pytest.fixture(autouse=True)
+def folder(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    return tmp_path
+
+
+def submitted(*command, **given):
+    options = {"name": None, "gpus": 1, "priority": None, "preemptible": False, **given}
+    document = command_document(command, options)
+    apply_options(document, options)
+    return document
+
+
+def write_script(folder, content):
+    (folder / "go.sh").write_bytes(content)
+    (folder / "go.sh").chmod(0o755)
+
+
+@pytest.mark.parametrize(("content", "cause"), BROKEN_SCRIPTS)
+def test_broken_script_is_accepted_with_its_cause(folder, capsys, content, cause):
+    write_script(folder, content)
+
+    assert submitted("./go.sh")["command"] == ["./go.sh"]
+
+    assert f"warning: ./go.sh {cause}" in capsys.readouterr().err
+    with pytest.raises(OSError, match=f"the script {cause}"):
+        _execute(["go.sh"], {"PATH": str(folder)})
+
+
+def test_missing_program_keeps_the_kernels_error():
+    with pytest.raises(FileNotFoundError, match="No such file"):
+        _execute(["./absent"], {})
+
+
+@pytest.mark.parametrize(("content", "is_warned"), [(b"echo a\r\n", True), (b"echo a\n", False)])
+def test_script_for_a_shell_needs_only_the_right_line_ends(folder, capsys, content, is_warned):
+    write_script(folder, content)
+
+    submitted("bash", "-e", "go.sh")
+
+    assert ("warning: go.sh" in capsys.readouterr().err) == is_warned
+
+
+@pytest.mark.parametrize(
+    ("name", "advised"),
+    [("%A.out", "%j.out"), ("%x-%J.out", "%x-%j.out"), ("%A_%a.out", "%j.out"), ("%j.o", "%j.o")],
+)
+def test_advised_log_gives_each_job_a_file(name, advised):
+    assert equivalent_options([f"--output={name}"]) == ["--log", advised]
+
+
+@pytest.mark.parametrize(
+    ("name", "is_warned"),
+    [("%A.out", True), ("%N.log", True), ("%x-%j.log", False), ("100%.log", False),
+     ("top1%Acc.log", False)],
+)  # fmt: skip
+def test_log_keeps_its_name_as_typed(folder, capsys, name, is_warned):
+    assert submitted("true", log_path=name)["logs"]["copy"] == str(folder / name)
+    assert ("as typed" in capsys.readouterr().err) == is_warned
+
+
+@pytest.mark.parametrize(
+    ("variables", "passed_port"),
+    [
+        ({"ESNODE_JOB_PORT": "20001", "MASTER_PORT": "20002", "PET_MASTER_PORT": "20002"}, None),
+        ({"ESNODE_JOB_PORT": "20001", "MASTER_PORT": "23456", "PET_MASTER_PORT": "20002"}, "23456"),
+        ({"MASTER_PORT": "23456"}, "23456"),
+    ],
+)
+def test_job_passes_on_a_port_only_if_its_user_chose_it(monkeypatch, variables, passed_port):
+    monkeypatch.setattr(os, "environ", variables)
+
+    for passed in caller_environment(["sh", "-c", "echo $MASTER_PORT"]).passed, whole_environment():
+        assert passed.get("MASTER_PORT") == passed_port
+        assert "PET_MASTER_PORT" not in passed
+
+
+def test_option_of_the_program_gets_the_advice_to_use_dashes():
+    done = CliRunner().invoke(cli, ["job", "submit", "--gpus", "1", sys.executable, "--lr", "3"])
+
+    assert done.exit_code == 2
+    assert f"--gpus 1 -- {sys.executable} --lr 3`" in done.stderr
+
+
+def test_mistyped_option_of_the_submission_keeps_its_suggestion():
+    done = CliRunner().invoke(cli, ["job", "submit", "--lgo", "a.log", sys.executable])
+
+    assert (done.exit_code, "--log" in done.stderr) == (2, True)

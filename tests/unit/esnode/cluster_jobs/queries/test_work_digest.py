@@ -1,0 +1,18 @@
+"""Which slowdowns reach the headline of `cluster status`."""
+
+import pytest
+
+from cluster.base.structs import replace
+from esnode._cluster_jobs.queries.listing_wire import listed
+from esnode._cluster_jobs.queries.work_digest import without_start_up_speed, work_digest
+from esnode.workloads._model.job import Job, Phase
+from esnode.workloads.document import JobView
+from tests.support.builders.job_records import JOB, SPEC
+
+
+@pytest.mark.parametrize(("started", "speed"), [(997, None), (900, 34), (5000, 34), (None, 34)])
+def test_only_a_jobs_first_seconds_are_left_out(started, speed):
+    row = listed(JobView(job=Job(id=JOB, epoch=1, phase=Phase.RUNNING, spec=SPEC)))
+    row = replace(row, speed_percent=34, started_unix_seconds=started)
+
+    assert work_digest([without_start_up_speed(row, 1000.0)]).lowest_speed_percent == speed
