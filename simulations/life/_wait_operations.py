@@ -56,7 +56,7 @@ def sweep(life: Cluster, node: str, selection: str, failure: str, fault: str) ->
         runs.end_one(is_failure=True)
         wait(life, _EVENT_SECONDS)
 
-    faults = {
+    faults: dict[str, list[Callable[[], None]]] = {
         "move": [runs.move_to_login],
         "move-and-down": [runs.move_to_login, runs.stop_source],
         "agent-kill": [partial(operations.restart, life, login.name, "kill")],

@@ -150,7 +150,7 @@ def never_saves(bench):
     bench.jobs.look = lambda job: replace(look(job), saves_on_request=False, run_seconds=600.0)
 
 
-async def test_job_that_would_start_over_leaves_only_a_gpu_that_no_limit_cools(bench):
+async def test_job_that_would_start_over_leaves_only_a_gpu_that_no_limit_cools(bench, mock_clock):
     never_saves(bench)
     hot = {}
     async with evacuating(bench, hot) as evacuator:
@@ -175,7 +175,9 @@ async def test_job_that_would_start_over_leaves_only_a_gpu_that_no_limit_cools(b
         ({"resume_arguments": "--resume"}, set(), "resumes from its last checkpoint; the work"),
     ],
 )
-async def test_moves_previews_and_warnings_agree_on_the_loss(bench, changes, held_causes, effect):
+async def test_moves_previews_and_warnings_agree_on_the_loss(
+    bench, mock_clock, changes, held_causes, effect
+):
     never_saves(bench)
     async with evacuating(bench, {}) as evacuator:
         work = evacuator.work
