@@ -276,11 +276,12 @@ def test_a_job_gets_gpus_that_are_linked_to_each_other():
     [
         pytest.param(0.05, 8, True, id="all of them, of an idle machine"),
         pytest.param(0.6, 4, True, id="what is left"),
-        pytest.param(0.6, 5, False, id="more than is left"),
+        pytest.param(0.95, 5, True, id="busy cores that nobody reserved"),
+        pytest.param(0.05, 9, False, id="more than the machine has"),
         pytest.param(None, 8, True, id="use is not known"),
     ],
 )
-def test_busy_cpus_are_not_allocated_whoever_uses_them(busy_ratio, wanted, is_started):
+def test_load_keeps_no_job_from_its_cpus(busy_ratio, wanted, is_started):
     seen = replace(
         machine(),
         cpu=CpuReading(cpu_mode_seconds=tuple((number, CpuTimes()) for number in range(8))),
