@@ -30,6 +30,8 @@ from esnode.readings.schemas.power import NodePowerStatus
 from esnode.sdk._alerts import list_alerts
 
 _ALERTS_MAX = 10
+_UNFOLDED_MAX = 3
+"""A few alerts of one kind keep their own lines, because their remedies can differ."""
 
 
 class Place(NamedTuple):
@@ -84,12 +86,15 @@ def explain_place(ctx: click.Context, endpoint: AgentEndpoint, text: str) -> Pla
 
 
 def _alert_lines(alerts: Sequence[Alert]) -> list[str]:
-    """Give one line to the alerts of one kind, with the first as their example."""
+    """Give one line to many alerts of one kind, with the first as their example."""
     groups: dict[tuple[str, str], list[Alert]] = {}
     for alert in alerts:
         groups.setdefault((alert["severity"], alert["code"]), []).append(alert)
+    shown: list[list[Alert]] = []
+    for group in groups.values():
+        shown += [group] if len(group) > _UNFOLDED_MAX else [[alert] for alert in group]
     lines = []
-    for first, *others in groups.values():
+    for first, *others in shown:
         text = alert_text(first).removesuffix(".")
         if others:
             text += f"; {len(others)} more like this in `esnode cluster alerts`"
