@@ -140,8 +140,8 @@ class JobLister:
         jobs = self.running_jobs() if self.work.inventory.workloads(self.work.snapshot) else []
         rows = map(self._with_usage, (*jobs, *unlisted_work(self.work.snapshot, jobs)))
         now = self.work.unix_now()
-        rows_to_judge = (without_start_up_speed(row, now) for row in rows)
-        return replace(work_digest(rows_to_judge), gpus=self.gpu_counts())
+        settled_rows = (without_start_up_speed(row, now) for row in rows)
+        return replace(work_digest(settled_rows), gpus=self.gpu_counts())
 
     def _observed_jobs(self) -> list[ListedJob]:
         """Return the Slurm jobs and pods that only telemetry knows."""
