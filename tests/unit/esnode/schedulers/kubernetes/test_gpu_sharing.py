@@ -74,7 +74,7 @@ def test_pod_that_runs_on_a_gpu_holds_it_and_otherwise_the_allocated_one(
 
 
 @pytest.mark.parametrize(
-    "doubt",
+    "case",
     [
         {"device": f"{GPU}::1"},
         {"is_mig_enabled": True},
@@ -83,8 +83,8 @@ def test_pod_that_runs_on_a_gpu_holds_it_and_otherwise_the_allocated_one(
     ],
     ids=["time slicing", "MIG", "the pods' names are unknown", "a process is not listed"],
 )
-def test_idle_pod_keeps_a_shared_gpu_or_one_with_unknown_users(doubt):
-    assert holders(snapshot_of(["other", "train"], ["train"], **doubt)) == ["other", "train"]
+def test_idle_pod_keeps_a_shared_gpu_or_one_with_unknown_users(case):
+    assert holders(snapshot_of(["other", "train"], ["train"], **case)) == ["other", "train"]
 
 
 def api_pod(name, annotations=(), limits=(), owners=()):
