@@ -306,9 +306,15 @@ class _Run:
         is_sharded = bool(getattr(trainer, "is_fsdp_enabled", False))
         # A subclass may load further weights together with the optimizer.
         later = getattr(trainer._load_optimizer_and_scheduler, "__func__", None)
+        load_as_trainer = functools.partial(base._load_from_checkpoint, trainer)
+        fallbacks: list[Callable[[], object]] = [lambda: load_as_trainer(*arguments, **keywords)]
+        # A wrapper, such as that of FlagEmbedding, may save only the pretrained model inside it.
+        inner = [child for child in trainer.model.children() if hasattr(child, "save_pretrained")]
+        if len(inner) == 1 and not is_sharded:
+            fallbacks.append(lambda: load_as_trainer(str(call.resume_path), inner[0]))
         call.load_weights(
             lambda: original(*arguments, **keywords),
-            lambda: base._load_from_checkpoint(trainer, *arguments, **keywords),
+            fallbacks,
             can_start_over=not is_sharded and later is base._load_optimizer_and_scheduler,
             is_sharded=is_sharded,
         )

@@ -437,9 +437,11 @@ class _Fit:
         ) or "on_load_checkpoint" in members(type(module))
         self.call.load_weights(
             load,
-            lambda: torch.nn.Module.load_state_dict(
-                module, connector._loaded_checkpoint["state_dict"], strict=False
-            ),
+            [
+                lambda: torch.nn.Module.load_state_dict(
+                    module, connector._loaded_checkpoint["state_dict"], strict=False
+                )
+            ],
             can_start_over=not is_sharded and not may_load_later,
             is_sharded=is_sharded,
         )

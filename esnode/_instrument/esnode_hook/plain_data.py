@@ -136,6 +136,11 @@ def _object_summary(value: Any, items_max: int, depth: int) -> Summary:
     if package == "pandas" and "NDFrame" in base_names(value):
         sample = sampling.frame_sample(value, items_max)
         return Summary(_summary(sample, items_max, depth + 1).digest, 8 * value.size)
+    if package == "pandas" and "Index" in base_names(value):  # its attributes are only caches
+        labels = value[sampling.positions(len(value), items_max)].tolist()
+        return Summary(short_hash(f"{len(value)} {labels}"), 8 * len(value))
+    if package == "pandas" and "BaseOffset" in base_names(value):  # a time series' frequency
+        return Summary(repr(value))
     if (state := sampling.generator_state(value)) is not None:
         return _summary(state, _ITEMS, depth + 1)
     # A record in a collection, or a tokenizer's batch.

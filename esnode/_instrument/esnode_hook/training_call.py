@@ -19,6 +19,7 @@ from __future__ import annotations
 
 import atexit
 import contextlib
+import functools
 import os
 import sys
 import time
@@ -46,6 +47,8 @@ if TYPE_CHECKING:
     from .resume_record import Checkpoint, ResumeRecord
 
 _PATHS_MAX = 100
+_FORMAT_ERRORS = (AttributeError, KeyError, ValueError)
+"""A loader's errors on a checkpoint of another layout. Other errors may be temporary."""
 _STATE_FILE_ERRORS = (OSError, ValueError, KeyError, zipfile.BadZipFile)
 
 _places: set[str] = set()
@@ -262,16 +265,16 @@ class TrainingCall:
     def load_weights(
         self,
         load: Callable[[], object],
-        load_as_framework: Callable[[], object],
+        fallbacks: list[Callable[[], object]],
         *,
         can_start_over: bool,
         is_sharded: bool = False,
     ) -> None:
         """Load the checkpoint's weights, and check that the trained ones have arrived.
 
-        `load` is the script's loader, whose errors reach the script. `load_as_framework` is tried
-        next. If weights are still missing, the call starts over, and `resume_path` becomes None.
-        If it cannot start over, the job fails before its first step.
+        `load` is the script's loader, and the `fallbacks` are tried next. If weights are still
+        missing, the call starts over, and `resume_path` becomes None. If it cannot start over, the
+        job fails before its first step, unless its weights are sharded.
         """
         check = None
         if self.responder.is_active:
@@ -281,23 +284,41 @@ class TrainingCall:
                 check = WeightCheck(self._walk, saved)
                 if can_start_over:
                     check.back_up()
-        load()
+        repair = functools.partial(self._repair_weights, check, fallbacks, can_start_over)
+        try:
+            load()
+        except _FORMAT_ERRORS:
+            if is_sharded or not repair() or self._missing_weights:
+                raise
+        else:
+            repair()
+        if is_sharded:
+            self._missing_weights = []
+
+    def _repair_weights(
+        self, check: WeightCheck | None, fallbacks: list[Callable[[], object]], can_start_over: bool
+    ) -> bool:
+        """Deal with the weights that the script's loader has missed; False if there are none."""
         if not self.responder.is_active:
-            return
+            return False
         with self.responder.guard():
             gather = self.responder.ranks.gather
-            if not gather(bool(check and check.missing()))[0]:
-                return
-            with contextlib.suppress(Exception):  # the files may have the script's own format
-                load_as_framework()
             missing = gather(check.missing()[:_PATHS_MAX] if check else [])[0]
-            if not missing or is_sharded:
-                return
+            if not missing:
+                return False
+            for fallback in fallbacks:
+                with contextlib.suppress(Exception):  # the files may have the script's own format
+                    fallback()
+                missing = gather(check.missing()[:_PATHS_MAX] if check else [])[0]
+                if not missing:
+                    return True
             if can_start_over and all(gather(check is not None and check.undo())):
                 self._start_over(self._give_up_checkpoint(missing))
                 self.plan = Plan(self.plan.folder, has_run_before=True)
             else:
                 self._weight_check, self._missing_weights = check, missing
+            return True
+        return False
 
     def _require_weights(self) -> None:
         """Fail the job if it would train on without weights that `load_weights` has missed."""
@@ -403,8 +424,8 @@ class TrainingCall:
             )
         if names := evidence.listed(self._of_all_ranks([p for p in lost if p not in weights])):
             self.inexact(
-                f"the checkpoint does not hold {names}; "
-                "if that affects the results, derive it from the step number"
+                f"the checkpoint does not hold {names}; no step is lost, "
+                "so act only if that serves more than logging"
             )
 
     def _update_verdict(self) -> None:

@@ -40,6 +40,7 @@ def job(server, tmp_path):
     [
         (TRAINER, "empty-function"),
         (TRAINER, "empty-method"),
+        (TRAINER, "inner"),
         (TRAINER, "empty-method own-format late"),
         (LIGHTNING, "empty-method"),
     ],
@@ -76,7 +77,12 @@ def test_weights_are_loaded_from_the_script_s_own_checkpoint_after_a_crash(job, 
 
 @pytest.mark.parametrize(
     ("script", "features"),
-    [(TRAINER, "empty-function own-format"), (TRAINER, "partial"), (LIGHTNING, "partial")],
+    [
+        (TRAINER, "empty-function own-format"),
+        (TRAINER, "own-format"),
+        (TRAINER, "partial"),
+        (LIGHTNING, "partial"),
+    ],
     ids=stem,
 )
 def test_training_starts_over_if_its_weights_cannot_be_loaded(job, script, features):
@@ -152,8 +158,10 @@ def test_equal_data_resumes_in_a_fresh_interpreter_with_another_hash_seed(job, s
     assert job.status().warnings == ()
 
 
-def test_progress_log_raises_no_doubt(job):
-    found = run_stopped(job, ["step 5"], TRAINER)
+def test_progress_log_and_time_index_raise_no_doubt(job, server):
+    has_pandas = any(server.training.folder.glob("lib/*/site-packages/pandas"))
+
+    found = run_stopped(job, ["step 5"], TRAINER, "pandas" if has_pandas else "plain")
 
     found.assert_identical()
     assert found.attempts[0].verdict == "exact", found.log

@@ -42,6 +42,11 @@ class Rows(torch.utils.data.Dataset):
             random.SystemRandom().shuffle(pairs)
         self.vocabulary = dict(pairs)
         self.words = {number: word for word, number in pairs}
+        if "pandas" in FEATURES:
+            import pandas
+
+            self.days = pandas.date_range("2020-01-01", periods=12)
+            self.frequency = self.days.freq
 
     def __len__(self):
         return len(self.items)
@@ -74,6 +79,8 @@ class Trainer(transformers.Trainer):
             os.makedirs(output_dir, exist_ok=True)
             torch.save(weights, f"{output_dir}/own.pt")
             return
+        if "inner" in FEATURES:
+            weights = self.model.layers.state_dict()
         if "partial" in FEATURES:
             del weights["layers.2.weight"]
         if "rounded" in FEATURES:
@@ -95,6 +102,10 @@ class Trainer(transformers.Trainer):
 
 transformers.set_seed(0)
 model = Regression()
+if "inner" in FEATURES:  # only a pretrained model inside a wrapper is saved
+    model.layers.save_pretrained = None
+    model.scale.requires_grad_(False)
+    del Regression._keys_to_ignore_on_save
 groups = [{"params": model.layers.parameters()}, {"params": [model.scale], "lr": 1e-5}]
 arguments = transformers.TrainingArguments(
     OUTPUT,
