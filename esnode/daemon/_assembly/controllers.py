@@ -175,7 +175,6 @@ def _optional_controllers(components: Components) -> dict[str, Controller]:
 def _explain_missing_controllers(components: Components) -> None:
     """The routes of the controllers that need Linux stay, and report these errors."""
     advice = "; select a node with --socket ssh://NODE"
-    components.cluster.error = system.needs_linux("cluster membership") + advice
-    components.cluster.trouble_code = "no-cluster"
+    components.cluster._set_error(system.needs_linux("cluster membership") + advice)
     components.power.error = system.needs_linux("power control") + advice
     components.work.error = system.needs_linux("job scheduling")

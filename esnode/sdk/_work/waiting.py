@@ -148,7 +148,7 @@ class JobWatch:
         if row is not None and (result := _known_result(row)):
             self.document["is_cancelled"] = row.get("is_cancelled", False)
             self._end(result, f"{row['node_name']} is unreachable; {row['why']}")
-        elif self._may_come_back():
+        elif (row is not None and row["state"] != JobState.HELD) or self._may_come_back():
             self._missing_since_seconds = None
         elif self._missing_since_seconds is None:
             self._missing_since_seconds = monotonic_seconds()
