@@ -4,7 +4,6 @@ import hashlib
 
 import click
 
-from cluster.base.files import node_folder
 from esnode.cli.shared.context import EXIT_USAGE, fail
 from esnode.cli.shared.options import state_folder
 from esnode.cli.shared.remote import is_remote
@@ -25,10 +24,9 @@ def require_cluster_hash_of_member(ctx: click.Context) -> None:
     """Like `require_cluster_hash`, but an agent outside a cluster may start without it."""
     if _has_cluster_hash():
         return
-    from cluster.node.lifecycle import has_left, is_node
+    from esnode.sdk._membership.enrolment import is_current_member
 
-    folder = node_folder(state_folder(ctx))
-    if is_node(folder) and not has_left(folder):
+    if is_current_member(state_folder(ctx)):
         require_cluster_hash(ctx)
 
 

@@ -186,3 +186,12 @@ def chain_pem(chain: "Sequence[ParsedCertificate]") -> str:
     from cluster.identity.keyring import write_certificates_pem
 
     return write_certificates_pem(*chain).decode()
+
+
+def is_current_member(state_folder: Path) -> bool:
+    """Whether this machine has joined a cluster, and has not left it."""
+    from cluster.base.files import node_folder
+    from cluster.node.lifecycle import has_left, is_node
+
+    folder = node_folder(state_folder)
+    return is_node(folder) and not has_left(folder)
