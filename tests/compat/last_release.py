@@ -52,7 +52,10 @@ def _build_tree(folder, tests_version, code_version):
     pip = [sys.executable, "-m", "pip", "install", "--quiet", "--no-deps"]
     subprocess.run([*pip, "--target", tree, source], check=True)
 
-    shutil.copytree(REPOSITORY / "tests/support/plugins", tree / "check_plugins")
+    # Today's rules for records and skips apply to the release's tests too.
+    plugins = tree / "tests/support/plugins"
+    destination = plugins if plugins.exists() else tree / "check_plugins"
+    shutil.copytree(REPOSITORY / "tests/support/plugins", destination, dirs_exist_ok=True)
     (folder / "shared").symlink_to(REPOSITORY.parent / "shared")
     # Some of the tests install still older releases from the history.
     (tree / ".git").write_bytes(b"gitdir: " + _git("rev-parse", "--absolute-git-dir"))

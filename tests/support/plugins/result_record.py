@@ -1,20 +1,23 @@
 """`--record FILE`: stores each passed test with its CPU time, so that a second run continues.
 
-The caller chooses a file for each state of the tests' inputs. Run as a program, this module prints
-the totals of such files.
+The caller chooses a file for each state of the tests' inputs. A test's own file is not among them:
+when it changes, only its results are discarded. Run as a program, this module prints the totals.
 """
 
+import hashlib
 import json
 import os
 import sys
 from collections import Counter
 from contextlib import suppress
+from functools import cache
 from pathlib import Path
 
 import psutil
 import pytest
 
 _NAME = pytest.StashKey()
+_FILE_HASH = pytest.StashKey()
 _START_SECONDS = pytest.StashKey()
 _LISTED_FILES = 10
 
@@ -46,6 +49,24 @@ def read_record(path):
     return results
 
 
+@cache
+def _hash_of(path):
+    return hashlib.sha256(path.read_bytes()).hexdigest()[:16] if path.is_file() else ""
+
+
+def _discard_outdated(path, root):
+    """Remove the results of test files that have changed, and return the others."""
+    results = read_record(path)
+    current = {
+        name: result
+        for name, result in results.items()
+        if result.get("file_hash") == _hash_of(root / name.partition("::")[0])
+    }
+    if current != results:
+        path.write_text("\n".join(map(json.dumps, current.values())))
+    return current
+
+
 def _cpu_seconds():
     """Count this process and its descendants. A daemon that detaches itself is not among them."""
     seconds = sum(os.times()[:4])
@@ -60,8 +81,11 @@ class _Record:
         self._path = config.getoption("--record").absolute()
         self._commit = config.getoption("--record-commit")
         self._is_worker = hasattr(config, "workerinput")
-        # A worker that replaces a crashed one must select the same tests, although the file grew.
-        self._reused = config.workerinput["reused"] if self._is_worker else read_record(self._path)
+        if self._is_worker:
+            # One that replaces a crashed worker must select the same tests, although the file grew.
+            self._reused = config.workerinput["reused"]
+        else:
+            self._reused = _discard_outdated(self._path, config.rootpath)
         self._passed_calls = set()
 
     @pytest.hookimpl(optionalhook=True)
@@ -70,6 +94,7 @@ class _Record:
 
     def pytest_itemcollected(self, item):
         item.stash[_NAME] = item.nodeid  # before xdist appends the group
+        item.stash[_FILE_HASH] = _hash_of(item.path)
 
     def pytest_collection_modifyitems(self, config, items):
         reused = [item for item in items if item.stash[_NAME] in self._reused]
@@ -85,7 +110,11 @@ class _Record:
         report = yield
         if call.when == "teardown":
             seconds = max(0.0, _cpu_seconds() - item.stash[_START_SECONDS])
-            report.recorded = {"test": item.stash[_NAME], "cpu_seconds": round(seconds, 2)}
+            report.recorded = {
+                "test": item.stash[_NAME],
+                "file_hash": item.stash[_FILE_HASH],
+                "cpu_seconds": round(seconds, 2),
+            }
         return report
 
     def pytest_runtest_logreport(self, report):

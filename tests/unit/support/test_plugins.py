@@ -63,6 +63,37 @@ def test_second_run_continues_and_names_what_it_reuses(tmp_path):
     assert (tmp_path / "runs").read_text() == "ran\n"
 
 
+def test_edit_of_a_test_file_repeats_only_that_file(tmp_path):
+    source = "def test():\n    with open('runs', 'a') as file: print(__name__, file=file)\n"
+    for name in ("test_a.py", "test_b.py"):
+        (tmp_path / name).write_text(source)
+    record = tmp_path / "part.jsonl"
+    run_pytest(tmp_path, f"--record={record}")
+
+    (tmp_path / "test_b.py").write_text(source + "    assert False\n")
+    done = run_pytest(tmp_path, f"--record={record}")
+
+    assert done.returncode == pytest.ExitCode.TESTS_FAILED
+    assert (tmp_path / "runs").read_text().split() == ["test_a", "test_b", "test_b"]
+    assert list(read_record(record)) == ["test_a.py::test"]
+
+
+@pytest.mark.parametrize("has_shared", [False, True])
+def test_recordings_may_be_missing_only_with_their_whole_folder(tmp_path, has_shared):
+    (clone := tmp_path / "clone").mkdir()
+    (clone / "test_suite.py").write_text(
+        "import pytest\ndef test_replay(): pytest.skip('a.csv is not beside this checkout')\n"
+    )
+    if has_shared:
+        (tmp_path / "shared").mkdir()
+
+    done = run_pytest(clone, "--strict-skips")
+
+    assert (done.returncode != 0) == has_shared, done.stdout
+    _, _, listed = done.stdout.partition("because ../shared is absent")
+    assert ("test_suite.py::test_replay" in listed) != has_shared
+
+
 @pytest.mark.parametrize(
     ("source", "is_expected"),
     [
