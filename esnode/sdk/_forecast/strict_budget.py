@@ -130,7 +130,8 @@ def strict_advice(
     if cost.can_calibrate:
         step = _calibration_step(setting, readings.values(), is_in_force=is_in_force)
         lines.append(
-            f"- Calibrate, and the budget stays strict. {step} {cost.calibration_gain or ''}"
+            "- Calibrate that reserve, which is an uncalibrated default; the budget stays strict. "
+            f"{step} {cost.calibration_gain or ''}"
         )
     if cost.peak_watts:
         lines.append(
