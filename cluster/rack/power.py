@@ -16,10 +16,10 @@ Terms:
 - A domain's *ceiling* is the highest cap that it allows: the value of the node's shares, less any
   emergency throttle, and less the *coverage* for peers that have not confirmed a budget cut.
 - A domain with a peak or a limit on the mean is *regulated*, except under a temporary limit on the
-  caps: feedback also holds the node's mean draw, floor included, within its *allowance*.
+  caps: feedback also holds the node's mean draw, floor included, within its *allowance*
+  (`_regulation`).
 - A node is *parked* at its floor, with its gate closed, while a domain that must contain it does
   not.
-- Nodes *pool* their allowances: each may use what the others leave unused (`_minute_account`).
 - After a restart, a ledger *checks for a rollback*: it asks its peers whether it is an old copy.
   Its cap cannot rise meanwhile, and falls to the floor if a peer has seen a later state. If two
   peers have, the ledger is *quarantined* permanently.
@@ -32,7 +32,7 @@ The node asks each domain only for what the others let it use, so that no watts 
 """
 
 import random
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from math import inf
 
 from cluster.base.ids import NodeId
@@ -40,14 +40,13 @@ from cluster.base.signatures import Signer, Verifier
 from cluster.base.structs import replace
 from cluster.rack import actuator as hardware
 from cluster.rack._confirmed import Confirmations
-from cluster.rack._derating import Derating
 from cluster.rack._gangs import balanced_demand
 from cluster.rack._highest_draw import Maxima
 from cluster.rack._metered_current import MeteredCurrent
 from cluster.rack._minute_account import PooledDraw
-from cluster.rack._recent_caps import RecentCaps, ReportedCap
+from cluster.rack._recent_caps import ReportedCap
+from cluster.rack._regulation import Regulation
 from cluster.rack.actuator import Actuator
-from cluster.rack.continuous_budget import scaled_demand
 from cluster.rack.domain_ids import domain_argument
 from cluster.rack.ledger.closing_statements import PublicKeyOf
 from cluster.rack.ledger.domain_config import DomainConfig
@@ -68,7 +67,7 @@ from cluster.rack.meter import MeteredDraw
 from cluster.rack.power_domain import PowerDomain, row_of
 from cluster.rack.power_effects import Constraint, Effect, EntryPersisted, PowerView, SetCap
 from cluster.rack.rebalancing import TRANSFER_WATTS_MIN, deadband_watts
-from cluster.rack.regulator import BudgetControl, MeanRegulator
+from cluster.rack.regulator import BudgetControl
 from cluster.rack.rows import NO_DEMAND, AccountReport, PowerDemand
 from cluster.rack.units import PowerDomainId
 
@@ -77,21 +76,15 @@ DECIDE_SECONDS = 0.03
 """Delay that batches demand changes before rebalancing."""
 ROUNDS_MAX = 4
 """Iterations between actuator and ledgers. Two suffice unless changes overlap."""
-_EXTRA_SECONDS = 30.0
-"""For this long after it could exceed its allowance, a node's cap may also rise in a pause."""
-_EXTRA_RATIO_MIN = 0.02
-"""A smaller part of the allowance is within the regulator's tolerance."""
 _OPENING_SECONDS_MAX = 2.0
 """After this long, a slow disk leaves a node that has no cap yet at its floor."""
-_UNCOVERED_SECONDS_MAX = 10.0
-"""Time for a node without a meter to obtain an allowance that covers its floor."""
 
 
 class RackPower:
     """Controls one node's share of rack power.
 
     It has one `PowerDomain` for each budget over the node, and one `Actuator` for the node's cap.
-    In a regulated domain, `MeanRegulator` decides how far the cap may exceed the allowance.
+    In a regulated domain, `Regulation` decides how far the cap may exceed the allowance.
 
     Each method that returns effects passes its input to these parts, and ends in `_settle`. That
     chooses the target cap, passes the resulting bound to the ledgers, and returns all queued
@@ -160,21 +153,9 @@ class RackPower:
         self._trade_delay_seconds = decide_seconds
 
         # Regulation of the mean draw
-        self._regulator = MeanRegulator()
-        self._draw_bound_watts: float | None = None
-        self._has_first_cap = False
-        """Whether a cap of this run has settled, or the last run's cap was kept."""
-        self._resumed_cap_watts: int | None = None
-        """The last run's cap above the floor, until the regulator has taken it over."""
-        self._extra_seconds = -inf
-        """When the pool last changed this node's permitted draw notably."""
+        self._regulation = Regulation(self._domains)
         self.may_lend = False
         """Whether to pool the allowance."""
-        self._pooled_draw_watts: float | None = None
-        """The draw to gossip; None while this node keeps within its own allowance."""
-        self._floor_watts = 0
-        self._floor_covered_seconds = inf
-        """When the allowance last covered the floor, or did not need to."""
         self._reported_demands: dict[PowerDomainId, PowerDemand] = {}
         """The demand as peers see it; under a peak it includes the allowance that it needs."""
 
@@ -252,7 +233,7 @@ class RackPower:
                 domain.divide_budget(self.older_peers, now)
                 if self._is_nested:
                     domain.acknowledge_covered(self._actuator.bound_watts(now), now)
-            self._check_floor(now)
+            self._regulation.check_floor(self._reported_demands, now)
         self._queue_hardware_effects(self._actuator.advance(now))
         return self._settle(now)
 
@@ -281,8 +262,8 @@ class RackPower:
             is_short=self.is_short,
             is_parked=self._is_parked,
             budget_control=self.budget_control(now),
-            allowance_watts=self._allowance_watts(),
-            borrowed_watts=self._borrowed_watts(),
+            allowance_watts=self._regulation.allowance_watts,
+            borrowed_watts=self._regulation.pooled_excess_watts,
         )
 
     @property
@@ -294,15 +275,15 @@ class RackPower:
         """Return the domain that allows this node the lowest cap, or has not admitted it."""
         if self._unlisted_in or not self._domains:
             return self._unlisted_in
-        is_held_by_share = self._is_held_by_share(now)
+        is_held_by_share = self._regulation.is_held_by_share(now)
 
         def cap_watts(domain_id: PowerDomainId) -> int:
             domain = self._domains[domain_id]
             ceiling = domain.ceiling_watts(self._demand)
             if is_held_by_share:
                 return ceiling
-            extra_watts = max(0, round(self._extra_watts(domain)))
-            return self._busy_cap_watts(domain, ceiling, now, extra_watts)
+            extra_watts = max(0, round(self._regulation.extra_watts(domain)))
+            return self._regulation.busy_cap_watts(domain, ceiling, now, extra_watts)
 
         return min(sorted(self._domains), key=cap_watts)
 
@@ -310,17 +291,13 @@ class RackPower:
         """Whether the peak of `binding_domain` holds this node back, rather than its budget."""
         domain_id = self.binding_domain(now)
         domain = self._domains.get(domain_id) if domain_id else None
-        if any(each._minute.is_bursting for each in self._regulated_domains):
+        if any(each._minute.is_bursting for each in self._regulation.domains):
             return False  # the budget binds if this load lasts
-        return domain is not None and domain.is_capped_by_peak and self._is_held_by_share(now)
-
-    def _is_held_by_share(self, now: float) -> bool:
-        """Whether the allowance would permit a higher cap, and the node could use it."""
-        allowance = self._allowance_watts()
-        if allowance is None or not self._is_at_ceiling(allowance, now):
-            return False
-        ceiling = min(domain.ceiling_watts(self._demand) for domain in self._domains.values())
-        return self._demand.demand_watts > ceiling
+        return (
+            domain is not None
+            and domain.is_capped_by_peak
+            and self._regulation.is_held_by_share(now)
+        )
 
     @property
     def is_short(self) -> bool:
@@ -331,7 +308,7 @@ class RackPower:
         """Return the cap that a fully busy node would get here; None if no node is short."""
         weight = replace(self._demand, gain_ratio=1.0).weight
         caps = (
-            self._busy_cap_watts(
+            self._regulation.busy_cap_watts(
                 domain, domain._portion.at_node(round(domain.level_watts * weight)), now
             )
             for domain in self._domains.values()
@@ -345,21 +322,7 @@ class RackPower:
         That is the cap alone, or feedback from a meter. The result is `EXCEEDED` if the draw stays
         above the allowance, or if the allowance has not even covered the floor for a while.
         """
-        if (domain := self._regulated_domain) is None:
-            return BudgetControl.CAP
-        control = self._regulator.control(now)
-        is_floor_uncovered = now - self._floor_covered_seconds > _UNCOVERED_SECONDS_MAX
-        if not is_floor_uncovered and control is not BudgetControl.EXCEEDED:
-            return control
-        # Under a limit on the mean, the allowance is a part of that limit. Missing the limit is not
-        # missing the budget, so compare the draw with this node's part of the budget instead.
-        if domain.limits.mean_watts is not None:
-            is_metered = control is not BudgetControl.CAP
-            draw_watts = self._regulator.mean_watts if is_metered else self._floor_watts
-            shared_watts = domain._portion.at_node(domain.ledger.allowance_watts)
-            if draw_watts <= domain.budget_ratio * (self._floor_watts + shared_watts):
-                return BudgetControl.METER if is_metered else BudgetControl.CAP
-        return BudgetControl.EXCEEDED
+        return self._regulation.control(now)
 
     def set_older_peers(self, peers: Collection[NodeId]) -> None:
         """Record the members whose agents ignore a peak."""
@@ -368,15 +331,11 @@ class RackPower:
     def _record_members(self, maxima: Maxima, caps: Mapping[NodeId, ReportedCap]) -> None:
         """Record the hardware's maximum and the cap that each member last reported."""
         for domain in self._domains.values():
-            domain.rebalancer._maxima = maxima
-            if domain.is_regulated:
-                domain._recent_caps.record(caps)
-            else:
-                domain._recent_caps = RecentCaps()
+            domain._record_members(maxima, caps)
 
     def _record_draws(self, draws: Mapping[NodeId, PooledDraw]) -> None:
         """Record the draws that the rack's other nodes have gossiped."""
-        for domain in self._regulated_domains:
+        for domain in self._regulation.domains:
             for node_id, (watts, at_seconds) in draws.items():
                 if node_id != self._own:
                     domain._record_draw(node_id, watts, at_seconds)
@@ -384,7 +343,12 @@ class RackPower:
     def _derate(self, ratios: Mapping[PowerDomainId, float]) -> None:
         """Count this node's draw at these ratios, from the next demand on."""
         for domain_id, domain in self._domains.items():
-            domain._derating = Derating(ratios.get(domain_id, 1.0), self._floor_watts)
+            domain._derate(ratios.get(domain_id, 1.0), self._regulation.floor_watts)
+
+    def _restore_cuts(self, cuts_ppm: Mapping[str, int], now: float) -> None:
+        """Continue the last run's emergency cuts, before any cap is chosen."""
+        for domain_id, cut_ppm in cuts_ppm.items():
+            self._domains[PowerDomainId(domain_id)]._restore_cut(cut_ppm, now)
 
     def add_observers(self, peers: Collection[NodeId]) -> None:
         """Record members in shadow mode. They never trade, so they hold their initial shares."""
@@ -419,7 +383,7 @@ class RackPower:
     def equal_allowance_watts(self) -> int | None:
         """The mean draw that equal shares would allow this node; None without a peak."""
         allowances = (
-            int(domain.allowance_ratio * (self._floor_watts + domain.equal_watts))
+            int(domain.allowance_ratio * (self._regulation.floor_watts + domain.equal_watts))
             for domain in self._domains.values()
             if domain.is_regulated
         )
@@ -577,7 +541,9 @@ class RackPower:
             self._domains[domain_id].apply_config(config, now, is_kept=are_kept)
             self._domains[domain_id].divide_budget(self.older_peers, now)
         floors = (config._node_floor_watts(self._own) for config in configs.values())
-        self._floor_watts = min((watts for watts in floors if watts is not None), default=0)
+        self._regulation.floor_watts = min(
+            (watts for watts in floors if watts is not None), default=0
+        )
         if any(config.portions.by_node for config in configs.values()):
             self._report_demand(now)  # a portion may have changed
         for domain_id, domain_limits in (limits or {}).items():
@@ -673,23 +639,14 @@ class RackPower:
 
     def set_demand(self, demand: PowerDemand, now: float) -> list[Effect]:
         """Update local demand, announcing significant changes immediately."""
-        self._demand = demand
+        self._demand = self._regulation.demand = demand
         self._report_demand(now)
         return self._settle(now)
 
     def _report_demand(self, now: float) -> None:
         """Give each ledger the demand to report, and announce a significant change at once."""
         for domain_id, domain in self._domains.items():
-            reported = self._usable_demand(domain, now)
-            if domain.is_regulated:
-                allowance = self._allowance_watts() or 0
-                reported = scaled_demand(
-                    reported,
-                    floor_watts=self._floor_watts,
-                    slack_watts=self._regulator.slack_watts(allowance, now),
-                    busy_slack_watts=self._regulator.busy_slack_watts(allowance, now),
-                    ratio=domain.allowance_ratio,
-                )
+            reported = self._regulation.demand_in(domain, self._usable_demand(domain, now), now)
             if self._is_leaving:
                 reported = _at_most(reported, domain._leaving_watts)
             reported = domain._carried_demand(reported)
@@ -712,44 +669,24 @@ class RackPower:
         demand = self._demand
         if self._unlisted_in in self._circuits:  # parked, perhaps until an operator acts
             return _at_most(demand, 0)
-        own_extra_watts = self._extra_watts(domain)
+        own_extra_watts = self._regulation.extra_watts(domain)
         caps = []
         for other in self._domains.values():
             usable_watts = None if other is domain else other.usable_watts(demand)
             if usable_watts is None:
                 continue
             # What other racks leave unused is usable only as far as this domain's shares cover it.
-            extra_watts = max(0, round(self._extra_watts(other) - own_extra_watts))
-            caps.append(self._busy_cap_watts(other, usable_watts, now, extra_watts))
+            extra_watts = max(0, round(self._regulation.extra_watts(other) - own_extra_watts))
+            caps.append(self._regulation.busy_cap_watts(other, usable_watts, now, extra_watts))
         return _at_most(demand, min(caps)) if caps else demand
-
-    def _busy_cap_watts(
-        self, domain: PowerDomain, share_watts: int, now: float, extra_watts: int = 0
-    ) -> int:
-        """Return the cap that shares of this value give a busy node."""
-        if not domain.is_regulated:
-            return share_watts
-        allowance = int(domain.allowance_ratio * (self._floor_watts + share_watts))
-        slack = self._regulator.busy_slack_watts(allowance, now)
-        return min(share_watts, max(0, allowance + slack + extra_watts - self._floor_watts))
 
     def _resume_cap(self, in_force_watts: int) -> None:
         """Keep the cap that feedback had found before a restart of a few seconds."""
-        self._resumed_cap_watts = in_force_watts
-
-    def _take_over_cap(self, allowance_watts: int, now: float) -> None:
-        resumed_watts = self._resumed_cap_watts
-        self._resumed_cap_watts = None
-        ceiling = min(domain.ceiling_watts(self._demand) for domain in self._domains.values())
-        # A higher cap was not set under these shares: the last agent only observed.
-        if resumed_watts is not None and resumed_watts <= ceiling:
-            slack_watts = self._floor_watts + resumed_watts - allowance_watts
-            self._regulator._resume(max(0, slack_watts), now)
-            self._has_first_cap = True
+        self._regulation.resumed_cap_watts = in_force_watts
 
     def set_draw_bound(self, watts: float | None) -> None:
         """Record the devices' draw plus the whole reserve, before the meter's reading."""
-        self._draw_bound_watts = watts
+        self._regulation.draw_bound_watts = watts
 
     def handle_node_draw(
         self, draw_watts: float | None, now: float, *, reserve_watts: int = 0
@@ -758,69 +695,24 @@ class RackPower:
 
         `reserve_watts` is the unused part of what a cap reserves for uncapped components.
         """
-        self._regulator.reserve_watts = reserve_watts
-        allowance = self._allowance_watts()
-        in_force = self._actuator.view(now).in_force_watts
-        # What the node drew before its first cap is no debt. Repaying it would hold the node at its
-        # lowest limits for half a minute.
-        self._has_first_cap |= self._actuator.view(now).is_gate_open
-        if in_force is None or not self._has_first_cap:
-            draw_watts = None
-        regulated = self._regulated_domains
-        is_pooled = self.may_lend and regulated and all(domain._may_pool for domain in regulated)
-        self._pooled_draw_watts = draw_watts if is_pooled else None
-        is_recovering = self._regulator._is_recovering(allowance or 0, now)
-        for domain in regulated:
-            domain._account_for_draw(self._pooled_draw_watts, now, is_recovering=is_recovering)
-        if draw_watts is None or allowance is None or in_force is None:
-            self._regulator.lose_meter()
-        else:
-            self._regulate(draw_watts, self._floor_watts + in_force, allowance, now)
+        view = self._actuator.view(now)
+        self._regulation.handle_draw(
+            draw_watts,
+            now,
+            in_force_watts=view.in_force_watts,
+            is_gate_open=view.is_gate_open,
+            reserve_watts=reserve_watts,
+            may_pool=self.may_lend,
+        )
         self._report_demand(now)
         return self._settle(now)
-
-    def _regulate(
-        self, draw_watts: float, cap_watts: int, allowance_watts: int, now: float
-    ) -> None:
-        """Give the regulator the part of the draw that counts against the lowest allowance."""
-        regulated = self._regulated_domains
-        is_free = all(domain._minute.is_free for domain in regulated)
-        if not is_free:
-            extra_watts = min(map(self._permitted_watts, regulated)) - allowance_watts
-            if abs(extra_watts) > _EXTRA_RATIO_MIN * allowance_watts:
-                self._extra_seconds = now
-            draw_watts -= extra_watts
-        self._regulator.observe(
-            draw_watts,
-            cap_watts,
-            allowance_watts,
-            now,
-            is_busy=self._demand.is_busy and now - self._extra_seconds > _EXTRA_SECONDS,
-            bound_watts=self._draw_bound_watts,
-        )
-        if is_free:
-            self._regulator._rest()
-
-    def _borrowed_watts(self) -> int:
-        """Return how far the node now draws above its allowance, with the pool's permission."""
-        allowance = self._allowance_watts()
-        if allowance is None or self._pooled_draw_watts is None:
-            return 0
-        permitted_watts = min(map(self._permitted_watts, self._regulated_domains))
-        return max(0, round(min(self._pooled_draw_watts, permitted_watts) - allowance))
-
-    def _is_at_ceiling(self, allowance_watts: int, now: float) -> bool:
-        """Whether the peak keeps the cap from rising, so that unused energy is of no use here."""
-        ceiling = min(domain.ceiling_watts(self._demand) for domain in self._domains.values())
-        cap = allowance_watts + self._regulator.slack_watts(allowance_watts, now)
-        return not self._demand.is_fixed and cap >= self._floor_watts + ceiling
 
     def _repeat_refusal(self, now: float) -> None:
         """Under a peak, keep peers compensating for as long as the cap cannot be lowered.
 
         The ledger clears its refusal flag as soon as no transfer needs a lower cap.
         """
-        if not self._actuator.is_refusing or self._regulated_domain is None:
+        if not self._actuator.is_refusing or not self._regulation.domains:
             return
         bound = self._actuator.bound_watts(now)
         if bound is not None and bound <= self._demand.minimum_watts:
@@ -829,53 +721,6 @@ class RackPower:
             for domain in self._domains.values():
                 if domain.is_regulated:
                     domain.queue_ledger_effects(domain.ledger.handle_cap_refused(now))
-
-    def _check_floor(self, now: float) -> None:
-        """Note whether the allowance covers the floor. That matters only without a meter."""
-        if self._is_floor_covered(now):
-            self._floor_covered_seconds = now
-        else:  # the time starts at infinity, so a floor that was never covered counts from now
-            self._floor_covered_seconds = min(now, self._floor_covered_seconds)
-
-    def _is_floor_covered(self, now: float) -> bool:
-        domain = self._regulated_domain
-        if domain is None:
-            return True
-        allowance = domain.allowance_watts(self._floor_watts, self._demand)
-        deadband = deadband_watts(self._reported_demands.get(domain.domain_id, NO_DEMAND))
-        if allowance + domain._portion.at_node(deadband) >= self._floor_watts:
-            return True
-        return self._regulator.control(now) is not BudgetControl.CAP
-
-    @property
-    def _regulated_domains(self) -> list[PowerDomain]:
-        """The domains in which feedback holds the mean draw."""
-        return [domain for domain in self._domains.values() if domain.is_regulated]
-
-    @property
-    def _regulated_domain(self) -> PowerDomain | None:
-        """The regulated domain that gives this node the lowest allowance."""
-        regulated = self._regulated_domains
-        if len(regulated) < 2:
-            return regulated[0] if regulated else None
-        return min(
-            regulated, key=lambda domain: domain.allowance_watts(self._floor_watts, self._demand)
-        )
-
-    def _permitted_watts(self, domain: PowerDomain) -> float:
-        """Return the draw that a domain permits this node at present."""
-        return domain.allowance_watts(self._floor_watts, self._demand) + self._extra_watts(domain)
-
-    def _extra_watts(self, domain: PowerDomain) -> float:
-        """Return how far a domain lets this node exceed its allowance; negative to repay."""
-        if not (domain.is_regulated and domain._minute.extra_ratio):
-            return 0.0
-        return domain._minute.extra_ratio * domain.allowance_watts(self._floor_watts, self._demand)
-
-    def _allowance_watts(self) -> int | None:
-        """Return this node's part of the continuous budget, at the inlet; None without a peak."""
-        domain = self._regulated_domain
-        return None if domain is None else domain.allowance_watts(self._floor_watts, self._demand)
 
     def is_witness(self, domain_id: PowerDomainId, now: float) -> bool:
         """Whether this node should read the rack meter."""
@@ -979,22 +824,7 @@ class RackPower:
             (domain.ceiling_watts(self._demand), domain.cap_reason)
             for domain in self._domains.values()
         ]
-        if (regulated := self._regulated_domain) is not None:
-            allowance = regulated.allowance_watts(self._floor_watts, self._demand)
-            if self._resumed_cap_watts is not None:
-                self._take_over_cap(allowance, now)
-            cap = allowance + self._regulator.slack_watts(allowance, now)
-            if regulated._minute.extra_ratio > 0:  # the lowest allowance may not be what binds
-                regulated = min(self._regulated_domains, key=self._permitted_watts)
-            is_limited = regulated.limits.mean_watts is not None
-            bound = "temporary mean limit" if is_limited else "continuous budget"
-            if is_limited and regulated.limits.is_fallback:
-                bound = "fallback"
-            reason = f"the {bound} of {regulated.domain_id}"
-            if regulated._minute.extra_ratio < -_EXTRA_RATIO_MIN:
-                reason += ", lowered for up to a minute to repay a burst"
-            claims.append((max(0, cap - self._floor_watts), reason))
-            claims += self._isolation_claims()
+        claims += self._regulation.claims(now)
         if self._retired_from:
             claims.append((0, f"retired from {self._retired_from}"))
         elif self._is_parked:
@@ -1017,18 +847,10 @@ class RackPower:
         if not claims:
             return None
         if all(domain.config is not None for domain in self._domains.values()):
-            self._resumed_cap_watts = None  # a peak that is set later must not revive it
+            # A peak that is set later must not revive the last run's cap.
+            self._regulation.resumed_cap_watts = None
         watts, self._reason = min(claims)
         return watts
-
-    def _isolation_claims(self) -> Iterator[tuple[int, str]]:
-        """Yield the caps at which members that cannot hear this node count it."""
-        for domain in self._regulated_domains:
-            if domain._isolated_cap_watts is not None:
-                allowance = domain.allowance_watts(self._floor_watts, self._demand)
-                watts = max(domain._isolated_cap_watts, allowance) - self._floor_watts
-                reason = f"the continuous budget of {domain.domain_id}, while no peer answers"
-                yield max(0, watts), reason
 
     def _awaits_first_shares(self, now: float) -> bool:
         """Whether an uncapped node's first shares are about to be durable.

@@ -36,7 +36,7 @@ from cluster.rack._feeds import BREAKER_RATIO
 from cluster.rack._highest_draw import Maxima
 from cluster.rack._metered_current import MeteredCurrent
 from cluster.rack._minute_account import Member, MinuteAccount
-from cluster.rack._recent_caps import RecentCaps
+from cluster.rack._recent_caps import RecentCaps, ReportedCap
 from cluster.rack.conservation import ConservationMonitor
 from cluster.rack.continuous_budget import OverloadWindow, _bounds_of, _ratio_at_level
 from cluster.rack.domain_ids import domain_kind, is_rack_domain
@@ -568,6 +568,22 @@ class PowerDomain:
         is_cut = self.cover_watts or self.emergency.deadline() is not None
         is_lowered = self._minimum_watts is not None or self._derating.ratio != 1
         return not (is_cut or is_lowered or self.ledger.is_checking_rollback)
+
+    def _record_members(self, maxima: Maxima, caps: Mapping[NodeId, ReportedCap]) -> None:
+        """Record the hardware's maximum and the cap that each member last reported."""
+        self.rebalancer._record_maxima(maxima)
+        if self.is_regulated:
+            self._recent_caps.record(caps)
+        else:
+            self._recent_caps = RecentCaps()
+
+    def _derate(self, ratio: float, floor_watts: int) -> None:
+        """Count this node's draw at this ratio, from the next demand on."""
+        self._derating = Derating(ratio, floor_watts)
+
+    def _restore_cut(self, cut_ppm: int, now: float) -> None:
+        """Continue the last run's emergency cut."""
+        self._queue_emergency_effects(self.emergency._restore(cut_ppm, now))
 
     def _record_draw(self, node_id: NodeId, watts: float | None, at_seconds: float) -> None:
         """Record a member's pooled draw at its inlet."""

@@ -127,6 +127,9 @@ class Rebalancer:
         """
         return self._observers
 
+    def _record_maxima(self, maxima: Mapping[NodeId, float]) -> None:
+        self._maxima = maxima
+
     def add_observers(self, shares: Mapping[NodeId, int]) -> None:
         """Record members in shadow mode, unless they have reported an account."""
         self._observers |= {

@@ -220,12 +220,11 @@ class PowerGovernor:
 
     def _restore_cuts(self, now: float) -> None:
         """Continue the last governor's emergency cuts, before any cap is chosen."""
-        domains = self.power._domains
-        cuts_ppm = {key: ppm for key, ppm in self._deps._cuts_ppm.items() if ppm and key in domains}
-        self._deps._cuts_ppm = cuts_ppm
-        for domain_id, cut_ppm in cuts_ppm.items():
-            domain = domains[PowerDomainId(domain_id)]
-            domain._queue_emergency_effects(domain.emergency._restore(cut_ppm, now))
+        cuts_ppm = self._deps._cuts_ppm
+        for domain_id, cut_ppm in list(cuts_ppm.items()):
+            if not cut_ppm or domain_id not in self.power.domain_ids:
+                del cuts_ppm[domain_id]
+        self.power._restore_cuts(cuts_ppm, now)
 
     async def _persist_confirmations(self) -> None:
         deps = self._deps

@@ -367,9 +367,9 @@ class PowerNode:
         own = _CapReport(
             node_id=self.node_id,
             stamp=max((row.stamp for _, row in own_rows), default=0),
-            cap_watts=None if in_force is None else power._floor_watts + in_force,
-            maximum_watts=power._floor_watts + power._actuator._maximum_watts,
-            pooled_draw_watts=power._pooled_draw_watts,
+            cap_watts=None if in_force is None else power._regulation.floor_watts + in_force,
+            maximum_watts=power._regulation.floor_watts + power._actuator._maximum_watts,
+            pooled_draw_watts=power._regulation.pooled_draw_watts,
         )
         self._record_caps(power, [own])
         return tuple(self._caps.values())

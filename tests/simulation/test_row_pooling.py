@@ -61,7 +61,9 @@ class FaultyRow(TraceSite):
         message = datagram[1] if isinstance(datagram, tuple) else datagram
         has_draws = isinstance(message, RackReport)
         racks = {self._racks[sender], self._racks[to]}
-        self.has_borrowed = self.has_borrowed or self.nodes[sender].power._borrowed_watts() > 0
+        self.has_borrowed = (
+            self.has_borrowed or self.nodes[sender].power._regulation.pooled_excess_watts > 0
+        )
         for delay in self._delays(has_draws, racks):
             self.world.after(delay, super().send, sender, to, datagram)
 
