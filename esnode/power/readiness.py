@@ -8,8 +8,10 @@ work may start. The agent's readiness probe and its Kubernetes taint use the sam
 from esnode.power.admin.gate_check import _decide_gate, _GateFacts
 from esnode.power.controller import PowerController
 from esnode.power.enforce.cap_writer import CapWriter
+from esnode.power.report._domain.members import report_of
+from esnode.power.report._domain.slots import slot_state
 from esnode.power.report.status import PowerStatus
-from esnode.power.report.status_rack import _peer_report, _slot_state, grade, scoped_to
+from esnode.power.report.status_rack import grade, scoped_to
 from esnode.power.view import power_status_of
 
 
@@ -38,11 +40,9 @@ def _own_slot_states(status: PowerStatus) -> list[str]:
         graded = grade(domain_status, config)
         graded_states = dict(graded.states)
         for slot in config.slots:
-            report = _peer_report(domain_status, slot.node_id)
+            report = report_of(domain_status, slot.node_id)
             if report is not None and report.name == status.node:
-                state, _ = _slot_state(
-                    domain_status, config, slot, graded, graded_states[slot.name]
-                )
+                state, _ = slot_state(domain_status, config, slot, graded, graded_states[slot.name])
                 states.append(state)
     return states
 

@@ -24,6 +24,7 @@ from esnode.power._unmet.kinds import TRAITS
 from esnode.power._wiring.signed import NO_WIRING, signed_wiring
 from esnode.power.controller import PowerController, rack_domain
 from esnode.power.dependencies import NoPowerHardware
+from esnode.power.report._domain.enforcement import domain_conditions
 from esnode.power.report._draw import domain_draw, is_fresh
 from esnode.power.report._fixed_racks import gossiped_fixed_racks
 from esnode.power.report._observed import is_only_observed
@@ -31,7 +32,6 @@ from esnode.power.report.status import DeviceFact, PeerPowerReport, PowerStatus
 from esnode.power.report.status_rack import (
     FRESH_SECONDS,
     _draw_of,
-    _unmet_conditions,
     describe_domain,
     grade,
     scoped_to,
@@ -329,7 +329,7 @@ def rack_power_of(controller: PowerController) -> RackBudgetSummary:
         peak_watts=config.peak_watts,
         unmet=tuple(
             condition.summarize()
-            for condition in _unmet_conditions(status, config)
+            for condition in domain_conditions(status, config)
             if not TRAITS[condition.kind].has_own_alert
         ),
     )

@@ -45,7 +45,7 @@ def _ignore_rows() -> None:
 
 def _grade_without_caps() -> None:
     _wrap(
-        "esnode.power.report.status_rack:grade_enforcement",
+        "esnode.power.report._domain.enforcement:grade_enforcement",
         lambda grade, *given, **named: grade(*given, **named | {"limit_watts": None}),
     )
 
