@@ -136,18 +136,16 @@ def describe_capacity(
     # Predict the best set-up that the site could reach.
     best, outlook = _describe_outlook(
         rack,
-        layout,
-        budget_watts,
-        peak_watts,
+        Setting(layout, budget_watts, peak_watts, burst_peak_for(fallback_watts)),
         readings,
-        added,
-        is_idle,
-        on_progress,
-        fallback_watts,
-        feeds,
-        is_present,
-        fallback_peak_watts,
-        cache,
+        added=added,
+        is_idle=is_idle,
+        on_progress=on_progress,
+        fallback_watts=fallback_watts,
+        feeds=feeds,
+        is_present=is_present,
+        fallback_peak_watts=fallback_peak_watts,
+        cache=cache,
     )
     fallback = None
     if fallback_watts:
@@ -258,10 +256,9 @@ def _describe_sizes(
 
 def _describe_outlook(
     rack: str,
-    layout: Layout,
-    budget_watts: int,
-    peak_watts: int | None,
+    setting: Setting,
     readings: Mapping[NodeId, NodeReading],
+    *,
     added: int | None,
     is_idle: bool,
     on_progress: Callable[[str], None],
@@ -277,6 +274,7 @@ def _describe_outlook(
 
     Return the main prediction and the `outlook` section of the document.
     """
+    layout, budget_watts, peak_watts, burst_peak_watts = setting
     prepare = at_full_load if is_idle else thinned
     as_recorded = {key: reading.demand for key, reading in readings.items() if reading.demand}
     demands = prepare(known_demands(readings))
@@ -302,7 +300,7 @@ def _describe_outlook(
             nodes,
             lambda count: on_progress(f"predicting {count} nodes"),
             cache,
-            burst_peak_watts=burst_peak_for(fallback_watts),
+            burst_peak_watts=burst_peak_watts,
         )
 
     # Each alternative changes one premise of the main prediction.

@@ -1,0 +1,1 @@
+"""The steps of `esnode power budget set`: `request`, `change` and `preview`."""
