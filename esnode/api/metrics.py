@@ -1,7 +1,5 @@
 """Serves `/metrics` ahead of the router. A scrape reads the latest snapshot and never collects."""
 
-import trio
-
 from esnode.api.negotiate import BadQuery, parse_selection, wants_gzip, wants_openmetrics
 from esnode.api.snapshot_cache import SnapshotCache
 from esnode.api.web import ASGIApp, Receive, Scope, Send
@@ -37,7 +35,7 @@ async def answer_metrics(snapshots: SnapshotCache, scope: Scope, send: Send) -> 
         await _send_text(send, 503, b"the agent is stopping\n")
         return
     if _header(scope, b"x-prometheus-scrape-timeout-seconds"):  # not sent by curl or the console
-        snapshots._scraped_at_seconds = trio.current_time()
+        snapshots._record_scrape()
     is_openmetrics = wants_openmetrics(_header(scope, b"accept"))
     is_gzip = wants_gzip(_header(scope, b"accept-encoding"))
     body = cached.exposition.body(

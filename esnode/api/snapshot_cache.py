@@ -96,6 +96,12 @@ class SnapshotCache:
         self._changed = trio.Event()
         changed.set()
 
+    def _expect_rest(self, seconds: float) -> None:
+        self._rest_seconds = seconds
+
+    def _record_scrape(self) -> None:
+        self._scraped_at_seconds = trio.current_time()
+
     def close(self) -> None:
         """Wake all readers for shutdown."""
         self.is_closed = True

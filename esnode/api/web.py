@@ -192,6 +192,9 @@ class App:
         )
         return route
 
+    def _set_guard(self, guard: Callable[[str, Route, Request], Awaitable[Response]]) -> None:
+        self._guard = guard
+
     async def _run_route(self, path: str, route: Route, request: Request) -> Response:
         if self._guard is None:
             return await route(request)

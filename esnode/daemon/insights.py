@@ -106,7 +106,7 @@ class Insights:
         self.stop_notices = StopNotices(cluster.events, peers, cluster.publish_stop)
         cluster.rpc_handlers[STOP_NOTICE_RPC] = self.stop_notices.answer
         cluster.rpc_handlers[_LEAVE_NOTICE_RPC] = self.stop_notices._answer_leave
-        cluster._announce_leave = self.stop_notices._announce_leave
+        cluster._call_before_leaving(self.stop_notices._announce_leave)
         cluster.rpc_handlers[timeline_log.RPC] = self.timeline.answer
         cluster.rpc_handlers[aiops_api.RPC] = self._aiops_api.answer
 

@@ -113,7 +113,7 @@ class Node:
             clock=clock, before_beat_seconds=FIRST_TICK_SECONDS
         )
         self._beat = Beat()
-        self._collectors._on_round = self._beat.note_readings
+        self._collectors._call_after_rounds(self._beat.note_readings)
         self._components = components = Components(lambda: self.config, environment, clock)
         self._collection_loop = CollectionLoop(components, self._collectors)
         self._controllers = make_controllers(components, self._own_state)
@@ -314,8 +314,7 @@ class Node:
                 is_aligned = True
 
     async def _rest(self) -> None:
-        snapshots = self._components.snapshots
-        snapshots._rest_seconds = REST_SECONDS_MAX
+        self._components.snapshots._expect_rest(REST_SECONDS_MAX)
         await self._beat.rest()
 
     def _take_snapshot(self, now: float) -> Snapshot:

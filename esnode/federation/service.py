@@ -274,6 +274,9 @@ class ClusterService:
         else:
             self._set_error(_RESTARTING, code="starting")
 
+    def _call_before_leaving(self, announce: Callable[[str], Awaitable[None]]) -> None:
+        self._announce_leave = announce
+
     def explain_unusable(self, line: str) -> None:
         """Record that the agent cannot join a cluster because its state directory is unusable."""
         self._set_error(f"state_dir: {line}; clustering is disabled")

@@ -151,6 +151,9 @@ class CollectorScheduler:
         self._on_round: Callable[[], None] = lambda: None
         """Called when a round has ended."""
 
+    def _call_after_rounds(self, callback: Callable[[], None]) -> None:
+        self._on_round = callback
+
     async def run(self, plan: CollectionPlan) -> None:
         """Poll the plan's sources until cancelled."""
         self._adopt_plan(plan)

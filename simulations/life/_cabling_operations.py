@@ -147,7 +147,7 @@ def apply_file(life: Cluster, node: str, cabling: Cabling, after_records: int = 
     expected = life.expected
     command = f"power site apply {life.site_file} --yes --prune --undo-cuts --wait {_WAIT_SECONDS}s"
     life.site_file.write_text(cabling.site_text())
-    life._has_cabling = True
+    life._record_cabling(has_cabling=True)
     before = expected.phases
     # Budgets may rise meanwhile, but only if the earlier ones were still protecting the breakers.
     expected.phases = [
@@ -213,5 +213,5 @@ def why_cabling_remains(life: Cluster) -> str:
         site_operations._cancel_pending_changes(life, node, outcome)
     if any(life.rack(circuit) for circuit in life.circuits):
         return f"the cabling cannot be removed: {why}"
-    life._has_cabling = False
+    life._record_cabling(has_cabling=False)
     return ""

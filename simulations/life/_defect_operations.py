@@ -50,7 +50,7 @@ def second_writer(life: Cluster, node: str, raises: int) -> None:
         raise Skip
     for _ in range(raises):
         life.disturb()
-        life._raise_due_seconds = life.now + _UNDO_SECONDS
+        life._allow_raise(_UNDO_SECONDS)
         for gpu in hardware.gpus:
             hardware.apply(LimitSet(gpu=gpu.uuid, watts=hardware.original_watts(gpu)))
         wait(life, _RAISE_PERIOD_SECONDS)

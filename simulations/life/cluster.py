@@ -194,6 +194,13 @@ class Cluster:
         """Note that the nodes may be out of touch now, and for this much longer."""
         self.calm_since_seconds = max(self.calm_since_seconds, self.now + seconds)
 
+    def _record_cabling(self, *, has_cabling: bool) -> None:
+        self._has_cabling = has_cabling
+
+    def _allow_raise(self, seconds: float) -> None:
+        """Give the agents this long to undo another program's raise."""
+        self._raise_due_seconds = self.now + seconds
+
     def server(self, name: str) -> Server:
         """Return a member, or skip the operation."""
         if name not in self.servers:

@@ -199,6 +199,9 @@ class TraceNode(CappingNode):
         estimator = self._link.estimator
         return None if estimator is None else estimator.tracker.feedback_source
 
+    def _calibrate(self, rest_watts: int | None) -> None:
+        self._rest_watts = rest_watts
+
     def _stop_cleanly(self) -> None:
         """Stop as for an upgrade, which leaves the meter's readings to the next agent."""
         assert self._link.estimator is not None

@@ -29,7 +29,7 @@ def protect(
 
     Every request but a probe first awaits `wait_for_start`.
     """
-    app._guard = _Guard(interface, recorder, wait_for_start)
+    app._set_guard(_Guard(interface, recorder, wait_for_start))
     app.add_middleware(_RefusalWatcher, interface=interface, recorder=recorder)
 
 

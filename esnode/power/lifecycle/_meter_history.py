@@ -87,7 +87,7 @@ def resume(tracker: NodeDrawTracker, history: MeterHistory, boot_id: str, now: f
     last_seconds = history.readings[-1].at_seconds
     if not 0 <= now - last_seconds <= _GAP_SECONDS_MAX:
         return False
-    tracker._resumes_until_seconds = last_seconds + _GAP_SECONDS_MAX
+    tracker._resume_until(last_seconds + _GAP_SECONDS_MAX)
     return True
 
 

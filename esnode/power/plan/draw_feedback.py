@@ -70,6 +70,9 @@ class NodeDrawTracker:
         self._settled_since_seconds = inf
         """When the settled cap was first observed; infinite while no cap is settled."""
 
+    def _resume_until(self, seconds: float) -> None:
+        self._resumes_until_seconds = seconds
+
     def observe(
         self, snapshot: Snapshot, devices: PowerDevices, *, is_settled: bool, now: float
     ) -> NodeDraw:

@@ -95,6 +95,12 @@ class Run:
         self.document: Mapping[str, Any] = {}
         self._journal: dict[str, Any] = {}
 
+    def without_waiting(self) -> "Run":
+        """Return a run that continues the same steps, and waits for none of their effects."""
+        run = Run(self.session, 0)
+        run._journal = self._journal
+        return run
+
     def execute(self, plan: Plan) -> Outcome:
         """Apply a plan. An error carries the outcome so far."""
         self._journal = plan._journal

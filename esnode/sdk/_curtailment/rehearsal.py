@@ -31,8 +31,7 @@ class RehearsalPlan(LimitPlan):
     """Otherwise the caps fit the fallback at all times, and only the mean draw must fall."""
 
     def _execute(self, run: Run) -> bool:
-        signing = Run(run.session, 0)
-        signing._journal = run._journal
+        signing = run.without_waiting()
         began_seconds = monotonic_seconds()
         try:
             super()._execute(signing)
