@@ -26,6 +26,19 @@ AREAS = {
         )
     ),
     "actuator": Area(modules=("cluster.rack.actuator", "esnode.power.enforce.cap_writer")),
+    "rack-power": Area(
+        modules=(
+            "cluster.rack._minute_account",
+            "cluster.rack._regulation",
+            "cluster.rack.power",
+            "cluster.rack.power_domain",
+        ),
+        tests=("cluster/rack",),
+    ),
+    "setter": Area(
+        modules=("esnode.power.enforce.setter.setter", "esnode.power.plan.device_limits"),
+        tests=("esnode/power/enforce", "esnode/power/plan"),
+    ),
     "gate": Area(modules=("esnode.power.gate",)),
     "ownership": Area(
         modules=(
@@ -33,6 +46,21 @@ AREAS = {
             "cluster.rack.migration.ownership",
             "cluster.rack.migration.source",
         )
+    ),
+    "job-table": Area(
+        modules=("esnode.workloads._model.state",),
+        tests=("esnode/workloads/model", "esnode/cluster_jobs", "esnode/migration/transfer"),
+    ),
+    "recovery": Area(
+        modules=("esnode._cluster_jobs.recovery.recovery",), tests=("esnode/cluster_jobs",)
+    ),
+    "unknown": Area(
+        modules=(
+            "esnode.metrics.model",
+            "esnode.telemetry.derive.counters",
+            "esnode.telemetry.derive.power",
+        ),
+        tests=("esnode/metrics", "esnode/telemetry/derive"),
     ),
     "outcomes": Area(modules=("esnode.workloads._model.outcome",)),
     "signatures": Area(

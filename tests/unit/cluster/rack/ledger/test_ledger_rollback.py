@@ -372,3 +372,58 @@ def test_rollback_query_of_a_non_member_is_not_answered() -> None:
     other.receive(stranger, replace(query, row=replace(query.row, node_id=stranger.id)))
 
     assert other.messages(RollbackResponse) == []
+
+
+def restarted_detector(*, is_frozen: bool) -> tuple[RollbackDetector, AccountReport]:
+    own, peer = NodeId(b"a" * 16), NodeId(b"b" * 16)
+    state = LedgerState(
+        node_id=own, domain_id=PowerDomainId("rack:r01"), incarnation=2, epoch=FIRST_EPOCH,
+        members=(own, peer),
+    )  # fmt: skip
+    if is_frozen:
+        state = apply_entry(state, Froze(frozen=Frozen(rank=0, digest=b"d")))
+    detector = RollbackDetector(Account(state))
+    detector.start(0.0)
+    row = AccountReport(node_id=peer, stamp=1, epoch=FIRST_EPOCH, shares=0, version=state.version)
+    return detector, row
+
+
+@pytest.mark.parametrize(
+    ("epoch", "is_frozen", "is_old_copy"),
+    [(FIRST_EPOCH, False, False), (Epoch(2, 0), False, True), (Epoch(2, 0), True, False)],
+)
+def test_disk_from_before_an_epoch_ended_creates_no_shares(epoch, is_frozen, is_old_copy) -> None:
+    """Budget guarantee: a peer in the next epoch had this node's consent, which the disk lacks."""
+    detector, row = restarted_detector(is_frozen=is_frozen)
+
+    detector.handle_response(
+        row.node_id,
+        RollbackResponse(epoch=epoch, incarnation=2, known_incarnation=2, sequence=0, row=row),
+    )
+
+    assert bool(detector.claims) == is_old_copy
+
+
+@pytest.mark.parametrize("is_frozen", [False, True])
+def test_transfers_of_another_epoch_are_not_compared(is_frozen) -> None:
+    """Budget guarantee: only a response about the same epoch can retract or make a claim."""
+    detector, row = restarted_detector(is_frozen=is_frozen)
+    response = RollbackResponse(
+        epoch=FIRST_EPOCH, incarnation=2, known_incarnation=3, sequence=0, row=row
+    )
+    detector.handle_response(row.node_id, response)
+    epoch = FIRST_EPOCH if is_frozen else Epoch(FIRST_EPOCH.number, FIRST_EPOCH.rank + 1)
+
+    detector.handle_response(row.node_id, replace(response, epoch=epoch, known_incarnation=2))
+
+    assert detector.claims
+
+
+@pytest.mark.parametrize("was_found_frozen", [False, True])
+def test_account_that_was_found_frozen_is_checked_in_the_next_epoch(was_found_frozen) -> None:
+    """Budget guarantee: a lost incarnation may have given shares away after the switch."""
+    detector, _ = restarted_detector(is_frozen=was_found_frozen)
+
+    detector.handle_epoch_switched(5.0)
+
+    assert detector.is_checking == was_found_frozen

@@ -159,6 +159,21 @@ def test_only_its_own_migration_cancels_a_reservation(source, epoch, is_released
     assert node.dropped == ([JOB] if is_released else [])
 
 
+@pytest.mark.parametrize(("source", "epoch"), [(SOURCE_ID, 3), (OTHER, 4)])
+def test_only_its_own_migration_stages_a_checkpoint(source, epoch) -> None:
+    """Identity guarantee: no node supplies the files of another node's job."""
+    stage = Stage(
+        job=JOB, epoch=epoch, digest=bytes(32), manifest_bytes=1, data_bytes=1, entries_count=1,
+        token=b"",
+    )  # fmt: skip
+    destination = reserved(Node())
+
+    response = destination.receive(stage, source, 100.0)
+
+    assert response.reply.reason == "the job has no reservation"
+    assert destination.deadline() == TTL_SECONDS
+
+
 def test_checkpoint_transfer_renews_the_reservation_until_the_deadline() -> None:
     node = Node()
     destination = reserved(node)

@@ -61,10 +61,37 @@ def test_new_epoch_exceeds_every_known_epoch():
         pytest.param([held()], record("running", 2), id="runs on a peer"),
         pytest.param([held()], record("ended", 2), id="ended on a peer"),
         pytest.param([held()], record("handed", 3, to_node=HOLDER.hex()), id="in transit"),
+        pytest.param([held()], record("gone", 3, to_node=HOLDER.hex()), id="sent to a live node"),
     ],
 )
 def test_job_that_is_not_on_the_dead_node_has_no_plan(holders, known):
     assert plan_recovery(holders, {OTHER: known}, None, OFF) is None
+
+
+@pytest.mark.parametrize(
+    "known",
+    [
+        pytest.param(record("handed", 3, to_node=OWNER.hex()), id="sent to the dead node"),
+        pytest.param(record("handed", 3), id="sent to nobody"),
+        pytest.param(record("handed", 0, to_node=HOLDER.hex()), id="an earlier migration"),
+        pytest.param(record("gone", 1, to_node=HOLDER.hex()), id="gone in the backup's epoch"),
+        pytest.param(record("gone", 3, 3, to_node=HOLDER.hex()), id="taken by a reclaim"),
+        pytest.param(record("ended", 0), id="ended in an earlier epoch"),
+    ],
+)
+def test_record_that_shows_no_live_owner_does_not_hide_a_job(known):
+    """Job guarantee: without a plan, the dead node's job would be lost."""
+    assert plan_recovery([held()], {OTHER: known}, None, OFF).to_node == HOLDER
+
+
+def test_completed_reclaim_is_not_used_again():
+    """Job guarantee: its epoch has been used, so the new owner's death needs a new one."""
+    recovered = backup(epoch=RECLAIM.epoch, node=HOLDER.hex())
+    holders = [held(stored=recovered), held(OTHER, recovered, resumes_from="checkpoint")]
+
+    plan = plan_recovery(holders, {}, RECLAIM, [HOLDER.hex()])
+
+    assert (plan.to_node, plan.epoch, plan.is_signed) == (OTHER, 2001, False)
 
 
 @pytest.mark.parametrize(

@@ -206,3 +206,21 @@ async def test_setter_error_is_one_alarm_and_its_end_is_none() -> None:
     await writer.poll()
 
     assert [notice.is_alarm for notice in notices] == [True]
+
+
+async def test_poll_itself_undoes_another_programs_raise(tmp_path: Path) -> None:
+    """Budget guarantee: nothing else writes a limit while the cap is unchanged."""
+    now = [0.0]
+    device = MemoryDevice()
+    setter = PowerSetter([MemoryDevices({"gpu": device})], Journal(tmp_path))
+    writer = writer_of(setter, lambda: now[0])
+    await writer.discover()
+    await writer.set_cap(500, "a test", lambda watts, started_at: None)
+    now[0] += 100.0
+    await writer.poll()
+
+    device.enforced_watts = device.requested_watts = 700
+    now[0] += 1.0
+    await writer.poll()
+
+    assert device.enforced_watts == 400

@@ -120,3 +120,35 @@ def test_cap_holds_while_device_limits_are_redistributed(seed: int) -> None:
         machine.look()
         if machine.rng.random() < 0.5:
             machine.write()
+
+
+def test_raise_leaves_room_for_a_device_that_cannot_be_limited() -> None:
+    """Budget guarantee: such a device counts at its maximum while a reduction settles."""
+    devices = PowerDevices(
+        settle_seconds=SETTLE_SECONDS,
+        rest_watts=REST_WATTS,
+        efficiency=Efficiency(points=((0, 1.0),)),
+    )
+    limits = {"idle": 600, "busy": 200, "locked": 300}
+    devices.record_discovery(
+        [
+            LimitRange(device="idle", kind="gpu", minimum_watts=200, maximum_watts=700),
+            LimitRange(device="busy", kind="gpu", minimum_watts=200, maximum_watts=700),
+            LimitRange(device="locked", kind="cpu", minimum_watts=100, maximum_watts=300),
+        ]
+    )
+    devices.record_poll(
+        [
+            EnforcedLimit(device=name, enforced_watts=watts, requested_watts=watts)
+            for name, watts in limits.items()
+        ],
+        0.0,
+    )
+    refusal = LimitRefused(device="locked", asked_watts=299, enforced_watts=300, reason="locked")
+    devices.record_outcomes([refusal], 0.0)
+    devices.cap_watts = REST_WATTS + sum(limits.values())
+
+    planned = {limit.device: limit.watts for limit in devices.plan(10.0)}
+
+    assert planned["idle"] < 600
+    assert planned.get("busy", 200) == 200

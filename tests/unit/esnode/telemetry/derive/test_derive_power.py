@@ -250,3 +250,11 @@ def test_an_envelope_is_exceeded_only_when_both_are_known(
     state = fold_once(PowerDeriver(), reading, 0.0, envelope=envelope)
 
     assert state.is_envelope_exceeded is exceeded
+
+
+def test_model_gives_no_estimate_from_a_stale_cpu_reading() -> None:
+    """Unknown guarantee: an estimate without the CPUs would pass for the node's draw."""
+    reading = Reading(cpu=cpu_at(0.0, 0.0, 0.0))
+
+    assert fold_once(PowerDeriver(), reading, 0.0, cpu_ratio=0.5, gpu_watts=300.0).node
+    assert not fold_once(PowerDeriver(), reading, 1e4, cpu_ratio=0.5, gpu_watts=300.0).node

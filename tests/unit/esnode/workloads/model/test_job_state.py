@@ -6,7 +6,10 @@ import pytest
 
 from esnode.workloads._model.job import InvalidJobTransition, Phase
 from esnode.workloads._model.records import (
+    Cancelled,
     JobExpired,
+    Reclaimed,
+    ReclaimedByPeer,
     Result,
     StopPurpose,
     decode_record,
@@ -76,6 +79,21 @@ def test_preempted_job_is_requeued_and_its_usage_accumulates():
         pytest.param([submitted(epoch=3)], submitted(epoch=4), id="a second right to a held job"),
         pytest.param(
             [submitted(), starting(), stop_asked()], stop_asked(), id="cancelled a second time"
+        ),
+        pytest.param(
+            [submitted(), handed()],
+            Reclaimed(job=JOB, epoch=2, at_unix_seconds=NOW),
+            id="reclaimed at the epoch of its other owner",
+        ),
+        pytest.param(
+            [submitted(), starting(), ended()],
+            ReclaimedByPeer(job=JOB, epoch=1001, at_unix_seconds=NOW, to_node="b"),
+            id="reassigned after it has succeeded",
+        ),
+        pytest.param(
+            [submitted(), starting()],
+            Cancelled(job=JOB, epoch=1, at_unix_seconds=NOW, cancel_reason="by ada"),
+            id="recorded as cancelled while it runs",
         ),
         pytest.param([submitted()], stopped(), id="queued again without having run"),
         pytest.param(
@@ -150,3 +168,14 @@ def test_job_compacted_by_a_newer_version_is_readable():
     later = later.replace('"attempt"', '"shape":"round","attempt"')
 
     assert list(JobTable([replace(summed, state=later)])) == list(job_table)
+
+
+def test_stopped_job_that_was_recovered_elsewhere_cannot_be_resumed_here():
+    """Job guarantee: a resume here would start a second copy."""
+    table = JobTable([submitted(), starting(), ended(result=Result.INTERRUPTED)])
+    assert table.get(JOB).is_resumable
+
+    table.apply(ReclaimedByPeer(job=JOB, epoch=1001, at_unix_seconds=NOW, to_node="b"))
+
+    assert phase_of(table) is Phase.GONE
+    assert not table.get(JOB).is_resumable

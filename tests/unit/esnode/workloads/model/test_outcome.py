@@ -207,3 +207,14 @@ def test_hook_decides_the_loss_only_if_it_counts_steps(training, loss):
     end = replace(REBOOTED, training=training)
 
     assert record_of(running(checkpoint="app"), end).progress_lost == loss
+
+
+@pytest.mark.parametrize(
+    ("end", "purpose", "crashes"),
+    [(REBOOTED, None, 1), (REBOOTED, StopPurpose.REQUEUE, 0), (TERMINATED, None, 0)],
+)
+def test_only_a_crash_in_ordinary_work_counts_against_a_job(end, purpose, crashes):
+    """Job guarantee: a job that is being moved is not given up for its node's faults."""
+    job = running(purpose, restart_policy="on-failure")
+
+    assert record_of(job, end).crashes == crashes
