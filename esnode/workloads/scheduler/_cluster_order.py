@@ -37,7 +37,7 @@ class Turn(NamedTuple):
     """The ID of the node on which the job is queued."""
     group: Group
     job_index: int
-    """Of the job in its group."""
+    """The job's index in its group."""
     node: str = ""
     """Where the job starts or holds GPUs; empty if it does neither."""
     is_start: bool = False

@@ -39,7 +39,7 @@ async def working(folder: Path, scheduler: Any) -> AsyncIterator[WorkloadManager
     journal = JobJournal(folder, lambda: NOW)
     journal.load()
     await journal.add(submitted())
-    means = WorkloadDependencies(
+    dependencies = WorkloadDependencies(
         journal=journal,
         adapter=MemoryJobs(),
         scheduler=scheduler,
@@ -51,7 +51,7 @@ async def working(folder: Path, scheduler: Any) -> AsyncIterator[WorkloadManager
         rng=random.Random(1),
         read_boot_id=lambda: "b1",
     )
-    work = WorkloadManager(means)
+    work = WorkloadManager(dependencies)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(work.run)
         with trio.fail_after(10):

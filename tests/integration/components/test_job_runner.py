@@ -68,7 +68,7 @@ def tender(
     gate: PowerGate | None = None,
     job: JobId = JOB,
 ) -> JobRunner:
-    means = RunnerDependencies(
+    dependencies = RunnerDependencies(
         journal=journal,
         adapter=adapter,
         gate=gate or PowerGate(reason=""),
@@ -79,7 +79,7 @@ def tender(
         use_of=lambda job: JobUsage(),
         why_left_on_gpus=nobody,
     )
-    return JobRunner(means, job)
+    return JobRunner(dependencies, job)
 
 
 async def test_job_transferred_during_restore_is_not_started_here(

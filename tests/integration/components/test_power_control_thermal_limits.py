@@ -1,4 +1,4 @@
-"""A GPU that is held down for heat on a machine that has a share of its rack."""
+"""Thermal limits on a node that is also capped by a rack budget."""
 
 from dataclasses import dataclass, field
 from pathlib import Path

@@ -17,14 +17,14 @@ def settled(watts: int, *, now: float = 10.0) -> Actuator:
     """One whose hardware has kept this cap for long."""
     actuator = made(is_gate_open=True)
     actuator.handle_poll(watts, now - SETTLE - 1.0)
-    look(actuator, watts, now - SETTLE)
-    look(actuator, watts, now)
+    poll_until(actuator, watts, now - SETTLE)
+    poll_until(actuator, watts, now)
     actuator.set_target(watts, now)
     assert actuator.bound_watts(now) == watts
     return actuator
 
 
-def look(actuator: Actuator, watts: int | None, until: float) -> list[Effect]:
+def poll_until(actuator: Actuator, watts: int | None, until: float) -> list[Effect]:
     """Look at the hardware as often as an agent does, from the last look until then."""
     effects: list[Effect] = []
     at = actuator._polled_seconds

@@ -194,7 +194,7 @@ class CoolingBench:
         gate = PowerGate()
         if self.is_power_known:
             gate.open()
-        means = PowerDependencies(
+        dependencies = PowerDependencies(
             settings=NodePowerSettings(settle_seconds=2.0, static_reason=self.power_reason),
             gate=gate,
             ledger_store=LedgerStore(self.folder, self.reported.append),
@@ -203,7 +203,7 @@ class CoolingBench:
             rng=random.Random(7),
             read_boot_id=lambda: "b1",
         )
-        return PowerController(means, hardware)
+        return PowerController(dependencies, hardware)
 
     def _now(self) -> float:
         return self.world.now_seconds

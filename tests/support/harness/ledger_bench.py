@@ -38,13 +38,13 @@ PUBLIC_KEYS = {node_id: signer.public_key for node_id, signer in zip(IDS, SIGNER
 
 
 class OperatorsLog:
-    """Decrees in their places; `after` begins a branch."""
+    """Signed operator records in order; `after` begins a branch."""
 
     def __init__(self) -> None:
         self.records: list[SignedRecord] = []
 
     def sign(self, command: PowerCommand, *, after: SignedRecord | None = None) -> SignedRecord:
-        """One more record, after the last one or after another."""
+        """Append a record, after the last one or after another."""
         kind, body = encode_power_command(command)
         before = after or (self.records[-1] if self.records else None)
         record = OperatorRecord(
@@ -62,11 +62,11 @@ class OperatorsLog:
 
     @property
     def domain_config(self) -> DomainConfig:
-        """By all records."""
+        """The configuration after all records."""
         return self.first(len(self.records))
 
     def first(self, count: int) -> DomainConfig:
-        """By the first so many."""
+        """Return the configuration after the first `count` records."""
         return read_domain_configs(self.records[:count])[DOMAIN_ID]
 
 
@@ -93,7 +93,7 @@ def founded_log() -> OperatorsLog:
 
 
 def budget(watts: int, settles: Iterable[SignedRecord] = ()) -> BudgetSet:
-    """So many watts to be shared, beside the floors."""
+    """Return a budget that leaves these watts above the floors."""
     return BudgetSet(
         domain_id=DOMAIN_ID,
         budget_watts=watts + 3 * FLOOR_WATTS,
@@ -102,7 +102,7 @@ def budget(watts: int, settles: Iterable[SignedRecord] = ()) -> BudgetSet:
 
 
 class BenchNode:
-    """One ledger, with a disk that keeps what it is told to keep, when it is told to."""
+    """One ledger, whose writes become durable when a test says so."""
 
     def __init__(
         self, node_id: NodeId, *, entries: Iterable[LedgerEntry] = (), may_found: bool = True
@@ -113,7 +113,7 @@ class BenchNode:
         self.node_id = node_id
         self.disk: list[LedgerEntry] = list(entries)
         self.waiting: list[AppendEntry] = []
-        self.said: list[tuple[NodeId, Message]] = []
+        self.sent: list[tuple[NodeId, Message]] = []
         self.alarms: list[str] = []
         self.ledger = Ledger(
             state=state,
@@ -126,83 +126,85 @@ class BenchNode:
         self.take(self.ledger.start(NOW))
 
     def take(self, effects: Iterable[Effect]) -> None:
-        """Queue what is to be kept; note what is said."""
+        """Queue the writes, and record the messages and alarms."""
         for effect in effects:
             if isinstance(effect, AppendEntry):
                 self.waiting.append(effect)
             elif isinstance(effect, SendLedgerMessage):
-                self.said += [(to, effect.message) for to in effect.to]
+                self.sent += [(to, effect.message) for to in effect.to]
             else:
                 self.alarms.append(effect.line)
 
-    def keep_one(self) -> LedgerEntry:
-        """The disk has the next entry."""
+    def persist_one(self) -> LedgerEntry:
+        """Make the next entry durable."""
         keep = self.waiting.pop(0)
         self.disk.append(keep.entry)
         entry, effects = self.ledger.confirm_persisted(keep.number, NOW)
         self.take(effects)
         return entry
 
-    def keep_all(self) -> None:
-        """The disk has all that waits, and what follows from it."""
+    def persist_all(self) -> None:
+        """Make all waiting entries durable, and those that follow from them."""
         while self.waiting:
-            self.keep_one()
+            self.persist_one()
 
-    def obey(self, log: OperatorsLog, *, count: int | None = None, is_kept: bool = True) -> None:
-        """Hear all operators' records, or the first so many; on this node's disk or not."""
+    def apply_log(
+        self, log: OperatorsLog, *, count: int | None = None, is_kept: bool = True
+    ) -> None:
+        """Apply the records, or the first `count`. `is_kept` means durable."""
         config = log.domain_config if count is None else log.first(count)
         self.take(self.ledger.apply_config(config, NOW, is_kept=is_kept))
 
     def bound(self, watts: int | None) -> None:
-        """The hardware says what may show in the draw."""
+        """Report the most that the hardware may allow."""
         self.take(self.ledger.set_bound(watts, NOW))
 
     def receive(self, sender: NodeId, message: Message) -> None:
-        """A message has come."""
+        """Deliver a message to the ledger."""
         self.take(self.ledger.receive(sender, message, NOW))
 
     def give(self, to: NodeId, watts: int) -> bool:
-        """Begin to give what is worth so much in the first budget."""
+        """Begin a transfer of the shares that have this value in the first budget."""
         is_begun, effects = self.ledger.reserve(to, watts * SHARES_TOTAL // 1000, NOW)
         self.take(effects)
         return is_begun
 
     def drain(self) -> list[tuple[NodeId, Message]]:
-        """What was said since the last time."""
-        said, self.said = self.said, []
-        return said
+        """Return the messages that were sent since the last call."""
+        sent, self.sent = self.sent, []
+        return sent
 
     def restart(self) -> "BenchNode":
-        """Another life with what is on disk."""
+        """Return the node's next incarnation, from its disk."""
         return BenchNode(self.node_id, entries=self.disk)
 
     @property
     def own_watts(self) -> int:
-        """What the book on disk owns."""
+        """The value of the durable shares."""
         return self.ledger.view().own_watts
 
 
 def opened(node_id: NodeId, log: OperatorsLog) -> BenchNode:
-    """A member whose hardware obeys."""
+    """Return a member whose hardware is within its cap."""
     node = BenchNode(node_id)
-    node.obey(log)
-    node.keep_all()
+    node.apply_log(log)
+    node.persist_all()
     node.bound(node.ledger.allowance_watts)
-    node.keep_all()
+    node.persist_all()
     node.drain()
     return node
 
 
 def deliver(nodes: Iterable[BenchNode]) -> None:
-    """Pass on all that is said until nobody says anything, with disks that keep at once."""
+    """Deliver messages and persist entries until no node sends any more."""
     by_id = {node.node_id: node for node in nodes}
     for _ in range(50):
-        said = [
+        sent = [
             (sender, to, message) for sender, node in by_id.items() for to, message in node.drain()
         ]
-        if not said:
+        if not sent:
             return
-        for sender, to, message in said:
+        for sender, to, message in sent:
             if to in by_id:
                 by_id[to].receive(sender, message)
-                by_id[to].keep_all()
+                by_id[to].persist_all()

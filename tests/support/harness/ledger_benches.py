@@ -18,23 +18,23 @@ _Message = TypeVar("_Message")
 
 
 class BenchNode:
-    """One ledger, its log, and what it has said and nobody has heard."""
+    """One ledger, its log, and its undelivered messages."""
 
     def __init__(self, bench: "Bench", name: str, signer: Signer) -> None:
         self.bench, self.name, self.signer = bench, name, signer
         self.id = NodeId.of_public_key(signer.public_key)
         self.log: list[LedgerEntry] = []
         self.waiting: list[AppendEntry] = []
-        self.said: list[tuple[NodeId, Message]] = []
+        self.sent: list[tuple[NodeId, Message]] = []
         self.alarms: list[str] = []
         self.now = 0.0
         self.received = bench.desk.count if hasattr(bench, "desk") else 1
         self.ledger: Ledger
 
     def start(self, *, state: LedgerState | None = None, may_found: bool = True) -> None:
-        """A life begins with what the log says, or with this book."""
+        """Begin an incarnation from the log, or from this state."""
         empty = LedgerState(node_id=self.id, domain_id=DOMAIN_ID)
-        self.waiting, self.said = [], []
+        self.waiting, self.sent = [], []
         self.ledger = Ledger(
             state=replay(empty, self.log) if state is None else state,
             signer=self.signer,
@@ -46,31 +46,31 @@ class BenchNode:
         self.take(self.ledger.start(self.now))
 
     def take(self, effects: Sequence[Effect]) -> None:
-        """Put effects aside."""
+        """Queue the effects."""
         for effect in effects:
             match effect:
                 case AppendEntry():
                     self.waiting.append(effect)
                 case SendLedgerMessage(to=receivers, message=message):
-                    self.said += [(to, message) for to in receivers]
+                    self.sent += [(to, message) for to in receivers]
                 case LedgerAlarm(line=line):
                     self.alarms.append(line)
 
     # -- the disk ---------------------------------------------------------------------------------
 
-    def keep_one(self) -> LedgerEntry:
-        """The oldest write comes to disk."""
+    def persist_one(self) -> LedgerEntry:
+        """Make the oldest write durable."""
         keep = self.waiting.pop(0)
         self.log.append(keep.entry)
         entry, effects = self.ledger.confirm_persisted(keep.number, self.now)
         self.take(effects)
         return entry
 
-    def keep_all(self) -> list[LedgerEntry]:
-        """All writes come to disk."""
+    def persist_all(self) -> list[LedgerEntry]:
+        """Make all writes durable."""
         kept = []
         while self.waiting:
-            kept.append(self.keep_one())
+            kept.append(self.persist_one())
         return kept
 
     @property
@@ -81,39 +81,39 @@ class BenchNode:
     # -- inputs -----------------------------------------------------------------------------------
 
     def apply_commands(self, count: int | None = None) -> None:
-        """So many of the operators' records; all of them."""
+        """Apply this many operator records, by default all."""
         self.received = self.bench.desk.count if count is None else count
         config = self.bench.desk.domain_configs(self.received)[DOMAIN_ID]
         self.take(self.ledger.apply_config(config, self.now))
 
     def bounded(self, watts: int | None) -> None:
-        """The hardware may draw so much."""
+        """Report the most that the hardware may allow."""
         self.take(self.ledger.set_bound(watts, self.now))
 
     def is_low(self) -> None:
-        """The hardware may draw what it is allowed to."""
+        """Report that the hardware is within its cap."""
         self.bounded(self.ledger.allowance_watts)
 
     def give(self, to: "BenchNode", shares: int) -> bool:
-        """Set shares aside."""
+        """Reserve shares for a transfer."""
         is_begun, effects = self.ledger.reserve(to.id, shares, self.now)
         self.take(effects)
         return is_begun
 
     def wait(self, seconds: float) -> None:
-        """Time passes."""
+        """Advance the clock."""
         self.now += seconds
         self.take(self.ledger.advance(self.now))
 
     def receive(self, sender: "BenchNode", message: Message) -> None:
-        """A message comes."""
+        """Deliver a message to the ledger."""
         self.take(self.ledger.receive(sender.id, message, self.now))
 
     # -- what was said ----------------------------------------------------------------------------
 
     def messages(self, kind: Callable[..., _Message]) -> list[_Message]:
-        """All of this kind that were said and not heard."""
-        return [one for _, one in self.said if isinstance(one, kind)]  # type: ignore[arg-type]  # a class
+        """Return the undelivered messages of this kind."""
+        return [one for _, one in self.sent if isinstance(one, kind)]  # type: ignore[arg-type]  # a class
 
     @property
     def view(self) -> LedgerView:
@@ -122,12 +122,12 @@ class BenchNode:
 
     @property
     def ledger_state(self) -> LedgerState:
-        """What is on disk."""
+        """The durable state."""
         return self.ledger.state
 
 
 class Bench:
-    """Nodes of one currency of 3000 W, each with the same shares."""
+    """Nodes of one power domain of 3000 W, each with the same shares."""
 
     def __init__(self, count: int = 3, *, strangers: int = 0, dynamic_watts: int = 3000) -> None:
         self.keys = KeyedHashKeyring()
@@ -141,33 +141,33 @@ class Bench:
         self.desk = SimulatedOperator(dynamic_watts + FLOOR_WATTS * len(slots), slots)
 
     def begin(self) -> list[BenchNode]:
-        """All have started, are members, and their hardware is known to obey."""
+        """Start all nodes as members, with their hardware within its caps."""
         for node in self.nodes:
             node.start()
             node.apply_commands()
-            node.keep_all()
+            node.persist_all()
             node.is_low()
-            node.keep_all()
-            node.said.clear()
+            node.persist_all()
+            node.sent.clear()
         return self.nodes
 
     def deliver(self, sender: BenchNode) -> int:
-        """What this node has said reaches everybody; how much that was."""
-        said, sender.said = sender.said, []
-        for to, message in said:
+        """Deliver this node's messages, and return their number."""
+        sent, sender.sent = sender.sent, []
+        for to, message in sent:
             for node in (*self.nodes, *self.strangers):
                 if node.id == to and hasattr(node, "ledger"):
                     node.receive(sender, message)
-        return len(said)
+        return len(sent)
 
     def settle(self) -> None:
-        """Messages and writes come, hardware follows, until nothing moves any more."""
+        """Deliver messages, persist entries and lower caps until nothing changes."""
         everybody = [one for one in (*self.nodes, *self.strangers) if hasattr(one, "ledger")]
         for _ in range(50):
             is_moved = False
             for node in everybody:
                 is_moved = bool(node.waiting) or is_moved
-                node.keep_all()
+                node.persist_all()
                 node.is_low()
                 is_moved = bool(node.waiting) or is_moved
                 is_moved = bool(self.deliver(node)) or is_moved

@@ -85,5 +85,5 @@ def last_command(agent: PretendedAgent) -> object:
     return decode_power_command(statement.kind, statement.body)
 
 
-def charter(agent: PretendedAgent) -> DomainConfig:
+def domain_config_of(agent: PretendedAgent) -> DomainConfig:
     return read_domain_configs(agent.log().records)[RACK]

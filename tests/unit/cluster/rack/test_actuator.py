@@ -14,7 +14,7 @@ from cluster.rack.actuator import (
     HardwareRefused,
     WriteCap,
 )
-from tests.support.harness.actuator_bench import MAXIMUM, look, made, settled, writes
+from tests.support.harness.actuator_bench import MAXIMUM, made, poll_until, settled, writes
 
 
 def test_draw_bound_is_unknown_before_first_read() -> None:
@@ -29,9 +29,9 @@ def test_restart_assumes_maximum_cap_until_settle_time_passes() -> None:
     actuator = made(is_gate_open=True, now=5.0)
 
     actuator.handle_poll(500, 5.0)
-    look(actuator, 500, 6.9)
+    poll_until(actuator, 500, 6.9)
     early = actuator.bound_watts(6.9)
-    look(actuator, 500, 7.0)
+    poll_until(actuator, 500, 7.0)
 
     assert early == MAXIMUM
     assert actuator.bound_watts(7.0) == 500
@@ -52,9 +52,9 @@ def test_cap_decrease_counts_only_after_settling() -> None:
     effects = actuator.set_target(500, 10.0)
     during = actuator.bound_watts(10.0)
     actuator.handle_write_result(500, 10.1)
-    look(actuator, 500, 12.09)
+    poll_until(actuator, 500, 12.09)
     early = actuator.bound_watts(12.11)
-    look(actuator, 500, 12.11)
+    poll_until(actuator, 500, 12.11)
 
     assert writes(effects) == [500]
     assert during == 900
@@ -73,12 +73,12 @@ def test_cap_decrease_counts_only_after_settling() -> None:
 def test_settle_time_starts_at_delayed_read_back(taken_at: float | None, settled_at: float) -> None:
     actuator = settled(900)
     actuator.set_target(500, 9.2)
-    look(actuator, 900, 10.2)
+    poll_until(actuator, 900, 10.2)
 
     actuator.handle_write_result(500, 11.3, taken_seconds=taken_at)
-    look(actuator, 500, settled_at - 0.01)
+    poll_until(actuator, 500, settled_at - 0.01)
     before = actuator.bound_watts(settled_at)
-    look(actuator, 500, settled_at + 0.01)
+    poll_until(actuator, 500, settled_at + 0.01)
 
     assert before == 900
     assert actuator.bound_watts(settled_at + 0.01) == 500
@@ -88,7 +88,7 @@ def test_cap_decrease_counts_only_after_a_read_following_settle_time() -> None:
     actuator = settled(900)
     actuator.set_target(500, 10.0)
     actuator.handle_write_result(500, 10.1)
-    look(actuator, 500, 11.9)
+    poll_until(actuator, 500, 11.9)
 
     actuator.handle_poll(500, 13.0, begun=12.0)
     slow_look = actuator.bound_watts(13.0)
@@ -102,7 +102,7 @@ def test_cap_is_unknown_after_a_pause_or_hung_read() -> None:
     actuator = settled(900)
     actuator.set_target(500, 10.0)
     actuator.handle_write_result(500, 10.1)
-    look(actuator, 500, 12.2)
+    poll_until(actuator, 500, 12.2)
 
     assert actuator.bound_watts(13.6) == 500
     assert actuator.bound_watts(14.0) is None
@@ -121,9 +121,9 @@ def test_read_gap_restarts_the_settle_time(found: int) -> None:
             actuator.handle_write_result(500, 60.1)
 
     assert actuator.bound_watts(60.2) == MAXIMUM
-    look(actuator, 500, 61.9)
+    poll_until(actuator, 500, 61.9)
     assert actuator.bound_watts(61.9) == MAXIMUM
-    look(actuator, 500, 62.3)
+    poll_until(actuator, 500, 62.3)
     assert actuator.bound_watts(62.3) == 500
 
 
@@ -131,12 +131,12 @@ def test_gate_closes_on_lost_cap_and_reopens_once_restored() -> None:
     actuator = settled(500)
     actuator.set_target(600, 10.0)
     actuator.handle_write_result(600, 10.1)
-    look(actuator, 600, 12.5)
+    poll_until(actuator, 600, 12.5)
 
     effects = actuator.handle_poll(MAXIMUM, 12.6)
     actuator.handle_write_result(600, 12.7)
-    during = look(actuator, 600, 14.6)
-    after = look(actuator, 600, 14.8)
+    during = poll_until(actuator, 600, 14.6)
+    after = poll_until(actuator, 600, 14.8)
 
     assert GateClosed(reason="the power cap that was set is no longer in effect") in effects
     assert GateOpened() not in during
@@ -149,9 +149,9 @@ def test_requested_increase_counts_even_if_read_back_is_lower() -> None:
 
     actuator.handle_write_result(500, 10.1)
     actuator.set_target(500, 10.1)
-    look(actuator, 500, 12.0)
+    poll_until(actuator, 500, 12.0)
     early = actuator.bound_watts(12.0)
-    look(actuator, 500, 12.2)
+    poll_until(actuator, 500, 12.2)
 
     assert early == 900
     assert actuator.bound_watts(12.2) == 500
@@ -237,7 +237,7 @@ def test_successful_write_clears_refusing_state() -> None:
 
     actuator.advance(11.0)
     actuator.handle_write_result(500, 11.1)
-    look(actuator, 500, 13.2)
+    poll_until(actuator, 500, 13.2)
 
     assert not actuator.is_refusing
     assert actuator.bound_watts(13.2) == 500
@@ -253,7 +253,7 @@ def test_ignored_increase_does_not_end_a_refusal() -> None:
     actuator.handle_write_result(900, 11.1)
     assert actuator.is_refusing
 
-    assert writes(look(actuator, 900, 20.0)) == [1500]
+    assert writes(poll_until(actuator, 900, 20.0)) == [1500]
     actuator.handle_write_result(1500, 20.1)
     assert not actuator.is_refusing
 
@@ -300,14 +300,14 @@ def test_reads_during_a_slow_write_keep_cap_known_and_gate_open() -> None:
     actuator = settled(900)
     actuator.set_target(500, 10.0)
 
-    effects = look(actuator, 900, 12.0)
+    effects = poll_until(actuator, 900, 12.0)
 
     assert effects == []
     assert actuator.bound_watts(12.0) == 900
     assert actuator.view(12.0).in_force_watts == 900
     actuator.handle_write_result(500, 12.1)
     assert actuator.bound_watts(12.1) == 900
-    look(actuator, 500, 14.2)
+    poll_until(actuator, 500, 14.2)
     assert actuator.bound_watts(14.2) == 500
 
 
@@ -320,13 +320,13 @@ def test_unexpected_cap_read_during_a_write_closes_the_gate(
     actuator = settled(900)
     actuator.set_target(500, 10.0)
 
-    effects = look_while_writing(actuator, found)
+    effects = poll_while_writing(actuator, found)
 
     assert actuator.bound_watts(12.0) is None
     assert [type(one) for one in effects] == [GateClosed]
 
 
-def look_while_writing(actuator: Actuator, watts: int | None) -> list[Effect]:
+def poll_while_writing(actuator: Actuator, watts: int | None) -> list[Effect]:
     """From 10.0 to 12.0, as often as an agent does."""
     return [one for tick in range(1, 11) for one in actuator.handle_poll(watts, 10.0 + 0.2 * tick)]
 
@@ -360,13 +360,13 @@ def test_superseded_write_resets_the_backoff() -> None:
     for _ in range(TRIES_MAX):
         actuator.handle_write_result(900, 10.0)
     now = 10.0 + RETRY_SECONDS
-    assert writes(look(actuator, 900, now)) == [500]
+    assert writes(poll_until(actuator, 900, now)) == [500]
 
     actuator.set_target(400, now)
     assert writes(actuator.handle_write_result(900, now)) == [400]
     actuator.handle_write_result(900, now)
 
-    assert writes(look(actuator, 900, now + RETRY_SECONDS)) == [400]
+    assert writes(poll_until(actuator, 900, now + RETRY_SECONDS)) == [400]
 
 
 def test_busy_driver_is_retried_with_a_backoff_while_nothing_must_be_lowered() -> None:
@@ -377,7 +377,7 @@ def test_busy_driver_is_retried_with_a_backoff_while_nothing_must_be_lowered() -
     effects = actuator.handle_write_result(None, 10.0)
 
     assert writes(effects) == []
-    assert writes(look(actuator, 500, 10.0 + RETRY_SECONDS)) == [900]
+    assert writes(poll_until(actuator, 500, 10.0 + RETRY_SECONDS)) == [900]
 
 
 def test_failures_under_a_busy_driver_do_not_count_once_it_recovers() -> None:

@@ -7,14 +7,14 @@ from cluster.rack.actuator import (
     GateOpened,
     HardwareRefused,
 )
-from tests.support.harness.actuator_bench import SETTLE, look, settled
+from tests.support.harness.actuator_bench import SETTLE, poll_until, settled
 
 
 def test_draw_above_cap_raises_the_bound_until_it_falls() -> None:
     actuator = settled(1000)
     actuator.set_target(600, 10.0)
     actuator.handle_write_result(600, 10.1)
-    look(actuator, 600, 10.1 + SETTLE)
+    poll_until(actuator, 600, 10.1 + SETTLE)
     settled_bound = actuator.bound_watts(10.1 + SETTLE)
 
     actuator.handle_poll(600, 12.3, drawn_watts=900)

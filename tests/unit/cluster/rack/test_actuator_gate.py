@@ -3,7 +3,7 @@
 import pytest
 
 from cluster.rack.actuator import TRIES_MAX, GateClosed, GateOpened
-from tests.support.harness.actuator_bench import MAXIMUM, look, made, settled
+from tests.support.harness.actuator_bench import MAXIMUM, made, poll_until, settled
 
 
 def test_the_gate_opens_only_once_the_cap_is_set_and_has_settled() -> None:
@@ -12,8 +12,8 @@ def test_the_gate_opens_only_once_the_cap_is_set_and_has_settled() -> None:
 
     asked = actuator.set_target(500, 0.0)
     written = actuator.handle_write_result(500, 0.1)
-    early = look(actuator, 500, 2.05)
-    due = look(actuator, 500, 2.15)
+    early = poll_until(actuator, 500, 2.05)
+    due = poll_until(actuator, 500, 2.15)
 
     assert [GateOpened() in one for one in (asked, written, early, due)] == [
         False, False, False, True,
@@ -70,7 +70,7 @@ def test_actuator_view_reports_full_state() -> None:
 
     assert (view.wanted_watts, view.in_force_watts, view.bound_watts) == (500, 500, 900)
     assert (view.is_gate_open, view.is_refusing, view.is_settled) == (True, False, False)
-    look(actuator, 500, 12.2)
+    poll_until(actuator, 500, 12.2)
     assert actuator.view(12.2).is_settled
 
 

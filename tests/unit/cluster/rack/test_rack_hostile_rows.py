@@ -1,4 +1,4 @@
-"""Rows that say what cannot be: what a market makes of them."""
+"""Rows that say what cannot be: what a rebalancer makes of them."""
 
 from dataclasses import replace
 
@@ -12,11 +12,11 @@ from tests.support.builders.rack_rows import BUDGET, SHARES_PER_WATT, node, node
 NOW = 100.0
 
 
-def market_of(*rows: AccountReport) -> Rebalancer:
-    market = Rebalancer()
+def rebalancer_with(*rows: AccountReport) -> Rebalancer:
+    rebalancer = Rebalancer()
     for one in rows:
-        market.record_report(one, NOW)
-    return market
+        rebalancer.record_report(one, NOW)
+    return rebalancer
 
 
 @pytest.mark.parametrize(
@@ -24,9 +24,9 @@ def market_of(*rows: AccountReport) -> Rebalancer:
 )
 def test_row_with_unknown_budget_version_lowers_no_cap(watts: int) -> None:
     hostile = row(2, 2500, version=BudgetVersion(sequence=0, watts=watts))
-    market = market_of(hostile, row(3, 2500), row(4, 2500))
+    rebalancer = rebalancer_with(hostile, row(3, 2500), row(4, 2500))
 
-    lowered = market.coverage(
+    lowered = rebalancer.coverage(
         row(1, 2500), nodes(4), (BUDGET,), known_for_seconds=10.0, now=NOW, last_in={}
     )
 
@@ -37,9 +37,9 @@ def test_row_without_valid_budget_counts_at_the_largest_budget() -> None:
     cut = BudgetVersion(sequence=2, watts=9_000)
     hostile = row(2, 2500, version=BudgetVersion(sequence=0, watts=2**60))
     others = [row(number, 2500, version=cut) for number in (1, 3, 4)]
-    market = market_of(hostile, *others[1:])
+    rebalancer = rebalancer_with(hostile, *others[1:])
 
-    lowered = market.coverage(
+    lowered = rebalancer.coverage(
         others[0], nodes(4), (BUDGET, cut), known_for_seconds=10.0, now=NOW, last_in={}
     )
 
@@ -73,9 +73,9 @@ def test_one_false_row_cannot_park_other_nodes() -> None:
     count = 10
     others = [row(number, 1000, 1000, maximum_watts=1000) for number in range(3, count + 1)]
     own = replace(row(1, 2000), demand=wants(1500, minimum_watts=800))
-    market = market_of(greedy, *others)
+    rebalancer = rebalancer_with(greedy, *others)
 
-    gifts = market.propose_transfers(own, nodes(count), BUDGET.watts, NOW, last_in={})
+    gifts = rebalancer.propose_transfers(own, nodes(count), BUDGET.watts, NOW, last_in={})
 
     given = sum(gift.shares for gift in gifts if gift.to == node(2))
     assert given <= 1200 * SHARES_PER_WATT

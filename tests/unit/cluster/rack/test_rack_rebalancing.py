@@ -33,7 +33,7 @@ NOW = 100.0
 SMALLER = BudgetVersion(sequence=2, watts=7_000)
 
 
-def market(*rows: AccountReport) -> Rebalancer:
+def rebalancer_with(*rows: AccountReport) -> Rebalancer:
     received = Rebalancer()
     for one in rows:
         received.record_report(one, NOW)
@@ -48,7 +48,7 @@ def gifts(
 ) -> dict[int, float]:
     """To whom how many watts are given."""
     among = members or sorted(one.node_id for one in (own, *others))
-    given = market(*others).propose_transfers(
+    given = rebalancer_with(*others).propose_transfers(
         own,
         among,
         BUDGET.watts,
@@ -110,7 +110,7 @@ def test_no_transfer_is_planned_with_an_ineligible_node(other: AccountReport) ->
 
 def test_no_transfer_is_planned_with_a_silent_node() -> None:
     own, other = row(1, 3000, 1000), row(2, 1000, 3000)
-    received = market(other)
+    received = rebalancer_with(other)
 
     in_time = received.propose_transfers(
         own, nodes(2), BUDGET.watts, NOW + ROW_ALIVE_SECONDS, last_in={}
@@ -124,7 +124,7 @@ def test_no_transfer_is_planned_with_a_silent_node() -> None:
 
 
 def test_duplicate_row_does_not_refresh_its_age() -> None:
-    received = market(row(2, 1000, 3000, stamp=7))
+    received = rebalancer_with(row(2, 1000, 3000, stamp=7))
 
     assert not received.record_report(row(2, 1000, 3000, stamp=7), NOW + 5)
     assert not received.record_report(row(2, 9000, 0, stamp=6), NOW + 5)
@@ -135,7 +135,7 @@ def test_duplicate_row_does_not_refresh_its_age() -> None:
 
 
 def test_newer_row_replaces_the_older() -> None:
-    received = market(row(2, 1000, 3000, stamp=7))
+    received = rebalancer_with(row(2, 1000, 3000, stamp=7))
 
     assert received.record_report(row(2, 2000, 3000, stamp=8), NOW + 5)
 
@@ -144,7 +144,7 @@ def test_newer_row_replaces_the_older() -> None:
 
 
 def test_a_forgotten_node_is_unknown() -> None:
-    received = market(row(2, 1000, 3000))
+    received = rebalancer_with(row(2, 1000, 3000))
 
     received.forget(node(2))
 
@@ -168,7 +168,9 @@ def test_refusing_node_still_plans_transfers() -> None:
 
 
 def test_without_a_budget_nothing_moves() -> None:
-    given = market(row(2, 1000, 3000)).propose_transfers(row(1, 3000), nodes(2), 0, NOW, last_in={})
+    given = rebalancer_with(row(2, 1000, 3000)).propose_transfers(
+        row(1, 3000), nodes(2), 0, NOW, last_in={}
+    )
 
     assert given == ()
 
@@ -287,7 +289,7 @@ def test_transfers_below_fifteen_watts_are_skipped(spare: int, expected: dict[in
 def test_shortage_lists_every_node_below_its_demand() -> None:
     own, rest = row(1, 1000, 3000), (row(2, 1000, 1020), row(3, 1000, 1021), row(4, 500, 0))
 
-    short = market(*rest).short_watts(own, nodes(5), BUDGET.watts, NOW, last_in={})
+    short = rebalancer_with(*rest).short_watts(own, nodes(5), BUDGET.watts, NOW, last_in={})
 
     assert short == {node(1): 2000, node(3): 21}
 
@@ -310,7 +312,7 @@ def covered(
     now: float = NOW + 60,
     last_in: dict[NodeId, int] | None = None,
 ) -> int:
-    return market(*others).coverage(
+    return rebalancer_with(*others).coverage(
         own, nodes(4), versions, known_for_seconds, now, last_in=last_in or {}
     )
 

@@ -51,8 +51,8 @@ async def limits(gpu, tmp_path):
         notify=lambda notice: None,
     )
     await writer.discover()
-    means = SimpleNamespace(gate=SimpleNamespace(is_open=True))
-    power = SimpleNamespace(hardware=writer, governor=None, static_reason="", deps=means)
+    dependencies = SimpleNamespace(gate=SimpleNamespace(is_open=True))
+    power = SimpleNamespace(hardware=writer, governor=None, static_reason="", deps=dependencies)
     power.limits = LimitManager(power)
     return ClaimedLimits(power, ClaimSource.THERMAL, "test")
 

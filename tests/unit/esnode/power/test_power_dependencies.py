@@ -38,7 +38,7 @@ def notices() -> list[str]:
 
 
 @pytest.fixture
-def means(tmp_path: Path, clock: Clock, notices: list[str]) -> PowerDependencies:
+def dependencies(tmp_path: Path, clock: Clock, notices: list[str]) -> PowerDependencies:
     return PowerDependencies(
         settings=NodePowerSettings(settle_seconds=1.0),
         gate=PowerGate(),
@@ -52,32 +52,32 @@ def means(tmp_path: Path, clock: Clock, notices: list[str]) -> PowerDependencies
 
 
 def test_standing_alarm_is_reported_once_and_clears_after_its_cause(
-    means: PowerDependencies, clock: Clock, notices: list[str]
+    dependencies: PowerDependencies, clock: Clock, notices: list[str]
 ) -> None:
     seen = []
     for _ in range(60):
-        means.alarm("gpu:1 does not answer", is_standing=True)
-        seen.append(means.alarms)
+        dependencies.alarm("gpu:1 does not answer", is_standing=True)
+        seen.append(dependencies.alarms)
         clock.now += 1.0
     clock.now += 10.0
 
     assert set(seen) == {("gpu:1 does not answer",)}
     assert notices == ["gpu:1 does not answer"]
-    assert means.alarms == ()
+    assert dependencies.alarms == ()
 
 
-def test_one_time_alarm_is_shown_for_an_hour(means: PowerDependencies, clock: Clock) -> None:
-    means.alarm("the machine has started anew")
+def test_one_time_alarm_is_shown_for_an_hour(dependencies: PowerDependencies, clock: Clock) -> None:
+    dependencies.alarm("the machine has started anew")
     clock.now += SHOWN_SECONDS - 1.0
-    before = means.alarms
+    before = dependencies.alarms
     clock.now += 1.0
 
-    assert (before, means.alarms) == (("the machine has started anew",), ())
+    assert (before, dependencies.alarms) == (("the machine has started anew",), ())
 
 
-def test_the_latest_alarms_are_kept(means: PowerDependencies) -> None:
+def test_the_latest_alarms_are_kept(dependencies: PowerDependencies) -> None:
     lines = [f"line {number}" for number in range(ALARMS_MAX + 3)]
     for line in lines:
-        means.alarm(line)
+        dependencies.alarm(line)
 
-    assert means.alarms == tuple(lines[3:])
+    assert dependencies.alarms == tuple(lines[3:])

@@ -22,7 +22,12 @@ from esnode.sdk import (
 )
 from tests.support.builders.power_documents import founded, node_id, power_document
 from tests.support.harness.manual import read_pages
-from tests.support.harness.power_machines import charter, found, operators_machine, rack_agent
+from tests.support.harness.power_machines import (
+    domain_config_of,
+    found,
+    operators_machine,
+    rack_agent,
+)
 
 SHORT = {"timeout_seconds": 0.01, "poll_seconds": 0.01}
 LIMIT = {"duration_seconds": 60, "reason": "test"}
@@ -40,7 +45,7 @@ def server(machine):
     with rack_agent(machine) as server:
         found(machine, server)
         server.answers["/v1/power/limits"] = 200, {"schema": "esnode.power_limits/1", "limits": []}
-        report_power(server, version=charter(server).version.sequence)
+        report_power(server, version=domain_config_of(server).version.sequence)
         server.orders.clear()
         yield server
 
@@ -63,7 +68,7 @@ def report_power(server, *, version, **fields):
 
 
 def enforce(server, **fields):
-    report_power(server, version=charter(server).version.sequence, **fields)
+    report_power(server, version=domain_config_of(server).version.sequence, **fields)
 
 
 def lose_next_response(server):
@@ -130,7 +135,7 @@ def test_budget_that_times_out_stays_signed_and_is_confirmed_by_a_second_apply(o
     assert timeout.value.outcome.records == (reports[0].message,)
     assert reports[0].kind == "accepted"
     assert (outcome.is_confirmed, outcome.records) == (True, ())
-    assert (len(server.orders), charter(server).budget_watts) == (1, 9000)
+    assert (len(server.orders), domain_config_of(server).budget_watts) == (1, 9000)
 
 
 def test_apply_without_a_wait_is_not_confirmed(operator):
@@ -156,7 +161,7 @@ def test_plan_is_not_signed_after_another_change(operator, server):
         operator.apply(stale, **SHORT)
 
     assert error.value.outcome.records == ()
-    assert charter(server).budget_watts == 9000
+    assert domain_config_of(server).budget_watts == 9000
 
 
 @pytest.mark.parametrize(("other_watts", "watts"), [(30_000, 12_000), (9000, 9000)])
@@ -168,7 +173,7 @@ def test_cut_succeeds_after_another_change_and_the_lower_budget_stays(
 
     operator.apply(cut, timeout_seconds=0)
 
-    assert charter(server).budget_watts == watts
+    assert domain_config_of(server).budget_watts == watts
 
 
 def test_raise_succeeds_after_a_change_to_another_rack(operator, server):
@@ -178,7 +183,7 @@ def test_raise_succeeds_after_a_change_to_another_rack(operator, server):
 
     operator.apply(plan, timeout_seconds=0)
 
-    assert charter(server).budget_watts == 30_000
+    assert domain_config_of(server).budget_watts == 30_000
 
 
 def test_budget_that_another_replaced_during_the_wait_is_not_confirmed(operator, server):
@@ -199,7 +204,7 @@ def test_record_whose_response_was_lost_is_not_signed_again(operator, server):
         operator.apply(plan, timeout_seconds=0)
     operator.apply(plan, timeout_seconds=0)
 
-    assert (len(server.orders), charter(server).budget_watts) == (1, 9000)
+    assert (len(server.orders), domain_config_of(server).budget_watts) == (1, 9000)
 
 
 def test_change_interrupted_after_the_keys_registration_is_resumed(machine):
@@ -213,7 +218,7 @@ def test_change_interrupted_after_the_keys_registration_is_resumed(machine):
 
         operator.apply(plan, timeout_seconds=0)
 
-        assert (len(server.records), charter(server).budget_watts) == (2, 20_000)
+        assert (len(server.records), domain_config_of(server).budget_watts) == (2, 20_000)
 
 
 @pytest.mark.parametrize("plans_again", [False, True])
@@ -221,7 +226,7 @@ def test_slot_change_that_timed_out_is_committed_once(operator, server, plans_ag
     plan = operator.plan_slot("r01", "pump", static_watts=200)
     with pytest.raises(TimedOut, match="caps stay lowered"):
         operator.apply(plan, **SHORT)
-    (change_id,) = charter(server).layout.pending
+    (change_id,) = domain_config_of(server).layout.pending
     enforce(server, pending_changes=[{"id": change_id, "waiting_for": []}])
     if plans_again:
         plan = operator.plan_slot("r01", "pump", static_watts=200)
@@ -231,7 +236,7 @@ def test_slot_change_that_timed_out_is_committed_once(operator, server, plans_ag
     assert operator.apply(plan, **SHORT).records == ()
 
     assert len(server.orders) == 2
-    assert charter(server).layout.slot("pump").floor_watts == 200
+    assert domain_config_of(server).layout.slot("pump").floor_watts == 200
 
 
 def test_curtail_key_is_not_allowed_to_set_a_budget(machine, server, tmp_path):
@@ -243,7 +248,7 @@ def test_curtail_key_is_not_allowed_to_set_a_budget(machine, server, tmp_path):
         with pytest.raises(NotAllowed):
             operator.apply(operator.plan_budget("r01", 9000))
 
-    assert charter(server).budget_watts == 20_000
+    assert domain_config_of(server).budget_watts == 20_000
 
 
 def test_limit_outside_the_keys_racks_is_not_allowed_at_planning(machine, server, tmp_path):

@@ -40,13 +40,13 @@ async def test_failed_process_scan_delays_jobs_and_kills_nothing(
     monkeypatch.setattr(manager, "READ_AGAIN_SECONDS", 0.01)
     faults = []
     adapter = Crowded(lambda: faults.append(work.error))
-    means: Any = SimpleNamespace(
+    dependencies: Any = SimpleNamespace(
         journal=JobJournal(tmp_path, trio.current_time),
         adapter=adapter,
         meter=None,
         unix_clock=trio.current_time,
     )
-    work = WorkloadManager(means)
+    work = WorkloadManager(dependencies)
 
     with trio.fail_after(20):
         async with trio.open_nursery() as nursery:

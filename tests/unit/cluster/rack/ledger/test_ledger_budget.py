@@ -21,7 +21,7 @@ def test_nonmember_has_zero_allowance() -> None:
     bench = Bench(strangers=1)
     node = bench.strangers[0]
     node.start()
-    node.keep_all()
+    node.persist_all()
 
     node.apply_commands()
 
@@ -35,7 +35,7 @@ def test_compliance_includes_shares_reserved_for_transfer() -> None:
     node, recipient, _ = bench.begin()
     node.give(recipient, 10**8)
     cut(bench)
-    node.keep_all()
+    node.persist_all()
 
     node.bounded(500)
     before = node.written
@@ -59,7 +59,7 @@ def test_older_budget_version_is_ignored() -> None:
     bench = Bench()
     bench.begin()
     node = cut(bench)
-    node.keep_all()
+    node.persist_all()
 
     node.apply_commands(1)
 
@@ -117,25 +117,25 @@ def test_grant_from_unknown_member_is_deferred() -> None:
     newcomer.start()
     for node in (donor, newcomer):
         node.apply_commands()
-        node.keep_all()
+        node.persist_all()
         node.is_low()
-        node.keep_all()
+        node.persist_all()
     donor.give(newcomer, 10**8)
     donor.is_low()
-    donor.keep_all()
+    donor.persist_all()
     bench.deliver(donor)
-    newcomer.keep_all()
+    newcomer.persist_all()
     newcomer.is_low()
-    newcomer.keep_all()
+    newcomer.persist_all()
     newcomer.give(other, 10**7)
     newcomer.is_low()
-    newcomer.keep_all()
+    newcomer.persist_all()
     grant = newcomer.messages(Grant)[0]
 
     other.receive(newcomer, grant)
     early = list(other.waiting)
     other.apply_commands()
-    other.keep_all()
+    other.persist_all()
     other.receive(newcomer, grant)
 
     assert early == []
@@ -146,13 +146,13 @@ def test_quarantine_outlives_a_restart() -> None:
     bench = Bench()
     node = bench.nodes[0]
     node.start(may_found=False)
-    node.keep_all()
+    node.persist_all()
     node.apply_commands()
-    node.keep_all()
+    node.persist_all()
 
     node.start()
     node.apply_commands()
-    node.keep_all()
+    node.persist_all()
 
     assert node.ledger.allowance_watts == 0
     assert node.view.quarantine

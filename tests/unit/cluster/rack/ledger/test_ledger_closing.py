@@ -53,7 +53,7 @@ def test_closing_statement_is_persisted_before_broadcast() -> None:
     first, _ = retire_third(bench)
     before = first.messages(ClosingMessage)
     written = first.written
-    first.keep_all()
+    first.persist_all()
 
     assert written == [Froze]
     assert before == []
@@ -69,7 +69,7 @@ def test_freeze_waits_for_pending_writes() -> None:
 
     first.apply_commands()
     before = [one.__name__ for one in first.written]
-    first.keep_all()
+    first.persist_all()
 
     assert before == ["Debited"]
     assert isinstance(first.log[-1], Froze)
@@ -93,11 +93,11 @@ def test_no_credits_are_accepted_after_a_retirement_arrives() -> None:
     first, second, third = bench.begin()
     first.give(second, TENTH)
     first.is_low()
-    first.keep_all()
+    first.persist_all()
     grant = first.messages(Grant)[0]
     bench.desk.retire(FIRST_EPOCH, third.id, None)
     second.apply_commands()
-    second.keep_all()
+    second.persist_all()
 
     second.receive(first, grant)
 
@@ -109,8 +109,8 @@ def test_in_flight_transfer_is_refunded_to_the_sender() -> None:
     first, second, _ = bench.begin()
     second.give(first, TENTH)
     second.is_low()
-    second.keep_all()
-    second.said.clear()
+    second.persist_all()
+    second.sent.clear()
     owned = second.ledger_state.own_shares
 
     retire_third(bench)
@@ -125,9 +125,9 @@ def test_late_grant_from_old_epoch_is_ignored() -> None:
     first, second, _ = bench.begin()
     second.give(first, TENTH)
     second.is_low()
-    second.keep_all()
+    second.persist_all()
     grant = second.messages(Grant)[0]
-    second.said.clear()
+    second.sent.clear()
     retire_third(bench)
     bench.settle()
     owned = first.ledger_state.own_shares
@@ -142,8 +142,8 @@ def test_closing_statement_is_resent_each_second_until_epoch_ends() -> None:
     bench = Bench()
     bench.begin()
     first, _ = retire_third(bench)
-    first.keep_all()
-    first.said.clear()
+    first.persist_all()
+    first.sent.clear()
 
     first.wait(0.9)
     early = len(first.messages(ClosingMessage))
@@ -158,7 +158,7 @@ def test_absent_signer_blocks_the_epoch_change() -> None:
     bench = Bench()
     bench.begin()
     first, second = retire_third(bench)
-    first.keep_all()
+    first.persist_all()
 
     for _ in range(30):
         first.wait(1.0)
@@ -172,12 +172,12 @@ def test_restarted_signer_helps_lagging_nodes_finish_the_epoch() -> None:
     bench = Bench()
     bench.begin()
     first, second = retire_third(bench)
-    first.keep_all()
-    second.keep_all()
+    first.persist_all()
+    second.persist_all()
     bench.deliver(second)
-    first.keep_all()
+    first.persist_all()
     first.start()
-    first.keep_all()
+    first.persist_all()
     first.apply_commands()
     row = second.ledger.row(second.now)
     assert row is not None
@@ -196,19 +196,19 @@ def test_messages_of_an_epoch_being_persisted_do_not_cause_quarantine() -> None:
     first, second, _ = bench.begin()
     first.give(second, TENTH)
     first.is_low()
-    first.keep_all()
+    first.persist_all()
     bench.deliver(first)
-    second.keep_all()
+    second.persist_all()
     receipt = second.messages(Receipt)[0]
-    second.said.clear()
+    second.sent.clear()
     retire_third(bench)
-    second.keep_all()
-    first.keep_all()
+    second.persist_all()
+    first.persist_all()
     bench.deliver(second)
     assert first.written == [Switched]
 
     first.receive(second, receipt)
-    first.keep_all()
+    first.persist_all()
 
     assert first.alarms == []
     assert first.ledger_state.epoch == Epoch(2, 0)
@@ -221,14 +221,14 @@ def test_a_signer_of_a_lower_rank_makes_all_finish_that_rank() -> None:
     del fourth.ledger
     for node in (first, second, third):
         node.apply_commands()
-        node.keep_all()
+        node.persist_all()
     for node in (second, third):
         bench.deliver(node)
-    first.keep_all()  # finishes rank 0
+    first.persist_all()  # finishes rank 0
     bench.desk.retire(FIRST_EPOCH, third.id, None)
     del third.ledger
     second.apply_commands()
-    second.keep_all()
+    second.persist_all()
     assert first.ledger_state.epoch == Epoch(2, 0)
     assert second.ledger_state.epoch == FIRST_EPOCH
     row = first.ledger.row(first.now)
@@ -248,7 +248,7 @@ def test_second_failure_during_closing_is_resolved_by_higher_rank() -> None:
     del fourth.ledger
     for node in (first, second):
         node.apply_commands()
-        node.keep_all()
+        node.persist_all()
     bench.desk.retire(FIRST_EPOCH, third.id, None)
     del third.ledger
 
@@ -314,7 +314,7 @@ def test_new_member_signs_and_receives_the_remaining_shares() -> None:
     del third.ledger
     newcomer.start()
     newcomer.apply_commands()
-    newcomer.keep_all()
+    newcomer.persist_all()
     for node in (first, second):
         node.apply_commands()
 
@@ -333,8 +333,8 @@ def test_a_statement_that_its_node_did_not_sign_is_ignored(which: str) -> None:
     bench = Bench()
     bench.begin()
     first, second = retire_third(bench)
-    first.keep_all()
-    second.keep_all()
+    first.persist_all()
+    second.persist_all()
     word = second.messages(ClosingMessage)[0].signed
     if which == "signature":
         word = replace(word, signature=bytes(64))
@@ -364,13 +364,13 @@ def test_new_closing_statement_is_relayed_to_the_other_signers() -> None:
     bench.desk.retire(FIRST_EPOCH, fourth.id, None)
     for node in (first, second):
         node.apply_commands()
-        node.keep_all()
-    first.said.clear()
+        node.persist_all()
+    first.sent.clear()
     statement = second.messages(ClosingMessage)[0]
 
     first.receive(second, statement)
 
-    assert {to for to, message in first.said if message == statement} == {second.id, third.id}
+    assert {to for to, message in first.sent if message == statement} == {second.id, third.id}
 
 
 def test_retirement_of_the_next_epoch_begins_as_soon_as_that_epoch_does() -> None:
@@ -394,7 +394,7 @@ def test_node_that_closed_no_epoch_sends_no_switch_to_a_peer_that_is_behind() ->
     first, _ = retire_third(bench)
     bench.settle()
     first.start(state=replace(first.ledger.state, last_statement=None))
-    first.keep_all()
+    first.persist_all()
 
     first.receive(second, AccountUpdate(row=old_row))
 
@@ -405,8 +405,8 @@ def test_statement_that_names_no_member_as_a_recipient_closes_no_epoch() -> None
     bench = Bench()
     bench.begin()
     first, second = retire_third(bench)
-    first.keep_all()
-    second.keep_all()
+    first.persist_all()
+    second.persist_all()
     statement = second.messages(ClosingMessage)[0].signed.statement
     payload = encode_statement(DOMAIN_ID, replace(statement, outbox=((len(bench.nodes), 1, 1),)))
     signed = read_statement(payload, second.signer.sign(Purpose.POWER_STATEMENT.wrap(payload)))
@@ -422,12 +422,12 @@ def test_frozen_account_ignores_a_late_receipt() -> None:
     first, second, _ = bench.begin()
     first.give(second, TENTH)
     first.is_low()
-    first.keep_all()
+    first.persist_all()
     second.receive(first, first.messages(Grant)[0])
-    second.keep_all()
+    second.persist_all()
     receipt = second.messages(Receipt)[0]
     retire_third(bench)
-    first.keep_all()
+    first.persist_all()
 
     first.receive(second, receipt)
 
@@ -440,7 +440,7 @@ def test_retired_node_that_receives_every_statement_does_not_switch() -> None:
     bench.desk.retire(FIRST_EPOCH, third.id, None)
     for node in bench.nodes:
         node.apply_commands()
-        node.keep_all()
+        node.persist_all()
 
     for signer in bench.nodes[:2]:
         third.receive(signer, signer.messages(ClosingMessage)[0])
@@ -457,7 +457,7 @@ def test_statements_are_resent_to_a_late_peer_once_per_interval_and_not_to_a_ret
     first.wait(60.0)
 
     def is_helped(node: BenchNode) -> bool:
-        first.said.clear()
+        first.sent.clear()
         first.receive(node, AccountUpdate(row=old_rows[node]))
         return bool(first.messages(SwitchMessage))
 

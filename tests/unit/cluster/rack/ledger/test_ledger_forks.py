@@ -39,7 +39,7 @@ class Fork:
 
 def receive(node: BenchNode, config: DomainConfig) -> None:
     node.take(node.ledger.apply_config(config, NOW))
-    node.keep_all()
+    node.persist_all()
 
 
 def test_shares_of_two_geneses_are_never_both_in_force() -> None:
@@ -110,8 +110,8 @@ def test_member_without_a_slot_is_limited_to_the_floor() -> None:
     log = founded_log()
     log.sign(JoinCommand(domain_id=DOMAIN_ID, node_id=D, slot="u0", epoch=FIRST_EPOCH))
     node = BenchNode(D)
-    node.obey(log)
-    node.keep_all()
+    node.apply_log(log)
+    node.persist_all()
 
     assert node.ledger.state.is_open
     assert node.ledger.allowance_watts == 0

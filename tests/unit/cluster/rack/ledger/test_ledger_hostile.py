@@ -83,7 +83,7 @@ def test_messages_for_another_power_domain_are_ignored() -> None:
     bench.desk.retire(FIRST_EPOCH, third.id, None)
     for node in (first, second):
         node.apply_commands()
-        node.keep_all()
+        node.persist_all()
     payload = switch_of(bench, second, 0).signed.payload.replace(b"rack:r00", b"rack:r01")
 
     first.receive(second, SwitchMessage(signed=read_switch(payload, bytes(64))))
@@ -122,8 +122,8 @@ def test_conflicting_closing_statements_halt_all_receivers() -> None:
     del fourth.ledger
     for node in (first, second, hostile):
         node.apply_commands()
-        node.keep_all()
-    hostile.said.clear()
+        node.persist_all()
+    hostile.sent.clear()
     quarter = SHARES_TOTAL // 4
 
     for node, stated in ((first, 0), (second, quarter)):
@@ -143,8 +143,8 @@ def test_conflicting_closing_statement_is_relayed() -> None:
     bench.desk.retire(FIRST_EPOCH, fourth.id, None)
     for node in (first, second, hostile):
         node.apply_commands()
-        node.keep_all()
-    first.said.clear()
+        node.persist_all()
+    first.sent.clear()
 
     for shares in (0, 1, 2):
         first.receive(hostile, word_of(bench, hostile, shares))
@@ -160,7 +160,7 @@ def test_unknown_own_closing_statement_proves_a_rollback() -> None:
     first.apply_commands()
     first.receive(second, word_of(bench, first, 7))
 
-    first.keep_all()
+    first.persist_all()
 
     assert "a different closing statement" in first.view.quarantine
     assert {one.signed.statement.own_shares for one in first.messages(ClosingMessage)} == {7}
@@ -172,11 +172,11 @@ def test_next_epoch_row_alone_does_not_finish_a_lower_rank() -> None:
     bench.desk.retire(FIRST_EPOCH, fourth.id, None)
     for node in (first, second, hostile):
         node.apply_commands()
-        node.keep_all()
+        node.persist_all()
     bench.desk.retire(FIRST_EPOCH, fourth.id, None)
     for one in (second, hostile):
         bench.deliver(one)
-        one.said.clear()
+        one.sent.clear()
     first.apply_commands()
 
     first.ledger.handle_report(replace(row_of(hostile), epoch=Epoch(2, 0)), first.now)
@@ -192,7 +192,7 @@ def test_peer_claiming_two_epoch_outcomes_is_not_followed() -> None:
     for _ in range(3):
         bench.desk.retire(FIRST_EPOCH, fourth.id, None)
     first.apply_commands()
-    first.keep_all()
+    first.persist_all()
 
     for rank in (0, 1):
         first.receive(hostile, switch_of(bench, hostile, rank))
@@ -206,7 +206,7 @@ def test_statements_for_unknown_records_use_bounded_memory() -> None:
     node, hostile, third = bench.begin()
     bench.desk.retire(FIRST_EPOCH, third.id, None)
     node.apply_commands()
-    node.keep_all()
+    node.persist_all()
     chance = random.Random(1)
     known = word_of(bench, hostile, 5)
     for _ in range(200):
@@ -227,13 +227,13 @@ def test_closing_statements_from_nonsigners_are_ignored() -> None:
     stranger = bench.strangers[0]
     bench.desk.retire(FIRST_EPOCH, third.id, None)
     node.apply_commands()
-    node.keep_all()
-    node.said.clear()
+    node.persist_all()
+    node.sent.clear()
 
     for one in (stranger, third):
         node.receive(one, word_of(bench, one, 0))
 
-    assert node.said == []
+    assert node.sent == []
 
 
 def test_full_rack_closing_statement_fits_one_datagram() -> None:

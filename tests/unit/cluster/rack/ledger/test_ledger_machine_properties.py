@@ -79,7 +79,7 @@ class LedgerMachine(RuleBasedStateMachine):
     @rule(one=_NODES)
     def keep(self, one: NodeId) -> None:
         if self._is_running(one) and self.nodes[one].waiting:
-            self.nodes[one].keep_one()
+            self.nodes[one].persist_one()
             self._note()
 
     @rule(donor=_NODES, recipient=_NODES, watts=st.integers(50, 200))
@@ -115,7 +115,7 @@ class LedgerMachine(RuleBasedStateMachine):
         node.disk += [keep.entry for keep in node.waiting[:made_it]]
         self._note()
         again = node.restart()
-        again.obey(self.log, count=self.records_kept[one])
+        again.apply_log(self.log, count=self.records_kept[one])
         self.nodes[one] = again
         self._note()
 
@@ -145,7 +145,7 @@ class LedgerMachine(RuleBasedStateMachine):
         if self._is_running(one):
             if is_kept:
                 self.records_kept[one] = len(self.log.records)
-            self.nodes[one].obey(self.log, is_kept=is_kept)
+            self.nodes[one].apply_log(self.log, is_kept=is_kept)
             self._note()
             if is_kept:
                 self.get_on(one)

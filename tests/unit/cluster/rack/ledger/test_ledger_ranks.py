@@ -15,7 +15,7 @@ from tests.support.harness.ledger_benches import Bench, BenchNode
 
 def hand_over(sender: BenchNode, to: BenchNode) -> None:
     """All that was said to one node reaches it; the sender may say it to others as well."""
-    for node_id, message in list(sender.said):
+    for node_id, message in list(sender.sent):
         if node_id == to.id:
             to.receive(sender, message)
 
@@ -32,37 +32,37 @@ def test_a_node_that_lost_the_record_of_a_higher_rank_finishes_no_lower_one() ->
     bench.desk.retire(FIRST_EPOCH, fourth.id, None)
     for node in (first, third, dying):
         node.apply_commands(2)
-        node.keep_all()
+        node.persist_all()
     hand_over(dying, first)
     for node in (dying, third, first):
-        node.said.clear()
+        node.sent.clear()
     bench.desk.retire(FIRST_EPOCH, dying.id, (newcomer.id, "spare0"))
     for _ in range(2):
         for node in (first, third, newcomer):
             node.apply_commands(3)
-            node.keep_all()
+            node.persist_all()
     hand_over(third, first)
     hand_over(newcomer, first)
-    first.keep_all()
+    first.persist_all()
     hand_over(third, newcomer)
     hand_over(first, newcomer)
-    newcomer.keep_all()
+    newcomer.persist_all()
 
     third.start()  # its own log is on disk; the operators' log has the second record not yet
     third.apply_commands(2)
-    third.keep_all()
+    third.persist_all()
     received = first.ledger.row(first.now)
     assert received is not None
     third.ledger.handle_report(received, third.now)
     for seconds in (0.5, 4.5):
         third.wait(seconds)
-        third.keep_all()
-    first.said.clear()
+        third.persist_all()
+    first.sent.clear()
     row = third.ledger.row(third.now)
     assert row is not None
     first.receive(third, AccountUpdate(row=row))
     hand_over(first, third)
-    third.keep_all()
+    third.persist_all()
 
     assert third.ledger_state.frozen == Frozen(
         rank=1, digest=bench.desk.rack_config.closings_of(FIRST_EPOCH)[1].digest
@@ -74,7 +74,7 @@ def test_a_node_that_lost_the_record_of_a_higher_rank_finishes_no_lower_one() ->
     first.wait(2.0)
     first.receive(third, AccountUpdate(row=row))
     hand_over(first, third)
-    third.keep_all()
+    third.persist_all()
 
     assert (
         third.ledger_state.epoch
@@ -119,7 +119,7 @@ def test_conflicting_record_of_an_already_signed_rank_is_not_signed() -> None:
     first, _, third = bench.begin()
     record = bench.desk.retire(FIRST_EPOCH, third.id, None)
     first.apply_commands()
-    first.keep_all()
+    first.persist_all()
     bench.desk.records.pop()
     bench.desk._domain_configs.clear()
     bench.desk._sign(replace(record, evidence="seen to be off"))
@@ -138,15 +138,15 @@ def test_node_follows_peer_that_finished_one_of_two_same_rank_records() -> None:
     del fourth.ledger
     for node in (first, second, third):
         node.apply_commands()
-        node.keep_all()
+        node.persist_all()
     for node in (second, third):
         hand_over(node, first)
-        node.said.clear()
-    first.keep_all()  # finishes by the first record
+        node.sent.clear()
+    first.persist_all()  # finishes by the first record
     bench.desk._sign(replace(record, evidence="another word"))
     for node in (second, third):
         node.apply_commands()
-        node.keep_all()
+        node.persist_all()
 
     for node in (second, third):
         row = node.ledger.row(node.now)
@@ -166,7 +166,7 @@ def test_retirement_of_rank_twenty_still_closes_the_epoch() -> None:
         bench.desk.retire(FIRST_EPOCH, fourth.id, None)
         for node in (first, second):
             node.apply_commands()
-            node.keep_all()
+            node.persist_all()
         hand_over(second, first)
         hand_over(first, second)
 
@@ -182,7 +182,7 @@ def test_record_omitting_a_creditor_raises_alarm_and_is_not_signed() -> None:
     first, second, third, fourth = bench.begin()
     first.give(second, 10**8)
     first.is_low()
-    first.keep_all()
+    first.persist_all()
     assert first.ledger_state.outbox == {second.id: OutboxTransfer(sequence=1, shares=10**8)}
     wrong = RetireCommand(
         domain_id=DOMAIN_ID,

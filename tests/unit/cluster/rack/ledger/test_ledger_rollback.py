@@ -28,26 +28,26 @@ def row_of(node: BenchNode) -> AccountReport:
     return row
 
 
-def begin_again(bench: Bench, node: BenchNode) -> None:
+def restart_agent(bench: Bench, node: BenchNode) -> None:
     """The node's agent starts once more, with what its log says; nobody has answered yet."""
     node.start()
-    node.keep_all()
+    node.persist_all()
     node.apply_commands()
-    node.keep_all()
+    node.persist_all()
     node.is_low()
-    node.keep_all()
+    node.persist_all()
 
 
-def set_back(bench: Bench, donor: BenchNode, recipient: BenchNode) -> None:
+def restore_old_disk(bench: Bench, donor: BenchNode, recipient: BenchNode) -> None:
     """The donor has given, and begins again with the log from before that."""
     old = list(donor.log)
     assert donor.give(recipient, 2 * TENTH)
     bench.settle()
     for node in bench.nodes:
         node.wait(60.0)
-        node.said.clear()
+        node.sent.clear()
     donor.log = old
-    begin_again(bench, donor)
+    restart_agent(bench, donor)
 
 
 def allowed_watts(bench: Bench) -> int:
@@ -57,7 +57,7 @@ def allowed_watts(bench: Bench) -> int:
 def test_disk_rollback_is_detected_by_a_grant_recipient() -> None:
     bench = Bench()
     donor, recipient, _ = bench.begin()
-    set_back(bench, donor, recipient)
+    restore_old_disk(bench, donor, recipient)
 
     bench.settle()
 
@@ -70,7 +70,7 @@ def test_disk_rollback_is_detected_by_a_grant_recipient() -> None:
 def test_transfers_wait_for_rollback_replies_from_all_live_peers() -> None:
     bench = Bench()
     node, other, _ = bench.begin()
-    begin_again(bench, node)
+    restart_agent(bench, node)
 
     early = node.give(other, TENTH)
     bench.settle()
@@ -81,7 +81,7 @@ def test_transfers_wait_for_rollback_replies_from_all_live_peers() -> None:
 
 def test_rollback_check_times_out_without_replies() -> None:
     node, other, third = Bench().begin()
-    begin_again(node.bench, node)
+    restart_agent(node.bench, node)
     node.receive(other, AccountUpdate(row=row_of(other)))
 
     asked = []
@@ -97,7 +97,7 @@ def test_rollback_check_times_out_without_replies() -> None:
 
 def test_rollback_check_waits_at_most_a_second_for_silent_peers() -> None:
     node, other, third = Bench().begin()
-    begin_again(node.bench, node)
+    restart_agent(node.bench, node)
     ask = node.messages(RollbackQuery)[0]
     other.receive(node, ask)
     node.receive(other, other.messages(RollbackResponse)[0])
@@ -119,7 +119,7 @@ def test_new_ledger_skips_the_rollback_query() -> None:
 
 def test_rollback_claim_is_cleared_when_the_witness_retracts() -> None:
     node, other, _ = Bench().begin()
-    begin_again(node.bench, node)
+    restart_agent(node.bench, node)
     node.receive(
         other,
         AccountUpdate(row=replace(row_of(other), credits=(Credit(donor=node.id, sequence=9),))),
@@ -136,15 +136,15 @@ def test_rollback_claim_is_cleared_when_the_witness_retracts() -> None:
 
 def test_two_rollback_witnesses_cause_permanent_quarantine() -> None:
     node, other, third = Bench().begin()
-    begin_again(node.bench, node)
+    restart_agent(node.bench, node)
 
     for one in (other, third):
         node.receive(
             one,
             AccountUpdate(row=replace(row_of(one), credits=(Credit(donor=node.id, sequence=9),))),
         )
-    node.keep_all()
-    node.said.clear()
+    node.persist_all()
+    node.sent.clear()
     node.start()
     node.apply_commands()
 
@@ -155,7 +155,7 @@ def test_two_rollback_witnesses_cause_permanent_quarantine() -> None:
 def test_single_peer_row_cannot_quarantine_a_confirmed_node() -> None:
     bench = Bench()
     node, liar, third = bench.begin()
-    begin_again(bench, node)
+    restart_agent(bench, node)
     bench.settle()
 
     for sequence in (10**9, 7, 8):
@@ -181,7 +181,7 @@ def test_false_grant_sequence_gap_does_not_quarantine_the_receiver() -> None:
 def test_snapshot_rollback_is_detected_after_gossip_suspicion() -> None:
     bench = Bench()
     donor, recipient, _ = bench.begin()
-    set_back(bench, donor, recipient)
+    restore_old_disk(bench, donor, recipient)
     donor.ledger._rollback_detector._check_started_seconds = (
         None  # as if all had confirmed it long ago
     )
@@ -201,10 +201,10 @@ def test_higher_incarnation_seen_by_peers_counts_as_rollback_claim() -> None:
     node, other, _ = bench.begin()
     old = list(node.log)
     for _ in range(3):
-        begin_again(bench, node)
+        restart_agent(bench, node)
         other.receive(node, AccountUpdate(row=row_of(node)))
     node.log = old
-    begin_again(bench, node)
+    restart_agent(bench, node)
 
     bench.settle()
 
@@ -219,7 +219,7 @@ def test_receipt_for_duplicate_grant_names_the_latest_transfer() -> None:
     for _ in range(2):
         assert donor.give(recipient, TENTH)
         donor.is_low()
-        donor.keep_all()
+        donor.persist_all()
         first = first or donor.messages(Grant)[0]
         bench.settle()
 
@@ -233,13 +233,13 @@ def test_quarantined_ledger_sends_no_grants() -> None:
     donor, recipient, third = bench.begin()
     donor.give(recipient, TENTH)
     donor.is_low()
-    donor.keep_all()
-    begin_again(bench, donor)
+    donor.persist_all()
+    restart_agent(bench, donor)
     donor.receive(
         third,
         AccountUpdate(row=replace(row_of(third), credits=(Credit(donor=donor.id, sequence=9),))),
     )
-    donor.said.clear()
+    donor.sent.clear()
 
     for _ in range(20):
         donor.wait(0.5)
@@ -250,7 +250,7 @@ def test_quarantined_ledger_sends_no_grants() -> None:
 def test_retired_rollback_witness_is_ignored() -> None:
     bench = Bench(4)
     node, liar, *others = bench.begin()
-    begin_again(bench, node)
+    restart_agent(bench, node)
     node.receive(
         liar, AccountUpdate(row=replace(row_of(liar), credits=(Credit(donor=node.id, sequence=9),)))
     )
@@ -273,7 +273,7 @@ def test_joined_node_with_lost_ledger_does_not_reopen_its_account() -> None:
     bench.desk.join(newcomer.id, "spare0", FIRST_EPOCH)
     newcomer.start(may_found=False)
     newcomer.apply_commands()
-    newcomer.keep_all()
+    newcomer.persist_all()
 
     assert not any(isinstance(one, Opened) for one in newcomer.log)
     assert newcomer.view.quarantine
@@ -303,7 +303,7 @@ def test_peer_in_the_next_epoch_is_no_evidence_while_the_switch_is_being_written
 def test_response_is_evidence_of_a_rollback_even_without_a_credit_in_its_row() -> None:
     bench = Bench()
     node, other, _ = bench.begin()
-    begin_again(bench, node)
+    restart_agent(bench, node)
     other.receive(node, node.messages(RollbackQuery)[0])
     response = other.messages(RollbackResponse)[0]
 
@@ -315,16 +315,16 @@ def test_response_is_evidence_of_a_rollback_even_without_a_credit_in_its_row() -
 def test_peer_that_appears_after_the_rollback_check_is_still_queried() -> None:
     bench = Bench()
     node, other, third = bench.begin()
-    begin_again(bench, node)
+    restart_agent(bench, node)
     other.receive(node, node.messages(RollbackQuery)[0])
     node.receive(other, other.messages(RollbackResponse)[0])
     node.wait(1.1)
     assert not node.ledger.is_checking_rollback
 
     def queried_within(seconds: float) -> set[NodeId]:
-        node.said.clear()
+        node.sent.clear()
         node.wait(seconds)
-        return {to for to, message in node.said if isinstance(message, RollbackQuery)}
+        return {to for to, message in node.sent if isinstance(message, RollbackQuery)}
 
     assert queried_within(2.0) == set()
     node.receive(third, AccountUpdate(row=row_of(third)))
@@ -351,7 +351,7 @@ def test_claim_about_an_epoch_that_this_incarnation_began_lowers_no_cap() -> Non
 def test_no_closing_statement_is_signed_before_the_rollback_check_ends() -> None:
     bench = Bench()
     node, other, third = bench.begin()
-    begin_again(bench, node)
+    restart_agent(bench, node)
     bench.desk.retire(FIRST_EPOCH, third.id, None)
 
     node.apply_commands()
@@ -366,7 +366,7 @@ def test_rollback_query_of_a_non_member_is_not_answered() -> None:
     bench = Bench(strangers=1)
     node, other, _ = bench.begin()
     stranger = bench.strangers[0]
-    begin_again(bench, node)
+    restart_agent(bench, node)
     query = node.messages(RollbackQuery)[0]
 
     other.receive(stranger, replace(query, row=replace(query.row, node_id=stranger.id)))

@@ -52,7 +52,7 @@ def test_incarnation_is_persisted_before_any_message_is_sent() -> None:
     node = BenchNode(A)
 
     assert [keep.entry for keep in node.waiting] == [Started(incarnation=1)]
-    assert node.said == []
+    assert node.sent == []
 
 
 def test_genesis_opens_accounts_only_for_listed_nodes() -> None:
@@ -70,7 +70,7 @@ def test_allowance_drops_before_a_transfer_is_persisted_or_sent() -> None:
     assert donor.give(B, 200)
 
     assert donor.ledger.allowance_watts == 300
-    assert (donor.waiting, donor.said) == ([], [])
+    assert (donor.waiting, donor.sent) == ([], [])
 
 
 def test_debit_waits_until_the_higher_cap_has_settled() -> None:
@@ -97,11 +97,11 @@ def test_grant_is_sent_only_after_the_debit_is_persisted() -> None:
     donor = opened(A, founded_log())
     donor.give(B, 200)
     donor.bound(300)
-    assert donor.said == []
+    assert donor.sent == []
 
-    donor.keep_one()
+    donor.persist_one()
 
-    assert [(to, type(message)) for to, message in donor.said] == [(B, Grant)]
+    assert [(to, type(message)) for to, message in donor.sent] == [(B, Grant)]
 
 
 def test_shares_pending_debit_cannot_be_spent_again() -> None:
@@ -130,12 +130,12 @@ def test_only_one_transfer_per_peer_is_open_at_a_time() -> None:
     donor.give(B, 60)
     assert donor.give(B, 40)  # nothing is written yet: it goes in the same one
     donor.bound(400)
-    donor.keep_all()
+    donor.persist_all()
     assert [debt.shares for debt in donor.ledger.state.outbox.values()] == [100_000_000]
     assert not donor.give(B, 100)
 
     donor.receive(B, _receipt(opened(B, founded_log()), 1))
-    donor.keep_all()
+    donor.persist_all()
 
     assert donor.give(B, 100)
 
@@ -160,11 +160,11 @@ def test_credit_counts_and_is_acknowledged_only_once_persisted() -> None:
     donor, recipient = opened(A, log), opened(B, log)
 
     recipient.receive(A, _grant(donor, 1, 200))
-    assert (recipient.ledger.allowance_watts, recipient.said) == (300, [])
+    assert (recipient.ledger.allowance_watts, recipient.sent) == (300, [])
 
-    recipient.keep_one()
+    recipient.persist_one()
     assert recipient.ledger.allowance_watts == 500
-    assert [(to, type(message)) for to, message in recipient.said] == [(A, Receipt)]
+    assert [(to, type(message)) for to, message in recipient.sent] == [(A, Receipt)]
 
 
 def test_a_grant_that_comes_twice_is_acknowledged_twice_and_credited_once() -> None:
@@ -174,14 +174,14 @@ def test_a_grant_that_comes_twice_is_acknowledged_twice_and_credited_once() -> N
 
     recipient.receive(A, grant)
     recipient.receive(A, grant)  # before the disk has it
-    recipient.keep_all()
+    recipient.persist_all()
     recipient.receive(A, grant)
 
     assert recipient.own_watts == 500
     assert [entry for entry in recipient.disk if isinstance(entry, Credited)] == [
         Credited(donor=A, sequence=1, shares=200 * WATT)
     ]
-    assert sum(isinstance(message, Receipt) for _, message in recipient.said) == 2
+    assert sum(isinstance(message, Receipt) for _, message in recipient.sent) == 2
 
 
 def test_a_restart_between_credit_and_receipt_credits_nothing_twice() -> None:
@@ -189,12 +189,12 @@ def test_a_restart_between_credit_and_receipt_credits_nothing_twice() -> None:
     donor, recipient = opened(A, log), opened(B, log)
     grant = _grant(donor, 1, 200)
     recipient.receive(A, grant)
-    recipient.keep_all()
+    recipient.persist_all()
 
     again = recipient.restart()
-    again.keep_all()
+    again.persist_all()
     again.receive(A, grant)
-    again.keep_all()
+    again.persist_all()
 
     assert again.own_watts == 500
 
@@ -203,10 +203,10 @@ def test_restarted_sender_resends_grant_once_its_cap_is_confirmed() -> None:
     donor = opened(A, founded_log())
     donor.give(B, 200)
     donor.bound(300)
-    donor.keep_all()
+    donor.persist_all()
 
     again = donor.restart()
-    again.keep_all()
+    again.persist_all()
     recipient = opened(B, founded_log()).ledger.row(NOW)
     assert recipient is not None
     again.take(again.ledger.advance(NOW + 10.0))
@@ -224,12 +224,12 @@ def test_only_a_receipt_clears_the_outbox() -> None:
     donor, recipient = opened(A, log), opened(B, log)
     donor.give(B, 200)
     donor.bound(300)
-    donor.keep_all()
+    donor.persist_all()
 
     donor.receive(C, _receipt(opened(C, log), 1))
     assert B in donor.ledger.state.outbox
     donor.receive(B, _receipt(recipient, 1))
-    donor.keep_all()
+    donor.persist_all()
 
     assert donor.ledger.state.outbox == {}
     assert donor.disk[-1] == Settled(to=B, sequence=1)
@@ -241,7 +241,7 @@ def test_completed_transfer_conserves_watts() -> None:
     donor, recipient = opened(A, log), opened(B, log)
     donor.give(B, 200)
     donor.bound(300)
-    donor.keep_all()
+    donor.persist_all()
 
     deliver([donor, recipient])
 
@@ -295,7 +295,7 @@ def test_grant_of_another_epoch_is_ignored() -> None:
 def test_rollback_reported_by_a_peer_holds_the_node_at_its_floor(way: str) -> None:
     log = founded_log()
     node, peer = opened(B, log).restart(), opened(A, log)
-    node.obey(log)
+    node.apply_log(log)
     row = peer.ledger.row(NOW)
     assert row is not None
     match way:
@@ -305,7 +305,7 @@ def test_rollback_reported_by_a_peer_holds_the_node_at_its_floor(way: str) -> No
             node.receive(A, _receipt(peer, 4))
         case _:
             node.receive(A, _grant(peer, 3, 200))
-    node.keep_all()
+    node.persist_all()
 
     assert node.ledger.allowance_watts == 0
     assert "either this ledger is an old copy" in node.alarms[0]
@@ -316,8 +316,8 @@ def test_rollback_reported_by_a_peer_holds_the_node_at_its_floor(way: str) -> No
 def test_lost_ledger_of_a_share_owner_is_not_reopened() -> None:
     node = BenchNode(A, may_found=False)
 
-    node.obey(founded_log())
-    node.keep_all()
+    node.apply_log(founded_log())
+    node.persist_all()
 
     assert node.ledger.state.quarantine
     assert node.ledger.allowance_watts == 0
@@ -328,7 +328,7 @@ def test_a_lower_budget_is_obeyed_before_it_is_on_disk() -> None:
     node = opened(A, log)
     log.sign(budget(600))
 
-    node.obey(log)
+    node.apply_log(log)
 
     assert node.ledger.allowance_watts == 300
     assert isinstance(node.waiting[0].entry, BudgetTaken)
@@ -339,10 +339,10 @@ def test_a_higher_budget_raises_nothing_before_it_is_on_disk() -> None:
     node = opened(A, log)
     log.sign(budget(2000))
 
-    node.obey(log)
+    node.apply_log(log)
     assert node.ledger.allowance_watts == 500
 
-    node.keep_one()
+    node.persist_one()
     assert node.ledger.allowance_watts == 1000
 
 
@@ -351,15 +351,15 @@ def test_compliance_is_reported_only_after_the_cap_is_lowered() -> None:
     node = opened(A, log)
     before = node.ledger.state.complied
     log.sign(budget(600))
-    node.obey(log)
-    node.keep_all()
+    node.apply_log(log)
+    node.persist_all()
     row = node.ledger.row(NOW)
     assert row is not None
     assert row.version == before
 
     node.bound(300)
     assert isinstance(node.waiting[0].entry, Complied)
-    node.keep_all()
+    node.persist_all()
 
     assert node.ledger.state.complied.watts == 600
 
@@ -370,12 +370,12 @@ def test_stalled_disk_only_delays_transfers() -> None:
     donor.give(B, 200)
     donor.bound(300)
     log.sign(budget(2000))
-    donor.obey(log)
+    donor.apply_log(log)
 
     for _ in range(5):
         donor.take(donor.ledger.advance(NOW + 60.0))
 
-    assert donor.said == []
+    assert donor.sent == []
     assert donor.ledger.allowance_watts == 300
 
 
@@ -414,10 +414,10 @@ def test_stuck_node_acknowledges_only_a_floor_that_covers_its_cap(raises, is_ack
             raised = Slot(name=slot.name, floor_watts=slot.floor_watts + raises[slot.node_id])
             log.sign(ChangePrepared(domain_id=log.domain_config.domain_id, slots=(raised,)))
 
-    node.obey(log)
+    node.apply_log(log)
     assert len(log.domain_config.layout.pending) == len(raises)
     assert not node.ledger.acknowledged
-    node.keep_all()
+    node.persist_all()
 
     assert bool(node.ledger.acknowledged) == is_acknowledged
     assert node.ledger.reported_version == complied

@@ -18,9 +18,9 @@ def given(bench: Bench) -> tuple[BenchNode, BenchNode, Grant]:
     donor, recipient, *_ = bench.nodes
     assert donor.give(recipient, TENTH)
     donor.is_low()
-    donor.keep_all()
+    donor.persist_all()
     grant = donor.messages(Grant)[0]
-    donor.said.clear()
+    donor.sent.clear()
     return donor, recipient, grant
 
 
@@ -49,9 +49,9 @@ def test_a_grant_is_sent_again_until_it_is_acknowledged() -> None:
         donor.wait(due - donor.now)
     again = donor.messages(Grant)
     recipient.receive(donor, grant)
-    recipient.keep_all()
+    recipient.persist_all()
     donor.receive(recipient, recipient.messages(Receipt)[0])
-    donor.keep_all()
+    donor.persist_all()
 
     assert len(again) == 8
     assert waits == [0.15, 0.24, 0.38, 0.61, 0.98, 1.57, 2.0, 2.0]
@@ -63,14 +63,14 @@ def test_receipt_clears_the_senders_outbox() -> None:
     bench.begin()
     donor, recipient, grant = given(bench)
     recipient.receive(donor, grant)
-    recipient.keep_all()
+    recipient.persist_all()
     receipt = recipient.messages(Receipt)[0]
 
     donor.receive(recipient, receipt)
     donor.receive(recipient, receipt)
 
     assert donor.written == [Settled]
-    donor.keep_all()
+    donor.persist_all()
     assert dict(donor.ledger_state.outbox) == {}
     assert donor.ledger_state.out_sequences == {recipient.id: 1}
 
@@ -97,11 +97,11 @@ def test_quarantined_node_rejects_new_grants_but_acknowledges_old_ones() -> None
     bench.begin()
     donor, recipient, grant = given(bench)
     recipient.receive(donor, grant)
-    recipient.keep_all()
+    recipient.persist_all()
     recipient.ledger._account.quarantine("a test says so")
     recipient.wait(0.0)
-    recipient.keep_all()
-    recipient.said.clear()
+    recipient.persist_all()
+    recipient.sent.clear()
 
     recipient.receive(donor, grant)
     recipient.receive(donor, replace(grant, sequence=2))
@@ -123,7 +123,7 @@ def test_invalid_grant_is_ignored(change: dict[str, object]) -> None:
 
     recipient.receive(donor, replace(grant, **change))  # type: ignore[arg-type]  # by the table
 
-    assert (recipient.waiting, recipient.said, recipient.alarms) == ([], [], [])
+    assert (recipient.waiting, recipient.sent, recipient.alarms) == ([], [], [])
 
 
 def test_grants_from_nonmembers_or_impersonators_are_ignored() -> None:
@@ -134,7 +134,7 @@ def test_grants_from_nonmembers_or_impersonators_are_ignored() -> None:
     recipient.receive(bench.strangers[0], grant)
     recipient.receive(other, grant)
 
-    assert (recipient.waiting, recipient.said) == ([], [])
+    assert (recipient.waiting, recipient.sent) == ([], [])
 
 
 def test_sender_crash_before_persisted_debit_transfers_nothing() -> None:
@@ -144,7 +144,7 @@ def test_sender_crash_before_persisted_debit_transfers_nothing() -> None:
 
     donor.start()
     donor.apply_commands()
-    donor.keep_all()
+    donor.persist_all()
     donor.is_low()
 
     assert donor.ledger.allowance_watts == 1000
@@ -157,7 +157,7 @@ def test_incarnation_and_row_stamp_increase_across_restarts() -> None:
 
     node.start()
     written = node.written
-    node.keep_all()
+    node.persist_all()
     after = node.ledger.row(node.now)
 
     assert before is not None
@@ -171,10 +171,10 @@ def test_row_lists_promises_until_acknowledged_and_credits_briefly() -> None:
     bench.begin()
     donor, recipient, grant = given(bench)
     recipient.receive(donor, grant)
-    recipient.keep_all()
+    recipient.persist_all()
     promising, reported = donor.ledger.row(donor.now), recipient.ledger.row(recipient.now)
     donor.receive(recipient, recipient.messages(Receipt)[0])
-    donor.keep_all()
+    donor.persist_all()
     done, later = donor.ledger.row(donor.now), recipient.ledger.row(recipient.now + 5.0)
 
     assert promising is not None

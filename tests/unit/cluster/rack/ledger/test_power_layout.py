@@ -8,7 +8,12 @@ import pytest
 from cluster.rack.ledger.commands import ChangeFinished, ChangePrepared, JoinCommand, Slot
 from cluster.rack.units import FIRST_EPOCH
 from tests.support.builders.power_documents import RACK, Log, founded, node_id
-from tests.support.harness.power_machines import charter, found, operators_machine, rack_agent
+from tests.support.harness.power_machines import (
+    domain_config_of,
+    found,
+    operators_machine,
+    rack_agent,
+)
 
 
 def prepare(log, after=None, **change):
@@ -62,13 +67,13 @@ def rack(tmp_path, monkeypatch):
     machine = operators_machine(tmp_path, monkeypatch)
     with rack_agent(machine) as agent:
         found(machine, agent)
-        domain_id = agent.answers["/v1/power"][1]["currencies"][0]
-        domain_id["layout_support"] = {node_id(number).hex(): True for number in range(1, 5)}
-        yield (lambda line: machine.power(*line.split(), "--yes")), agent, domain_id
+        domain = agent.answers["/v1/power"][1]["currencies"][0]
+        domain["layout_support"] = {node_id(number).hex(): True for number in range(1, 5)}
+        yield (lambda line: machine.power(*line.split(), "--yes")), agent, domain
 
 
 def test_invalid_changes_sign_nothing(rack):
-    run, agent, domain_id = rack
+    run, agent, domain = rack
     for line, code, message in (
         ("slot add r01 pump --static 16kW", 1, "500 W missing"),
         ("slot add r01 U01 --floor 1kW", 1, "slot u01 exists"),
@@ -85,20 +90,23 @@ def test_invalid_changes_sign_nothing(rack):
     ):
         result = run(line)
         assert (result.exit_code, message in result.output) == (code, True), result.output
-    del domain_id["layout_support"][node_id(3).hex()]
+    del domain["layout_support"][node_id(3).hex()]
     assert "gpu-03 is alive, but is not reporting" in run("margin set r01 5%").output
-    assert charter(agent).changed_layout is None
+    assert domain_config_of(agent).changed_layout is None
 
 
 @pytest.mark.parametrize(("line", "margin_ppm"), [("margin set r01 5%", 50_000), ("cancel r01", 0)])
 def test_a_timed_out_change_can_be_resumed_or_cancelled(rack, line, margin_ppm):
-    run, agent, domain_id = rack
+    run, agent, domain = rack
     assert run("margin set r01 5% --timeout 0s").exit_code == 1
-    (change_id,) = charter(agent).layout.pending
+    (change_id,) = domain_config_of(agent).layout.pending
     assert "another change is pending" in run("slot remove r01 u41").output
-    domain_id["pending_changes"] = [{"id": change_id, "waiting_for": ["gpu-02"]}]
+    domain["pending_changes"] = [{"id": change_id, "waiting_for": ["gpu-02"]}]
     assert "waiting for gpu-02" in run("margin set r01 5% --timeout 0s").output
-    domain_id["pending_changes"][0]["waiting_for"] = []
+    domain["pending_changes"][0]["waiting_for"] = []
 
     assert run(line).exit_code == 0
-    assert (charter(agent).layout.margin_ppm, charter(agent).layout.pending) == (margin_ppm, {})
+    assert (domain_config_of(agent).layout.margin_ppm, domain_config_of(agent).layout.pending) == (
+        margin_ppm,
+        {},
+    )

@@ -14,7 +14,7 @@ from tests.support.harness.cluster_machines import Machine
 from tests.support.harness.power_machines import (
     FILE,
     UNDER_BUDGET,
-    charter,
+    domain_config_of,
     found,
     last_command,
     operators_machine,
@@ -50,7 +50,7 @@ def test_genesis_is_previewed_then_appended_to_the_log(
     assert "gpu-04: in this rack but assigned no slot" in result.stderr
     records = [type(one.record.statement) for one in agent.log().records]
     assert records == [OperatorAdded, OpaqueCommand]
-    assert charter(agent).genesis == founded()
+    assert domain_config_of(agent).genesis == founded()
 
 
 def test_a_dry_run_signs_nothing(machine: Machine, agent: PretendedAgent) -> None:
@@ -166,7 +166,7 @@ def test_proposed_file_is_accepted_unchanged(machine: Machine, agent: PretendedA
     assert proposal.exit_code == 0, proposal.output
     assert "floor = 2400  # reported by the node" in proposal.stdout
     assert result.exit_code == 0, result.output
-    assert charter(agent).budget_watts == 25_000
+    assert domain_config_of(agent).budget_watts == 25_000
 
 
 @pytest.mark.parametrize(
@@ -198,7 +198,7 @@ def test_a_budget_is_shown_and_set(machine: Machine, agent: PretendedAgent) -> N
     assert "u01   gpu-01  1,000    6,166    3,666  -2,500    2,000" in result.stderr
     assert "budget  12,500 W  was 20,000 W (-7,500 W)" in result.stderr
     assert last_command(agent) == BudgetSet(domain_id=RACK, budget_watts=12_500)
-    assert charter(agent).budget_watts == 12_500
+    assert domain_config_of(agent).budget_watts == 12_500
 
 
 @pytest.mark.parametrize(
@@ -254,12 +254,18 @@ def test_a_fork_is_settled_by_the_next_budget_and_stays_settled(
     machine.power("budget", "set", "r01", "11kW", *UNDER_BUDGET)
     agent.records += one_branch[len(before) :]
 
-    assert (charter(agent).budget_watts, charter(agent).version.is_unanimous) == (11_000, False)
+    assert (domain_config_of(agent).budget_watts, domain_config_of(agent).version.is_unanimous) == (
+        11_000,
+        False,
+    )
     result = machine.power("budget", "set", "r01", "14kW", *UNDER_BUDGET)
     machine.run("revoke", "gpu-04", "--yes")  # whatever is said next does not undo it
 
     assert "conflicting budgets; the lowest" in result.stderr
-    assert (charter(agent).budget_watts, charter(agent).version.is_unanimous) == (14_000, True)
+    assert (domain_config_of(agent).budget_watts, domain_config_of(agent).version.is_unanimous) == (
+        14_000,
+        True,
+    )
 
 
 def test_budget_set_previews_and_creates_the_first_budget(machine, agent):
@@ -276,8 +282,8 @@ def test_budget_set_previews_and_creates_the_first_budget(machine, agent):
 
     assert result.exit_code == 0, result.output
     assert "maximum draw" not in result.output
-    assert charter(agent).budget_watts == 20_000
-    assert [slot.floor_watts for slot in charter(agent).slots] == [2400] * 4
+    assert domain_config_of(agent).budget_watts == 20_000
+    assert [slot.floor_watts for slot in domain_config_of(agent).slots] == [2400] * 4
     assert "! 200,000 W is" in machine.power("budget", "set", "r01", "200kW", "--dry-run").stdout
 
 

@@ -5,7 +5,12 @@ import re
 import pytest
 
 from tests.support.builders.power_documents import node_id
-from tests.support.harness.power_machines import charter, found, operators_machine, rack_agent
+from tests.support.harness.power_machines import (
+    domain_config_of,
+    found,
+    operators_machine,
+    rack_agent,
+)
 
 BREAKER = "--breaker 60A --volts 208 --phases 3"
 
@@ -28,7 +33,10 @@ def test_breaker_sets_the_continuous_budget_and_a_peak_only_on_request(rack, opt
 
     result = run(f"{BREAKER} {option}")
 
-    assert (charter(agent).budget_watts, charter(agent).peak_watts) == (17_292, peak)
+    assert (domain_config_of(agent).budget_watts, domain_config_of(agent).peak_watts) == (
+        17_292,
+        peak,
+    )
     assert "60 A x 208 V line to line x 1.732 = 21,615 VA" in result.stderr
     assert "power factor 1 (assumed" in result.stderr
     assert "21,615 W x 80% = 17,292 W" in result.stderr
@@ -39,7 +47,10 @@ def test_contract_is_the_budget_and_the_breaker_its_peak(rack):
 
     run(f"15kW {BREAKER} --peak breaker")
 
-    assert (charter(agent).budget_watts, charter(agent).peak_watts) == (15_000, 21_615)
+    assert (domain_config_of(agent).budget_watts, domain_config_of(agent).peak_watts) == (
+        15_000,
+        21_615,
+    )
 
 
 def test_later_budget_takes_its_peak_from_the_recorded_breaker(rack):
@@ -49,7 +60,10 @@ def test_later_budget_takes_its_peak_from_the_recorded_breaker(rack):
     run("15kW --peak breaker")
     refused = run("22kW --peak breaker")
 
-    assert (charter(agent).budget_watts, charter(agent).peak_watts) == (15_000, 21_615)
+    assert (domain_config_of(agent).budget_watts, domain_config_of(agent).peak_watts) == (
+        15_000,
+        21_615,
+    )
     assert refused.exit_code == 2
     assert "is rated for 21,615 W" in refused.stderr
 
@@ -59,11 +73,11 @@ def test_budget_without_a_peak_is_strict_and_names_the_option_that_keeps_the_pea
     run(f"{BREAKER} --peak breaker")
 
     preview = " ".join(run("15kW").stderr.split())
-    assert charter(agent).peak_watts is None
+    assert domain_config_of(agent).peak_watts is None
 
     option = re.search(r"removes the peak of 21,615 W; .*?`(--peak .*?)`", preview)[1]
     run(f"15kW {option}")
-    assert charter(agent).peak_watts == 21_615
+    assert domain_config_of(agent).peak_watts == 21_615
 
 
 @pytest.mark.parametrize(("option", "is_warned"), [("", True), ("--spread", False)])
@@ -96,7 +110,7 @@ def test_incomplete_or_conflicting_options_sign_nothing(rack, line, text):
 
     result = run(line)
 
-    assert (result.exit_code, charter(agent).budget_watts) == (2, 20_000)
+    assert (result.exit_code, domain_config_of(agent).budget_watts) == (2, 20_000)
     assert text in result.stderr
 
 
@@ -105,7 +119,7 @@ def test_breaker_factor_replaces_the_80_percent_rule(rack):
 
     result = run("--breaker 32A --volts 400 --phases 3 --breaker-factor 100%")
 
-    assert charter(agent).budget_watts == 22_170
+    assert domain_config_of(agent).budget_watts == 22_170
     assert "22,170 W x 100% = 22,170 W\n" in result.stderr
 
 
@@ -123,4 +137,4 @@ def test_nameplate_range_counts_at_its_lowest_voltage(rack, options, watts):
 
     result = run(f"--breaker 60A {options}")
 
-    assert charter(agent).budget_watts == watts, result.output
+    assert domain_config_of(agent).budget_watts == watts, result.output

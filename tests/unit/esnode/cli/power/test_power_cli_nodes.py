@@ -27,7 +27,7 @@ from tests.support.harness.cluster_machines import Machine
 from tests.support.harness.power_machines import (
     UNDER_BUDGET,
     change_nodes,
-    charter,
+    domain_config_of,
     found,
     last_command,
     operators_machine,
@@ -210,7 +210,7 @@ def test_command_is_not_signed_if_the_log_changed_after_preview(
 
     assert ended.value.code == 1
     assert "the operator log changed since the preview" in capsys.readouterr().err
-    assert charter(agent).budget_watts == 20_000
+    assert domain_config_of(agent).budget_watts == 20_000
 
 
 # -- status, explain, gate ------------------------------------------------------------------------

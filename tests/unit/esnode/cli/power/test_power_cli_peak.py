@@ -3,7 +3,12 @@
 import pytest
 
 from tests.support.builders.power_documents import founded, node_id, power_document
-from tests.support.harness.power_machines import charter, found, operators_machine, rack_agent
+from tests.support.harness.power_machines import (
+    domain_config_of,
+    found,
+    operators_machine,
+    rack_agent,
+)
 
 SET_PEAK = "budget set r01 20kW --peak 25kW --wait 0s"
 
@@ -32,7 +37,7 @@ def test_peak_is_refused_with_a_margin_below_three_percent(rack):
 
     result = create(0.02)(SET_PEAK)
 
-    assert (result.exit_code, charter(agent).peak_watts) == (1, None)
+    assert (result.exit_code, domain_config_of(agent).peak_watts) == (1, None)
     assert "margin of at least 3%" in result.output
 
 

@@ -3,7 +3,12 @@
 import pytest
 
 from tests.support.builders.power_documents import node_id, power_document
-from tests.support.harness.power_machines import charter, found, operators_machine, rack_agent
+from tests.support.harness.power_machines import (
+    domain_config_of,
+    found,
+    operators_machine,
+    rack_agent,
+)
 
 
 @pytest.fixture
@@ -18,11 +23,11 @@ def test_removal_is_signed_once_and_not_in_a_dry_run(rack):
     run, agent = rack
 
     assert "REMOVE BUDGET of rack:r01: 20,000 W" in run("budget remove r01 --dry-run").stdout
-    assert not charter(agent).is_removed
+    assert not domain_config_of(agent).is_removed
     assert run("budget remove r01").exit_code == 0
     count = len(agent.log().records)
     assert "already removed" in run("budget remove r01").stdout
-    assert (charter(agent).is_removed, len(agent.log().records)) == (True, count)
+    assert (domain_config_of(agent).is_removed, len(agent.log().records)) == (True, count)
 
 
 def test_removal_is_refused_with_an_older_agent(rack):
@@ -31,7 +36,7 @@ def test_removal_is_refused_with_an_older_agent(rack):
 
     result = run("budget remove r01")
 
-    assert (result.exit_code, charter(agent).is_removed) == (1, False)
+    assert (result.exit_code, domain_config_of(agent).is_removed) == (1, False)
     assert "upgrade gpu-02 first" in result.stderr
 
 
@@ -50,18 +55,18 @@ def test_invalid_commands_leave_a_removed_budget_removed(rack, line, code, text)
 
     result = run(line)
 
-    assert (result.exit_code, charter(agent).is_removed) == (code, True)
+    assert (result.exit_code, domain_config_of(agent).is_removed) == (code, True)
     assert text in result.stderr
 
 
 def test_set_restores_a_removed_budget_with_its_slots(rack):
     run, agent = rack
-    slots = charter(agent).slots
+    slots = domain_config_of(agent).slots
     run("budget remove r01")
     agent.answers["/v1/power"] = (200, power_document())
 
     result = run("budget set r01 12kW --wait 0s")
 
-    assert (charter(agent).budget_watts, charter(agent).slots) == (12_000, slots)
+    assert (domain_config_of(agent).budget_watts, domain_config_of(agent).slots) == (12_000, slots)
     assert "gpu-04 has no slot and is parked" in result.stderr
     assert "100,000,000" not in result.output

@@ -1,4 +1,4 @@
-"""Limits that an earlier agent held down for heat, in the hands of the next one."""
+"""Thermal limits survive an agent's restart."""
 
 import random
 from dataclasses import dataclass
@@ -43,7 +43,7 @@ async def begin(folder: Path, device: MemoryDevice) -> Bench:
     setter = PowerSetter([backend], Journal(folder))
     devices = PowerDevices(settle_seconds=2.0, rest_watts=100)
     hardware = CapWriter(setter, devices, clock=lambda: clock[0], notify=lambda notice: None)
-    means = PowerDependencies(
+    dependencies = PowerDependencies(
         settings=NodePowerSettings(settle_seconds=2.0),
         gate=PowerGate(),
         ledger_store=LedgerStore(folder, lambda line: None),
@@ -52,7 +52,7 @@ async def begin(folder: Path, device: MemoryDevice) -> Bench:
         rng=random.Random(7),
         read_boot_id=lambda: "b1",
     )
-    power = PowerController(means, hardware)
+    power = PowerController(dependencies, hardware)
     await hardware.discover()
     limits = ThermalLimits(power)
     limits.resume("gpu0", 600, 700)

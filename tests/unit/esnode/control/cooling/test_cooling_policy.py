@@ -8,7 +8,7 @@ from esnode.readings.thermal_severity import ThermalLevel, ThermalSample, worst_
 GPU = "GPU-a"
 
 
-def look(at: float, margin: float | None = 20.0, **more: object) -> ThermalSample:
+def thermal_sample(at: float, margin: float | None = 20.0, **more: object) -> ThermalSample:
     values: dict[str, object] = {
         "minimum_watts": 200,
         "maximum_watts": 700,
@@ -32,7 +32,7 @@ class Life:
         until = self.now + seconds
         while self.now < until:
             self.now += 1.0
-            (care,) = self.care.update([look(self.now, margin, **more)], self.now)
+            (care,) = self.care.update([thermal_sample(self.now, margin, **more)], self.now)
         return care
 
     def wait(self, seconds: float) -> ThermalDecision:
@@ -45,33 +45,41 @@ class Life:
 @pytest.mark.parametrize(
     ("seen", "level"),
     [
-        pytest.param(look(0.0, 8.5), ThermalLevel.OK, id="margin-enough"),
-        pytest.param(look(0.0, 8.0), ThermalLevel.WARM, id="margin-8"),
-        pytest.param(look(0.0, 4.0), ThermalLevel.HOT, id="margin-4"),
-        pytest.param(look(0.0, 2.0), ThermalLevel.SEVERE, id="margin-2"),
-        pytest.param(look(0.0, 0.0), ThermalLevel.CRITICAL, id="margin-0"),
-        pytest.param(look(0.0, -3.0), ThermalLevel.CRITICAL, id="margin-below-0"),
+        pytest.param(thermal_sample(0.0, 8.5), ThermalLevel.OK, id="margin-enough"),
+        pytest.param(thermal_sample(0.0, 8.0), ThermalLevel.WARM, id="margin-8"),
+        pytest.param(thermal_sample(0.0, 4.0), ThermalLevel.HOT, id="margin-4"),
+        pytest.param(thermal_sample(0.0, 2.0), ThermalLevel.SEVERE, id="margin-2"),
+        pytest.param(thermal_sample(0.0, 0.0), ThermalLevel.CRITICAL, id="margin-0"),
+        pytest.param(thermal_sample(0.0, -3.0), ThermalLevel.CRITICAL, id="margin-below-0"),
         pytest.param(
-            look(0.0, 20.0, core_celsius=99.0, slowdown_celsius=89.0),
+            thermal_sample(0.0, 20.0, core_celsius=99.0, slowdown_celsius=89.0),
             ThermalLevel.OK,
             id="margin-first",
         ),
         pytest.param(
-            look(0.0, None, core_celsius=83.0, slowdown_celsius=89.0),
+            thermal_sample(0.0, None, core_celsius=83.0, slowdown_celsius=89.0),
             ThermalLevel.HOT,
             id="slowdown",
         ),
         pytest.param(
-            look(0.0, None, core_celsius=83.0, shutdown_celsius=95.0),
+            thermal_sample(0.0, None, core_celsius=83.0, shutdown_celsius=95.0),
             ThermalLevel.HOT,
             id="shutdown",
         ),
-        pytest.param(look(0.0, None, core_celsius=79.9), ThermalLevel.OK, id="fixed-79.9"),
-        pytest.param(look(0.0, None, core_celsius=80.0), ThermalLevel.WARM, id="fixed-80"),
-        pytest.param(look(0.0, None, core_celsius=85.0), ThermalLevel.HOT, id="fixed-85"),
-        pytest.param(look(0.0, None, core_celsius=90.0), ThermalLevel.CRITICAL, id="fixed-90"),
-        pytest.param(look(0.0, 20.0, memory_celsius=92.0), ThermalLevel.HOT, id="memory"),
-        pytest.param(look(0.0, 20.0, inlet_celsius=60.0), ThermalLevel.WARM, id="inlet-never-more"),
+        pytest.param(
+            thermal_sample(0.0, None, core_celsius=79.9), ThermalLevel.OK, id="fixed-79.9"
+        ),
+        pytest.param(
+            thermal_sample(0.0, None, core_celsius=80.0), ThermalLevel.WARM, id="fixed-80"
+        ),
+        pytest.param(thermal_sample(0.0, None, core_celsius=85.0), ThermalLevel.HOT, id="fixed-85"),
+        pytest.param(
+            thermal_sample(0.0, None, core_celsius=90.0), ThermalLevel.CRITICAL, id="fixed-90"
+        ),
+        pytest.param(thermal_sample(0.0, 20.0, memory_celsius=92.0), ThermalLevel.HOT, id="memory"),
+        pytest.param(
+            thermal_sample(0.0, 20.0, inlet_celsius=60.0), ThermalLevel.WARM, id="inlet-never-more"
+        ),
     ],
 )
 def test_worst_sensor_sets_the_thermal_level(seen: ThermalSample, level: ThermalLevel) -> None:
@@ -107,9 +115,9 @@ def test_three_of_four_hot_readings_trigger_the_level() -> None:
 
 def test_sparse_readings_trigger_the_level_after_ten_seconds() -> None:
     care = ThermalPolicy()
-    care.update([look(0.0, 3.0)], 0.0)
+    care.update([thermal_sample(0.0, 3.0)], 0.0)
 
-    (after,) = care.update([look(10.0, 3.0)], 10.0)
+    (after,) = care.update([thermal_sample(10.0, 3.0)], 10.0)
 
     assert after.state_name == "hot"
 
@@ -117,7 +125,7 @@ def test_sparse_readings_trigger_the_level_after_ten_seconds() -> None:
 def test_repeated_sample_does_not_count_twice() -> None:
     care = ThermalPolicy()
     for now in (0.0, 1.0, 2.0, 3.0):
-        (after,) = care.update([look(0.0, 1.0)], now)
+        (after,) = care.update([thermal_sample(0.0, 1.0)], now)
 
     assert after.state_name == "ok"
 

@@ -55,7 +55,7 @@ class Pair:
         journal = JobJournal(folder, lambda: NOW)
         journal.load()
         self.drained = trio.Event()
-        means: Any = SimpleNamespace(
+        dependencies: Any = SimpleNamespace(
             journal=journal,
             unix_clock=lambda: NOW,
             rng=random.Random(1),
@@ -64,7 +64,7 @@ class Pair:
             limits_of=lambda owner: UserLimits(),
             queue_standing=lambda job: None,
         )
-        self.work = WorkloadManager(means)
+        self.work = WorkloadManager(dependencies)
         self.work.error = ""
         self.work.started.set()
         self.says: tuple[str, str] | None = ("running", "status 503")

@@ -18,7 +18,7 @@ from esnode.readings.host import Absence
 from esnode.readings.limits import UNLISTED, LimitRange
 from esnode.runtime.clock import boottime_seconds
 from tests.support.fakes.limit_devices import MemoryDevice, MemoryDevices
-from tests.support.harness.actuator_bench import SETTLE, look, settled, writes
+from tests.support.harness.actuator_bench import SETTLE, poll_until, settled, writes
 
 
 def test_lower_cap_supersedes_an_unapplied_write() -> None:
@@ -33,9 +33,9 @@ def test_lower_cap_supersedes_an_unapplied_write() -> None:
         effects += actuator.handle_write_result(2000, at)  # nobody waited until it was obeyed
         assert is_overtaken
     effects += actuator.handle_write_result(1100, at + 0.1)
-    look(actuator, 1100, at + SETTLE)
+    poll_until(actuator, 1100, at + SETTLE)
     early = actuator.bound_watts(at + SETTLE)
-    look(actuator, 1100, at + 0.1 + SETTLE)
+    poll_until(actuator, 1100, at + 0.1 + SETTLE)
 
     assert writes(effects) == list(range(1900, 1000, -100))
     assert not any(isinstance(one, HardwareRefused) for one in effects)

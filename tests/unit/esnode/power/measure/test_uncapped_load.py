@@ -6,7 +6,7 @@ from esnode.power.measure.uncapped_estimate import UncappedLoadEstimator
 FLAT = Efficiency(points=((0, 0.8),))
 
 
-def look(
+def record_reading(
     rest: UncappedLoadEstimator,
     now: float,
     *,
@@ -24,7 +24,7 @@ def test_data_sheet_value_is_the_initial_estimate() -> None:
 def test_observed_peak_applies_at_once_with_margin() -> None:
     rest = UncappedLoadEstimator(1000)
 
-    look(rest, 0.0, draw=5000.0, devices=1999.0)
+    record_reading(rest, 0.0, draw=5000.0, devices=1999.0)
 
     # 5000 W at the inlet are at most 4000 W of load, the next watt of load being the bound
     assert rest.watts == 2103  # 2002 * 1.05, rounded up
@@ -32,11 +32,11 @@ def test_observed_peak_applies_at_once_with_margin() -> None:
 
 def test_learned_peak_decays_slowly() -> None:
     rest = UncappedLoadEstimator(1000)
-    look(rest, 0.0, draw=5000.0, devices=2000.0)
+    record_reading(rest, 0.0, draw=5000.0, devices=2000.0)
     worst = rest.watts
 
     for second in range(1, 61):
-        look(rest, float(second), draw=3750.0, devices=2000.0)
+        record_reading(rest, float(second), draw=3750.0, devices=2000.0)
 
     # After one of ten minutes a tenth of the 1000 W is forgotten, with their margin.
     assert worst - rest.watts == pytest.approx(100, abs=6)
@@ -45,7 +45,7 @@ def test_learned_peak_decays_slowly() -> None:
 def test_unknown_device_draw_does_not_update_the_estimate() -> None:
     rest = UncappedLoadEstimator(1000)
 
-    look(rest, 0.0, draw=5000.0, devices=None)
+    record_reading(rest, 0.0, draw=5000.0, devices=None)
 
     assert rest.watts == 1000
 
@@ -54,7 +54,7 @@ def test_an_excess_over_the_cap_is_added_each_second_until_the_cap_holds() -> No
     rest = UncappedLoadEstimator(1000)
 
     for second in range(4):
-        look(rest, float(second), draw=4100.0, devices=None, cap=4000)
+        record_reading(rest, float(second), draw=4100.0, devices=None, cap=4000)
 
     assert rest.surplus_watts == 300
     assert rest.watts == 1300
@@ -62,9 +62,9 @@ def test_an_excess_over_the_cap_is_added_each_second_until_the_cap_holds() -> No
 
 def test_excess_is_not_integrated_over_sampling_gaps() -> None:
     rest = UncappedLoadEstimator(1000)
-    look(rest, 0.0, draw=4100.0, devices=None, cap=4000)
+    record_reading(rest, 0.0, draw=4100.0, devices=None, cap=4000)
 
-    look(rest, 3600.0, draw=4100.0, devices=None, cap=4000)
+    record_reading(rest, 3600.0, draw=4100.0, devices=None, cap=4000)
 
     assert rest.surplus_watts == 200
 
@@ -73,7 +73,7 @@ def test_the_surplus_never_exceeds_the_cap() -> None:
     rest = UncappedLoadEstimator(1000)
 
     for second in range(100):
-        look(rest, float(second), draw=9000.0, devices=None, cap=4000)
+        record_reading(rest, float(second), draw=9000.0, devices=None, cap=4000)
 
     assert rest.surplus_watts == 4000
 
@@ -81,13 +81,13 @@ def test_the_surplus_never_exceeds_the_cap() -> None:
 def test_surplus_decays_while_the_cap_holds() -> None:
     rest = UncappedLoadEstimator(1000)
     for second in range(4):
-        look(rest, float(second), draw=4100.0, devices=None, cap=4000)
+        record_reading(rest, float(second), draw=4100.0, devices=None, cap=4000)
 
     for second in range(4, 54):
-        look(rest, float(second), draw=3900.0, devices=None, cap=4000)
+        record_reading(rest, float(second), draw=3900.0, devices=None, cap=4000)
     after_50_seconds = rest.surplus_watts
     for second in range(54, 1000):
-        look(rest, float(second), draw=3900.0, devices=None, cap=4000)
+        record_reading(rest, float(second), draw=3900.0, devices=None, cap=4000)
 
     assert after_50_seconds == 111  # 300 / e, rounded up
     assert rest.surplus_watts == 0
@@ -95,9 +95,9 @@ def test_surplus_decays_while_the_cap_holds() -> None:
 
 def test_zero_elapsed_time_changes_nothing() -> None:
     rest = UncappedLoadEstimator(1000)
-    look(rest, 5.0, draw=4100.0, devices=None, cap=4000)
+    record_reading(rest, 5.0, draw=4100.0, devices=None, cap=4000)
 
-    look(rest, 5.0, draw=4100.0, devices=None, cap=4000)
-    look(rest, 4.0, draw=4100.0, devices=None, cap=4000)
+    record_reading(rest, 5.0, draw=4100.0, devices=None, cap=4000)
+    record_reading(rest, 4.0, draw=4100.0, devices=None, cap=4000)
 
     assert rest.watts == 1000

@@ -18,7 +18,7 @@ def writers(ours: int = 400) -> ExternalWriters:
     return made
 
 
-def insist(foreign: ExternalWriters, now: float) -> float:
+def raise_repeatedly(foreign: ExternalWriters, now: float) -> float:
     """Let somebody raise the device and ourselves lower it, until the device is given up."""
     for _ in range(3):
         (finding,) = foreign.detect(found(700, 700), now)
@@ -177,7 +177,7 @@ def test_raise_count_persists_within_ten_minutes() -> None:
 
 def test_given_up_device_recovers_after_a_quiet_period() -> None:
     foreign = writers()
-    now = insist(foreign, 10.0)
+    now = raise_repeatedly(foreign, 10.0)
 
     foreign.detect(found(400, 400), now + 599.0)
     is_still_given_up = foreign.is_contested("a")
@@ -189,7 +189,7 @@ def test_given_up_device_recovers_after_a_quiet_period() -> None:
 
 def test_every_raise_of_a_contested_device_is_reverted_at_the_next_poll() -> None:
     foreign = writers()
-    now = insist(foreign, 10.0)
+    now = raise_repeatedly(foreign, 10.0)
     foreign.record_write("a", 400, now)
 
     for second in range(15, 601, 15):
@@ -259,7 +259,7 @@ def test_operator_release_overrides_a_lower_external_limit() -> None:
 
 def test_operator_can_reclaim_a_given_up_device() -> None:
     foreign = writers()
-    insist(foreign, 10.0)
+    raise_repeatedly(foreign, 10.0)
 
     foreign.release("a")
 

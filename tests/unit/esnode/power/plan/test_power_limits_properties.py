@@ -32,7 +32,7 @@ class Gpu:
     limits: list[tuple[float, int]] = field(default_factory=lambda: [(-10.0, LOWEST_WATTS)])
     coming: tuple[float, int] | None = None
 
-    def go_on(self, now: float) -> None:
+    def apply_due_write(self, now: float) -> None:
         if self.coming is not None and self.coming[0] <= now:
             self.limits.append(self.coming)
             self.coming = None
@@ -60,7 +60,7 @@ class Machine:
             LimitRange(device=name, kind="gpu", minimum_watts=LOWEST_WATTS, maximum_watts=700)
             for name in self.gpus
         )
-        self.look()
+        self.record_poll()
         self.devices.cap_watts = self.cap_watts
 
     def wait(self, seconds: float) -> None:
@@ -68,11 +68,11 @@ class Machine:
         while self.now < end:
             self.now = min(end, self.now + STEP_SECONDS)
             for gpu in self.gpus.values():
-                gpu.go_on(self.now)
+                gpu.apply_due_write(self.now)
             together = REST_WATTS + sum(one.may_draw_watts(self.now) for one in self.gpus.values())
             assert together <= self.cap_watts
 
-    def look(self) -> None:
+    def record_poll(self) -> None:
         seen = []
         for name, gpu in self.gpus.items():
             is_silent = gpu.coming is not None or (self.now > 0.0 and self.rng.random() < 0.08)
@@ -117,7 +117,7 @@ def test_cap_holds_while_device_limits_are_redistributed(seed: int) -> None:
         machine.wait(machine.rng.uniform(0.05, 0.4))
         if machine.rng.random() < 0.1:
             machine.work()
-        machine.look()
+        machine.record_poll()
         if machine.rng.random() < 0.5:
             machine.write()
 

@@ -40,9 +40,9 @@ def test_remote_rack_is_graded_from_its_own_nodes_reports(
 ) -> None:
     described: Any = describe_remote_rack_power(R01, {RACK: CONFIG}, nodes)
 
-    (domain_id,) = described["currencies"]
-    assert domain_id["grade"] == grade
-    assert [slot["state"] for slot in domain_id["slots"]][:2] == states
+    (domain,) = described["currencies"]
+    assert domain["grade"] == grade
+    assert [slot["state"] for slot in domain["slots"]][:2] == states
 
 
 @pytest.mark.parametrize(
