@@ -18,12 +18,12 @@ from math import inf
 from cluster.base.structs import replace
 from cluster.rack.ledger.commands import SLOTS_MAX
 from cluster.rack.ledger.layout import Layout
+from esnode.power.capacity._assumptions import SUPPLY_EFFICIENCY_RATIO
 from esnode.power.capacity._forecast import Gain, gain_over
 from esnode.power.capacity._prediction_cache import PredictionCache
 from esnode.power.capacity.comparison import Comparison, Method, _count_until
 from esnode.power.capacity.model import NodeDemand, Prediction
 from esnode.power.capacity.rack import Demands, empty_slot_count
-from esnode.power.measure.uncapped_bound import EFFICIENCY
 
 GAIN_POINTS_MIN = 1
 """A smaller difference is within the model's error."""
@@ -145,7 +145,7 @@ def unused_reserve_watts(node: NodeDemand) -> int:
     at_highest = node.highest_watts - base - slope * sum(gpu.highest_watts for gpu in node.gpus)
     unused = min(at_lowest, at_highest)
     # A calibration adds a margin to the reserve that it measures.
-    gpus_watts = EFFICIENCY.wall_watts(sum(gpu.lowest_watts for gpu in node.gpus))
+    gpus_watts = sum(gpu.lowest_watts for gpu in node.gpus) / SUPPLY_EFFICIENCY_RATIO
     unused -= _CALIBRATION_MARGIN_RATIO * max(0.0, node.lowest_watts - gpus_watts - unused)
     return int(unused) if unused > 0.01 * node.highest_watts else 0
 

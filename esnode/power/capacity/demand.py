@@ -9,6 +9,7 @@ from itertools import accumulate
 from statistics import fmean, linear_regression, pstdev
 from typing import TYPE_CHECKING, NamedTuple
 
+from esnode.power.capacity._assumptions import IDLE_RATIO
 from esnode.power.capacity._hold_rule import RAISE_SECONDS
 
 if TYPE_CHECKING:
@@ -20,8 +21,6 @@ FOLLOWED_RATIO = 1 - RAISE_SECONDS / 5
 """The part of a step of 5 s for which a GPU's limit has followed a rise in demand."""
 _AT_LIMIT_RATIO = 0.97
 """A draw of this part of the limit counts as capped, even without a throttle flag."""
-_IDLE_RATIO = 0.193
-"""Draw below this part of a GPU's maximum limit does no work: 135 W on an H100."""
 _ASSUMPTION_WEIGHT = 3
 """How many uncapped samples the assumption counts as."""
 _RAMP_RATIO = 0.5
@@ -53,7 +52,7 @@ class GpuSample(NamedTuple):
         """Whether the GPU would have drawn more at its maximum limit."""
         is_at_limit = self.draw_watts >= _AT_LIMIT_RATIO * self.limit_watts
         # Some drivers set the flag on an idle GPU.
-        is_throttled = self.is_throttled and self.draw_watts > _IDLE_RATIO * highest_watts
+        is_throttled = self.is_throttled and self.draw_watts > IDLE_RATIO * highest_watts
         return self.limit_watts < highest_watts and (is_throttled or is_at_limit)
 
 

@@ -25,12 +25,12 @@ from cluster.base.structs import dataclass, replace
 from cluster.rack._minute_account import Member, _repayable_watts
 from cluster.rack.regulator import _BUSY_ROOM_RATIO_MIN, SLACK_RATIO_MAX
 from cluster.rack.units import WATTS_MAX
+from esnode.power.capacity._assumptions import IDLE_RATIO
 from esnode.power.capacity._bursts import allowed_excess, shows_bursts
 from esnode.power.capacity._elementwise import at_least, at_most, maxima, minima
 from esnode.power.capacity._hold_rule import held_demand
 from esnode.power.capacity._thinned_steps import record_of
 from esnode.power.capacity._work_tally import WorkTally
-from esnode.power.capacity.demand import _IDLE_RATIO
 from esnode.readings._speed_curves import DEFAULT, LOAD_CURVES, MEASURED, Points
 from esnode.readings.interpolation import interpolate
 
@@ -172,7 +172,7 @@ class _StepLimits(NamedTuple):
 
 def _work_watts(gpu: GpuDemand, step: DemandStep) -> float:
     """Return the part of a GPU's demand that does work."""
-    watts = step.watts - _IDLE_RATIO * gpu.highest_watts
+    watts = step.watts - IDLE_RATIO * gpu.highest_watts
     return watts if watts > 0.0 else 0.0
 
 
@@ -544,7 +544,7 @@ def _add_work(
     own_speeds: dict[str | int, float] = {}
     for index, step in enumerate(steps):
         watts = step.watts
-        work = time_ratio * (watts - _IDLE_RATIO * gpus[index].highest_watts)
+        work = time_ratio * (watts - IDLE_RATIO * gpus[index].highest_watts)
         if work <= 0.0:
             continue
         draw = watts if watts < limits[index] else limits[index]

@@ -7,12 +7,13 @@ load with `power_rest_watts`.
 
 from collections.abc import Container, Mapping
 
+from esnode.power.capacity._assumptions import SUPPLY_EFFICIENCY_RATIO
 from esnode.power.measure.supply import Chassis, Efficiency
 from esnode.power.measure.uncapped_estimate import MARGIN_RATIO, UncappedLoadEstimator
 from esnode.readings._gpu_problem import GpuProblem
 
-EFFICIENCY = Efficiency(points=((0, 0.92),))
-"""Default efficiency: the 80 PLUS Platinum minimum at half load."""
+EFFICIENCY = Efficiency(points=((0, SUPPLY_EFFICIENCY_RATIO),))
+"""The default efficiency."""
 REST_BASE_WATTS = 200
 REST_PER_GPU_WATTS = 300
 """Default allowance per GPU for fans, CPUs, memory and network. A 10.2 kW system with eight 700 W

@@ -10,8 +10,9 @@ from collections.abc import Iterator, Sequence
 from itertools import takewhile
 from typing import NamedTuple
 
+from esnode.power.capacity._assumptions import IDLE_RATIO
 from esnode.power.capacity._hold_rule import RAISE_SECONDS
-from esnode.power.capacity.demand import _IDLE_RATIO, GpuSample, estimate_demand
+from esnode.power.capacity.demand import GpuSample, estimate_demand
 from esnode.power.capacity.model import DemandStep
 from esnode.power.measure.demand._gpu_uses import GpuUse
 from esnode.power.measure.demand._hold import HOLD_SECONDS, START_SECONDS, DemandHold
@@ -155,7 +156,7 @@ def _earlier_watts(
     end_seconds = window[0].seconds + HOLD_SECONDS
     same_work = takewhile(lambda reading: _use(reading, unused_watts) == use, window)
     watts = max(reading.watts for reading in same_work if reading.seconds <= end_seconds)
-    if use.is_open and watts <= _IDLE_RATIO * highest_watts:
+    if use.is_open and watts <= IDLE_RATIO * highest_watts:
         same_job = [reading.watts for reading in previous if reading.job == window[0].job]
         return max([watts, *same_job])
     return watts
