@@ -82,6 +82,8 @@ class JobEnvironments:
             return re.sub("^2[0-8][0-9]{3}$", "<port>", value)
         if name == "ESNODE_JOB_AGENT":
             return re.sub("^[0-9a-f]{8}$", "<agent ID>", value)
+        if name in ("SCREENDIR", "TMUX_TMPDIR"):
+            return re.sub(r"^/.*/esnode-job-\w+$", "<private folder>", value)
         for index, gpu in enumerate(self._agent.status()["gpus"]):
             value = value.replace(gpu["uuid"], f"<UUID of GPU {index}>")
         return value.replace(str(self._agent.state_dir), "<state>").replace(job, "<job ID>")

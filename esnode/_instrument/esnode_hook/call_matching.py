@@ -99,7 +99,7 @@ def _match(settings: Settings, evidence: Evidence) -> Match:
             record = fitting[0]
             return Match(_take(settings, record), True, caveats=_caveats(evidence, record.call))
         refusal = refusal or "another process of the job has taken the checkpoint that fits it"
-        for record in fitting:  # the new record replaces them, so that the doubt does not recur
+        for record in fitting:  # the new record replaces them, so that the caveat does not recur
             if record.call.evidence.folder == evidence.folder and _claim(settings, record):
                 record.delete()
     else:

@@ -12,7 +12,7 @@ proceeds. The terms:
   it switches the hook off, and training continues. `guard()` does that for any exception.
 - The *verdict* says how the call continues after a stop: exactly, approximately, or from its start.
 - A *caveat* is a reason why the resumed training may differ from an undisturbed one.
-- A *doubt* is such a reason that is known before any stop. The resume often turns out exact.
+- A *caveat* is such a reason that is known before any stop. The resume often turns out exact.
 """
 
 from __future__ import annotations
@@ -29,10 +29,10 @@ from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 
 from . import checkpoint_files, evidence, job_notes, older_records, python_random, random_weights
 from .call_matching import claim_record, discard_series, is_known_only_by_counter, upgrade_records
+from .caveats import Caveats
 from .changed_state import ChangedState, saved_weights
 from .dictionary_order import canonical
 from .digest import Digester
-from .doubts import Doubts
 from .formats import APPROXIMATE, EXACT, STARTS_OVER
 from .messages import describe, log
 from .reachable_state import WEIGHTS, Slot, walk
@@ -118,7 +118,7 @@ class TrainingCall:
         self._resumed: Checkpoint | None = None
         self._older_identity: tuple[str, str] | None = None
         self._caveats: list[str] = []
-        self._doubts = Doubts()
+        self._caveats = Caveats()
         self._refusal = ""
         """Why the call has started over. Only the first rank knows."""
         self._why_unrecognizable = ""
@@ -131,7 +131,7 @@ class TrainingCall:
         self._missing_weights: list[str] = []
         """The trained weights that no loader has loaded, unless the script does so later."""
         self._is_reviewed = False
-        self._is_identity_doubtful = False
+        self._is_identity_caveatful = False
         """Only a loop's counter says that the checkpoint belongs to this call."""
         self.has_saved = False
 
@@ -204,9 +204,9 @@ class TrainingCall:
         if not self.responder.is_active:
             return
         with self.responder.guard():
-            self._is_identity_doubtful = self._is_known_only_by_index()
+            self._is_identity_caveatful = self._is_known_only_by_index()
             has_returned = self._record is not None and self._record.call.is_finished
-            if not self.responder.ranks.gather(self._is_identity_doubtful and has_returned)[0]:
+            if not self.responder.ranks.gather(self._is_identity_caveatful and has_returned)[0]:
                 return
             if self._record is not None:
                 discard_series(self._settings, self._record)
@@ -380,7 +380,7 @@ class TrainingCall:
         """Say, before any stop, why this call would not resume exactly."""
         status = self.responder.status
         if verdict == APPROXIMATE:
-            self._doubts.add(reason)
+            self._caveats.add(reason)
         elif self.responder.ranks.is_first and status.fields["verdict"] != STARTS_OVER:
             log(f"after a stop, this training would start over: {reason}")
         status.set_verdict(verdict, reason)
@@ -434,7 +434,7 @@ class TrainingCall:
             return
         sources = self._adapter.subject().sources if self._adapter.reads_ahead else ()
         if paths := self._of_all_ranks(self._state.unrestorable(only_compared=sources)):
-            self.responder.status.set_verdict(APPROXIMATE, self._doubts.add_state(paths))
+            self.responder.status.set_verdict(APPROXIMATE, self._caveats.add_state(paths))
         # A resume, and the copy to the other ranks, write all weights.
         is_original = self._first_step == 0 and self.responder.ranks.is_first
         if is_original and (names := evidence.listed(self._state.weights_set_by_start_up())):
@@ -446,7 +446,7 @@ class TrainingCall:
         status = self.responder.status
         status.set_verdict(EXACT)
         if self.responder.ranks.is_first and status.fields["verdict"] == APPROXIMATE:
-            self._doubts.log_new()
+            self._caveats.log_new()
 
     def _of_all_ranks(self, paths: list[str]) -> list[str]:
         found = self.responder.ranks.gather(paths[:_PATHS_MAX])
@@ -478,7 +478,7 @@ class TrainingCall:
                 "the next batch differs from that of an undisturbed run: the data has changed, or "
                 "the data loader draws random numbers or cannot return to its position"
             )
-        elif self._resumed.next_batch is None and self._is_identity_doubtful:
+        elif self._resumed.next_batch is None and self._is_identity_caveatful:
             self.inexact("the hook cannot see the data, so it knows this call only by its index")
         elif self._resumed.next_batch is None and not is_order_known:
             self.inexact("the data loader's position could not be verified")

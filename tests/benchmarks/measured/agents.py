@@ -121,7 +121,7 @@ def play(rack, label, budget_watts):
 
 def calibrate(rack, advice):
     """Load the first node, calibrate it, and restart all agents with its settings."""
-    command = re.search(r"`(esnode power calibrate .*?)`", advice)[1]
+    command = re.search(r"- Calibrate.*?`(esnode power calibrate .*?)`", advice)[1]
     first = rack.names[0]
     columns = rack.trace.nodes[first]
     rack.set_demands(

@@ -30,9 +30,9 @@ def reading(name, watts, utilization, *, is_flagged=True, processes=()):
     )
 
 
-def planned_busy_watts(neighbour):
+def planned_busy_watts(other_gpu):
     devices = PowerDevices(settle_seconds=2.0, rest_watts=None)
-    readings = (reading("busy", 225, 1.0, processes=(PROCESS,)), neighbour)
+    readings = (reading("busy", 225, 1.0, processes=(PROCESS,)), other_gpu)
     devices.record_discovery(gpu_range(one.identity.uuid) for one in readings)
     gpus = tuple(
         GpuState(uuid=one.identity.uuid, is_up=True, age_seconds=0.0, reading=one)

@@ -1,7 +1,7 @@
 """Logs why a training's next resume may be approximate, in as few lines as possible.
 
-A doubt is no loss: the training continues at its step, and often ends with identical results. So
-the doubts share one line that is no warning. Only a doubt that arises later adds another line.
+A caveat is no loss: the training continues at its step, and often ends with identical results. So
+the caveats share one line that is no warning. Only a caveat that arises later adds another line.
 """
 
 from __future__ import annotations
@@ -12,8 +12,8 @@ from .messages import log
 _LINES_MAX = 3
 
 
-class Doubts:
-    """The doubts about one training call."""
+class Caveats:
+    """The caveats about one training call."""
 
     def __init__(self) -> None:
         self._known: set[str] = set()
