@@ -11,8 +11,8 @@ proceeds. The terms:
 - The *responder* polls for esnode's save requests. If the hook fails, the responder *stands aside*:
   it switches the hook off, and training continues. `guard()` does that for any exception.
 - The *verdict* says how the call continues after a stop: exactly, approximately, or from its start.
-- A *caveat* is a reason why the resumed training may differ from an undisturbed one.
-- A *caveat* is such a reason that is known before any stop. The resume often turns out exact.
+- A *caveat* is a reason, known before any stop, why a resumed training may differ from an
+  undisturbed one. The resume often turns out exact.
 """
 
 from __future__ import annotations
@@ -117,7 +117,8 @@ class TrainingCall:
         self._record: ResumeRecord | None = None
         self._resumed: Checkpoint | None = None
         self._older_identity: tuple[str, str] | None = None
-        self._caveats: list[str] = []
+        self._resume_warnings: list[str] = []
+        """Found while the checkpoint is chosen, and logged when the training starts."""
         self._caveats = Caveats()
         self._refusal = ""
         """Why the call has started over. Only the first rank knows."""
@@ -131,7 +132,7 @@ class TrainingCall:
         self._missing_weights: list[str] = []
         """The trained weights that no loader has loaded, unless the script does so later."""
         self._is_reviewed = False
-        self._is_identity_caveatful = False
+        self._is_identity_uncertain = False
         """Only a loop's counter says that the checkpoint belongs to this call."""
         self.has_saved = False
 
@@ -204,9 +205,9 @@ class TrainingCall:
         if not self.responder.is_active:
             return
         with self.responder.guard():
-            self._is_identity_caveatful = self._is_known_only_by_index()
+            self._is_identity_uncertain = self._is_known_only_by_index()
             has_returned = self._record is not None and self._record.call.is_finished
-            if not self.responder.ranks.gather(self._is_identity_caveatful and has_returned)[0]:
+            if not self.responder.ranks.gather(self._is_identity_uncertain and has_returned)[0]:
                 return
             if self._record is not None:
                 discard_series(self._settings, self._record)
@@ -249,7 +250,9 @@ class TrainingCall:
                 try:
                     checkpoint_files.carry_over(path, target)
                 except OSError as error:
-                    self._caveats.append(f"cannot copy {path} to {target}: {describe(error)}")
+                    self._resume_warnings.append(
+                        f"cannot copy {path} to {target}: {describe(error)}"
+                    )
         self.responder.ranks.gather(None)
 
     def has_job_used(self, purpose: str, folder: str) -> bool:
@@ -361,8 +364,8 @@ class TrainingCall:
             )
             if has_resumed and self.plan.is_finished and self.responder.ranks.is_first:
                 log("this call had finished, so it loads its result and trains no step")
-            while self._caveats:
-                self.inexact(self._caveats.pop(0))
+            while self._resume_warnings:
+                self.inexact(self._resume_warnings.pop(0))
             # Every rank reports this verdict, because each node's launcher decides on a requeue.
             refusal = self.responder.ranks.gather(self._refusal)[0]
             if refusal and not has_resumed:
@@ -478,7 +481,7 @@ class TrainingCall:
                 "the next batch differs from that of an undisturbed run: the data has changed, or "
                 "the data loader draws random numbers or cannot return to its position"
             )
-        elif self._resumed.next_batch is None and self._is_identity_caveatful:
+        elif self._resumed.next_batch is None and self._is_identity_uncertain:
             self.inexact("the hook cannot see the data, so it knows this call only by its index")
         elif self._resumed.next_batch is None and not is_order_known:
             self.inexact("the data loader's position could not be verified")
@@ -560,7 +563,7 @@ class TrainingCall:
             return f"cannot use the checkpoint folder: {describe(error)}"
         folder = self.stored_path(record.folder)
         plan = Plan(folder, match.has_run_before, folders=record.call.folders)
-        self._caveats = list(match.caveats)
+        self._resume_warnings = list(match.caveats)
         self._older_identity = match.older_identity
         checkpoint, refusal = self._usable_checkpoint(record)
         if checkpoint is None:
@@ -590,14 +593,14 @@ class TrainingCall:
             path = self.present_path(recorded[0].path) if recorded else None
             return None, f"the checkpoint {path} is missing or has changed" if path else ""
         if checkpoint is not recorded[0]:
-            self._caveats.append(
+            self._resume_warnings.append(
                 f"the newer {self.present_path(recorded[0].path)} is missing or has changed"
             )
         if best := checkpoint.best:
             path = self.present_path(best["path"])
             found = checkpoint_files.fingerprint(Path(path), best["files"])
             if found is None:
-                self._caveats.append(f"the best checkpoint so far, {path}, is missing")
+                self._resume_warnings.append(f"the best checkpoint so far, {path}, is missing")
             elif found != best["fingerprint"]:
                 return None, f"its best checkpoint {path} has been overwritten"
         return checkpoint, ""
@@ -605,7 +608,7 @@ class TrainingCall:
     def _start_over(self, reason: str) -> None:
         """Forget the call's checkpoints, and warn the user unless `reason` is empty."""
         self._resumed = None
-        self._caveats = []
+        self._resume_warnings = []
         self.wants_batch = False
         if self._record is not None:
             call = self._record.call

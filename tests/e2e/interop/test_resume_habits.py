@@ -158,7 +158,7 @@ def test_equal_data_resumes_in_a_fresh_interpreter_with_another_hash_seed(job, s
     assert job.status().warnings == ()
 
 
-def test_progress_log_and_time_index_raise_no_doubt(job, server):
+def test_progress_log_and_time_index_leave_the_verdict_exact(job, server):
     has_pandas = any(server.training.folder.glob("lib/*/site-packages/pandas"))
 
     found = run_stopped(job, ["step 5"], TRAINER, "pandas" if has_pandas else "plain")
@@ -167,7 +167,7 @@ def test_progress_log_and_time_index_raise_no_doubt(job, server):
     assert found.attempts[0].verdict == "exact", found.log
 
 
-def test_doubts_share_one_line_that_is_no_warning(job):
+def test_caveats_share_one_line_that_is_no_warning(job):
     first = job.stopped_after("step 8", PROGRAMS / "lightning_cases.py", "workers", "iterator")
 
     (line,) = re.findall(r"esnode: .*approximately.*", first.output)
