@@ -167,7 +167,7 @@ def _page(document: "Report", racks: "ReportRacks") -> "Page":
     for heading, values, unit in (
         ("Most energy", [row["energy_kilowatt_hours"] for row in rows], "kWh"),
         (
-            "Largest gains and losses against static caps",
+            "Largest gains and losses against static caps, a weaker baseline than tuned caps",
             [row["gained_gpu_hours"] for row in rows],
             "GPU-hours",
         ),

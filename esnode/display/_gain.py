@@ -34,4 +34,7 @@ def effect_sentences(opening: str, effect: BudgetEffect) -> Iterator[str]:
         f"{opening} {points_text(effect['gain_points'] or 0)} the best fixed limits: slowed by "
         f"{effect['total_slowdown_ratio']:.0%}, against {fixed:.0%}."
     )
-    yield f"Static equal caps would have slowed it by {effect['static_slowdown_ratio']:.0%}."
+    yield (
+        f"Static equal caps would have slowed it by {effect['static_slowdown_ratio']:.0%}, but "
+        "they are a weaker baseline."
+    )

@@ -8,6 +8,10 @@ from esnode.inputs._ranges import range_list
 from esnode.inputs.errors import shortened_list
 from esnode.readings.schemas._report import ReportFigures, ReportRow, UsageReport
 
+_WEAKER_BASELINE = (
+    "Those caps are a weaker baseline than tuned caps. "
+    "For the gain over the best fixed limits, see `esnode power capacity`."
+)
 _NAMES_SHOWN = 5
 _AT_LEAST = ">="
 _UNKNOWN_RATIO = 0.01
@@ -174,9 +178,11 @@ def gain_lines(total: ReportFigures) -> Iterator[str]:
     if (points := total.get("gained_points")) is not None:
         yield f"Under rack budgets, work ran {points_text(points)} static equal caps (estimated)."
         if round(points) > 0:
-            yield "For the gain over the best fixed limits, see `esnode power capacity`."
+            yield _WEAKER_BASELINE
     elif (hours := total["gained_gpu_hours"]) is not None:  # partly recorded by older agents
         yield f"Estimated gain over static equal caps: {amount_text(hours)} GPU-hours."
+        if hours > 0:
+            yield _WEAKER_BASELINE
 
 
 def usage_warnings(document: UsageReport) -> Iterator[str]:

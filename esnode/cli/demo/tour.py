@@ -211,6 +211,7 @@ class _Tour:
                 f"  Gain       The simulated GPUs did {100 * abs(gain):.0f}% "
                 f"{'less' if gain < 0 else 'more'} work than under static equal caps."
             )
+            echo("             Those caps are a weaker baseline than tuned caps.")
 
     def _submit(self, name: str, machine: DemoNode, *, gpus: int) -> dict[str, Any]:
         program = self._folder / f"{name}.py"

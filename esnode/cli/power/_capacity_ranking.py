@@ -123,7 +123,7 @@ def _conclusion(document: CapacityRanking) -> Iterator[str]:
     elif any(rack.get("is_part_assumed") for rack in racks):
         yield "No set-up is recommended for a single rack; predict the domains named below."
     else:
-        yield "esnode would not make any named rack faster than tuned static caps."
+        yield "esnode would not make any named rack faster than tuned caps."
 
 
 def _notes(document: CapacityRanking) -> Iterator[str]:

@@ -27,7 +27,7 @@ _SHORT_RECORD = timedelta(hours=23)
 NAMES: dict[Method, str] = {
     "static": "static caps",
     "strict": "esnode",
-    "tuned_static": "tuned static caps",
+    "tuned_static": "tuned caps",
     "best_fixed": "the best fixed limits",
     "peak": "esnode with the peak",
 }
@@ -236,7 +236,7 @@ def recommendation(document: RackCapacity, *, with_steps: bool = True) -> Iterat
         if _was_overloaded(document):
             yield "The rack does need caps of either kind to keep this budget."
         if outlook["are_limits_lifted"]:
-            yield "The present GPU limits hold work back; compare them with tuned static caps."
+            yield "The present GPU limits hold work back; compare them with tuned caps."
 
 
 def _no_gain(document: RackCapacity) -> Iterator[str]:
@@ -247,18 +247,18 @@ def _no_gain(document: RackCapacity) -> Iterator[str]:
     if fits[method] > max(fits["tuned_static"], outlook["rows"][0]["nodes"]):
         yield (
             f"If {percent(document['fit_speed_ratio'])} speed is enough, {NAMES[method]} fits "
-            f"{fits[method]} nodes in all, and tuned static caps fit {fits['tuned_static']}."
+            f"{fits[method]} nodes in all, and tuned caps fit {fits['tuned_static']}."
         )
         return
     cases = {other["case"]: other for other in outlook["alternatives"]}
     premise = "With the default reserve, " if "calibrated" in cases else ""
     if (metered := cases.get("metered")) and _gains_with_a_peak(metered):
         premise = "Without a rack or node meters, "
-    yield f"{premise}esnode would not help: tuned static caps are about as fast or faster."
+    yield f"{premise}esnode would not help: tuned caps are about as fast or faster."
 
 
 def _gains_with_a_peak(case: Alternative) -> bool:
-    """Whether, in this case, a peak is faster or fits more nodes than tuned static caps."""
+    """Whether, in this case, a peak is faster or fits more nodes than tuned caps."""
     peak_speed = case["peak_speed_ratio"] or 0
     static_speed = case["tuned_static_speed_ratio"] or 0
     points = round(100 * (peak_speed - static_speed))

@@ -102,6 +102,7 @@ def explain(document: NodePowerStatus, text: str) -> list[str]:
     rack = str(document["rack"])
     is_own = text == queried_node
     is_frozen = bool(document.get("freeze"))
+    is_contested = any(device.get("is_given_up") for device in document.get("devices") or ())
     sentences: list[str] = []
 
     # The JSON key `currencies` lists the power domains.
@@ -113,7 +114,14 @@ def explain(document: NodePowerStatus, text: str) -> list[str]:
             is_paused = _is_paused(document.get("devices") or ()) if is_own else None
             if is_own and _is_regulated(domain, slot):
                 slot = _with_own_figures(slot, document.get("cap") or _NO_CAP)
-            sentences += _explain_domain(domain, slot, name, is_frozen, is_paused=is_paused)
+            sentences += _explain_domain(
+                domain,
+                slot,
+                name,
+                is_frozen,
+                is_paused=is_paused,
+                is_contested=is_own and is_contested,
+            )
     if not sentences and not is_own:
         slots = [slot for domain in document["currencies"] for slot in domain["slots"]]
         node_names = sorted({str(slot["node"]) for slot in slots if slot.get("node")})
@@ -173,6 +181,7 @@ def _explain_domain(
     is_frozen: bool,
     *,
     is_paused: bool | None,
+    is_contested: bool,
 ) -> list[str]:
     """Explain the node's allocation in one power domain. `is_paused` is None for a peer."""
     domain_id = domain["currency"]
@@ -198,9 +207,8 @@ def _explain_domain(
     demand = slot.get("demand_watts")
     priority = slot.get("priority")
     if share is not None and demand is not None and state != SlotState.MISSING:
-        is_trading = (
-            state != SlotState.SILENT and not is_frozen
-        )  # otherwise it keeps its unused power
+        # Otherwise the node keeps its unused power.
+        is_trading = not (state == SlotState.SILENT or is_frozen or is_contested)
         bound = _Bound("allocation", share)
         cap = slot.get("cap_watts")
         if _is_regulated(domain, slot) and cap is not None and cap < share:
@@ -418,6 +426,11 @@ def _explain_devices(document: NodePowerStatus) -> list[str]:
         if lowest := device.get("lowest_draw_watts"):
             facts.append(
                 f"cannot reach the lowest limit under load; counted at {watts_text(lowest)}"
+            )
+        if device.get("is_given_up"):
+            facts.append(
+                "another program keeps raising the limit; stop that program. If the node's cap has "
+                "room for the raises, other GPUs and nodes cannot use those watts"
             )
         if reserve := device.get("serving_reserve"):
             facts.append(_explain_reserve(reserve, watts))

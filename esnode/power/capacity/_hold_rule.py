@@ -11,7 +11,7 @@ _Watts = TypeVar("_Watts", int, float)
 def held_demand(held_watts: _Watts, recent_watts: _Watts, tuned_watts: _Watts | None) -> _Watts:
     """Return the limit that a device asks for.
 
-    `tuned_watts` is the tuned static cap that a device with a process keeps under a peak, and None
+    `tuned_watts` is the tuned cap that a device with a process keeps under a peak, and None
     otherwise. The caps total at most the peak, so a held cap is one that no peer can use. Only
     the recent demand is therefore held above that cap.
     """

@@ -40,7 +40,7 @@ _CALIBRATION_MARGIN_RATIO = 0.05
 
 
 class Outlook(Comparison):
-    """A comparison that always has tuned static caps, and that proposes a peak if none is given."""
+    """A comparison that always has tuned caps, and that proposes a peak if none is given."""
 
     def __init__(
         self,
@@ -97,7 +97,7 @@ class Outlook(Comparison):
         return _count_until(is_too_slow, range(1, room + 1))
 
     def best_method(self) -> Method | None:
-        """Return the set-up that beats tuned static caps, if any.
+        """Return the set-up that beats tuned caps, if any.
 
         Those are the best fixed limits that keep the budget whatever the demand. The set-up runs
         the present nodes faster on every curve, or else fits more nodes. A peak wins a tie, because

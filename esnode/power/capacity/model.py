@@ -670,7 +670,7 @@ def _allocate(
     """Return limits that meet the expected demand fairly, and then share what is left.
 
     `bases` are the limits to start from, `pool` the watts to distribute, and `steps` each GPU's
-    present demand. Under a peak, `tuned` has the GPUs' tuned static caps.
+    present demand. Under a peak, `tuned` has the GPUs' tuned caps.
     """
     wanted = _wanted_limits(gpus, steps, tuned or [None] * len(gpus))
     highest = [gpu.highest_watts for gpu in gpus]

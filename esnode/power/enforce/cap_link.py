@@ -196,7 +196,7 @@ class CapLink:
     def _update_pooling(self, tracker: NodeDrawTracker, now: float) -> None:
         """Decide whether the node pools its allowance, which happens only under a peak.
 
-        A busy device keeps at least the limit that it would have under well-tuned static caps.
+        A busy device keeps at least the limit that it would have under tuned caps.
         """
         devices = self.writer.devices
         self.power.set_lending(may_lend=devices.policy.may_pool and not devices.policy.is_frozen)

@@ -9,7 +9,6 @@ when the devices confirm it or the wait times out. A raise completes immediately
 cap also bounds the transition.
 """
 
-from collections import deque
 from collections.abc import Awaitable, Callable, Collection, Iterator, Sequence
 
 import structlog
@@ -32,7 +31,12 @@ from esnode.power.enforce.setter import (
 from esnode.power.enforce.setter.messages import ClockLimitResult, SetClockLimit, _SetPersistence
 from esnode.power.enforce.setter.remote import Setter
 from esnode.power.plan.device_limits import PowerDevices
-from esnode.power.plan.external_writers import ExternallyLowered, Finding, LimitContested
+from esnode.power.plan.external_writers import (
+    QUIET_SECONDS,
+    ExternallyLowered,
+    Finding,
+    LimitContested,
+)
 from esnode.readings._busy_driver import BusyDriverCheck
 from esnode.readings.codes import ReasonCode
 from esnode.readings.host import Absence
@@ -88,7 +92,8 @@ class CapWriter:
         """Cap writes must not wait for trio's default pool, which hung look-ups can exhaust."""
         self._clock = clock
         self._notify = notify
-        self._recent_notices: deque[str] = deque(maxlen=RECENT_NOTICES_MAX)
+        self._recent_notices: dict[str, float] = {}
+        """When each message was last reported, oldest first."""
         self._contested: dict[str, str] = {}
         """The latest `LimitContested` message per device."""
         self.error: str | None = None
@@ -351,6 +356,13 @@ class CapWriter:
         line = f"{finding.device}: {finding.reason}"
         if isinstance(finding, LimitContested):
             self._contested[finding.device] = line
-        if line not in self._recent_notices:
-            self._recent_notices.append(line)
-            self._notify(DeviceNotice(line=line, is_alarm=isinstance(finding, LimitContested)))
+        now = self._clock()
+        recent = self._recent_notices
+        # A writer that is too rare for the alarm repeats one message, and the log must show each.
+        if line in recent and now - recent[line] < QUIET_SECONDS:
+            return
+        recent.pop(line, None)
+        recent[line] = now
+        if len(recent) > RECENT_NOTICES_MAX:
+            del recent[next(iter(recent))]
+        self._notify(DeviceNotice(line=line, is_alarm=isinstance(finding, LimitContested)))

@@ -69,11 +69,11 @@ class Recommendation(TypedDict):
     """The set-up to choose."""
 
     method: Method | None
-    """Null if esnode would not beat tuned static caps."""
+    """Null if esnode would not beat tuned caps."""
     gain: CapacityGain | None
-    """Over tuned static caps."""
+    """Over tuned caps."""
     best_fixed_gain: CapacityGain | None
-    """Over the best fixed limits. For a strict budget, those are the tuned static caps."""
+    """Over the best fixed limits. For a strict budget, those are the tuned caps."""
     command: str | None
     """Null if the set-up is not feasible."""
     steps: list[str]

@@ -124,7 +124,7 @@ def strict_advice(
     if cost is None:
         return []
     lines = [
-        f"The budget of {name} is strict, so it sets aside the most that fans and CPUs could draw. "
+        f"The budget of {name} is strict, so it always sets aside a reserve for fans and CPUs. "
         f"With all GPUs busy, work runs {cost.full_load_slowdown_ratio:.0%} slower."
     ]
     if cost.can_calibrate:

@@ -18,7 +18,7 @@ HOLD_SECONDS = 300.0
 SHORT_HOLD_SECONDS = 5.0
 """For a device that no program has open, and for work with ``reserve = off``."""
 RECENT_SECONDS = 10.0
-"""Under a peak, for the watts above a tuned static cap. The cap itself is kept without a limit."""
+"""Under a peak, for the watts above a tuned cap. The cap itself is kept without a limit."""
 START_SECONDS = 45.0
 """A new process counts as the maximum for this long, because its draw is still unknown."""
 HEADROOM_RATIO = 1.04

@@ -143,6 +143,19 @@ async def test_budget_keeps_and_restores_the_found_limit(node, default, found, h
     assert await node.remove_budget() == found
 
 
+async def test_explanation_names_the_program_for_which_the_node_keeps_watts(node):
+    await node.start()
+    await node.cap(300)
+    assert "another program" not in node.explanation()
+
+    for _ in range(4):
+        node.set_limit(700)
+        assert await node.cap(300) == 300
+    await node.cap(AMPLE)
+
+    assert "GPU 0: another program keeps raising the limit" in node.explanation()
+
+
 async def test_raise_setting_exceeds_the_original_only_under_the_budget(node):
     node.set_limit(450)
     await node.start(may_exceed_originals=True)

@@ -90,6 +90,30 @@ async def test_external_writer_notices_are_bounded(tmp_path: Path) -> None:
     assert len(hardware._recent_notices) == RECENT_NOTICES_MAX
 
 
+async def test_each_raise_of_a_rare_writer_is_in_the_audit_log(tmp_path: Path) -> None:
+    """A prolog that runs once an hour never causes the alarm, so only the log shows its raises."""
+    device, now, reported = MemoryDevice(), [0.0], list[str]()
+    devices = PowerDevices(
+        settle_seconds=0.2, rest_watts=100, efficiency=Efficiency(points=((0, 1.0),))
+    )
+    setter = PowerSetter([MemoryDevices({"gpu": device})], Journal(tmp_path))
+    hardware = CapWriter(
+        setter, devices, clock=lambda: now[0], notify=lambda one: reported.append(one.line)
+    )
+    await hardware.discover()
+    await hardware.set_cap(500, "a test", lambda *_: None, is_overtaken=lambda: True)
+
+    for _ in range(3):
+        now[0] += 3600.0
+        await hardware.poll()
+        device.enforced_watts = device.requested_watts = 700
+        await hardware.poll()
+        assert device.enforced_watts == 400
+
+    assert len(reported) == 3
+    assert all("from 400 W to 700 W" in line for line in reported)
+
+
 def writer_of(setter, clock=boottime_seconds) -> CapWriter:
     devices = PowerDevices(
         settle_seconds=0.2, rest_watts=100, efficiency=Efficiency(points=((0, 1.0),))
