@@ -5,6 +5,7 @@
 set -eu
 umask 022
 
+action=${1:-}
 here=$(dirname "$(readlink -f "$0")")
 drop_ins=/etc/systemd/system/esnode.service.d
 
@@ -29,11 +30,24 @@ check_wheel() {
     if [ -z "$found" ] || [ "$(readlink -f "$found")" != "$(readlink -f "$prefix/bin/esnode")" ]; then
         die "the service would not find this installation. Run: sudo ln -sf $prefix/bin/esnode /usr/local/bin/"
     fi
+    open_environment
     warn_of_private_files
 }
 
-# pip and pipx apply root's umask, which is 027 on hardened servers. This only warns, because the
-# agent can read the files, and a site may have closed them on purpose.
+# pip and pipx apply root's umask, which is 027 on hardened servers. An environment whose directory
+# is closed after the installation stays closed, because a site may have done that on purpose.
+open_environment() {
+    [ -f "$prefix/pyvenv.cfg" ] || return 0
+    [ "$action" = install ] || [ -n "$(find "$prefix" -maxdepth 0 -perm -o=x)" ] || return 0
+    # Not the whole directory: its pip.conf may hold a password. A failure leads to the warning below.
+    chmod -R a+rX "$prefix/bin" "$prefix/lib" "$prefix/share" "$prefix/pyvenv.cfg" 2> /dev/null || true
+    chmod a+rx "$prefix" 2> /dev/null || true
+    case $action:$prefix in
+        install:*/pipx/venvs/*) chmod a+x "${prefix%/*}" "${prefix%/*/*}" 2> /dev/null || true ;;
+    esac
+}
+
+# This only warns, because the other directories are not esnode's, and the agent can read the files.
 warn_of_private_files() {
     repair=''
     if [ -n "$(find "$prefix/bin/esnode" "$prefix"/lib/python3*/*-packages -name __pycache__ -prune \
@@ -169,7 +183,7 @@ prepare() {
     fi
 }
 
-case ${1:-} in
+case $action in
     install)
         prepare
         resume_drop_ins

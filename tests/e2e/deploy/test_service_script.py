@@ -195,3 +195,31 @@ def test_environment_made_under_umask_027_gets_a_repair_that_works(host):
     host.run("runuser -u op -- /usr/local/bin/esnode version")
     assert "other users" not in host.run(f"umask 027; {script} allow-jobs")
     assert host.run("stat -c %a /etc/systemd/logind.conf.d/60-esnode.conf") == "644"
+
+
+def test_installation_under_umask_027_works_for_other_users(host):
+    prefix = "/opt/pipx/venvs/esnode"
+    script = f"{prefix}/share/esnode/service.sh"
+    module = f"{prefix}/lib/python3.11/site-packages/esnode.py"
+    as_op = f"runuser -u op -- sh -c '/usr/local/bin/esnode version && cat {module}'"
+    output = host.run(f"""
+        useradd op
+        tar -C /tmp -xf /tmp/checkout.tar deploy
+        umask 027
+        mkdir -p {prefix}/share/esnode {prefix}/bin {prefix}/lib/python3.11/site-packages
+        touch {prefix}/pyvenv.cfg {prefix}/pip.conf {module}
+        cp -r /tmp/deploy/systemd /tmp/deploy/packaging/service.sh {prefix}/share/esnode
+        printf '#!/bin/sh\\n[ "$1" = agent ] || exit 0\\n{READY_AGENT}\\n' > {prefix}/bin/esnode
+        chmod +x {prefix}/bin/esnode
+        ln -sf {prefix}/bin/esnode /usr/local/bin/
+        {script} install
+    """)
+    assert "other users" not in output
+    assert host.succeeds(as_op)
+    assert not host.succeeds(f"runuser -u op -- cat {prefix}/pip.conf")
+
+    host.run(f"chmod 640 {module}; {script} upgrade")
+    assert host.succeeds(as_op)
+
+    assert "other users cannot run esnode" in host.run(f"chmod 750 {prefix}; {script} upgrade")
+    assert not host.succeeds(as_op)
