@@ -209,7 +209,7 @@ KIND_TRAITS: dict[str, KindTraits] = {
     ),
     _K.HARDWARE_DEGRADED: KindTraits(
         _WARNING,
-        "A link, fan or drive works worse than earlier in this boot",
+        "A link, fabric, fan or drive works worse than it should",
         is_cluster_warning=True,
         event_kind="alarm",
     ),

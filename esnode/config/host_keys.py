@@ -60,7 +60,7 @@ class HostKeys(DormantKeys):
     enable_units: bool = key(
         True,
         BOOLEAN,
-        "Collect systemd unit states with systemctl, at most once a minute. On an HGX or DGX A100, "
+        "Collect systemd unit states with systemctl, once a minute. On an HGX or DGX A100, "
         "jobs wait for Fabric Manager only while this is on.",
         is_reloadable=True,
     )

@@ -202,4 +202,5 @@ class UnitsReading:
     """Unit names."""
     absent: tuple[Absence, ...] = ()
     fabric_manager: Literal["starting", "failed"] | None = None
-    """The state of NVIDIA's Fabric Manager unit; ``None`` if it is active, stopped or absent."""
+    """The state of NVIDIA's Fabric Manager unit; ``None`` if it is active, stopped or absent, or
+    if another Fabric Manager runs instead."""

@@ -124,8 +124,8 @@ _NEXT_STEPS = {
     "supply-fault": "Check that supply of {node}, its cord and its feed. The other supplies now "
     "carry the node's whole draw.",
     "hardware-fault": f"Run {_DRAIN}, then replace the named part.",
-    "hardware-degraded": "Check the named part of {node}, and its cable or slot. Jobs still run "
-    "there, but may be slow.",
+    "hardware-degraded": "Check the named part of {node}, and its cable or slot. For the NVLink "
+    "fabric, check Fabric Manager or the switch trays. Jobs still run there, but may be slow.",
     "udp-blocked": "Allow UDP both ways between the cluster ports of this node and {node}.",
     "gpu-ecc": f"Run {_DRAIN}, then reset the GPU.",
     "gpu-overheating": f"Check the fans and inlet temperature; {_DRAIN} moves the jobs.",

@@ -115,12 +115,17 @@ def _fabric_problems(snapshot: Snapshot) -> Iterator[GpuProblem]:
 
     NVML reports a GPU's registration with the fabric only from Hopper on. For an A100, the state
     of Fabric Manager's unit is all that is known. A stopped or absent unit proves nothing, because
-    Fabric Manager may run in a container or on a virtual machine's host.
+    Fabric Manager may run in a container or on a virtual machine's host. A GPU that has registered
+    can start CUDA, so a failed unit is then only a warning, which `_part_health` raises.
     """
     gpus = gpus_on_local_switches(snapshot)
     state = snapshot.units.fabric_manager if gpus and snapshot.units else None
     if state == "failed":
-        yield _fabric_manager_problem(gpus, "has failed", is_confirmed=True)
+        blocked = [
+            gpu for gpu in gpus if not is_registered(gpu) and not _is_detail_awaited(gpu, snapshot)
+        ]
+        if blocked:
+            yield _fabric_manager_problem(blocked, "has failed", is_confirmed=True)
         return
     yield from _unregistered_gpus(snapshot)
     # A GPU's own registration is more recent than the list of units.
@@ -135,6 +140,19 @@ def gpus_on_local_switches(snapshot: Snapshot) -> list[GpuState]:
     if snapshot.gpu_inventory is None or not snapshot.gpu_inventory.has_nvswitches:
         return []
     return [gpu for gpu in snapshot.gpus if not (gpu.reading and gpu.reading.is_mig_enabled)]
+
+
+def is_registered(gpu: GpuState) -> bool:
+    """Whether the GPU itself reports that it has joined its NVLink fabric."""
+    return bool(gpu.detail and gpu.detail.fabric and gpu.detail.fabric.is_ready)
+
+
+def _is_detail_awaited(gpu: GpuState, snapshot: Snapshot) -> bool:
+    """Whether the GPU's registration is about to be read for the first time."""
+    states = {one.target: one.state for one in snapshot.sources if one.collector == "gpu_detail"}
+    if gpu.uuid in states:
+        return states[gpu.uuid] == "pending"
+    return gpu.detail is None and states.get("") in ("ok", "pending")
 
 
 def _fabric_manager_problem(gpus: list[GpuState], state: str, *, is_confirmed: bool) -> GpuProblem:

@@ -9,6 +9,7 @@ from typing import NamedTuple
 
 from esnode.readings.gpu_detail import SWITCH, GpuDetail
 from esnode.readings.snapshot import GpuState, Snapshot
+from esnode.telemetry._gpu_problems import gpus_on_local_switches, is_registered
 
 _BUSY_RATIO = 0.5
 _FULL_SPEED_STATE_MAX = 2
@@ -70,6 +71,7 @@ def part_figures(snapshot: Snapshot) -> Iterator[Level | ErrorCount]:
         alike = [other for other in switched if _model(other) == _model(gpu)]
         yield from _pcie(part, gpu, alike)
         yield from _nvlink(part, gpu, alike)
+    yield from _fabric_manager(snapshot)
     yield from _interfaces(snapshot)
     yield from _infiniband(snapshot)
     # Only a BMC's fans count: those of desktops and graphics cards stop when they are cool.
@@ -157,6 +159,20 @@ def _nvlink(part: Part, gpu: GpuState, alike: Sequence[GpuState]) -> Iterator[Le
     yield ErrorCount(part, "NVLink replays", _total(detail, _REPLAYS), _REPLAYS_PER_MINUTE_MIN)
     yield ErrorCount(part, "NVLink recoveries", _total(detail, _RECOVERIES))
     yield ErrorCount(part, "NVLink packet errors", _total(detail, _PACKET_ERRORS))
+
+
+def _fabric_manager(snapshot: Snapshot) -> Iterator[Level]:
+    """Yield the unit's state where it stops no job, because the GPUs have registered."""
+    gpus = gpus_on_local_switches(snapshot)
+    if snapshot.units and gpus and all(is_registered(gpu) for gpu in gpus):
+        yield Level(
+            Part("nvidia-fabricmanager", "Fabric Manager"),
+            "unit",
+            float(snapshot.units.fabric_manager != "failed"),
+            "the unit has failed, but the GPUs are still registered; "
+            "see `systemctl status nvidia-fabricmanager`",
+            expected=1.0,
+        )
 
 
 def _count_links_up(detail: GpuDetail) -> int:

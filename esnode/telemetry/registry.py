@@ -200,7 +200,7 @@ def make_plan(
         _plan_host(plan, config, root)
     else:
         _plan_portable_host(plan, config)
-    _plan_units(plan, config, hardware)
+    _plan_units(plan, config, hardware, root)
     plan(
         "power",
         config.enable_power,
@@ -306,11 +306,13 @@ def _plan_portable_host(plan: Callable[..., None], config: Config) -> None:
         plan("textfile", True, partial(TextfileCollector, config.textfile_dir))
 
 
-def _plan_units(plan: Callable[..., None], config: Config, hardware: Hardware) -> None:
+def _plan_units(
+    plan: Callable[..., None], config: Config, hardware: Hardware, root: HostRoot
+) -> None:
     plan(
         "units",
         config.enable_units,
-        lambda: UnitsCollector(run=hardware.systemctl),
+        lambda: UnitsCollector(run=hardware.systemctl, procfs=str(root.procfs)),
         interval_seconds=max(config.scrape_interval, UNITS_INTERVAL_SECONDS_MIN),
         deadline_seconds=UNITS_DEADLINE_SECONDS + KILL_GRACE_SECONDS,
         is_slow=True,

@@ -15,6 +15,7 @@ import trio
 
 from cluster.base.structs import dataclass, replace
 from esnode.readings.sample import Reading
+from esnode.readings.system import UnitsReading
 from esnode.telemetry.collectors.base import Collector, Discovery, FanOutCollector
 from esnode.telemetry.worker import Call, Clock, PollTiming, Worker, WorkerPool
 
@@ -34,6 +35,9 @@ hangs, it delays the rest once by tens of milliseconds.
 
 LISTING_SECONDS = 5.0
 """Minimum discovery interval while all targets respond. A failed read triggers discovery."""
+
+_STARTING_UNIT_SECONDS = 5.0
+"""The interval between listings of systemd's units while Fabric Manager is starting."""
 
 # The fields of `Reading` that hold a collector's own sample, named like the collector.
 _PART_FIELDS = frozenset({
@@ -279,6 +283,7 @@ class CollectorScheduler:
             self._apply_discovery(planned)
         self._schedule_discovery()
         self._follow_new_gpus()
+        self._follow_fabric_manager()
         self._on_round()
 
     @property
@@ -311,10 +316,24 @@ class CollectorScheduler:
             for (name, target), source in self._sources.items()
         ):
             return
-        soon = self._clock() + DISCOVERY_POLL_SECONDS
-        if soon < listing.due_at_seconds:
-            listing.due_at_seconds = soon
-            listing.ahead_seconds = self._ahead_seconds(listing.planned, soon)
+        self._read_within(listing, DISCOVERY_POLL_SECONDS)
+
+    def _follow_fabric_manager(self) -> None:
+        """List the units again soon while Fabric Manager is starting, because jobs wait for it."""
+        source = self._sources.get(("units", ""))
+        if source is None:
+            return
+        source.worker.harvest(self._clock())
+        sample = source.worker.sample
+        units = sample.value if sample and source.worker.status.state == "ok" else None
+        if isinstance(units, UnitsReading) and units.fabric_manager == "starting":
+            self._read_within(source, _STARTING_UNIT_SECONDS)
+
+    def _read_within(self, source: _Source, seconds: float) -> None:
+        soon = self._clock() + seconds
+        if soon < source.due_at_seconds:
+            source.due_at_seconds = soon
+            source.ahead_seconds = self._ahead_seconds(source.planned, soon)
 
     def _apply_discovery(self, planned: ScheduledCollector) -> None:
         """Apply a discovery result: add new targets and remove missing ones."""

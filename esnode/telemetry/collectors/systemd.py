@@ -6,6 +6,8 @@ Uses `systemctl`, which can be killed on timeout. Cgroups do not suffice: failed
 from collections import Counter
 from typing import Literal
 
+from cluster.base.structs import replace
+from esnode.drivers.files import Unreadable, list_folder, read_text
 from esnode.drivers.ipmi import ProcessRunner, ProcessUnavailable, RunProcess
 from esnode.readings.system import UnitsReading
 from esnode.telemetry.collectors.base import CollectFailed, CollectUnavailable
@@ -14,6 +16,8 @@ COMMAND = ("systemctl", "list-units", "--all", "--plain", "--full", "--no-legend
 DEADLINE_SECONDS = 5.0
 _STATES = ("active", "reloading", "inactive", "failed", "activating", "deactivating")
 _FABRIC_MANAGER = "nvidia-fabricmanager.service"
+_FABRIC_MANAGER_PROCESS = "nv-fabricmanage\n"
+"""The kernel keeps 15 characters of a program's name."""
 _NO_SYSTEMD = (
     "not been booted with systemd",
     "Failed to connect to bus",
@@ -59,8 +63,9 @@ class UnitsCollector:
 
     name = "units"
 
-    def __init__(self, *, run: RunProcess | None = None) -> None:
+    def __init__(self, *, run: RunProcess | None = None, procfs: str = "/proc") -> None:
         self._run = run or ProcessRunner()
+        self._procfs = procfs
 
     def read(self) -> UnitsReading:
         """List all units.
@@ -85,4 +90,18 @@ class UnitsCollector:
                 else CollectFailed
             )
             raise error_type(f"systemctl: {detail}")
+        if reading.fabric_manager == "failed" and self._runs_another_fabric_manager():
+            return replace(reading, fabric_manager=None)
         return reading
+
+    def _runs_another_fabric_manager(self) -> bool:
+        """Find one that runs in a container or was started by hand, beside the failed unit."""
+        # Without NVSwitches the unit always fails, and the search would be repeated for nothing.
+        if isinstance(list_folder(f"{self._procfs}/driver/nvidia-nvswitch/devices"), Unreadable):
+            return False
+        names = list_folder(self._procfs)
+        return not isinstance(names, Unreadable) and any(
+            read_text(f"{self._procfs}/{name}/comm") == _FABRIC_MANAGER_PROCESS
+            for name in names
+            if name.isdigit()
+        )

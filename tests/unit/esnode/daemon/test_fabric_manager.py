@@ -1,12 +1,16 @@
 """Jobs wait for Fabric Manager's unit where NVML cannot tell whether the fabric is ready."""
 
 from dataclasses import replace
+from types import SimpleNamespace
 
 import pytest
+import trio
 
-from esnode.telemetry.collectors.systemd import parse_units
+from esnode.telemetry.collectors.systemd import UnitsCollector, parse_units
+from esnode.telemetry.scheduler import CollectionPlan, CollectorScheduler, ScheduledCollector
+from esnode.telemetry.worker import InlineWorkerPool
 from tests.support.builders.samples import gpus_at, sample, source
-from tests.support.harness.ticked_agent import IDLE_GPU
+from tests.support.harness.ticked_agent import GPU, IDLE_GPU
 from tests.unit.esnode.daemon.test_gpu_fault_effects import (
     HEALTHY,
     READ,
@@ -47,7 +51,7 @@ def test_jobs_wait_without_an_alert_until_the_unit_is_active(tmp_path, columns):
 
 
 @pytest.mark.parametrize("columns", [FAILED, "loaded activating auto-restart"])
-@pytest.mark.parametrize("registration", [{}, fabric("completed", "success")], ids=["A100", "H100"])
+@pytest.mark.parametrize("registration", [{}, fabric("not_started")], ids=["A100", "H100"])
 def test_failed_unit_is_a_condition_until_it_runs(tmp_path, columns, registration):
     agent = make_agent(tmp_path)
 
@@ -61,8 +65,75 @@ def test_failed_unit_is_a_condition_until_it_runs(tmp_path, columns, registratio
         "migrates": False,
     }
 
-    tick(agent, RUNNING, **registration)
+    tick(agent, RUNNING, **(registration and fabric("completed", "success")))
     assert effects(agent, "fabric-not-ready") == HEALTHY
+
+
+def test_failed_unit_is_only_a_warning_while_the_gpus_are_registered(tmp_path):
+    agent = make_agent(tmp_path)
+
+    def observe(columns):
+        tick(agent, columns, seconds=10, **fabric("completed", "success"))
+        agent.node._controllers["hardware"].observe(agent.snapshot)
+
+    for _ in range(8):
+        observe(FAILED)
+        assert not agent.pending_reason()
+    assert effects(agent) == HEALTHY | {"alerts": {"hardware_degraded"}}
+
+    observe(RUNNING)
+    observe(RUNNING)
+    assert effects(agent) == HEALTHY
+
+
+def test_failed_unit_drains_nothing_before_the_registration_is_read(tmp_path):
+    agent = make_agent(tmp_path)
+
+    gpus = (source("gpu"), source(f"gpu:{GPU}"))
+    tick(agent, FAILED, sources=(*gpus, source(f"gpu_detail:{GPU}", "pending")))
+
+    assert "waiting for the first" in agent.pending_reason()
+    assert effects(agent) == HEALTHY
+
+
+def systemctl(columns):
+    """Return a stand-in for systemctl that lists the unit with the columns of a function."""
+
+    def run(*_):
+        line = f"nvidia-fabricmanager.service {columns()} NVIDIA fabric manager service"
+        return SimpleNamespace(is_overdue=False, exit_status=0, output=line, errors="")
+
+    return run
+
+
+@pytest.mark.parametrize(("program", "state"), [("nv-fabricmanage", None), ("bash", "failed")])
+def test_fabric_manager_in_a_container_stands_in_for_the_failed_unit(tmp_path, program, state):
+    (tmp_path / "driver/nvidia-nvswitch/devices/0000:c4:00.0").mkdir(parents=True)
+    (tmp_path / "41").mkdir()  # has just exited
+    (tmp_path / "42").mkdir()
+    (tmp_path / "42/comm").write_text(f"{program}\n")
+
+    reading = UnitsCollector(run=systemctl(lambda: FAILED), procfs=str(tmp_path)).read()
+
+    assert reading.fabric_manager == state
+    assert reading.failed == ("nvidia-fabricmanager.service",)
+
+
+async def test_end_of_the_start_is_seen_within_seconds(autojump_clock):
+    listed_at = []
+
+    def columns():
+        listed_at.append(trio.current_time())
+        return STARTING if trio.current_time() < 12 else RUNNING
+
+    collector = UnitsCollector(run=systemctl(columns))
+    units = ScheduledCollector(collector=collector, interval_seconds=60, deadline_seconds=5)
+    scheduler = CollectorScheduler(clock=trio.current_time, crew=InlineWorkerPool())
+
+    with trio.move_on_after(130):
+        await scheduler.run(CollectionPlan(collectors=(units,)))
+
+    assert listed_at == pytest.approx([0, 5, 10, 15, 60, 120])
 
 
 UNAFFECTED = {
