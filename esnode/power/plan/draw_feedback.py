@@ -302,6 +302,8 @@ class NodeDrawTracker:
         # A reading is compared with the cap only if it was taken under that cap. Load that the
         # reserve does not cover is corrected by raising the reserve, and must not count twice.
         is_comparable = is_covered and now - total.age_seconds >= self._settled_since_seconds
+        if cap_watts is not None and _may_show_raise(devices, total, cap_watts, now):
+            is_comparable = False
         devices.rest.observe(
             draw_watts=efficiency.wall_watts(rest_watts + total.watts),
             devices_watts=total.watts,
@@ -309,6 +311,18 @@ class NodeDrawTracker:
             efficiency=efficiency,
             now=now,
         )
+
+
+def _may_show_raise(devices: PowerDevices, total: DevicesDraw, cap_watts: int, now: float) -> bool:
+    """Whether the devices' draw may be that under another program's higher limit.
+
+    Undoing the raise corrects such an excess. Feedback on it would slow the GPUs for minutes.
+    """
+    if devices.external_writers._may_draw_more(now - total.age_seconds):
+        return True
+    # The reading may have seen the raise before the poll has.
+    limits_watts = total.limit_watts + devices.chassis.rest_watts
+    return limits_watts < inf and devices.chassis.inlet_watts(int(limits_watts)) > cap_watts
 
 
 def _devices_draw(snapshot: Snapshot, draws: dict[str, float], lost: Container[str]) -> DevicesDraw:

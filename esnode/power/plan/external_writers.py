@@ -246,6 +246,11 @@ class ExternalWriters:
         state = self._states.get(device)
         return state.raised_watts if state is not None and state.is_given_up else 0
 
+    def _may_draw_more(self, at_seconds: float) -> bool:
+        """Whether a device's draw at that time may not have settled after an undone raise."""
+        times = (state.disturbed_at_seconds for state in self._states.values())
+        return any(at is not None and at_seconds <= at + self._settle_seconds for at in times)
+
     def is_reduction_due(self, device: str) -> bool:
         """Whether a contested device has a raise that is not yet reverted."""
         state = self._states.get(device)

@@ -53,6 +53,7 @@ class ConfiguredRack(NvmlRack):
         options = (f"--state-dir={self.state_dir(first)}", f"--config={self.config_file(first)}")
         done = run_esnode(self.folder, *options, *words, timeout_seconds=1500)
         print(f"$ {command}\n{done.stdout}{done.stderr[-1500:]}", flush=True)
+        assert done.returncode == 0, f"{command} exited with {done.returncode}"
         return " ".join(done.stdout.split())
 
     def wait_for_gates(self):
@@ -128,7 +129,9 @@ def calibrate(rack, advice):
         H100.limit_max_watts if column in columns else IDLE_WATTS
         for column in range(len(rack.trace.columns))
     )
-    rack.follow(command.replace("LOAD_COMMAND", "sleep 3600"))
+    rack.follow(f"esnode cluster drain {first}")
+    rack.follow(command.replace("-- LOAD_COMMAND", "--yes -- sleep 3600"))
+    rack.follow(f"esnode cluster undrain {first}")
     rack.set_demand(IDLE_WATTS)
     for name in rack.names:
         if name != first:

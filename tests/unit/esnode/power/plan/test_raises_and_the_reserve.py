@@ -1,0 +1,88 @@
+"""The draw during another program's raise must not slow the GPUs afterwards."""
+
+import pytest
+
+from esnode.power.measure.snapshot_loads import device_loads
+from esnode.power.plan.device_limits import PowerDevices
+from esnode.power.plan.draw_feedback import NodeDrawTracker
+from esnode.readings.gpu import GpuIdentity, GpuReading
+from esnode.readings.limits import EnforcedLimit, LimitRange
+from esnode.readings.snapshot import GpuState, NodePower, PowerState, Snapshot
+
+NAMES = [f"gpu{index}" for index in range(8)]
+LIMIT_WATTS = 330
+REST_WATTS = 1500
+
+
+def snapshot_of(second, meter_watts, draw_watts, limit_watts):
+    gpus = tuple(
+        GpuState(
+            uuid=name,
+            is_up=True,
+            age_seconds=0.0,
+            reading=GpuReading(
+                identity=GpuIdentity(uuid=name, index=index, name="H100", vendor="nvidia"),
+                power_instant_watts=draw_watts,
+                power_limit_enforced_watts=limit_watts,
+                power_limit_min_watts=200,
+                power_limit_max_watts=700,
+            ),
+        )
+        for index, name in enumerate(NAMES)
+    )
+    meter = NodePower(power_watts=meter_watts, source="dcmi", is_estimated=False, age_seconds=0.0)
+    return Snapshot(
+        taken_at_seconds=second, sequence=second, gpus=gpus, power=PowerState(node=meter)
+    )
+
+
+def highest_reserve_watts(*, polled=(), drawn=(), limited=()):
+    """The collections are the seconds in which the poll, the GPUs' draw and their limits rise."""
+    devices = PowerDevices(settle_seconds=2.0, rest_watts=REST_WATTS)
+    devices.record_discovery(
+        LimitRange(device=name, kind="gpu", minimum_watts=200, maximum_watts=700) for name in NAMES
+    )
+    for name in NAMES:
+        devices.external_writers.record_write(name, LIMIT_WATTS, 0.0)
+    devices.cap_watts = devices.chassis.inlet_watts(8 * LIMIT_WATTS + REST_WATTS)
+
+    def poll(watts, now):
+        limits = [
+            EnforcedLimit(device=name, enforced_watts=watts, requested_watts=watts)
+            for name in NAMES
+        ]
+        devices.record_poll(limits, now)
+
+    tracker = NodeDrawTracker()
+    reserves = []
+    for second in range(110):
+        if second in polled:
+            poll(700, second - 0.5)
+        poll(LIMIT_WATTS, second)
+        snapshot = snapshot_of(
+            second,
+            4200 + second // 5 % 3,
+            700 if second in drawn else LIMIT_WATTS,
+            700 if second in limited else LIMIT_WATTS,
+        )
+        devices.record_loads(device_loads(snapshot), second)
+        tracker.observe(snapshot, devices, is_settled=True, now=second)
+        reserves.append(devices.chassis.rest_watts)
+    return max(reserves)
+
+
+@pytest.mark.parametrize(
+    "seen",
+    [
+        pytest.param({"polled": [100], "drawn": [100, 101]}, id="the reading follows the poll"),
+        pytest.param(
+            {"polled": [101], "drawn": [100], "limited": [100]}, id="it precedes the poll"
+        ),
+    ],
+)
+def test_raise_leaves_the_reserve_unchanged(seen):
+    assert highest_reserve_watts(**seen) == highest_reserve_watts() == REST_WATTS
+
+
+def test_excess_without_a_raise_is_still_corrected():
+    assert highest_reserve_watts(polled=[50], drawn=[100, 101]) > 1.2 * REST_WATTS
