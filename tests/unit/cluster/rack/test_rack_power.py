@@ -4,11 +4,24 @@ from statistics import fmean
 
 import pytest
 
+from cluster.base.structs import replace
+from cluster.rack.ledger.commands import Slot
+from cluster.rack.ledger.domain_config import read_domain_configs
 from cluster.rack.power_effects import Constraint
 from cluster.rack.regulator import BudgetControl
 from cluster.rack.rows import PowerDemand
-from tests.support.harness.ledger_bench import BUDGET_WATTS, A, B, C
-from tests.support.harness.rack_bench import MAXIMUM_WATTS, RackBench
+from cluster.rack.units import SHARES_TOTAL
+from tests.support.harness.ledger_bench import (
+    BUDGET_WATTS,
+    DOMAIN_ID,
+    IDS,
+    A,
+    B,
+    C,
+    OperatorsLog,
+    genesis,
+)
+from tests.support.harness.rack_bench import MAXIMUM_WATTS, RackBench, Server
 
 PEAK_WATTS = 1625
 TOLERANCE_RATIO = 1.03
@@ -61,6 +74,56 @@ def test_peers_make_up_for_a_node_that_misses_a_cut(fault):
     assert rack.caps_watts <= 1000
 
 
+def test_machine_without_a_slot_in_its_rack_is_parked():
+    rack = RackBench()
+    stranger = Server(IDS[3], rack.now)
+    stranger.cap_watts = MAXIMUM_WATTS
+    rack.servers[stranger.node_id] = stranger
+    rack.perform(stranger, stranger.power.start(rack.now))
+
+    rack.publish()
+    rack.load(MAXIMUM_WATTS)
+    rack.wait(10)
+
+    assert (stranger.cap_watts, stranger.is_gate_open) == (0, False)
+
+
+def test_node_without_a_slot_in_a_feed_above_its_rack_is_parked():
+    rack = RackBench()
+    rack.load(MAXIMUM_WATTS)
+    rack.wait(10)
+    log = OperatorsLog()
+    slot = Slot(name="r01/b", floor_watts=100, node_id=B)
+    log.sign(replace(genesis({B: SHARES_TOTAL}), domain_id="feed:a", slots=(slot,)))
+    configs = {DOMAIN_ID: rack.log.domain_config, **read_domain_configs(log.records)}
+    server = rack.servers[A]
+
+    rack.perform(server, server.power.apply_configs(configs, rack.now))
+    rack.wait(5)
+
+    assert (server.cap_watts, server.is_gate_open) == (0, False)
+
+
+@pytest.mark.parametrize("reading_watts", [1.2 * BUDGET_WATTS, 0.9 * BUDGET_WATTS, None])
+def test_only_a_metered_overload_lowers_every_cap(reading_watts):
+    rack = RackBench()
+    rack.load(MAXIMUM_WATTS)
+    rack.wait(90)
+    servers = rack.servers.values()
+    before = [server.cap_watts for server in servers]
+    readers = [server for server in servers if server.power.is_witness(DOMAIN_ID, rack.now)]
+    assert len(readers) == 2
+
+    for _ in range(10):
+        for server in readers:
+            effects = server.power.handle_summed_draw(DOMAIN_ID, reading_watts, 0.0, rack.now)
+            rack.perform(server, effects)
+        rack.wait(1)
+
+    are_lower = [server.cap_watts < watts for server, watts in zip(servers, before, strict=True)]
+    assert are_lower == [(reading_watts or 0) > BUDGET_WATTS] * 3
+
+
 def test_constraint_lowers_the_cap_until_it_is_lifted():
     rack = RackBench()
     rack.load(MAXIMUM_WATTS)
@@ -90,6 +153,18 @@ def test_every_minute_keeps_the_budget_under_a_peak(reserve_watts, idle_seconds,
     assert max(rack.draws) > BUDGET_WATTS
     assert highest_minute_watts(rack.draws) <= TOLERANCE_RATIO * BUDGET_WATTS
     assert controls(rack) == {BudgetControl.METER}
+
+
+def test_burst_is_repaid_below_the_budget():
+    rack = with_peak(reserve_watts=60)
+    rack.load(300)
+    rack.wait(60)
+
+    rack.load(MAXIMUM_WATTS)
+    rack.wait(120)
+
+    assert max(rack.draws) > 1.05 * BUDGET_WATTS
+    assert highest_minute_watts(rack.draws) <= TOLERANCE_RATIO * BUDGET_WATTS
 
 
 def test_feedback_recovers_the_reserve_and_no_more():
