@@ -15,8 +15,9 @@ Restored:
 
 - Numbers, tensors, arrays, generators, collections of those, and tensors in a `functools.cache`.
   What training changed in place is restored in place, so shared memory stays shared.
-- `requires_grad`, a layer's mode, a Transformers configuration, and a flag, string or set that the
-  script changes without an unknown call, as in `if step == 100: model.phase = "tune"`.
+- `requires_grad`, a layer's mode, a Transformers configuration or Python tokenizer, and a flag,
+  string or set that the script changes without an unknown call, as in
+  `if step == 100: model.phase = "tune"`.
 - A number that the script overwrites when it resumes, as in `self.start = state.global_step`.
 
 Restored and named, because the hook does not repeat the call:
@@ -76,6 +77,7 @@ _KEPT = "kept.json"
 """By slot, the positions of the parts that training has not replaced. 0.8.0 did not write this."""
 STORED_BYTES_MAX = 256 << 20
 """The limit of the stored values, beside twice the model's size. A cache must not delay a save."""
+_CLASS_DIGEST = type.__name__
 _PORT_MIN = 1024
 _SMALL_BYTES_MAX = 1024
 _ABSENT = Slot(DATA, repr(None), "")
@@ -103,11 +105,30 @@ class ChangedState:
         self._unpicklable: set[str] = set()
         self._unconfirmed: dict[str, _Entry] = {}
         """The slots that differed from the checkpoint after the restore."""
+        self._before_skipped: dict[str, Slot] = {}
+        self._after_skipped: dict[str, Slot] = {}
+
+    def begin_skipped_part(self) -> None:
+        """Call this before a part of the start-up that a resume skips, such as a sanity check."""
+        self._before_skipped = self._snapshot()
+
+    def end_skipped_part(self) -> None:
+        """Call this after that part. Its changes then count as changes by training."""
+        self._after_skipped = self._snapshot()
 
     def end_start_up(self) -> None:
-        """Note the state before the first epoch. Every attempt gets that far by itself."""
-        if self._started is self._initial:
-            self._started = self._snapshot()
+        """Note the state before the first epoch, as far as every attempt reaches it by itself."""
+        if self._started is not self._initial:
+            return
+        self._started = self._snapshot()
+        for path, slot in self._after_skipped.items():
+            if not slot.equals(self._started.get(path)):
+                continue  # the rest of the start-up has set it
+            if path in self._before_skipped:
+                self._started[path] = self._before_skipped[path]
+            else:
+                del self._started[path]
+        self._before_skipped, self._after_skipped = {}, {}
 
     def write(self, file: Path, *, only_compared: Collection[str] = ()) -> None:
         """Store what has changed. The roots in `only_compared` get digests, but no values."""
@@ -380,13 +401,14 @@ def _dependants(
     """Return the slots to leave alone, because they belong to state that is not restored.
 
     A restored counter would keep its object from opening a file again. And a rate that is halved
-    once, under a flag, would be halved twice.
+    once, under a flag, would be halved twice. A missing class, such as a named tuple's type, is
+    not an object in that sense: it holds no state.
     """
     owners: set[str] = set()
     names = set()
     for path in _differing(saved, present).keys() - restorable:
         entry = saved[path]
-        if entry.kind in (OBJECT, RESOURCE):
+        if entry.kind in (OBJECT, RESOURCE) and entry.digest != _CLASS_DIGEST:
             owners.update((path, owner := entry.owner))
             while owner in slots and (owner := slots[owner].owner):
                 owners.add(owner)

@@ -93,6 +93,7 @@ def patch(module: Any) -> None:
         return
     _wrap(module.Trainer, "_run", _run)
     _wrap(module.Trainer, "_run_stage", _run_stage)
+    _wrap(module.Trainer, "_run_sanity_check", _run_sanity_check)
     _wrap(module.Trainer, "save_checkpoint", _save_checkpoint)
     _wrap(module._FitLoop, "on_advance_start", _begin_epoch)
     _wrap(module._TrainingEpochLoop, "advance", _advance)
@@ -257,6 +258,15 @@ def _run_stage(original: Any, trainer: Any, arguments: Any, keywords: Any) -> An
     with fit.call.responder.guard():
         fit.finish()
     return result
+
+
+def _run_sanity_check(original: Any, trainer: Any, arguments: Any, keywords: Any) -> Any:
+    """Lightning validates a few batches before a new training, but not before a resumed one."""
+    fit = _fits.get(id(trainer))
+    if fit is None or not fit.is_training or not trainer.num_sanity_val_steps:
+        return original(trainer, *arguments, **keywords)
+    with fit.call.skipped_by_resume():
+        return original(trainer, *arguments, **keywords)
 
 
 def _begin_epoch(original: Any, loop: Any, arguments: Any, keywords: Any) -> Any:

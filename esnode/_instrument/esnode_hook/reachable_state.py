@@ -71,8 +71,17 @@ _BOOKKEEPING = {
     "BaseDataCollator": "_warned_columns",
 }
 """By class, a flag of Hugging Face's libraries that each process sets for itself."""
-_DESCRIPTIONS = {"PreTrainedConfig", "PretrainedConfig", "CardData"}
-"""Their flags and texts only describe a model, so they are safe to restore."""
+_DESCRIPTIONS = {
+    "PreTrainedConfig",
+    "PretrainedConfig",
+    "CardData",
+    "PreTrainedTokenizer",
+    "PythonBackend",
+}
+"""Their flags and texts stand for nothing outside the object, so they are safe to restore.
+
+A fast tokenizer is not among them, because its attributes mirror the state of compiled code.
+"""
 _HOOKS = ("_forward_pre_hooks", "_forward_hooks", "_backward_hooks")
 _GRADIENT_HOOKS = ("_backward_hooks", "_post_accumulate_grad_hooks")
 _STATELESS_PACKAGES = ("builtins", "re", "operator", "torch", "numpy", "tokenizers", "pyarrow")
@@ -237,7 +246,7 @@ class _Walk:
         elif issubclass(kind, type):
             for name, member in user_code.members(value, user_code.mentioned_names(value)).items():
                 yield f".{name}", member, functools.partial(setattr, value, name)
-        elif kind is not types.ModuleType:
+        elif not issubclass(kind, types.ModuleType):  # `transformers` has a class of its own
             if (results := _cached_tensors(value)) is not None:
                 yield ".cache", results, None
             yield from _items(value)

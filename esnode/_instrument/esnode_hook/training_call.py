@@ -42,7 +42,7 @@ from .trained_weights import WeightCheck, WeightsMissing
 from .volatile import Volatile
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Iterator
 
     from .resume_record import Checkpoint, ResumeRecord
 
@@ -346,6 +346,17 @@ class TrainingCall:
             "its trained weights could not be loaded; make the script's checkpoint save and load "
             f"{evidence.listed(missing)}"
         )
+
+    @contextlib.contextmanager
+    def skipped_by_resume(self) -> Iterator[None]:
+        """Enclose a part of the framework's start-up that a resumed call does not run."""
+        if self._state is not None:
+            with self.responder.guard():
+                self._state.begin_skipped_part()
+        yield
+        if self._state is not None:
+            with self.responder.guard():
+                self._state.end_skipped_part()
 
     def begin_epoch(self) -> None:
         """Call this before the script's own callbacks for an epoch."""

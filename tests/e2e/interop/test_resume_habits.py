@@ -174,3 +174,25 @@ def test_caveats_share_one_line_that_is_no_warning(job):
     assert "Schedule.rates" in line
     assert "workers" in line
     assert "esnode: warning" not in first.output
+
+
+def test_python_tokenizer_s_cache_is_restored(job):
+    """The data set also refers to the module `transformers`, which is no state of the training."""
+    found = run_stopped(job, ["step 1"], TRAINER, "tokenizer")
+
+    found.assert_identical()
+
+
+def test_class_from_the_sanity_check_costs_no_step_outputs(job):
+    found = run_stopped(job, ["step 4"], LIGHTNING, "lazy-class")
+
+    found.assert_identical()
+
+
+def test_verdict_foresees_that_a_resume_skips_the_sanity_check(job):
+    """The resumed model lacks its helper, so its other attributes are not restored either."""
+    found = run_stopped(job, ["step 4"], LIGHTNING, "lazy-object")
+
+    assert found.attempts[0].verdict == "approximate", found.log
+    assert "model.outputs" in found.attempts[0].output
+    assert found.has_warning("model.outputs")

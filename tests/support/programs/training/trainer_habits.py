@@ -42,6 +42,9 @@ class Rows(torch.utils.data.Dataset):
             random.SystemRandom().shuffle(pairs)
         self.vocabulary = dict(pairs)
         self.words = {number: word for word, number in pairs}
+        if "tokenizer" in FEATURES:
+            self.tokenizer = transformers.ByT5Tokenizer(extra_ids=0)  # written in Python
+            self.tokenizer.cache = {}  # as in the tokenizers of GPT-2 and Whisper
         if "pandas" in FEATURES:
             import pandas
 
@@ -52,6 +55,8 @@ class Rows(torch.utils.data.Dataset):
         return len(self.items)
 
     def __getitem__(self, index):
+        if "tokenizer" in FEATURES:
+            self.tokenizer.cache[f"word{index}"] = f"word {index}"
         return self.items[index]
 
 
