@@ -99,6 +99,10 @@ class GossipQueries:
         members = (*self._members, *self._merger.absent(now))
         return [(member, member.reported_status(now, self._settings)) for member in members]
 
+    def is_discovering(self, now: float) -> bool:
+        """Whether `statuses` omits a member from before the restart that may yet answer."""
+        return len(list(self._merger.absent(float("inf")))) > len(list(self._merger.absent(now)))
+
     def advertised_chain_hash(self, node_id: NodeId) -> bytes:
         """Return the certificate chain hash that a member advertises; empty if unknown."""
         member = self._members.get(node_id)

@@ -89,6 +89,11 @@ class ClusterPeers:
         """Return all known peers that may run jobs, sorted by id."""
         return self._peers(only_workers=True)
 
+    def is_discovering(self) -> bool:
+        """Whether `others` still lacks members, because the agent has just started."""
+        host = self._host()
+        return host is not None and host.peer.gossip.queries.is_discovering(host.now)
+
     def why_cut_off(self) -> str:
         """Return why a member of a cluster cannot name its peers; empty for any other node."""
         cluster = self._cluster

@@ -166,6 +166,24 @@ def job_lost_with_its_node(lab):
     assert (document["state"], document["result"]) == ("lost", None)
 
 
+def own_agent_has_just_started(lab):
+    """An agent that has yet to hear from its peers must not say that no job runs on them."""
+    lab.life.loop.sleep(60)
+    for selection in ("--me", "fold", "fo*"):
+        lab.end(lab.submit("n1", "fold"))
+        away = lab.submit("n2", "fold", "--node n2")
+        lab.end_later(30, away, is_failure=True)
+        operations.restart(lab.life, "n1", "kill")
+
+        done = lab.run("n1", f"job wait {selection}")
+
+        assert (done.exit_code, f"({away}): failed" in done.stdout) == (1, True), done.output
+    lab.submit("n2", "fold")
+    operations.down(lab.life, "n2", "kill")
+    operations.restart(lab.life, "n1", "kill")
+    assert lab.run("n1", "job wait --me").exit_code == 3
+
+
 SCENARIOS = (
     corrected_job,
     earlier_sweep,
@@ -174,6 +192,7 @@ SCENARIOS = (
     job_on_a_silent_node,
     node_goes_after_its_job,
     job_lost_with_its_node,
+    own_agent_has_just_started,
 )
 
 

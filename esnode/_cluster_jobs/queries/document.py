@@ -215,6 +215,7 @@ def describe_cluster_jobs(found: ClusterJobs) -> ClusterJobList:
             }
             for node_jobs in listing.nodes
         ],
+        "is_discovering": listing.is_discovering,
     }
 
 

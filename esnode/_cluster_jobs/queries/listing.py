@@ -72,6 +72,8 @@ class ClusterJobs:
     jobs: tuple[tuple[NodeId, ListedJob], ...]
     nodes: tuple[NodeJobs, ...]
     """The local node first, then by name."""
+    is_discovering: bool = False
+    """The agent has just started, and `nodes` still lacks some members."""
 
 
 @dataclass(slots=True, kw_only=True, eq=False)
@@ -102,6 +104,7 @@ class JobLister:
     limit_source: Callable[[str], str] = lambda uuid: ""
     """Returns what sets a GPU's limit."""
     gpu_counts: Callable[[], GpuCounts | None] = lambda: None
+    is_discovering: Callable[[], bool] = lambda: False
     _querying: trio.Lock = field(default_factory=trio.Lock)
     _cache: dict[tuple[bool, str], tuple[float, ClusterJobs]] = field(default_factory=dict)
     """Expiry time and cached result, by `is_all` and rack."""
@@ -244,6 +247,7 @@ class JobLister:
             jobs, more_count = self.own_jobs(is_all=is_all)
             own = NodeJobs(node=local_node, jobs=tuple(jobs), more_count=more_count)
             jobs_by_node[local_node.node_id] = own
+        is_discovering = self.is_discovering()
         others = [peer for peer in self.peers.others() if rack in ("", peer.rack)]
         others.sort(key=lambda peer: (peer.name, peer.node_id))
         results = await ask_peers(
@@ -303,6 +307,7 @@ class JobLister:
                 for node_id, node in jobs_by_node.items()
                 if node_id in with_jobs or not (node.node.is_replaced or node.error == _REMOVED)
             ),
+            is_discovering=is_discovering,
         )
 
     async def _query_failed_nodes(

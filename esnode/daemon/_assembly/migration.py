@@ -181,6 +181,7 @@ def make_migration_service(
         peers=peers,
     )
     listing = JobLister(
+        is_discovering=peers.is_discovering,
         work=work,
         peers=peers,
         clock=boottime_seconds,

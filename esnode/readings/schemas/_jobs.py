@@ -264,6 +264,8 @@ class ClusterJobList(TypedDict):
     nodes: list[JobListSource]
     warning: NotRequired[str | None]
     """Why a member lists only its own jobs."""
+    is_discovering: NotRequired[bool]
+    """The agent has just started, and the list still lacks some nodes."""
 
 
 class UserLimitsRow(TypedDict):

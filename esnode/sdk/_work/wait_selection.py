@@ -8,6 +8,7 @@ The jobs of a node that does not answer are known from their backups, and from t
 nodes that sent them there. Such a node matters only if one of those jobs is selected.
 """
 
+import time
 from collections.abc import Collection, Iterable, Sequence
 from datetime import datetime
 from typing import NamedTuple
@@ -42,6 +43,7 @@ from esnode.workloads._model.references import is_in_selection
 
 _RELATED_SECONDS = 3600.0
 """A job that failed this long before the first selected job's submission is still reported."""
+_DISCOVERY_POLL_SECONDS = 0.5
 
 
 class WaitSelection(NamedTuple):
@@ -184,9 +186,7 @@ def _seconds(timestamp: str | None) -> float | None:
 def _own_jobs(session: Session, names: Sequence[str]) -> tuple[list[_OwnJob], list[str]]:
     """Return the caller's jobs that may match, and the names of the nodes that do not answer."""
     try:
-        listing = fetch_cluster_jobs(
-            session.endpoint, is_all=True, timeout_seconds=LOCATE_SECONDS, may_be_standalone=True
-        )
+        listing = _list_all_nodes(session)
     except AgentRefused as refused:
         if names and (refused.status == 404 or refused.code == "no-cluster"):  # an older agent
             return [], []
@@ -206,6 +206,17 @@ def _own_jobs(session: Session, names: Sequence[str]) -> tuple[list[_OwnJob], li
             histories.setdefault(row["id"], []).append((row, node))
     jobs = [_describe(session, history, silent_nodes) for history in histories.values()]
     return jobs, silent_nodes
+
+
+def _list_all_nodes(session: Session) -> ClusterJobList:
+    """Wait until an agent that has just started knows its peers, or counts them as failed."""
+    while True:
+        listing = fetch_cluster_jobs(
+            session.endpoint, is_all=True, timeout_seconds=LOCATE_SECONDS, may_be_standalone=True
+        )
+        if not listing.get("is_discovering"):
+            return listing
+        time.sleep(_DISCOVERY_POLL_SECONDS)
 
 
 def _where_to_look(

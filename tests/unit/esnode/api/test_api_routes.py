@@ -138,6 +138,37 @@ async def test_readiness_requires_fresh_data(sources: list[SourceStatus], stale:
     assert response.json().get("stale", []) == stale
 
 
+@pytest.mark.parametrize(("state", "is_healthy"), [("ok", True), ("failed", False)])
+async def test_status_waits_for_the_first_gpu_reading(
+    autojump_clock: MockClock, state: str, is_healthy: bool
+) -> None:
+    board = SnapshotCache(run_id="run1")
+    post(board, 1, snapshot_of(source("gpu", None, state="pending")))
+
+    async def read_gpus() -> None:
+        await trio.sleep(1.0)
+        post(board, 2, snapshot_of(source("gpu", 99.0, state=state)))
+
+    async with client_of(board) as client, trio.open_nursery() as nursery:
+        nursery.start_soon(read_gpus)
+        response = await client.get("/status")
+
+        assert (trio.current_time(), response.json()["healthy"]) == (1.0, is_healthy)
+
+
+@pytest.mark.parametrize(("collector", "waited_seconds"), [("gpu", 1.5), ("ipmi", 0.0)])
+async def test_status_answers_although_a_collector_stays_pending(
+    autojump_clock: MockClock, collector: str, waited_seconds: float
+) -> None:
+    board = SnapshotCache(run_id="run1")
+    post(board, 1, snapshot_of(source(collector, None, state="pending")))
+
+    async with client_of(board) as client:
+        response = await client.get("/status")
+
+    assert (trio.current_time(), response.status_code) == (waited_seconds, 200)
+
+
 async def test_readiness_reports_health_separately() -> None:
     board = SnapshotCache(run_id="run1")
     post(board, 1, snapshot_of(source("cpu", 99.0, state="failed")))

@@ -387,3 +387,27 @@ async def test_wait_reason_names_a_skipped_node(is_fine, healthy, reason) -> Non
     scheduler._sought[JOB].feasibility = SimpleNamespace(able=["other"], unable={})
 
     assert f"other: {reason}" in scheduler.wait_reason(scheduler.work.job_table.get(JOB), "")
+
+
+@pytest.mark.parametrize(
+    ("needs", "reason"),
+    [
+        ({}, "waiting for its turn, with 6 of the cluster's 16 GPUs free"),
+        ({"gpu_models": ("L40S",)}, ""),
+        ({"gpu_memory_bytes": 40 << 30}, ""),
+    ],
+)
+def test_free_gpus_are_counted_only_for_a_job_that_can_use_any(needs, reason) -> None:
+    """Without a reason for the cluster, the job shows the one of its own node."""
+    scheduler = Bench(spec=replace(SPEC, gpu_count=1, **needs), there=FAST, here=SLOW).scheduler()
+    scheduler.queue = SimpleNamespace(
+        peers={"n2": None},
+        place_of=lambda job: None,
+        is_starting=lambda job: False,
+        describe_free_gpus=lambda: "6 of the cluster's 16 GPUs free",
+    )
+    job = scheduler.work.job_table.get(JOB)
+
+    found = scheduler.wait_reason(job, "needs 1 GPU, and 0 of 8 are free: 8 are allocated to a")
+
+    assert found == reason

@@ -314,6 +314,7 @@ def test_hot_job_drawing_below_the_minimum_limit_must_migrate() -> None:
     last = life.feel(1.0, 70.0, draw_watts=150.0)
 
     assert last.must_evict
+    assert (first.is_limiting_exhausted, last.is_limiting_exhausted) == (False, True)
 
 
 def test_excluded_gpu_has_a_short_reason() -> None:
