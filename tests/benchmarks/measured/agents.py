@@ -13,6 +13,7 @@ import shutil
 import sys
 import tempfile
 import threading
+import time
 from contextlib import ExitStack, contextmanager
 from itertools import groupby
 from pathlib import Path
@@ -120,19 +121,28 @@ def play(rack, label, budget_watts):
     return slowdown, above_seconds, minute_ratio
 
 
+def load_after(rack, name, marker):
+    wait_until(marker.exists, seconds=300, why="the calibration starts its load")
+    rack.set_demands(
+        H100.limit_max_watts if column in rack.trace.nodes[name] else IDLE_WATTS
+        for column in range(len(rack.trace.columns))
+    )
+
+
 def calibrate(rack, advice):
     """Load the first node, calibrate it, and restart all agents with its settings."""
     command = re.search(r"- Calibrate.*?`(esnode power calibrate .*?)`", advice)[1]
     first = rack.names[0]
-    columns = rack.trace.nodes[first]
-    rack.set_demands(
-        H100.limit_max_watts if column in columns else IDLE_WATTS
-        for column in range(len(rack.trace.columns))
-    )
-    rack.follow(f"esnode cluster drain {first}")
-    rack.follow(command.replace("-- LOAD_COMMAND", "--yes -- sleep 3600"))
-    rack.follow(f"esnode cluster undrain {first}")
+    marker = rack.folder / "load-started"
     rack.set_demand(IDLE_WATTS)
+    rack.follow(f"esnode cluster drain {first}")
+    time.sleep(10)  # until the agent has read the idle GPUs
+    # The calibration refuses busy GPUs, so the stand-in's load begins with the load command.
+    threading.Thread(target=load_after, args=(rack, first, marker), daemon=True).start()
+    load = shlex.join(["sh", "-c", f"touch {marker}; sleep 3600"])
+    rack.follow(command.replace("-- LOAD_COMMAND", f"--yes -- {load}"))
+    rack.set_demand(IDLE_WATTS)
+    rack.follow(f"esnode cluster undrain {first}")
     for name in rack.names:
         if name != first:
             shutil.copy(rack.config_file(first), rack.config_file(name))
