@@ -188,7 +188,7 @@ def describe_capacity(
         name,
         Setting(layout, budget_watts, peak_watts, burst_peak_for(fallback_watts)),
         readings,
-        rating_watts=rating_watts,
+        rating_watts=rating_watts or best.peak_watts,  # one document proposes one peak
         peak_step=peak_command(name, budget_watts, has_breaker=bool(rating_watts)),
         is_in_force=present is not None,
         cache=cache,
