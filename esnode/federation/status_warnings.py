@@ -81,6 +81,8 @@ class ClusterFaults:
     """The failed members that answer on TCP."""
     is_expiry_enforced: bool = True
     """False in a cluster without a certificate issuer."""
+    is_discovering: bool = False
+    """A member from before this agent's start has neither answered nor been given up."""
 
 
 def find_warnings(
@@ -152,6 +154,9 @@ def _local_warnings(
         if (severity := _outage_severity(rows)) != "critical":
             text = "the agents of all other members were stopped"
         yield _warning(WarningCode.UNANSWERED, severity, own.name, text)
+    if faults.is_discovering:
+        text = "has just started, and omits members that have not answered yet; ask again in 15 s"
+        yield _warning(WarningCode.DISCOVERING, "info", own.name, text)
     if faults.disk is not None:
         yield _warning(WarningCode.NOT_KEPT, "critical", own.name, faults.disk)
     for line in faults.losses:

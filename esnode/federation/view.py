@@ -275,6 +275,7 @@ class ClusterView:
                 admission_line=admission_line(host),
                 is_unanswered=gossip.is_isolated,
                 is_contested=gossip.is_contested,
+                is_discovering=host.peer.gossip.queries.is_discovering(host.now),
                 now_unix_seconds=now,
                 operators=tuple(host.peer.roster.log.operators.values()),
                 is_expiry_enforced=self._cluster.renewer._is_expiry_enforced(),

@@ -115,6 +115,7 @@ class WarningCode(_Code):
     CERTIFICATE_NOT_YET = "certificate-not-yet", "A node's certificate is not valid yet"
     CLUSTER_FROZEN = "cluster-frozen", "An operator froze the cluster"
     CONTROLLER_OBSERVING = "controller-observing", "A controller would act, but may not"
+    DISCOVERING = "discovering", "The agent has just started, and may not list every member yet"
     DOMAIN_OVER_BUDGET = "domain-over-budget", "A row or feed draws more than its budget or peak"
     DOMAIN_UNPROTECTED = "domain-unprotected", "A row's or feed's budget or limit is not enforced"
     FREEZE_IGNORED = "freeze-ignored", "A node of a frozen rack does not follow the freeze"

@@ -46,6 +46,9 @@ class AskedHost:
     def now(self) -> float:
         return trio.current_time()
 
+    def is_discovering(self, now: float) -> bool:
+        return False
+
     def view(self) -> PeerView:
         return self.seen.view
 

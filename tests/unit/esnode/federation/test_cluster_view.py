@@ -168,3 +168,13 @@ async def test_node_that_cannot_join_gets_a_warning_with_the_cause(facts, code, 
     (warning,) = (warning for warning in document["warnings"] if warning["code"] == code)
     assert warning["severity"] in ("warning", "critical")
     assert cause in warning["text"]
+
+
+async def test_restarted_agent_says_that_its_list_of_members_is_incomplete():
+    host = AskedHost(answers={})
+    host.is_discovering = lambda now: True
+
+    document = await ClusterView(host.cluster_service).document()
+
+    (warning,) = (one for one in document["warnings"] if one["code"] == "discovering")
+    assert warning["severity"] == "info"  # scripts may run `cluster status` right after a start
