@@ -57,6 +57,7 @@ def test_watts_follow_the_load_within_a_strict_budget():
 
     assert max(rack.caps) <= BUDGET_WATTS
     assert all(server.is_gate_open for server in rack.servers.values())
+    assert rack.servers[A].power.limit_compliances == {}
 
 
 @pytest.mark.parametrize("fault", ["is_refusing", "is_cut_off"])
@@ -164,7 +165,7 @@ def test_burst_is_repaid_below_the_budget():
     rack.wait(120)
 
     assert max(rack.draws) > 1.05 * BUDGET_WATTS
-    assert highest_minute_watts(rack.draws) <= TOLERANCE_RATIO * BUDGET_WATTS
+    assert highest_minute_watts(rack.draws) <= 1.005 * BUDGET_WATTS
 
 
 def test_feedback_recovers_the_reserve_and_no_more():

@@ -652,3 +652,15 @@ async def test_drained_peer_is_the_last_choice(tmp_path, autojump_clock, drained
         await trio.sleep(10)
 
         assert owner.sender.status(job()) == (holder, "")
+
+
+async def test_job_that_already_runs_on_a_peer_is_not_recovered(tmp_path, autojump_clock):
+    """Job guarantee: the dead node's backup is outdated, and a recovery would run a second copy."""
+    async with cluster(tmp_path) as (owner, holder, other):
+        owner.put(job())
+        await trio.sleep(30)
+        assert len(await planned(holder)) == 1
+
+        other.put(job(epoch=2))
+
+        assert await planned(holder) == []

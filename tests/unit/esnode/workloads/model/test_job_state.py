@@ -179,3 +179,12 @@ def test_stopped_job_that_was_recovered_elsewhere_cannot_be_resumed_here():
 
     assert phase_of(table) is Phase.GONE
     assert not table.get(JOB).is_resumable
+
+
+def test_unreadable_job_is_an_error_and_not_an_absent_job():
+    """Job guarantee: a replay must not drop a job, or its spec, without a word."""
+    (snapshot,) = JobTable([submitted()]).snapshot_records(NOW)
+
+    for record in (replace(snapshot, state="{}"), replace(submitted(), spec="{")):
+        with pytest.raises(InvalidJobTransition, match="cannot be read"):
+            JobTable().apply(record)
