@@ -295,6 +295,11 @@ class NodeDrawTracker:
         if evidence is None or total.age_seconds > FRESH_SECONDS:
             return
         limited_watts = evidence.devices_watts + unread_watts
+        shown_since_seconds = now - max(_LATE_METER_SECONDS, self._meter_reach_seconds())
+        if devices.external_writers._may_draw_more(shown_since_seconds):
+            # A raise that is undone within a second can fall between the devices' readings. The
+            # meter may still show it, and fans would get those watts for minutes.
+            limited_watts = sum(limits.maximum_watts for limits in devices._ranges.values())
         rest_watts = max(0.0, efficiency.load_watts(evidence.low_watts) - limited_watts)
         is_covered = rest_watts <= devices.chassis.rest_watts
         if not is_covered:

@@ -247,7 +247,7 @@ class ExternalWriters:
         return state.raised_watts if state is not None and state.is_given_up else 0
 
     def _may_draw_more(self, at_seconds: float) -> bool:
-        """Whether a device's draw at that time may not have settled after an undone raise."""
+        """Whether another program's raise may show in a draw from that time on."""
         times = (state.disturbed_at_seconds for state in self._states.values())
         return any(at is not None and at_seconds <= at + self._settle_seconds for at in times)
 

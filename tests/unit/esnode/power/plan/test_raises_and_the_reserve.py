@@ -1,7 +1,10 @@
 """The draw during another program's raise must not slow the GPUs afterwards."""
 
+import random
+
 import pytest
 
+from esnode.drivers.simulated.sensors import SimulatedMeter, parse_sensors
 from esnode.power.measure.snapshot_loads import device_loads
 from esnode.power.plan.device_limits import PowerDevices
 from esnode.power.plan.draw_feedback import NodeDrawTracker
@@ -11,7 +14,9 @@ from esnode.readings.snapshot import GpuState, NodePower, PowerState, Snapshot
 
 NAMES = [f"gpu{index}" for index in range(8)]
 LIMIT_WATTS = 330
-REST_WATTS = 1500
+REST_WATTS = 1250
+METER = "period=5,lag=5,noise=1%"
+EVERY_15_SECONDS = range(130, 300, 15)
 
 
 def snapshot_of(second, meter_watts, draw_watts, limit_watts):
@@ -36,8 +41,8 @@ def snapshot_of(second, meter_watts, draw_watts, limit_watts):
     )
 
 
-def highest_reserve_watts(*, polled=(), drawn=(), limited=()):
-    """The collections are the seconds in which the poll, the GPUs' draw and their limits rise."""
+def highest_reserve_watts(*, polled=(), drawn=(), limited=(), metered=(), extra_watts=3000):
+    """The collections are the seconds in which the poll, the GPUs and the meter show more."""
     devices = PowerDevices(settle_seconds=2.0, rest_watts=REST_WATTS)
     devices.record_discovery(
         LimitRange(device=name, kind="gpu", minimum_watts=200, maximum_watts=700) for name in NAMES
@@ -54,15 +59,19 @@ def highest_reserve_watts(*, polled=(), drawn=(), limited=()):
         devices.record_poll(limits, now)
 
     tracker = NodeDrawTracker()
+    meter = SimulatedMeter(parse_sensors(METER), random.Random(1))
     reserves = []
-    for second in range(110):
+    for second in range(300):
         if second in polled:
             poll(700, second - 0.5)
         poll(LIMIT_WATTS, second)
+        # The pauses at first show the agent how late its meter is.
+        draw_watts = 100 if second < 120 and second % 47 < 21 else LIMIT_WATTS
+        node_watts = 1450 + 8 * draw_watts + extra_watts * (second in metered)
         snapshot = snapshot_of(
             second,
-            4200 + second // 5 % 3,
-            700 if second in drawn else LIMIT_WATTS,
+            meter.read(node_watts, second),
+            700 if second in drawn else draw_watts,
             700 if second in limited else LIMIT_WATTS,
         )
         devices.record_loads(device_loads(snapshot), second)
@@ -74,15 +83,23 @@ def highest_reserve_watts(*, polled=(), drawn=(), limited=()):
 @pytest.mark.parametrize(
     "seen",
     [
-        pytest.param({"polled": [100], "drawn": [100, 101]}, id="the reading follows the poll"),
-        pytest.param(
-            {"polled": [101], "drawn": [100], "limited": [100]}, id="it precedes the poll"
-        ),
+        pytest.param({"polled": [200], "drawn": [200, 201]}, id="read after the poll"),
+        pytest.param({"polled": [201], "drawn": [200], "limited": [200]}, id="read before it"),
+        pytest.param({"polled": EVERY_15_SECONDS, "metered": EVERY_15_SECONDS}, id="only metered"),
     ],
 )
 def test_raise_leaves_the_reserve_unchanged(seen):
-    assert highest_reserve_watts(**seen) == highest_reserve_watts() == REST_WATTS
+    assert highest_reserve_watts(**seen) == REST_WATTS
 
 
-def test_excess_without_a_raise_is_still_corrected():
-    assert highest_reserve_watts(polled=[50], drawn=[100, 101]) > 1.2 * REST_WATTS
+@pytest.mark.parametrize(
+    "seen",
+    [
+        pytest.param({"polled": [130], "drawn": [200, 201]}, id="GPUs exceed their limits"),
+        pytest.param(
+            {"polled": [130], "metered": range(130, 300), "extra_watts": 1000}, id="other load"
+        ),
+    ],
+)
+def test_excess_long_after_a_raise_is_still_corrected(seen):
+    assert highest_reserve_watts(**seen) > 1.2 * REST_WATTS
