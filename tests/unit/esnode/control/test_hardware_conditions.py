@@ -213,7 +213,7 @@ def test_job_slowed_by_hardware_has_no_speed_estimate(reasons, speed):
 
 @pytest.mark.parametrize("snapshot", [MISMATCHED, with_gpu(recovery_action=1, utilization_ratio=1)])
 def test_unusable_gpu_is_unhealthy_in_every_view(snapshot):
-    inventory = SimpleNamespace(gpus=(), lost=(), absent=(), found_count=1)
+    inventory = SimpleNamespace(gpus=(), lost=(), absent=(), found_count=1, has_nvswitches=False)
     snapshot = replace(snapshot, gpu_inventory=inventory)
     work = SimpleNamespace(
         snapshot=snapshot, others=ExternalWorkloads(), inventory=Inventory(tuple, tuple)
