@@ -29,6 +29,8 @@ from tests.support.harness.nvml_racks import IDLE_WATTS, NvmlRack
 from tests.support.harness.power_racks import boottime_seconds
 
 PLAY_SECONDS = 180
+LOADING_SECONDS = 5
+LOADING_WATTS = 110
 RAISE_PERIOD_SECONDS = 15
 UNDO_SECONDS_MAX = 1.5
 """The longest pause between two polls, and a write."""
@@ -104,8 +106,13 @@ def second_writer(rack):
 def play(rack, label, budget_watts):
     """Return the slowdown, the longest time above the budget, and the highest minute's ratio."""
     rack.wait_for_gates()
+    # As in the replays, jobs load before they work. A job that is throttled in its first second
+    # counts as busy for five minutes, which would decide the whole run by chance.
+    rack.set_demand(LOADING_WATTS)
+    time.sleep(LOADING_SECONDS)
     with second_writer(rack) as lasted_seconds:
         run = rack.play()
+    rack.set_demand(IDLE_WATTS)
     slowdown, _, worst = scores(rack.trace, run.limits)
     totals = map(sum, zip(*run.draws_watts.values(), strict=True))
     runs = groupby(watts > budget_watts for watts in totals)
