@@ -397,7 +397,8 @@ def test_short_overload_and_the_gain_do_not_depend_on_the_period(folder, url):
 
 def test_metered_rack_is_judged_after_calibration(folder, url):
     document = estimate(folder, url, "metered", "--budget=4.9kW")
-    given = estimate(folder, url, "metered", "--budget=4.9kW", "--rest=972")["rows"][0]
+    # The meter shows 972 W, and a calibration stores that with its margin of 5%.
+    given = estimate(folder, url, "metered", "--budget=4.9kW", "--rest=1021")["rows"][0]
 
     outlook = document["outlook"]
     assert outlook["rows"][0]["gpu_watts"] is not None
