@@ -103,8 +103,11 @@ def test_drain_dry_run_counts_capacity_once_and_changes_nothing(tmp_path, stack)
     for job in jobs:
         rack.wait_for(job, TWO)
 
-    text = rack.run("cluster", "drain", TWO, "--dry-run")
-    assert text.count(f"would move to {ONE}: resumes from its checkpoint") == 2
+    def both_would_resume():
+        text = rack.run("cluster", "drain", TWO, "--dry-run")
+        return text.count(f"would move to {ONE}: resumes from its checkpoint") == 2
+
+    wait_until(both_would_resume, seconds=60, why="both jobs have run long enough to save")
 
     rack.wait_for(rack.submit(ONE, "placement: {pinned: true}\n"), ONE)
 
