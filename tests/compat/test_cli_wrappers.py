@@ -9,12 +9,7 @@ from cluster.rack.ledger.commands import ChangePrepared
 from esnode.cli.cluster.admission import OperatorSession
 from esnode.client import socket_endpoint
 from tests.support.builders.power_documents import RACK
-from tests.support.harness.power_machines import (
-    domain_config_of,
-    found,
-    operators_machine,
-    rack_agent,
-)
+from tests.support.harness.power_machines import charter, found, operators_machine, rack_agent
 
 
 def test_released_power_functions_return_or_exit(tmp_path, monkeypatch, capsys):
@@ -42,4 +37,4 @@ def test_released_power_functions_return_or_exit(tmp_path, monkeypatch, capsys):
             )
 
         assert "The change is pending" in capsys.readouterr().err
-        assert domain_config_of(agent).layout.pending
+        assert charter(agent).layout.pending

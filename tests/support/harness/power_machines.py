@@ -87,3 +87,7 @@ def last_command(agent: PretendedAgent) -> object:
 
 def domain_config_of(agent: PretendedAgent) -> DomainConfig:
     return read_domain_configs(agent.log().records)[RACK]
+
+
+charter = domain_config_of
+"""The name under which the unedited tests in `tests/compat` call it."""
