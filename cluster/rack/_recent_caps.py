@@ -3,7 +3,11 @@
 Under a peak, a busy node's cap is well below its share. If that node is the only silent member, it
 has either died, and its hardware keeps the cap, or it hears no member. A node that hears no member
 raises its cap no further than its allowance or its own recent caps. Either way, the others can
-count the node at those caps.
+count the node at those caps. They cannot tell a crashed server from a dead agent, so they never
+assume that its draw has stopped.
+
+Several silent members may still hear each other, and raise their caps unseen. Each of them
+therefore counts at the most that it can draw, until it reports again.
 
 A raise in a node's last moments is never reported. So this bounds only the mean draw; the peak,
 limits and fallbacks bound the caps without it.

@@ -1,8 +1,11 @@
 """Estimates what both racks gain if a job moves for power, and serves the destination's part.
 
+The gain is the job's own, plus what the freed watts give the other jobs of its rack, less what the
+jobs in the destination's rack lose. Speeds are multiples of one reference GPU at full power.
+
 The source forecasts the watts that the job frees, and the destination what the job would get and
 take. A destination that cannot tell, such as an agent before 0.8.0, counts only with the watts that
-nobody has claimed there. Speeds are multiples of one reference GPU at full power.
+nobody has claimed there. So does one in the same rack, where the job takes the watts that it frees.
 """
 
 from collections.abc import Collection, Iterable

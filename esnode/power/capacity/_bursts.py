@@ -3,6 +3,10 @@
 The agents follow every minute that has begun, once a second. That is too slow for the hundreds of
 predictions of a report, so this follows only the minute that is hardest to keep: the one that began
 with the present burst. An *excess* is the draw above the budget, as a part of that budget.
+
+Sparse readings cannot tell a burst from a lasting rise, so the model holds each of them to the
+budget. It also predicts no joint bursts where the agents allow none: under a limit on the mean, a
+fallback in force or a second feed with brief overload, or beside an agent before 0.9.0.
 """
 
 from collections import deque

@@ -26,6 +26,7 @@ _ASSUMPTION_WEIGHT = 3
 _RAMP_RATIO = 0.5
 """A reading below this part of the next one is a pause."""
 _SLOPE_DEFAULT = 1.25
+"""Inlet watts per GPU watt of an air-cooled node. Too high for a node whose fans add little."""
 _SLOPE_MIN = 1.0
 _SLOPE_MAX = 1.6
 """Inlet watts per GPU watt. The default fits the BMC readings of two air-cooled 8 x H100 nodes."""

@@ -13,7 +13,8 @@ The *operator log* holds the budgets that are signed now. These terms recur:
 
 The order is:
 
-1. Fallbacks, new budgets and cuts come first. They only add or tighten bounds.
+1. Fallbacks, new budgets and cuts come first. They only add or tighten bounds. New and higher
+   static loads follow, so each must fit the budgets from before any raise.
 2. A divided domain is declared once its parts fit, and before any of them is raised.
 3. Raises come next, then the racks that a domain gains and may need them for.
 4. A rack leaves a domain once its new domains hold, so it is never outside both.
