@@ -2,6 +2,10 @@
 
 The parts meet at one port, which is the launcher's default unless the user names one. A free port
 for each job would keep them apart.
+
+A job counts as such a part if its command, shell scripts or variables have `--nnodes` or
+`--num_machines` other than 1, a node's rank, or `RANK` with `WORLD_SIZE`. It does not count if it
+uses `$MASTER_PORT` without setting it, states one node, or starts every `RANK` itself.
 """
 
 import re

@@ -5,6 +5,18 @@ Both formats must stay compatible, because an upgraded agent adopts older superv
 The *supervisor* is a small process that runs one job and outlives the agent. The agent tells it
 what to run in the *launch file*, and it reports back in the *state file*. Both are in the job's
 directory. The *epoch* increases whenever the job changes its node.
+
+Besides these two files and those that the constants below name, a job's directory holds:
+
+- `output.log`, and its rotated copies.
+- `.state.exit`: space that is reserved for the last state, in case the disk is full by then.
+- `use.json`: the job's energy, tokens and served models.
+- `checkpoint-request.json`: the last checkpoint request.
+- `container.json`, `bin/`: the job's container, and the wrappers of container programs.
+- `sessions/`: the terminals of `job exec`.
+- `time-limit.json`: a time limit that was changed while the job ran.
+- `terminal.sock`, `terminal-end.json`: an interactive job's terminal, and its last output.
+- `hook/`, `hook-request.json`: the training hook, and the last request to it.
 """
 
 import hashlib
