@@ -56,6 +56,7 @@ class UnmetKind(StrEnum):
     ABOVE_STATIC_SLOT = "above_static_slot"
     GPU_LOST = "gpu_lost"
     CPUS_UNCAPPED = "cpus_uncapped"
+    LIMITS_CONTESTED = "limits_contested"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

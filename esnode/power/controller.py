@@ -488,6 +488,9 @@ class PowerController:
             is_diskless=deps.settings.is_diskless,
             static_reason=static_reason,
             overridden=HELD_ABOVE if writer and writer.devices.is_held_above else "",
+            keeps_watts_for_raises=bool(
+                writer and deps.rack_state.domain_configs and writer.devices._counts_raises
+            ),
             unbounded_gpus=writer.devices._gpu_problems if writer else (),
             lost_gpus=tuple(map(GpuProblem.of, writer.devices._lost_gpus.names)) if writer else (),
             persistence_warnings=self._persistence_warnings,

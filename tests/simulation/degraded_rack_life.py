@@ -80,6 +80,38 @@ def second_writer(folder):
     assert min(rack.limit("n1"), rack.limit("n2")) > 280
 
 
+def raise_limits(rack, gpus, watts, count):
+    """Raise these GPUs of the victim every 15 s, as a power agent does."""
+    for _ in range(count):
+        for gpu in rack.victim.hardware.gpus[:gpus]:
+            rack.victim.hardware.apply(LimitSet(gpu=gpu.uuid, watts=watts))
+        rack.wait(15)
+
+
+def second_writer_under_a_strict_budget(folder):
+    """A slowed peer names the node that keeps watts for the raises, and only while it does."""
+    rack = BusyRack(folder, "one-pdu", 2, 20)
+    rack.sign("n1", "power budget set r01 11.5kW")
+    rack.wait(15)
+    raise_limits(rack, gpus=2, watts=500, count=5)
+    rack.load(0.0, "n2")
+    raise_limits(rack, gpus=2, watts=500, count=2)
+
+    assert grade(rack) == "A"
+    assert list(rack.unmet()) == ["limits_contested"]
+    assert "n2: another program keeps raising" in rack.run("n1", "power status").output
+    assert "limits_contested" in rack.run("n1", "cluster status").output
+    assert rack.run("n2", "power status").output.count("an unknown writer") == 1
+
+    rack.load(1.0, "n2")
+    raise_limits(rack, gpus=8, watts=700, count=6)
+
+    assert list(rack.unmet()) == ["limits_overridden"]
+    explanation = rack.run("n1", "why r01").output
+    assert "by the power budget" in explanation
+    assert ".." not in explanation
+
+
 def isolated_node_dies(folder):
     """A node that pauses while it is cut off must not raise the cap at which its peer counts it."""
     rack = BusyRack(folder, "one-pdu", 2)
@@ -181,6 +213,7 @@ def static_slot(folder):
 SCENARIOS = (
     lost_gpu,
     second_writer,
+    second_writer_under_a_strict_budget,
     isolated_node_dies,
     more_hardware,
     bank_raised_by_an_earlier_release,

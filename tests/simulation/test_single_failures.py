@@ -40,6 +40,7 @@ def test_one_failure_costs_only_its_own_work(case):
                 "isolated_node_dies",
                 "more_hardware",
                 "second_writer",
+                "second_writer_under_a_strict_budget",
                 "lost_feed_with_unwatched_bank",
                 "uncovered_pdu_loss",
                 "bank_raised_by_an_earlier_release",

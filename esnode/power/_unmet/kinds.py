@@ -62,6 +62,12 @@ TRAITS: dict[str, Traits] = {
         "The agent undoes each raise, but the draw can exceed the budget until it has. Stop that "
         "program, which may be a Slurm prolog or a power agent.",
     ),
+    UnmetKind.LIMITS_CONTESTED: Traits(
+        Effect.RISK,
+        "another program keeps raising GPU limits, so the node keeps watts for those raises even "
+        "while it is idle, and jobs on other nodes can run slower",
+        "Stop that program, which may be a Slurm prolog or a power agent.",
+    ),
     UnmetKind.GPU_UNBOUNDED: Traits(
         Effect.BLOCKS_WORK,
         "a GPU's draw cannot be bounded, so a budget holds the other GPUs at their lowest limits, "

@@ -35,7 +35,9 @@ class NodeEvidence:
     static_reason: str = ""
     """Why the node writes no power limits."""
     overridden: str = ""
-    """Set if another program keeps raising the GPUs' limits."""
+    """Set if another program keeps raising the GPUs' limits above the node's cap."""
+    keeps_watts_for_raises: bool = False
+    """Another program keeps raising the GPUs' limits, and the node's cap covers those raises."""
     unbounded_gpus: Sequence[str] = ()
     """One text for each GPU whose draw cannot be limited."""
     lost_gpus: Sequence[str] = ()
@@ -68,6 +70,8 @@ def check_node(node: NodeEvidence) -> Iterator[Finding]:
         yield Finding(UnmetKind.CANNOT_ENFORCE, static_reason)
     if node.overridden:
         yield Finding(UnmetKind.LIMITS_OVERRIDDEN, node.overridden)
+    if node.keeps_watts_for_raises:
+        yield Finding(UnmetKind.LIMITS_CONTESTED)
     yield from (Finding(UnmetKind.GPU_UNBOUNDED, detail) for detail in node.unbounded_gpus)
     yield from (Finding(UnmetKind.PERSISTENCE_OFF, detail) for detail in node.persistence_warnings)
     if node.ledger_error:

@@ -15,6 +15,7 @@ import structlog
 import trio
 
 from cluster.base.structs import dataclass
+from esnode.inputs.errors import shortened_list
 from esnode.power.enforce.original_store import OriginalStore
 from esnode.power.enforce.setter import (
     LimitsRead,
@@ -95,7 +96,7 @@ class CapWriter:
         self._recent_notices: dict[str, float] = {}
         """When each message was last reported, oldest first."""
         self._contested: dict[str, str] = {}
-        """The latest `LimitContested` message per device."""
+        """The reason of the latest `LimitContested` per device."""
         self.error: str | None = None
         """The current setter error, if any."""
         self.journal_fault: str | None = None
@@ -118,14 +119,15 @@ class CapWriter:
     @property
     def ongoing_problems(self) -> tuple[str, ...]:
         """Current setter and device problems."""
-        contested = (
-            line
-            for device, line in self._contested.items()
-            if self.devices.external_writers.is_contested(device)
-        )
         problems = [line for line in (self.error, self.busy_reason, self._journal_problem) if line]
         problems += self.devices.refused_reductions()
-        return (*problems, *contested, *self.devices.draws.compliance.alarms)
+        return (*problems, *self._contested_alarms(), *self.devices.draws.compliance.alarms)
+
+    def _contested_alarms(self) -> Iterator[str]:
+        """Yield one line for all contested devices, because one program usually raises them all."""
+        is_contested = self.devices.external_writers.is_contested
+        if devices := list(filter(is_contested, self._contested)):
+            yield f"{shortened_list(devices, 1, is_literal=True)}: {self._contested[devices[0]]}"
 
     @property
     def busy_reason(self) -> str:
@@ -355,7 +357,7 @@ class CapWriter:
     def _handle_finding(self, finding: Finding) -> None:
         line = f"{finding.device}: {finding.reason}"
         if isinstance(finding, LimitContested):
-            self._contested[finding.device] = line
+            self._contested[finding.device] = finding.reason
         now = self._clock()
         recent = self._recent_notices
         # A writer that is too rare for the alarm repeats one message, and the log must show each.

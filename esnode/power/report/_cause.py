@@ -2,6 +2,7 @@
 
 from collections.abc import Sequence
 
+from cluster.rack._unmet import UnmetKind
 from esnode.readings._faulty_nodes import faulty_nodes
 from esnode.readings.schemas._verdict import VerdictCause
 from esnode.readings.schemas.power import DomainStatus
@@ -34,6 +35,20 @@ def cause_in(domain: DomainStatus) -> VerdictCause | None:
         domain["currency"], domain["budget_watts"], domain["stranded_watts"], absent
     ):
         return cause
-    if not (faulty := faulty_nodes(domain)):
+    trading = _overridden_nodes(domain) if not domain.get("peak_watts") else ()
+    if not (faulty := [node for node in faulty_nodes(domain) if node not in trading]):
         return None
     return {"kind": "faulty_nodes", "domain": domain["currency"], "nodes": faulty, "watts": None}
+
+
+def _overridden_nodes(domain: DomainStatus) -> list[str]:
+    """Return the nodes whose limits another program raises above their caps.
+
+    They trade watts as usual, so under a strict budget they cost their peers nothing.
+    """
+    return [
+        node
+        for condition in domain.get("unmet_conditions") or ()
+        if condition["kind"] == UnmetKind.LIMITS_OVERRIDDEN
+        for node in condition["nodes"]
+    ]

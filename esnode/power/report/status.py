@@ -63,7 +63,7 @@ class DeviceFact:
     draw_watts: float | None
     set_by: str
     is_given_up: bool
-    """Another program keeps raising the limit, so the agent lowers it only periodically."""
+    """Another program keeps raising the limit, and the agent undoes each raise."""
     is_refusing: bool = False
     """The device rejects raises."""
     refusal: str
