@@ -63,7 +63,7 @@ def explain_place(ctx: click.Context, endpoint: AgentEndpoint, text: str) -> Pla
             verdict, *details = verdict_lines(rack["verdict"])
             sentences = [
                 f"Rack {name}: {verdict}.",
-                *(f"{detail[:1].upper()}{detail[1:]}." for detail in details),
+                *(f"{detail[:1].upper()}{detail[1:].removesuffix('.')}." for detail in details),
             ]
     else:
         return None

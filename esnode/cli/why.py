@@ -159,7 +159,8 @@ def why(
     else:
         now = _with_job(ctx, socket_path, what, now)
         now = _with_listing(control_endpoint(ctx, socket_path), what, now)
-        local = _slowdowns(control_endpoint(ctx, socket_path), now.meanings)
+        # A job's name would also find the incidents of earlier jobs with that name.
+        local = _slowdowns(control_endpoint(ctx, socket_path), now.job_ids or now.meanings)
         ordered = _without_superseded([*now.slowdowns, *local])
         now = _with_usage(control_endpoint(ctx, socket_path), what, now)
         now = replace(now, slowdowns=tuple(ordered[-count:]), usage=now.usage[:count])

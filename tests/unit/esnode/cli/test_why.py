@@ -217,6 +217,25 @@ def test_why_shows_the_slowdown_and_one_ongoing_incident_first(agent: PretendedA
     ]
 
 
+def test_why_omits_the_incidents_of_an_earlier_job_with_that_name(agent: PretendedAgent) -> None:
+    cause = {"cause": "PowerThrottling", "confidence": 1.0, "evidence": "cap", "next_step": "-"}
+    incident = {
+        "node": "n1", "gpus": [HOT], "gpu_indices": [0], "symptom": "slow", "causes": [cause],
+        "root_cause": "PowerThrottling",
+    }  # fmt: skip
+    incidents = [
+        incident | {"jobs": ["counter", "0" * len(JOB)], "timestamp_ms": 0, "ended_ms": 60_000},
+        incident | {"jobs": ["counter", JOB], "timestamp_ms": 120_000, "ended_ms": None},
+    ]
+    agent.answers["/v1/aiops"] = (200, {"schema": "esnode.aiops/1", "rca_events": incidents})
+
+    lines = run("why", "counter").stdout.splitlines()
+
+    assert [line for line in lines if line.startswith("1970")] == [
+        "1970-01-01T00:02:00Z  n1  GPU 0  counter  (ongoing)"
+    ]
+
+
 def list_job(agent: PretendedAgent, **fields: object) -> None:
     row = {"id": JOB, "name": "counter", "phase": "running", "state": "running", **fields}
     listing = {"schema": "esnode.cluster_jobs/1", "jobs": [row], "nodes": [{"name": "n1"}]}
