@@ -188,7 +188,7 @@ def evaluate(
 def _job_scores(
     trace: DemandTrace, limits: score.Limits, budget_watts: int, *, is_metered: bool
 ) -> dict[str, object]:
-    """Compare each job with static caps, which are tuned by the meter if esnode relies on one."""
+    """Compare each job with static caps, or with tuned caps if esnode relies on a meter."""
     baseline = score.tuned_static_limits if is_metered else score.static_limits
     speeds = score._jobs_percent(trace, limits)
     static = score._jobs_percent(trace, baseline(trace, budget_watts))

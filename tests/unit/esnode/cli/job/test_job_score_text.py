@@ -2,7 +2,7 @@
 
 import pytest
 
-from esnode.cli.job.placement_table import term_value
+from esnode.cli.job.placement_table import options_text, term_value
 
 
 @pytest.mark.parametrize(
@@ -22,3 +22,9 @@ def test_score_term_is_formatted_with_its_unit(
     term: str, raw: float | None, unit: str, shown: str
 ) -> None:
     assert term_value({"term": term, "raw": raw, "unit": unit}) == shown
+
+
+def test_migration_preview_says_what_the_job_would_lose() -> None:
+    text = options_text({"why_not": "", "effect": "it starts over", "options": []})
+
+    assert text.splitlines()[0] == "effect on the job: it starts over"

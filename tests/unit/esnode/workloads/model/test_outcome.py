@@ -201,6 +201,10 @@ def test_job_without_checkpoints_gets_no_evidence_of_one():
     [
         (TrainingProgress(problem="the loop is not supported"), SINCE_CHECKPOINT),
         (TrainingProgress(step=10, saved_step=10, failure="an earlier save failed"), ""),
+        (
+            TrainingProgress(step=10, saved_step=10, verdict="starts_over"),
+            "progress lost: the training hook cannot resume this job, so it starts over",
+        ),
     ],
 )
 def test_hook_decides_the_loss_only_if_it_counts_steps(training, loss):
