@@ -153,12 +153,12 @@ def compare_replays(files, jobs):
     groups |= {
         file.name.partition(".")[0]: [(file, one) for one in BUDGET_RATIOS] for file in files
     }
-    print("| | Static | esnode | Clairvoyant | Tuned static | esnode with a peak |")
+    print("| | Static caps | esnode | Clairvoyant | Tuned caps | esnode with a peak |")
     for name, group in (groups | {"Mean": cases}).items():
         means = [fmean(results[case][column] for case in group) for column in range(5)]
         print(f"| {name} | {' | '.join(f'{mean:.1f}' for mean in means)} |")
     print(f"share of the clairvoyant gain: {(means[1] - means[0]) / (means[2] - means[0]):.0%}")
-    for label, base, ours in (("static", 0, 1), ("tuned static, with a peak", 3, 4)):
+    for label, base, ours in (("static", 0, 1), ("tuned caps, with a peak", 3, 4)):
         gains = {case: one[ours] - one[base] for case, one in results.items()}
         file, ratio = min(gains, key=gains.get)
         print(f"worst against {label}: {gains[file, ratio]:+.1f} ({file.name}, {ratio:.0%})")
@@ -207,7 +207,7 @@ def compare_meters(files, meters, jobs):
     cuts = [results[file, "realistic", "cut"] for file in files]
     gains = [one["work_percent"] - one["tuned_static_work_percent"] for one in cuts]
     print(
-        f"a {CUT_RATIO:.0%} cut of the mean, against tuned static caps: mean {fmean(gains):+.1f}, "
+        f"a {CUT_RATIO:.0%} cut of the mean, against tuned caps: mean {fmean(gains):+.1f}, "
         f"worst {min(gains):+.1f}; highest minute "
         f"{max(one['highest_minute_ratio'] for one in cuts):.1%} of the limit"
     )

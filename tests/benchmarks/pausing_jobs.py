@@ -1,7 +1,7 @@
 """`python -m tests.benchmarks.pausing_jobs`: each job's speed on four real agents under a peak.
 
 Two nodes train steadily, one computes for 5 s in every 35, and one is a scraped model server with
-random bursts. The baseline is static caps tuned by the meter.
+random bursts. The baseline is tuned caps.
 """
 
 import argparse
