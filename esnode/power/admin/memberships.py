@@ -124,8 +124,9 @@ def plan_retire(
     if absent and not is_insisting:
         raise PowerCommandError(
             "retirement requires an acknowledgement from every remaining node, and these have "
-            f"not reported within {SILENT_SECONDS:.0f} s: {', '.join(absent)}. Pass --insist to "
-            "proceed; power trading then pauses until they return or are retired"
+            f"not reported within {SILENT_SECONDS:.0f} s: {', '.join(absent)}. Start their "
+            "agents, or use `esnode power retire` with --insist; power trading then pauses until "
+            "they return or are retired"
         )
     notes = []
     if pending := config.closings_of(epoch):
