@@ -37,12 +37,12 @@ def _work_table() -> dict[str, dict[str, float]]:
 
 
 def _work_chart() -> Figure:
-    """Chart esnode against static caps, without and with a peak."""
+    """Chart a strict budget against static caps, and a peak against tuned caps."""
     rows = _work_table()
     figure = Figure(figsize=(8.4, 5.2), layout="constrained")
     panels = (
         ("Strict budget", "Static caps", "esnode"),
-        ("Budget with a peak", "Static, tuned by the meter", "esnode with a peak"),
+        ("Budget with a peak", "Tuned caps", "esnode with a peak"),
     )
     labels = [f"Budget at {name}" if name.endswith("%") else name for name in rows]
     # Leave a gap after the mean and after the budgets.

@@ -185,8 +185,7 @@ def test_chart_shows_the_figures_of_the_benchmark_table() -> None:
     page = (ROOT / "docs" / "benchmarks.md").read_text(encoding="utf-8")
     chart = (ROOT / "docs" / "images" / "work.svg").read_text(encoding="utf-8")
     table = page[page.index("| Budget or trace |") :].partition("\n\n")[0]
-    rows = [re.findall(r"\d+\.\d", line) for line in table.splitlines()[2:]]
-    charted = [figure for row in rows for figure in (*row[:2], *row[3:])]  # not the clairvoyant
+    charted = re.findall(r"\d+\.\d", table)
 
     assert sorted(re.findall(r">(\d+\.\d)</text>", chart)) == sorted(charted), (
         "run `python docs/_tools/figures.py`"
