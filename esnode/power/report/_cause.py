@@ -4,6 +4,7 @@ from collections.abc import Sequence
 
 from cluster.rack._unmet import UnmetKind
 from esnode.readings._faulty_nodes import faulty_nodes
+from esnode.readings._power_states import SlotState
 from esnode.readings.schemas._verdict import VerdictCause
 from esnode.readings.schemas.power import DomainStatus
 
@@ -42,13 +43,15 @@ def cause_in(domain: DomainStatus) -> VerdictCause | None:
 
 
 def _overridden_nodes(domain: DomainStatus) -> list[str]:
-    """Return the nodes whose limits another program raises above their caps.
+    """Return the nodes that are unenforced because another program raises their limits.
 
     They trade watts as usual, so under a strict budget they cost their peers nothing.
     """
+    unenforced = {slot["node"] for slot in domain["slots"] if slot["state"] == SlotState.MISSING}
     return [
         node
         for condition in domain.get("unmet_conditions") or ()
         if condition["kind"] == UnmetKind.LIMITS_OVERRIDDEN
         for node in condition["nodes"]
+        if node in unenforced
     ]
