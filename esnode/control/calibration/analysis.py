@@ -149,8 +149,15 @@ def analyze(
     gpus = [_analyze_gpu(steps, gpu, watts) for gpu, watts in lowest_limits(parts).items()]
     highest_rest_watts, _ = _rest_watts(steps)
     meter_problem = _meter_problem(steps)
+    is_fitted = any(step.is_rest_fitted for step in steps)
+    metered_rest = None
     if full_load and full_load.rest_watts:
-        highest_rest_watts = max(highest_rest_watts, full_load.rest_watts)
+        if is_fitted:
+            # The steps gave only an upper bound, whereas a slow meter has caught up by now.
+            highest_rest_watts = full_load.rest_watts
+            metered_rest = math.ceil(full_load.rest_watts)
+        else:
+            highest_rest_watts = max(highest_rest_watts, full_load.rest_watts)
     # A non-GPU draw that is implausibly small means that the meter misses part of the node.
     gpus_watts = sum(gpu.high_draw_watts or 0 for gpu in gpus)
     if not meter_problem and highest_rest_watts < _REST_RATIO_MIN * gpus_watts:
@@ -178,10 +185,6 @@ def analyze(
         if load_problem:
             warnings.append(load_problem)
 
-    is_fitted = any(step.is_rest_fitted for step in steps)
-    metered_rest = None
-    if is_fitted and full_load and full_load.rest_watts:
-        metered_rest = math.ceil(full_load.rest_watts)
     is_upper_bound = is_fitted and metered_rest is None and not meter_problem
     meter_warning = _UPPER_BOUND if is_upper_bound else meter_problem
     return Result(

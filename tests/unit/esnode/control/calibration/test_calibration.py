@@ -134,6 +134,24 @@ def test_upper_bound_from_a_slow_meter_is_stored_only_after_full_load(
     assert not _is_inconclusive(document, reserve_watts=900)
 
 
+def test_full_load_replaces_the_upper_bound_from_a_slow_meter(monkeypatch):
+    run_steps = Experiment.run
+
+    async def overestimated_steps(experiment):
+        steps = await run_steps(experiment)
+        for step in steps:
+            step.is_rest_fitted = True
+            step.rest_watts = [watts + 300 for watts in step.rest_watts]
+        return steps
+
+    monkeypatch.setattr(Experiment, "run", overestimated_steps)
+
+    result = Machine(rest=560).calibrate(hold_seconds=20)
+
+    assert result.measured.rest_watts == pytest.approx(560, rel=0.03)
+    assert stored_reserve(result, 800) < 620
+
+
 def test_result_of_an_older_agent_cannot_lower_the_reserve():
     result = msgspec.to_builtins(Machine(rest=500).calibrate(hold_seconds=20))
     assert "power_rest_watts" in settings_of(result, 800)
