@@ -1,6 +1,8 @@
 """Calls an agent's routes, and returns each document with the type that its route declares."""
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from contextvars import ContextVar
 from typing import TypeVar, cast
 
 from esnode import client
@@ -11,6 +13,18 @@ _Document = TypeVar("_Document")
 
 _WRITE_TIMEOUT_SECONDS = 30.0
 """A change waits for the agent's disk, and giving up on it leaves its outcome unknown."""
+
+_are_reads_patient = ContextVar("are_reads_patient", default=False)
+
+
+@contextmanager
+def patient_reads(*, is_on: bool = True) -> Iterator[None]:
+    """Give reads as much time as changes, where giving up would leave a change half applied."""
+    token = _are_reads_patient.set(is_on)
+    try:
+        yield
+    finally:
+        _are_reads_patient.reset(token)
 
 
 def fetch(
@@ -34,7 +48,8 @@ def fetch(
     """
     is_read = route.method == "GET"
     if timeout_seconds is None:
-        timeout_seconds = client.TIMEOUT_SECONDS if is_read else _WRITE_TIMEOUT_SECONDS
+        is_quick = is_read and not _are_reads_patient.get()
+        timeout_seconds = client.TIMEOUT_SECONDS if is_quick else _WRITE_TIMEOUT_SECONDS
     target = route.target(*segments, query=query)
     if node_id is not None:
         target = READ_FROM_NODE.target(node_id, query={"path": target})

@@ -58,10 +58,13 @@ def apply(
     poll_seconds: float = POLL_SECONDS,
 ) -> Outcome:
     """Apply a plan, as `Operator.apply` describes."""
+    from esnode._fetch import patient_reads
+
     previous_callback = session.on_progress
     session.on_progress = on_progress or session.on_progress
     try:
-        return Run(session, timeout_seconds, step_timeout_seconds, poll_seconds).execute(plan)
+        with patient_reads():
+            return Run(session, timeout_seconds, step_timeout_seconds, poll_seconds).execute(plan)
     finally:
         session.on_progress = previous_callback
 

@@ -54,6 +54,7 @@ def poll(
 
     An unreachable agent may be restarting, so it does not end the wait.
     """
+    from esnode._fetch import patient_reads
     from esnode.client import AgentUnreachable
 
     started_at = monotonic_seconds()
@@ -62,7 +63,8 @@ def poll(
         began = monotonic_seconds()
         is_outdated = False
         try:
-            is_done, line = check()
+            with patient_reads(is_on=False):  # this loop retries, and must keep its deadline
+                is_done, line = check()
             # A long pass over many racks must not fail for what it read before the deadline.
             is_outdated = began < min(started_at + seconds, monotonic_seconds() - _LONG_SECONDS)
         except AgentUnreachable as error:

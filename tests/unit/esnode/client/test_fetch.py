@@ -1,10 +1,15 @@
 """A route's method decides how long a command waits for a stalled agent."""
 
+from types import SimpleNamespace
+
 import pytest
 
 from esnode import client
 from esnode._fetch import fetch
 from esnode.readings._routes.jobs import JOB, STOP_JOB
+from esnode.sdk._base.plan import apply
+from esnode.sdk._base.progress import poll
+from esnode.sdk._base.session import Session
 
 STALL_SECONDS = 10
 ENDPOINT = client.url_endpoint("http://127.0.0.1:1")
@@ -28,3 +33,20 @@ def test_change_outlasts_a_stall():
 def test_read_or_a_stated_timeout_gives_up_sooner(route, options):
     with pytest.raises(client.AgentUnreachable):
         fetch(ENDPOINT, route, "1", **options)
+
+
+def applied(execute):
+    plan = SimpleNamespace(_journal={}, _execute=lambda run: execute())
+    return apply(Session(ENDPOINT), plan, timeout_seconds=0)
+
+
+def test_read_between_the_steps_of_a_plan_outlasts_a_stall():
+    assert applied(lambda: fetch(ENDPOINT, JOB, "1") == {"id": "1"}).is_confirmed
+
+
+def test_wait_within_a_plan_does_not_outlast_its_deadline():
+    def wait():
+        is_done, _ = poll(lambda: (bool(fetch(ENDPOINT, JOB, "1")), ""), 0, None)
+        return is_done
+
+    assert not applied(wait).is_confirmed
