@@ -146,6 +146,7 @@ LIFE_CASES = (
     "power limit cancel",
     "power margin set",
     "power reset",
+    "power retire",
     "power site apply",
     "power slot add",
     "power slot cancel",

@@ -423,6 +423,28 @@ def power_slot_cancel():
     follow(site, "power status", "power slot cancel", "change pending")
 
 
+def power_retire():
+    """Two nodes are lost, so the second cannot acknowledge the retirement of the first."""
+    site = BusySite("r01", "r01", "r01")
+    site.sign("n1", "power budget set r01 4.5kW")
+    site.wait(5)
+    for name in ("n2", "n3"):
+        site.life.servers[name].power_off()
+    site.wait(90)
+
+    refusal = site.keyed("n1", "power retire n2 --powered-off --yes")
+    assert refusal.exit_code != 0
+    assert "`esnode power retire` with --insist" in " ".join(refusal.output.split())
+    type_in(site, "power retire n2 --powered-off --insist --wait 0")
+    type_in(site, "power retire n3 --powered-off")
+
+    def states():
+        (domain,) = site.run("n1", "power status --json").document["currencies"]
+        return [slot["state"] for slot in domain["slots"]]
+
+    wait_for(site, lambda: states() == ["enforcing", "off", "off"])
+
+
 def power_slot_remove():
     site = BusySite("r01", "r01")
     site.sign("n1", "power budget set r01 2kW")
