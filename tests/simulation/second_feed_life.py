@@ -132,6 +132,9 @@ def without_reaction(folder):
     assert (within_rating["budget_watts"], within_rating["nodes"]) == (2771, 3)
     assert within_rating["one_feed_speed_ratio"] == predicted["fallback"]["speed_ratio"]
     assert "--fallback" not in str(predicted["outlook"]["recommendation"])
+    # A higher fallback for the rack does not raise those of its phases.
+    planned = racks.run("n1", "power capacity --add 0 --fallback 2700W --json").document
+    assert planned["fallback"]["speed_ratio"] < within_rating["speed_ratio"] - 0.15
     assert "within one breaker's rating (2,771 W): 3 nodes at" in racks.text(
         "power capacity --add 0"
     )

@@ -129,7 +129,8 @@ def read_capacity(
         present_fallback_watts = fallback["watts"] if fallback else None
         feed_rating = planned_rating(watts, peak_watts) if with_second_feed else None
         is_planned = with_second_feed and budget_watts is not None
-        if fallback and (full_watts := fallback.get("peak_watts")) and not is_planned:
+        full_watts = fallback.get("peak_watts") if fallback else None
+        if fallback and full_watts and not is_planned:
             feed_rating = None if fallback_watts else Rating(fallback["watts"], full_watts)
         fallback_watts = fallback_watts or present_fallback_watts
         feeds = fallback["feeds"] if fallback else []
@@ -167,7 +168,7 @@ def read_capacity(
         feeds=feeds,
         is_present=is_present,
         feed_rating=feed_rating,
-        circuits=parts.rated_circuits(rack, inner) if feed_rating else None,
+        circuits=parts.rated_circuits(rack, inner) if feed_rating or full_watts else None,
         present=domain,
     )
     recommendation = document["outlook"]["recommendation"]

@@ -57,7 +57,7 @@ from esnode.readings.schemas._capacity import (
 )
 from esnode.readings.schemas.power import DomainStatus
 from esnode.runtime.times import utc_text
-from esnode.sdk._forecast.capacity_feeds import RatedCircuit, compare_forms
+from esnode.sdk._forecast.capacity_feeds import RatedCircuit, compare_forms, within_ratings
 from esnode.sdk._forecast.demand import NodeReading, known_demands
 from esnode.sdk._forecast.strict_budget import peak_command, strict_advice
 
@@ -99,7 +99,8 @@ def describe_capacity(
 
     `is_present` says that the rack has this budget, peak and fallback now. `feed_rating` is what
     its breakers carry with a feed lost, and adds the forms of using all feeds, in which its
-    `circuits` rise with it. `present` is the rack's status, if it has a budget now.
+    `circuits` rise with it. Under the fallback, they return to their ratings. `present` is the
+    rack's status, if it has a budget now.
     """
     demands = {node_id: reading.demand for node_id, reading in readings.items() if reading.demand}
     instants_ms = max((reading.instants_ms for reading in readings.values()), key=len)
@@ -157,7 +158,8 @@ def describe_capacity(
             lost_peak_watts if lost_peak_watts > feed_lost_watts else None,
             NO_BURSTS,
         )
-        fallback = _describe_fallback(setting, best.demands, added or 0)
+        rated = within_ratings(best.demands, circuits or {})
+        fallback = _describe_fallback(setting, rated, added or 0)
     method: Method = "peak" if expected.has_peak else "strict"
     sizes = _describe_sizes(layout, budget_watts, expected, busy, added, method)
     document: RackCapacity = {

@@ -33,18 +33,19 @@ def compare_forms(
     circuits: Mapping[str, RatedCircuit] = MappingProxyType({}),
 ) -> list[FeedFormCapacity]:
     """Add nodes under each form while they keep their speed, and their floors fit one feed."""
-    within_ratings = _under_circuits(demands, circuits, rating, None, is_strict=False)
-    one_feed = Outlook(layout, *rating, within_ratings, on_predict)
-    feed_lost = Outlook(layout, *rating, within_ratings, on_predict, burst_peak_watts=NO_BURSTS)
+    rated = within_ratings(demands, circuits)
+    one_feed = Outlook(layout, *rating, rated, on_predict)
+    feed_lost = Outlook(layout, *rating, rated, on_predict, burst_peak_watts=NO_BURSTS)
     raised = raised_rating(rating)
 
     def all_feeds(*, is_strict: bool) -> Outlook:
         limit_watts = raised.continuous_watts if is_strict else raised.full_watts
         second_feed = SecondFeed(PowerDomainId(""), (), raised.continuous_watts, limit_watts)
+        settings = _raised_settings(circuits, rating, second_feed, is_strict=is_strict)
         return Outlook(
             layout,
             *raised,
-            _under_circuits(demands, circuits, rating, second_feed, is_strict=is_strict),
+            _under_budgets(rated, settings),
             on_predict,
             burst_peak_watts=burst_peak_for(rating.continuous_watts),
         )
@@ -74,29 +75,32 @@ def compare_forms(
     return rows
 
 
-def _under_circuits(
-    demands: Demands,
-    circuits: Mapping[str, RatedCircuit],
-    total: Rating,
-    second_feed: SecondFeed | None,
-    *,
-    is_strict: bool,
-) -> Demands:
-    """Give the circuits the budgets that `site apply` would sign for this use of the feeds."""
-    if not circuits:
-        return demands
+def within_ratings(demands: Demands, circuits: Mapping[str, RatedCircuit]) -> Demands:
+    """Hold each circuit to what it carries with a feed lost."""
+    settings = {name: Setting(layout, *rating) for name, (layout, rating) in circuits.items()}
+    return _under_budgets(demands, settings)
+
+
+def _raised_settings(
+    circuits: Mapping[str, RatedCircuit], total: Rating, second_feed: SecondFeed, *, is_strict: bool
+) -> dict[str, Setting]:
+    """Return the budgets that `site apply` would raise for this use of the feeds."""
     settings = {}
     for name, (layout, rating) in circuits.items():
-        settings[name] = Setting(layout, *rating)
-        if second_feed and (
-            raised := second_feed.circuit_of(layout, total, rating, is_strict=is_strict)
-        ):
+        if raised := second_feed.circuit_of(layout, total, rating, is_strict=is_strict):
             budget, fallback = raised
             settings[name] = Setting(layout, *budget).with_fallback(fallback)
+    return settings
+
+
+def _under_budgets(demands: Demands, settings: Mapping[str, Setting]) -> Demands:
+    """Replace the nodes' parts of these budgets, and keep their parts of any other."""
+    if not settings:
+        return demands
     parts = budget_parts(settings)
 
     def bounded(node_id: NodeId, node: NodeDemand) -> NodeDemand:
-        others = (part for part in node.budget_parts if part.domain not in circuits)
+        others = (part for part in node.budget_parts if part.domain not in settings)
         return replace(node, budget_parts=(*others, *parts.get(node_id, ())))
 
     return {node_id: bounded(node_id, node) for node_id, node in demands.items()}
