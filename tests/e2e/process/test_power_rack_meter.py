@@ -64,7 +64,7 @@ def test_busy_gpus_reach_the_tuned_limit_as_predicted(tmp_path):
         rack = busy_rack(tmp_path, stack, REALISTIC)
         wait_until(lambda: set(rack.draw_sources()) == {"rack_meter"}, seconds=120, why="the PDU")
         strict = rack.run(*SET_BUDGET, "--dry-run", with_stderr=True)
-        assert "With `--breaker` and `--peak breaker`" in strict
+        assert f"add `--peak {PEAK_WATTS}W`" in strict
         predicted_watts = predicted_limit(rack, *PEAK)
 
         rack.run(*SET_BUDGET, *PEAK, "--yes")
