@@ -7,6 +7,7 @@ static load of the size of its own budget.
 
 from collections.abc import Sequence
 from dataclasses import dataclass
+from functools import partial
 
 from cluster.base.ids import NodeId
 from cluster.base.structs import replace
@@ -31,7 +32,7 @@ from esnode.sdk._base.session import Session
 from esnode.sdk._power.budgets import BudgetChangePlan
 from esnode.sdk._power.fallback import PlanWithFallback
 from esnode.sdk._power.members import has_reported, plan_one_join
-from esnode.sdk._power.slots import apply_change, check_ledgers_run, plan_layout
+from esnode.sdk._power.slots import apply_change, check_ledgers_run, fetch_domain, plan_layout
 
 
 @dataclass(frozen=True, kw_only=True, eq=False, repr=False)
@@ -82,7 +83,9 @@ class DomainGrowthPlan(PlanWithFallback):
             failure = "a rack still counts as a static load too ({}); run this again"
             run.wait_for(*members, failure=failure, seconds=run.step_timeout_seconds)
             removal = ChangePrepared(domain_id=domain_id, removed=self.unfixed)
-            context = fetch_context(session)
+            context = poll_context(
+                session, fetch_context(session), partial(self._lists_all, session)
+            )
             covered = plan_layout(session, context, removal).effect.covered
             apply_change(run, context, removal, covered=covered)
         config = domain_configs_of(session.read_log().log, include_removed=True)[domain_id]
@@ -104,6 +107,11 @@ class DomainGrowthPlan(PlanWithFallback):
             if rack_domain_id(node.rack) in self.unfixed and node.node_id in holders
         )
         return [*earlier, *(node for node, _ in self.joins)]
+
+    def _lists_all(self, session: Session, context: PowerContext) -> bool:
+        """Whether the view from which a change is planned has the new members. It can lag."""
+        support = fetch_domain(session, context, self.domain_id).layout_support or {}
+        return all(machine.node_id in support for machine in self.machines)
 
     def _join(self, run: Run, machine: InventoryNode, slot: str, *, is_last: bool) -> None:
         session = run.session
