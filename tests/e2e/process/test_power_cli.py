@@ -83,17 +83,18 @@ def test_node_with_cap_unset_by_a_torn_file_is_reported_faulty(tmp_path: Path) -
             seconds=30,
             why="power control knows the cause",
         )
+        # For its first 3 s, the node only says that its cap is not set yet.
         wait_until(
-            lambda: "its cap is not set" in rack.agents[NAMES[0]].get("/v1/power").text,
+            lambda: "identity cannot be loaded" in rack.agents[NAMES[0]].get("/v1/power").text,
             seconds=30,
-            why="power control has found its ledger",
+            why="power control has stopped waiting for the cluster",
         )
 
         power = rack.run("power", "status", code=1)
         cluster = rack.run("cluster", "status", code=1, with_stderr=True)
 
     assert "unavailable" in power
-    assert "its cap is not set" in power
+    assert "the node's identity cannot be loaded" in power
     assert "no power budget" not in power
     assert torn.name in power
     assert torn.name in cluster

@@ -33,7 +33,7 @@ BOOT_STATES = {
         BOOTING | {"floor_watts": 1310, "lowest_watts": 3700, "slot_arguments": "r01 u02 --floor"},
         Mode.GOVERNED, "`esnode power slot set r01 u02 --floor 3700W`",
     ),
-    "no network yet": (EXPECTED, Mode.GOVERNED, "not connected"),
+    "no network yet": (EXPECTED, Mode.GOVERNED, "not connected to its cluster: its cap is not set"),
     "no network or a wrong clock": (CAPPED, Mode.GOVERNED, OPEN),
     "cap settling": (BOOTING, Mode.GOVERNED, NOT_SET),
     "shadow mode": (OBSERVING, Mode.OBSERVING, OPEN),
