@@ -16,6 +16,7 @@ from statistics import fmean, median
 from typing import NamedTuple
 from urllib.parse import urlsplit
 
+from esnode import __version__
 from tests.benchmarks.large_site.site import Site
 from tests.benchmarks.measuring import cpu_seconds, memory_mib
 from tests.compat.release import install
@@ -63,6 +64,8 @@ def start_agent(folder, stack, name, checkout, *, is_counting=False):
     agent = stack.enter_context(
         running_agent(folder, "--enable-ipmi=false", name=name, **environment)
     )
+    version = agent.events("agent_started")[0]["version"]
+    assert (version == __version__) == (checkout == REPOSITORY), f"{name} runs {version}"
     return agent, library
 
 
@@ -175,9 +178,10 @@ def main():
     parser.add_argument("parts", nargs="*", default=["monitoring", "rack", "row", "commands"])
     parser.add_argument("--seconds", type=float, default=120)
     options = parser.parse_args()
-    with tempfile.TemporaryDirectory() as name:
+    # The release is not in the agents' working directory, from which all of them would import it.
+    with tempfile.TemporaryDirectory() as name, tempfile.TemporaryDirectory() as release:
         folder = Path(name)
-        checkouts = {"old": install(folder, "0.7.0").path, "new": REPOSITORY}
+        checkouts = {"old": install(Path(release), "0.7.0").path, "new": REPOSITORY}
         with ExitStack() as stack:
             groups = {}
             if "row" in options.parts:

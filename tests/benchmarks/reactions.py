@@ -152,7 +152,9 @@ def compare_job_starts(folder, checkouts):
 
 def main():
     with tempfile.TemporaryDirectory() as name, ThreadPoolExecutor(4) as pool:
-        checkouts = (install(Path(name), "0.7.0").path, REPOSITORY)
+        # Not in the agents' working directory, from which all of them would import it.
+        release = install(Path(tempfile.mkdtemp(dir=name)), "0.7.0")
+        checkouts = (release.path, REPOSITORY)
         runs = [
             [pool.submit(part, Path(tempfile.mkdtemp(dir=name)), path) for path in checkouts]
             for part in (lone_agent_reactions, rack_reactions)
