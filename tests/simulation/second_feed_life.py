@@ -24,6 +24,7 @@ from simulations.life._feeds import wire
 from simulations.life.cluster import ADMIN
 from simulations.life.invariants import limit_watts, wall_watts
 from tests.simulation.cords_life import CordedRacks, feed, server
+from tests.simulation.wired_feed_life import mean_speed
 
 NODES = ("n1", "n2", "n3")
 DUAL = """
@@ -489,6 +490,51 @@ def busways(folder):
     assert 0.9 < racks.busy_minute_ratio(one_busway) <= 1
 
 
+def busway_forecast(folder):
+    """The predicted speed with a busway lost is the one that its lines then allow."""
+    racks = FedRacks(folder, ("r01", "r01", "r02"))
+    generous = re.sub(r"(feeds|budget|peak) = .*\n", "", BUSWAYS).replace("amps = 7", "amps = 32")
+    Path("site.toml").write_text(generous)
+    racks.apply()
+    # An uncapped record of both loads shows the demand, and the slope of the nodes' meters.
+    for ratio in (0.0, 1.0):
+        racks.load(ratio, *NODES)
+        racks.wait(200)
+    racks.meter("row:a")
+    Path("site.toml").write_text(BUSWAYS)
+    racks.apply()
+    racks.wait(60)
+    row = racks.run("n1", "power capacity row:a --add 0 --json").document
+    rack = racks.run("n1", "power capacity r02 --add 0 --second-feed --json").document
+    shown = racks.text("power capacity r02 --add 0 --second-feed")
+    assert "with a feed lost" in shown.partition("All feeds")[0]
+
+    racks.states["pdu-a"] = "lost"
+    racks.wait(60)
+    row_speed, rack_speed = mean_speed(racks), mean_speed(racks, ["n3"])
+    print(f"measured speed: {row_speed:.0%}, predicted {row['fallback']['speed_ratio']:.0%}")
+    # The speed curve is so steep at these limits that one step of a meter, 14 W, costs this much.
+    error_max = 0.07
+    assert abs(row["fallback"]["speed_ratio"] - row_speed) < error_max
+    for document, speed in ((row, row_speed), (rack, rack_speed)):
+        for form in document["second_feed"]:
+            assert abs(form["one_feed_speed_ratio"] - speed) < error_max
+    ordinary, within_rating, _ = row["second_feed"]
+    assert within_rating["speed_ratio"] > ordinary["speed_ratio"] + 0.15
+
+
+def stated_fallback_forecast(folder):
+    """A fallback in watts, as for a generator, also bounds each form of using the second feed."""
+    racks = FedRacks(folder)
+    racks.meter()
+    racks.sign("n1", "power budget set r01 4000W --fallback 2400W --feeds pdu-a,pdu-b")
+    racks.wait(60)
+    predicted = racks.run("n1", "power capacity --add 0 --second-feed --json").document
+    assert predicted["fallback"]["speed_ratio"] < 0.9
+    for form in predicted["second_feed"]:
+        assert form["one_feed_speed_ratio"] <= predicted["fallback"]["speed_ratio"] + 0.01
+
+
 SCENARIOS = (
     without_reaction,
     unlisted_load,
@@ -501,6 +547,8 @@ SCENARIOS = (
     three_feeds,
     signer,
     busways,
+    busway_forecast,
+    stated_fallback_forecast,
 )
 
 

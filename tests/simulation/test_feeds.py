@@ -47,6 +47,14 @@ def test_rack_exceeds_one_feeds_rating_only_while_all_are_proven_to_work(scenari
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("scenario", ["busway_forecast", "stated_fallback_forecast"])
+def test_predicted_speed_with_a_feed_lost_obeys_every_fallback(scenario):
+    done = run_life("tests.simulation.second_feed_life", scenario)
+
+    assert done.returncode == 0, done.stdout[-3000:] + done.stderr
+
+
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", [1, 2, 3])
 def test_day_with_idle_periods_and_lost_polls_has_no_false_fallback(seed):
     """The node polls nothing itself: two readers gossip to it, a tick late and with losses."""

@@ -23,12 +23,13 @@ _SETTLE_SECONDS = 45
 _MEASURED_SECONDS = 60
 
 
-def mean_speed(rack):
+def mean_speed(rack, names=None):
     """Return the GPUs' speed on the forecast's curve, so that only their limits are compared."""
+    servers = [rack.life.servers[name] for name in names or rack.life.servers]
     speeds = []
     for _ in range(_MEASURED_SECONDS):
         rack.wait(1)
-        for _, gpu in rack.working_gpus():
+        for gpu in (gpu for server in servers for gpu in server.hardware.gpus):
             uncapped = replace(gpu, limit_in_force_watts=MODEL.limit_max_watts)
             demand_watts = operate(uncapped, 25.0).draw_watts
             speeds.append(interpolate(DEFAULT, min(1.0, gpu.limit_in_force_watts / demand_watts)))

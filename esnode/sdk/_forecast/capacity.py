@@ -46,7 +46,7 @@ from esnode.readings.schemas.cluster import ClusterStatus, DomainSummary
 from esnode.readings.schemas.power import DomainStatus
 from esnode.sdk._base.errors import InvalidRequest, Rejected, parsing_response
 from esnode.sdk._forecast.capacity_document import describe_capacity
-from esnode.sdk._forecast.capacity_feeds import RatedCircuit
+from esnode.sdk._forecast.capacity_feeds import RatedCircuit, under_fallback
 from esnode.sdk._forecast.demand import (
     NodeReading,
     known_demands,
@@ -146,6 +146,11 @@ def read_capacity(
         parts = parts or DomainParts(endpoint, socket, period_ms)
         inner = parts.inner_settings(rack, domains)
         readings = _with_budgets(readings, inner, may_burst=may_burst)
+        others = [name for name in _other_budgets(rack, domains) if name not in inner]
+        covering = [*inner, *others]
+        if with_second_feed and fallback and not full_watts:  # stated watts outlast a new budget
+            covering.append(rack)
+        fallbacks = parts.fallbacks(covering) if fallback_watts or feed_rating else None
         draw = read_draw(endpoint, socket, members, readings)
     if not any(reading.demand and reading.demand.gpus for reading in readings.values()):
         reasons = (
@@ -168,11 +173,11 @@ def read_capacity(
         feeds=feeds,
         is_present=is_present,
         feed_rating=feed_rating,
-        circuits=parts.rated_circuits(rack, inner) if feed_rating or full_watts else None,
+        circuits=parts.rated_circuits(rack, inner) if feed_rating else None,
         present=domain,
+        fallbacks=fallbacks,
     )
     recommendation = document["outlook"]["recommendation"]
-    others = [name for name in _other_budgets(rack, domains) if name not in inner]
 
     # `note` is set if the rack was predicted at an assumed part of a domain's budget.
     if note:  # as a budget, the assumed part would be a cut, and gain nothing
@@ -368,16 +373,30 @@ class DomainParts:
         return rack_part(setting, whole, list(filter(None, others)), demands)
 
     def rated_circuits(self, rack: str, inner: Iterable[str]) -> dict[str, RatedCircuit]:
-        """Return a rack's phases and banks. On a second feed, the rating is the fallback."""
+        """Return a rack's phases and banks, or a busway's lines.
+
+        On a second feed, the rating is the fallback.
+        """
         circuits = {}
         for name in inner:
-            if rack_tag_in(name) == rack_tag(rack) and (domain := self._status(name)):
+            is_own = rack_tag_in(name) == rack_tag(rack) or busway_tag_in(name) == busway_tag(rack)
+            if is_own and (domain := self._status(name)):
                 fallback = domain.get("fallback")
                 rating = planned_rating(domain["budget_watts"], domain.get("peak_watts"))
                 if fallback:
                     rating = planned_rating(fallback["watts"], fallback.get("peak_watts"))
                 circuits[name] = RatedCircuit(layout_of(domain), rating)
         return circuits
+
+    def fallbacks(self, names: Iterable[str]) -> dict[str, Setting]:
+        """Return the settings with a feed lost, of those domains that have a fallback."""
+        settings = {}
+        for name in names:
+            if (domain := self._status(name)) and (fallback := domain.get("fallback")):
+                settings[name] = under_fallback(
+                    status_setting(domain), fallback["watts"], fallback.get("peak_watts")
+                )
+        return settings
 
     def _setting(self, name: str) -> Setting | None:
         domain = self._status(name)

@@ -20,7 +20,7 @@ from cluster.rack._feeds import BREAKER_RATIO
 from cluster.rack.ledger.commands import SLOTS_MAX
 from cluster.rack.ledger.layout import Layout
 from esnode.power._wiring.ratings import Rating
-from esnode.power.capacity._domain_part import NO_BURSTS, Setting, burst_peak_for
+from esnode.power.capacity._domain_part import Setting, burst_peak_for
 from esnode.power.capacity._forecast import forecast
 from esnode.power.capacity._outlook import (
     GROWTH_SPEED_RATIO,
@@ -57,7 +57,12 @@ from esnode.readings.schemas._capacity import (
 )
 from esnode.readings.schemas.power import DomainStatus
 from esnode.runtime.times import utc_text
-from esnode.sdk._forecast.capacity_feeds import RatedCircuit, compare_forms, within_ratings
+from esnode.sdk._forecast.capacity_feeds import (
+    RatedCircuit,
+    compare_forms,
+    under_budgets,
+    under_fallback,
+)
 from esnode.sdk._forecast.demand import NodeReading, known_demands
 from esnode.sdk._forecast.strict_budget import peak_command, strict_advice
 
@@ -94,13 +99,14 @@ def describe_capacity(
     feed_rating: Rating | None = None,
     circuits: Mapping[str, RatedCircuit] | None = None,
     present: DomainStatus | None = None,
+    fallbacks: Mapping[str, Setting] | None = None,
 ) -> RackCapacity:
     """Predict each number of nodes, up to `added` more or the first that does not fit.
 
     `is_present` says that the rack has this budget, peak and fallback now. `feed_rating` is what
     its breakers carry with a feed lost, and adds the forms of using all feeds, in which its
-    `circuits` rise with it. Under the fallback, they return to their ratings. `present` is the
-    rack's status, if it has a budget now.
+    `circuits` rise with it. `fallbacks` are the budgets of its nodes that a lost feed lowers.
+    `present` is the rack's status, if it has a budget now.
     """
     demands = {node_id: reading.demand for node_id, reading in readings.items() if reading.demand}
     instants_ms = max((reading.instants_ms for reading in readings.values()), key=len)
@@ -150,16 +156,12 @@ def describe_capacity(
     )
     fallback = None
     if fallback_watts:
-        feed_lost_watts = min(fallback_watts, budget_watts)
-        lost_peak_watts = min(fallback_peak_watts or 0, peak_watts or budget_watts)
-        setting = Setting(
-            best.layout,
-            feed_lost_watts,
-            lost_peak_watts if lost_peak_watts > feed_lost_watts else None,
-            NO_BURSTS,
+        all_feeds = Setting(best.layout, budget_watts, peak_watts)
+        fallback = _describe_fallback(
+            under_fallback(all_feeds, fallback_watts, fallback_peak_watts),
+            under_budgets(best.demands, fallbacks or {}),
+            added or 0,
         )
-        rated = within_ratings(best.demands, circuits or {})
-        fallback = _describe_fallback(setting, rated, added or 0)
     method: Method = "peak" if expected.has_peak else "strict"
     sizes = _describe_sizes(layout, budget_watts, expected, busy, added, method)
     document: RackCapacity = {
@@ -202,6 +204,7 @@ def describe_capacity(
             best.demands,
             lambda count: on_progress(f"predicting {count} nodes"),
             circuits or {},
+            fallbacks or {},
         )
     return document
 

@@ -19,7 +19,7 @@ from esnode.readings.schemas._capacity import FeedForm, FeedFormCapacity, Method
 
 
 class RatedCircuit(NamedTuple):
-    """A phase or bank of the rack, and what it carries with a feed lost."""
+    """A phase or bank of a rack, or a line of a busway, and what it carries with a feed lost."""
 
     layout: Layout
     rating: Rating
@@ -31,11 +31,16 @@ def compare_forms(
     demands: Demands,
     on_predict: Callable[[int], None],
     circuits: Mapping[str, RatedCircuit] = MappingProxyType({}),
+    fallbacks: Mapping[str, Setting] = MappingProxyType({}),
 ) -> list[FeedFormCapacity]:
     """Add nodes under each form while they keep their speed, and their floors fit one feed."""
-    rated = within_ratings(demands, circuits)
+    ratings = {name: Setting(circuit.layout, *circuit.rating) for name, circuit in circuits.items()}
+    rated = under_budgets(demands, ratings)
+    others = {name: setting for name, setting in fallbacks.items() if name not in circuits}
+    lowered = under_budgets(rated, others)
     one_feed = Outlook(layout, *rating, rated, on_predict)
-    feed_lost = Outlook(layout, *rating, rated, on_predict, burst_peak_watts=NO_BURSTS)
+    ordinary_feed_lost = Outlook(layout, *rating, lowered, on_predict)
+    feed_lost = Outlook(layout, *rating, lowered, on_predict, burst_peak_watts=NO_BURSTS)
     raised = raised_rating(rating)
 
     def all_feeds(*, is_strict: bool) -> Outlook:
@@ -45,7 +50,7 @@ def compare_forms(
         return Outlook(
             layout,
             *raised,
-            _under_budgets(rated, settings),
+            under_budgets(rated, settings),
             on_predict,
             burst_peak_watts=burst_peak_for(rating.continuous_watts),
         )
@@ -60,8 +65,8 @@ def compare_forms(
         added = outlook.added_nodes(method)
         while added and spare_watts(layout, rating.continuous_watts, added) < 0:
             added -= 1
-        # An ordinary rack has no fallback, so the loss of a feed changes nothing.
-        after_loss = one_feed if form == "ordinary" else feed_lost
+        # Within its ratings, a rack slows only under the other `fallbacks`.
+        after_loss = ordinary_feed_lost if form == "ordinary" else feed_lost
         rows.append(
             {
                 "form": form,
@@ -75,10 +80,13 @@ def compare_forms(
     return rows
 
 
-def within_ratings(demands: Demands, circuits: Mapping[str, RatedCircuit]) -> Demands:
-    """Hold each circuit to what it carries with a feed lost."""
-    settings = {name: Setting(layout, *rating) for name, (layout, rating) in circuits.items()}
-    return _under_budgets(demands, settings)
+def under_fallback(setting: Setting, watts: int, peak_watts: int | None) -> Setting:
+    """Return a domain's setting while its fallback applies."""
+    budget_watts = min(watts, setting.budget_watts)
+    caps_watts = min(peak_watts or watts, setting.peak_watts or setting.budget_watts)
+    return Setting(
+        setting.layout, budget_watts, caps_watts if caps_watts > budget_watts else None, NO_BURSTS
+    )
 
 
 def _raised_settings(
@@ -93,7 +101,7 @@ def _raised_settings(
     return settings
 
 
-def _under_budgets(demands: Demands, settings: Mapping[str, Setting]) -> Demands:
+def under_budgets(demands: Demands, settings: Mapping[str, Setting]) -> Demands:
     """Replace the nodes' parts of these budgets, and keep their parts of any other."""
     if not settings:
         return demands
