@@ -228,7 +228,12 @@ def _present_speeds(document: RackCapacity, methods: list[Method]) -> list[tuple
 def _speed_heading(document: RackCapacity) -> str:
     count = document["outlook"]["rows"][0]["nodes"]
     nodes = "1 node" if count == 1 else f"{count:,} nodes"
-    return f"Speed of {nodes}, relative to no caps (±{SPEED_ERROR_POINTS} points)"
+    heading = f"Speed of {nodes}, relative to no caps"
+    # The error is measured only for uncapped records. With a guessed demand, it can be far larger.
+    is_demand_measured = all(
+        node["source"] == "history" and not node["estimated_ratio"] for node in document["demand"]
+    )
+    return f"{heading} (±{SPEED_ERROR_POINTS} points)" if is_demand_measured else heading
 
 
 def _with_outlook(document: RackCapacity) -> RackCapacity:
@@ -282,7 +287,7 @@ def _second_feed_lines(document: RackCapacity) -> Iterator[str]:
             continue
         plural = "" if row["nodes"] == 1 else "s"
         text = f"{subject}: {row['nodes']} node{plural} at {percent(row['speed_ratio'])}"
-        if row["form"] != "ordinary":
+        if row["form"] != "ordinary" or row["one_feed_speed_ratio"] != row["speed_ratio"]:
             text += f", or {percent(row['one_feed_speed_ratio'])} with a feed lost"
         if row["form"] == "b":
             text += ". A lost feed can overload the other breaker for seconds"
@@ -427,5 +432,8 @@ def _demand_lines(document: RackCapacity) -> list[str]:
         if node["estimated_ratio"]
     ]
     if capped:
-        lines.append(f"! Demand is estimated where the draw was capped: {sentence_list(capped)}.")
+        lines.append(
+            f"! Demand is estimated where the draw was capped: {sentence_list(capped)}. "
+            "If that is most of the time, real speeds can be much lower."
+        )
     return lines

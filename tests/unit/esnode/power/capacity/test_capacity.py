@@ -334,6 +334,22 @@ def test_prediction_warns_while_the_budget_is_not_enforced(problem):
     assert any(line.endswith("not enforced now") for line in lines) == bool(problem)
 
 
+@pytest.mark.parametrize(
+    ("source", "capped_ratio", "states_error"),
+    [("history", 0, True), ("history", 0.99, False), ("present", None, False)],
+)
+def test_error_is_stated_only_for_an_uncapped_record(source, capped_ratio, states_error):
+    period_ms = (0, 86_400_000) if source == "history" else None
+    reading = NodeReading(
+        name="n1", source=source, demand=node(500), capped_ratio=capped_ratio, period_ms=period_ms
+    )
+    readings = {node_id(1): reading}
+    document = describe_capacity("r01", layout(node_id(1)), 3000, None, readings, 0, None)
+    text = " ".join(render_capacity(document).split())
+    assert ("±3 points" in text) == states_error
+    assert ("real speeds can be much lower" in text) == bool(capped_ratio)
+
+
 def test_static_caps_give_an_idle_nodes_power_to_nobody():
     nodes = [node(600), node(70)]
 
