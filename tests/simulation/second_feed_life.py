@@ -519,6 +519,9 @@ def busway_forecast(folder):
     for document, speed in ((row, row_speed), (rack, rack_speed)):
         for form in document["second_feed"]:
             assert abs(form["one_feed_speed_ratio"] - speed) < error_max
+    warned = racks.text("power capacity row:a --add 0")
+    assert "A fallback holds" in warned
+    assert "temporary limit" not in warned
     ordinary, within_rating, _ = row["second_feed"]
     assert within_rating["speed_ratio"] > ordinary["speed_ratio"] + 0.15
 

@@ -2,6 +2,7 @@
 
 from collections.abc import Iterable, Iterator
 
+from cluster.rack._feeds import FALLBACK_ID
 from cluster.rack.domain_ids import domain_argument
 from esnode.inputs.errors import shortened_list
 from esnode.readings.schemas.power import NodePowerStatus
@@ -12,23 +13,19 @@ _HOLDERS = {"thermal": "Thermal control", "policy": "A policy"}
 def restriction_warnings(
     documents: Iterable[NodePowerStatus], *, with_limits: bool = True
 ) -> Iterator[str]:
-    """Yield a sentence for each restriction. `with_limits` includes temporary limits."""
+    """Yield a sentence for each restriction. `with_limits` adds temporary limits and fallbacks."""
     nodes = list(documents)
     if frozen := sorted({node["rack"] for node in nodes if node.get("freeze")}):
         yield (
             f"A freeze holds {shortened_list(frozen)} at static caps. The prediction applies once "
             "the freeze ends."
         )
-    limits = {
-        f"{domain_argument(domain['currency'])} to {limit['watts']:,} W"
-        for node in nodes
-        for domain in node["currencies"]
-        if (limit := domain.get("limit"))
-    }
-    if limits and with_limits:
+    if with_limits and (limits := _limits_in_force(nodes, is_fallback=False)):
+        yield f"A temporary limit holds {limits}. The prediction applies once that limit ends."
+    if with_limits and (fallbacks := _limits_in_force(nodes, is_fallback=True)):
         yield (
-            f"A temporary limit holds {shortened_list(sorted(limits))}. The prediction applies "
-            "once that limit ends."
+            f"A fallback holds {fallbacks}. The prediction for all feeds applies once the "
+            "fallback is lifted. `esnode cluster alerts` gives the cause."
         )
     yield from node_warnings(nodes)
 
@@ -51,6 +48,17 @@ def node_warnings(documents: Iterable[NodePowerStatus]) -> Iterator[str]:
             "The prediction assumes equal power priorities. If power is short, expect a lower "
             f"mean speed, at the cost of the lowest priority: {shortened_list(names)}."
         )
+
+
+def _limits_in_force(nodes: list[NodePowerStatus], *, is_fallback: bool) -> str:
+    """List the domains that a fallback holds, or else those that a temporary limit holds."""
+    limits = {
+        f"{domain_argument(domain['currency'])} to {limit['watts']:,} W"
+        for node in nodes
+        for domain in node["currencies"]
+        if (limit := domain.get("limit")) and (limit["id"] == FALLBACK_ID) == is_fallback
+    }
+    return shortened_list(sorted(limits)) if limits else ""
 
 
 def _lowest_priority_nodes(nodes: list[NodePowerStatus]) -> list[str]:
