@@ -123,8 +123,10 @@ def capacity(
     watts = None if budget is None else watts_option("--budget", budget)
     peak_watts = None if peak is None else watts_option("--peak", peak)
     fallback_watts = None if fallback is None else watts_option("--fallback", fallback)
-    if with_second_feed and (fallback or (by and not rack)):
-        fail("--second-feed describes one rack, and takes no --fallback", code=EXIT_USAGE)
+    if with_second_feed and fallback:
+        fail("--second-feed calculates the fallback itself; omit --fallback", code=EXIT_USAGE)
+    if with_second_feed and by and not rack:
+        fail("--second-feed cannot rank racks; name one rack or row", code=EXIT_USAGE)
     recording = recording_options(ctx)
     if recording and (files := recording["files"]):
         if rack and _is_like_files(rack, files):  # the shell has expanded `--file *.csv`

@@ -300,7 +300,10 @@ def test_second_feed_fits_more_nodes_that_are_slower_on_one_feed(tmp_path):
     assert above["nodes"] == pytest.approx(1.25 * ordinary["nodes"], abs=1)
     assert ordinary["one_feed_speed_ratio"] == ordinary["speed_ratio"]
     assert above["one_feed_speed_ratio"] < within["one_feed_speed_ratio"] < within["speed_ratio"]
-    assert run(tmp_path, files, "--second-feed", "--fallback=3kW").exit_code == 2
+    for option, advice in (("--fallback=3kW", "omit --fallback"), ("--by=rack", "name one rack")):
+        refused = run(tmp_path, files, "--second-feed", option)
+        assert refused.exit_code == 2
+        assert advice in refused.output
 
 
 @pytest.mark.parametrize("key", ["node", "gpu"])
