@@ -183,4 +183,7 @@ def prediction_lines(report: Report) -> Iterator[str]:
         if names := prediction["assumed_nodes"]:
             yield f"Average demand is assumed for {shortened_list(names)}: no record was read."
         if names := prediction["estimated_nodes"]:
-            yield f"Demand is estimated where the draw was capped: {shortened_list(names)}."
+            yield (
+                f"Demand is estimated where the draw was capped: {shortened_list(names)}. "
+                "If that is most of the time, real speeds can be much lower."
+            )
