@@ -18,7 +18,7 @@ from esnode.cli.shared.options import note
 from esnode.cli.shared.since import parse_since
 from esnode.cli.shared.text import progress_line
 from esnode.client import AgentEndpoint, AgentRefused, AgentUnreachable
-from esnode.display._gain import effect_sentences
+from esnode.display._gain import effect_sentences, estimated_demand_warning
 from esnode.inputs.errors import shortened_list
 from esnode.power.admin.inventory import InventoryNode, read_machines
 from esnode.power.capacity import record
@@ -183,7 +183,4 @@ def prediction_lines(report: Report) -> Iterator[str]:
         if names := prediction["assumed_nodes"]:
             yield f"Average demand is assumed for {shortened_list(names)}: no record was read."
         if names := prediction["estimated_nodes"]:
-            yield (
-                f"Demand is estimated where the draw was capped: {shortened_list(names)}. "
-                "If that is most of the time, real speeds can be much lower."
-            )
+            yield estimated_demand_warning(shortened_list(names))

@@ -38,3 +38,11 @@ def effect_sentences(opening: str, effect: BudgetEffect) -> Iterator[str]:
         f"Static equal caps would have slowed it by {effect['static_slowdown_ratio']:.0%}, but "
         "they are a weaker baseline."
     )
+
+
+def estimated_demand_warning(where: str) -> str:
+    """Warn that a prediction is optimistic for the nodes or racks whose caps hid their demand."""
+    return (
+        f"Demand is estimated where the draw was capped: {where}. "
+        "If that is most of the time, real speeds can be much lower."
+    )

@@ -11,6 +11,8 @@ from typing import TYPE_CHECKING
 from esnode.cli.power import _capacity_verdict as verdict
 from esnode.cli.power.capacity_screen import _fallback_lines
 from esnode.cli.shared.text import UNKNOWN, fitted, table
+from esnode.display._gain import estimated_demand_warning
+from esnode.inputs.errors import shortened_list
 from esnode.power.capacity._outlook import GROWTH_SPEED_RATIO
 from esnode.readings.schemas._capacity import (
     CapacityRanking,
@@ -131,6 +133,12 @@ def _notes(document: CapacityRanking) -> Iterator[str]:
     for rack in document["racks"]:
         yield from (f"{_name(rack)}: {line}" for line in _fallback_lines(rack))
         yield from (f"! {_name(rack)}: {warning}" for warning in rack.get("warnings", ()))
+    if capped := [
+        _name(rack)
+        for rack in document["racks"]
+        if any(node["estimated_ratio"] for node in rack["demand"])
+    ]:
+        yield f"! {estimated_demand_warning(shortened_list(sorted(capped)))}"
     for skipped in document["skipped"]:
         yield f"! {_name(skipped)} is left out: {skipped['reason']}"
 

@@ -15,6 +15,7 @@ from esnode.cli.power.text import sentence_list, whole_watts
 from esnode.cli.shared.since import parse_since
 from esnode.cli.shared.text import UNKNOWN, fitted, labelled, table
 from esnode.display._bars import ratio_bars
+from esnode.display._gain import estimated_demand_warning
 from esnode.power.capacity._outlook import SPEED_ERROR_POINTS
 from esnode.readings.schemas._capacity import CapacityRow, DrawPoint, Method, RackCapacity, speed_of
 
@@ -432,8 +433,5 @@ def _demand_lines(document: RackCapacity) -> list[str]:
         if node["estimated_ratio"]
     ]
     if capped:
-        lines.append(
-            f"! Demand is estimated where the draw was capped: {sentence_list(capped)}. "
-            "If that is most of the time, real speeds can be much lower."
-        )
+        lines.append(f"! {estimated_demand_warning(sentence_list(capped))}")
     return lines

@@ -10,6 +10,7 @@ from hypothesis import strategies as st
 from cluster.base.structs import replace
 from cluster.rack.ledger.commands import Slot
 from cluster.rack.ledger.layout import Layout
+from esnode.cli.power._capacity_ranking import rank_racks, render_ranking
 from esnode.cli.power.capacity_screen import render_capacity
 from esnode.power.admin.inventory import InventoryNode
 from esnode.power.capacity.demand import GpuSample, estimate_demand, fit_meter
@@ -348,6 +349,26 @@ def test_error_is_stated_only_for_an_uncapped_record(source, capped_ratio, state
     text = " ".join(render_capacity(document).split())
     assert ("±3 points" in text) == states_error
     assert ("real speeds can be much lower" in text) == bool(capped_ratio)
+
+
+@pytest.mark.parametrize("capped_count", [0, 1, 500])
+def test_ranking_warns_once_of_the_racks_whose_record_was_capped(capped_count):
+    def describe(rack):
+        capped_ratio = 0.99 if int(rack[1:]) < capped_count else 0
+        return documents[capped_ratio] | {"rack": rack}
+
+    documents = {}
+    for ratio in (0, 0.99):
+        reading = NodeReading(
+            name="n1", source="history", demand=node(500), capped_ratio=ratio, period_ms=(0, 1000)
+        )
+        readings = {node_id(1): reading}
+        documents[ratio] = describe_capacity("r", layout(node_id(1)), 3000, None, readings, 0, None)
+    ranking = rank_racks("rack", (f"r{number:03}" for number in range(500)), describe)
+    text = " ".join(render_ranking(ranking).split())
+    assert text.count("real speeds can be much lower") == min(capped_count, 1)
+    racks = {0: None, 1: "r000", 500: "r[000-499]"}[capped_count]
+    assert (f"where the draw was capped: {racks}." in text) == bool(capped_count)
 
 
 def test_static_caps_give_an_idle_nodes_power_to_nobody():
