@@ -42,6 +42,10 @@ def gossiped_power(
             is_power_draw_estimated=draw.is_estimated,
             power_draw_age_seconds=draw.age_seconds,
         )
+    if state.power_draw_watts is not None:
+        # Gossip carries tenths. With more digits, this node's views could round to other whole
+        # watts than its peers' views.
+        state = replace(state, power_draw_watts=round(state.power_draw_watts, 1))
     if governor is not None:
         in_force = governor.actuator.view(now).in_force_watts
         cap = None if in_force is None else float(governor.floor_watts + in_force)

@@ -381,9 +381,6 @@ class RackStateCache:
 
     def record_local_state(self, name: str, own_id: NodeId, state: NodeState, now: float) -> None:
         """Record this node's own state."""
-        if state.power_draw_watts is not None:
-            # Gossip carries tenths. With more digits, this node could round to other whole watts.
-            state = replace(state, power_draw_watts=round(state.power_draw_watts, 1))
         self.own_id = own_id
         self._rack_peers[own_id] = _RackPeer(name, state, now)
         for domain_id, row in state.power_rows:
