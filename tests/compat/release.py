@@ -30,6 +30,7 @@ COMMITS = {
     "0.7.0": "f45a9298",
     "0.8.0": "c5f75d10",
     "0.9.0": "048ae233",
+    "0.10.0": "87c320fa",
 }
 BEFORE_0_7_0 = list(COMMITS)[: list(COMMITS).index("0.7.0")]
 """Scripts for these releases need the settings that the changelog lists for 0.8.0."""

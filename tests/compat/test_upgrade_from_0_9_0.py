@@ -1,4 +1,7 @@
-"""What release 0.9.0 stores survives an upgrade and a rollback, and so does a second feed."""
+"""What 0.9.0 and 0.10.0 store survives an upgrade and a rollback, and so does a second feed.
+
+Agents of 0.10.0 store the same files as those of 0.9.0. The hook's files have their own tests.
+"""
 
 import contextlib
 import json
@@ -16,12 +19,12 @@ from tests.support.harness.second_feed import METER_SECONDS, FedRack
 
 pytestmark = [pytest.mark.process, pytest.mark.slow]
 NEW_FILES = ("power/restrictions.json", "power/gpu-ranges.json", "hardware-levels.json")
-"""The files that came with the release."""
+"""The files that came with 0.9.0."""
 
 
-@pytest.fixture(scope="module")
-def release(tmp_path_factory):
-    return install(tmp_path_factory.mktemp("release"), "0.9.0")
+@pytest.fixture(scope="module", params=["0.9.0", "0.10.0"])
+def release(request, tmp_path_factory):
+    return install(tmp_path_factory.mktemp("release"), request.param)
 
 
 @pytest.fixture
