@@ -78,20 +78,24 @@ class CallerEnvironment(NamedTuple):
     """
 
 
-def caller_environment(command: Sequence[str], *, takes_all: bool = False) -> CallerEnvironment:
+def caller_environment(
+    command: Sequence[str], *, takes_all: bool = False, keeps_ports: bool = False
+) -> CallerEnvironment:
     """Select the caller's environment variables that a command gets.
 
     A variable is passed if it is on the built-in list, if the command's own scripts or Makefile
     may read it, or if a container option asks for it. A secret is withheld and only named in the
     result, unless a container option asks for it. `takes_all` extends the list to
-    `whole_environment`.
+    `whole_environment`. Inside a job, the ports that the agent gave that job are left out, unless
+    `keeps_ports`.
     """
     container = container_command(command)
     asked_for = {"XDG_RUNTIME_DIR", *container.values("-e", "--env")} if container else set()
     names_in_scripts = _names_in_scripts(command)
-    further = whole_environment() if takes_all else {}
+    ports = assigned_variables(os.environ)
+    further = {*whole_environment(), *ports} if takes_all else set()
     selected = CallerEnvironment({"PATH": _absolute(os.environ.get("PATH") or PATH)}, [], [])
-    left_out = (*_SET_BY_AGENT, *_INTERACTIVE_ONLY, *assigned_variables(os.environ), "PATH")
+    left_out = (*_SET_BY_AGENT, *_INTERACTIVE_ONLY, *(() if keeps_ports else ports), "PATH")
     for name, value in sorted(os.environ.items()):
         if name in left_out or name.startswith(RESERVED_PREFIX):
             continue

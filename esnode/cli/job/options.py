@@ -18,6 +18,7 @@ from esnode.cli.job._caller_directory import absent_script, local_references
 from esnode.cli.job._caller_environment import caller_environment
 from esnode.cli.job._command_files import script_texts
 from esnode.cli.job._logout import logout_warning
+from esnode.cli.job._shared_port import add_shared_port
 from esnode.cli.job._submit_options import SubmitOptions
 from esnode.cli.shared.context import EXIT_USAGE, fail
 from esnode.cli.shared.options import note
@@ -67,6 +68,9 @@ def apply_options(document: SpecDocument, options: SubmitOptions) -> None:
     is_local = not _is_for_remote_agent()
     _apply_environment(document, options, is_local=is_local)
     _apply_directories(document, options, is_local=is_local)
+    if is_local:
+        takes_all = options.get("env_all", False) or document.get("interactive", False)
+        add_shared_port(document, takes_all=takes_all)
     if (log_path := options.get("log_path")) is not None:
         document.setdefault("logs", {})["copy"] = _log_path(log_path, document, is_local=is_local)
     if options.get("instrument"):

@@ -9,7 +9,7 @@ uses `$MASTER_PORT` without setting it, states one node, or starts every `RANK` 
 """
 
 import re
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 
 _VALUE = r"""["']?([^\s"';]{1,200})"""
 _COUNT = re.compile(r"(?:--(?:nnodes?|num[_-]machines)[= ]+|\bPET_NNODES=)" + _VALUE)
@@ -22,6 +22,7 @@ _IN_BACKGROUND = re.compile(r"(?<![&>|])&(?![&>])")
 _ONLY_SOME_RUN_HERE = re.compile(r"\b(?:else|elif|ssh|srun|pdsh)\b|;;")
 _VARIABLE = re.compile(r"\$\{?(\w+)(?::?[-=](.*))?\}|\$(\w+)")
 _LAUNCH_VARIABLES = ("PET_NNODES", "NODE_RANK", "RANK", "WORLD_SIZE", "MASTER_PORT")
+_RANK_VARIABLES = frozenset(("RANK", "NODE_RANK", "MACHINE_RANK", "PET_NODE_RANK"))
 _COUNTS_MAX = 20
 _EXPANSIONS_MAX = 50
 _ONE_NODE = frozenset(("1", "1:1"))
@@ -37,6 +38,18 @@ def is_node_count_unknown(code: str, environment: Mapping[str, str]) -> bool:
     counts = _node_counts(code, environment)
     are_numbers = all(re.fullmatch(r"[\d:]+", count) for count in counts)
     return not (counts <= _ONE_NODE or (are_numbers and counts.isdisjoint(_ONE_NODE)))
+
+
+def must_share_port(command: Sequence[str], code: str, environment: Mapping[str, str]) -> bool:
+    """Return whether a job should give up a port of its own for that of the other parts.
+
+    A script that may run on one node or on several counts only if its submission gives a rank.
+    """
+    counts = _node_counts(code, environment)
+    if counts <= _ONE_NODE:
+        return False
+    has_rank = any(map(_RANK.search, command)) or not _RANK_VARIABLES.isdisjoint(environment)
+    return has_rank or counts.isdisjoint(_ONE_NODE)
 
 
 def _node_counts(code: str, environment: Mapping[str, str]) -> set[str]:

@@ -169,6 +169,25 @@ def test_two_jobs_of_one_training_get_the_same_port(user, tmp_path):
     assert user.final_log(first) == user.final_log(second) == "29500\n"
 
 
+@pytest.mark.parametrize(
+    ("script", "options", "is_shared"),
+    [
+        ("", "--env RANK=$i --env WORLD_SIZE=2", True),
+        (": torchrun --nnodes 2 --node_rank $1 --master_port $MASTER_PORT", "", True),
+        (": torchrun --nnodes 1 --node_rank 0 --master_port $MASTER_PORT", "", False),
+    ],
+)
+def test_parts_that_a_job_submits_meet_at_its_port(user, tmp_path, script, options, is_shared):
+    (tmp_path / "part.sh").write_text(f"{script}\necho $MASTER_PORT")
+    parent, _ = user.submit("--", "sh", "-c", f"env | grep _PORT=; {user.wait_for_go}")
+    wait_until(lambda: user.job("logs", parent).stdout, seconds=60, why="the parent's ports")
+    user.variables = dict(line.split("=") for line in user.job("logs", parent).stdout.split())
+    for rank in "01":
+        words = [*options.replace("$i", rank).split(), "--", "bash", "part.sh", rank]
+        job, _ = user.submit(*words)
+        assert (user.final_log(job).strip() == user.variables["MASTER_PORT"]) is is_shared
+
+
 @pytest.mark.parametrize("count", ["1", "2"])
 @pytest.mark.parametrize("script", ["run.sh", "outer.sh", "-c"])
 def test_an_argument_of_the_script_decides_on_the_port(user, tmp_path, script, count):

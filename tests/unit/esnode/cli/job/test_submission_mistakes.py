@@ -96,6 +96,41 @@ def test_job_passes_on_a_port_only_if_its_user_chose_it(monkeypatch, variables, 
         assert "PET_MASTER_PORT" not in passed
 
 
+_READS_PORT = "python -c 'pass' --port $MASTER_PORT"
+_LAUNCH = "torchrun --master_port $MASTER_PORT"
+_ONE_OR_MORE = f"N=1; if [ -f hosts ]; then N=$(wc -l < hosts); fi; {_LAUNCH} --nnodes $N"
+_RANK = ("RANK=1", "WORLD_SIZE=2")
+
+
+@pytest.mark.parametrize(
+    ("script", "options", "inherited"),
+    [
+        (_READS_PORT, {"env": _RANK}, ["MASTER_PORT"]),
+        ("true", {"env": _RANK, "env_all": True}, ["MASTER_PORT", "PET_MASTER_PORT"]),
+        (f"{_LAUNCH} --nnodes 2 --node_rank $1", {}, ["MASTER_PORT"]),
+        (f"{_LAUNCH} --nnodes $(wc -l < hosts) --node_rank $1", {}, ["MASTER_PORT"]),
+        (f"{_ONE_OR_MORE} --node_rank $NODE_RANK", {"env": ["NODE_RANK=0"]}, ["MASTER_PORT"]),
+        ("torchrun --nnodes 2", {"env_all": True}, ["MASTER_PORT", "PET_MASTER_PORT"]),
+        ("torchrun --nnodes 2", {}, []),
+        (_ONE_OR_MORE, {}, []),
+        (f"{_LAUNCH} --nnodes 1 --node_rank 0", {"env_all": True}, []),
+        (_READS_PORT, {"env": ("RANK=0", "WORLD_SIZE=1")}, []),
+        (_READS_PORT, {"env_all": True}, []),
+    ],
+)
+def test_only_a_part_of_a_training_inherits_the_submitting_jobs_port(
+    folder, monkeypatch, script, options, inherited
+):
+    ports = {"ESNODE_JOB_PORT": "20001", "MASTER_PORT": "20002", "PET_MASTER_PORT": "20002"}
+    monkeypatch.setattr(os, "environ", {"PATH": os.environ["PATH"], **ports})
+    write_script(folder, script.encode())
+
+    environment = submitted("bash", "go.sh", "1", **options)["environment"]
+
+    passed = {name: value for name, value in environment.items() if "PORT" in name}
+    assert passed == dict.fromkeys(inherited, "20002")
+
+
 def test_option_of_the_program_gets_the_advice_to_use_dashes():
     done = CliRunner().invoke(cli, ["job", "submit", "--gpus", "1", sys.executable, "--lr", "3"])
 
