@@ -7,6 +7,7 @@ run in esnode.
 from esnode._instrument.esnode_hook import state_folder
 from esnode._instrument.esnode_hook.environment import RESUME_ARGUMENTS, hook_environment
 from esnode._instrument.esnode_hook.formats import EXIT_CODE, PLAIN_LOOP, STATE_FOLDER
+from esnode._instrument.esnode_hook.hash_seed import should_set_hash_seed
 from esnode._instrument.esnode_hook.request_file import write_request
 from esnode._instrument.esnode_hook.resume_arguments import choose as choose_resume_arguments
 from esnode._instrument.installation import install
@@ -24,6 +25,7 @@ __all__ = [
     "read_reports",
     "read_status",
     "remove_state",
+    "should_set_hash_seed",
     "state_folder",
     "write_request",
 ]

@@ -247,6 +247,7 @@ def _take(settings: Settings, record: ResumeRecord) -> ResumeRecord:
     """Mark a record as used by this process, in memory, and return it."""
     call = record.call
     call.started_in, call.launcher, call.pid = settings.run, settings.launcher, os.getpid()
+    call.sets_hash_seed = settings.sets_hash_seed
     _used_folders.add(record.folder)
     return record
 

@@ -7,7 +7,8 @@ from typing import TYPE_CHECKING
 
 from . import checkpoint_files, state_folder
 from .evidence import COMMAND_LINE
-from .resume_record import RECORD_FILE, load_records
+from .formats import RECORD_FILE
+from .resume_record import load_records
 
 if TYPE_CHECKING:
     from .settings import Settings

@@ -19,6 +19,8 @@ REQUEST_FILE = "ESNODE_JOB_HOOK_REQUEST"
 REPORT_FOLDER = "ESNODE_JOB_HOOK_REPORTS"
 RESUME_ARGUMENTS = "ESNODE_JOB_HOOK_RESUME_ARGUMENTS"
 """The arguments that the agent has added to the command, as a JSON list."""
+SETS_HASH_SEED = "ESNODE_JOB_HOOK_SETS_HASH_SEED"
+"""0 if `PYTHONHASHSEED` was left to the job. The hook records that for the next attempt."""
 
 # Set by `esnode instrument` only.
 RUN = "ESNODE_JOB_HOOK_RUN"
@@ -38,12 +40,14 @@ def hook_environment(
     python_path: str | None,
     report_folder: str | None = None,
     hash_seed: str | None = None,
+    sets_hash_seed: bool = True,
 ) -> dict[str, str]:
     """Return the variables to add to a job's environment.
 
     Paths must be absolute, because the job may change its directory. `python_path` is the job's
     own `PYTHONPATH`, and `hash_seed` its own `PYTHONHASHSEED`. `attempt` must differ between the
     attempts of a job, on all nodes. Without a checkpoint folder the hook only counts steps.
+    `sets_hash_seed` is the result of `hash_seed.should_set_hash_seed`.
     """
     search_path = [os.fspath(hook_folder)]
     if python_path:
@@ -58,6 +62,8 @@ def hook_environment(
         REPORT_FOLDER: report_folder or "",
     }
     if checkpoint_folder:
+        variables[SETS_HASH_SEED] = str(int(sets_hash_seed))
+    if checkpoint_folder and sets_hash_seed:
         import zlib  # not at the top: every Python of the job imports this module
 
         # `list(set(labels))` follows Python's hash seed, and would be other data in each attempt.

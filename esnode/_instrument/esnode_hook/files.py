@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import json
 import os
+import stat
 import threading
 from typing import TYPE_CHECKING, Any
 
@@ -35,12 +36,27 @@ def replace_file(
         raise
 
 
+def read_regular_file(path: Path | str, bytes_max: int) -> bytes:
+    """Return the start of a file; nothing if it is unreadable, or a pipe or device."""
+    try:
+        # Checked before the open, because opening a device can have side effects.
+        if not stat.S_ISREG(os.stat(path).st_mode):
+            return b""
+        with open(path, "rb", opener=_open_without_blocking) as file:
+            return file.read(bytes_max) or b""
+    except (OSError, ValueError):
+        return b""
+
+
+def _open_without_blocking(path: str, flags: int) -> int:
+    return os.open(path, flags | getattr(os, "O_NONBLOCK", 0))
+
+
 def read_document(path: Path, schema: str) -> dict[str, Any] | None:
     """Return the JSON object in a file; None if it is unreadable or has another schema."""
     try:
-        with path.open("rb") as file:
-            fields = json.loads(file.read(_DOCUMENT_BYTES_MAX))
-    except (OSError, ValueError, RecursionError):
+        fields = json.loads(read_regular_file(path, _DOCUMENT_BYTES_MAX))
+    except (ValueError, RecursionError):
         return None
     if not isinstance(fields, dict) or fields.get("schema") != schema:
         return None

@@ -14,6 +14,7 @@ RESUME_SCHEMA = "esnode.hook_resume/2"
 NOTES_SCHEMA = "esnode.hook_notes/1"
 
 STATUS_FILE = "status.json"
+RECORD_FILE = "resume.json"
 LIGHTNING_FILE = "last.ckpt"
 REPORT_SUFFIX = ".report"
 WARNINGS_MAX = 6

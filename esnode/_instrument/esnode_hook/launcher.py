@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING
 
 from . import cleanup, environment, formats, job_notes, resume_arguments, state_folder
 from .files import read_document
+from .hash_seed import should_set_hash_seed
 from .job_identity import JobIdentity, UsageError, job_identity
 from .messages import log
 from .progress import Progress
@@ -64,7 +65,7 @@ def run_command(
         message = f"Cannot write a temporary folder: {error}. Set TMPDIR to a writable folder."
         raise UsageError(message) from None
     with temporary:
-        variables = _variables(identity, checkpoint_folder, hook_folder, folder)
+        variables = _variables(command, identity, checkpoint_folder, hook_folder, folder)
         return _run(command, variables, folder, resume_words)
 
 
@@ -173,7 +174,11 @@ def _usable_folder(checkpoint: str) -> Path:
 
 
 def _variables(
-    identity: JobIdentity, checkpoint_folder: Path | None, hook_folder: Path, folder: Path
+    command: list[str],
+    identity: JobIdentity,
+    checkpoint_folder: Path | None,
+    hook_folder: Path,
+    folder: Path,
 ) -> dict[str, str]:
     if checkpoint_folder is None:
         return os.environ | environment.hook_environment(
@@ -198,6 +203,9 @@ def _variables(
             python_path=os.environ.get("PYTHONPATH"),
             report_folder=str(folder),
             hash_seed=os.environ.get("PYTHONHASHSEED"),
+            sets_hash_seed=should_set_hash_seed(
+                command, Path.cwd(), os.environ, checkpoint_folder, identity.job_id
+            ),
         ),
         environment.RUN: identity.run or os.urandom(8).hex(),
         environment.LAUNCHER_FOLDER: str(folder),

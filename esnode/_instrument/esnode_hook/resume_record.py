@@ -20,12 +20,11 @@ from typing import TYPE_CHECKING, Any
 from . import checkpoint_files, dictionary_order
 from .evidence import Evidence
 from .files import read_document, replace_file
-from .formats import RESUME_SCHEMA
+from .formats import RECORD_FILE, RESUME_SCHEMA
 
 if TYPE_CHECKING:
     from .settings import Settings
 
-RECORD_FILE = "resume.json"
 CLAIM_PREFIX = "claim-"
 STATE_PREFIX = "state-"
 _KEPT_FOLDER = "not-loaded"
@@ -79,6 +78,8 @@ class Call:
     """The call's return value, which is returned again if the finished call is repeated."""
     checkpoints: list[Checkpoint] = field(default_factory=list)
     """Newest first: at most one of the hook and one of the script."""
+    sets_hash_seed: bool | None = None
+    """The choice of the run that last made this call; see `hash_seed`."""
 
 
 class ResumeRecord:

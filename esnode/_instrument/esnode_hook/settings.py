@@ -29,6 +29,8 @@ class Settings(NamedTuple):
     request_file: Path | None
     report_folder: Path | None
     """On the node's own disk; see `process_reports`."""
+    sets_hash_seed: bool = True
+    """The choice for this attempt; see `hash_seed`."""
 
     @property
     def launcher(self) -> str:
@@ -76,6 +78,7 @@ def read_settings(variables: Mapping[str, str] = os.environ) -> Settings | None:
         run=f"{run}/{restarts}",
         request_file=_path(variables, environment.REQUEST_FILE),
         report_folder=_path(variables, environment.REPORT_FOLDER),
+        sets_hash_seed=variables.get(environment.SETS_HASH_SEED) != "0",
     )
 
 

@@ -49,6 +49,7 @@ class StatusFile:
             verdict=None,
             verdict_reason=None,
             is_first_rank=is_first_rank,
+            sets_hash_seed=settings.sets_hash_seed,
         )
         # Only the first rank reads the job's folder here. The folder may not exist yet, and another
         # rank's NFS client would cache that it is missing.

@@ -32,6 +32,7 @@ class TrainingHook:
         self._job = job
         self._spec = job.spec
         self._folder = folder
+        self._workdir = workdir
         self._checkpoints = workdir / job.spec.checkpoint_path
 
     def install(self) -> None:
@@ -46,15 +47,22 @@ class TrainingHook:
 
     def environment(self) -> dict[str, str]:
         """Return the variables that load the hook."""
+        own = dict(self._spec.environment)
+        is_resumed = self._spec.checkpoint == "app"
+        with file_access_as(self._job.owner):
+            sets_hash_seed = is_resumed and _instrument.should_set_hash_seed(
+                self._spec.command, self._workdir, own, self._checkpoints, self._job.id
+            )
         return _instrument.hook_environment(
             hook_folder=self._folder / HOOK_FOLDER,
-            checkpoint_folder=str(self._checkpoints) if self._spec.checkpoint == "app" else None,
+            checkpoint_folder=str(self._checkpoints) if is_resumed else None,
             job_id=self._job.id,
             attempt=self._job.history.attempts,
             request_file=str(self._folder / REQUEST_FILE),
-            python_path=dict(self._spec.environment).get("PYTHONPATH"),
+            python_path=own.get("PYTHONPATH"),
             report_folder=str(self._folder / REPORT_FOLDER),
-            hash_seed=dict(self._spec.environment).get("PYTHONHASHSEED"),
+            hash_seed=own.get("PYTHONHASHSEED"),
+            sets_hash_seed=sets_hash_seed,
         )
 
     def request(self, request_id: str, *, then_exit: bool) -> None:

@@ -115,3 +115,11 @@ def test_only_success_removes_the_hook_s_files(jobs, result):
     jobs.adapter.clean(replace(job, result=result))
 
     assert jobs.path(job, f"work/{STATE_FOLDER}").exists() == (result is Result.FAILED)
+
+
+def test_default_of_the_job_s_shell_command_decides_the_hash_seed(jobs):
+    line = "export PYTHONHASHSEED=${PYTHONHASHSEED:-42}; echo seed $PYTHONHASHSEED is used"
+
+    job = jobs.start("sh", "-c", line, checkpoint={"class": "app"}, instrument=True)
+
+    jobs.wait_for_output(job, "seed 42 is used")

@@ -1,0 +1,79 @@
+"""Launch scripts and checkpoints of 0.9.0 and 0.10.0 keep the hash seed that they were made with.
+
+The hook of 0.9.0 set no `PYTHONHASHSEED`, and that of 0.10.0 set one for every job.
+"""
+
+import os
+import signal
+import sys
+import zlib
+
+import pytest
+
+from esnode._instrument import install
+from tests.compat import release
+from tests.support.harness.hooked_jobs import Attempt
+from tests.support.harness.training_programs import LOOP_HOOK, PROGRAMS, training_environment
+
+pytestmark = [pytest.mark.process, pytest.mark.slow]
+
+JOB_SEED = str(zlib.crc32(b"run1"))
+DEFAULT = "export PYTHONHASHSEED=${PYTHONHASHSEED:-42}"
+
+
+def run_attempts(folder, versions, script):
+    """Run a shell script under each version's `esnode instrument`. Stop all but the last."""
+    (folder / "run.sh").write_text(script)
+    variables = training_environment().variables | {"HOME": str(folder)}
+    attempts, seeds = [], []
+    for number, version in enumerate(versions, start=1):
+        hook = folder / f"hook-{number}"
+        if version == "new":
+            install(hook)
+        else:
+            (source := folder / f"source-{number}").mkdir()
+            release.install(source, version).python("-m", "esnode", "instrument", "--install", hook)
+        is_last = number == len(versions)
+        attempt = Attempt(folder / f"attempt-{number}", () if is_last else ("step 3",))
+        options = ["--checkpoint=out", "--job-id=run1", "--", "bash", "run.sh"]
+        attempt.spawn([sys.executable, "-S", str(hook), *options], folder, variables)
+        try:
+            if not is_last:
+                attempt.wait_for("step 3")
+                os.kill(attempt.pid, signal.SIGTERM)
+                attempt.wait_for("saving at the next step")
+                attempt.release("step 3")
+            attempts.append(attempt.finish(0 if is_last else 143))
+        finally:
+            attempt.kill()
+        seeds.append((folder / "hash-seed").read_text().strip())
+    return attempts, seeds
+
+
+@pytest.mark.parametrize(
+    ("versions", "first_line", "seed"),
+    [
+        ("0.9.0 new new", DEFAULT, "42"),
+        ("0.10.0 new new", DEFAULT, JOB_SEED),
+        ("new new", DEFAULT, "42"),
+        ("new 0.10.0 new", "", JOB_SEED),
+    ],
+    ids=["default-from-0.9.0", "default-from-0.10.0", "default", "no-default"],
+)
+def test_training_with_labels_from_a_set_repeats_no_step(tmp_path, versions, first_line, seed):
+    script = f"{first_line}\nexec python {PROGRAMS / 'trainer_labels.py'}"
+
+    attempts, seeds = run_attempts(tmp_path, versions.split(), script)
+
+    assert set(seeds) == {seed}
+    assert sum(len(attempt.steps) for attempt in attempts) == 12
+    assert "warning" not in attempts[-1].output
+
+
+@pytest.mark.parametrize(("versions", "seed"), [("0.10.0 new new", JOB_SEED), ("new new", "42")])
+def test_plain_loop_keeps_its_hash_seed(tmp_path, versions, seed):
+    script = f"{DEFAULT}\nprintenv PYTHONHASHSEED >hash-seed\nexec python {LOOP_HOOK} --workers=0"
+
+    _, seeds = run_attempts(tmp_path, versions.split(), script)
+
+    assert set(seeds) == {seed}
