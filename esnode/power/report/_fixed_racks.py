@@ -79,7 +79,10 @@ def _from_summary(state: RackState, age_seconds: float, config: DomainConfig) ->
     graded_watts = state.power.peak_watts or state.power.budget_watts or 0
     grade = "C" if (caps_watts or graded_watts) > config.limit_watts else state.power.grade
     if age_seconds > _FRESH_SECONDS:
-        # Grades sort from best to worst, so `max` allows nothing better than B. No grade stays
-        # none.
-        return FixedRack(grade=grade and max(grade, "B"))
+        return FixedRack(grade=worse_grade(grade, "B"))
     return FixedRack(grade=grade, caps_watts=caps_watts, draw_watts=total(state.power_draw_watts))
+
+
+def worse_grade(grade: str, other: str) -> str:
+    """Return the worse of two grades, of which A is the best. An unknown `grade` stays unknown."""
+    return max(grade, other) if grade else grade

@@ -131,6 +131,22 @@ class _Head(NamedTuple):
     group_number: int
     job_index: int
 
+    @property
+    def priority(self) -> int:
+        """The job's priority, including ageing."""
+        return -self.negated_priority
+
+
+class _UserRank(NamedTuple):
+    """A user's sort key in the fair order. The user with the smallest key goes next."""
+
+    is_outranked: bool
+    """Another waiting job was given a higher priority than this user's next job has reached."""
+    held_gpu_count: int
+    last_start: float
+    head: _Head
+    user: str
+
 
 class QueueState:
     """The cluster's allocations and waiting jobs. A forecast advances it with `start` and `end`."""
@@ -334,16 +350,17 @@ class _Order:
 
     def _fairest_user(self) -> str:
         highest = max(priority for priority, count in self._priorities.items() if count)
-        return min(
-            (
-                -heads[0].negated_priority < highest,
-                self.held_gpus[user],
-                self._last_starts.get(user, 0.0),
-                heads[0],
-                user,
-            )
-            for user, heads in self._heads.items()
-        )[-1]
+        return min(self._rank(user, highest) for user in self._heads).user
+
+    def _rank(self, user: str, highest_priority: int) -> _UserRank:
+        head = self._heads[user][0]
+        return _UserRank(
+            is_outranked=head.priority < highest_priority,
+            held_gpu_count=self.held_gpus[user],
+            last_start=self._last_starts.get(user, 0.0),
+            head=head,
+            user=user,
+        )
 
     def _add(self, owner: str, group_number: int, index: int) -> None:
         group = self._state._reports[owner].groups[group_number]
