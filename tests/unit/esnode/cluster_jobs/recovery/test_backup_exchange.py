@@ -212,6 +212,23 @@ async def test_recovery_is_advised_only_if_a_holder_can_run_the_job(
         assert (source.refusal in why) is not has_other_holder
 
 
+@pytest.mark.parametrize(("stored_epoch", "epochs"), [(1, [3]), (3, [])])
+async def test_outdated_backup_does_not_hide_a_job_that_was_sent_to_a_dead_node(
+    tmp_path, autojump_clock, stored_epoch, epochs
+):
+    """Job guarantee: the sender's record may be the only trace of the job's last migration."""
+    async with cluster(tmp_path) as (owner, sender, dead):
+        owner.put(job(epoch=stored_epoch))
+        await trio.sleep(10)
+        assert sender.store.latest(JOB).epoch == stored_epoch
+        sender.put(job(epoch=3, phase=Phase.HANDED, to_node=OTHER.hex(), to_name="n3"))
+        dead.peer = replace(dead.peer, is_live=False)
+
+        held = await sender.recovery.held_jobs([OTHER])
+
+        assert [one.backup.epoch for one in held] == epochs
+
+
 @pytest.mark.parametrize("phase", [Phase.QUEUED, Phase.ENDED])
 async def test_recovered_job_is_not_held_before_its_backup_closes(tmp_path, autojump_clock, phase):
     async with cluster(tmp_path) as (owner, holder, other):
