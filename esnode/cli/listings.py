@@ -40,6 +40,7 @@ from esnode.readings._routes.node import STATUS
 from esnode.readings.schemas._jobs import AnyJob, ClusterJobList, NodeJobList
 from esnode.readings.schemas.gpus import ClusterGpus, GpuRow
 from esnode.readings.schemas.status import NodeStatus
+from esnode.sdk._base.nodes import shown_node_name
 from esnode.sdk._work.jobs import fetch_cluster_jobs
 
 if TYPE_CHECKING:
@@ -293,6 +294,7 @@ def _words(options: Sequence[str]) -> set[str]:
 
 def _of_node(document: ClusterJobList, node: str) -> ClusterJobList:
     """Reduce a job list to one node; exit if there is no such node."""
+    node = shown_node_name(node, [row["name"] for row in document["nodes"]])
     reports = [row for row in document["nodes"] if row["name"] == node]
     if not reports:
         fail(f"no node {node!r}; `esnode nodes` lists them", code=EXIT_USAGE)
@@ -384,6 +386,9 @@ def gpus(
 
 
 def _of_nodes(document: ClusterGpus, names: Sequence[str]) -> ClusterGpus:
+    known = {row["node_name"] for row in document["gpus"]}
+    known |= {*document["unreachable"], *document.get("unidentified", ())}
+    names = [shown_node_name(name, known) for name in names]
     narrowed = document.copy()
     narrowed["gpus"] = [row for row in document["gpus"] if row["node_name"] in names]
     narrowed["unreachable"] = {

@@ -18,6 +18,7 @@ from cluster.identity.chains import NodeIdentity
 from esnode.federation.cluster_peers import ClusterPeers
 from esnode.federation.fanout import CONCURRENT_REQUESTS_MAX, UNSUPPORTED, ask_peers, json_parts
 from esnode.federation.peers import PeerNode, PeerRequestFailed
+from esnode.inputs._host_names import host_name_hint
 from esnode.inputs.errors import shortened_list
 from esnode.migration._transfer.admission import FILES_SECONDS, JobAdmission
 from esnode.migration._transfer.job_wire import (
@@ -186,15 +187,16 @@ class FeasibilityChecker:
             *(name for peer in members for name in (peer.name, peer.node_id.hex())),
         }
         racks = {own.rack, *(peer.rack for peer in members)}
-        errors = [self._why_no_member(name) for name in spec.nodes if name not in names]
+        errors = [self._why_no_member(name, names) for name in spec.nodes if name not in names]
         errors += [f"unknown rack {name}" for name in spec.racks if name not in racks]
         return ", ".join(errors)
 
-    def _why_no_member(self, name: str) -> str:
+    def _why_no_member(self, name: str, members: Collection[str]) -> str:
         for node_id, (removed_name, _) in self._peers.removed().items():
             if name in (removed_name, node_id.hex()):
                 return f"node {name} was removed from the cluster"
-        return f"unknown node {name}"
+        hint = host_name_hint(name, members)
+        return f"unknown node {name} ({hint})" if hint else f"unknown node {name}"
 
     async def _query(
         self,

@@ -1,9 +1,11 @@
 """Resolves node names, ids and id prefixes. Ambiguous input is rejected."""
 
 import re
+from collections.abc import Collection
 from typing import TYPE_CHECKING, NoReturn, cast
 
 from cluster.base._members import MemberState
+from esnode.inputs._host_names import host_name_hint, nodes_of_host
 from esnode.readings.schemas.cluster import ClusterStatus, MemberStatus
 from esnode.sdk._base.errors import InvalidRequest
 
@@ -21,12 +23,26 @@ def named_nodes(status: ClusterStatus, name: str) -> list[MemberStatus]:
     return [node for node in status["nodes"] if node["name"] == name]
 
 
+def shown_node_name(text: str, names: Collection[str]) -> str:
+    """For a command that only reads: return the node that a host name means, or else the text.
+
+    Raises:
+        InvalidRequest: the host name matches several nodes.
+    """
+    meant = nodes_of_host(text, names)
+    if len(meant) > 1:
+        raise InvalidRequest(f"{text!r} is ambiguous; {host_name_hint(text, names)}")
+    return meant[0] if meant else text
+
+
 def find_node(
     status: ClusterStatus, text: str, *, allows_unknown: bool = False, hint: str = ""
 ) -> MemberStatus:
     """Return the matching node; there must be exactly one.
 
-    With `allows_unknown`, a full ID that matches no node yields a placeholder.
+    With `allows_unknown`, a full ID that matches no node yields a placeholder. A host name that
+    differs from a node's name is refused with that name, because a change must not hit another
+    machine than the intended one.
     """
     matches = named_nodes(status, text)
     written = text.strip().lower()
@@ -40,6 +56,7 @@ def find_node(
         more = f"; and {len(matches) - _LISTED_MAX} more" if len(matches) > _LISTED_MAX else ""
         raise InvalidRequest(f"{text!r} is ambiguous, use the id: {listed}{more}")
     if not (allows_unknown and is_id and len(written) == _ID_DIGITS):
+        hint = host_name_hint(text, (node["name"] for node in status["nodes"])) or hint
         _raise_unknown(text, hint, is_short=is_id and len(written) < PREFIX_DIGITS_MIN)
     # Of a node that the agent has forgotten, only the ID is known.
     return cast("MemberStatus", {"id": written, "name": written, "rack": None, "state": "unknown"})

@@ -23,6 +23,7 @@ from cluster.rack.domain_ids import rack_domain_id
 from cluster.rack.migration.commands import TEXT_CHARACTERS_MAX, Reclaim, encode_workload_command
 from esnode._fetch import fetch
 from esnode.client import AgentRefused
+from esnode.inputs._host_names import host_name_hint
 from esnode.inputs.errors import shortened_list
 from esnode.inputs.names import fold_name
 from esnode.power.admin.errors import PowerCommandError
@@ -317,7 +318,8 @@ def _find_dead(known: Sequence[KnownNode], text: str) -> KnownNode:
     if not matches and len(text) >= PREFIX_DIGITS_MIN:
         matches = [node for node in known if node.id.startswith(text)]
     if not matches:
-        raise InvalidRequest(f"no node {text!r}; `esnode nodes` lists them")
+        hint = host_name_hint(text, (node.name for node in known))
+        raise InvalidRequest(f"no node {text!r}; {hint or '`esnode nodes` lists them'}")
     silent = [node for node in matches if not node.is_responding]
     if not silent:
         raise Rejected(

@@ -18,6 +18,7 @@ from cluster.identity.operator_records import OpaqueCommand
 from cluster.rack.migration.commands import Reclaim, encode_workload_command
 from esnode._fetch import fetch
 from esnode.client import AgentEndpoint
+from esnode.inputs._host_names import host_name_hint
 from esnode.readings._job_states import OPEN_PHASES, SENT_PHASES, JobState, Phase
 from esnode.readings._routes.jobs import RESUME_JOB
 from esnode.readings._routes.migration import JOB_WHEREABOUTS
@@ -172,7 +173,8 @@ def _find_nodes(nodes: dict[str, _Holder], text: str) -> list[str]:
     if not matches and len(text) >= PREFIX_DIGITS_MIN:
         matches = [node for node in nodes if node.startswith(text.lower())]
     if not matches:
-        raise InvalidRequest(f"no node {text!r}; `esnode nodes` lists them")
+        hint = host_name_hint(text, (row.name for row in nodes.values()))
+        raise InvalidRequest(f"no node {text!r}; {hint or '`esnode nodes` lists them'}")
     matches = [node for node in matches if nodes[node].is_silent] or matches
     if len(matches) > 1:
         raise InvalidRequest(f"{text!r} is ambiguous; use an ID: {', '.join(matches)}")
