@@ -380,6 +380,7 @@ def _needs_reason(job: ClusterJob) -> bool:
         job["phase"] in (Phase.QUEUED, JobState.HELD)
         or job["state"] in UNSUCCESSFUL_JOB_STATES
         or has_own_limit(job)
+        or (job["state"] == JobState.SUCCEEDED and bool(job.get("oom_warning")))
     )
 
 
@@ -398,7 +399,8 @@ def _job_line(job: ClusterJob) -> str:
         return one_line(f"{job['name']} {outcome} on {job['node_name']}: {reason}{hint}")
     if job["state"] == JobState.SUCCEEDED:
         logs = f"see `esnode job logs {job['id'][-8:]}`"
-        return one_line(f"{job['name']} succeeded on {job['node_name']}; {logs}")
+        warning = f"; {job['oom_warning']}" if job.get("oom_warning") else ""
+        return one_line(f"{job['name']} succeeded on {job['node_name']}{warning}; {logs}")
     state = "is queued" if job["phase"] == Phase.QUEUED else f"is {job['state']}"
     if (speed := job.get("speed_ratio")) is not None:
         basis = "measured" if job.get("is_speed_measured") else "estimated"

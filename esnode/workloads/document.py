@@ -25,6 +25,7 @@ from esnode.readings.schemas._jobs import (
     TrainingProgress,
     UserGpus,
 )
+from esnode.runtime._oom import OOM_WARNING
 from esnode.runtime.times import optional_utc_text
 from esnode.workloads._inventory.external import ExternalWorkload
 from esnode.workloads._inventory.metering import ServedModels
@@ -36,7 +37,8 @@ from esnode.workloads._model.checkpoint_evidence import (
 )
 from esnode.workloads._model.container_command import container_command
 from esnode.workloads._model.job import Job, Phase
-from esnode.workloads._model.resume_verdict import ResumeVerdict, resume_verdict
+from esnode.workloads._model.records import Result
+from esnode.workloads._model.resume_verdict import ResumeVerdict, resume_verdict, stored_verdict
 from esnode.workloads._model.spec_parser import document_of
 from esnode.workloads._model.stop_loss import StopLoss
 from esnode.workloads._placement.decisions import QueueStanding
@@ -148,6 +150,7 @@ def summarize(view: JobView) -> JobSummary:
         "requeues": job.requeues_count,
         "exit_code": job.exit_code,
         "exit_signal": job.exit_signal,
+        "oom_warning": OOM_WARNING if job.has_oom_kill else None,
         "main_pid": None if status is None else status.main_pid,
         "cpu_seconds": None if status is None else status.cpu_seconds,
         "memory_bytes": None if status is None else status.memory_bytes,
@@ -287,6 +290,10 @@ def _describe_checkpoint(view: JobView) -> CheckpointProgress | None:
         saved_step = training.saved_step
     status, warnings = split_summary(summary)
     verdict = _verdict(view)
+    # After a failure, the training hook may resume in another way than it had announced.
+    has_stopped = job.is_unfinished and job.result is not Result.FAILED
+    if has_stopped or job.phase is Phase.QUEUED:
+        verdict = stored_verdict(job.spec, job.checkpoint)
     return {
         "verdict": verdict.outcome,
         "verdict_reason": verdict.reason or None,

@@ -16,6 +16,7 @@ each other. The positions are:
 - 32-34: `limited_by` and the unused GPUs.
 - 35-36: the position in the queue, and the expected start.
 - 37: the time left.
+- 38: `has_oom_kill`.
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -29,6 +30,7 @@ from cluster.rack.migration.ownership import read_epoch, read_job
 from esnode.readings._clock_causes import SlowestGpu
 from esnode.readings._job_states import OPEN_PHASES, JobState
 from esnode.readings.schemas._jobs import HeldJobBackup, ListedJobRow
+from esnode.runtime._oom import OOM_WARNING
 from esnode.runtime.times import optional_utc_text
 from esnode.workloads._inventory.pace import Training
 from esnode.workloads._model.job import LIVE, Phase
@@ -109,6 +111,7 @@ class ListedJob:
     queue_position: int | None = None
     expected_start_unix_seconds: int | None = None
     time_left_seconds: int | None = None
+    has_oom_kill: bool = False
 
 
 def select(
@@ -176,6 +179,7 @@ def listed(view: JobView) -> ListedJob:
         why=_text(reason, REASON_CHARACTERS_MAX),
         is_cancelled=job.is_cancelled,
         has_own_limit=bool(own_limit),
+        has_oom_kill=job.has_oom_kill,
         training=view.training,
         time_left_seconds=view.time_left_seconds,
         gpu_uuids=job.gpus if job.is_live else (),
@@ -256,6 +260,8 @@ def describe_listed(one: ListedJob) -> ListedJobRow:
         row["stopped_state"] = job.stopped_state
     if job.backup:
         row["backup"] = job.backup
+    if job.has_oom_kill:
+        row["oom_warning"] = OOM_WARNING
     if job.is_demand_assumed:
         row["is_demand_assumed"] = True
     if job.is_speed_measured:
@@ -283,7 +289,9 @@ def _row(job: ListedJob) -> tuple[str | int | None, ...]:
     """Encode positionally; new fields may only be appended."""
     row = _short_row(job)
     queue: tuple[int | None, ...] = (job.queue_position, job.expected_start_unix_seconds)
-    if job.time_left_seconds is not None:
+    if job.has_oom_kill:
+        queue = (*queue, job.time_left_seconds, True)
+    elif job.time_left_seconds is not None:
         queue = (*queue, job.time_left_seconds)
     elif not job.queue_position:
         queue = ()
@@ -391,7 +399,7 @@ def _read_row(row: object, read_id: Callable[[str], str] = read_job) -> ListedJo
             # `later` starts at position 18; see the table at the top of the file.
             watts, speed, is_cancelled, *later = padded
             source, unused_count, unused_seconds, *_ = (*row[_CAUSES_FIELD:], None, None, None)
-            position, expected_start, time_left, *_ = (*row[_QUEUE_FIELD:], None, None, None)
+            position, expected_start, time_left, *last = (*row[_QUEUE_FIELD:], None, None, None)
             return ListedJob(
                 job=read_id(job),
                 epoch=read_epoch(epoch),
@@ -418,6 +426,7 @@ def _read_row(row: object, read_id: Callable[[str], str] = read_job) -> ListedJo
                 unused_seconds=_read_number(unused_seconds),
                 queue_position=_read_number(position),
                 time_left_seconds=_read_number(time_left),
+                has_oom_kill=bool(_read_flag(*last)),
                 expected_start_unix_seconds=_read_number(expected_start, _UNIX_SECONDS_MAX),
             )
         case _:

@@ -264,7 +264,7 @@ def recovery_records(
             )
             if lost == _NO_SHARED_CHECKPOINT and history.checkpoint:
                 # The job can still save, but what it has saved is gone.
-                evidence = replace(history.checkpoint, saved_step=None, summary="")
+                evidence = replace(history.checkpoint, saved_step=None, summary="", verdict=None)
                 history = replace(history, checkpoint=evidence)
         taken = Submitted(
             job=JobId(backup.job),

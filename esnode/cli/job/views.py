@@ -431,6 +431,8 @@ def _facts(job: ShownJob) -> list[tuple[str, str]]:
         facts.append(("warning", f"{path} changed between the submission and the last start"))
     if limit := job.get("power_limit_status"):
         facts.append(("limit", limit))
+    if (warning := job.get("oom_warning")) and job["result"] is None:  # else the state names it
+        facts.append(("warning", warning))
     if warning := job.get("memory_limit_warning"):
         facts.append(("warning", warning))
     if (checkpoint := job.get("checkpoint")) and checkpoint["summary"]:
@@ -440,7 +442,9 @@ def _facts(job: ShownJob) -> list[tuple[str, str]]:
         facts.append(("started", f"with the arguments {added}"))
     elif checkpoint and checkpoint.get("added_arguments") == "" and job["attempt"] > 1:
         facts.append(("warning", "started without --resume-args, which matched no checkpoint"))
-    if checkpoint and (verdict := checkpoint.get("verdict")) in ("exact", "approximate"):
+    verdict = checkpoint.get("verdict") if checkpoint else None
+    # A running job that would start over has a `resume_warning` instead.
+    if checkpoint and verdict and (verdict != "starts_over" or job["state"] not in LIVE_STATES):
         reason = checkpoint.get("verdict_reason")
         facts.append(("resume", f"{verdict}: {reason}" if reason else str(verdict)))
     if warning := job.get("resume_warning"):

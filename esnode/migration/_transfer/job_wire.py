@@ -223,7 +223,9 @@ def _history(value: object) -> JobHistory:
         if not 0 <= (evidence.saved_step or 0) <= 2**53:
             raise Malformed("invalid job history")
         summary = printable(evidence.summary[:REASON_CHARACTERS_MAX])
-        history = replace(history, checkpoint=replace(evidence, summary=summary))
+        reason = printable(evidence.verdict_reason[:REASON_CHARACTERS_MAX])
+        evidence = replace(evidence, summary=summary, verdict_reason=reason)
+        history = replace(history, checkpoint=evidence)
     return replace(history, progress_lost=printable(history.progress_lost[:REASON_CHARACTERS_MAX]))
 
 

@@ -48,6 +48,8 @@ class _JobFields(JobIdentity):
     """When it starts if jobs run to their time limits and none overtakes it; null if unknown."""
     time_left_seconds: NotRequired[int | None]
     """The run time until the job's limit; null without a limit, and once the job has ended."""
+    oom_warning: NotRequired[str | None]
+    """Set if the kernel killed a process for lack of memory, even if the job has succeeded."""
 
 
 class JobSummary(_JobFields):
@@ -98,7 +100,7 @@ class CheckpointProgress(TypedDict):
     status: NotRequired[str]
     warnings: NotRequired[list[str]]
     verdict: NotRequired[Literal["exact", "approximate", "starts_over"] | None]
-    """How the running job would continue after a stop; null if unknown."""
+    """How the job would continue after a stop; null if unknown, as after a failure."""
     verdict_reason: NotRequired[str | None]
     added_arguments: NotRequired[str | None]
     """The resume arguments of the present start; empty if the job had no checkpoint yet."""

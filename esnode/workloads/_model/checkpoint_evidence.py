@@ -22,6 +22,9 @@ class CheckpointEvidence:
     saved_step: int | None = None
     """The step of the last checkpoint, if the training hook reported one."""
     summary: str = ""
+    verdict: Literal["exact", "approximate", "starts_over"] | None = None
+    """The training hook's last verdict on how the job would continue; None if it gave none."""
+    verdict_reason: str = ""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

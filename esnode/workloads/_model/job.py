@@ -115,6 +115,8 @@ class Job:
     """None until an attempt of a checkpointing job has ended."""
     crashes_count: int = 0
     """Crashes since the job's last progress, on any node; a resume resets it."""
+    has_oom_kill: bool = False
+    """The OOM killer ended a process whose work was not repeated; a resume resets it."""
 
     @property
     def history(self) -> JobHistory:
@@ -129,6 +131,7 @@ class Job:
             limit_used_seconds=self.limit_used_seconds,
             checkpoint=self.checkpoint,
             crashes=self.crashes_count,
+            has_oom_kill=self.has_oom_kill,
         )
 
     def run_seconds(self, now_unix_seconds: float) -> float:

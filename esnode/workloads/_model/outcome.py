@@ -8,6 +8,7 @@ only after a stop that asked for that, or if the spec allows a restart after an 
 """
 
 from cluster.base.structs import dataclass, replace
+from esnode.runtime._oom import OOM_WARNING
 from esnode.workloads._model.checkpoint_evidence import (
     CheckpointEvidence,
     TrainingProgress,
@@ -83,6 +84,10 @@ class AttemptEnd:
     exited_monotonic_seconds: float | None = None
     has_ever_saved: bool = False
     """The attempt wrote a checkpoint at some time."""
+    has_oom_kill: bool = False
+    """The kernel's OOM killer ended one of the attempt's processes."""
+    is_oom_cause: bool = False
+    """`reason` names that kill as the cause of the exit."""
 
 
 def is_requeued(job: Job, end: AttemptEnd) -> bool:
@@ -96,6 +101,7 @@ def attempt_end_record(job: Job, end: AttemptEnd, *, now_unix_seconds: float) ->
     result = _result(job, end)
     loss = _progress_lost(job, end, result)
     evidence = _evidence(job, end)
+    has_oom_kill = end.has_oom_kill or job.has_oom_kill
     if result is None:
         delay_seconds = 0.0 if end.has_run else START_RETRY_SECONDS
         return Stopped(
@@ -113,13 +119,19 @@ def attempt_end_record(job: Job, end: AttemptEnd, *, now_unix_seconds: float) ->
             run_seconds=end.run_seconds if end.has_run else 0.0,
             exited_unix_seconds=end.exited_unix_seconds,
             crashes=_crashes(job, end),
+            # Without a checkpoint, the next attempt repeats the killed process's work.
+            has_oom_kill=has_oom_kill and job.spec is not None and job.spec.checkpoint == "app",
         )
+    reason = _joined(_end_reason(job, end), loss)
+    if has_oom_kill and not (end.is_oom_cause and job.stop is None):  # a stop has its own reason
+        reason = _joined(reason, OOM_WARNING)
     return Ended(
         job=job.id,
         epoch=job.epoch,
         at_unix_seconds=now_unix_seconds,
         result=result,
-        reason=_joined(_joined(_end_reason(job, end), loss), end.warning),
+        reason=_joined(reason, end.warning),
+        has_oom_kill=has_oom_kill,
         progress_lost=loss,
         checkpoint=evidence,
         is_final=end.is_fenced,
@@ -303,7 +315,12 @@ def _evidence(job: Job, end: AttemptEnd) -> CheckpointEvidence | None:
     evidence = replace(evidence, summary=describe_training(earlier, training))
     if training is not None and training.saved_step is not None:
         evidence = replace(evidence, saved_step=training.saved_step)
-    return evidence
+    if training is None or (training.step is None and not training.problem):
+        return evidence  # the attempt did not reach its training loop, and changed nothing
+    verdict = None if training.problem else training.verdict
+    return replace(
+        evidence, verdict=verdict, verdict_reason=training.verdict_reason if verdict else ""
+    )
 
 
 def _joined(reason: str, loss: str) -> str:

@@ -63,6 +63,7 @@ class JobHistory:
     limit_used_seconds: float = 0.0
     checkpoint: CheckpointEvidence | None = None
     crashes: int = 0
+    has_oom_kill: bool = False
 
 
 @base_dataclass(frozen=True, slots=True, kw_only=True)
@@ -151,6 +152,8 @@ class Stopped(Record):
     """When the attempt was last seen running."""
     crashes: int = 0
     """The job's crashes since its last progress, including this attempt."""
+    has_oom_kill: bool = False
+    """The next attempt continues work during which the OOM killer ended a process."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -172,6 +175,8 @@ class Ended(Record):
     checkpoint: CheckpointEvidence | None = None
     exited_unix_seconds: float | None = None
     """When the attempt was last seen running."""
+    has_oom_kill: bool = False
+    """The OOM killer ended a process of this attempt, or of one that this attempt continued."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

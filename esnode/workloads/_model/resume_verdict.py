@@ -58,3 +58,15 @@ def resume_verdict(
         "signal. If it resumes with an option, pass that as --resume-args",
         is_certain=False,
     )
+
+
+def stored_verdict(spec: JobSpec, evidence: CheckpointEvidence | None) -> ResumeVerdict:
+    """Assess a job between two attempts, by what its earlier attempts have shown."""
+    if evidence is None:
+        return ResumeVerdict(None)
+    if evidence.verdict is None:
+        return resume_verdict(spec, evidence, None, saves_on_request=None)
+    # The hook's promise to continue holds only once the hook has saved.
+    if evidence.verdict != "starts_over" and evidence.saved_step is None:
+        return ResumeVerdict(None)
+    return ResumeVerdict(evidence.verdict, evidence.verdict_reason)

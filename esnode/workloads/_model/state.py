@@ -178,6 +178,7 @@ def _apply_record(job: Job | None, record: AnyRecord) -> Job | None:
                 resumes_count=job.resumes_count + 1,
                 limit_used_seconds=0.0,
                 crashes_count=0,
+                has_oom_kill=False,
                 exit_code=None,
                 exit_signal=None,
                 reason=record.reason,
@@ -189,6 +190,7 @@ def _apply_record(job: Job | None, record: AnyRecord) -> Job | None:
                 _apply_lifecycle(job, record),
                 checkpoint=record.checkpoint or job.checkpoint,
                 exited_unix_seconds=record.exited_unix_seconds,
+                has_oom_kill=record.has_oom_kill,
             )
             return _with_loss(job, record.progress_lost, record.at_unix_seconds)
         case _:
@@ -392,6 +394,7 @@ def _submitted(record: Submitted) -> Job:
         progress_lost_unix_seconds=history.progress_lost_unix_seconds,
         checkpoint=history.checkpoint,
         crashes_count=history.crashes,
+        has_oom_kill=history.has_oom_kill,
     )
 
 

@@ -13,6 +13,7 @@ from collections.abc import Iterable, Sequence
 from pathlib import Path
 
 from cluster.base.structs import dataclass
+from esnode.runtime._oom import has_oom_kill as has_oom_kill
 from esnode.workloads._process.resource_limits import limit_tasks
 
 ROOT = Path("/sys/fs/cgroup")
@@ -282,13 +283,6 @@ def use_of(paths: Sequence[Path]) -> CgroupUse:
             if text.isdecimal():
                 memory_bytes = int(text)
     return CgroupUse(cpu_seconds=cpu_seconds, memory_bytes=memory_bytes)
-
-
-def has_oom_kill(paths: Sequence[Path]) -> bool:
-    """Return whether the OOM killer has ended a process in these cgroups."""
-    files = (f"{path}/{name}" for path in paths for name in ("memory.events", "memory.oom_control"))
-    lines = (line for file in files for line in _read(file).splitlines())
-    return any(line.startswith("oom_kill ") and line != "oom_kill 0" for line in lines)
 
 
 def _read(path: Path | str) -> str:

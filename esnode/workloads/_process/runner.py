@@ -520,12 +520,14 @@ def _end_of(status: AttemptStatus, job: Job, *, is_new_boot: bool = False) -> At
     assert job.spec is not None
 
     # A known cause replaces or extends the bare exit code or signal.
+    is_oom_cause = False
     if status.is_time_up:
         reason = time_limit_reason(job.spec.time_limit_seconds)
     elif is_new_boot and status.end == "stopped":
         reason = SHUT_DOWN
     elif status.is_out_of_memory and status.exit_code != 0:
         reason += ": out of memory"
+        is_oom_cause = True
         if limit := job.spec.memory_bytes:
             reason += f" under its memory limit of {limit / 2**20:,.0f} MiB; raise --mem"
 
@@ -544,6 +546,8 @@ def _end_of(status: AttemptStatus, job: Job, *, is_new_boot: bool = False) -> At
         exit_code=status.exit_code,
         exit_signal=status.exit_signal,
         is_time_up=status.is_time_up,
+        has_oom_kill=status.is_out_of_memory,
+        is_oom_cause=is_oom_cause,
         training=status.training,
         exited_monotonic_seconds=status.exited_monotonic_seconds,
     )

@@ -18,6 +18,7 @@ import select
 import signal
 from typing import TYPE_CHECKING, Any
 
+from esnode.runtime._oom import OOM_WARNING, has_oom_kill
 from esnode.runtime.clock import monotonic_seconds, unix_seconds
 from esnode.workloads.supervisor import _requests
 from esnode.workloads.supervisor._roles import ProcessRoles
@@ -551,6 +552,8 @@ class JobSupervisor:
 
     def record_end(self, code: int | None) -> None:
         """Record that the job has ended and no process remains."""
+        if has_oom_kill(self.cgroup.paths):
+            self.output.write(f"esnode: {OOM_WARNING}\n".encode())
         self._note_time()
         self.state.update(
             phase="ended",

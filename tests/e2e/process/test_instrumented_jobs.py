@@ -159,6 +159,32 @@ def test_state_beside_the_model_survives_a_migration(tmp_path, features, verdict
         assert Products.of(moved).results == Products.of(undisturbed).results
 
 
+@pytest.mark.slow
+def test_stopped_training_shows_its_verdict(tmp_path):
+    training = training_environment()
+    script = StatefulScript({}).write(tmp_path / "t.py", before_training=WAITING)
+    (tmp_path / "pause").touch()
+    with ExitStack() as stack:
+        rack = MovingRack(tmp_path, stack)
+        rack.names = rack.names[:2]
+        rack.form()
+        options = [f"--env={name}={value}" for name, value in training.variables.items()]
+        options += ["--parsable", "--instrument", "--checkpoint=out", f"--workdir={tmp_path}"]
+
+        def run(*words):
+            return rack.run("job", *words, on=TWO)
+
+        job = run("submit", *options, "--", *training.command("alone", script)).strip()
+        wait_until(lambda: "step 4" in run("logs", job), seconds=600, why="step 4")
+        run("stop", "--no-wait", job)
+        wait_until(lambda: any(tmp_path.rglob("hook-request.json")), seconds=60, why="the request")
+        (tmp_path / "pause").unlink()
+        wait_until(lambda: rack.job(TWO, job)["state"] == "stopped", seconds=600, why="the stop")
+
+        assert json.loads(run("show", "--json", job))["checkpoint"]["verdict"] == "exact"
+        assert "resume      exact" in run("show", job)
+
+
 def set_budgets(rack, **budgets):
     for name, watts in budgets.items():
         rack.run("power", "budget", "set", name, str(watts), "--yes", "--wait=50s")

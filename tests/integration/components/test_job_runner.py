@@ -1,5 +1,6 @@
 """What may happen to a job between the record of its start and the start itself."""
 
+import json
 import subprocess
 from dataclasses import replace
 from pathlib import Path
@@ -242,6 +243,26 @@ def test_out_of_memory_kill_names_the_memory_limit(tmp_path: Path, file: str, ki
 
     suffix = ": out of memory under its memory limit of 100 MiB; raise --mem" * kills
     assert runner._end_of(status, job).reason == f"ended by signal 9{suffix}"
+
+
+@pytest.mark.parametrize("kills", [0, 1])
+def test_log_names_a_killed_process_although_the_job_succeeds(tmp_path: Path, kills: int) -> None:
+    group = tmp_path / "cgroup"
+    group.mkdir()
+    script = f"echo trained; echo oom_kill {kills} > {group}/memory.events"
+    with bench(tmp_path / "jobs", "none") as made:
+        job = made.job("sh", "-c", script)
+        made.prepare(job)
+        command = made.supervisor_command(job)
+        document = json.loads(Path(command[-1]).read_text())
+        document["cgroup"]["paths"] = [str(group)]
+        Path(command[-1]).write_text(json.dumps(document))
+        subprocess.run(command, check=True)
+
+        assert made.wait_for_end(job).exit_code == 0
+        first, *warnings = made.path(job, "output.log").read_text().splitlines()
+    assert first == "trained"
+    assert [line.startswith("esnode: out of memory") for line in warnings] == [True] * kills
 
 
 async def test_requeue_does_not_override_a_users_stop(journal: JobJournal) -> None:
