@@ -73,6 +73,11 @@ def _is_spec_rejection(reason: str) -> bool:
     return reason.startswith("the destination rejects the job spec")
 
 
+def _rejects_field(code: str, message: str, path: str) -> bool:
+    """Whether an agent refused a submission for an unknown field, or for the field at `path`."""
+    return code == "bad-spec" and ("unknown field" in message or f"{path}:" in message)
+
+
 def event_code(event: "ClusterEvent") -> str:
     """Return the code of a timeline event."""
     if code := event.get("code"):

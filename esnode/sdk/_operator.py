@@ -516,12 +516,15 @@ class Operator:
         Raises:
             TimedOut: a job has not ended; it continues.
         """
-        from esnode.sdk._work.wait_selection import select_for_wait
+        from esnode.runtime.clock import monotonic_seconds
+        from esnode.sdk._work.wait_selection import check_unambiguous, select_for_wait
         from esnode.sdk._work.waiting import JobWatch, ended_jobs
 
         check_seconds("timeout_seconds", timeout_seconds)
         report = on_progress or self._session.on_progress or (lambda progress: None)
-        selection = select_for_wait(self._session, [job])
+        deadline_seconds = monotonic_seconds() + timeout_seconds
+        selection = select_for_wait(self._session, [job], deadline_seconds=deadline_seconds)
+        check_unambiguous(job, selection)
         for message in selection.notes:
             report(Progress(kind="note", message=message))
         watches = [JobWatch.of(self._session, located) for located in selection.jobs]
@@ -530,6 +533,7 @@ class Operator:
                 watches,
                 timeout_seconds,
                 lambda watch: report(Progress(kind="waiting", message=watch.status_text)),
+                deadline_seconds=deadline_seconds,
             )
         )
         unsuccessful = (document for document in documents if document["result"] != "succeeded")

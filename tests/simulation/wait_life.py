@@ -3,17 +3,20 @@
 Run as a program, because the sandbox cannot be undone.
 """
 
+import json
 import os
 import sys
 import tempfile
 import traceback
 from pathlib import Path
 
+import pytest
 import trio
 
 from esnode.api.control_socket import NAME as SOCKET_NAME
 from esnode.client import socket_endpoint
-from esnode.sdk import Agent, Operator
+from esnode.runtime.clock import monotonic_seconds
+from esnode.sdk import Agent, InvalidRequest, Operator, TimedOut
 from esnode.sdk._work.wait_selection import select_for_wait
 from esnode.sdk._work.waiting import JobWatch, ended_jobs
 from simulations.life import operations
@@ -44,6 +47,10 @@ class Lab:
     def _end(self, job_id, is_failure):
         server, process = self.life.process(self._labels[job_id])
         (server.hardware.fail if is_failure else server.hardware.finish)(process)
+
+    def fail_label(self, label):
+        server, process = self.life.process(label)
+        server.hardware.fail(process)
 
     def end(self, job_id, *, is_failure=False):
         self._end(job_id, is_failure)
@@ -184,6 +191,86 @@ def own_agent_has_just_started(lab):
     assert lab.run("n1", "job wait --me").exit_code == 3
 
 
+def result_from_another_node(lab):
+    """A wait returns the values of `job show`, although its own node has an older record."""
+    job_id = lab.submit("n1", "trial", "--node n2", seconds=10)
+    lab.end_later(20, job_id, is_failure=True)
+    waited = lab.run("n1", f"job wait --json {job_id}").document
+    lab.later(20, lambda: lab.fail_label("direct"))
+    submitted = lab.run("n1", "job submit --node n2 --wait --json -- true direct").document
+
+    by_name = lab.operator("n1").wait_for_job("trial", timeout_seconds=5)
+    for job in (waited, by_name, submitted):
+        shown = lab.run("n1", f"job show --json {job['id']}").document
+        assert (job["to_node"], job["attempt"], bool(job["exit_code"])) == ("n2", 1, True), job
+        assert {key for key in job if job[key] != shown[key]} <= {"to_node", "spec"}
+
+
+def wait_inside_a_job(lab):
+    """A wait leaves out its own job, and a pattern also that job's earlier runs."""
+    lab.end(lab.submit("n1", "train-then-eval"), is_failure=True)
+    own = os.environ["ESNODE_JOB_ID"] = lab.submit("n1", "train-then-eval")
+    for selection in ("train*", "--me"):
+        train = lab.submit("n2", "train")
+        lab.end_later(5, train)
+        done = lab.run("n1", f"job wait {selection}")
+        assert (done.exit_code, done.stdout.split()[:2]) == (0, ["train", f"({train}):"])
+    for selection in (own, own[-8:], "train-then*"):
+        done = lab.run("n1", f"job wait {selection}")
+        assert (done.exit_code, "cannot wait for itself" in done.output) == (1, True)
+
+    lab.end(own)  # a process may keep the variable after its job has ended
+    assert lab.run("n1", f"job wait {own}").exit_code == 0
+
+
+def library_limits(lab):
+    """The library refuses an ambiguous part of an ID, and keeps its timeout during a start."""
+    first, _ = lab.submit("n1", "one"), lab.submit("n1", "two")
+    with pytest.raises(InvalidRequest, match="names 2 jobs"):
+        lab.operator("n1").wait_for_job(first[:4], timeout_seconds=1)
+
+    operations.down(lab.life, "n2", "kill")
+    operations.restart(lab.life, "n1", "kill")
+    started_seconds = monotonic_seconds()
+    with pytest.raises(TimedOut):
+        lab.operator("n1").wait_for_job("one", timeout_seconds=1)
+    assert monotonic_seconds() - started_seconds < 5
+
+
+def sweep_with_failures(lab):
+    """A wait counts a sweep's results, and one command repeats only the failures."""
+    ids = []
+    for number in range(7):
+        ids.append(lab.submit(f"n{1 + number % 2}", f"sweep-{number}"))
+        lab.end(ids[-1], is_failure=number < 3)
+    done = lab.run("n1", "job wait sweep*")
+    assert (done.exit_code, len(done.output.splitlines())) == (1, 9), done.output
+    assert "waited for 7 jobs: 4 succeeded, 3 failed" in done.output
+    assert "not counted: 3 jobs" in lab.run("n1", "job wait --me").output
+
+    # Run 2 is repeated by hand. Another command under run 1's name is a different run.
+    again = lab.run("n1", "job submit --parsable --name sweep-2 --preemptible -- true run3")
+    lab.end(lab.submit("n2", "sweep-1"))
+    assert lab.run("n1", "job resume --dry-run sweep*").stdout.count("would be resumed") == 2
+    done = lab.run("n1", "job resume --restart --json sweep*")
+
+    resumed = [json.loads(line)["id"] for line in done.stdout.splitlines()]
+    assert (done.exit_code, resumed) == (0, ids[:2]), done.output
+    assert f"({ids[2]}) is left out: it was submitted again as {again.stdout}" in done.output
+    assert lab.run("n1", "job resume --restart sweep*").exit_code == 1
+
+
+def parsable_submission(lab):
+    """With --parsable, standard output has only the ID, also with --wait."""
+    lab.later(10, lambda: lab.fail_label("waited"))
+    done = lab.run("n1", "job submit --parsable --wait -- true waited")
+
+    assert done.exit_code == 1
+    assert done.stdout == lab.run("n1", "job show --json true").document["id"] + "\n"
+    assert lab.run("n1", "job submit --parsable --json -- true").exit_code == 2
+    assert "did you mean n2?" in lab.run("n1", "job submit --node n2.lab -- true").output
+
+
 SCENARIOS = (
     corrected_job,
     earlier_sweep,
@@ -193,6 +280,11 @@ SCENARIOS = (
     node_goes_after_its_job,
     job_lost_with_its_node,
     own_agent_has_just_started,
+    result_from_another_node,
+    wait_inside_a_job,
+    library_limits,
+    sweep_with_failures,
+    parsable_submission,
 )
 
 

@@ -2,6 +2,8 @@
 
 import json
 import math
+from collections import Counter
+from collections.abc import Sequence
 
 import click
 
@@ -12,8 +14,9 @@ from esnode.cli.shared.forwarding import forwarding_session
 from esnode.cli.shared.interrupts import message_on_interrupt
 from esnode.cli.shared.options import control_endpoint, exits_on_error, note
 from esnode.cli.shared.text import echo, one_line
-from esnode.display.jobs import _format_state
+from esnode.display.jobs import _format_state, job_state
 from esnode.readings._job_states import JobState
+from esnode.readings.schemas._jobs import JobDocument
 from esnode.sdk._work.jobs import WATCH_ELSEWHERE_SECONDS
 from esnode.sdk._work.wait_selection import select_for_wait
 from esnode.sdk._work.waiting import JobWatch, ended_jobs
@@ -39,7 +42,8 @@ def wait(
     A name covers all your unfinished jobs of that name, or else the latest one that has ended. A
     pattern covers every name of yours that it matches. A job that failed earlier and is left out
     gets a warning, but does not change the exit code: to judge exactly one sweep, give its IDs.
-    The wait follows a job through migrations, recoveries and restarts of an agent.
+    The wait follows a job through migrations, recoveries and restarts of an agent. Inside a job, it
+    leaves out that job. After several jobs, a last line on standard error counts the results.
 
     \b
       esnode job wait train && esnode job submit --gpus 1 -- python eval.py
@@ -63,11 +67,28 @@ def wait(
         lambda watch: note(one_line(f"{watch.document['name']}: {watch.status_text} ...")),
         elsewhere_seconds=WATCH_ELSEWHERE_SECONDS,
     )
-    code = 0
+    ended = []
     with message_on_interrupt("stopped waiting; the jobs continue"):
         for document in documents:
             line = f"{document['name']} ({document['id']}): {_format_state(document, '{}, {}')}"
             echo(json.dumps(without_values(document)) if as_json else one_line(line))
-            if document["result"] != JobState.SUCCEEDED:
-                code = EXIT_DEGRADED
-    ctx.exit(code)
+            ended.append(document)
+    if len(ended) > 1 or selection.left_out_count:
+        note(_count_line(ended, selection.left_out_count))
+    ctx.exit(0 if all(job["result"] == JobState.SUCCEEDED for job in ended) else EXIT_DEGRADED)
+
+
+def _count_line(jobs: Sequence[JobDocument], left_out_count: int) -> str:
+    counts = Counter(map(job_state, jobs))
+    results = [f"{counts.pop(JobState.SUCCEEDED, 0):,} succeeded"]
+    results += [f"{count:,} {state}" for state, count in counts.most_common()]
+    parts = [f"waited for {_jobs_text(len(jobs))}: {', '.join(results)}"]
+    if killed_count := sum(bool(job.get("oom_warning")) for job in jobs):
+        parts.append(f"the kernel killed a process in {_jobs_text(killed_count)} (out of memory)")
+    if left_out_count:
+        parts.append(f"not counted: {_jobs_text(left_out_count)} that had ended without success")
+    return "; ".join(parts)
+
+
+def _jobs_text(count: int) -> str:
+    return "1 job" if count == 1 else f"{count:,} jobs"

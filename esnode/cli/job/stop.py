@@ -9,7 +9,7 @@ import click
 from esnode.cli.job._many import Selector, all_or_none, cancel_many, state_option, with_selection
 from esnode.cli.job._secrets import without_values
 from esnode.cli.job.routing import job_operator, with_routing
-from esnode.cli.shared.context import EXIT_DEGRADED
+from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_UNREACHABLE, fail
 from esnode.cli.shared.exits import exit_code
 from esnode.cli.shared.interrupts import message_on_interrupt
 from esnode.cli.shared.options import exits_on_error, note
@@ -23,6 +23,7 @@ if TYPE_CHECKING:
 
     from esnode.sdk._operator import Operator
     from esnode.sdk._work.job_control import ResumePlan, StopPlan
+    from esnode.sdk._work.job_search import LocatedJob
 
 
 POLL_SECONDS = 0.3
@@ -134,6 +135,7 @@ def cancel(
 @click.command()
 @_jobs
 @click.option("--restart", is_flag=True, help="Allow a job without a checkpoint to start over.")
+@click.option("--dry-run", is_flag=True, help="List the jobs, and change nothing.")
 @_json
 @with_routing
 @click.pass_context
@@ -145,6 +147,7 @@ def resume(
     *,
     restart: bool,
     as_json: bool,
+    dry_run: bool = False,
 ) -> None:
     """Queue stopped or failed jobs again, on any node.
 
@@ -152,13 +155,49 @@ def resume(
     checkpoints can be resumed even if it has succeeded. A stopped job is kept until it is
     cancelled.
 
+    A pattern selects your jobs that failed, were stopped or were interrupted. It leaves out those
+    that succeeded or were cancelled, and those that you have submitted again unchanged.
+
     \b
       esnode job resume train
+      esnode job resume --restart 'sweep*'
     """
+    from esnode.sdk._work.job_control import resume_plan
+    from esnode.sdk._work.job_selection import is_pattern
+
     operator = job_operator(ctx, socket_path)
     with all_or_none(jobs, "resumed"):
-        plans = [operator.plan_job_resume(job, restart=restart) for job in jobs]
-    _apply_all(ctx, operator, plans, as_json=as_json)
+        plans = [
+            operator.plan_job_resume(job, restart=restart) for job in jobs if not is_pattern(job)
+        ]
+    matching, code = _resumable_jobs(operator, list(filter(is_pattern, jobs)))
+    named_ids = {plan.job.id for plan in plans}
+    plans += [resume_plan(job, restart=restart) for job in matching if job.id not in named_ids]
+    if not plans:
+        problem = f"you have no failed or stopped job named {' or '.join(map(repr, jobs))}"
+        where = " on the nodes that answered" if code else ""
+        fail(f"{problem}{where}. See `esnode jobs --me --all`.", code=code or EXIT_DEGRADED)
+    if dry_run:
+        for plan in plans:
+            job_id, name = plan.job.id, plan.job.owner.record["name"]
+            line = f"job {job_id} ({name}) would be resumed"
+            echo(json.dumps({"id": job_id, "name": name}) if as_json else one_line(line))
+        ctx.exit(code)
+    _apply_all(ctx, operator, plans, as_json=as_json, code=code)
+
+
+def _resumable_jobs(operator: "Operator", patterns: list[str]) -> tuple[list["LocatedJob"], int]:
+    """Return the patterns' jobs, and the exit code that applies even if all of them resume."""
+    from esnode.sdk._work.resume_selection import select_for_resume
+
+    if not patterns:
+        return [], 0
+    selection = select_for_resume(operator._session, patterns)
+    for line in selection.notes:
+        note(one_line(line))
+    if selection.unreachable:
+        note(f"esnode: jobs on {', '.join(selection.unreachable)} are left out: no answer")
+    return selection.jobs, EXIT_UNREACHABLE if selection.unreachable else 0
 
 
 def _apply_all(
@@ -169,10 +208,12 @@ def _apply_all(
     as_json: bool,
     wait: bool | None = False,
     suffix: str = "",
+    code: int = 0,
 ) -> None:
     """Send a request for every job, even if one fails, and print the results.
 
     With `wait` as None, wait only for the jobs that checkpoint. `suffix` ends each job's line.
+    `code` is the exit code if no request fails.
     """
 
     def apply(plan: "StopPlan | ResumePlan", seconds: float) -> JobDocument:
@@ -189,7 +230,6 @@ def _apply_all(
             # A `CancelledJob` lacks the keys that are read with `get`.
             return cast("JobDocument", outcome.document)
 
-    code = 0
     accepted = []
     # Send all requests without waiting first, so that the jobs stop in parallel.
     for plan in plans:

@@ -236,6 +236,9 @@ _unsupported = partial(click.option, hidden=True, expose_value=False, callback=_
     is_flag=True,
     help="Wait until the job ends; exit 0 only if it succeeded.",
 )
+@click.option(
+    "--parsable", "is_parsable", is_flag=True, help="Print only the job's ID on standard output."
+)
 @click.option("--json", "as_json", is_flag=True, help="Print the job as JSON.")
 @with_socket
 @click.pass_context
@@ -249,6 +252,7 @@ def submit(
     *,
     is_waiting: bool,
     as_json: bool,
+    is_parsable: bool = False,
     **given: Unpack[SubmitOptions],
 ) -> None:
     """Submit the job in FILE (YAML or JSON; - is standard input), or a COMMAND after --.
@@ -267,12 +271,17 @@ def submit(
         words = (os.environ.get("SHELL") or "bash",)
 
     spec = _spec_of_command(words, given) if words else _spec_of_file(file, given)
+    if is_parsable and (as_json or spec.is_interactive):
+        other = "--json" if as_json else "an interactive job"
+        fail(f"--parsable cannot be combined with {other}. Remove --parsable.", code=EXIT_USAGE)
     if spec.is_interactive:
         _require_terminal(ctx, as_json=as_json)
     operator = open_operator(ctx, {"socket_path": socket_path})
     plan = operator.plan_job(spec, force=given.get("is_forced", False))
     with message_on_interrupt(plan.uncertainty):
         document = cast("JobDocument", operator.apply(plan).document)
+    if is_parsable:
+        echo(document["id"])
     if not as_json:
         for line in plan.warnings:
             echo(f"{'note' if line in plan.notes else 'warning'}: {one_line(line)}", err=True)
@@ -310,7 +319,9 @@ def submit(
         echo(json.dumps(without_values(document)))
     elif is_waiting:
         outcome = one_line(_format_state(document, "{}, {}"))
-        echo(f"{document['name']} ({job_id}): {outcome}")
+        echo(f"{document['name']} ({job_id}): {outcome}", err=is_parsable)
+    elif is_parsable:
+        _print_position(document)
     else:
         has_left = document["state"] in (Phase.HANDED, Phase.GONE)  # for a node with free GPUs
         state = JobState.QUEUED if has_left else document["state"]

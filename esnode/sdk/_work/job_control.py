@@ -17,7 +17,7 @@ from esnode.readings._routes.jobs import (
     STOP_JOB,
     SUBMIT_JOB,
 )
-from esnode.readings.older_agents import is_program_missing
+from esnode.readings.older_agents import _rejects_field, is_program_missing
 from esnode.readings.schemas._jobs import CancelledJob, ClusterJob, JobCheck, JobDocument
 from esnode.runtime.clock import monotonic_seconds, unix_seconds
 from esnode.sdk._base.errors import (
@@ -39,7 +39,7 @@ from esnode.sdk._work.job_search import (
 )
 from esnode.sdk._work.jobs import explain_if_migrated, fetch_job, only_job
 from esnode.workloads._model.program import NO_PROGRAM
-from esnode.workloads._model.spec import JobSpec
+from esnode.workloads._model.spec import JobSpec, newest_field
 from esnode.workloads._model.spec_parser import SpecRefused, document_of, spec_notes, submitted_spec
 
 TRIES = 3
@@ -72,6 +72,9 @@ class JobPlan(Plan):
         for attempt in range(1, TRIES + 1):
             try:
                 return fetch(endpoint, SUBMIT_JOB, body=body)
+            except AgentRefused as refused:
+                _raise_if_agent_is_older(refused, self.spec)
+                raise
             except AgentUnreachable as error:
                 is_stopped = isinstance(error, AgentStopped)
                 if is_stopped and attempt == 1:
@@ -281,7 +284,11 @@ def _plan_held_cancellation(session: Session, text: str, reason: str) -> StopPla
 
 def plan_resume(session: Session, text: str, *, restart: bool) -> ResumePlan:
     """Plan to queue a job again."""
-    job = locate_for_change(session, text)
+    return resume_plan(locate_for_change(session, text), restart=restart)
+
+
+def resume_plan(job: LocatedJob, *, restart: bool) -> ResumePlan:
+    """Plan to queue a job again that is already located."""
     return ResumePlan(steps=(f"queue {job.label} again",), job=job, restart=restart)
 
 
@@ -309,6 +316,19 @@ def _fetch_check(endpoint: AgentEndpoint, spec: JobSpec) -> JobCheck | None:
         )
     except (AgentRefused, AgentUnreachable):  # an older agent, or the submission fails too
         return None
+
+
+def _raise_if_agent_is_older(refused: AgentRefused, spec: JobSpec) -> None:
+    """The spec is valid in this release, so only an older agent can find fault with a field."""
+    key = newest_field(spec)
+    if key is not None and _rejects_field(refused.code, str(refused), key.path):
+        release = ".".join(map(str, (*key.since, 0)))
+        raise AgentRefused(
+            f"the agent needs an upgrade for this job's `{key.path}`, to {release} or later. If "
+            "the package is upgraded already, restart the agent",
+            status=refused.status,
+            code=refused.code,
+        ) from None
 
 
 def _only_peer(check: JobCheck) -> str:

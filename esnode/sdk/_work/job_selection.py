@@ -1,6 +1,7 @@
 """Selects many jobs at once, on all nodes."""
 
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
+from functools import partial
 from typing import NamedTuple
 
 from esnode._fetch import fetch
@@ -45,29 +46,60 @@ def select_jobs(
     Only the state `stopped` selects the jobs that wait for a resume.
     """
     is_stopped = state == "stopped"
+
+    def rows_of(listing: ClusterJobList, node: JobListSource) -> Iterator[AnyJob]:
+        if is_stopped:
+            return _stopped_rows_of(session, listing, node, users)
+        return _rows_of(session, listing, node, with_ended=False)
+
+    jobs, unreachable = _jobs_of_all_nodes(session, rows_of, is_all=is_stopped)
+    selected = [
+        job
+        for job in jobs
+        if job.row["user"] in users
+        and is_in_selection(job.row["name"], job.row["phase"], patterns, state)
+    ]
+    return Selection(selected, unreachable)
+
+
+def select_with_ended(
+    session: Session, patterns: Sequence[str], users: Collection[str]
+) -> Selection:
+    """Return these users' jobs whose name matches a pattern, whether or not they have ended."""
+    jobs, unreachable = _jobs_of_all_nodes(
+        session, partial(_rows_of, session, with_ended=True), is_all=False
+    )
+    selected = [
+        job
+        for job in jobs
+        if job.row["user"] in users and is_in_selection(job.row["name"], "", patterns, None)
+    ]
+    return Selection(selected, unreachable)
+
+
+def _jobs_of_all_nodes(
+    session: Session,
+    rows_of: Callable[[ClusterJobList, JobListSource], Iterator[AnyJob]],
+    *,
+    is_all: bool,
+) -> Selection:
     listing = fetch_cluster_jobs(
-        session.endpoint, is_all=is_stopped, timeout_seconds=LOCATE_SECONDS, may_be_standalone=True
+        session.endpoint, is_all=is_all, timeout_seconds=LOCATE_SECONDS, may_be_standalone=True
     )
     own_id = listing["nodes"][0]["node"] or ""
     selection = Selection([], ["the other nodes"] if listing.get("warning") else [])
     for node in listing["nodes"]:
         endpoint = session.endpoint_for(via=own_id, to=node["node"] or "")
-        found = (
-            _stopped_rows_of(session, listing, node, users)
-            if is_stopped
-            else _rows_of(session, listing, node, with_ended=False)
-        )
         try:
-            rows = [] if node["trouble"] else list(found)
+            rows = [] if node["trouble"] else list(rows_of(listing, node))
         except (AgentRefused, AgentUnreachable):
             rows = []
             selection.unreachable.append(node["name"])
         if node["trouble"]:
             selection.unreachable.append(node["name"])
         for row in rows:
-            if row["user"] in users and is_in_selection(row["name"], row["phase"], patterns, state):
-                owner = JobNode(name=node["name"], endpoint=endpoint, record=row)
-                selection.jobs.append(SelectedJob(row, LocatedJob(id=row["id"], nodes=(owner,))))
+            owner = JobNode(name=node["name"], endpoint=endpoint, record=row)
+            selection.jobs.append(SelectedJob(row, LocatedJob(id=row["id"], nodes=(owner,))))
     selection.jobs.sort(key=lambda job: (job.row["phase"] == Phase.QUEUED, job.row["id"]))
     selection.jobs.reverse()
     return selection

@@ -2,12 +2,15 @@
 
 A name stands for all of the caller's unfinished jobs of that name, or else for the latest one that
 has ended. A pattern stands for every name that it matches. An ID, and a name that only other users'
-jobs have, resolve as in the commands that change a job.
+jobs have, resolve as in the commands that change a job. A wait that runs inside a job never covers
+that job, which could then never end.
 
 The jobs of a node that does not answer are known from their backups, and from the records of the
 nodes that sent them there. Such a node matters only if one of those jobs is selected.
 """
 
+import math
+import os
 import time
 from collections.abc import Collection, Iterable, Sequence
 from datetime import datetime
@@ -26,7 +29,8 @@ from esnode.readings._job_states import (
 )
 from esnode.readings._routes.jobs import LOCATE_JOB, NODE_JOBS
 from esnode.readings.schemas._jobs import AnyJob, ClusterJobList, JobIdentity, JobListSource
-from esnode.sdk._base.errors import Rejected, Unreachable
+from esnode.runtime.clock import monotonic_seconds
+from esnode.sdk._base.errors import Rejected, TimedOut, Unreachable
 from esnode.sdk._base.session import Session
 from esnode.sdk._work.job_search import (
     LOCATE_SECONDS,
@@ -37,13 +41,14 @@ from esnode.sdk._work.job_search import (
     search_jobs,
 )
 from esnode.sdk._work.job_selection import is_pattern
-from esnode.sdk._work.jobs import fetch_cluster_jobs, fetch_jobs
+from esnode.sdk._work.jobs import fetch_cluster_jobs, fetch_jobs, only_job
 from esnode.workloads._model.ids import is_job_id
 from esnode.workloads._model.references import is_in_selection
 
 _RELATED_SECONDS = 3600.0
 """A job that failed this long before the first selected job's submission is still reported."""
 _DISCOVERY_POLL_SECONDS = 0.5
+_ENDED_NOTES_MAX = 5
 
 
 class WaitSelection(NamedTuple):
@@ -52,6 +57,8 @@ class WaitSelection(NamedTuple):
     jobs: list[LocatedJob]
     """Oldest first."""
     notes: list[str]
+    left_out_count: int
+    """The matching jobs that did not succeed, and are not selected."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -77,20 +84,31 @@ class _OwnJob:
         return f"{self.row['name']} ({self.row['id']})"
 
 
-def select_for_wait(session: Session, texts: Sequence[str]) -> WaitSelection:
+def select_for_wait(
+    session: Session, texts: Sequence[str], *, deadline_seconds: float = math.inf
+) -> WaitSelection:
     """Resolve names, patterns and IDs. No text selects all of the caller's unfinished jobs.
 
     Raises:
-        Rejected: a text matches no job.
+        Rejected: a text matches no job, or only the job in which this process runs.
+        TimedOut: the agent has not found its peers by the monotonic time `deadline_seconds`.
         Unreachable: a selected job is on a node that does not answer.
     """
     names = [text for text in texts if not is_job_id(text.lower())]
-    own, silent_nodes = _own_jobs(session, names) if names or not texts else ([], [])
+    own, silent_nodes = (
+        _own_jobs(session, names, deadline_seconds) if names or not texts else ([], [])
+    )
+    enclosing = next((job for job in own if job.is_unfinished and _runs_here(job.row)), None)
+    own = [job for job in own if job is not enclosing]
     matching = [] if texts else list(own)
     selected = [] if texts else [job for job in own if job.is_unfinished]
     others: list[LocatedJob] = []
     for text in texts:
         named = [job for job in own if text in names and _has_name(job.row, text)]
+        if enclosing and is_pattern(text) and _has_name(enclosing.row, text):
+            named = [job for job in named if not _is_earlier_run(job, enclosing)]
+            if not named and not silent_nodes:
+                raise _own_job_refusal(text)
         matching += named
         selected += _meant_jobs(named)
         if not named:
@@ -99,12 +117,37 @@ def select_for_wait(session: Session, texts: Sequence[str]) -> WaitSelection:
         _check_answers(session, job)
 
     jobs = {job.id: job for job in (*others, *(job.located for job in selected))}
+    left_out = list({job.row["id"]: job for job in _failures_left_out(matching, jobs)}.values())
     notes = [
         *(_silence_note(node) for node in silent_nodes if matching or not texts),
-        *(_ended_note(job) for job in selected if job.row["phase"] == Phase.ENDED),
-        *map(_left_out_note, _failures_left_out(matching, jobs)),
+        *_ended_notes(selected),
+        *map(_left_out_note, left_out),
     ]
-    return WaitSelection([jobs[job_id] for job_id in sorted(jobs)], list(dict.fromkeys(notes)))
+    return WaitSelection([jobs[job_id] for job_id in sorted(jobs)], notes, len(left_out))
+
+
+def _runs_here(record: JobIdentity) -> bool:
+    """Whether this process is part of a job. The variable can outlive the job, as in tmux."""
+    return record["id"] == os.environ.get("ESNODE_JOB_ID") and record["phase"] != Phase.ENDED
+
+
+def _is_earlier_run(job: _OwnJob, enclosing: _OwnJob) -> bool:
+    """Whether a job is an earlier run of the waiting script, whose failure must not fail this."""
+    has_same_name = job.row["name"] == enclosing.row["name"]
+    return has_same_name and not job.is_unfinished and job.row["id"] < enclosing.row["id"]
+
+
+def _own_job_refusal(text: str) -> Rejected:
+    return Rejected(
+        f"{text!r} matches only the job in which this wait runs, and a job cannot wait for itself. "
+        "Name another job."
+    )
+
+
+def check_unambiguous(text: str, selection: WaitSelection) -> None:
+    """Raise `InvalidRequest` if `text` is a part of several jobs' IDs, and not their name."""
+    if not any(_has_name(job.owner.record, text) for job in selection.jobs):
+        only_job(text, [job.id for job in selection.jobs])
 
 
 def _has_name(row: JobIdentity, text: str) -> bool:
@@ -127,7 +170,10 @@ def _resolve_otherwise(session: Session, text: str, silent_nodes: list[str]) -> 
     """Resolve a text that is not the name of any of the caller's jobs."""
     if not is_pattern(text):
         found, _ = search_jobs(session, text)
-        return found or [locate_job(session, text)]  # which raises with the reason
+        found = found or [locate_job(session, text)]  # which raises with the reason
+        if others := [job for job in found if not _runs_here(job.owner.record)]:
+            return others
+        raise _own_job_refusal(text)
     if silent_nodes:
         raise Unreachable(
             f"you have no job named {text!r} on the nodes that responded. It may be on "
@@ -167,8 +213,12 @@ def _silence_note(node: str) -> str:
     return f"note: no answer from {node}; no job of this wait is known to be there"
 
 
-def _ended_note(job: _OwnJob) -> str:
-    return f"note: {job.label} ended{_end_time(job)}, before this wait began"
+def _ended_notes(selected: Sequence[_OwnJob]) -> list[str]:
+    ended = {job.row["id"]: job for job in selected if job.row["phase"] == Phase.ENDED}.values()
+    if len(ended) <= _ENDED_NOTES_MAX:
+        return [f"note: {job.label} ended{_end_time(job)}, before this wait began" for job in ended]
+    first = min(ended, key=lambda job: job.row.get("ended_at") or "")
+    return [f"note: {len(ended):,} jobs ended before this wait began, the first{_end_time(first)}"]
 
 
 def _left_out_note(job: _OwnJob) -> str:
@@ -183,10 +233,12 @@ def _seconds(timestamp: str | None) -> float | None:
     return datetime.fromisoformat(timestamp).timestamp() if timestamp else None
 
 
-def _own_jobs(session: Session, names: Sequence[str]) -> tuple[list[_OwnJob], list[str]]:
+def _own_jobs(
+    session: Session, names: Sequence[str], deadline_seconds: float
+) -> tuple[list[_OwnJob], list[str]]:
     """Return the caller's jobs that may match, and the names of the nodes that do not answer."""
     try:
-        listing = _list_all_nodes(session)
+        listing = _list_all_nodes(session, deadline_seconds)
     except AgentRefused as refused:
         if names and (refused.status == 404 or refused.code == "no-cluster"):  # an older agent
             return [], []
@@ -208,7 +260,7 @@ def _own_jobs(session: Session, names: Sequence[str]) -> tuple[list[_OwnJob], li
     return jobs, silent_nodes
 
 
-def _list_all_nodes(session: Session) -> ClusterJobList:
+def _list_all_nodes(session: Session, deadline_seconds: float) -> ClusterJobList:
     """Wait until an agent that has just started knows its peers, or counts them as failed."""
     while True:
         listing = fetch_cluster_jobs(
@@ -216,7 +268,9 @@ def _list_all_nodes(session: Session) -> ClusterJobList:
         )
         if not listing.get("is_discovering"):
             return listing
-        time.sleep(_DISCOVERY_POLL_SECONDS)
+        if (remaining_seconds := deadline_seconds - monotonic_seconds()) <= 0:
+            raise TimedOut("the agent has just started, and does not know all nodes' jobs yet")
+        time.sleep(min(_DISCOVERY_POLL_SECONDS, remaining_seconds))
 
 
 def _where_to_look(

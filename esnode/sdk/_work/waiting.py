@@ -16,7 +16,7 @@ from esnode.readings.schemas._jobs import ClusterJob, JobDocument, JobIdentity
 from esnode.runtime.clock import monotonic_seconds
 from esnode.sdk._base.errors import EsnodeError, TimedOut
 from esnode.sdk._base.session import Session
-from esnode.sdk._work.job_search import LOCATE_SECONDS, LocatedJob, search_jobs
+from esnode.sdk._work.job_search import LOCATE_SECONDS, LocatedJob, locate_job, search_jobs
 from esnode.sdk._work.jobs import (
     TERMINAL_PHASES,
     WATCH_ELSEWHERE_SECONDS,
@@ -53,6 +53,8 @@ class JobWatch:
         self._fetch = fetch
         self._node_name = ""
         """The job's last known node; empty if that is the agent's own."""
+        self._endpoints: dict[str, AgentEndpoint] = {}
+        """The nodes that are known to have had the job, by name."""
         self._missing_since_seconds: float | None = None
         self.document = cast("JobDocument", {"schema": JOB.schema, "spec": None, **record})
         self.status_text = ""
@@ -64,6 +66,7 @@ class JobWatch:
         node = next((node for node in job.nodes if not node.is_remote), job.owner)
         watch = cls(session, node.endpoint, node.record)
         watch._node_name = job.owner.name
+        watch._endpoints = {node.name: node.endpoint for node in job.nodes}
         return watch
 
     @property
@@ -119,9 +122,28 @@ class JobWatch:
                 "is_cancelled": trace.get("is_cancelled", False),
                 "to_node": trace["node_name"],
             }
+            if document["phase"] in TERMINAL_PHASES:
+                document = self._with_final_values(document, can_be_asked=not trace["trouble"])
         self.document = document
         self.has_ended = document["phase"] in TERMINAL_PHASES
         return document["phase"] != Phase.GONE
+
+    def _with_final_values(self, traced: JobDocument, *, can_be_asked: bool) -> JobDocument:
+        """Replace the record of a node that the job has left by that of the node where it ended."""
+        from esnode.client import AgentRefused, AgentUnreachable
+
+        with contextlib.suppress(AgentRefused, AgentUnreachable, EsnodeError):
+            if can_be_asked:
+                final = self._fetch(self._last_endpoint(), traced["id"])
+                if final["result"] == traced["result"]:  # otherwise the job was just resumed
+                    return {**final, "to_node": traced["to_node"]}
+        # The old record's end is the time at which the job left that node.
+        return {**traced, "ended_at": None}
+
+    def _last_endpoint(self) -> "AgentEndpoint":
+        if known := self._endpoints.get(self._node_name):
+            return known
+        return locate_job(self._session, self.document["id"]).owner.endpoint
 
     def _switch_to_later_owner(self) -> bool:
         """Watch the job through its present node, if that is another one and answers."""
@@ -171,6 +193,7 @@ class JobWatch:
             "state": result or "lost",
             "result": result,
             "reason": reason,
+            "ended_at": None,
         }
         self.has_ended = True
 
@@ -189,15 +212,17 @@ def ended_jobs(
     on_status: Callable[[JobWatch], object],
     *,
     elsewhere_seconds: float = WATCH_ELSEWHERE_SECONDS,
+    deadline_seconds: float | None = None,
 ) -> Iterator[JobDocument]:
     """Yield the jobs' final documents, in the given order.
 
-    `on_status` gets the job whose turn it is, whenever its status changes.
+    `on_status` gets the job whose turn it is, whenever its status changes. `deadline_seconds`
+    is the monotonic time at which `seconds` are over, if the wait began before this call.
 
     Raises:
         TimedOut: a job has not ended within `seconds`.
     """
-    deadline = monotonic_seconds() + seconds
+    deadline = monotonic_seconds() + seconds if deadline_seconds is None else deadline_seconds
     later = deque(watches)
     for watch in watches:
         with contextlib.suppress(ValueError):  # the job has ended before its turn
