@@ -138,8 +138,8 @@ build_linux() {  # ARCH MACHINE CONDA_PLATFORM
     add_unix_python "$conda"
     add_esnode "$machine-manylinux_2_28"
     add_unix_commands
-    mv "$site"/share/esnode/{systemd,slurm} "$bundle/"
-    chmod 755 "$bundle/slurm/prolog.sh"
+    mv "$site"/share/esnode/{systemd,slurm,snakemake} "$bundle/"
+    chmod 755 "$bundle/slurm/prolog.sh" "$bundle"/snakemake/esnode-*
     install "$packaging/service.sh" "$bundle/"
     finish_bundle
     mkdir -p "$root"/{etc/esnode,usr/bin,usr/lib/systemd/system,usr/share/doc/esnode}
