@@ -5,7 +5,12 @@ The kubelet's list has neither labels nor a claim's `adminAccess`, so only the n
 
 import re
 
-_MONITOR = re.compile(r"(?:.*-)?dcgm-exporter-.+|nvidia-(?:dcgm|dra-validator)-.+")
+_POD_SUFFIX = "[bcdfghjklmnpqrstvwxz2456789]{5}"
+"""What Kubernetes appends to the name of a DaemonSet."""
+_MONITOR = re.compile(
+    rf"(?:.*-)?dcgm-exporter-.+|nvidia-dra-validator-.+|nvidia-dcgm(?:-dra)?-{_POD_SUFFIX}"
+)
+"""DCGM's own pod must match exactly: a Job such as nvidia-dcgm-diag does work on its GPUs."""
 _RESERVATION_PREFIX = "gpu-reservation-"
 
 

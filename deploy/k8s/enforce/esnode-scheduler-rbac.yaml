@@ -9,7 +9,7 @@ rules:
   - {apiGroups: [""], resources: [nodes], verbs: [list, patch]}
   - {apiGroups: [""], resources: [nodes/status], verbs: [patch]}
   - {apiGroups: [""], resources: [events, pods/eviction], verbs: [create]}
-  # Whether an eviction would exhaust a Job's retries.
+  # Whether an eviction would exhaust a Job's retries, and whether KAI runs a Job as a gang.
   - {apiGroups: [batch], resources: [jobs], verbs: [get]}
 ---
 apiVersion: rbac.authorization.k8s.io/v1

@@ -10,9 +10,11 @@ from collections import Counter
 from collections.abc import Collection
 from urllib.parse import quote
 
+from cluster.base.structs import replace
 from esnode.kubernetes.client import Object
 from esnode.kubernetes.pods import PodWatch
 from esnode.schedulers.kubernetes import _gpu_sharing, objects
+from esnode.schedulers.kubernetes._kai_gangs import KaiGangs, kai_job_group
 from esnode.schedulers.kubernetes.api import NodeApi
 from esnode.schedulers.kubernetes.objects import DRAIN_TAINT, HEADROOM, MIGRATION_TAINT, OPT_IN
 from esnode.schedulers.model import (
@@ -53,6 +55,7 @@ class KubernetesBackend:
     def __init__(self, api: NodeApi, pods: PodWatch) -> None:
         self._api = api
         self._pods = pods
+        self._kai_gangs = KaiGangs(api)
         self._cursors: dict[str, str] = {}
         """Where the next search for a destination continues, by node selector."""
         self._completing: set[str] = set()
@@ -73,11 +76,17 @@ class KubernetesBackend:
     ) -> list[SchedulerJob]:
         """Return the GPU pods, from the watch."""
         pods = [(pod, objects.job_of(pod)) for pod in self._live_pods().values()]
-        return [
-            job
+        gpu_pods = [
+            (pod, job)
             for pod, job in pods
             if (_gpu_sharing.asks_for_gpus(pod) or {job.id, job.cgroup_id} & seen)
             and not _gpu_sharing.is_reservation_pod(pod)
+        ]
+        return [
+            replace(job, gang=await self._kai_gangs.gang_of(pod))
+            if not job.gang and kai_job_group(pod)
+            else job
+            for pod, job in gpu_pods
         ]
 
     async def local_jobs(self) -> Collection[str]:

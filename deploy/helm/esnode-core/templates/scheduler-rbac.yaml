@@ -10,7 +10,7 @@ rules:
   {{- if include "esnode.acts" . }}
   - {apiGroups: [""], resources: [nodes/status], verbs: [patch]}
   - {apiGroups: [""], resources: [events, pods/eviction], verbs: [create]}
-  # Whether an eviction would exhaust a Job's retries.
+  # Whether an eviction would exhaust a Job's retries, and whether KAI runs a Job as a gang.
   - {apiGroups: [batch], resources: [jobs], verbs: [get]}
   {{- end }}
 ---
