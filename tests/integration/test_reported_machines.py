@@ -191,3 +191,30 @@ async def test_memory_without_an_owner_is_a_desktops_only_under_wsl(
 async def test_older_driver_shows_a_fault(agent_on, autojump_clock, version, fault, text):
     async with agent_on(CARD | fault, driver_version=version) as (agent, _):
         assert text in " ".join(agent.warnings())
+
+
+@pytest.mark.parametrize("version", ["535.54.03", "535.86.10", "535.104.05"])
+async def test_process_list_with_longer_entries(agent_on, autojump_clock, version):
+    """XuehaiPan/nvitop#79"""
+    used = {7001: 100 * MIB, 7002: 200 * MIB, 7003: 300 * MIB}
+    listed = {f"compute_process.{pid - 7001}": f"{pid} {size}" for pid, size in used.items()}
+
+    def processes(agent):
+        return {one.pid: one.memory_used_bytes for one in agent.snapshot.gpus[0].reading.processes}
+
+    async with agent_on(CARD | listed, driver_version=version) as (agent, library):
+        assert processes(agent) == used
+
+        library.change({"memory_used": 600 * MIB}, gpu=0)  # a refresh reads the list too
+        await agent.run_for(10)
+        assert processes(agent) == used
+
+
+async def test_maximum_limit_with_half_a_watt_is_restored(agent_on, autojump_clock):
+    card = CARD | {name: 187_500 for name in LIMITS if name != "power_limit_min"}
+    async with agent_on(card) as (agent, library):
+        assert await agent.enforce(agent.writer.devices.lowest_watts)
+        assert library.read("gpu.0.power_limit") == "100000"
+
+        assert await agent.enforce(5000)
+        assert library.read("gpu.0.power_limit") == "187500"

@@ -191,18 +191,21 @@ class DrmDriver:
         cap = self._cap(gpu, self._card(gpu))
         low = cap.minimum_watts or 0.0
         high = cap.maximum_watts
-        if watts < max(low, 1.0) or (high is not None and watts > high):
+        # Callers round a maximum such as 187.5 W up, which then means that maximum.
+        target = high if high is not None and 0 < watts - high < 1 else watts
+        if target < max(low, 1.0) or (high is not None and target > high):
             upper = "its maximum" if high is None else f"{high:g} W"
             raise PowerLimitRefused(
                 f"{gpu.uuid} cannot be set to {watts} W: the limit must be between {low:g} W and "
                 f"{upper}"
             )
-        failure = self._write(cap.path, f"{watts * _MICROWATTS}\n")
+        failure = self._write(cap.path, f"{round(target * _MICROWATTS)}\n")
         self._card(gpu)
         if failure is not None:
             raise PowerLimitRefused(failure.reason)
         after = self._cap(gpu, self._card(gpu)).watts
-        if after != watts:
+        # amdgpu keeps whole watts.
+        if after not in (target, int(target)):
             read_back = "nothing" if after is None else f"{after:g} W"
             raise PowerLimitRefused(f"{cap.path}: wrote {watts} W but read back {read_back}")
 

@@ -16,7 +16,12 @@ from esnode.readings.gpu import GpuReading
 _STEADY_RATIO = 0.03
 
 
-def refreshed(last: GpuReading, fields: NvmlFieldReader, read_name: ReadName) -> GpuReading | None:
+def refreshed(
+    last: GpuReading,
+    fields: NvmlFieldReader,
+    read_name: ReadName,
+    driver_version: str | None = None,
+) -> GpuReading | None:
     """Read what control needs, and what has probably changed with it.
 
     Return None if a value has appeared or vanished; a full read then records the reason.
@@ -29,7 +34,9 @@ def refreshed(last: GpuReading, fields: NvmlFieldReader, read_name: ReadName) ->
         values |= activity.read_temperatures(gpu, fields)
     values |= activity.read_memory(gpu, fields)
     if values["memory_used_bytes"] != last.memory_used_bytes:
-        values["processes"] = read_processes(fields, read_name, last.memory_total_bytes)
+        values["processes"] = read_processes(
+            fields, read_name, last.memory_total_bytes, driver_version=driver_version
+        )
     if not NVML_CALLS.is_slow and ("processes" in values or not _is_steady(last, values)):
         values |= activity._read_core_utilization(gpu, fields)
         values |= activity.read_limits_in_force(gpu, fields)

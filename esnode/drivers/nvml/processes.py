@@ -3,6 +3,7 @@
 The caller resolves names, because NVML's lookup needs the process's PID namespace.
 """
 
+import re
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any
 
@@ -19,10 +20,18 @@ _PROCESS_LISTS: dict[str, Sequence[Callable[..., Sequence[Any]]]] = {
     "compute": (pynvml.nvmlDeviceGetComputeRunningProcesses_v3, *older_process_lists("Compute")),
     "graphics": (pynvml.nvmlDeviceGetGraphicsRunningProcesses_v3, *older_process_lists("Graphics")),
 }
+_LONG_ENTRY_DRIVERS = re.compile(r"535\.[0-8][0-9](\..*)?")
+"""Drivers 535.43 to 535.86 fill the `_v3` lists with entries of 32 bytes instead of 24. Their `_v2`
+lists have the usual layout (XuehaiPan/nvitop, pull requests 79 and 89).
+"""
 
 
 def read_processes(
-    fields: NvmlFieldReader, read_name: ReadName, memory_total_bytes: int | None
+    fields: NvmlFieldReader,
+    read_name: ReadName,
+    memory_total_bytes: int | None,
+    *,
+    driver_version: str | None = None,
 ) -> tuple[GpuProcess, ...] | None:
     """List processes by PID. A process in both lists counts as compute.
 
@@ -31,8 +40,9 @@ def read_processes(
     Raises:
         DeviceGone: as `NvmlFieldReader.take`.
     """
+    first = 1 if _LONG_ENTRY_DRIVERS.fullmatch(driver_version or "") else 0
     compute, graphics = (
-        fields.take_newest(f"processes.{kind}", versions, fields.handle)
+        fields.take_newest(f"processes.{kind}", versions[first:], fields.handle)
         for kind, versions in _PROCESS_LISTS.items()
     )
     if compute is None:

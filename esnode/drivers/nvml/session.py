@@ -288,7 +288,7 @@ class Session:
         now = monotonic_seconds()
         if last and not self._claim_full_read(device, reuse_seconds, now):
             fields = NvmlFieldReader(device.handle, device.unsupported)
-            if reading := refreshed(last, fields, read_name):
+            if reading := refreshed(last, fields, read_name, self._driver_version):
                 device.last = reading
                 device.has_answered = True
                 return reading
@@ -298,7 +298,9 @@ class Session:
         device.unsupported.take_mode(device.is_mig_enabled)
         for step in _STEPS:
             values |= step(device.identity, fields)
-        processes = read_processes(fields, read_name, values["memory_total_bytes"])
+        processes = read_processes(
+            fields, read_name, values["memory_total_bytes"], driver_version=self._driver_version
+        )
         values |= read_limit_control(fields)
         values["are_memory_owners_hidden"] |= are_owners_hidden(fields, processes)
         is_in_use = processes != () or _shows_use(values)
@@ -416,7 +418,7 @@ class Session:
             raise PowerLimitRefused(f"{watts} W is not a valid power limit")
         device = self._lookup_device(gpu)
         try:
-            _call(pynvml.nvmlDeviceSetPowerManagementLimit, device.handle, milliwatts)
+            _write_limit(device.handle, milliwatts)
         except pynvml.NVMLError as error:
             raise_if_gone(function, error.value)
             description = describe(function, error.value)
@@ -575,6 +577,19 @@ def _try_call(function: Callable[[], T]) -> T | None:
 def _format_cuda_version(number: int | None) -> str | None:
     """Write CUDA's 13010 as 13.1."""
     return None if number is None else f"{number // 1000}.{number % 1000 // 10}"
+
+
+def _write_limit(handle: pynvml.c_nvmlDevice_t, milliwatts: int) -> None:
+    """Write a limit. Callers round a maximum such as 187.5 W up, which then means that maximum."""
+    try:
+        _call(pynvml.nvmlDeviceSetPowerManagementLimit, handle, milliwatts)
+    except pynvml.NVMLError as error:
+        if error.value != pynvml.NVML_ERROR_INVALID_ARGUMENT:
+            raise
+        bounds = _try_call(lambda: pynvml.nvmlDeviceGetPowerManagementLimitConstraints(handle))
+        if bounds is None or not 0 < milliwatts - bounds[1] < _MILLIWATTS:
+            raise
+        _call(pynvml.nvmlDeviceSetPowerManagementLimit, handle, bounds[1])
 
 
 def _format_bounds(handle: pynvml.c_nvmlDevice_t) -> str:

@@ -192,6 +192,15 @@ EXPORT int nvmlDeviceGetFieldValues(Handle handle, int count, FieldValue *values
     return code;
 }
 
+/* Drivers 535.43 to 535.86 have a further field in the `_v3` lists (nvitop, pull request 79). */
+static bool has_long_entries(const char *function)
+{
+    char version[TEXT_SIZE];
+    unsigned major, minor;
+    return strstr(function, "_v3") && state_text(version, "driver_version") &&
+           sscanf(version, "%u.%u", &major, &minor) == 2 && major == 535 && minor <= 86;
+}
+
 /* `KIND.0`, `KIND.1`, ...: `PID BYTES [GPU-INSTANCE COMPUTE-INSTANCE]`, up to the first gap. */
 static int list_processes(const char *function, Handle handle, const char *kind, unsigned *count,
                           ProcessInfo *processes)
@@ -200,6 +209,7 @@ static int list_processes(const char *function, Handle handle, const char *kind,
     char name[NAME_SIZE], text[TEXT_SIZE];
     unsigned room = processes ? *count : 0;
     int code = enter(function, handle, &device);
+    size_t stride = sizeof *processes + (has_long_entries(function) ? 8 : 0);
     for (*count = 0; !code; ++*count) {
         ProcessInfo one = {.gpu_instance = ~0u, .compute_instance = ~0u};
         snprintf(name, sizeof name, "%s.%u", kind, *count);
@@ -208,7 +218,7 @@ static int list_processes(const char *function, Handle handle, const char *kind,
         sscanf(text, "%u %llu %u %u", &one.pid, &one.used_bytes, &one.gpu_instance,
                &one.compute_instance);
         if (*count < room)
-            processes[*count] = one;
+            memcpy((char *)processes + *count * stride, &one, sizeof one);
     }
     return code ? code : *count > room ? INSUFFICIENT_SIZE : SUCCESS;
 }
