@@ -5,7 +5,7 @@
 
 from dataclasses import field
 from enum import StrEnum
-from typing import NamedTuple, TypedDict
+from typing import NamedTuple, NotRequired, TypedDict
 
 from cluster.base.structs import dataclass
 from cluster.rack.migration.causes import Cause
@@ -84,6 +84,8 @@ class ConditionKind(StrEnum):
     MOVING = "moving"
     SCHEDULER_DRAINED = "scheduler_drained"
     SCHEDULER_BLOCKED = "scheduler_blocked"
+    FAN_ABSENT = "fan_absent"
+    CONDITION_IGNORED = "condition_ignored"
 
 
 class KindTraits(NamedTuple):
@@ -275,6 +277,10 @@ KIND_TRAITS: dict[str, KindTraits] = {
     _K.MOVING: KindTraits(_INFO, "A job is migrating from the node"),
     _K.SCHEDULER_DRAINED: KindTraits(_INFO, "The node is drained in Slurm or Kubernetes"),
     _K.SCHEDULER_BLOCKED: KindTraits(_INFO, "A drain or migration in the scheduler is held back"),
+    _K.FAN_ABSENT: KindTraits(_INFO, "A fan is dead or absent", has_flag=False),
+    _K.CONDITION_IGNORED: KindTraits(
+        _INFO, "A condition is ignored because of ignore_conditions", has_flag=False
+    ),
 }
 GATE_CLOSED_PREFIX = "The power gate is closed: "
 """Precedes the gate's reason in the message of `POWER_GATE_CLOSED`."""
@@ -291,6 +297,8 @@ class ConditionDocument(TypedDict):
     message: str
     flag: str
     text: str
+    ignore_line: NotRequired[str]
+    """The line of esnode.toml that ignores the condition. Only the node itself reports it."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -307,6 +315,10 @@ class Condition:
     message: str = ""
     cause: str = field(default="", repr=False)
     """The end of the message, for views that word the rest themselves. Empty from older agents."""
+    ignore_entries: tuple[str, ...] = field(default=(), repr=False)
+    """The entries of `ignore_conditions` that end the alarm, if not its kind and subject."""
+    ignore_line: str = field(default="", repr=False)
+    """The line of esnode.toml that ignores the condition, if any does. Not gossiped."""
 
     @classmethod
     def of(cls, kind: str, message: str = "", subject: str = "") -> "Condition":
@@ -339,7 +351,7 @@ class Condition:
 
     def describe(self) -> ConditionDocument:
         """Return the condition as JSON."""
-        return {
+        document: ConditionDocument = {
             "kind": self.kind,
             "severity": self.severity.value,
             "since_unix_seconds": self.since_unix_seconds,
@@ -348,3 +360,6 @@ class Condition:
             "flag": self.flag,
             "text": self.text,
         }
+        if self.ignore_line:
+            document["ignore_line"] = self.ignore_line
+        return document

@@ -332,3 +332,24 @@ tests:
         eval_time: 61m
         exp_samples:
           - {value: 1, labels: 'ALERTS{alertstate="firing",alertname="EsnodeJobGpuUnused",severity="info",instance="n1",kind="slurm",job_id="7",job_name="notebook"}'}
+
+  - name: an ignored condition fires nothing, but another GPU or another kind does
+    interval: 1m
+    input_series:
+      - {series: 'esnode_node_condition{instance="n1",kind="condition_ignored",severity="info",subject="overheating:a"}', values: 1x15}
+      - {series: 'esnode_node_condition{instance="n1",kind="condition_ignored",severity="info",subject="thermal_slowdown:a"}', values: 1x15}
+      - {series: 'esnode_node_condition{instance="n1",kind="condition_ignored",severity="info",subject="gpu_fault:a"}', values: 1x15}
+      - {series: 'esnode_node_condition{instance="n1",kind="condition_ignored",severity="info",subject="overheating:b"}', values: 1x15}
+      - {series: 'esnode_node_condition{instance="n1",kind="condition_ignored",severity="info",subject="hardware_degraded:FAN3"}', values: 1x15}
+      - {series: 'esnode_node_condition{instance="n1",kind="fan_absent",severity="info",subject="FAN4"}', values: 1x15}
+      - {series: 'esnode_gpu_temperature_margin_celsius{instance="n1",uuid="a"}', values: 0x15}
+      - {series: 'esnode_gpu_clocks_event_reason{instance="n1",uuid="a",reason="sw_thermal_slowdown"}', values: 1x15}
+      - {series: 'esnode_gpu_clocks_event_reason{instance="n1",uuid="b",reason="sw_thermal_slowdown"}', values: 1x15}
+      - {series: 'esnode_gpu_failure_risk_score{instance="n1",uuid="a"}', values: 90x15}
+      - {series: 'esnode_gpu_failure_risk_score{instance="n1",uuid="b"}', values: 90x15}
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 12m
+        exp_samples:
+          - {value: 1, labels: 'ALERTS{alertstate="firing",alertname="EsnodeGpuOverheating",severity="warning",instance="n1",uuid="b"}'}
+          - {value: 1, labels: 'ALERTS{alertstate="firing",alertname="EsnodeGpuFailureRisk",severity="warning",instance="n1",uuid="b"}'}

@@ -193,12 +193,23 @@ groups:
   - name: esnode-gpu
     rules:
       - alert: EsnodeGpuOverheating
-        # The last term covers GPUs that report no thermal margin.
+        # The fixed temperature covers GPUs that report no thermal margin.
         expr: |
           group by (instance, uuid) (
-            esnode_gpu_temperature_margin_celsius <= 4
-            or esnode_gpu_clocks_event_reason{reason=~".w_thermal_slowdown"} == 1
-            or (esnode_gpu_temperature_celsius >= 85 unless esnode_gpu_temperature_margin_celsius)
+            (
+              (
+                esnode_gpu_temperature_margin_celsius <= 4
+                or (esnode_gpu_temperature_celsius >= 85 unless esnode_gpu_temperature_margin_celsius)
+              )
+              unless on (instance, uuid) label_replace(
+                esnode_node_condition{kind="condition_ignored"}, "uuid", "$1", "subject", "overheating:(.+)"
+              )
+            ) or (
+              esnode_gpu_clocks_event_reason{reason=~".w_thermal_slowdown"} == 1
+              unless on (instance, uuid) label_replace(
+                esnode_node_condition{kind="condition_ignored"}, "uuid", "$1", "subject", "thermal_slowdown:(.+)"
+              )
+            )
           )
         for: 2m
         labels: {severity: warning}
@@ -215,7 +226,12 @@ groups:
           runbook: Read the Xid and its remedy in `esnode events`. Drain the node, then reset the GPU or reboot.
 
       - alert: EsnodeGpuFailureRisk
-        expr: max by (instance, uuid) (esnode_gpu_failure_risk_score) >= 70
+        # The errors behind an ignored fault stay in the score.
+        expr: |
+          max by (instance, uuid) (esnode_gpu_failure_risk_score) >= 70
+          unless on (instance, uuid) label_replace(
+            esnode_node_condition{kind="condition_ignored"}, "uuid", "$1", "subject", "gpu_(?:fault|ecc):(.+)"
+          )
         for: 10m
         labels: {severity: warning}
         annotations:

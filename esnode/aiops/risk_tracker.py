@@ -10,6 +10,7 @@ from typing import Annotated
 
 import msgspec
 
+from cluster.rack.conditions import ConditionKind
 from esnode.aiops.risk import GpuRecord, score
 from esnode.aiops.signals import ecc_totals
 from esnode.readings.events import GpuFault
@@ -77,6 +78,9 @@ class RiskTracker:
             record = self.records.setdefault(gpu.uuid, GpuRecord(updated_unix_seconds=unix_seconds))
             record.fade(unix_seconds, elapsed_seconds)
             faults = [fault for fault in snapshot.faults if fault.gpu == gpu.uuid]
+            if snapshot.ignored.covers(ConditionKind.GPU_FAULT, gpu.uuid):
+                faults = []
+                record.is_faulted = False  # ignoring a fault is no repair
             if faults or gpu.is_up:
                 record.set_faulted(bool(faults))
             _count_memory_errors(record, gpu)
@@ -84,7 +88,9 @@ class RiskTracker:
             for event in events:
                 if event.device == gpu.uuid:
                     _count_xid(record, event)
-            assessments.append(_assess(record, gpu, faults))
+            is_memory_ignored = snapshot.ignored.covers(ConditionKind.GPU_ECC, gpu.uuid)
+            verdicts = [] if is_memory_ignored else list(_memory_verdicts(gpu))
+            assessments.append(_assess(record, gpu, faults, verdicts))
         return assessments
 
     def _count_throttling(self, record: GpuRecord, gpu: GpuState) -> None:
@@ -131,8 +137,8 @@ def _count_xid(record: GpuRecord, event: HardwareEvent) -> None:
         record.last_xid_unix_seconds = max(record.last_xid_unix_seconds, event.last_at_unix_seconds)
 
 
-def _verdicts(gpu: GpuState, faults: Sequence[GpuFault]) -> Iterator[Verdict]:
-    """Yield the actions that a GPU's hardware state calls for, each with its reason."""
+def _memory_verdicts(gpu: GpuState) -> Iterator[Verdict]:
+    """Yield the actions that the state of a GPU's memory calls for, each with its reason."""
     reading = gpu.reading
     detail = gpu.detail
     if detail and detail.is_sram_threshold_exceeded:
@@ -143,13 +149,16 @@ def _verdicts(gpu: GpuState, faults: Sequence[GpuFault]) -> Iterator[Verdict]:
         yield Verdict("rma", f"{RETIRED_PAGES_MAX} or more retired pages")
     if (reading and reading.is_remap_pending) or (detail and detail.is_retirement_pending):
         yield Verdict("reset", "row remapping or page retirement is pending")
-    for fault in faults:
-        yield Verdict("reboot" if fault.is_lost else "reset", fault.line)
 
 
-def _assess(record: GpuRecord, gpu: GpuState, faults: Sequence[GpuFault]) -> Assessment:
+def _assess(
+    record: GpuRecord, gpu: GpuState, faults: Sequence[GpuFault], memory_verdicts: Sequence[Verdict]
+) -> Assessment:
     """Score a GPU. A fault or an RMA verdict is critical by itself."""
-    verdicts = list(_verdicts(gpu, faults))
+    verdicts = [
+        *memory_verdicts,
+        *(Verdict("reboot" if fault.is_lost else "reset", fault.line) for fault in faults),
+    ]
     factors = record.contributions()
     factors |= {verdict.reason: CRITICAL_SCORE for verdict in verdicts if verdict.action == "rma"}
     if faults:

@@ -16,6 +16,7 @@ import trio
 from cluster.base.structs import replace
 from cluster.rack.conditions import ConditionKind
 from esnode import __version__
+from esnode.cli._ignored_conditions import ignore_checks
 from esnode.cli.checks import Check, system_checks
 from esnode.cli.shared.context import (
     EXIT_DEGRADED,
@@ -32,6 +33,7 @@ from esnode.cli.shared.text import echo, echo_colored, fitted, one_line, table
 from esnode.config import Config, ConfigError, simulated_hardware_file
 from esnode.config.load import agent_folder
 from esnode.connection import AgentNotFound
+from esnode.readings._ignoring.entries import IgnoredConditions
 from esnode.readings._routes.power import NODE_POWER
 from esnode.readings.host import Absence
 from esnode.readings.sample import Reading
@@ -106,7 +108,9 @@ def diagnostics(ctx: click.Context, as_json: bool, bundle: str | None = None) ->
             detail = "the checks below read a new simulated machine, not the agent's"
             checks.append(Check(subject="hardware", state="note", detail=detail))
         reading = read_once(config)
-    checks += source_checks(reading)
+    status = _agent_status(endpoint)
+    checks += source_checks(reading, _ignored_conditions(loaded.config, reading, status))
+    checks += ignore_checks(loaded.config.ignore_conditions, status)
     checks += [
         Check(
             subject=f"key {name}",
@@ -125,6 +129,29 @@ def diagnostics(ctx: click.Context, as_json: bool, bundle: str | None = None) ->
         _write_bundle(bundle_path, loaded.config, checks, reading, endpoint)
     if any(check.state == "broken" for check in checks):
         sys.exit(EXIT_DEGRADED)
+
+
+def _agent_status(endpoint: "AgentEndpoint | None") -> NodeStatus | None:
+    """Return None without an answer, which `check_agent` reports."""
+    from esnode.client import AgentRefused, AgentUnreachable, fetch_status
+
+    try:
+        return None if endpoint is None else fetch_status(endpoint)
+    except (AgentUnreachable, AgentRefused):
+        return None
+
+
+def _ignored_conditions(
+    config: Config, reading: Reading, status: NodeStatus | None
+) -> IgnoredConditions:
+    """Combine this command's entries with the agent's, which may come from its environment."""
+    entries = config.ignore_conditions
+    indices = {gpu.uuid: gpu.index for gpu in reading.gpu.value.gpus} if reading.gpu else {}
+    if status is not None:
+        entries += tuple(status.get("ignore_conditions", ()))
+        # Only the agent knows the UUID of a GPU that is lost.
+        indices |= {gpu["uuid"]: int(gpu["gpu"]) for gpu in status.get("gpus", ()) if gpu["gpu"]}
+    return IgnoredConditions(entries=entries, gpu_indices=tuple(indices.items()))
 
 
 @contextmanager
@@ -232,11 +259,19 @@ def _check_agent_sources(status: NodeStatus) -> Iterator[Check]:
     driver may no longer count a GPU that has left the bus.
     """
     down_gpus = [gpu for gpu in status.get("gpus", ()) if gpu["up"] is False]
+    sources = [source for source in status.get("sources", ()) if not source.get("is_ignored")]
+    ignored_targets = {
+        source["target"]
+        for source in status.get("sources", ())
+        if source["collector"] == "gpu" and source.get("is_ignored")
+    }
     for gpu in down_gpus:
+        if gpu["uuid"] in ignored_targets:
+            continue
         name = gpu["uuid"] if gpu["gpu"] is None else f"GPU {gpu['gpu']}"
         yield Check(subject=f"  {name}", state="broken", detail=f"is down: {gpu['reason']}")
     down_uuids = {gpu["uuid"] for gpu in down_gpus}
-    for source in status.get("sources", ()):
+    for source in sources:
         if source["state"] in ("failed", "stalled") and source["target"] not in down_uuids:
             name = ":".join(filter(None, (source["collector"], source["target"])))
             yield Check(subject=f"  source {name}", state="broken", detail=source["reason"])
@@ -293,8 +328,12 @@ async def until_answered(collection: CollectorScheduler) -> None:
         await trio.sleep(0.05)
 
 
-def source_checks(reading: Reading) -> Iterator[Check]:
-    """Yield a check for each collector and for each value that it cannot provide."""
+def source_checks(reading: Reading, ignored: IgnoredConditions | None = None) -> Iterator[Check]:
+    """Yield a check for each collector and for each value that it cannot provide.
+
+    A failure that is `ignored` is only a note.
+    """
+    ignored = ignored or IgnoredConditions()
     absent = {
         name: sample.value.absent
         for name in PARTS_WITH_ABSENCES
@@ -310,10 +349,15 @@ def source_checks(reading: Reading) -> Iterator[Check]:
                 yield Check(subject=f"source {status.name}", state="missing", detail=status.reason)
             case "pending":
                 yield Check(subject=f"source {status.name}", state="broken", detail="no answer yet")
+            case _ if ignored.covers_source(status):
+                detail = f"ignored: {status.reason}"
+                yield Check(subject=f"source {status.name}", state="note", detail=detail)
             case _:
                 yield Check(subject=f"source {status.name}", state="broken", detail=status.reason)
         if status.name == "gpu" and reading.gpu is not None:
-            yield from map(_lost_gpu_check, reading.gpu.value.lost)
+            for loss in reading.gpu.value.lost:
+                check = _lost_gpu_check(loss)
+                yield replace(check, state="note") if ignored.covers_lost_gpu(loss.what) else check
         for absence in absent.get(status.name, ()):
             yield Check(subject=f"  {absence.what}", state="missing", detail=absence.reason)
 

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from esnode.cli._ignored_conditions import ignore_advice, ignored_entries
 from esnode.cli.shared.context import EXIT_DEGRADED, wants_color
 from esnode.cli.shared.text import (
     UNKNOWN,
@@ -218,11 +219,13 @@ def _instances(document: "NodeStatus") -> str:
 
 def _links(document: "NodeStatus") -> list[str]:
     """One line for each GPU whose NVLinks are not all up. A card without a bridge has none up."""
+    ignored = ignored_entries(document)
     return [
         f"! GPU {gpu['gpu']}: {links['active']} of {links['links']} NVLinks are up"
         for gpu in document["gpus"]
         if (links := gpu.get("nvlink")) and links["active"] < links["links"]
         if links["active"] or gpu.get("fabric")
+        if f"hardware_degraded:{gpu['uuid']}" not in ignored
     ]
 
 
@@ -247,7 +250,7 @@ def _throttle(reasons: list[str] | None) -> str:
 
 
 def _problem_lines(document: "NodeStatus", paint: Any, *, is_wide: bool = True) -> list[str]:
-    """Return up to two blocks: the node's problems, and the collectors that it lacks."""
+    """Return up to three blocks: the problems, how to ignore them, and the missing collectors."""
     problems = [
         *_flag_lines(document, paint),
         *_condition_lines(document, paint),
@@ -264,6 +267,8 @@ def _problem_lines(document: "NodeStatus", paint: Any, *, is_wide: bool = True) 
     if "gpu" in missing:
         missing.pop("gpu_events", None)  # absent for the same reason
     blocks = ["\n".join(problems)] if problems else []
+    if advice := ignore_advice(document):
+        blocks.append(advice)
     if missing:
         blocks.append(
             "Not on this machine (see `esnode diagnostics`):\n" + "\n".join(missing.values())
@@ -330,12 +335,17 @@ def _agent_failure_lines(document: "NodeStatus", paint: Any) -> Iterator[str]:
     """Yield failing collectors, dropped metric series and failing alert receivers."""
     down_uuids = {gpu["uuid"] for gpu in document["gpus"] if gpu["up"] is False}
     for source in document["sources"]:
+        if source.get("is_ignored"):
+            continue  # listed as a notice
         if source["state"] in ("failed", "stalled") and source["target"] not in down_uuids:
             name = f"{source['collector']} {source['target']}".rstrip()
             yield paint(f"! {name} {source['state']}: {source['reason']}", "red")
     for family, count in document.get("dropped_series", {}).items():
         line = f"! {family}: {count} series are left out of /metrics (metrics_series_max)"
         yield paint(line, "yellow")
+    is_delivery_ignored = any(
+        entry.startswith("alert_undelivered") for entry in ignored_entries(document)
+    )
     for receiver in document.get("alert_receivers") or ():
-        if receiver["error"]:
+        if receiver["error"] and not is_delivery_ignored:
             yield paint(f"! {receiver['error']}", "red")

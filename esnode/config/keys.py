@@ -14,6 +14,7 @@ from typing import Any, cast
 from cluster.base.structs import dataclass
 from esnode.config import values
 from esnode.config._cluster_port import CLUSTER_PORT, parse_seed_setting
+from esnode.config._ignored_conditions import parse_ignored_conditions
 from esnode.config._speed_curve import parse_curve
 from esnode.config.schema import (
     ADDRESS,
@@ -242,6 +243,14 @@ class Config(WorkKeys):
         None,
         WATTS,
         "Node power alert threshold. Draw above it is flagged, not capped.",
+        is_reloadable=True,
+    )
+    ignore_conditions: tuple[str, ...] = key(
+        (),
+        ("KIND[:PART][,...]", parse_ignored_conditions),
+        "Conditions that are false or accepted, each for the whole node or for one part, such as "
+        "hardware_degraded:FAN3 or gpu_fault:0. They remain as notices, but raise no alert, close "
+        "no GPU and drain no node. Conditions of a guarantee are refused.",
         is_reloadable=True,
     )
     degradation_disk_busy_ratio: float = key(

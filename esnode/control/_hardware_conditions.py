@@ -11,13 +11,13 @@ from collections.abc import Iterator
 from cluster.rack.conditions import Condition, ConditionKind
 from esnode.readings.hardware import NvmeReading
 from esnode.readings.snapshot import Snapshot
-from esnode.telemetry._gpu_problems import gpu_problems
+from esnode.telemetry._gpu_problems import detected_problems
 from esnode.telemetry._memory_repairs import is_repair_precautionary
 
 
 def hardware_conditions(snapshot: Snapshot) -> Iterator[Condition]:
     """Yield the faults of the GPUs, the power supplies, the drives and the memory."""
-    for problem in gpu_problems(snapshot):
+    for problem in detected_problems(snapshot):
         if problem.is_confirmed:
             yield problem.condition
     if ipmi := snapshot.ipmi:

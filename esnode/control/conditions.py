@@ -28,6 +28,7 @@ from esnode.power.controller import PowerController
 from esnode.power.report.status_rack import describe_domain
 from esnode.power.view import power_status_of
 from esnode.readings._clock_causes import is_brake_only
+from esnode.readings._ignoring.entries import IgnoredConditions
 from esnode.readings._power_states import SlotState
 from esnode.readings.codes import EventCode, EventMessage
 from esnode.runtime.clock import unix_seconds
@@ -105,16 +106,20 @@ class ConditionMonitor:
     _gate_closed_since: float | None = field(default=None)
     """Since when a budget has kept work from starting; None while it does not."""
 
-    def update(self, reported: Iterable[Condition]) -> None:
+    def update(
+        self, reported: Iterable[Condition], ignored: IgnoredConditions | None = None
+    ) -> None:
         """Replace the list, keeping the start time of each condition that continues.
 
-        Adds the monitor's own conditions. If `reported` raises, what it has yielded is kept.
+        Adds the monitor's own conditions, and turns the `ignored` ones into notices. If `reported`
+        raises, what it has yielded is kept.
         """
+        ignored = ignored or IgnoredConditions()
         since = {(old.kind, old.subject): old.since_unix_seconds for old in self.conditions}
         now = int(unix_seconds())
         current = {}
         try:
-            for new in chain(reported, self._triggers()):
+            for new in map(ignored.applied_to, chain(reported, self._triggers())):
                 key = new.kind, new.subject
                 first = since.get(key, new.since_unix_seconds or now)
                 current[key] = replace(new, since_unix_seconds=first)
@@ -131,9 +136,9 @@ class ConditionMonitor:
                 }
             self.conditions = tuple(sorted(current.values(), key=_importance))
         self._announce_changes()  # not after a failure, which would look like a recovery
-        self._announce_faults()
+        self._announce_faults(ignored)
 
-    def _announce_faults(self) -> None:
+    def _announce_faults(self, ignored: IgnoredConditions) -> None:
         """Put the start and the end of hardware conditions on the timeline."""
         before = self._announced_faults
         # The event watch announces the other GPU faults.
@@ -154,7 +159,8 @@ class ConditionMonitor:
                 message = EventMessage(active[key], EventCode.FAULT_BEGAN)
             else:
                 fault = before[key].partition(";")[0]  # without the remedy
-                message = EventMessage(f"No longer reported: {fault}", EventCode.FAULT_ENDED)
+                end = "Now ignored" if ignored.covers(*key) else "No longer reported"
+                message = EventMessage(f"{end}: {fault}", EventCode.FAULT_ENDED)
             kind, _ = key
             self.emit_hardware(KIND_TRAITS[kind].event_kind, message)
 
@@ -209,8 +215,10 @@ class ConditionMonitor:
         if snapshot is None:
             return []
         problems = gpu_problems(snapshot)
-        if braked := braked_gpus(snapshot):
-            kind = ConditionKind.POWER_BRAKE
+        kind = ConditionKind.POWER_BRAKE
+        if braked := [
+            gpu for gpu in braked_gpus(snapshot) if not snapshot.ignored.covers(kind, gpu)
+        ]:
             lasting = [condition for condition in self.conditions if condition.kind == kind]
             problems.append(
                 GpuProblem(
@@ -252,7 +260,7 @@ class ConditionMonitor:
                 yield problem.condition
         for state in self.heat.decisions:
             # The thermal state of a removed or replaced GPU never changes again.
-            if (state.must_drain or state.must_evict) and (snapshot is None or state.gpu in names):
+            if state.must_drain and (snapshot is None or state.gpu in names):
                 name = names.get(state.gpu, state.gpu)
                 level = (
                     f"cooling down, was {state.state_name}"

@@ -17,6 +17,7 @@ from esnode.control.status_conditions import gpu_names
 from esnode.power.controller import PowerController
 from esnode.power.view import _rack_draw_of
 from esnode.readings._domain_draw import exceeded_bound
+from esnode.readings._ignoring.entries import IgnoredConditions
 from esnode.readings.snapshot import Snapshot
 from esnode.runtime.clock import unix_seconds
 
@@ -43,22 +44,26 @@ class LastingConditions:
     def __init__(self, power: PowerController, clock: Callable[[], float]) -> None:
         self._power = power
         self._clock = clock
-        self._since: dict[str, float] = {}
-        """When each present kind of condition was first observed."""
+        self._since: dict[tuple[str, str], float] = {}
+        """When each present condition was first observed, by kind and subject."""
         self._draws: deque[_RackDraw] = deque()
         """The rack's draws under `_continuous_watts`. Only the first is older than a minute."""
         self._continuous_watts: int | None = None
 
-    def update(self, snapshot: Snapshot) -> list[Condition]:
-        """Return the lasting conditions, each dated from its first observation."""
+    def update(
+        self, snapshot: Snapshot, ignored: IgnoredConditions | None = None
+    ) -> list[Condition]:
+        """Return the lasting conditions, each dated from its first observation.
+
+        A GPU whose power brake is `ignored` gets a condition of its own.
+        """
         now = self._clock()
-        present = [*self._overload(), *_power_brake(snapshot)]
-        self._since = {
-            condition.kind: self._since.get(condition.kind, now) for condition in present
-        }
+        present = [*self._overload(), *_power_brake(snapshot, ignored or IgnoredConditions())]
+        keys = [(condition.kind, condition.subject) for condition in present]
+        self._since = {key: self._since.get(key, now) for key in keys}
         lasting = []
         for condition in present:
-            age = now - self._since[condition.kind]
+            age = now - self._since[condition.kind, condition.subject]
             if age >= _LASTING_SECONDS:
                 lasting.append(replace(condition, since_unix_seconds=int(unix_seconds() - age)))
         return lasting
@@ -130,8 +135,9 @@ class LastingConditions:
         return _MeanDraws(mean_watts(_MEAN_SECONDS), mean_watts(_LASTING_SECONDS))
 
 
-def _power_brake(snapshot: Snapshot) -> Iterator[Condition]:
-    if braked := braked_gpus(snapshot):
+def _power_brake(snapshot: Snapshot, ignored: IgnoredConditions) -> Iterator[Condition]:
+    kind = ConditionKind.POWER_BRAKE
+    for subject, braked in ignored.split_gpus(kind, braked_gpus(snapshot)).items():
         names = gpu_names(snapshot)
         text = f"The power brake slows GPU {', '.join(names[uuid] for uuid in braked)}"
-        yield Condition.of(ConditionKind.POWER_BRAKE, text)
+        yield Condition.of(kind, text, subject)

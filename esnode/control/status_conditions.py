@@ -7,14 +7,16 @@ reports what it would do.
 
 from collections.abc import Iterable, Iterator, Mapping
 
-from cluster.base.structs import dataclass
+from cluster.base.structs import dataclass, replace
 from cluster.rack.conditions import Condition, ConditionKind
 from esnode.control._hardware_conditions import hardware_conditions
+from esnode.control.cooling._ignored_heat import heat_signs
 from esnode.control.cooling.policy import ThermalDecision
 from esnode.control.guardrails.rules import EVERYTHING, GAP_SECONDS, Guardrails
 from esnode.control.guardrails.types import Mode
 from esnode.federation.condition_flags import OBSERVE, RATE_LIMITED, condition_of_flag
 from esnode.readings._clock_causes import is_power_throttled
+from esnode.readings._ignoring.entries import SOURCE_KINDS, entry_of
 from esnode.readings.schemas._migrations import SchedulerCondition
 from esnode.readings.snapshot import Snapshot
 from esnode.readings.thermal_severity import ThermalLevel, worst_of
@@ -46,7 +48,7 @@ def gpu_names(snapshot: Snapshot) -> dict[str, str]:
 
 def telemetry_conditions(snapshot: Snapshot) -> Iterator[Condition]:
     """Degraded devices and failing collectors."""
-    for flag in snapshot.health.flags:
+    for flag in (*snapshot.health.flags, *snapshot.health.ignored_flags):
         yield Condition.of(flag.kind, flag.detail, flag.subject)
     yield from hardware_conditions(snapshot)
     yield from _source_conditions(snapshot)
@@ -60,15 +62,25 @@ def _source_conditions(snapshot: Snapshot) -> Iterator[Condition]:
     The message names a target, and quotes an error, only for GPUs. Other targets and their errors
     may hold secrets.
     """
-    kinds = {"failed": ConditionKind.FAILED_SOURCE, "stalled": ConditionKind.STALLED_SOURCE}
+    ignored = snapshot.ignored
+    names = gpu_names(snapshot)
     failing: dict[tuple[str, str], list[str]] = {}
-    lost_gpus = {fault.gpu for fault in snapshot.faults if fault.is_lost}
+    lost_gpus = {
+        fault.gpu
+        for fault in snapshot.faults
+        if fault.is_lost and not ignored.covers(ConditionKind.GPU_FAULT, fault.gpu)
+    }
     for source in snapshot.sources:
         if source.state == "failed" and source.target in lost_gpus:
             continue  # the GPU's own fault names the cause and the remedy
-        if source.state in kinds:
+        if (kind := SOURCE_KINDS.get(source.state)) is None:
+            continue
+        if ignored.covers_source(source) and not ignored.covers(kind, source.collector):
+            # The operator has named this target, so its name is no secret.
+            name = f"GPU {names[source.target]}" if source.target in names else source.target
+            yield Condition.of(kind, f"Reading {name} has {source.state}", source.target)
+        else:
             failing.setdefault((source.collector, source.state), []).append(source.target)
-    names = gpu_names(snapshot)
     reasons = {
         source.target: source.reason for source in snapshot.sources if source.collector == "gpu"
     }
@@ -82,7 +94,9 @@ def _source_conditions(snapshot: Snapshot) -> Iterator[Condition]:
                 message += ": " + reasons[gpus[0]].removeprefix(f"{gpus[0]}: ")
         elif all(targets):
             message += f" for {len(targets)} of its targets"
-        yield Condition.of(kinds[state], message, collector)
+        kind = SOURCE_KINDS[state]
+        entries = tuple(entry_of(kind, uuid) for uuid in gpus) if gpus == targets else ()
+        yield replace(Condition.of(kind, message, collector), ignore_entries=entries)
 
 
 def gpu_conditions(
@@ -109,11 +123,16 @@ def gpu_conditions(
             if decision.state_name == "unknown"
             else "is overheating"
         )
-        kind = ConditionKind.OVERHEATING
-        if sample.is_slowed_by_heat:
-            kind = ConditionKind.THERMAL_SLOWDOWN
         text = f"GPU {names[decision.gpu]} {tense}: {', '.join(readings)}"
-        yield Condition.of(kind, text, decision.gpu)
+        signs = heat_signs(sample)
+        if not signs and decision.is_ignored:
+            continue  # only warm, after heat that was ignored
+        # A slowdown's condition also stands for a high temperature, unless it is ignored.
+        for kind in signs or [ConditionKind.OVERHEATING]:
+            entries = tuple(entry_of(sign, decision.gpu) for sign in signs)
+            yield replace(Condition.of(kind, text, decision.gpu), ignore_entries=entries)
+            if not snapshot.ignored.covers(kind, decision.gpu):
+                break
 
     for uuid, reason in excluded.items():
         text = f"GPU {names.get(uuid, uuid)} gets no new jobs: {reason}"

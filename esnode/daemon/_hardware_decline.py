@@ -2,6 +2,9 @@
 
 Where the hardware tells what to expect, a fault shows from the first reading. Any other part is
 compared with its own best in this boot, so a narrow slot or an unused port raises nothing.
+
+Some BMCs rate an empty fan header like a dead fan (netdata/netdata, pull request 4141). So a fan is
+a fault only if it has been seen to turn, in any boot.
 """
 
 from collections import defaultdict, deque
@@ -15,7 +18,7 @@ from cluster.base.structs import dataclass
 from cluster.rack.conditions import Condition, ConditionKind
 from esnode.readings.snapshot import Snapshot
 from esnode.runtime.state_file import StateFile
-from esnode.telemetry._part_health import ErrorCount, Level, Part, part_figures
+from esnode.telemetry._part_health import ROTATION, ErrorCount, Level, Part, part_figures
 
 LASTING_SECONDS = 60.0
 _CHECK_SECONDS = 5.0
@@ -31,6 +34,8 @@ _RETRY_SECONDS = 30.0
 class _StoredLevels:
     boot_id: str = ""
     best: dict[str, float] = field(default_factory=dict)
+    turned_fans: tuple[str, ...] = ()
+    """The keys of the fans that have turned, in this boot or an earlier one."""
 
 
 @dataclass(slots=True, kw_only=True)
@@ -50,6 +55,10 @@ class _ErrorHistory:
     bad_minutes: deque[bool] = field(default_factory=lambda: deque(maxlen=_WINDOW_MINUTES))
 
 
+def _is_fan(key: str) -> bool:
+    return key.endswith(f" {ROTATION}")
+
+
 class DeclineMonitor:
     """Keeps the best level of each part in this boot, also across restarts of the agent."""
 
@@ -57,6 +66,7 @@ class DeclineMonitor:
         self._file = StateFile(state_folder / "hardware-levels.json", _StoredLevels)
         self._read_boot_id = read_boot_id
         self._best: dict[str, float] = {}
+        self._turned_fans: set[str] = set()
         self._declines: dict[str, _Decline] = {}
         self._errors: dict[str, _ErrorHistory] = {}
         self._checked_at_seconds = -_CHECK_SECONDS
@@ -66,13 +76,18 @@ class DeclineMonitor:
         """Restore the best levels, and store each change until cancelled."""
         stored = await self._file.load()
         boot_id = await trio.to_thread.run_sync(self._read_boot_id)
+        # Agents before 0.11.0 store only the levels.
+        self._turned_fans.update(stored.turned_fans, filter(_is_fan, stored.best))
         if stored.boot_id == boot_id:
             for key, value in stored.best.items():
                 self._best[key] = max(value, self._best.get(key, value))
         while True:
             await self._changed.wait()
             self._changed = trio.Event()
-            if not await self._file.save(_StoredLevels(boot_id=boot_id, best=dict(self._best))):
+            levels = _StoredLevels(
+                boot_id=boot_id, best=dict(self._best), turned_fans=tuple(sorted(self._turned_fans))
+            )
+            if not await self._file.save(levels):
                 await trio.sleep(_RETRY_SECONDS)
                 self._changed.set()
 
@@ -101,15 +116,23 @@ class DeclineMonitor:
     def conditions(self) -> Iterator[Condition]:
         """Yield one condition for each degraded part."""
         texts: dict[Part, list[str]] = defaultdict(list)
-        for decline in self._declines.values():
-            if decline.text:
-                texts[decline.part].append(decline.text)
+        for key, decline in self._declines.items():
+            if not decline.text:
+                continue
+            part = decline.part
+            if _is_fan(key) and key not in self._turned_fans:
+                message = f"{part.name}: the fan has never been seen to turn; it is dead or absent"
+                yield Condition.of(ConditionKind.FAN_ABSENT, message, part.subject)
+            else:
+                texts[part].append(decline.text)
         for part, findings in texts.items():
             message = f"{part.name}: {', '.join(findings)}"
             yield Condition.of(ConditionKind.HARDWARE_DEGRADED, message, part.subject)
 
     def _compare(self, key: str, level: Level, now: float, elapsed_seconds: float) -> None:
         value = level.value or 0.0
+        if value and _is_fan(key):
+            self._turned_fans.add(key)
         best = self._best.get(key, 0.0)
         if value != best and (level.value is None or value > best):
             best = self._best[key] = value

@@ -73,6 +73,8 @@ class GpuInventory:
     """Inventory of each back end, if several have devices."""
     has_nvswitches: bool = False
     """Whether this host's driver manages NVSwitches. Those of an NVL72 rack are in other trays."""
+    is_nvlink_disabled: bool = False
+    """The driver was loaded with `NVreg_NvLinkDisable=1`, so CUDA needs no fabric."""
 
     def inventory_of(self, uuid: str) -> "GpuInventory":
         """Return the inventory of the back end that owns the device."""

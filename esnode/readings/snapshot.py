@@ -7,6 +7,8 @@ Totals never decrease while the agent runs.
 from dataclasses import field
 
 from cluster.base.structs import dataclass
+from esnode.readings._fabric_start import FabricManagerStart
+from esnode.readings._ignoring.entries import IgnoredConditions
 from esnode.readings.app import AppReading
 from esnode.readings.events import GpuFault
 from esnode.readings.gpu import GpuIdentity, GpuInventory, GpuReading
@@ -278,6 +280,8 @@ class HealthState:
     flags: tuple[DegradationFlag, ...] = ()
     score: int = 0
     """How many kinds of flag are raised; 0 is healthy."""
+    ignored_flags: tuple[DegradationFlag, ...] = ()
+    """The flags that `ignore_conditions` covers. They are in neither `flags` nor `score`."""
 
     def has(self, kind: str, subject: str = "") -> bool:
         """Whether a flag of this kind is raised, for one subject or for the node."""
@@ -324,3 +328,6 @@ class Snapshot:
     app: AppState = field(default_factory=AppState)
     health: HealthState = field(default_factory=HealthState)
     tags: tuple[tuple[str, str], ...] = ()
+    ignored: IgnoredConditions = field(default_factory=IgnoredConditions)
+    """The conditions that the operator has overruled."""
+    fabric_manager_start: FabricManagerStart | None = None

@@ -21,7 +21,10 @@ from esnode.telemetry._first_readings import unread_gpus
 
 HEADROOM_POLLS = 4
 REPORT_AGE_SECONDS_MAX = 60.0
-_GPU_CAUSES = {traits.drain_cause for traits in KIND_TRAITS.values() if traits.excludes_gpus}
+_GPU_CAUSES: dict[str | None, str] = {
+    traits.drain_cause: kind for kind, traits in KIND_TRAITS.items() if traits.excludes_gpus
+}
+"""The kind of condition behind each drain for a GPU problem."""
 
 
 class NodeHealth:
@@ -85,7 +88,9 @@ class NodeHealth:
             any(gpu.detail is None for gpu in read_gpus) or bool(unread_gpus(snapshot))
         )
         if drain in _GPU_CAUSES and (not read_gpus or lacks_detail):
-            drains.setdefault(Cause(drain), "the GPUs have not been read yet")
+            parts = [gpu.uuid for gpu in snapshot.gpus] or [""]
+            if not all(snapshot.ignored.covers(_GPU_CAUSES[drain], part) for part in parts):
+                drains.setdefault(Cause(drain), "the GPUs have not been read yet")
         return drains
 
     def _failed_prolog_check(self) -> str:

@@ -19,11 +19,15 @@ from cluster.base._members import PRESUMED_UP_STATES, RESPONDING_STATES
 from cluster.rack.conditions import KIND_TRAITS, ConditionDocument, ConditionKind
 from esnode.client import AgentEndpoint, AgentRefused, AgentUnreachable, request_document
 from esnode.power.report.shadow import OBSERVING_FLAG
+from esnode.readings._ignoring.kinds import DIAGNOSES
 from esnode.readings.codes import WarningCode, warning_code_of
+from esnode.readings.older_agents import parse_release
 from esnode.readings.schemas.cluster import Alert, ClusterStatus, MemberStatus
 from esnode.runtime.clock import monotonic_seconds
 
 _SEVERITIES = ("critical", "warning", "info")
+_FIRST_IGNORING_RELEASE = (0, 11)
+"""The first release with `ignore_conditions`."""
 _THREADS = 16
 _DETAIL_SECONDS = 3.0
 _ALL_DETAILS_SECONDS = 10.0
@@ -209,10 +213,23 @@ def _is_abridged(node: MemberStatus) -> bool:
     """Whether gossip had no room for one of a live node's conditions or messages."""
     if node["is_asked"] or node["state"] not in RESPONDING_STATES:
         return False
-    return _is_incomplete(node) or any(
+    if _is_incomplete(node) or _lacks_ignore_line(node):
+        return True
+    return any(
         condition["kind"] not in ROUTINE_KINDS and condition["message"] == traits.summary
         for condition in node["conditions"] or ()
         if (traits := KIND_TRAITS.get(condition["kind"]))
+    )
+
+
+def _lacks_ignore_line(node: MemberStatus) -> bool:
+    """Whether the node can ignore one of its warnings. Gossip has no room for that line."""
+    release = parse_release(node.get("version") or "")
+    if release is None or release < _FIRST_IGNORING_RELEASE:
+        return False
+    return any(
+        condition["kind"] in DIAGNOSES and condition["severity"] != "info"
+        for condition in node["conditions"] or ()
     )
 
 
@@ -271,7 +288,7 @@ def standalone_alerts(
             condition["severity"], code, name, None, condition["subject"], condition["text"], age
         )
         alert["next_step"] = _STANDALONE_STEPS.get(code, alert["next_step"])
-        alerts.append(alert)
+        alerts.append(_with_ignore_line(alert, condition))
     return sorted(_without_implied(alerts), key=_importance)
 
 
@@ -294,7 +311,7 @@ def _node_alerts(node: MemberStatus, now: float) -> Iterator[Alert]:
         kind = condition["kind"]
         since = condition["since_unix_seconds"]
         if kind not in _COVERED_KINDS and condition["flag"] != OBSERVING_FLAG:
-            yield _alert(
+            alert = _alert(
                 condition["severity"],
                 warning_code_of(kind),
                 None if kind in _RACK_KINDS else node["name"],
@@ -303,6 +320,14 @@ def _node_alerts(node: MemberStatus, now: float) -> Iterator[Alert]:
                 KIND_TRAITS[kind].summary if kind in ROUTINE_KINDS else condition["message"],
                 None if since is None else max(0.0, now - since),
             )
+            yield _with_ignore_line(alert, condition)
+
+
+def _with_ignore_line(alert: Alert, condition: ConditionDocument) -> Alert:
+    """Add the line to a warning. A notice has no effect that it could end."""
+    if alert["severity"] != "info" and (line := condition.get("ignore_line")):
+        alert["ignore_line"] = line
+    return alert
 
 
 def _alert(

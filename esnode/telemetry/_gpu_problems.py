@@ -1,10 +1,11 @@
 """The one list of faults that make a GPU unusable, for health, placement and scheduler drains."""
 
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 
-from cluster.base.structs import dataclass
+from cluster.base.structs import dataclass, replace
 from cluster.rack.conditions import KIND_TRAITS, Condition, ConditionKind, KindTraits
+from esnode.readings._ignoring.entries import entry_of
 from esnode.readings.events import GpuFault
 from esnode.readings.snapshot import GpuState, Snapshot
 from esnode.telemetry.events.remedies import FAULT_REMEDIES, Remedy
@@ -15,6 +16,12 @@ _MISMATCH = "LIB_RM_VERSION_MISMATCH"
 _VERSIONS = re.compile(r"library [\w.]+, module [\w.]+")
 FABRIC_GRACE_SECONDS = 90.0
 """Time for Fabric Manager to register the GPUs after a boot."""
+FABRIC_START_SECONDS_MAX = 1200.0
+"""Time for its unit to start. The unit first waits for the network, which takes minutes with an
+unplugged port, and NVIDIA allows the start itself 720 s.
+"""
+_ADD_IN_CARD = re.compile(r"PCIe|\bNVL\b", re.IGNORECASE)
+"""Matches the names of the PCIe models that have as many NVLinks as a board's GPUs."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -37,8 +44,34 @@ class GpuProblem:
 
 
 def gpu_problems(snapshot: Snapshot) -> list[GpuProblem]:
+    """Return the problems that have an effect: those that `ignore_conditions` does not cover."""
+    return [
+        problem
+        for problem in detected_problems(snapshot)
+        if not snapshot.ignored.covers(problem.condition.kind, problem.condition.subject)
+    ]
+
+
+def detected_problems(snapshot: Snapshot) -> list[GpuProblem]:
     """Return every known reason why a GPU cannot work, the most specific first."""
-    return [*_gpu_faults(snapshot), *_driver_mismatch(snapshot), *_fabric_problems(snapshot)]
+    return [
+        *_gpu_faults(snapshot),
+        *_by_subject(snapshot, ConditionKind.DRIVER_MISMATCH, _driver_mismatch),
+        *_by_subject(snapshot, ConditionKind.FABRIC_NOT_READY, _fabric_problems),
+    ]
+
+
+def _by_subject(
+    snapshot: Snapshot,
+    kind: ConditionKind,
+    detect: Callable[[Snapshot, list[GpuState]], Iterator[GpuProblem]],
+) -> Iterator[GpuProblem]:
+    """Detect a problem of several GPUs, separately for each GPU that has an entry of its own."""
+    groups = snapshot.ignored.split_gpus(kind, (gpu.uuid for gpu in snapshot.gpus))
+    # A driver that cannot be opened lists no GPU.
+    for subject, uuids in (groups or {"": []}).items():
+        for problem in detect(snapshot, [gpu for gpu in snapshot.gpus if gpu.uuid in uuids]):
+            yield replace(problem, condition=replace(problem.condition, subject=subject))
 
 
 def faulty_gpus(snapshot: Snapshot) -> set[str]:
@@ -67,12 +100,23 @@ def _gpu_faults(snapshot: Snapshot) -> Iterator[GpuProblem]:
         # Use indices, because schedulers show only the start of a reason.
         name = indices.get(uuid, uuid)
         message = line.replace(uuid, name)
+        condition = Condition.of(ConditionKind.GPU_FAULT, message, uuid)
         yield GpuProblem(
-            condition=Condition.of(ConditionKind.GPU_FAULT, message, uuid),
+            condition=replace(condition, ignore_entries=_entries_of_fault(uuid, snapshot)),
             gpus=(uuid,),
             reason=state_reasons.get(uuid, message.removeprefix(f"GPU {name}: ")),
             is_from_event=uuid not in state_reasons,
         )
+
+
+def _entries_of_fault(uuid: str, snapshot: Snapshot) -> tuple[str, ...]:
+    """Return the entries that ignore a GPU's fault, and the other alarms that it raises now."""
+    kinds: list[str] = [ConditionKind.GPU_FAULT]
+    if snapshot.health.has(ConditionKind.GPU_ECC, uuid):
+        kinds.append(ConditionKind.GPU_ECC)
+    if any(source.target == uuid and source.state == "failed" for source in snapshot.sources):
+        kinds.append(ConditionKind.FAILED_SOURCE)
+    return tuple(entry_of(kind, uuid) for kind in kinds)
 
 
 def _memory_fault(gpu: GpuState) -> str:
@@ -92,7 +136,7 @@ def _memory_fault(gpu: GpuState) -> str:
     return ""
 
 
-def _driver_mismatch(snapshot: Snapshot) -> Iterator[GpuProblem]:
+def _driver_mismatch(snapshot: Snapshot, gpus: list[GpuState]) -> Iterator[GpuProblem]:
     """Find a mismatch, whether the agent's session predates it or cannot open because of it."""
     reasons = [source.reason for source in snapshot.sources if source.collector == "gpu"]
     if snapshot.gpu_inventory:
@@ -105,12 +149,12 @@ def _driver_mismatch(snapshot: Snapshot) -> Iterator[GpuProblem]:
         message += f" ({versions[0]})"
     yield GpuProblem(
         condition=Condition.of(ConditionKind.DRIVER_MISMATCH, message),
-        gpus=tuple(gpu.uuid for gpu in snapshot.gpus),
+        gpus=tuple(gpu.uuid for gpu in gpus),
         reason="the driver is half upgraded",
     )
 
 
-def _fabric_problems(snapshot: Snapshot) -> Iterator[GpuProblem]:
+def _fabric_problems(snapshot: Snapshot, candidates: list[GpuState]) -> Iterator[GpuProblem]:
     """Yield what keeps CUDA from starting on GPUs that are connected through NVSwitches.
 
     NVML reports a GPU's registration with the fabric only from Hopper on. For an A100, the state
@@ -118,7 +162,8 @@ def _fabric_problems(snapshot: Snapshot) -> Iterator[GpuProblem]:
     Fabric Manager may run in a container or on a virtual machine's host. A GPU that has registered
     can start CUDA, so a failed unit is then only a warning, which `_part_health` raises.
     """
-    gpus = gpus_on_local_switches(snapshot)
+    uuids = {gpu.uuid for gpu in candidates}
+    gpus = [gpu for gpu in gpus_on_local_switches(snapshot) if gpu.uuid in uuids]
     state = snapshot.units.fabric_manager if gpus and snapshot.units else None
     if state == "failed":
         blocked = [
@@ -127,19 +172,47 @@ def _fabric_problems(snapshot: Snapshot) -> Iterator[GpuProblem]:
         if blocked:
             yield _fabric_manager_problem(blocked, "has failed", is_confirmed=True)
         return
-    yield from _unregistered_gpus(snapshot)
+    yield from _unregistered_gpus(snapshot, candidates)
     # A GPU's own registration is more recent than the list of units.
     waiting = [gpu for gpu in gpus if gpu.detail is None or gpu.detail.fabric is None]
     if state == "starting" and waiting:
-        # No grace period is needed: systemd fails a unit whose start takes too long.
-        yield _fabric_manager_problem(waiting, "is starting", is_confirmed=False)
+        # systemd never times out a unit that still waits for the units before it.
+        start = snapshot.fabric_manager_start
+        seconds = snapshot.taken_at_seconds - start.began_at_seconds if start else 0.0
+        is_overdue = seconds >= FABRIC_START_SECONDS_MAX
+        text = "has not finished starting" if is_overdue else "is starting"
+        yield _fabric_manager_problem(waiting, text, is_confirmed=is_overdue)
 
 
 def gpus_on_local_switches(snapshot: Snapshot) -> list[GpuState]:
     """Return the GPUs that depend on this host's Fabric Manager. MIG uses no NVLink."""
-    if snapshot.gpu_inventory is None or not snapshot.gpu_inventory.has_nvswitches:
+    inventory = snapshot.gpu_inventory
+    if inventory is None or not inventory.has_nvswitches or inventory.is_nvlink_disabled:
         return []
-    return [gpu for gpu in snapshot.gpus if not (gpu.reading and gpu.reading.is_mig_enabled)]
+    return [
+        gpu
+        for gpu in snapshot.gpus
+        if not (gpu.reading and gpu.reading.is_mig_enabled) and not _is_off_board(gpu, snapshot)
+    ]
+
+
+def _is_off_board(gpu: GpuState, snapshot: Snapshot) -> bool:
+    """Whether a GPU is known to be a card beside the board with the NVSwitches.
+
+    Links do not name their peers until the fabric is up, so the model decides: a card is sold as a
+    PCIe model, or has fewer links than the board's GPUs.
+    """
+    if gpu.reading is None:
+        return False
+    identity = gpu.reading.identity
+    if identity.vendor != "nvidia" or _ADD_IN_CARD.search(identity.name):
+        return True
+    return gpu.detail is not None and any(
+        other.reading.identity.name != identity.name
+        and len(other.detail.links) > len(gpu.detail.links)
+        for other in snapshot.gpus
+        if other.reading and other.detail
+    )
 
 
 def is_registered(gpu: GpuState) -> bool:
@@ -166,17 +239,19 @@ def _fabric_manager_problem(gpus: list[GpuState], state: str, *, is_confirmed: b
     )
 
 
-def _unregistered_gpus(snapshot: Snapshot) -> Iterator[GpuProblem]:
+def _unregistered_gpus(snapshot: Snapshot, candidates: list[GpuState]) -> Iterator[GpuProblem]:
     """Yield one problem for the GPUs that are overdue, and one for those with time left."""
     groups: dict[bool, list[GpuState]] = {}
     states: dict[str, str] = {}
-    for gpu in snapshot.gpus:
+    for gpu in candidates:
         fabric = gpu.unready_fabric
         if fabric is None or (gpu.reading and gpu.reading.is_mig_enabled):  # MIG uses no NVLink
             continue
+        if snapshot.gpu_inventory and snapshot.gpu_inventory.is_nvlink_disabled:
+            continue
         # A registration that completed and still left the fabric unready has failed.
         has_failed = fabric.state == "completed"
-        is_confirmed = has_failed or gpu.unready_fabric_seconds >= FABRIC_GRACE_SECONDS
+        is_confirmed = has_failed or _is_registration_overdue(gpu, snapshot)
         groups.setdefault(is_confirmed, []).append(gpu)
         states[gpu.uuid] = (
             f"failed with {fabric.status}" if has_failed else f"is {fabric.state.replace('_', ' ')}"
@@ -194,6 +269,17 @@ def _unregistered_gpus(snapshot: Snapshot) -> Iterator[GpuProblem]:
             reason=f"registration with Fabric Manager {state}",
             is_confirmed=is_confirmed,
         )
+
+
+def _is_registration_overdue(gpu: GpuState, snapshot: Snapshot) -> bool:
+    """The grace period begins once Fabric Manager's unit has started, also without NVSwitches."""
+    seconds = gpu.unready_fabric_seconds
+    start = snapshot.fabric_manager_start
+    if start is not None and seconds < FABRIC_START_SECONDS_MAX:
+        if start.ended_at_seconds is None:
+            return False
+        seconds = min(seconds, snapshot.taken_at_seconds - start.ended_at_seconds)
+    return seconds >= FABRIC_GRACE_SECONDS
 
 
 def with_pending_recovery(

@@ -11,6 +11,9 @@ from esnode.readings.gpu_detail import SWITCH, GpuDetail
 from esnode.readings.snapshot import GpuState, Snapshot
 from esnode.telemetry._gpu_problems import gpus_on_local_switches, is_registered
 
+ROTATION = "rotation"
+"""The `what` of a fan's level, which is 1 while the fan turns."""
+
 _BUSY_RATIO = 0.5
 _FULL_SPEED_STATE_MAX = 2
 """In higher performance states, NVIDIA's GPUs slow their PCIe link to save power."""
@@ -78,10 +81,10 @@ def part_figures(snapshot: Snapshot) -> Iterator[Level | ErrorCount]:
     for sensor in snapshot.ipmi.sensors if snapshot.ipmi else ():
         if sensor.fan_speed_rpm is not None:
             part = Part(sensor.sensor, f"Fan sensor {sensor.sensor}")
-            # An empty bay can also read 0 RPM, so only the BMC's rating shows a fan to be expected.
+            # Most BMCs rate an empty header's 0 RPM as fine, and a dead fan's as critical.
             turns = float(sensor.fan_speed_rpm > 0)
             expected = float(sensor.is_critical)
-            yield Level(part, "rotation", turns, "the fan has stopped", expected=expected)
+            yield Level(part, ROTATION, turns, "the fan has stopped", expected=expected)
     if hardware := snapshot.hardware:
         for drive in hardware.drives:
             if drive.health:

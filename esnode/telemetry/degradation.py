@@ -8,6 +8,8 @@ flags and a *score*.
 """
 
 from cluster.base.structs import dataclass
+from cluster.rack.conditions import ConditionKind
+from esnode.readings._ignoring.entries import IgnoredConditions
 from esnode.readings.events import GpuFault
 from esnode.readings.gpu import HARMFUL_THROTTLE_REASONS
 from esnode.readings.snapshot import (
@@ -49,6 +51,12 @@ Linux also counts harmless frames as dropped: spanning tree, loop detection and 
 """
 _RETRANSMISSIONS_PER_SECOND_MIN = 10.0
 """A single unreachable peer causes fewer retransmissions than this."""
+_KINDS_OF_REASONS = {
+    "hw_power_brake_slowdown": ConditionKind.POWER_BRAKE,
+    "hw_thermal_slowdown": ConditionKind.THERMAL_SLOWDOWN,
+    "sw_thermal_slowdown": ConditionKind.THERMAL_SLOWDOWN,
+}
+"""The throttle reasons that also have a condition of their own."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -67,10 +75,15 @@ def diagnose(
     gpus: tuple[GpuState, ...],
     thresholds: Thresholds,
     faults: tuple[GpuFault, ...] = (),
+    *,
+    ignored: IgnoredConditions | None = None,
 ) -> HealthState:
-    """Return the active degradation flags and the score."""
+    """Return the active degradation flags and the score.
+
+    A throttle reason that only repeats an `ignored` condition raises no flag.
+    """
     flags = (*_disk_flags(rates, thresholds), *_network_flags(rates, thresholds))
-    flags += (*_swap_flags(rates, thresholds), *_gpu_flags(gpus))
+    flags += (*_swap_flags(rates, thresholds), *_gpu_flags(gpus, ignored or IgnoredConditions()))
     flags += tuple(
         DegradationFlag(kind="gpu_fault", subject=fault.gpu, detail=fault.line) for fault in faults
     )
@@ -142,16 +155,26 @@ def _swap_flags(rates: RatesState, thresholds: Thresholds) -> list[DegradationFl
     ]
 
 
-def _gpu_flags(gpus: tuple[GpuState, ...]) -> list[DegradationFlag]:
+def _harmful_reasons(gpu: GpuState, ignored: IgnoredConditions) -> list[str]:
+    reasons = (gpu.reading.slowdown_reasons if gpu.reading else None) or ()
+    overruled = {
+        reason for reason in reasons if ignored.covers(_KINDS_OF_REASONS.get(reason, ""), gpu.uuid)
+    }
+    if any(reason.startswith("hw_") for reason in overruled):
+        overruled.add("hw_slowdown")  # the driver sets it along with each specific reason
+    return [
+        reason
+        for reason in reasons
+        if reason in HARMFUL_THROTTLE_REASONS and reason not in overruled
+    ]
+
+
+def _gpu_flags(gpus: tuple[GpuState, ...], ignored: IgnoredConditions) -> list[DegradationFlag]:
     flags = []
     for gpu in gpus:
         if gpu.reading is None:
             continue
-        harmful = [
-            reason
-            for reason in gpu.reading.slowdown_reasons or ()
-            if reason in HARMFUL_THROTTLE_REASONS
-        ]
+        harmful = _harmful_reasons(gpu, ignored)
         if harmful and harmful != ["sw_power_cap"]:  # running at the power cap is intended
             detail = "clocks throttled by " + ", ".join(harmful)
             flags.append(DegradationFlag(kind="gpu_throttle", subject=gpu.uuid, detail=detail))

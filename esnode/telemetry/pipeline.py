@@ -11,9 +11,11 @@ into one snapshot.
 from dataclasses import field
 
 from cluster.base.structs import dataclass, replace
+from esnode.readings._ignoring.entries import IgnoredConditions
 from esnode.readings.power import IpmiReading
 from esnode.readings.sample import Reading, SourceStatus
-from esnode.readings.snapshot import DegradationFlag, Snapshot
+from esnode.readings.snapshot import DegradationFlag, HealthState, Snapshot
+from esnode.telemetry._fabric_start import FabricStartTracker
 from esnode.telemetry._gpu_problems import with_pending_recovery
 from esnode.telemetry._lasting_flags import LastingFlags
 from esnode.telemetry.degradation import Thresholds, diagnose
@@ -45,6 +47,7 @@ class PipelineSettings:
     work_count: int = 20
     """Number of top cgroups and processes to report."""
     tags: tuple[tuple[str, str], ...] = ()
+    ignore_conditions: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -83,6 +86,7 @@ class TelemetryPipeline:
         self._clock = ClockDeriver()
         self._work = CgroupDeriver()
         self._lasting = LastingFlags()
+        self._fabric_start = FabricStartTracker()
         self._sequence = 0
         self._source_states: dict[str, SourceStatus] = {}
         self._flags: dict[tuple[str, str], DegradationFlag] = {}
@@ -122,7 +126,13 @@ class TelemetryPipeline:
             price=settings.price,
             now=now,
         )
+        units = reading.units.fresh(now) if reading.units else None
         faults = with_pending_recovery(reading.faults, gpus)
+        ignored = IgnoredConditions(
+            entries=settings.ignore_conditions,
+            gpu_indices=tuple((gpu.uuid, gpu.index) for gpu in gpus if gpu.index is not None),
+        )
+        health = diagnose(rates, gpus, settings.thresholds, faults, ignored=ignored)
         return Snapshot(
             taken_at_seconds=now,
             sequence=self._sequence,
@@ -147,7 +157,7 @@ class TelemetryPipeline:
             rdma=reading.rdma.fresh(now) if reading.rdma else None,
             system=reading.system.fresh(now) if reading.system else None,
             network_detail=reading.network_detail.fresh(now) if reading.network_detail else None,
-            units=reading.units.fresh(now) if reading.units else None,
+            units=units,
             textfile=reading.textfile.fresh(now) if reading.textfile else None,
             clock_reading=reading.clock.fresh(now) if reading.clock else None,
             clock=self._clock.derive(reading.clock, now=now),
@@ -157,8 +167,10 @@ class TelemetryPipeline:
             gpus=gpus,
             faults=faults,
             app=app,
-            health=self._lasting.update(diagnose(rates, gpus, settings.thresholds, faults), now),
+            health=_without_ignored(self._lasting.update(health, now), ignored),
             tags=settings.tags,
+            ignored=ignored,
+            fabric_manager_start=self._fabric_start.update(units, now),
         )
 
     def _source_changes(self, reading: Reading) -> list[TelemetryChange]:
@@ -227,6 +239,13 @@ class TelemetryPipeline:
                 )
             )
         return changes
+
+
+def _without_ignored(health: HealthState, ignored: IgnoredConditions) -> HealthState:
+    overruled = tuple(flag for flag in health.flags if ignored.covers(flag.kind, flag.subject))
+    flags = tuple(flag for flag in health.flags if flag not in overruled)
+    score = len({flag.kind for flag in flags})
+    return HealthState(flags=flags, score=score, ignored_flags=overruled)
 
 
 def _flag_name(flag: DegradationFlag) -> str:

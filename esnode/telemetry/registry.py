@@ -18,6 +18,7 @@ from esnode.readings.app import display_url
 from esnode.runtime.clock import monotonic_seconds
 from esnode.telemetry.collectors import ipmi_total
 from esnode.telemetry.collectors._sensor_records import DUMP_DEADLINES
+from esnode.telemetry.collectors._thermal_margins import MarginCheck
 from esnode.telemetry.collectors.cgroups import CgroupCollector
 from esnode.telemetry.collectors.clock import ClockCollector
 from esnode.telemetry.collectors.cpu import CpuCollector
@@ -77,6 +78,7 @@ class Hardware:
         self._reuse_seconds = 0.0
         self._seen_gpus: dict[str, GpuIdentity] = {}
         """A lost GPU no longer reports its UUID, so each new collector needs the earlier ones."""
+        self._margins = MarginCheck()
         self.access = GpuAccess()
         self.access.is_wanted = config.enable_gpu
         self.programs = ProcessRunner()
@@ -370,6 +372,7 @@ def _gpu_collector(config: Config, hardware: Hardware) -> object:
         visible_devices=config.gpu_visible_devices,
         process_count_max=config.gpu_process_count,
         seen=hardware._seen_gpus,
+        margins=hardware._margins,
         procfs=config.procfs_path,
         sysfs=None if hardware.is_simulated or not system.IS_LINUX else Path(config.sysfs_path),
     )
@@ -434,4 +437,5 @@ def settings_of(config: Config) -> PipelineSettings:
         meter_efficiency=config.power_supply_efficiency if config.power_meter_dc else 1.0,
         work_count=config.work_count,
         tags=config.tags,
+        ignore_conditions=config.ignore_conditions,
     )

@@ -8,6 +8,7 @@ from simulations.life import (  # noqa: F401  # they register
     _cabling_operations,
     _defect_operations,
     _feed_operations,
+    _ignore_operations,
     _incidents,
     _job_operations,
     _node_fault_operations,
@@ -28,6 +29,7 @@ _FEATURE_RATIO = 0.35
 _RARE_FEATURES = {
     "cabling": 0.3,
     "feeds": 0.2,
+    "ignored-conditions": 0.1,
     "lost-gpus": 0.2,
     "rack-meter": 0.15,
     "maintenance": 0.2,

@@ -168,3 +168,28 @@ async def test_dgx_spark_offers_the_hosts_memory(agent_on, autojump_clock, gibib
 
         assert bool(agent.free_gpus(gpu_memory_bytes=gibibytes << 30)) is fits
         assert fits or "has 120 GiB" in str(agent.waits)
+
+
+async def test_false_margin_stays_distrusted_until_a_positive_one(agent_on, autojump_clock):
+    machine = machine_of("H100")
+    machine.gpus[0] |= {"temperature_margin": 0, "temperature.0": 62}
+
+    async with agent_on(machine) as (agent, library):
+
+        async def level_at(celsius, margin):
+            library.change({"temperature.0": celsius, "temperature_margin": margin}, gpu=0)
+            await agent.run_for(30)
+            return agent.node.thermal_monitor.decisions[0].state_name
+
+        assert await level_at(75, 0) == "ok"
+        assert await level_at(86, 0) == "hot"  # by its temperature
+        await level_at(70, 17)
+        assert await level_at(71, 0) == "critical"
+
+
+async def test_gpu_that_is_at_its_limit_when_the_agent_starts_is_critical(agent_on, autojump_clock):
+    machine = machine_of("H100")
+    machine.gpus[0] |= {"temperature_margin": 0, "temperature.0": 87}
+
+    async with agent_on(machine) as (agent, _):
+        assert agent.node.thermal_monitor.decisions[0].state_name == "critical"

@@ -85,6 +85,8 @@ config:
   orchestrator:
     allowPublic: false
     token: ""  # stored in a Secret; enables control over TCP
+  # False or accepted faults, on every node: ["hardware_degraded:FAN3", "gpu_fault:GPU-UUID"].
+  ignoreConditions: []
   # Further lines of esnode.toml.
   extra: ""
 extraEnv: []

@@ -50,7 +50,7 @@ def describe(
     dropped_series: Mapping[str, int] = MappingProxyType({}),
 ) -> SnapshotStatus:
     """Return the document. `dropped_series` counts series over the limit, by metric family."""
-    return {
+    document: SnapshotStatus = {
         "schema": SCHEMA,
         "agent_version": __version__,
         "hostname": hostname,
@@ -77,13 +77,24 @@ def describe(
         "absent": _absences(snapshot),
         "dropped_series": dict(dropped_series),
     }
+    if snapshot.ignored.entries:
+        document["ignore_conditions"] = list(snapshot.ignored.entries)
+        for row, status in zip(document["sources"], snapshot.sources, strict=True):
+            row["is_ignored"] = snapshot.ignored.covers_source(status)
+    return document
 
 
 def is_healthy(snapshot: Snapshot) -> bool:
-    """Return whether every collector and GPU responds; degradation is reported separately."""
-    if snapshot.gpu_inventory is not None and snapshot.gpu_inventory.lost:
+    """Return whether every collector and GPU responds, or its failure is ignored.
+
+    Degradation is reported separately.
+    """
+    ignored = snapshot.ignored
+    losses = snapshot.gpu_inventory.lost if snapshot.gpu_inventory else ()
+    if not all(ignored.covers_lost_gpu(loss.what) for loss in losses):
         return False
-    return all(status.state not in ("failed", "stalled") for status in snapshot.sources)
+    failing = (status for status in snapshot.sources if status.state in ("failed", "stalled"))
+    return all(map(ignored.covers_source, failing))
 
 
 def _errors(snapshot: Snapshot, unix_seconds: float) -> list[CollectorErrorRow]:

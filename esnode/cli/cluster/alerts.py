@@ -21,6 +21,7 @@ from esnode.cli.shared.options import (
 )
 from esnode.cli.shared.text import echo, echo_colored, terminal_width
 from esnode.client import _problems_query
+from esnode.display._alert_advice import ignore_prompt
 from esnode.display._folding import RUNS_MAX, TROUBLED_MAX, generic
 from esnode.display.alerts import alert_place, alert_text
 from esnode.display.cluster_text import Painter, cell_text, colored, plain, short_duration
@@ -111,6 +112,9 @@ def _render(listed: Sequence[Alert], incomplete: Sequence[str], paint: Painter) 
         age = group[0]["age_seconds"]
         lines.append(f"{label}  {places[key]:<{width}}  {short_duration(age):>4}  {first_line}")
         lines += [" " * len(head) + line for line in further_lines]
+        if ignore_line := group[0].get("ignore_line"):
+            lines += [" " * len(head) + line for line in wrap(ignore_prompt(group[0]))]
+            lines.append(" " * len(head) + cell_text(ignore_line))  # not wrapped, for copying
 
     if is_long:
         # A long list has its totals first, and counts alerts. A short one counts its rows.

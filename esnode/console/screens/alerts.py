@@ -8,6 +8,7 @@ from esnode.console.screens.common import few
 from esnode.console.store import CLUSTER, STATUS, View
 from esnode.console.table import Table
 from esnode.display import fields
+from esnode.display._alert_advice import full_advice
 from esnode.display.alerts import alert_place, alert_text
 from esnode.display.columns import ALWAYS
 from esnode.readings.schemas.cluster import Alert
@@ -60,7 +61,7 @@ def page(view: View) -> Page:
         empty="No active alerts.",
         notes=few(notes, "info"),
         level=lambda row: row["severity"],
-        footnote=lambda row: row["next_step"] and f"Next: {row['next_step']}",
+        footnote=lambda row: full_advice(row) and f"Next: {full_advice(row)}",
         keys=[RowKey("o", "Open", open_place)],
     )
     return [[table], rack_charts(view)]

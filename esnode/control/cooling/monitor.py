@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterable, Mapping
 
 import structlog
 
+from esnode.control.cooling._ignored_heat import without_ignored_heat
 from esnode.control.cooling.policy import (
     SavedGpuThermalState,
     ThermalDecision,
@@ -71,7 +72,10 @@ class ThermalMonitor:
             for gpu in snapshot.gpus
             if gpu.is_up and gpu.reading is not None
         ]
-        self.decisions = self._policy.update(samples, now)
+        self.decisions = tuple(
+            without_ignored_heat(decision, snapshot.ignored)
+            for decision in self._policy.update(samples, now)
+        )
         # A GPU counts as evacuated from its drain until it accepts jobs again.
         self._evacuated = {
             decision.gpu

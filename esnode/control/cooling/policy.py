@@ -91,6 +91,8 @@ class ThermalDecision:
     """The temperature is already below `level`, which falls with a delay."""
     is_limiting_exhausted: bool = False
     """The GPU has long been severe and is still hot, although its limit can go no lower."""
+    is_ignored: bool = False
+    """`ignore_conditions` covers the heat, so the GPU is only cooled. The policy never sets it."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -27,7 +27,9 @@ from esnode.daemon._alerts.tracker import (
     Announced,
     Change,
     Observation,
+    key_of,
 )
+from esnode.display._alert_advice import full_advice
 from esnode.federation.cluster_peers import ClusterPeers
 from esnode.federation.fanout import CONCURRENT_REQUESTS_MAX, ask_peers
 from esnode.federation.peers import PeerNode, PeerRequestFailed
@@ -181,13 +183,9 @@ class AlertSender:
         is_resend_due = self.receiver.is_alertmanager and now >= self._resend_at
         if is_resend_due:  # Alertmanager forgets an alert that is not repeated
             changed = {change.alert.key for change in changes}
-            # The first three fields of an alert's key are its code, node and rack.
-            next_steps = {
-                (active["code"], active["node"] or "", active["rack"] or ""): active["next_step"]
-                for active in observation.alerts
-            }
+            next_steps = {key_of(active): full_advice(active) for active in observation.alerts}
             batch += [
-                Change(alert, next_step=next_steps.get(key[:3]) or "")
+                Change(alert, next_step=next_steps.get(key) or "")
                 for key, alert in self._tracker.announced.items()
                 if key not in changed
             ]

@@ -11,6 +11,7 @@ from typing import Annotated, NamedTuple
 import msgspec
 
 from cluster.base._members import SILENT_STATES, MemberState
+from esnode.display._alert_advice import full_advice
 from esnode.display.alerts import alert_place, alert_text
 from esnode.inputs._ranges import range_list
 from esnode.readings.codes import WarningCode
@@ -140,7 +141,7 @@ class AlertTracker:
         active: dict[AlertKey, Alert] = {}
         for alert in observation.alerts:
             if alert["severity"] in HOLD_SECONDS and alert["code"] not in _NOT_SENT:
-                active.setdefault(_key_of(alert), alert)
+                active.setdefault(key_of(alert), alert)
         self._present_since = {key: self._present_since.get(key, now) for key in active}
         lasting = {key: alert for key, alert in active.items() if self._has_lasted(key, alert, now)}
         lasting = self._bounded(lasting)
@@ -157,7 +158,7 @@ class AlertTracker:
         firing = [
             Change(
                 self._announcement(key, alert, now, unix_seconds),
-                next_step=alert["next_step"] or "",
+                next_step=full_advice(alert),
             )
             for key, alert in lasting.items()
             if self._is_news(key, alert)
@@ -239,7 +240,7 @@ def _shortened(summary: str) -> str:
     return f"{start.rpartition(' ')[0] or start} ..."
 
 
-def _key_of(alert: Alert) -> AlertKey:
+def key_of(alert: Alert) -> AlertKey:
     texts = alert["code"], alert["node"] or "", alert["rack"] or "", alert["subject"]
     return AlertKey(
         *(text.encode(errors="replace")[:128].decode(errors="ignore") for text in texts)

@@ -41,7 +41,7 @@ def make_controllers(
 
     def observe_conditions(snapshot: Snapshot) -> None:
         conditions = node_conditions(components, controllers.values(), snapshot)
-        components.condition_monitor.update(conditions)
+        components.condition_monitor.update(conditions, snapshot.ignored)
 
     controllers = {
         **_local_controllers(components),

@@ -46,7 +46,7 @@ def node_conditions(
     yield from components.freeze_monitor.conditions()
     yield from components.fallback_recorder.conditions()
     yield from components.power.meters.conditions()
-    yield from components.lasting_conditions.update(snapshot)
+    yield from components.lasting_conditions.update(snapshot, snapshot.ignored)
     yield from components.site_limits.conditions(snapshot)
     yield from membership_conditions(components.cluster.host)
     for condition in telemetry_conditions(snapshot):

@@ -176,6 +176,8 @@ class Alert(TypedDict):
     message: str
     age_seconds: float | None
     next_step: str | None
+    ignore_line: NotRequired[str]
+    """The line of the node's esnode.toml that ignores the alert, if it can be ignored."""
 
 
 class _DomainTotals(TypedDict):

@@ -169,6 +169,8 @@ class DegradationFlag(TypedDict):
 class HealthFields(TypedDict):
     """Degradation of the node."""
 
+    ignore_conditions: NotRequired[list[str]]
+    """The entries of that setting, if it has any."""
     degradation_score: int | None
     degradation_flags: list[DegradationFlag]
     disk_degraded: bool | None
@@ -200,6 +202,8 @@ class CollectorStatus(TypedDict):
     interval_seconds: float
     errors_total: int
     stalls_total: int
+    is_ignored: NotRequired[bool]
+    """Whether `ignore_conditions` covers the collector's failure."""
 
 
 class SnapshotStatus(HostFields, PowerFields, HealthFields):

@@ -14,18 +14,16 @@ from typing import Any
 from cluster.base.structs import dataclass, replace
 from esnode.drivers.accelerators import AcceleratorScanner
 from esnode.drivers.base import DeviceFault, DriverUnavailable, GpuDriver
-from esnode.drivers.files import Unreadable, list_folder
+from esnode.drivers.files import Unreadable, list_folder, read_text
 from esnode.readings.gpu import GpuIdentity, GpuInventory, GpuProcess, GpuReading
 from esnode.readings.host import Absence
 from esnode.telemetry.collectors._slurm_job_ids import SlurmJobIds
+from esnode.telemetry.collectors._thermal_margins import MarginCheck
 from esnode.telemetry.collectors.base import CollectFailed, CollectUnavailable, Discovery
 from esnode.telemetry.collectors.process_owners import read_process_owner, read_user
 
 PROCESS_COUNT_MAX = 10
 """Default processes listed per GPU. Each is a series, and some nodes run hundreds."""
-
-_COOL_CELSIUS = 55.0
-"""Far below the maximum operating temperature of any NVIDIA GPU or its memory."""
 
 _ALL = frozenset({"", "all"})
 _NONE = frozenset({"none", "void"})
@@ -100,10 +98,12 @@ class GpuCollector:
         procfs: str | os.PathLike[str] = "/proc",
         sysfs: Path | None = None,
         seen: dict[str, GpuIdentity] | None = None,
+        margins: MarginCheck | None = None,
     ) -> None:
         """With `sysfs`, accelerators that the driver does not list are reported as absent.
 
-        `seen` holds the GPUs that earlier collectors have listed, and is updated in place.
+        `seen` holds the GPUs that earlier collectors have listed, and is updated in place. So is
+        `margins`, which remembers false thermal margins.
         """
         self._scanner = AcceleratorScanner(sysfs) if sysfs else None
         self._driver = driver
@@ -113,6 +113,7 @@ class GpuCollector:
         self._slurm_ids = SlurmJobIds(procfs, sysfs or "/sys")
         self._agent_owner = read_process_owner(self._procfs, os.getpid())
         self._seen = {} if seen is None else seen
+        self._margins = margins or MarginCheck()
         self._monitored: tuple[GpuIdentity, ...] = ()
         self._has_discovered = threading.Event()
 
@@ -153,6 +154,7 @@ class GpuCollector:
                 lost=lost,
                 absent=(*inventory.absent, *selection.absent, *unmonitored, *self._unlisted(known)),
                 has_nvswitches=self._has_nvswitches(),
+                is_nvlink_disabled=self._is_nvlink_disabled(),
             ),
             targets={gpu.uuid: gpu for gpu in selection.gpus},
         )
@@ -163,6 +165,12 @@ class GpuCollector:
             return False
         switches = list_folder(f"{self._procfs}/driver/nvidia-nvswitch/devices")
         return not isinstance(switches, Unreadable) and bool(switches)
+
+    def _is_nvlink_disabled(self) -> bool:
+        if self._scanner is None:
+            return False
+        parameters = read_text(f"{self._procfs}/driver/nvidia/params")
+        return isinstance(parameters, str) and "NvLinkDisable: 1" in parameters.splitlines()
 
     def _unlisted(self, gpus: tuple[GpuIdentity, ...]) -> tuple[Absence, ...]:
         """Explain the accelerators that the driver has never listed."""
@@ -200,7 +208,7 @@ class GpuCollector:
             reading = self._driver.read(target)
         except (DeviceFault, DriverUnavailable) as error:
             raise CollectFailed(str(error)) from error
-        reading = _without_impossible_margin(_without_impossible_draw(reading))
+        reading = self._margins.checked(_without_impossible_draw(reading))
         if not reading.processes:
             return reading
         largest = keep_largest(reading.processes, self._process_count_max)
@@ -241,23 +249,6 @@ def _without_impossible_draw(reading: GpuReading) -> GpuReading:
             unknown: dict[str, Any] = {name: None}
             reading = replace(reading, absent=absent, **unknown)
     return reading
-
-
-def _without_impossible_margin(reading: GpuReading) -> GpuReading:
-    """Drop a thermal margin of 0 or less from a cool GPU, so that its temperatures decide.
-
-    Some of NVIDIA's drivers report one (leptonai/gpud, pull request 1208).
-    """
-    margin = reading.temperature_margin_celsius
-    core = reading.temperature_celsius
-    if reading.identity.vendor != "nvidia" or margin is None or margin > 0 or core is None:
-        return reading
-    is_slowed = any("thermal" in reason for reason in reading.throttle_reasons or ())
-    if is_slowed or max(core, reading.memory_temperature_celsius or 0.0) >= _COOL_CELSIUS:
-        return reading
-    reason = f"the driver reports {margin:g} C, which is impossible for a GPU at {core:g} C"
-    absence = Absence(what="temperature_margin_celsius", reason=reason, is_passing=True)
-    return replace(reading, temperature_margin_celsius=None, absent=(*reading.absent, absence))
 
 
 def _match(identities: Sequence[GpuIdentity], entry: str) -> tuple[list[str], str | None]:

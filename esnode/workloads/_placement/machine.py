@@ -9,6 +9,7 @@ per GPU.
 from collections.abc import Mapping, Sequence
 
 from cluster.base.structs import dataclass, replace
+from cluster.rack.conditions import ConditionKind
 from esnode.readings._gpu_capabilities import LimitControl
 from esnode.readings.gpu import GpuReading
 from esnode.readings.snapshot import GpuState, Snapshot
@@ -119,7 +120,10 @@ def machine_of(
     gpus = tuple(
         replace(
             _with_unified_memory(
-                _gpu_capacity(gpu, holders.get(gpu.uuid), refusals.get(gpu.uuid, ""), power),
+                _without_ignored_margin(
+                    _gpu_capacity(gpu, holders.get(gpu.uuid), refusals.get(gpu.uuid, ""), power),
+                    snapshot,
+                ),
                 snapshot,
             ),
             foreign=other_holders(workloads, gpu.uuid, only_scheduled=gpu.uuid in holders),
@@ -218,6 +222,12 @@ def _with_unified_memory(gpu: GpuCapacity, snapshot: Snapshot) -> GpuCapacity:
     if gpu.memory_total_bytes is None and "GB10" in gpu.model.split() and snapshot.memory:
         return replace(gpu, memory_total_bytes=snapshot.memory.total_bytes)
     return gpu
+
+
+def _without_ignored_margin(gpu: GpuCapacity, snapshot: Snapshot) -> GpuCapacity:
+    """A small thermal margin keeps jobs away, unless the operator ignores the GPU's heat."""
+    is_ignored = snapshot.ignored.covers(ConditionKind.OVERHEATING, gpu.uuid)
+    return replace(gpu, margin_celsius=None) if is_ignored else gpu
 
 
 def is_in_use(gpu: GpuState) -> bool | None:

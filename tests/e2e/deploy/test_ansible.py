@@ -121,6 +121,32 @@ def test_a_rack_is_built_once_and_upgraded_node_by_node(tmp_path, packages, newe
             assert last_logged(earlier, "cluster_joined") < last_logged(later, "agent_stopping")
 
 
+@pytest.mark.parametrize(
+    ("config", "own", "expected"),
+    [
+        ({}, [], None),
+        ({"ignore_conditions": ["swap"]}, [], ["swap"]),
+        ({"ignore_conditions": ["swap"]}, ["gpu_fault:0"], ["swap", "gpu_fault:0"]),
+        ({"ignore_conditions": "swap"}, "gpu_fault:0", ["swap", "gpu_fault:0"]),
+    ],
+)
+def test_ignored_conditions_of_a_host_join_those_of_the_site(tmp_path, config, own, expected):
+    source = str(ANSIBLE / "roles/esnode/templates/esnode.toml.j2")
+    task = {"ansible.builtin.template": {"src": source, "dest": str(tmp_path / "esnode.toml")}}
+    variables = {
+        "ansible_python_interpreter": sys.executable,
+        "esnode_config": config,
+        "esnode_ignore_conditions": own,
+    }
+    play = {"hosts": "localhost", "gather_facts": False, "vars": variables, "tasks": [task]}
+    (tmp_path / "play.yml").write_text(yaml.safe_dump([play]))
+
+    playbook(tmp_path, "localhost,", "--connection=local", file=tmp_path / "play.yml")
+
+    written = tomllib.loads((tmp_path / "esnode.toml").read_text())
+    assert written.get("ignore_conditions") == expected
+
+
 def last_logged(host, event):
     return float(host.run(f"journalctl -u esnode -o short-unix | grep {event} | tail -1")[:17])
 

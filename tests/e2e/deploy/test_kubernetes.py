@@ -200,6 +200,21 @@ def render(values, *flags):
     return {(one["kind"], one["metadata"]["name"]): one for one in rendered}
 
 
+def test_ignored_conditions_are_set_only_on_request():
+    def settings(values):
+        (text,) = (
+            one["data"]["esnode.toml"]
+            for one in render(values).values()
+            if "esnode.toml" in one.get("data", {})
+        )
+        return tomllib.loads(text)
+
+    values = "config: {ignoreConditions: ['hardware_degraded:Fan 3', swap]}"
+
+    assert "ignore_conditions" not in settings("{}")
+    assert settings(values)["ignore_conditions"] == ["hardware_degraded:Fan 3", "swap"]
+
+
 def test_budget_values_reach_the_signer(tmp_path):
     values = "budgets: {a: {power: 4kW, peak: 5kW, nodes: 1},"
     values += " b: {power: 4000, nodes: 2, static: {x: 9W}}}"

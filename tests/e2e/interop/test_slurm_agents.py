@@ -12,6 +12,7 @@ import pytest
 from tests.support.builders.profiles import ALWAYS, policy
 from tests.support.harness.agents import REPOSITORY, esnode_command, running_agent, wait_until
 from tests.support.harness.consoles import in_terminal
+from tests.support.harness.ignored_conditions import QUIET_HOST, follow_advice
 from tests.support.harness.manual import bash_blocks, run_script
 from tests.support.harness.policy_agents import (
     apply,
@@ -131,6 +132,25 @@ def test_driver_and_power_faults_drain_the_node_until_repaired(slurm, tmp_path):
     with lone_agent(slurm, tmp_path, "--hardware=auto", **library.environment):
         check_health_drains(library, lambda: slurm.node("s1", "Reason").removeprefix("none"))
         wait_in_service(slurm, "s1")
+
+
+@pytest.mark.slow
+def test_ignoring_a_fault_ends_its_drain_and_a_second_fault_drains_again(slurm, tmp_path):
+    with lone_agent(slurm, tmp_path, *QUIET_HOST) as agent:
+        esnode(agent, "simulated", "fault", "0", "needs-reset")
+        wait_for_node(slurm, "s1", "Reason", "esnode: gpu-fault: GPU 0")
+
+        follow_advice(agent, esnode(agent, "status", code=1))
+
+        wait_in_service(slurm, "s1")
+        job = slurm.submit("--nodelist=s1", *MOVABLE[1:], "--gres=gpu:2")
+        wait_for_job(agent, job)
+        assert "- Ignored (gpu_fault:" in esnode(agent, "status")
+        assert slurm.job(job, "RestartCnt") == "0"
+
+        esnode(agent, "simulated", "fault", "1", "needs-reset")
+        wait_for_node(slurm, "s1", "Reason", "esnode: gpu-fault: GPU 1")
+        esnode(agent, "status", code=1)
 
 
 @pytest.mark.slow

@@ -83,14 +83,18 @@ class InlineAgent:
     async def run_for(self, seconds: float) -> None:
         await trio.sleep(0.1)  # never tick at the instant of a collection
         for _ in range(round(seconds / TICK_SECONDS)):
-            await trio.sleep(TICK_SECONDS)
-            now = self._ticked.now = trio.current_time()
-            self.snapshot = self.node._pipeline.tick(self._collection.reading(), now=now).snapshot
-            for name in ("thermal", "hardware", "conditions", "jobs"):
-                self.node._controllers[name].observe(self.snapshot)
+            await self.tick()
         await self.node.power._discovery.discover()
         self.node.power.tick(self.snapshot)
         self._rows = self.node.migration.gpus._own_rows()
+
+    async def tick(self) -> None:
+        """Wait for the next tick, and update everything but power control."""
+        await trio.sleep(TICK_SECONDS)
+        now = self._ticked.now = trio.current_time()
+        self.snapshot = self.node._pipeline.tick(self._collection.reading(), now=now).snapshot
+        for name in ("thermal", "hardware", "conditions", "jobs"):
+            self.node._controllers[name].observe(self.snapshot)
 
     def status(self) -> dict[str, Any]:
         return describe(self.snapshot, hostname="gpu-01", unix_seconds=NOW, uptime_seconds=0)

@@ -39,6 +39,12 @@ data:
     {{- with .Values.scheduler.migrate }}
     scheduler_migrate = {{ toJson . }}
     {{- end }}
+    {{- with .Values.config.ignoreConditions }}
+    {{- if regexMatch "(?m)^\\s*ignore_conditions\\s*=" $.Values.config.extra }}
+    {{- fail "config.extra also sets ignore_conditions; move its entries to config.ignoreConditions" }}
+    {{- end }}
+    ignore_conditions = {{ toJson . }}
+    {{- end }}
     orchestrator.enabled = {{ not (empty .Values.config.orchestrator.token) }}
     orchestrator.allow_public = {{ .Values.config.orchestrator.allowPublic }}
     orchestrator.user = "nobody"

@@ -6,10 +6,12 @@ from types import SimpleNamespace
 import pytest
 import trio
 
+from esnode.readings.gpu_detail import GpuDetail, GpuLink
 from esnode.telemetry.collectors.systemd import UnitsCollector, parse_units
 from esnode.telemetry.scheduler import CollectionPlan, CollectorScheduler, ScheduledCollector
 from esnode.telemetry.worker import InlineWorkerPool
-from tests.support.builders.samples import gpus_at, sample, source
+from tests.support.builders.samples import bare_gpu, gpus_at, sample, source
+from tests.support.builders.snapshots import gpu_uuid
 from tests.support.harness.ticked_agent import GPU, IDLE_GPU
 from tests.unit.esnode.daemon.test_gpu_fault_effects import (
     HEALTHY,
@@ -22,6 +24,7 @@ from tests.unit.esnode.daemon.test_gpu_fault_effects import (
 
 RUNNING = "loaded active running"
 STARTING = "loaded activating start start"
+QUEUED = "loaded inactive dead start"
 FAILED = "loaded failed failed"
 
 
@@ -173,3 +176,74 @@ def test_jobs_and_a_drain_wait_for_the_first_listing_and_one_retry(tmp_path):
     tick(agent, None, sources=(*READ, replace(timed_out, errors_total=2)))
     assert not agent.pending_reason()
     assert effects(agent)["alerts"] == {"failed_source"}
+
+
+@pytest.mark.parametrize("has_nvswitches", [True, False], ids=["H100", "B200"])
+def test_slow_boot_holds_jobs_without_an_alert(tmp_path, has_nvswitches):
+    agent = make_agent(tmp_path)
+    # The network takes 120 s and the unit 720 s. The GPUs' next reading comes later still.
+    boot = [QUEUED] * 12 + [None] * 2 + [STARTING] * 70 + [RUNNING] * 2
+
+    for columns in boot:
+        tick(agent, columns, seconds=10, has_nvswitches=has_nvswitches, **fabric("in_progress"))
+        assert effects(agent) == HEALTHY
+        assert "Fabric Manager" in agent.pending_reason()
+
+    tick(agent, RUNNING, has_nvswitches=has_nvswitches, **fabric("completed", "success"))
+    assert not agent.pending_reason()
+
+
+@pytest.mark.parametrize("registration", [{}, fabric("in_progress")], ids=["A100", "H100"])
+def test_unit_that_never_finishes_starting_is_critical_in_the_end(tmp_path, registration):
+    agent = make_agent(tmp_path)
+
+    tick(agent, QUEUED, **registration)
+    tick(agent, QUEUED, seconds=1190, **registration)
+    assert effects(agent) == HEALTHY
+
+    tick(agent, QUEUED, seconds=10, **registration)
+    assert effects(agent)["alerts"] == {"fabric_not_ready"}
+    assert effects(agent)["drain"] == "fabric-not-ready"
+
+
+@pytest.mark.parametrize(
+    "states", [(STARTING, RUNNING, RUNNING), (STARTING, FAILED, STARTING)], ids=["runs", "crashes"]
+)
+def test_unregistered_gpu_gains_no_time_once_the_start_has_ended(tmp_path, states):
+    agent = make_agent(tmp_path)
+
+    for columns in states:
+        tick(agent, columns, seconds=90, has_nvswitches=False, **fabric("in_progress"))
+
+    assert effects(agent)["alerts"] == {"fabric_not_ready"}
+
+
+@pytest.mark.parametrize(
+    ("name", "link_count", "is_blocked"),
+    [
+        ("NVIDIA L40S", 0, False),
+        ("NVIDIA A40", 4, False),
+        ("NVIDIA A100 80GB PCIe", 12, False),
+        ("NVIDIA A100-SXM4-80GB", 0, True),
+    ],
+)
+def test_failed_unit_does_not_block_a_card_beside_the_board(tmp_path, name, link_count, is_blocked):
+    agent = make_agent(tmp_path)
+    models = {0: ("NVIDIA A100-SXM4-80GB", 12), 1: (name, link_count)}
+    readings, details = {}, {}
+    for index, (model, count) in models.items():
+        readings[index] = replace(IDLE_GPU, identity=replace(bare_gpu(index).identity, name=model))
+        links = tuple(GpuLink(link=link, state="inactive") for link in range(count))
+        details[gpu_uuid(index)] = sample(GpuDetail(uuid=gpu_uuid(index), links=links), agent.now)
+    both = gpus_at(agent.now, readings)
+
+    agent.tick(
+        inventory=replace(both.gpu.value, has_nvswitches=True),
+        units=sample(parse_units(f"nvidia-fabricmanager.service {FAILED} manager"), agent.now),
+        gpus=both.gpus,
+        gpu_details=details,
+        sources=both.sources,
+    )
+
+    closed = agent.node._components.condition_monitor.unusable_gpus()
+    assert set(closed) == ({GPU, gpu_uuid(1)} if is_blocked else {GPU})

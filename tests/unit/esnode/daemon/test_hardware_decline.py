@@ -1,5 +1,7 @@
 """Hardware that is lastingly worse than earlier in the boot is a condition."""
 
+import re
+
 import pytest
 import trio
 
@@ -110,8 +112,6 @@ def test_only_a_lasting_decline_is_reported(tmp_path, good, bad, message):
             gpu(recovery_action=5),
             "GPU 0: the NVLink fabric reports an IMEX domain that needs recovery",
         ),
-        (fan(9000), fan(0, "cr"), "Fan sensor FAN1: the fan has stopped"),
-        (fan(9000), fan(0, "lnr"), "Fan sensor FAN1: the fan has stopped"),
     ],
 )
 def test_fault_that_the_device_reports_needs_no_earlier_reading(tmp_path, good, bad, message):
@@ -181,3 +181,41 @@ async def test_best_level_outlasts_a_restart_but_not_a_reboot(
             await machine.monitor.run()
 
     assert len(machine.show(gpu(width=8), 100)) == count
+
+
+@pytest.mark.parametrize("rating", ["cr", "lnr"])
+def test_fan_that_has_never_turned_is_only_a_notice(tmp_path, rating):
+    machine = Machine(tmp_path)
+
+    (message,) = machine.show(fan(0, rating), 70)
+    assert "dead or absent" in message
+    assert [(one.kind, one.severity) for one in machine.monitor.conditions()] == [
+        ("fan_absent", "info")
+    ]
+
+    assert machine.show(fan(9000), 10) == []
+    assert machine.show(fan(0, rating), 70) == ["Fan sensor FAN1: the fan has stopped"]
+
+
+@pytest.mark.parametrize(("rating", "kinds"), [("lnr", ["hardware_degraded"]), ("ok", [])])
+@pytest.mark.parametrize("is_file_older", [False, True])
+async def test_fan_that_turned_in_an_earlier_boot_is_a_warning_if_the_bmc_misses_it(
+    tmp_path, monkeypatch, autojump_clock, rating, kinds, is_file_older
+):
+    async def run_inline(call, **_):
+        return call()
+
+    monkeypatch.setattr(trio.to_thread, "run_sync", run_inline)
+    path = tmp_path / "hardware-levels.json"
+    for boot_id, parts in (("first", fan(9000)), ("second", gpu()), ("third", {})):
+        machine = Machine(tmp_path, boot_id)
+        machine.show(parts, 10)
+        with trio.move_on_after(1):
+            await machine.monitor.run()
+        if is_file_older and boot_id == "first":  # as 0.10.0 wrote it
+            text, count = re.subn(r',\s*"turned_fans":\s*\[[^]]*]', "", path.read_text())
+            assert count == 1
+            path.write_text(text)
+
+    machine.show(fan(0, rating), 70)
+    assert [condition.kind for condition in machine.monitor.conditions()] == kinds

@@ -16,6 +16,9 @@ esnode_source: "{{ playbook_dir }}/../../dist"
 esnode_version: ""
 # The content of /etc/esnode/esnode.toml, which every user can read.
 esnode_config: {}
+# A host's false or accepted faults, such as ["hardware_degraded:FAN3"]. They are added to
+# ignore_conditions in esnode_config.
+esnode_ignore_conditions: []
 # Environment variables that only root can read, such as ESNODE_ORCHESTRATOR_TOKEN.
 esnode_secrets: {}
 # systemd drop-ins: control (run users' jobs), kubernetes (query the kubelet).

@@ -1,0 +1,5 @@
+"""The setting `ignore_conditions`, with which an operator overrules a diagnosis.
+
+An *entry* is ``KIND``, for the whole node, or ``KIND:PART``, for one GPU, fan, port or other part.
+`kinds` says which kinds can be ignored, and `entries` decides what the entries cover.
+"""

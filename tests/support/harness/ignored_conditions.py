@@ -1,0 +1,18 @@
+"""Overrules an alarm of a real agent, as its operator would."""
+
+import re
+import signal
+
+from tests.support.harness.agents import AgentProcess
+
+QUIET_HOST = tuple(
+    f"--enable-{name}=false" for name in ("memory", "disk", "network", "ipmi", "units")
+)
+"""The test's own host may be overloaded, which would raise warnings."""
+
+
+def follow_advice(agent: AgentProcess, output: str) -> None:
+    """Copy the printed line into esnode.toml in the agent's working directory, and reload."""
+    (line,) = re.findall(r"ignore_conditions = \[.*\]", output)
+    (agent.log_path.parent / "esnode.toml").write_text(f"{line}\n")
+    agent.process.send_signal(signal.SIGHUP)
