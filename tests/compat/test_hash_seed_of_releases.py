@@ -34,15 +34,16 @@ def run_attempts(folder, versions, script):
             (source := folder / f"source-{number}").mkdir()
             release.install(source, version).python("-m", "esnode", "instrument", "--install", hook)
         is_last = number == len(versions)
-        attempt = Attempt(folder / f"attempt-{number}", () if is_last else ("step 3",))
+        line = f"step {3 * number}"
+        attempt = Attempt(folder / f"attempt-{number}", () if is_last else (line,))
         options = ["--checkpoint=out", "--job-id=run1", "--", "bash", "run.sh"]
         attempt.spawn([sys.executable, "-S", str(hook), *options], folder, variables)
         try:
             if not is_last:
-                attempt.wait_for("step 3")
+                attempt.wait_for(line)
                 os.kill(attempt.pid, signal.SIGTERM)
                 attempt.wait_for("saving at the next step")
-                attempt.release("step 3")
+                attempt.release(line)
             attempts.append(attempt.finish(0 if is_last else 143))
         finally:
             attempt.kill()

@@ -35,6 +35,9 @@ if TYPE_CHECKING:
 _ABANDONED_ATTEMPTS_MAX = 2
 """A script whose evidence changes in every attempt must not fill the disk with checkpoints."""
 
+_NUMBERED_RUN = re.compile(r"((v|version|run|exp|experiment|train|attempt)[-_]?)?\d+|exp|train")
+"""The name of a folder that counts up at every start. `fold1` or `seed1` is another training."""
+
 _used_folders: set[Path] = set()
 """The records that this process has used, including those of calls that raised an error."""
 
@@ -263,8 +266,11 @@ def _caveats(evidence: Evidence, call: Call) -> tuple[str, ...]:
 
 
 def _without_run_number(folder: str) -> list[str]:
-    """Return a folder's names. A dated name is new at every start, as in `v1-DATE`."""
-    return [re.sub(r"\d+", "", name) if NOW in name else name for name in folder.split(os.sep)]
+    """Return a folder's names, without the numbers that count starts, as in `v1` or `a1-DATE`."""
+    return [
+        re.sub(r"\d+", "", name) if NOW in name or _NUMBERED_RUN.fullmatch(name) else name
+        for name in folder.split(os.sep)
+    ]
 
 
 def _mismatch(evidence: Evidence, records: list[ResumeRecord]) -> str:

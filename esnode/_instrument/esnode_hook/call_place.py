@@ -11,6 +11,7 @@ import ast
 import functools
 import inspect
 import linecache
+import sys
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from .user_code import is_user_file
@@ -68,7 +69,7 @@ def current_place(*, is_any_comprehension_a_loop: bool = False) -> Place:
         place.callers.append(f"{code.co_name}: {source_line.strip()}")
 
         # Collect the function's arguments, and the variables of the enclosing loops.
-        frame_locals = frame.f_locals
+        frame_locals = _locals_of(frame)
         parameters = inspect.getargs(code)
         for name in filter(None, (*parameters.args, parameters.varargs, parameters.varkw)):
             if name in frame_locals and name != "self" and name.isidentifier():
@@ -80,6 +81,22 @@ def current_place(*, is_any_comprehension_a_loop: bool = False) -> Place:
         if any(name in frame_locals for name in indexes):
             place = place._replace(has_index=True)
     return place._replace(is_sweep=bool(looping_packages) and looping_packages <= _SWEEP_PACKAGES)
+
+
+def _locals_of(frame: FrameType) -> dict[str, Any]:
+    """Return a frame's variables, without keeping their objects alive.
+
+    Before Python 3.13, reading `f_locals` leaves a snapshot in a function's frame. A later
+    `del model` in that function would then free no memory.
+    """
+    snapshot, code = frame.f_locals, frame.f_code
+    variables = dict(snapshot)
+    # Beside the frame, `snapshot` and the argument, the script may hold the result of `locals()`.
+    is_held = sys.getrefcount(snapshot) > 3
+    if code.co_flags & inspect.CO_OPTIMIZED and type(snapshot) is dict and not is_held:
+        for name in (*code.co_varnames, *code.co_cellvars, *code.co_freevars):
+            snapshot.pop(name, None)
+    return variables
 
 
 def _is_running(loop: Any, frame: FrameType) -> bool:

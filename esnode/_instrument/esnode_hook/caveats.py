@@ -1,7 +1,7 @@
 """Logs why a training's next resume may be approximate, in as few lines as possible.
 
-A caveat is no loss: the training continues at its step, and often ends with identical results. So
-the caveats share one line that is no warning. Only a caveat that arises later adds another line.
+Nothing is lost before a stop, and most jobs are never stopped. So the caveats share one line that
+is no warning. Only a caveat that arises later adds another line.
 """
 
 from __future__ import annotations
@@ -26,12 +26,12 @@ class Caveats:
             self._known.add(reason)
             self._unlogged.append(reason)
 
-    def add_state(self, paths: list[str]) -> str:
+    def add_state(self, paths: list[str], too_large: list[str]) -> str:
         """Note state that a resume may lose, and return the reason that names all of it."""
         if new := [path for path in paths if path not in self._known]:
             self._known.update(new)
-            self.add(_about_state(new))
-        return _about_state(paths)
+            self.add(_about_state(new, too_large))
+        return _about_state(paths, too_large)
 
     def log_new(self) -> None:
         """Log the reasons that no earlier line has given."""
@@ -39,10 +39,14 @@ class Caveats:
         if reasons and self._lines_count < _LINES_MAX:
             self._lines_count += 1
             log(
-                "note: after a stop, this training would resume approximately. Act only if you "
-                f"need identical results: {'; '.join(reasons)}"
+                "note: after a stop, this training would resume approximately, and its results "
+                f"may differ: {'; '.join(reasons)}"
             )
 
 
-def _about_state(paths: list[str]) -> str:
-    return f"the hook cannot restore or check {listed(paths)}"
+def _about_state(paths: list[str], too_large: list[str]) -> str:
+    large = [path for path in paths if path in too_large]
+    others = [path for path in paths if path not in too_large]
+    reasons = [f"the hook's size limit leaves out {listed(large)}"] if large else []
+    reasons += [f"the hook cannot restore or check {listed(others)}"] if others else []
+    return "; ".join(reasons)

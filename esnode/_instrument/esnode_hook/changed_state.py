@@ -55,10 +55,13 @@ import zipfile
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from . import plain_data
+from .digest import base_names
+from .inspection import is_instance
 from .reachable_state import (
     DATA,
     FOREIGN,
     OBJECT,
+    PARAMETER_ELEMENTS,
     PROCESS,
     RESOURCE,
     UNKNOWN,
@@ -67,32 +70,33 @@ from .reachable_state import (
     name_of,
     script_of,
 )
+from .state_file import INDEX, KEPT, Entry, read_entries
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterable
     from pathlib import Path
 
-_INDEX = "index.json"
-_KEPT = "kept.json"
-"""By slot, the positions of the parts that training has not replaced. 0.8.0 did not write this."""
 STORED_BYTES_MAX = 256 << 20
 """The limit of the stored values, beside twice the model's size. A cache must not delay a save."""
+TRAINING_BYTES_MAX = 4 << 30
+"""That limit while no weight has changed, so that these values are all that training has made."""
 _CLASS_DIGEST = type.__name__
+_FRAMEWORK_ROOTS = ("optimizer", "scheduler", "trainer.lr_scheduler")
 _PORT_MIN = 1024
 _SMALL_BYTES_MAX = 1024
 _ABSENT = Slot(DATA, repr(None), "")
 _DELETED = Slot(FOREIGN, "deleted", "")
 
 
-class _Entry(NamedTuple):
-    """A changed slot, as the file has it."""
+class Omissions(NamedTuple):
+    """The paths of the state that a save at the present step would not bring back."""
 
-    kind: str
-    digest: str
-    owner: str
-    member: str | None = None
-    """The file's member with the value. Slots that hold the same object share it."""
-    is_same_object: bool = False
+    unrestorable: list[str]
+    """All that a resume would lose, or that the hook cannot check."""
+    left_out: list[str]
+    """Those that may hold what training has learned: no flags, and no positions in the data."""
+    too_large: list[str]
+    """Those that only the size limit excludes."""
 
 
 class ChangedState:
@@ -103,10 +107,21 @@ class ChangedState:
         self._initial = self._started = self._snapshot()
         self._restored: set[str] = set()
         self._unpicklable: set[str] = set()
-        self._unconfirmed: dict[str, _Entry] = {}
+        self._unconfirmed: dict[str, Entry] = {}
         """The slots that differed from the checkpoint after the restore."""
         self._before_skipped: dict[str, Slot] = {}
         self._after_skipped: dict[str, Slot] = {}
+        self.is_the_training = False
+        """No weight has changed, so this state is all that training has made."""
+        self.overwritten: set[str] = set()
+        """The slots to which `restore` has given another value."""
+        self.not_restored: list[str] = []
+        """The slots whose stored value the last `restore` could not load, or has withheld."""
+
+    def has_changed_weights(self) -> bool:
+        """Return whether a weight may have changed since the first epoch of this attempt began."""
+        weights = ((path, slot) for path, slot in self._walk().items() if slot.kind == WEIGHTS)
+        return any(_may_differ(slot, self._started.get(path)) for path, slot in weights)
 
     def begin_skipped_part(self) -> None:
         """Call this before a part of the start-up that a resume skips, such as a sanity check."""
@@ -134,7 +149,7 @@ class ChangedState:
         """Store what has changed. The roots in `only_compared` get digests, but no values."""
         slots = self._walk()
         changed = self._changed(slots)
-        storable = self._storable(changed, slots)
+        storable, _ = self._storable(changed, slots)
         kept = {path: self._kept(path, slot) for path, slot in changed.items()}
         members: dict[int, str] = {}
         entries = {}
@@ -147,9 +162,9 @@ class ChangedState:
                         if not plain_data.dump(slot.value, content):
                             self._unpicklable.add(path)
                 member = members[id(slot.value)] if is_stored else None
-                entries[path] = _Entry(slot.kind, slot.digest, slot.owner, member, "" in kept[path])
-            archive.writestr(_INDEX, json.dumps(entries))
-            archive.writestr(_KEPT, json.dumps(kept))
+                entries[path] = Entry(slot.kind, slot.digest, slot.owner, member, "" in kept[path])
+            archive.writestr(INDEX, json.dumps(entries))
+            archive.writestr(KEPT, json.dumps(kept))
 
     def restore(self, file: Path, *, sources: Collection[str] = ()) -> None:
         """Put the stored values back. Call this at the point of the loop where they were saved.
@@ -159,12 +174,12 @@ class ChangedState:
         slots = self._walk()
         with zipfile.ZipFile(file) as archive:
             entries = {
-                path: _Entry(*fields)
-                for path, fields in json.loads(archive.read(_INDEX)).items()
+                path: entry
+                for path, entry in read_entries(archive).items()
                 if slots.get(path, _ABSENT).kind != PROCESS
             }
-            is_current = _KEPT in archive.namelist()
-            kept = json.loads(archive.read(_KEPT)) if is_current else {}
+            is_current = KEPT in archive.namelist()
+            kept = json.loads(archive.read(KEPT)) if is_current else {}
             values: dict[str | None, Any] = {}
             restorable = []
             for path, entry in entries.items():
@@ -180,11 +195,12 @@ class ChangedState:
         # As in `self.start = state.global_step`, which had left the first attempt's 0 unchanged.
         for path in self._changed_by_resume(slots, sources) - entries.keys() if is_current else ():
             initial = self._initial[path]
-            entries[path] = _Entry(DATA, initial.digest, initial.owner, member=path)
+            entries[path] = Entry(DATA, initial.digest, initial.owner, member=path)
             values[path], kept[path] = copy.copy(initial.value), self._kept(path, slots[path])
             restorable.append(path)
         weights = {part.memory for s in slots.values() if s.kind == WEIGHTS for part in s.parts}
         withheld = _dependants(entries, restorable, slots, slots)
+        differed = _differing(entries, slots)
         for path in sorted(restorable, key=lambda path: not entries[path].is_same_object):
             entry = entries[path]
             if path not in withheld:
@@ -194,6 +210,14 @@ class ChangedState:
                     )
         self._restored = set(entries)
         self._unconfirmed = _differing(entries, self._walk())
+        self.overwritten |= differed.keys() - self._unconfirmed.keys()
+        self.not_restored = shortest(
+            path
+            for path, entry in self._unconfirmed.items()
+            if entry.member is not None
+            and (entry.member not in values or path in withheld)
+            and not _is_flag(slots.get(path, _ABSENT))
+        )
 
     def missing_names(self) -> list[str]:
         """Return the variables that had a value at the save, and have none after the restore."""
@@ -209,7 +233,7 @@ class ChangedState:
         """
         unconfirmed, self._unconfirmed = self._unconfirmed, {}
         found = _differing(unconfirmed, self._walk()) if unconfirmed else {}
-        return _shortest(
+        return shortest(
             path
             for path, entry in found.items()
             if entry.kind not in (RESOURCE, PROCESS)
@@ -218,9 +242,15 @@ class ChangedState:
 
     def unrestorable(self, *, only_compared: Collection[str] = ()) -> list[str]:
         """Return the paths of the state that a resume would lose, or that the hook cannot read."""
+        return self.omissions(only_compared=only_compared).unrestorable
+
+    def omissions(
+        self, *, only_compared: Collection[str] = (), sources: Collection[str] = ()
+    ) -> Omissions:
+        """Find what a save would leave out. The roots in `sources` deliver the batches."""
         slots = self._walk()
         changed = self._changed(slots)
-        storable = self._storable(changed, slots)
+        storable, too_large = self._storable(changed, slots)
         storable -= _dependants(changed, storable, self._started, slots)
         differing = _differing(changed, self._started)
         lost = [
@@ -232,14 +262,18 @@ class ChangedState:
             and (slot.kind != WEIGHTS or path not in self._started)
         ]
         script = script_of(slots)
+        # The sample of a large value can miss a change of single items.
+        indexed = script.indexed_names()
+        lost += (
+            path
+            for path in slots.keys() - changed.keys()
+            if name_of(path) in indexed and slots[path].size_bytes > plain_data.HASHED_BYTES_MIN
+        )
+        left_out = _possibly_learned(lost, {**slots, **changed}, sources)
+        too_large.intersection_update(lost)
         # These are restored, and so the new process may never have the effect.
         deciding = script.deciding_names()
         lost += (path for path in storable & differing.keys() if name_of(path) in deciding)
-        # The sample of a large value can miss a change of single items.
-        indexed = script.indexed_names()
-        for path in slots.keys() - changed.keys():
-            if name_of(path) in indexed and slots[path].size_bytes > plain_data.HASHED_BYTES_MIN:
-                lost.append(path)
         beside_effects = script.assigned - script.plain
         for path, slot in changed.items():
             if name_of(path) in beside_effects:
@@ -247,11 +281,45 @@ class ChangedState:
                 is_flag = slot.flags is None and path in differing and plain_data.flags(slot.value)
                 if is_flag or (slot.kind == PROCESS and type(slot.value) is int):
                     lost.append(path)
-        return _shortest(lost) + script.single_effects()
+        return Omissions(shortest(lost) + script.single_effects(), left_out, shortest(too_large))
+
+    def left_out_by_framework(self, *, sources: Collection[str]) -> list[str]:
+        """Return `Omissions.left_out` for a checkpoint that has no file of this class."""
+        slots = self._walk()
+        changed = self._changed(slots)
+        paths = [
+            path
+            for path, slot in changed.items()
+            if slot.kind not in (RESOURCE, PROCESS, WEIGHTS)
+            and not slot.equals(self._started.get(path))
+            and not path.startswith(_FRAMEWORK_ROOTS)
+        ]
+        return _possibly_learned(paths, {**slots, **changed}, sources)
+
+    def judge_older_file(self, file: Path, *, sources: Collection[str]) -> tuple[bool, list[str]]:
+        """Return `is_the_training` and `Omissions.left_out` for a file of 0.10.0 or earlier.
+
+        Those hooks recorded neither. Call this before the framework loads the weights.
+        """
+        slots = self._walk()
+        with zipfile.ZipFile(file) as archive:
+            entries = read_entries(archive)
+        differing = _differing(entries, slots)
+        has_trained = any(entry.kind == WEIGHTS for entry in differing.values()) or any(
+            _may_differ(slot, slot) for slot in slots.values() if slot.kind == WEIGHTS
+        )
+        unstored = [
+            path
+            for path, entry in differing.items()
+            if entry.member is None
+            and entry.kind in (DATA, UNKNOWN)
+            and not path.startswith(tuple(sources))
+        ]
+        return not has_trained, _possibly_learned(unstored, slots, sources)
 
     def weights_set_by_start_up(self) -> list[str]:
         """Return the weights that a resumed start-up would overwrite after they are loaded."""
-        return _shortest(
+        return shortest(
             path
             for path, slot in self._initial.items()
             if slot.kind == WEIGHTS
@@ -262,15 +330,15 @@ class ChangedState:
     def beside_model(self) -> list[str]:
         """Return the paths of the changed data that a framework's checkpoint does not hold."""
         slots = self._walk()
-        held = {id(value) for value in slots["model"].value.state_dict(keep_vars=True).values()}
-        return _shortest(
+        held = _held_by_framework(slots)
+        return shortest(
             path
             for path, slot in self._changed(slots).items()
             if slot.kind not in (OBJECT, RESOURCE, PROCESS)
             and path in self._initial
             and id(slot.value) not in held
             and not path.endswith(".training")
-            and not path.startswith(("optimizer", "scheduler", "trainer.lr_scheduler"))
+            and not path.startswith(_FRAMEWORK_ROOTS)
         )
 
     def _snapshot(self) -> dict[str, Slot]:
@@ -304,7 +372,7 @@ class ChangedState:
             initial = self._initial.get(path) if slot.root in self._initial else started
             if path in self._restored or not (slot.equals(initial) and slot.equals(started)):
                 # Such as a temporary folder or a port, which the next start-up chooses again.
-                is_label = isinstance(slot.value, plain_data.TEXTS) or (
+                is_label = is_instance(slot.value, plain_data.TEXTS) or (
                     type(slot.value) is int
                     and slot.value >= _PORT_MIN
                     and name_of(path) not in calculated
@@ -320,8 +388,10 @@ class ChangedState:
         before = {(part.position, part.address) for part in self._started.get(path, _ABSENT).parts}
         return [part.position for part in slot.parts if (part.position, part.address) in before]
 
-    def _storable(self, changed: dict[str, Slot], slots: dict[str, Slot]) -> set[str]:
-        """Return the paths of the data that is safe to restore and fits the limit."""
+    def _storable(
+        self, changed: dict[str, Slot], slots: dict[str, Slot]
+    ) -> tuple[set[str], set[str]]:
+        """Return the paths of the data that is safe to restore: within the limit, and over it."""
         holders = collections.defaultdict(set)
         written = set()
         for path, slot in slots.items():
@@ -334,29 +404,63 @@ class ChangedState:
         shared = {memory for memory in written if memory and len(holders[memory]) > 1}
 
         model_bytes = sum(slot.size_bytes for slot in slots.values() if slot.kind == WEIGHTS)
-        free_bytes = STORED_BYTES_MAX + 2 * model_bytes
-        paths = set()
+        free_bytes = TRAINING_BYTES_MAX if self.is_the_training else STORED_BYTES_MAX
+        free_bytes += 2 * model_bytes
+        paths, too_large = set(), set()
         for path, slot in sorted(changed.items(), key=lambda pair: pair[1].size_bytes):
             kept = set(self._kept(path, slot))
             if (
                 slot.kind == DATA
                 and slot.flags in (None, self._started.get(path, _ABSENT).flags)
-                and slot.size_bytes <= free_bytes
                 # A copy of a view that training has created would no longer follow its original.
                 and all(part.position in kept or part.memory not in shared for part in slot.parts)
             ):
-                free_bytes -= slot.size_bytes
-                paths.add(path)
-        return paths - self._unpicklable
+                if slot.size_bytes <= free_bytes:
+                    free_bytes -= slot.size_bytes
+                    paths.add(path)
+                else:
+                    too_large.add(path)
+        return paths - self._unpicklable, too_large
 
 
-def saved_weights(file: Path) -> dict[str, str]:
-    """Return the digests of the weights that had changed when `ChangedState.write` ran, by path."""
-    with zipfile.ZipFile(file) as archive:
-        entries = {
-            path: _Entry(*fields) for path, fields in json.loads(archive.read(_INDEX)).items()
-        }
-    return {path: entry.digest for path, entry in entries.items() if entry.kind == WEIGHTS}
+def _may_differ(slot: Slot, before: Slot | None) -> bool:
+    """Return whether a weight's values may have changed. A digest samples a large weight."""
+    if before is None or slot.digest != before.digest:
+        return True
+    if not plain_data.is_whole(slot.value):
+        return bool(slot.value.requires_grad)
+    return slot.value.numel() > PARAMETER_ELEMENTS and not slot.equals(before)
+
+
+def _held_by_framework(slots: dict[str, Slot]) -> set[int]:
+    """Return the ids of the tensors in the model's `state_dict`, without running its hooks."""
+    model = slots.get("model", _ABSENT).value
+    modules = model.modules() if "Module" in base_names(model) else ()
+    return {
+        id(tensor)
+        for module in modules
+        for name, tensor in (*module._parameters.items(), *module._buffers.items())
+        if tensor is not None and name not in module._non_persistent_buffers_set
+    }
+
+
+def _possibly_learned(
+    paths: list[str], slots: dict[str, Slot], sources: Collection[str]
+) -> list[str]:
+    """Leave out flags, the framework's tensors, and the readers of data, which a resume replays."""
+    held = _held_by_framework(slots)
+    found = ((path, slots.get(path, _ABSENT)) for path in paths)
+    return shortest(
+        path
+        for path, slot in found
+        if not _is_flag(slot)
+        and id(slot.value) not in held
+        and (slot.root not in sources or slot.kind == DATA)
+    )
+
+
+def _is_flag(slot: Slot) -> bool:
+    return is_instance(slot.value, (bool, *plain_data.TEXTS))
 
 
 def _is_small(slot: Slot) -> bool:
@@ -367,7 +471,7 @@ def _is_small(slot: Slot) -> bool:
 
 def _put(
     path: str,
-    entry: _Entry,
+    entry: Entry,
     value: Any,
     slots: dict[str, Slot],
     kept: dict[str, Any],
@@ -426,7 +530,7 @@ def _differing(saved: dict[str, Any], slots: dict[str, Slot]) -> dict[str, Any]:
     }
 
 
-def _shortest(paths: Iterable[str]) -> list[str]:
+def shortest(paths: Iterable[str]) -> list[str]:
     """Leave out the paths that lie below another."""
     found: list[str] = []
     for path in sorted(set(paths)):

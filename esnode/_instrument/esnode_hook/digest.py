@@ -12,6 +12,7 @@ Large collections are sampled.
 from __future__ import annotations
 
 import collections
+import contextlib
 import dataclasses
 import enum
 import functools
@@ -25,6 +26,7 @@ from pathlib import Path, PurePath
 from typing import TYPE_CHECKING, Any
 
 from . import checkpoint_files, dictionary_order, random_weights, sampling, user_code
+from .inspection import variables_of
 from .patching import replaced
 from .volatile import NOW, is_volatile_name
 
@@ -81,14 +83,12 @@ def base_names(value: object) -> set[str]:
 
 def own_attributes(value: object) -> dict[str, Any]:
     """Return the attributes in an object's `__dict__` and `__slots__`."""
-    try:
-        own = dict(object.__getattribute__(value, "__dict__"))
-    except AttributeError:
-        own = {}
+    own = dict(variables_of(value))
     for base in type(value).__mro__:
         for name, slot in vars(base).items() if "__slots__" in vars(base) else ():
-            if isinstance(slot, types.MemberDescriptorType) and hasattr(value, name):
-                own[name] = slot.__get__(value)
+            if type(slot) is types.MemberDescriptorType:
+                with contextlib.suppress(AttributeError):  # `hasattr` would call `__getattr__`
+                    own[name] = slot.__get__(value)
     return own
 
 
@@ -170,7 +170,7 @@ class Digester:
         return [trainable, [sampling.tensor_sample(tensor) for tensor in tensors.values()]]
 
     def _hash(self, value: Any, elements: int) -> str:
-        kind = type(value)
+        kind = _class_of(value)
         if value is None or kind is bool:
             return repr(value)
         if kind in (int, float):
@@ -232,8 +232,10 @@ class Digester:
             return f"{len(value)} {hashlib.sha256(value[:elements]).hexdigest()}"
         if issubclass(kind, (set, frozenset)):
             # A set has no stable order to sample by, so a large one counts only by its size.
-            items = value if len(value) <= elements // _SMALL_COLLECTION else ()
-            return f"{len(value)} {sorted(self._hash(item, _ELEMENTS_PER_ITEM) for item in items)}"
+            base: Any = set if issubclass(kind, set) else frozenset
+            length = base.__len__(value)
+            items = base.__iter__(value) if length <= elements // _SMALL_COLLECTION else ()
+            return f"{length} {sorted(self._hash(item, _ELEMENTS_PER_ITEM) for item in items)}"
         if issubclass(kind, dict):
             return self._mapping(value, elements)
         for sequence in (list, tuple, collections.deque):
@@ -309,15 +311,17 @@ class Digester:
 
     def _describe_known(self, value: Any, bases: set[str], elements: int) -> Any:
         """Return plain data that stands for a well-known kind of object; None for others."""
-        kind = type(value)
+        kind = _class_of(value)
         package = user_code.package_of(kind)
         rows_max = max(2, elements // _ELEMENTS_PER_ITEM)
         if kind is types.MethodType:
             return [value.__func__, value.__self__]
         if kind is functools.partial:
             return [value.func, value.args, value.keywords]
-        if kind in (types.BuiltinFunctionType, types.ModuleType):
+        if kind is types.BuiltinFunctionType:
             return value.__name__
+        if kind is types.ModuleType:
+            return variables_of(value)["__name__"]
         if kind in (range, slice) or (package, kind.__name__) == ("torch", "dtype"):
             return repr(value)
         if package == "datetime":
@@ -361,6 +365,13 @@ class Digester:
         if bases & _OPAQUE or not is_readable:
             return []
         return [kind, self.attributes(value)]
+
+
+def _class_of(value: Any) -> type:
+    """Return a value's class. A lazy module has the same hash before and after its import."""
+    kind = type(value)
+    is_lazy = (kind.__module__, kind.__name__) == ("importlib.util", "_LazyModule")
+    return types.ModuleType if is_lazy else kind
 
 
 def optimizer_settings(optimizer: Any) -> list[dict[str, Any]]:

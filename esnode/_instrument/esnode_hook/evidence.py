@@ -32,6 +32,7 @@ from . import environment, random_weights, sampling
 from .call_place import Place, current_place
 from .dictionary_order import canonical
 from .digest import Digester, base_names, short_hash
+from .inspection import is_instance
 from .reachable_state import Root
 from .volatile import Volatile
 
@@ -156,7 +157,7 @@ def _origin_at(
     }
     for name, value in place.loop_variables.items():
         # A date is no time stamp here: the loop may run over days.
-        kind = COUNTER if isinstance(value, numbers.Integral) else ""
+        kind = COUNTER if is_instance(value, numbers.Integral) else ""
         required[LOOP_VARIABLE + name] = kind + Digester(Volatile()).of(value)
     advisory = digester.of_each("argument ", place.arguments)
     is_trial = any("BaseTrial" in base_names(value) for value in place.arguments.values())

@@ -11,6 +11,7 @@ STATUS_SCHEMA = "esnode.hook_status/1"
 REQUEST_SCHEMA = "esnode.hook_request/1"
 STEPS_SCHEMA = "esnode.hook_steps/1"
 RESUME_SCHEMA = "esnode.hook_resume/2"
+FAILURE_SCHEMA = "esnode.hook_failure/1"
 NOTES_SCHEMA = "esnode.hook_notes/1"
 
 STATUS_FILE = "status.json"

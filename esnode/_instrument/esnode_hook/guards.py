@@ -11,13 +11,16 @@ import ast
 import collections
 import functools
 import inspect
+import linecache
 import re
 import sys
 import textwrap
+import tokenize
 import types
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from .digest import base_names
+from .inspection import is_instance, is_module, variables_of
 from .user_code import is_user_file, user_classes
 
 if TYPE_CHECKING:
@@ -166,10 +169,11 @@ class Script:
             return False
         first, dot, rest = _source(node.func if is_call else node).partition(".")
         module: Any = self._functions[code].__globals__.get(first)
-        is_in_module = inspect.ismodule(module) and bool(dot)
+        is_in_module = is_module(module) and bool(dot)
         if not is_call:  # as in `os.environ`
-            return is_in_module or (inspect.isclass(module) and not user_classes(module))
-        name, path = _name(node.func), (module.__name__ if is_in_module else first) + dot + rest
+            return is_in_module or (is_instance(module, type) and not user_classes(module))
+        owner = variables_of(module).get("__name__", first) if is_in_module else first
+        name, path = _name(node.func), owner + dot + rest
         called = self._values[name]
         codes = {item.__code__ for item in called if type(item) is types.FunctionType}
         if path in (name, f"self.{name}") and codes and codes <= self._functions.keys():
@@ -197,12 +201,24 @@ def _are(values: list[Any], *classes: str) -> bool:
 _source = functools.lru_cache(maxsize=65_536)(ast.unparse)
 
 
+def _function_source(code: types.CodeType) -> str:
+    """Like `inspect.getsource`, whose search of all modules would import the lazy ones."""
+    lines = linecache.getlines(code.co_filename)[code.co_firstlineno - 1 :]
+    if not lines:
+        raise OSError("no source")
+    return textwrap.dedent("".join(inspect.getblock(lines)))
+
+
 @functools.cache
 def _parse(code: types.CodeType) -> list[_Block]:
     """Return a function's block, followed by those of its `if` statements."""
     try:
-        nodes = frozenset(ast.walk(ast.parse(textwrap.dedent(inspect.getsource(code)))))
-    except (OSError, SyntaxError):  # the node None stands for an unknown effect
+        nodes = frozenset(ast.walk(ast.parse(_function_source(code))))
+    except (
+        OSError,
+        SyntaxError,
+        tokenize.TokenError,
+    ):  # the node None stands for an unknown effect
         return [_Block(frozenset([None]), set(code.co_names), set(code.co_names), True, [])]
     branches = [node for node in nodes if isinstance(node, ast.If)]
     leaving = [branch for branch in branches if isinstance(branch.body[-1], ast.Return)]

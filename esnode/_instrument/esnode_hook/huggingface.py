@@ -19,6 +19,7 @@ import functools
 import inspect
 import os
 import sys
+import types
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -32,6 +33,7 @@ from . import (
     user_code,
 )
 from .formats import APPROXIMATE
+from .inspection import is_instance
 from .messages import describe
 from .patching import missing_attribute, replaced, version_problem
 from .reachable_state import Root
@@ -170,7 +172,11 @@ class _Run:
                 self._choose_checkpoint()
                 self._carry_over_checkpoints()
                 self._attach(self._attached)
-            output = original(*self._bound.args, **self._bound.kwargs)
+            try:
+                output = original(*self._bound.args, **self._bound.kwargs)
+            except Exception as error:
+                call.note_error(error)
+                raise
             with call.responder.guard():
                 return self._finish(output)
             return output
@@ -186,7 +192,7 @@ class _Run:
         }
         for name, value in attributes.items():
             # Leave out the hook's own replacements of methods, and Trainer's private attributes.
-            is_hook_method = inspect.ismethod(value) and value.__self__ is self
+            is_hook_method = is_instance(value, types.MethodType) and value.__self__ is self
             is_internal = name.startswith("_") and (
                 name not in names_in_trainer_code or hasattr(type(trainer), name)
             )

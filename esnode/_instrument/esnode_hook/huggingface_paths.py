@@ -14,6 +14,9 @@ import re
 from pathlib import Path, PurePath
 from typing import TYPE_CHECKING, Any
 
+from .inspection import is_instance
+from .user_code import user_classes
+
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
@@ -21,13 +24,7 @@ if TYPE_CHECKING:
 @contextlib.contextmanager
 def forgetting(folder: Path, *owners: Any) -> Iterator[None]:
     """Undo each change of an attribute that makes it name a path in `folder`."""
-    earlier = [
-        {
-            name: copy.copy(value) if isinstance(value, (list, dict)) else value
-            for name, value in vars(owner).items()
-        }
-        for owner in owners
-    ]
+    earlier = [{name: _copied(value) for name, value in vars(owner).items()} for owner in owners]
     try:
         yield
     finally:
@@ -40,14 +37,21 @@ def forgetting(folder: Path, *owners: Any) -> Iterator[None]:
                     del attributes[name]
 
 
+def _copied(value: Any) -> Any:
+    """Copy a collection, unless that would run methods of the script."""
+    is_plain = is_instance(value, (list, dict)) and not user_classes(type(value))
+    return copy.copy(value) if is_plain else value
+
+
 def _names(value: Any, folder: Path) -> bool:
     """Return whether a value is a path in a folder, or a collection with such a path."""
-    if isinstance(value, (str, PurePath)):
+    if is_instance(value, (str, PurePath)):
         return str(folder) in str(value)
-    items = (*value, *value.values()) if isinstance(value, dict) else value
-    return isinstance(items, (list, tuple)) and any(
-        _names(item, folder) for item in items if not isinstance(item, (list, dict))
-    )
+    if is_instance(value, dict):
+        value = (*dict.keys(value), *dict.values(value))
+    base: Any = list if is_instance(value, list) else tuple
+    items = base.__iter__(value) if is_instance(value, base) else ()
+    return any(_names(item, folder) for item in items if not is_instance(item, (list, dict)))
 
 
 def checkpoints(output_dir: str, resumed: Path) -> list[Path]:

@@ -254,7 +254,11 @@ def _run_stage(original: Any, trainer: Any, arguments: Any, keywords: Any) -> An
         return original(trainer, *arguments, **keywords)
     with fit.call.responder.guard():
         fit.start()
-    result = original(trainer, *arguments, **keywords)
+    try:
+        result = original(trainer, *arguments, **keywords)
+    except Exception as error:
+        fit.call.note_error(error)
+        raise
     with fit.call.responder.guard():
         fit.finish()
     return result
@@ -445,16 +449,20 @@ class _Fit:
             {"on_load_checkpoint", "load_state_dict"} & members(type(item)).keys()
             for item in trainer.callbacks
         ) or "on_load_checkpoint" in members(type(module))
-        self.call.load_weights(
-            load,
-            [
-                lambda: torch.nn.Module.load_state_dict(
-                    module, connector._loaded_checkpoint["state_dict"], strict=False
-                )
-            ],
-            can_start_over=not is_sharded and not may_load_later,
-            is_sharded=is_sharded,
-        )
+        weights = connector._loaded_checkpoint.get("state_dict", {})
+        if not is_sharded:
+            self.call.require_trained_weights(lambda: lightning_run.has_weights(module, weights))
+        if self.call.resume_path is not None:
+            self.call.load_weights(
+                load,
+                [
+                    lambda: torch.nn.Module.load_state_dict(
+                        module, connector._loaded_checkpoint["state_dict"], strict=False
+                    )
+                ],
+                can_start_over=not is_sharded and not may_load_later,
+                is_sharded=is_sharded,
+            )
         if self.call.resume_path is None:
             connector._loaded_checkpoint, connector._ckpt_path = {}, None
             self._saved = self._script_checkpoint = None

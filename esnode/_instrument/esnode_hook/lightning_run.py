@@ -21,7 +21,7 @@ from typing import TYPE_CHECKING, Any
 
 from .digest import base_names
 from .patching import replaced
-from .plain_data import is_whole, tensor_summary
+from .plain_data import is_tensor, is_whole, tensor_summary
 from .user_code import members
 
 if TYPE_CHECKING:
@@ -225,6 +225,15 @@ class LoadedState:
             for name, weight in self._module.named_parameters()
             if is_whole(weight)
         }
+
+
+def has_weights(module: Any, state_dict: dict[str, Any]) -> bool:
+    """Return whether a module already has all the weights of a checkpoint."""
+    pairs: Any = ((weight, state_dict.get(name)) for name, weight in module.named_parameters())
+    return all(
+        is_whole(weight) and is_tensor(saved) and weight.equal(saved.to(weight))
+        for weight, saved in pairs
+    )
 
 
 def pending_gradients(trainer: Any) -> dict[str, Any]:

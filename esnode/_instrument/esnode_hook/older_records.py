@@ -19,8 +19,8 @@ from typing import TYPE_CHECKING, Any
 
 from . import checkpoint_files
 from .files import read_document, replace_file
-from .formats import LIGHTNING_FILE
-from .resume_record import RECORD_FILE, Checkpoint, build
+from .formats import LIGHTNING_FILE, RECORD_FILE
+from .resume_record import Checkpoint, build
 
 if TYPE_CHECKING:
     from collections.abc import Iterable

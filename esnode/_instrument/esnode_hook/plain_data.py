@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import collections
 import contextlib
+import copyreg
 import dataclasses
 import enum
 import hashlib
@@ -21,6 +22,7 @@ from typing import IO, Any, NamedTuple
 
 from . import sampling, user_code
 from .digest import base_names, short_hash
+from .inspection import is_instance, variables_of
 from .volatile import may_be_clock
 
 TEXTS = (str, bytes, PurePath)
@@ -144,8 +146,9 @@ def _object_summary(value: Any, items_max: int, depth: int) -> Summary:
     if (state := sampling.generator_state(value)) is not None:
         return _summary(state, _ITEMS, depth + 1)
     # A record in a collection, or a tokenizer's batch.
-    if (depth and dataclasses.is_dataclass(kind)) or issubclass(kind, collections.UserDict):
-        return _summary(getattr(value, "__dict__", object), items_max, depth + 1)
+    is_record = (depth and dataclasses.is_dataclass(kind)) or issubclass(kind, collections.UserDict)
+    if is_record and kind.__dictoffset__:
+        return _summary(variables_of(value), items_max, depth + 1)
     raise _NotPlain
 
 
@@ -199,7 +202,7 @@ class Loader(pickle.Unpickler):
         for value in itertools.islice(waiting, _ITEMS):
             if _lambda_name(factory := getattr(value, "default_factory", None)) == name:
                 return factory
-            waiting.extend(dict.values(value) if isinstance(value, dict) else ())
+            waiting.extend(dict.values(value) if is_instance(value, dict) else ())
         raise pickle.UnpicklingError(f"{name} does not exist yet")
 
 
@@ -210,10 +213,12 @@ class _Pickler(pickle.Pickler):
         return _lambda_name(value)
 
     def reducer_override(self, value: Any) -> Any:
+        kind = type(value)
+        if issubclass(kind, list) and kind.__iter__ is not list.__iter__:  # pickle would call it
+            return vars(copyreg)["__newobj__"], (kind,), variables_of(value), list.__iter__(value)
         if not is_tensor(value):
             return NotImplemented
-        uint8 = sys.modules["torch"].uint8
-        content = value.detach().cpu().contiguous().view(-1).view(uint8).numpy()
+        content = sampling.tensor_bytes(value)
         return _tensor, (content, value.dtype, tuple(value.shape), str(value.device))
 
 
@@ -230,12 +235,12 @@ def flags(value: Any, kinds: tuple[type, ...] = _FLAGS) -> str:
     Those in the rows of a list or in a queue are samples, as in a replay buffer, and do not count.
     Without `kinds`, only clock readings count.
     """
-    if isinstance(value, kinds) or may_be_clock(value):
+    if is_instance(value, kinds) or may_be_clock(value):
         return (summarize(value) or Summary(getattr(value, "__qualname__", str(value)))).digest
     found = [
         digest
         for _, item in itertools.islice(_members(value), _PARTS_MAX)
-        if (isinstance(value, dict) or isinstance(item, kinds)) and (digest := flags(item, kinds))
+        if (is_instance(value, dict) or is_instance(item, kinds)) and (digest := flags(item, kinds))
     ]
     return short_hash(repr(found)) if found and type(value) is not collections.deque else ""
 
@@ -248,7 +253,7 @@ def parts(value: Any) -> tuple[Part, ...]:
             writes_count = 0 if item.is_inference() else item._version
             found.append(Part(position, item.data_ptr(), _memory(item), writes_count))
         elif type(item) not in _SCALARS:
-            if not isinstance(item, (tuple, PurePath)):
+            if not is_instance(item, (tuple, PurePath)):
                 found.append(Part(position, id(item), _memory(item)))
             members = itertools.islice(_members(item), _PARTS_MAX - len(waiting))
             waiting.extend((f"{position}/{key}", member) for key, member in members)
@@ -264,11 +269,13 @@ def _memory(value: Any) -> int:
 
 
 def _members(value: Any) -> Any:
-    if isinstance(value, (list, tuple, collections.deque)):
-        return enumerate(value)
-    if dataclasses.is_dataclass(value) or isinstance(value, collections.UserDict):
-        value = getattr(value, "__dict__", None)
-    return dict.items(value) if isinstance(value, dict) else ()
+    kind = type(value)
+    for base in (list, tuple, collections.deque):
+        if issubclass(kind, base):
+            return enumerate(base.__iter__(value))
+    if dataclasses.is_dataclass(kind) or issubclass(kind, collections.UserDict):
+        return variables_of(value).items()
+    return dict.items(value) if issubclass(kind, dict) else ()
 
 
 def merge(present: Any, saved: Any, kept: dict[str, bool], position: str = "") -> Any:

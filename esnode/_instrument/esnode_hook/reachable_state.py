@@ -21,6 +21,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from . import guards, plain_data, user_code
 from .digest import base_names, own_attributes
+from .inspection import is_instance
 from .volatile import is_time_reading
 
 if TYPE_CHECKING:
@@ -87,10 +88,11 @@ _GRADIENT_HOOKS = ("_backward_hooks", "_post_accumulate_grad_hooks")
 _STATELESS_PACKAGES = ("builtins", "re", "operator", "torch", "numpy", "tokenizers", "pyarrow")
 """Their compiled objects, other than tensors, generators and iterators, are taken as constant."""
 _COLLECTIONS = (dict, list, tuple, set, collections.deque)
+_FUNCTIONS = (types.FunctionType, types.MethodType, types.BuiltinFunctionType)
 _CACHED_FUNCTION = type(functools.cache(id))
 _ITEMS_MAX = 1024
 _SLOTS_MAX = 200_000
-_PARAMETER_ELEMENTS = 1024
+PARAMETER_ELEMENTS = 1024
 
 
 class Root(NamedTuple):
@@ -192,14 +194,14 @@ class _Walk:
         if plain_data.is_tensor(value) and "Parameter" in base_names(value):
             self._add_parameter(path, owner, value)
             return
-        shown = self._volatile.text(str(value)) if isinstance(value, (str, PurePath)) else value
+        shown = self._volatile.text(str(value)) if is_instance(value, (str, PurePath)) else value
         if is_time_reading(value):
             self._put(path, Slot(PROCESS, "time", owner))
         elif (summary := plain_data.summarize(shown)) is not None:
             digest, size_bytes = summary
             flags = plain_data.flags(value)
             self._put(path, Slot(DATA, digest, owner, value, assign, size_bytes, flags=flags))
-            is_subclass = isinstance(value, _COLLECTIONS) and user_code.user_classes(type(value))
+            is_subclass = is_instance(value, _COLLECTIONS) and user_code.user_classes(type(value))
             if is_subclass and self._seen.get(id(value)) is None:
                 self._seen[id(value)] = value
                 for suffix, child, assign_child in _attributes(value, None):
@@ -218,7 +220,7 @@ class _Walk:
             self._put(path, Slot(OBJECT, "shared parameter", owner))
             return
         self._seen[id(value)] = value
-        digest, size_bytes = plain_data.tensor_summary(value, _PARAMETER_ELEMENTS)
+        digest, size_bytes = plain_data.tensor_summary(value, PARAMETER_ELEMENTS)
         kind = DATA if plain_data.is_whole(value) else FOREIGN
         kind = WEIGHTS if id(value) in self._weights else kind
         self._put(path, Slot(kind, digest, owner, value, None, size_bytes))
@@ -325,7 +327,13 @@ def _attributes(value: Any, names: Collection[str] | None) -> Iterator[_Child]:
 def _hooks(attributes: dict[str, Any]) -> dict[str, Any]:
     """Return a layer's hooks by name, because libraries register the same hook again and again."""
     hooks = (hook for name in _HOOKS for hook in attributes.get(name, {}).values())
-    return {getattr(hook, "__qualname__", type(hook).__name__): hook for hook in hooks}
+    return {_name_of_hook(hook): hook for hook in hooks}
+
+
+def _name_of_hook(hook: Any) -> str:
+    if is_instance(hook, (*_FUNCTIONS, type)):
+        return str(getattr(hook, "__qualname__", type(hook).__name__))
+    return str(own_attributes(hook).get("__qualname__", type(hook).__name__))
 
 
 @functools.lru_cache(maxsize=16_384)
@@ -349,10 +357,10 @@ def _describe(value: Any) -> tuple[str, str]:
         return FOREIGN, plain_data.tensor_summary(value).digest
     if _is_own_cache(value):
         return FOREIGN, str(0 if _cached_tensors(value) else value.cache_info().currsize)
-    is_read_file = isinstance(value, io.IOBase) and not value.closed and not value.writable()
+    is_read_file = is_instance(value, io.IOBase) and not value.closed and not value.writable()
     if _is_resource(kind) and not is_read_file:
         return RESOURCE, kind.__name__
-    if kind in (types.FunctionType, types.MethodType, types.BuiltinFunctionType):
+    if kind in _FUNCTIONS:
         name = getattr(value, "__qualname__", "")
         # Pickle stores a module's function by its name.
         is_global = kind is types.FunctionType and name.isidentifier()

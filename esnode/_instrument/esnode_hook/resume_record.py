@@ -51,6 +51,8 @@ class Checkpoint:
     """A hash of the batch that followed, if the attempt got that far."""
     best: dict[str, Any] | None = None
     """The `path`, `files` and `fingerprint` of the script's best checkpoint at that time."""
+    coverage: dict[str, Any] | None = None
+    """The fields of `call_state.Coverage`. 0.10.0 did not write this."""
 
 
 @dataclass

@@ -37,6 +37,18 @@ def tensor_shape(tensor: Any) -> str:
         return type(tensor).__name__
 
 
+def tensor_bytes(tensor: Any) -> Any:
+    """Return a tensor's bytes as a NumPy array, without a copy if they are contiguous on the CPU.
+
+    `numpy()` marks a storage as not resizable for good, and quantization observers resize theirs.
+    So `numpy()` is called on a second storage, which DLPack places over the same memory.
+    """
+    torch = sys.modules["torch"]
+    content = tensor.detach().cpu().contiguous().view(-1).view(torch.uint8)
+    dlpack = torch.utils.dlpack
+    return dlpack.from_dlpack(dlpack.to_dlpack(content)).numpy()
+
+
 def tensor_sample(tensor: Any, elements_max: int = _BLOCK_ELEMENTS_MAX) -> str:
     """Describe a tensor. Only the shape of a sharded, sparse or quantized tensor is known."""
     torch = sys.modules["torch"]
@@ -48,7 +60,7 @@ def tensor_sample(tensor: Any, elements_max: int = _BLOCK_ELEMENTS_MAX) -> str:
         if values.numel() > elements_max:
             indexes = torch.tensor(_blocks(values.numel(), elements_max), device=values.device)
             values = _take(values, indexes)
-        content = values.cpu().contiguous().view(-1).view(torch.uint8).numpy()
+        content = tensor_bytes(values)
     except (RuntimeError, TypeError):
         return shape
     return f"{shape} {hashlib.sha256(content).hexdigest()}"

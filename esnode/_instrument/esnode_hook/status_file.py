@@ -38,6 +38,8 @@ class StatusFile:
         self._lock = threading.Lock()
         self._closed = threading.Event()
         self._has_logged_failure = False
+        self._lasting_verdict: tuple[str | None, str | None] = (None, None)
+        self._why_starts_over = ""
         self.fields = _fields_by_pid.setdefault(os.getpid(), dict.fromkeys(_PROCESS_FIELDS))
         self.fields.update(
             schema=formats.STATUS_SCHEMA,
@@ -78,10 +80,24 @@ class StatusFile:
 
     def set_verdict(self, verdict: str, reason: str | None = None) -> None:
         """Report how this call would continue after a stop, unless a worse verdict stands."""
-        known = self.fields["verdict"]
+        known, _ = self._lasting_verdict
         if known is None or formats.VERDICTS.index(verdict) > formats.VERDICTS.index(known):
-            reason = reason and reason[: formats.TEXT_CHARACTERS_MAX]
-            self.update(verdict=verdict, verdict_reason=reason)
+            self._lasting_verdict = verdict, reason
+            self._report_verdict()
+
+    def set_starts_over_for_now(self, reason: str) -> None:
+        """Report the verdict `starts_over` until a later call gives an empty reason."""
+        if reason != self._why_starts_over:
+            self._why_starts_over = reason
+            self._report_verdict()
+
+    def _report_verdict(self) -> None:
+        verdict, reason = self._lasting_verdict
+        if self._why_starts_over:
+            verdict, reason = formats.STARTS_OVER, self._why_starts_over
+        self.update(
+            verdict=verdict, verdict_reason=reason and reason[: formats.TEXT_CHARACTERS_MAX]
+        )
 
     def follow_steps(self) -> None:
         """Start writing `step` in the background."""

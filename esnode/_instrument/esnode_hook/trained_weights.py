@@ -26,7 +26,7 @@ _BACKUP_BYTES_MAX = 1 << 30
 """The most host memory that a resume spends on being able to undo an incomplete load."""
 
 
-class WeightsMissing(SystemExit):
+class TrainingMissing(SystemExit):
     """Fails the job. Unlike an `Exception`, neither the hook nor a script's handler swallows it."""
 
 

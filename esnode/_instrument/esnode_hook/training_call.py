@@ -23,22 +23,21 @@ import functools
 import os
 import sys
 import time
-import zipfile
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 
 from . import checkpoint_files, evidence, job_notes, older_records, python_random, random_weights
 from .call_matching import claim_record, discard_series, is_known_only_by_counter, upgrade_records
+from .call_state import CallState, Coverage
 from .caveats import Caveats
-from .changed_state import ChangedState, saved_weights
 from .dictionary_order import canonical
 from .digest import Digester
 from .formats import APPROXIMATE, EXACT, STARTS_OVER
 from .messages import describe, log
-from .reachable_state import WEIGHTS, Slot, walk
 from .responder import Responder, SaveFailed
-from .resume_record import STATE_PREFIX, load_records
-from .trained_weights import WeightCheck, WeightsMissing
+from .resume_record import load_records
+from .state_file import READ_ERRORS
+from .trained_weights import TrainingMissing, WeightCheck
 from .volatile import Volatile
 
 if TYPE_CHECKING:
@@ -47,9 +46,10 @@ if TYPE_CHECKING:
     from .resume_record import Checkpoint, ResumeRecord
 
 _PATHS_MAX = 100
+_SECOND_VERDICT_STEPS = 16
+"""While no weight changes, the verdict is given again after these steps, and at each doubling."""
 _FORMAT_ERRORS = (AttributeError, KeyError, ValueError)
 """A loader's errors on a checkpoint of another layout. Other errors may be temporary."""
-_STATE_FILE_ERRORS = (OSError, ValueError, KeyError, zipfile.BadZipFile)
 
 _places: set[str] = set()
 """The hashes of the places from which this process has made a call."""
@@ -125,9 +125,8 @@ class TrainingCall:
         self._why_unrecognizable = ""
         """Why the next attempt would not find this call's checkpoint."""
         self._first_step = 0
-        self._state: ChangedState | None = None
-        self._state_to_restore: str | None = None
-        self._lost: list[str] = []
+        self._state: CallState | None = None
+        self._next_verdict_steps = _SECOND_VERDICT_STEPS
         self._weight_check: WeightCheck | None = None
         self._missing_weights: list[str] = []
         """The trained weights that no loader has loaded, unless the script does so later."""
@@ -171,7 +170,7 @@ class TrainingCall:
             plan = Plan(*decision)
             needed = self._settings.present_path(plan.checkpoint or plan.folder)
             if all(ranks.gather(checkpoint_files.appears(needed))):
-                self.plan, self._state_to_restore = plan, plan.state
+                self.plan = plan
             else:
                 self.responder.stand_aside(f"{needed} is not shared by all ranks")
 
@@ -189,10 +188,7 @@ class TrainingCall:
                 call.later_evidence[stage] = found
             changed = self.responder.ranks.gather(changed)[0]
             if changed and can_start_over:
-                self._start_over(
-                    f"it differs from the call that saved in {evidence.listed(changed)}"
-                )
-                self.plan = Plan(self.plan.folder, has_run_before=True)
+                self._restart(f"it differs from the call that saved in {evidence.listed(changed)}")
             elif changed:
                 self.inexact(f"the checkpoint replaced this attempt's {evidence.listed(changed)}")
 
@@ -211,11 +207,10 @@ class TrainingCall:
                 return
             if self._record is not None:
                 discard_series(self._settings, self._record)
-            self._start_over(
+            self._restart(
                 "the hook cannot see its data, so it cannot be told from a call that has "
                 "finished; keep the name of each fold or trial in an attribute of its data set"
             )
-            self.plan = Plan(self.plan.folder, has_run_before=True)
 
     def _is_known_only_by_index(self) -> bool:
         """Return whether only a loop's counter ties the resumed checkpoint to this call."""
@@ -261,9 +256,31 @@ class TrainingCall:
         return any(record.call.folders.get(purpose) == folder for record in records)
 
     def watch_state(self) -> None:
-        """Note the state before training. Call this before the framework loads a checkpoint."""
-        if self.responder.is_active:
-            self._state = ChangedState(self._walk)
+        """Note the state before training. Call this before the framework loads a checkpoint.
+
+        The call starts over if that checkpoint lacks what training has made.
+        """
+        if not self.responder.is_active:
+            return
+        folder = self._settings.present_path(self.plan.folder)
+        self._state = CallState(self.responder, self._adapter.subject, folder)
+        if self.plan.checkpoint is None:
+            return
+        coverage = None if self._resumed is None else self._resumed.coverage
+        if refusal := self._state.plan_resume(self.plan.state, coverage):
+            self._restart(refusal)
+
+    def require_trained_weights(self, has_initial_weights: Callable[[], bool]) -> None:
+        """Start over if a checkpoint has neither trained weights nor the hook's state.
+
+        Only 0.10.0 and earlier have recorded such checkpoints. Call this before the load.
+        """
+        ranks = self.responder.ranks
+        if self.responder.is_active and self.plan.state is None and not ranks.has_older_hook:
+            with self.responder.guard():
+                is_unknown = self._resumed is not None and self._resumed.coverage is None
+                if ranks.gather(is_unknown and has_initial_weights())[0]:
+                    self._restart(Coverage(True, ["that state"], []).refusal)
 
     def load_weights(
         self,
@@ -280,11 +297,9 @@ class TrainingCall:
         job fails before its first step, unless its weights are sharded.
         """
         check = None
-        if self.responder.is_active:
-            with self.responder.guard(), contextlib.suppress(*_STATE_FILE_ERRORS):
-                name = self.plan.state
-                saved = None if name is None else saved_weights(self._state_file(name))
-                check = WeightCheck(self._walk, saved)
+        if self.responder.is_active and self._state is not None:
+            with self.responder.guard(), contextlib.suppress(*READ_ERRORS):
+                check = WeightCheck(self._state.walk, self._state.saved_weights())
                 if can_start_over:
                     check.back_up()
         repair = functools.partial(self._repair_weights, check, fallbacks, can_start_over)
@@ -316,8 +331,7 @@ class TrainingCall:
                 if not missing:
                     return True
             if can_start_over and all(gather(check is not None and check.undo())):
-                self._start_over(self._give_up_checkpoint(missing))
-                self.plan = Plan(self.plan.folder, has_run_before=True)
+                self._restart(self._give_up_checkpoint(missing))
             else:
                 self._weight_check, self._missing_weights = check, missing
             return True
@@ -331,12 +345,15 @@ class TrainingCall:
             return
         missing = self.responder.ranks.gather(check.still_missing(missing) if check else [])[0]
         if missing:
-            reason = self._give_up_checkpoint(missing)
-            self._start_over("")
-            self.responder.status.warn(f"a training failed, and will start over: {reason}")
-            self.responder.status.set_verdict(STARTS_OVER, reason)
-            self.responder.ranks.gather(None)  # a launcher kills all ranks when the first exits
-            raise WeightsMissing(1)
+            self._fail_and_start_over(self._give_up_checkpoint(missing))
+
+    def _fail_and_start_over(self, reason: str) -> None:
+        """End a resume that can no longer be undone. The next attempt trains from the start."""
+        self._start_over("")
+        self.responder.status.warn(f"a training failed, and will start over: {reason}")
+        self.responder.status.set_verdict(STARTS_OVER, reason)
+        self.responder.ranks.gather(None)  # a launcher kills all ranks when the first exits
+        raise TrainingMissing(1)
 
     def _give_up_checkpoint(self, missing: list[str]) -> str:
         """Keep the checkpoint for the user, and return why the call does not resume from it."""
@@ -352,16 +369,16 @@ class TrainingCall:
         """Enclose a part of the framework's start-up that a resumed call does not run."""
         if self._state is not None:
             with self.responder.guard():
-                self._state.begin_skipped_part()
+                self._state.changes.begin_skipped_part()
         yield
         if self._state is not None:
             with self.responder.guard():
-                self._state.end_skipped_part()
+                self._state.changes.end_skipped_part()
 
     def begin_epoch(self) -> None:
         """Call this before the script's own callbacks for an epoch."""
         if self._state is not None:
-            self._state.end_start_up()
+            self._state.changes.end_start_up()
 
     def start(self, step: int, *, has_resumed: bool) -> None:
         """Report the step at which the framework starts."""
@@ -392,87 +409,70 @@ class TrainingCall:
 
     def expect(self, verdict: str, reason: str) -> None:
         """Say, before any stop, why this call would not resume exactly."""
-        status = self.responder.status
         if verdict == APPROXIMATE:
             self._caveats.add(reason)
-        elif self.responder.ranks.is_first and status.fields["verdict"] != STARTS_OVER:
+        else:
+            self._announce_start_over(reason)
+        self.responder.status.set_verdict(verdict, reason)
+
+    def _announce_start_over(self, reason: str) -> None:
+        if self.responder.ranks.is_first and self.responder.status.fields["verdict"] != STARTS_OVER:
             log(f"after a stop, this training would start over: {reason}")
-        status.set_verdict(verdict, reason)
 
     def restore_state(self, recreate: Callable[[set[str]], bool] | None = None) -> None:
         """Restore what the framework has not. Call this where the checkpoint was saved.
 
         `recreate` gets the variables that still lack a value, and returns whether it has run code.
         """
-        name, self._state_to_restore = self._state_to_restore, None
-        if self._state is None or name is None or self.plan.checkpoint is None:
+        if self._state is None or not self._state.is_restore_due or self.plan.checkpoint is None:
             return
         self._require_weights()
-        self._restore(self._state, name)
-        if recreate is not None:
-            missing = self.responder.ranks.gather(self._state.missing_names())
-            if recreate(set().union(*missing)):
-                self._restore(self._state, name)
+        if refusal := self._state.restore(recreate):
+            self._fail_and_start_over(refusal)
 
-    def _restore(self, state: ChangedState, name: str) -> None:
-        try:
-            state.restore(self._state_file(name), sources=self._adapter.subject().sources)
-        except _STATE_FILE_ERRORS as error:
-            self._lost = [f"its state beside the model ({describe(error)})"]
+    def note_error(self, error: Exception) -> None:
+        """Call this if training raises an error, which the restored state may have caused."""
+        if self._state is not None and self.responder.is_active and not self.has_saved:
+            with self.responder.guard():
+                self._state.note_error(error, is_first_step=not self._is_reviewed)
 
     def _review_resume(self) -> None:
         """Name what the resume has lost, once."""
         if self._is_reviewed or self._state is None:
             return
         self._is_reviewed = True
-        # A resume reads the data up to its position again, and the next batch checks that.
-        lost = self._lost + self._state.lost(replayed=self._adapter.subject().sources)
-        if self.has_own_checkpoint and self.plan.state is None:
-            lost += self._state.beside_model()  # esnode 0.7.0 and 0.6.0 stored no such state
-        slots = self._walk() if lost else {}
-        weights = [path for path in lost if path in slots and slots[path].kind == WEIGHTS]
-        if names := evidence.listed(self._of_all_ranks(weights)):
-            self.inexact(
-                "the loaded weights differ from the trained ones; unless the script rounds them "
-                f"when it saves, check that it saves and loads {names}"
-            )
-        if names := evidence.listed(self._of_all_ranks([p for p in lost if p not in weights])):
-            self.inexact(
-                f"the checkpoint does not hold {names}; no step is lost, "
-                "so act only if that serves more than logging"
-            )
+        # esnode 0.7.0 and 0.6.0 stored no state with their checkpoints.
+        for reason in self._state.losses(has_none=self.has_own_checkpoint and not self.plan.state):
+            self.inexact(reason)
 
-    def _update_verdict(self) -> None:
-        """Give the verdict on a resume from the present step."""
+    def _update_verdict(self, *, is_final: bool = True) -> Coverage | None:
+        """Give the verdict on a resume from the present step, and return what a save covers.
+
+        `is_final` is false at the first step, after which a warm-up may have changed no weight.
+        """
         if self._state is None:
-            return
-        sources = self._adapter.subject().sources if self._adapter.reads_ahead else ()
-        if paths := self._of_all_ranks(self._state.unrestorable(only_compared=sources)):
-            self.responder.status.set_verdict(APPROXIMATE, self._caveats.add_state(paths))
+            return None
+        status = self.responder.status
+        paths, coverage = self._state.survey(reads_ahead=self._adapter.reads_ahead)
+        if paths:
+            status.set_verdict(APPROXIMATE, self._caveats.add_state(paths, coverage.too_large))
         # A resume, and the copy to the other ranks, write all weights.
         is_original = self._first_step == 0 and self.responder.ranks.is_first
-        if is_original and (names := evidence.listed(self._state.weights_set_by_start_up())):
+        overwritten = self._state.changes.weights_set_by_start_up() if is_original else []
+        if names := evidence.listed(overwritten):
             self.expect(APPROXIMATE, f"every start of the training overwrites {names}")
         if any(getattr(loader, "num_workers", 0) for loader in self._adapter.loaders()):
             self.expect(APPROXIMATE, "the data loader's workers may draw random numbers")
         if python_random.was_used_unseeded():
             self.expect(APPROXIMATE, python_random.CAVEAT)
-        status = self.responder.status
+        if is_final:
+            if coverage.refusal:
+                self._announce_start_over(coverage.refusal)
+            status.set_starts_over_for_now(coverage.refusal)
         status.set_verdict(EXACT)
         if self.responder.ranks.is_first and status.fields["verdict"] == APPROXIMATE:
             self._caveats.log_new()
-
-    def _of_all_ranks(self, paths: list[str]) -> list[str]:
-        found = self.responder.ranks.gather(paths[:_PATHS_MAX])
-        return sorted({path for rank in found for path in rank})
-
-    def _walk(self) -> dict[str, Slot]:
-        subject = self._adapter.subject()
-        return walk(evidence.state_roots(subject), Volatile(time.time(), [subject.folder]))
-
-    def _state_file(self, name: str) -> Path:
-        folder = self._settings.present_path(self.plan.folder)
-        return folder / f"{name}.{self.responder.ranks.rank}.zip"
+        return coverage
 
     def check_batch(self, batch: Any, *, is_order_known: bool = True) -> None:
         """Record the first batch after a save, or compare the first batch after a resume.
@@ -504,19 +504,29 @@ class TrainingCall:
         with self.responder.guard():
             if step > self._first_step and not self._is_reviewed:
                 self._review_resume()
-                self._update_verdict()
+                self._update_verdict(is_final=False)
+            elif step - self._first_step >= self._next_verdict_steps:
+                self._next_verdict_steps *= 2
+                if self._state is not None and not self._state.has_trained_weights:
+                    self._update_verdict()
             self.responder.poll(step, lambda: self._save(step))
 
     def script_saved(self, path: Path, step: int, *, with_state: bool) -> None:
         """Record a checkpoint that the script's own settings caused."""
-        if not self.responder.is_active:
+        if not self.responder.is_active or self._state is None:
             return
         with self.responder.guard():
             self.responder.ranks.gather(None)  # every rank has written its files
             try:
-                state = self._write_state(step, is_own=False) if with_state else None
-                self._update_verdict()
-                self._add(path, step, state, is_own=False)
+                state = self._state.write(step, is_own=False) if with_state else None
+                coverage = self._update_verdict()
+                if not with_state:
+                    coverage = self._state.coverage_without_file()
+                if coverage is not None and coverage.refusal:
+                    # Not recorded, because an earlier checkpoint may be complete.
+                    self._on_first_rank(lambda record: record.remove_leftovers())
+                    return
+                self._add(path, step, state, coverage, is_own=False)
             except SaveFailed:
                 return
             if not os.path.isabs(self.stored_path(path)):
@@ -616,6 +626,13 @@ class TrainingCall:
                 return None, f"its best checkpoint {path} has been overwritten"
         return checkpoint, ""
 
+    def _restart(self, reason: str) -> None:
+        """Train from the start, although the plan had a checkpoint. Called on all ranks."""
+        self._start_over(reason)
+        self.plan = Plan(self.plan.folder, has_run_before=True)
+        if self._state is not None:
+            self._state.forget_checkpoint()
+
     def _start_over(self, reason: str) -> None:
         """Forget the call's checkpoints, and warn the user unless `reason` is empty."""
         self._resumed = None
@@ -632,7 +649,7 @@ class TrainingCall:
             self.responder.status.warn(f"a training started over: {reason}")
 
     def _save(self, step: int, *, is_end: bool = False) -> None:
-        if not self.has_unsaved_work:
+        if not self.has_unsaved_work or self._state is None:
             return
         # A new folder: the previous checkpoint stays intact until this one is recorded.
         name = self.responder.ranks.gather(f"save-{step}-{os.urandom(4).hex()}")[0]
@@ -642,26 +659,35 @@ class TrainingCall:
             self._on_first_rank(lambda _: folder.mkdir(parents=True))
             self.responder.on_all_ranks(lambda: checkpoint_files.appears(folder))
             # First, because the framework's save changes objects, such as a model card.
-            state = self._write_state(step, is_own=True)
-            if not is_end:
-                self._update_verdict()
+            state = self._state.write(step, is_own=True)
+            coverage = self._state.coverage() if is_end else self._update_verdict()
             self.responder.on_all_ranks(lambda: written.append(self._adapter.write(folder)))
             self._on_first_rank(lambda _: checkpoint_files.flush(folder))
-            self._add(written[0], step, state, is_own=True)
+            self._add(written[0], step, state, coverage, is_own=True)
         except SaveFailed:
             if self.responder.ranks.is_first:
                 checkpoint_files.remove(folder)
             raise
         self.has_unsaved_work = False
 
-    def _add(self, path: Path, step: int, state: str | None, *, is_own: bool) -> None:
+    def _add(
+        self, path: Path, step: int, state: str | None, coverage: Coverage | None, *, is_own: bool
+    ) -> None:
         """Add a complete checkpoint to the record. `is_own` says that the hook wrote it."""
         top = os.path.realpath(self._settings.checkpoint_folder)
         details = {**self._adapter.details(), "top": top}
 
         def add(record: ResumeRecord) -> None:
             best = self._describe_best()
-            record.add(path, step, is_own=is_own, details=details, state=state, best=best)
+            record.add(
+                path,
+                step,
+                is_own=is_own,
+                details=details,
+                state=state,
+                best=best,
+                coverage=coverage and coverage._asdict(),
+            )
             self.wants_batch = self.has_saved = True
             if self._older_identity is not None:
                 with contextlib.suppress(OSError):
@@ -669,22 +695,6 @@ class TrainingCall:
                     older_records.write_copy(self._settings, self._older_identity, newest)
 
         self._on_first_rank(add)
-
-    def _write_state(self, step: int, *, is_own: bool) -> str | None:
-        """Store each rank's changed state, and return the start of the files' names."""
-        state = self._state
-        if state is None:
-            return None
-        name: str = self.responder.ranks.gather(f"{STATE_PREFIX}{step}-{os.urandom(4).hex()}")[0]
-        # After the script's own save, a resume reads one more batch before it can restore.
-        only_compared = () if is_own else self._adapter.subject().sources
-
-        def write() -> None:
-            state.write(self._state_file(name), only_compared=only_compared)
-            checkpoint_files.flush(self._state_file(name))
-
-        self.responder.on_all_ranks(write)
-        return name
 
     def _describe_best(self) -> dict[str, Any] | None:
         path = self._adapter.best_checkpoint()

@@ -13,6 +13,8 @@ import sys
 import types
 from typing import TYPE_CHECKING, Any
 
+from .inspection import is_instance, is_module, variables_of
+
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterator
 
@@ -49,10 +51,10 @@ def members(kind: type, private_names: Collection[str] = ()) -> dict[str, Any]:
     found: dict[str, Any] = {}
     for base in reversed(user_classes(kind)):
         for name, member in vars(base).items():
-            value = member.fget if isinstance(member, property) else member
-            value = value.__func__ if isinstance(value, (staticmethod, classmethod)) else value
+            value = member.fget if is_instance(member, property) else member
+            value = value.__func__ if is_instance(value, (staticmethod, classmethod)) else value
             is_listed = not name.startswith("_") or (name in private_names and name[:2] != "__")
-            if isinstance(value, types.FunctionType) or is_listed:
+            if type(value) is types.FunctionType or is_listed:
                 found[name] = value
     return found
 
@@ -60,7 +62,7 @@ def members(kind: type, private_names: Collection[str] = ()) -> dict[str, Any]:
 @functools.lru_cache(maxsize=1024)
 def mentioned_names(kind: Any) -> frozenset[str]:
     """Return the attribute and global names in the methods of the job's own classes."""
-    methods = (value for value in members(kind).values() if isinstance(value, types.FunctionType))
+    methods = (value for value in members(kind).values() if type(value) is types.FunctionType)
     return frozenset(name for method in methods for name in _names(method.__code__))
 
 
@@ -86,8 +88,8 @@ def references(function: types.FunctionType) -> dict[str, Any]:
 
     # Of a module that is the user's own, add the attributes that the function mentions.
     for owner, value in list(referenced.items()):
-        if isinstance(value, types.ModuleType):
-            module_attributes = vars(value)
+        if is_module(value):
+            module_attributes = variables_of(value)
             if module_attributes.get("__file__") and is_user_file(module_attributes["__file__"]):
                 referenced.update(
                     {
@@ -105,7 +107,7 @@ def global_variables(function: types.FunctionType) -> Iterator[tuple[dict[str, A
     if own.get("__name__") != "__main__" and not is_user_file(function.__code__.co_filename):
         return
     names = sorted(name for name in _names(function.__code__) if not name.startswith("__"))
-    modules = (vars(own[name]) for name in names if isinstance(own.get(name), types.ModuleType))
+    modules = (variables_of(own[name]) for name in names if is_module(own.get(name)))
     others = [found for found in modules if is_user_file(found.get("__file__") or "<frozen")]
     for variables in (own, *others):
         yield from ((variables, name) for name in names if name in variables)

@@ -12,7 +12,9 @@ import os
 import re
 import time
 from datetime import datetime, timezone
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
+
+from .inspection import is_instance
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -52,7 +54,7 @@ def is_time_reading(value: object) -> bool:
     """Return whether a value says when this process did something, or how long that took."""
     if type(value) is str:
         return _DURATION.fullmatch(value) is not None
-    return isinstance(value, datetime) or (type(value) is float and is_unix_time(value))
+    return is_instance(value, datetime) or (type(value) is float and is_unix_time(value))
 
 
 def is_volatile_name(name: str) -> bool:
@@ -66,12 +68,12 @@ def is_unix_time(value: float) -> bool:
     return earliest <= value <= time.time() + 30 * _DAY_SECONDS
 
 
-def may_be_clock(value: object) -> bool:
+def may_be_clock(value: Any) -> bool:
     """Return whether a value looks like a reading of this process's clocks, or a deadline."""
     if type(value) is float and _IMPORTED_AT <= value <= time.monotonic() + _DAY_SECONDS:
         # Unlike a sum of losses or a constant, the monotonic clock has whole nanoseconds.
         return abs(value - round(value, 9)) <= math.ulp(value) < abs(value - round(value, 5))
-    return isinstance(value, (int, float)) and is_unix_time(value)
+    return is_instance(value, (int, float)) and is_unix_time(value)
 
 
 class Volatile:

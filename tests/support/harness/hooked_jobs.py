@@ -196,6 +196,7 @@ def _imports(words: list[str]) -> list[str]:
         "upstream": [*TRAINER_MODULES, "lightning", "pytorch_lightning", "trl.trainer.sft_trainer"],
         "training_": ["sentence_transformers"],
         "timed": ["transformers.trainer", "lightning"],
+        "layers": [*TRAINER_MODULES, "lightning"],
     }
     names = [Path(word).name for word in words if os.path.isabs(word)]
     return [

@@ -18,6 +18,9 @@ OUTPUT = "out"
 if "dated" in FEATURES:
     OUTPUT = f"out/v{len(list(Path('out').glob('v*')))}-{time.strftime('%Y%m%d-%H%M%S')}"
     os.makedirs(OUTPUT)
+for prefix in {"v", "fold"}.intersection(FEATURES):  # a folder that counts up, without a date
+    OUTPUT = f"out/{prefix}{len(list(Path('out').glob(f'{prefix}*')))}/weights"
+    os.makedirs(OUTPUT)
 
 
 class Regression(torch.nn.Module):
