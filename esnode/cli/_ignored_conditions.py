@@ -32,8 +32,8 @@ def ignore_advice(status: "NodeStatus") -> str:
     if len(lines) > _LINES_MAX:
         lines[_LINES_MAX:] = [f"(--json has {len(lines) - _LINES_MAX} more)"]
     head = (
-        f"To ignore a false or accepted fault, set {which} in the agent's esnode.toml, and run "
-        "`systemctl reload esnode`:"
+        f"To ignore a false or accepted fault, put {which} at the top of the agent's esnode.toml, "
+        "and reload it (`systemctl reload esnode`, or SIGHUP):"
     )
     return "\n  ".join((head, *lines))
 

@@ -8,8 +8,8 @@ from esnode.readings.schemas.cluster import Alert
 def ignore_prompt(alert: Alert) -> str:
     """Return the words that lead up to an alert's `ignore_line`."""
     return (
-        f"If this is false or accepted, set this line in esnode.toml on {alert_place(alert)}, and "
-        "run `systemctl reload esnode` there:"
+        "To ignore a false or accepted fault, put this line at the top of esnode.toml on "
+        f"{alert_place(alert)}, and reload its agent (`systemctl reload esnode`, or SIGHUP):"
     )
 
 

@@ -1,7 +1,10 @@
 """An operator overrules a diagnosis. `operations` describes how to write an operation."""
 
+from unittest import mock
+
 from esnode.config import load
 from esnode.drivers.simulated.machine import CLEAR, FaultInjected
+from esnode.runtime import log
 from simulations.life.cluster import Cluster, Skip
 from simulations.life.operations import NODES, operation, wait
 from simulations.life.server import Agent
@@ -48,6 +51,7 @@ def _reload(agent: Agent, entries: str) -> None:
 
     async def reload() -> None:
         agent._load_config = lambda: loaded
-        agent._reload()
+        with mock.patch.object(log, "configure"):  # all agents share the process's silent log
+            agent._reload()
 
     agent.tasks.start_soon(reload)

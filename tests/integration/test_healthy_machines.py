@@ -117,6 +117,8 @@ async def test_healthy_machine_has_no_warning_and_runs_a_job(
             for seconds, host.unit, values in stages:
                 for index, gpu in enumerate(idle_gpus):
                     names = gpu.keys() & {*LOADED, *IN_PROGRESS}
+                    if not gpu.get("temperature.0"):  # a virtual GPU has no sensor, and reports 0
+                        names -= {"temperature.0"}
                     library.change({name: values.get(name, gpu[name]) for name in names}, gpu=index)
                 await trio.sleep(0.1)  # never tick at the instant of a collection
                 for _ in range(round(seconds / TICK_SECONDS)):

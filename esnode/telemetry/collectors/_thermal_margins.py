@@ -45,7 +45,7 @@ class MarginCheck:
 
 def _is_contradicted(reading: GpuReading, core_celsius: float, *, was_credible: bool) -> bool:
     """Whether the GPU's other sensors rule out that it is at its limit."""
-    if any("thermal" in reason for reason in reading.throttle_reasons or ()):
+    if any("thermal" in reason for reason in reading.slowdown_reasons or ()):
         return False
     if was_credible:  # the margin may follow a sensor that is not shown
         return max(core_celsius, reading.memory_temperature_celsius or 0.0) < _COOL_CELSIUS

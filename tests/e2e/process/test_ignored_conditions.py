@@ -38,7 +38,7 @@ def test_false_alarm_is_overruled_in_one_step_and_its_gpu_runs_a_job(tmp_path):
             seconds=60,
             why="no risk",
         )
-        assert "Ignored (gpu_fault:" in agent.get("/", headers={"Accept": "text/html"}).text
+        assert "Ignored (gpu_fault:" in agent.get("/", Accept="text/html").text
         flags = (f"--state-dir={agent.state_dir}", "--hardware=simulated:h100x2")
         checks = json.loads(run_esnode(tmp_path, *flags, "diagnostics", "--json").stdout)["checks"]
         (listed,) = (check for check in checks if check["subject"] == "ignore_conditions")
