@@ -1,12 +1,13 @@
 """An operator overrules a diagnosis. `operations` describes how to write an operation."""
 
-from unittest import mock
+from functools import cache
+from types import SimpleNamespace
 
 from esnode.config import load
 from esnode.drivers.simulated.machine import CLEAR, FaultInjected
-from esnode.runtime import log
 from simulations.life.cluster import Cluster, Skip
 from simulations.life.operations import NODES, operation, wait
+from simulations.life.sandbox import patch
 from simulations.life.server import Agent
 
 _KINDS = {"needs-reset": "gpu_fault", "power-brake": "power_brake"}
@@ -44,14 +45,20 @@ def ignore_fault(life: Cluster, node: str, fault: str) -> None:
     _reload(agent, "")
 
 
+@cache
+def _keep_log_silent() -> None:
+    """A reload configures the log, which all simulated agents share."""
+    patch("esnode.daemon.node:log_setup", SimpleNamespace(configure=lambda *_, **__: None))
+
+
 def _reload(agent: Agent, entries: str) -> None:
     """Change the setting as an edit of the file and SIGHUP do."""
+    _keep_log_silent()
     flags = agent.server.settings() | {"ignore_conditions": entries}
     loaded = load(flags=flags, environment={}, file=None)
 
     async def reload() -> None:
         agent._load_config = lambda: loaded
-        with mock.patch.object(log, "configure"):  # all agents share the process's silent log
-            agent._reload()
+        agent._reload()
 
     agent.tasks.start_soon(reload)

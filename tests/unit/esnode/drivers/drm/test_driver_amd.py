@@ -195,6 +195,19 @@ def test_limit_that_does_not_read_back_is_refused(tmp_path: Path) -> None:
         driver.set_power_limit(driver.discover().gpus[0], 400)
 
 
+def test_maximum_that_was_rounded_up_is_written_exactly(tmp_path: Path) -> None:
+    device = write_amd(tmp_path, 0)
+    write_tree(device, {"hwmon/hwmon0/power1_cap_max": "187500000\n"})
+    limits = GpuLimits(driver_of(tmp_path))
+    (gpu,) = limits.discover().devices
+
+    limits.set_limit(gpu, 188)
+
+    assert (device / "hwmon/hwmon0/power1_cap").read_text() == "187500000\n"
+    with pytest.raises(PowerLimitRefused):
+        limits.set_limit(gpu, 189)
+
+
 def test_ecc_counters_are_read_infrequently(tmp_path: Path) -> None:
     write_amd(tmp_path, 0)
     asked: list[str] = []
