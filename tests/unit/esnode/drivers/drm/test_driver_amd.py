@@ -197,15 +197,15 @@ def test_limit_that_does_not_read_back_is_refused(tmp_path: Path) -> None:
 
 def test_maximum_that_was_rounded_up_is_written_exactly(tmp_path: Path) -> None:
     device = write_amd(tmp_path, 0)
-    write_tree(device, {"hwmon/hwmon0/power1_cap_max": "187500000\n"})
+    write_tree(device, {"hwmon/hwmon0/power1_cap_max": "287500000\n"})
     limits = GpuLimits(driver_of(tmp_path))
     (gpu,) = limits.discover().devices
 
-    limits.set_limit(gpu, 188)
+    limits.set_limit(gpu, 288)
 
-    assert (device / "hwmon/hwmon0/power1_cap").read_text() == "187500000\n"
+    assert (device / "hwmon/hwmon0/power1_cap").read_text() == "287500000\n"
     with pytest.raises(PowerLimitRefused):
-        limits.set_limit(gpu, 189)
+        limits.set_limit(gpu, 289)
 
 
 def test_ecc_counters_are_read_infrequently(tmp_path: Path) -> None:
