@@ -28,6 +28,7 @@ from esnode.daemon import telemetry_only
 from esnode.daemon._assembly.components import Components
 from esnode.daemon._assembly.controllers import make_controllers
 from esnode.daemon._assembly.endpoints import make_endpoints, make_publisher
+from esnode.daemon._assembly.meter_settings import node_meter_settings
 from esnode.daemon._assembly.observations import gossiped_state
 from esnode.daemon._collection import CollectionLoop, needs_every_second
 from esnode.daemon._listening import Listener, open_or_substitute, open_when_usable
@@ -373,6 +374,7 @@ class Node:
         self._components.hardware.access.is_wanted = config.enable_gpu
         self._publisher.change(config)
         self._meters.configure(config.drivers)
+        self._components.power.set_meter_settings(node_meter_settings(config))
         self._collection_loop.replan()
 
     # Details of the stop

@@ -25,6 +25,8 @@ def cause_text(cause: VerdictCause) -> str:
         return f"{down_text(nodes)} and {verb} {long_watts(cause['watts'])} of {domain}"
     if cause["kind"] == "faulty_nodes":
         return f"{names} cannot confirm {'its cap' if is_one else 'their caps'}"
+    if cause["kind"] == "disk_errors":
+        return f"{names} cannot write to disk, and so cannot trade watts"
     return f"{names}: {cell_text(cause['kind'])}"
 
 

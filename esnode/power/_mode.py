@@ -26,6 +26,11 @@ _FLOOR_TOO_LOW = (
     "this node cannot be capped below {lowest} W, but its slot's floor is {floor} W; raise it with "
     "`esnode power slot set {slot} {suggested}W`"
 )
+_METER_MAY_BE_WRONG = (
+    ". Its meter has raised its reserve. If that meter is wrong, correct `ipmi_power_sensor` or "
+    "disable the meter, which discards the learned reserve"
+)
+CANNOT_PERSIST = "the node cannot persist its state"
 
 
 class Budget(Enum):
@@ -150,16 +155,17 @@ def governed_fault(facts: NodeFacts) -> str:
     if facts.contested:
         return facts.contested
     if facts.disk_error:
-        return f"the node cannot persist its state: {facts.disk_error}"
+        return f"{CANNOT_PERSIST}: {facts.disk_error}"
     if not facts.cap_problem:
         return ""
     if facts.lowest_watts and facts.floor_watts and not facts.device_fault:
-        return _FLOOR_TOO_LOW.format(
+        fault = _FLOOR_TOO_LOW.format(
             lowest=facts.lowest_watts,
             floor=facts.floor_watts,
             slot=facts.slot_arguments,
             suggested=suggested_floor_watts(facts.lowest_watts, facts.reserve_source),
         )
+        return fault + _METER_MAY_BE_WRONG if facts.reserve_source == "metered" else fault
     return facts.device_fault
 
 

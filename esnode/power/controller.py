@@ -27,9 +27,10 @@ from cluster.rack.model import NodeState
 from cluster.rack.units import PowerDomainId
 from esnode.power._departure import Stop
 from esnode.power._mode import OFFLINE, Budget, governed_fault
+from esnode.power._supply_faults import latest_supply_faults
 from esnode.power._unmet.node import Finding, NodeEvidence, check_node, first_fault
 from esnode.power._wiring.signed import signed_wiring
-from esnode.power._wiring.supplies import derating_ratios, excess_failures, has_supply_fault
+from esnode.power._wiring.supplies import derating_ratios, excess_failures
 from esnode.power.capacity._declared_work import DeclaredWork
 from esnode.power.capacity.uncapped_draw import UncappedDraws
 from esnode.power.dependencies import (
@@ -220,6 +221,16 @@ class PowerController:
         """Set each GPU's share of the node's cap under contention, from the next tick on."""
         self._weights = weights
 
+    def set_meter_settings(self, settings: frozenset[str]) -> None:
+        """Record the node's meters, and forget what a replaced or disabled meter showed."""
+        deps = self.deps
+        if not deps._meter_settings <= settings:
+            deps._supply_faults = None
+            if writer := self.limits.writer:
+                tracker = deps.demand_estimator.tracker
+                tracker.reserve_learner.forget_meter(writer.devices, deps.clock())
+        deps._meter_settings = settings
+
     def attach_host(self, host: "ClusterHost") -> None:
         """Attach a newly started cluster host, whose state is still that on disk."""
         self.host = host
@@ -334,14 +345,14 @@ class PowerController:
     def _check_supplies(self, snapshot: Snapshot) -> None:
         self._failed_supplies = ""
         ratios = {}
-        if self.host is not None and snapshot.ipmi and has_supply_fault(snapshot.ipmi):
+        faults = self.deps._supply_faults = latest_supply_faults(self.deps._supply_faults, snapshot)
+        if self.host is not None and faults is not None:
+            ipmi = faults.reading()
             identity = self.host.keys.identity
             wiring = signed_wiring(self.host.peer.roster.log, identity.rack).wiring
-            self._failed_supplies = excess_failures(
-                wiring, identity.rack, identity.name, snapshot.ipmi
-            )
+            self._failed_supplies = excess_failures(wiring, identity.rack, identity.name, ipmi)
             configs = self.deps.rack_state.domain_configs.values()
-            ratios = derating_ratios(wiring, identity.rack, identity.name, snapshot.ipmi, configs)
+            ratios = derating_ratios(wiring, identity.rack, identity.name, ipmi, configs)
         if self.governor is not None:
             self.governor.power._derate(ratios)
 
@@ -489,7 +500,7 @@ class PowerController:
             static_reason=static_reason,
             overridden=HELD_ABOVE if writer and writer.devices.is_held_above else "",
             keeps_watts_for_raises=bool(
-                writer and deps.rack_state.domain_configs and writer.devices._counts_raises
+                writer and deps.rack_state.domain_configs and writer.devices.keeps_watts_for_raises
             ),
             unbounded_gpus=writer.devices._gpu_problems if writer else (),
             lost_gpus=tuple(map(GpuProblem.of, writer.devices._lost_gpus.names)) if writer else (),
@@ -571,7 +582,8 @@ class PowerController:
         async with trio.open_nursery() as nursery:
             await self._load_originals(nursery)
             nursery.start_soon(deps.audit.run)
-            await nursery.start(keep_restrictions, deps)
+            writer = self.limits.writer
+            await nursery.start(keep_restrictions, deps, writer and writer.devices.node_chassis)
             tracker = deps.demand_estimator.tracker
             await nursery.start(keep_meter_history, tracker, store.folder, boot_id, deps.clock())
             nursery.start_soon(

@@ -16,6 +16,7 @@ import structlog
 from cluster.base.structs import dataclass, replace
 from esnode.power._departure import Departure
 from esnode.power._mode import NodeFacts, NodeMode, node_mode
+from esnode.power._supply_faults import SupplyFaults
 from esnode.power.enforce._budget_marker import BudgetMarker
 from esnode.power.enforce.cap_writer import CapWriter
 from esnode.power.gate import PowerGate
@@ -106,6 +107,9 @@ class PowerDependencies:
     """Expiry time by message."""
     _cuts_ppm: dict[str, int] = field(default_factory=dict)
     """The emergency cut of each domain, for the next governor."""
+    _meter_settings: frozenset[str] = frozenset()
+    """Identifies each configured source of the node's own draw."""
+    _supply_faults: SupplyFaults | None = None
 
     @property
     def mode(self) -> NodeMode:

@@ -179,6 +179,7 @@ class PowerGovernor:
             estimator=deps.demand_estimator,
             wake=lambda: self._cap_requested.set(),  # a lambda, because the event is replaced
             on_write=self._audit_write,
+            has_disk_error=lambda: bool(deps.facts.disk_error),
         )
         self._read_freeze()
 

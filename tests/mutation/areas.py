@@ -39,6 +39,16 @@ AREAS = {
         modules=("esnode.power.enforce.setter.setter", "esnode.power.plan.device_limits"),
         tests=("esnode/power/enforce", "esnode/power/plan"),
     ),
+    "reserve": Area(
+        modules=(
+            "esnode.power.measure._frozen_meter",
+            "esnode.power.measure.uncapped_estimate",
+            "esnode.power.plan._reserve_learner",
+            "esnode.power.plan.draw_feedback",
+            "esnode.power.plan.external_writers",
+        ),
+        tests=("esnode/power/plan", "esnode/power/measure"),
+    ),
     "gate": Area(modules=("esnode.power.gate",)),
     "ownership": Area(
         modules=(

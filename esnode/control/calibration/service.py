@@ -199,11 +199,19 @@ class Calibrator:
             if run.self_test:
                 await run.self_test.run_phases(result.measured.settle_seconds)
             run.result = replace(result, node_meter=meter)
+            self._replace_learned_reserve(result)
         except CalibrationError as error:
             run.error = str(error)
         except Exception:  # odd readings must not stop the agent while the limits are lowered
             log.exception("calibration_failed")
             run.error = "internal error; see the agent's log, and report this as a bug"
+
+    def _replace_learned_reserve(self, result: "Result") -> None:
+        """Let a measurement under full load overrule a higher learned reserve."""
+        writer = self._power.limits.writer
+        rest_watts = result.measured.rest_watts
+        if writer and rest_watts is not None and not result.is_rest_understated:
+            writer.devices.node_chassis.limit_learned_reserve(rest_watts)
 
     async def _save_originals(self, gpus: Mapping[str, int]) -> None:
         """Claim each GPU at its present limit, and persist that before any limit is lowered."""

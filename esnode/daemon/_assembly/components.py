@@ -24,6 +24,7 @@ from esnode.control.guardrails.rules import Pause
 from esnode.control.lasting_conditions import LastingConditions
 from esnode.daemon._assembly.control import make_executor
 from esnode.daemon._assembly.events import make_events
+from esnode.daemon._assembly.meter_settings import node_meter_settings
 from esnode.daemon._assembly.migration import make_migration_service
 from esnode.daemon._assembly.power import make_power_controller
 from esnode.daemon._assembly.workloads import make_local_controllers, make_workloads
@@ -98,6 +99,7 @@ class Components:
         )
         self.freeze_monitor = FreezeMonitor(self.power)
         self.power.meters.configure(config.drivers)
+        self.power.set_meter_settings(node_meter_settings(config))
         self.hardware_events = make_events(
             config, self.hardware, self.state_folder, self.power, self.emitter("gpu")
         )

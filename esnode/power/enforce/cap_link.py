@@ -82,6 +82,8 @@ class CapLink:
     meter: NodeMeterCheck = field(default_factory=NodeMeterCheck)
     pending: SetCap | None = None
     """The request that the next step writes."""
+    has_disk_error: Callable[[], bool] = lambda: False
+    """Whether the node cannot persist its state."""
     _rebalanced_seconds: float = 0.0
     _reported_revision: int = 0
     """The demand revision of the last report."""
@@ -230,7 +232,12 @@ class CapLink:
             held_watts = self._above_floor(devices.cap_watts) or 0
             watts = max(held_watts, self.power.equal_watts, demand.minimum_watts)
             demand = replace(demand, maximum_watts=min(watts, demand.maximum_watts))
-        if self.writer.journal_fault or self._is_static or self._is_suspect:
+        if self.writer.journal_fault or self.has_disk_error():
+            # The node could neither use a grant nor return it, and a grant is never refunded.
+            watts = max(self._above_floor(devices.cap_watts) or 0, demand.minimum_watts)
+            watts = min(watts, demand.maximum_watts)
+            demand = replace(demand, demand_watts=watts, maximum_watts=watts, gain_ratio=1.0)
+        if self._is_static or self._is_suspect:
             # The node cannot raise its limits quickly, so it asks for its maximum.
             demand = replace(demand, demand_watts=demand.maximum_watts, gain_ratio=1.0)
         if devices.policy.is_vacant:

@@ -1,7 +1,8 @@
 """Carries through a restart the restrictions that no operator record or ledger holds.
 
-They are the emergency cuts, what a lost meter last showed, and the time by which a temporary limit
-was running. All of them only lower a cap, and each ends by its usual rule after it is restored.
+They are the emergency cuts, what a lost meter last showed, the learned reserve, failed supplies,
+and the time by which a temporary limit was running. All of them only lower a cap, and each ends by
+its usual rule after it is restored.
 """
 
 from typing import Annotated
@@ -11,7 +12,9 @@ import trio
 
 from cluster.rack.emergency import MILLION
 from esnode.power._mode import Budget
+from esnode.power._supply_faults import SupplyFaults
 from esnode.power.dependencies import PowerDependencies
+from esnode.power.measure._chassis import LearnedReserve, NodeChassis
 from esnode.power.rack._limit_clock import ClockMemory
 from esnode.power.rack._meter_memory import MeterMemory
 from esnode.runtime._beat import next_snapshot
@@ -20,6 +23,16 @@ from esnode.runtime.state_file import StateFile
 _FILE = "restrictions.json"
 _REFRESH_SECONDS = 60.0
 """Measured values change all the time, so they alone are written only this often."""
+_RESERVE_STEP_RATIO = 1.02
+"""A reserve that has risen by this factor is written at once, so that it survives a crash."""
+
+
+class NodeFindings(msgspec.Struct, kw_only=True):
+    """What the node's own meters have shown. That does not depend on a budget."""
+
+    meter_settings: tuple[str, ...] = ()
+    reserve: LearnedReserve | None = None
+    supplies: SupplyFaults | None = None
 
 
 class Restrictions(msgspec.Struct, kw_only=True):
@@ -29,21 +42,32 @@ class Restrictions(msgspec.Struct, kw_only=True):
     """By the domain's ID."""
     clock: ClockMemory | None = None
     meters: MeterMemory = msgspec.field(default_factory=MeterMemory)
+    node: NodeFindings | None = None
 
 
 async def keep_restrictions(
-    deps: PowerDependencies, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED
+    deps: PowerDependencies,
+    chassis: NodeChassis | None,
+    *,
+    task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
 ) -> None:
     """Restore the last agent's restrictions, and then persist this agent's until cancelled."""
     file = StateFile(deps.ledger_store.folder / _FILE, Restrictions)
     boot_id = deps.read_boot_id()
     stored = await file.load()
     if file.error:
-        deps.alarm(f"an emergency throttle from before this start may be lost: {file.error}")
+        deps.alarm(
+            "a learned reserve or an emergency throttle from before this start may be lost: "
+            f"{file.error}"
+        )
     deps._cuts_ppm.update(stored.cuts_ppm)
     deps.meters._restore(stored.meters)
     if stored.clock is not None:
         deps.rack_state._limit_clock.restore(stored.clock, boot_id)
+    if stored.node and deps._meter_settings.issuperset(stored.node.meter_settings):
+        deps._supply_faults = deps._supply_faults or stored.node.supplies
+        if chassis and stored.node.reserve:
+            chassis.inherit_reserve(stored.node.reserve)
     task_status.started()
 
     saved_outline = None
@@ -60,12 +84,32 @@ async def keep_restrictions(
                 meters=deps.meters._memory(),
             )
         else:
-            continue  # the agent does not know its budgets yet, so the file knows better
+            # The agent does not know its budgets yet, so the file knows better.
+            present = msgspec.structs.replace(stored)
+        present.node = _node_findings(deps, chassis)
         outline = _outline(present, deps)
-        if outline != saved_outline or deps.clock() >= due_seconds:
+        has_risen = _reserve_watts(present) > _RESERVE_STEP_RATIO * _reserve_watts(stored)
+        if outline != saved_outline or has_risen or deps.clock() >= due_seconds:
             await file.save(present)  # the gate's writer reports disk errors
+            stored = present
             saved_outline = outline
             due_seconds = deps.clock() + _REFRESH_SECONDS
+
+
+def _node_findings(deps: PowerDependencies, chassis: NodeChassis | None) -> NodeFindings | None:
+    reserve = chassis.learned_reserve() if chassis else None
+    if reserve is None and deps._supply_faults is None:
+        return None
+    return NodeFindings(
+        meter_settings=tuple(sorted(deps._meter_settings)),
+        reserve=reserve,
+        supplies=deps._supply_faults,
+    )
+
+
+def _reserve_watts(restrictions: Restrictions) -> int:
+    reserve = restrictions.node.reserve if restrictions.node else None
+    return reserve.watts if reserve else 0
 
 
 def _outline(present: Restrictions, deps: PowerDependencies) -> object:
@@ -74,5 +118,6 @@ def _outline(present: Restrictions, deps: PowerDependencies) -> object:
         present.cuts_ppm,
         present.clock and present.clock.running,
         tuple(present.meters.loads),
+        present.node and (present.node.meter_settings, present.node.supplies),
         tuple(deps.meters.alarms(is_throttled=False)),
     )

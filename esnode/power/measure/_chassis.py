@@ -9,7 +9,9 @@ reserve.
 """
 
 from collections.abc import Mapping
-from typing import NamedTuple
+from typing import Annotated, NamedTuple
+
+import msgspec
 
 from cluster.base.structs import replace
 from esnode.power.measure._reserve import default_reserve_watts, is_workstation
@@ -30,6 +32,19 @@ class _Module(NamedTuple):
     limit_watts: int | None
 
 
+_Watts = Annotated[int, msgspec.Meta(ge=0, le=1_000_000)]
+
+
+class LearnedReserve(msgspec.Struct, frozen=True, kw_only=True):
+    """An uncapped load above the configured or default reserve. Field names are stored."""
+
+    watts: _Watts
+    busy_watts: _Watts
+    gpus: tuple[str, ...]
+    configured_watts: int | None
+    """The `power_rest_watts` under which the load was learned."""
+
+
 class NodeChassis(UncappedLoadBound):
     """Adapts the bound on uncapped load to a node's devices."""
 
@@ -45,6 +60,50 @@ class NodeChassis(UncappedLoadBound):
         self._default_inputs: object = None
         self._default_watts = 0
         """The default reserve, which is read many times per tick and changes with the devices."""
+        self.busy_watts = 0.0
+        """The devices' draw at which the learned reserve must still cover the fans."""
+        self._gpus: frozenset[str] = frozenset()
+        self._inherited: LearnedReserve | None = None
+        """The last agent's reserve, until this agent has found its GPUs."""
+
+    @property
+    def is_reserve_learned(self) -> bool:
+        """Whether the meter has shown more than the configured or default reserve."""
+        return self.rest.seen_watts > self.nominal_watts
+
+    def learned_reserve(self) -> LearnedReserve | None:
+        """Return what the next agent must start with, if anything."""
+        if self._inherited or not self.is_reserve_learned:
+            return self._inherited
+        return LearnedReserve(
+            watts=self.rest.seen_watts,
+            busy_watts=round(self.busy_watts),
+            gpus=tuple(sorted(self._gpus)),
+            configured_watts=self.nominal_watts if self.is_configured else None,
+        )
+
+    def inherit_reserve(self, learned: LearnedReserve) -> None:
+        """Continue with the last agent's reserve, unless an operator has configured another."""
+        if learned.configured_watts == (self.nominal_watts if self.is_configured else None):
+            self._inherited = learned
+
+    def limit_learned_reserve(self, watts: int) -> None:
+        """Forget any learned load above these watts, or above the configured reserve."""
+        self._inherited = None
+        if self.is_reserve_learned:
+            self.rest._set_learned(min(self.rest.seen_watts, max(watts, self.nominal_watts)))
+
+    def _adopt_inherited(self, gpus: frozenset[str]) -> None:
+        """Apply the last agent's reserve, unless the GPUs were replaced."""
+        learned = self._inherited
+        if learned is None or (learned.gpus and not gpus):
+            return
+        self._inherited = None
+        # A GPU can be missing from either list, because it did not answer at the time.
+        if gpus.issubset(learned.gpus) or gpus.issuperset(learned.gpus):
+            self._gpus |= frozenset(learned.gpus)
+            self.rest._set_learned(max(self.rest.seen_watts, learned.watts))
+            self.busy_watts = learned.busy_watts
 
     def record_devices(self, ranges: Ranges) -> None:
         """Scale the default bound to the devices. Large GPUs are added by `for_devices`."""
@@ -52,6 +111,9 @@ class NodeChassis(UncappedLoadBound):
             self._set_default(default_reserve_watts(ranges.values()))
         else:
             self.count_gpus(sum(entry.kind == "gpu" for entry in ranges.values()))
+        gpus = frozenset(device for device, entry in ranges.items() if entry.kind == "gpu")
+        self._gpus |= gpus
+        self._adopt_inherited(gpus)
 
     def reserve_source(self, ranges: Ranges, rest_watts: int) -> str:
         """Return the `FloorParts.reserve_source` of the reserve in use."""

@@ -11,6 +11,7 @@ from functools import partial
 from math import inf
 from typing import NamedTuple
 
+from esnode.power.measure._frozen_meter import FreezeDetector
 from esnode.power.measure.node_estimate.estimator import (
     _STEADY_RATIO,
     DevicesDraw,
@@ -35,6 +36,9 @@ _RESERVE_STEP_RATIO = 0.025
 """Each change of the reserve moves shares, so small ones are ignored."""
 _BELOW_DEVICES = "shows less than the devices alone draw"
 _STUCK = "does not follow the devices' draw"
+_FROZEN = "has stopped changing, although it used to waver"
+_FROZEN_SILENCE_RATIO = 2.0
+"""A value that is merely in doubt raises no alarm, because a working meter soon changes it."""
 _RECENT_TICKS = 300
 """Five minutes, which cover the mean and the lag of all but the slowest meters."""
 
@@ -53,7 +57,8 @@ class NodeMeterCheck:
     """Gives an estimate of the draw only while the meter is fresh and plausible.
 
     A meter is faulty if it shows more than the node can draw, less than its devices alone, or
-    ignores their changes. It is then distrusted for a minute, and `problem` says why.
+    ignores their changes. It is then distrusted for a minute, and `problem` says why. A frozen
+    meter is distrusted until its value changes.
     """
 
     def __init__(self, *, subject: str = "node", steady_ratio: float = _STEADY_RATIO) -> None:
@@ -61,6 +66,7 @@ class NodeMeterCheck:
         self._subject = subject
         self._new_estimator = partial(DrawEstimator, steady_ratio=steady_ratio)
         self.estimator = self._new_estimator()
+        self._freeze = FreezeDetector(self.estimator)
         self.source = ""
         """The meter that the estimator has been fitted to."""
         self._partial_source = ""
@@ -80,7 +86,7 @@ class NodeMeterCheck:
     @property
     def is_outdated(self) -> bool:
         """Whether the meter is distrusted because its readings may describe an earlier load."""
-        return self.problem in (_BELOW_DEVICES, _STUCK)
+        return self.problem in (_BELOW_DEVICES, _STUCK, _FROZEN)
 
     def select(self, power: PowerState) -> NodePower | None:
         """Return the meter to follow. Telemetry rejects a meter that lags a rise; this does not."""
@@ -110,8 +116,8 @@ class NodeMeterCheck:
     ) -> DrawEstimate | None:
         """Process one tick's readings. `names` identifies the devices that the total covers.
 
-        Return the estimate, or None if there is none yet or the meter is unusable. In the second
-        case, `problem` says why.
+        Return the estimate, or None if there is none yet, the meter's value is in doubt, or the
+        meter is unusable. In the last case, `problem` says why.
         """
         # A modelled draw is not a meter reading.
         if meter is not None and meter.is_estimated:
@@ -124,6 +130,7 @@ class NodeMeterCheck:
                 # The devices' history stays valid under another meter, but not for other devices.
                 history = self.estimator.history if names == self._devices else None
                 self.estimator = self._new_estimator(history)
+                self._freeze = FreezeDetector(self.estimator)
                 self.source = source
                 self._devices = names
             self.estimator.record_devices(devices, now)
@@ -142,6 +149,10 @@ class NodeMeterCheck:
                 self._distrusted_until_seconds = now + _DISTRUST_SECONDS
                 self._fault = fault
             self.problem = self._fault if now < self._distrusted_until_seconds else ""
+            if (silence_ratio := self._freeze.silence_ratio(now)) > 1:
+                if silence_ratio > _FROZEN_SILENCE_RATIO:
+                    self.problem = self.problem or _FROZEN
+                return None
         return None if self.problem else self.estimator.estimate(now)
 
     def _replay(self, inputs: Iterable[_MeterInput]) -> None:

@@ -87,11 +87,14 @@ class UncappedLoadBound:
     def chassis(self) -> Chassis:
         """The configured or default bound, raised if the meter shows more.
 
-        The bound has its own margin, so the estimate's margin applies only above it.
+        The bound has its own margin, so the estimate's margin applies only above it. That margin
+        grows with the excess. Otherwise an estimate that stays a watt above the bound would keep
+        the whole margin for ever.
         """
         rest_watts = self._nominal_watts + self.rest.surplus_watts
-        if self.rest.seen_watts > self._nominal_watts:
-            rest_watts = max(self.rest.watts, rest_watts)
+        excess_watts = self.rest.seen_watts - self._nominal_watts
+        if excess_watts > 0:
+            rest_watts = min(self.rest.watts, rest_watts + 2 * excess_watts)
         return Chassis(rest_watts=rest_watts, efficiency=self._efficiency)
 
 

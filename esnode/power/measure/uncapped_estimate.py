@@ -5,8 +5,8 @@ node's cap, minus this estimate, is what its GPUs and CPUs may divide, so an est
 low would break the cap.
 
 The *learned* term is the peak difference between meter and device draw, plus a margin; it decays
-over minutes. The *surplus* term integrates any excess over the cap, whatever its cause, which
-reduces the devices' split; it decays by 2% per second.
+over minutes, and only while readings show less. The *surplus* term integrates any excess over the
+cap, whatever its cause, which reduces the devices' split; it decays by 2% per second.
 
 Meter and device readings must be simultaneous or averaged over equal periods, or the difference
 shows load that does not exist.
@@ -67,23 +67,43 @@ class UncappedLoadEstimator:
 
         `devices_watts` is the total draw of limited devices, or None if any is unknown.
         """
+        least_watts, most_watts = 0.0, math.inf
+        if devices_watts is not None:
+            # `load_watts` rounds down, so one watt is added to keep an upper bound.
+            least_watts = most_watts = efficiency.load_watts(draw_watts) + 1 - devices_watts
+        self._observe_range(
+            least_watts=least_watts,
+            most_watts=most_watts,
+            excess_watts=None if cap_watts is None else draw_watts - cap_watts,
+            cap_watts=cap_watts or 0,
+            now=now,
+        )
+
+    def _observe_range(
+        self,
+        *,
+        least_watts: float,
+        most_watts: float,
+        excess_watts: float | None,
+        cap_watts: int,
+        now: float,
+    ) -> None:
+        """Rise at once to the least that the load is, or fall slowly towards the most."""
         before = self._last_seconds
         elapsed = 0.0 if before is None else min(max(0.0, now - before), _STEP_SECONDS_MAX)
         self._last_seconds = now
-        if devices_watts is not None:
-            # `load_watts` rounds down, so one watt is added to keep an upper bound.
-            self._learn(efficiency.load_watts(draw_watts) + 1 - devices_watts, elapsed)
-        if cap_watts is not None:
-            self._integrate(draw_watts - cap_watts, cap_watts, elapsed)
+        most_watts = max(0.0, least_watts, most_watts)
+        if least_watts >= self._learned:
+            self._set_learned(least_watts)
+        elif most_watts < self._learned:
+            fall_ratio = -math.expm1(-elapsed / FALL_SECONDS)
+            self._set_learned(self._learned + (most_watts - self._learned) * fall_ratio)
+        if excess_watts is not None:
+            self._integrate(excess_watts, cap_watts, elapsed)
 
-    def _learn(self, load_watts: float, elapsed: float) -> None:
-        """Follow a higher uncapped load at once, and a lower one slowly."""
-        load_watts = max(0.0, load_watts)
-        if load_watts >= self._learned:
-            self._learned = load_watts
-        else:
-            self._learned += (load_watts - self._learned) * -math.expm1(-elapsed / FALL_SECONDS)
-        self._margin = MARGIN_RATIO * self._learned
+    def _set_learned(self, load_watts: float) -> None:
+        self._learned = load_watts
+        self._margin = MARGIN_RATIO * load_watts
 
     def _integrate(self, excess: float, cap_watts: int, elapsed: float) -> None:
         """Accumulate an excess over the cap, or let the surplus decay."""

@@ -12,6 +12,8 @@ Terms:
   cap has room for the raises, the device counts at the highest limit seen, so that the cap holds
   during a raise too. Otherwise the node is *held above* its cap: it reports that the budget is not
   enforced, and plans the device like any other, because slowing the rest would not restore the cap.
+- A GPU that *refuses* a lower limit counts at its present one, so that the others make up for it.
+  The lower limit is retried.
 - A device is *settable* unless it counts at a limit that this agent did not choose.
 
 Invariant: no device that obeys its limit is counted below what it may draw, except that another
@@ -85,7 +87,7 @@ class DeviceStates:
         self._may_exceed_originals = may_exceed_originals
         self.settle_seconds = settle_seconds
         self.efficiency = efficiency
-        self._uncapped_load = NodeChassis(
+        self.node_chassis = NodeChassis(
             rest_watts, efficiency, may_be_workstation=may_be_workstation
         )
         self.idle_draws = IdleDraws()
@@ -189,7 +191,7 @@ class DeviceStates:
         self._inherited = {gpu: entry for gpu, entry in self._inherited.items() if gpu not in found}
         self.draws.track(self._ranges.values())
         if self._ranges:
-            self._uncapped_load.record_devices(self._ranges)
+            self.node_chassis.record_devices(self._ranges)
 
     def record_gpus(self, gpus: Mapping[str, bool]) -> None:
         """Record all GPUs, each mapped to whether it reports that limits are unsupported."""
@@ -214,7 +216,7 @@ class DeviceStates:
         missing_count = sum(gpu not in self._listed for gpu in self.gpu_names) if lost else 0
         if len(lost) <= missing_count < len(self.gpu_names):
             lost = []
-        uncounted = self._uncapped_load.uncounted(self._gpus, self._ranges)
+        uncounted = self.node_chassis.uncounted(self._gpus, self._ranges)
         # Without a cap, this shows in a preview that the gate would stay closed. Under a cap, such
         # a GPU keeps the limit that it has accepted, so the others need not fall to their lowest.
         unreadable = (
@@ -229,12 +231,12 @@ class DeviceStates:
     @property
     def _uncapped_cpus(self) -> str | None:
         """Describes the CPUs that accept no limit, unless the reserve allows for them."""
-        return self._uncapped_load.uncapped_cpus(self._ranges, self.chassis.rest_watts)
+        return self.node_chassis.uncapped_cpus(self._ranges, self.chassis.rest_watts)
 
     @property
     def is_rest_configured(self) -> bool:
         """Whether an operator set `power_rest_watts`."""
-        return self._uncapped_load.is_configured
+        return self.node_chassis.is_configured
 
     def refused_reductions(self, *, only_uncapped: bool = False) -> tuple[str, ...]:
         """Describe each GPU that rejected its last reduction.
@@ -245,11 +247,21 @@ class DeviceStates:
         for device, refusal in self._refusals.items():
             upper_watts = self.upper_bound_watts(device) or 0
             is_capped = upper_watts <= (self.external_writers.written_watts(device) or 0)
-            is_reduction = self._ranges[device].kind == "gpu" and refusal.asked_watts < upper_watts
-            if not is_reduction or refusal.is_postponed or (only_uncapped and is_capped):
+            if not self._has_failed_reduction(device) or (only_uncapped and is_capped):
                 continue
             messages.append(f"{device}: the driver refused a lower power limit: {refusal.reason}")
         return tuple(messages)
+
+    def _has_failed_reduction(self, device: str) -> bool:
+        """Whether the last write to a GPU was a reduction that failed or timed out."""
+        refusal = self._refusals.get(device)
+        if refusal is None or refusal.is_postponed or self._ranges[device].kind != "gpu":
+            return False
+        return refusal.asked_watts < (self.upper_bound_watts(device) or 0)
+
+    def _refuses_reduction(self, device: str) -> bool:
+        """Whether a GPU has rejected a lower limit, so that the other devices must make room."""
+        return self._has_failed_reduction(device) and not self._refusals[device].is_result_unknown
 
     @property
     def is_any_settable(self) -> bool:
@@ -267,19 +279,30 @@ class DeviceStates:
         return tuple(device for device, entry in self._ranges.items() if entry.kind == "gpu")
 
     @property
+    def lost_gpus_watts(self) -> dict[str, int]:
+        """The maximum of each lost GPU, at which it counts."""
+        return {gpu: self._ranges[gpu].maximum_watts for gpu in self._lost_gpus.names}
+
+    def draw_under_raises_watts(self, read_watts: float, since_seconds: float) -> float:
+        """Return the most that the devices drew, if other programs' raises escaped the readings."""
+        excess_watts = self.external_writers.raised_excess_watts(since_seconds)
+        highest_watts = sum(limits.maximum_watts for limits in self._ranges.values())
+        return max(read_watts, min(read_watts + excess_watts, highest_watts))
+
+    @property
     def rest(self) -> UncappedLoadEstimator:
         """The meter-based estimate of uncapped load."""
-        return self._uncapped_load.rest
+        return self.node_chassis.rest
 
     @property
     def chassis(self) -> Chassis:
         """Maximum uncapped load and power supply efficiency."""
-        return self._uncapped_load.for_devices(self._ranges, self.policy.slot_floor_watts)
+        return self.node_chassis.for_devices(self._ranges, self.policy.slot_floor_watts)
 
     @property
     def needed_floor_watts(self) -> int | None:
         """The floor that the scaled reserve needs, if the slot's is lower; otherwise None."""
-        return self._uncapped_load.needed_floor_watts(self._ranges, self.policy.slot_floor_watts)
+        return self.node_chassis.needed_floor_watts(self._ranges, self.policy.slot_floor_watts)
 
     @property
     def lowest_watts(self) -> int:
@@ -300,7 +323,7 @@ class DeviceStates:
             "gpus_watts": lowest["gpu"],
             "cpus_watts": lowest["cpu"],
             "reserve_watts": chassis.rest_watts,
-            "reserve_source": self._uncapped_load.reserve_source(self._ranges, chassis.rest_watts),
+            "reserve_source": self.node_chassis.reserve_source(self._ranges, chassis.rest_watts),
         }
 
     def _with_idle_draw(self, part: NodePart) -> NodePart:
@@ -375,7 +398,13 @@ class DeviceStates:
 
     @property
     def _counts_raises(self) -> bool:
-        """Whether contested devices count at the highest limit seen."""
+        """Whether contested devices count at their highest limit, and refusing ones at theirs."""
+        is_any_refusing = any(map(self._refuses_reduction, self._refusals))
+        return (self._is_any_contested or is_any_refusing) and not self.is_held_above
+
+    @property
+    def keeps_watts_for_raises(self) -> bool:
+        """Whether the node's cap covers another program's repeated raises."""
         return self._is_any_contested and not self.is_held_above
 
     def drawn_watts(self, now: float) -> int | None:
@@ -403,7 +432,7 @@ class DeviceStates:
             if poll.device in self._ranges:
                 polls.append(self._with_throttle_flag(poll))
             else:
-                self._uncapped_load.record_unlimited(poll)
+                self.node_chassis.record_unlimited(poll)
         for poll in polls:
             self._note_current(poll.device, now)
             if was_lowered_unconfirmed(self._limits.get(poll.device), poll):
@@ -411,7 +440,7 @@ class DeviceStates:
             self._limits[poll.device] = poll
             if watts := poll.requested_watts or poll.enforced_watts:
                 self._lowest_known_watts[poll.device] = watts
-            self._uncapped_load.record_module(poll)
+            self.node_chassis.record_module(poll)
             if self.originals and poll.enforced_watts is not None:
                 requested = poll.requested_watts or poll.enforced_watts
                 self.originals.record_poll(self._ranges[poll.device], requested, now)
@@ -534,8 +563,9 @@ class DeviceStates:
         return limits.kind == "cpu" and refused is not None and not refused.is_postponed
 
     def _is_settable(self, limits: LimitRange, *, counts_raises: bool) -> bool:
-        is_counted_higher = counts_raises and self.external_writers.is_contested(limits.device)
-        return not (is_counted_higher or self._is_locked(limits))
+        device = limits.device
+        is_stuck = self.external_writers.is_contested(device) or self._refuses_reduction(device)
+        return not ((counts_raises and is_stuck) or self._is_locked(limits))
 
     def _bounds(self, *, counts_raises: bool, ignore_claims: bool = False) -> list[NodePart]:
         """Like `parts`, without the demands, on which the node's lowest and highest draw do not
@@ -606,7 +636,7 @@ class DeviceStates:
         is_original_binding = not (ignore_claims or may_exceed)
         if is_original_binding and original is not None and original < limits.maximum_watts:
             claims.append(LimitClaim(source=ClaimSource.OTHER, watts=original))
-        if module_watts := self._uncapped_load.module_watts(limits.device):
+        if module_watts := self.node_chassis.module_watts(limits.device):
             # The module's own limit binds first, so a higher limit would waste watts.
             watts = max(module_watts, limits.minimum_watts)
             claims.append(LimitClaim(source=ClaimSource.OTHER, watts=watts))

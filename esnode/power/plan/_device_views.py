@@ -100,7 +100,7 @@ class DeviceViews(DeviceStates):
         claim = self.lowest_claim(device)
         if claim and claim.watts <= enforced:
             return claim.source.text
-        module_watts = self._uncapped_load.module_watts(device)
+        module_watts = self.node_chassis.module_watts(device)
         if module_watts and module_watts <= enforced:
             return "module"
         original = self.original_watts(device) or limits.maximum_watts

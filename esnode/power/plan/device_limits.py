@@ -147,7 +147,8 @@ class PowerDevices(DeviceViews):
         """Return limits one watt below the lowest of the current, pending and claimed ones."""
         limits = []
         for part in self.parts():
-            if part.is_settable and part.enforced_watts:
+            is_testable = part.is_settable or self._refuses_reduction(part.range.device)
+            if is_testable and part.enforced_watts:
                 watts = min(part.requested_watts or part.enforced_watts, part.range.maximum_watts)
                 watts = max(part.range.minimum_watts, watts - 1)
                 limits.append(self._writable_limit(Limit(device=part.range.device, watts=watts)))
@@ -216,7 +217,7 @@ class PowerDevices(DeviceViews):
     def _contested_limits(
         self, cap_watts: int, parts: tuple[NodePart, ...], *, can_raise: bool
     ) -> list[Limit]:
-        """Return the normal split for the devices that count at another program's higher limit."""
+        """Return the normal split for contested or refusing devices, which count at more."""
         counted_watts = {
             part.range.device: part.range.maximum_watts
             for part in parts
@@ -235,6 +236,8 @@ class PowerDevices(DeviceViews):
             limit = self._writable_limit(replace(limit, watts=min(limit.watts, highest_watts)))
             if limit.watts != current_watts:
                 limits.append(limit)
+            elif self._refuses_reduction(device):
+                del self._refusals[device]  # the reduction is no longer wanted
         return limits
 
     def _plan_without_cap(self, now: float) -> tuple[Limit, ...]:

@@ -16,8 +16,9 @@ from cluster.rack.meter import AGE_SECONDS_MAX
 from esnode.power.measure._rack_share import NodeLine, RackShare
 from esnode.power.measure.node_estimate.estimator import DevicesDraw
 from esnode.power.measure.node_meter_check import NodeMeterCheck
-from esnode.power.measure.snapshot_loads import FRESH_SECONDS, NodeDraw, node_draw
+from esnode.power.measure.snapshot_loads import NodeDraw, node_draw
 from esnode.power.measure.supply import Chassis
+from esnode.power.plan._reserve_learner import LATE_METER_SECONDS, ReserveLearner
 from esnode.power.plan.device_limits import PowerDevices
 from esnode.readings._feedback import RACK_METER, UNCONFIRMED, FeedbackSource
 from esnode.readings.schemas.power import NodeMeterStatus
@@ -29,8 +30,6 @@ if TYPE_CHECKING:
 
 _UNCONFIRMED_RATIO = 1.02
 """A smaller difference between the meter and the bound on the draw is not worth a message."""
-_LATE_METER_SECONDS = 65.0
-"""Most meters show a fall of the load within this time, even those that average a minute."""
 
 
 class NodeDrawTracker:
@@ -38,7 +37,8 @@ class NodeDrawTracker:
 
     `observe` returns the most likely draw, for display, and sets two figures for control:
     `feedback_watts`, which errs upwards, and `bound_watts`, which uses no meter. `meter` checks the
-    node's own meter, and `_rack_share` takes the node's part of the rack's.
+    node's own meter, `reserve_learner` corrects the reserve by it, and `_rack_share` takes the
+    node's part of the rack's meter.
     """
 
     def __init__(self) -> None:
@@ -66,9 +66,7 @@ class NodeDrawTracker:
         """The meter shows more than the reported draw, even if only because it is very late."""
         self._unread_watts = 0
         """The limits of the CPUs that report no draw."""
-        self._settled_cap_watts: int | None = None
-        self._settled_since_seconds = inf
-        """When the settled cap was first observed; infinite while no cap is settled."""
+        self.reserve_learner = ReserveLearner()
 
     def _resume_until(self, seconds: float) -> None:
         self._resumes_until_seconds = seconds
@@ -88,7 +86,7 @@ class NodeDrawTracker:
             if (load := loads.get(part.range.device)) and load.draw_watts is not None
         }
         # The meter's fit learns how much less than its maximum a lost GPU draws.
-        lost = {gpu: devices._ranges[gpu].maximum_watts for gpu in devices._lost_gpus.names}
+        lost = devices.lost_gpus_watts
         draws |= lost
         # A CPU's energy counter can be unreadable. The meter then shows that CPU as other load.
         unread = [part for part in parts if part.range.device not in draws]
@@ -118,7 +116,15 @@ class NodeDrawTracker:
         if estimate is None or total is None:
             return self._observe_unmetered(snapshot, devices, total, gpu_watts, now)
 
-        self._correct_reserve(devices, total, unread_watts, is_settled=is_settled, now=now)
+        self.reserve_learner.observe(
+            self.meter.estimator,
+            devices,
+            total,
+            unread_watts=unread_watts,
+            lost_watts=sum(lost.values()),
+            is_settled=is_settled,
+            now=now,
+        )
         chassis = devices.chassis
 
         # The devices' draw plus the whole reserve for other loads is an upper bound on the node's
@@ -129,13 +135,13 @@ class NodeDrawTracker:
         metered_watts = estimate.watts
         estimate = estimate.within(self.bound_watts)
         # The fit alone can overshoot after a rise, so only a reading can begin this state.
-        threshold_watts = self._explained_watts(chassis, now - _LATE_METER_SECONDS)
+        threshold_watts = self._explained_watts(chassis, now - LATE_METER_SECONDS)
         is_read = was_unconfirmed or (reading is not None and reading.power_watts > threshold_watts)
         is_unconfirmed = is_read and metered_watts > threshold_watts
         self._is_unconfirmed = is_unconfirmed
         # Blame the reserve only if no load that this meter may still be showing explains it.
         if is_unconfirmed and metered_watts > self._explained_watts(
-            chassis, now - self._meter_reach_seconds()
+            chassis, now - self.meter.estimator._reach_seconds
         ):
             self.unconfirmed_watts = round(metered_watts)
         self._set_feedback("node_meter", estimate.high_watts, total, chassis)
@@ -151,11 +157,6 @@ class NodeDrawTracker:
         devices_watts = max(self.meter.estimator.history.since(since_seconds))
         load_watts = devices_watts + self._unread_watts + chassis.rest_watts
         return _UNCONFIRMED_RATIO * chassis.efficiency.wall_watts(load_watts)
-
-    def _meter_reach_seconds(self) -> float:
-        """Return how old the load may be that the meter's present value describes."""
-        timing = self.meter.estimator.timing
-        return timing.longest_seconds + (timing.period_seconds or timing.longest_seconds)
 
     def _observe_unmetered(
         self,
@@ -275,59 +276,6 @@ class NodeDrawTracker:
             base_watts, slope = estimator._preview_line(self._gpu_watts, now)
             status["base_watts"], status["slope"] = round(base_watts), round(slope, 3)
         return status
-
-    def _correct_reserve(
-        self,
-        devices: PowerDevices,
-        total: DevicesDraw,
-        unread_watts: int,
-        *,
-        is_settled: bool,
-        now: float,
-    ) -> None:
-        """Raise the reserve to the uncapped load that the meter proves, and correct any excess."""
-        cap_watts = devices.in_force_watts if is_settled and devices.cap_watts else None
-        if cap_watts is None or cap_watts != self._settled_cap_watts:
-            self._settled_cap_watts = cap_watts
-            self._settled_since_seconds = inf if cap_watts is None else now
-        evidence = self.meter.estimator.evidence
-        efficiency = devices.efficiency
-        if evidence is None or total.age_seconds > FRESH_SECONDS:
-            return
-        limited_watts = evidence.devices_watts + unread_watts
-        shown_since_seconds = now - max(_LATE_METER_SECONDS, self._meter_reach_seconds())
-        if devices.external_writers._may_draw_more(shown_since_seconds):
-            # A raise that is undone within a second can fall between the devices' readings. The
-            # meter may still show it, and fans would get those watts for minutes.
-            limited_watts = sum(limits.maximum_watts for limits in devices._ranges.values())
-        rest_watts = max(0.0, efficiency.load_watts(evidence.low_watts) - limited_watts)
-        is_covered = rest_watts <= devices.chassis.rest_watts
-        if not is_covered:
-            rest_watts = efficiency.load_watts(evidence.likely_watts) - limited_watts
-        # A reading is compared with the cap only if it was taken under that cap. Load that the
-        # reserve does not cover is corrected by raising the reserve, and must not count twice.
-        is_comparable = is_covered and now - total.age_seconds >= self._settled_since_seconds
-        if cap_watts is not None and _may_show_raise(devices, total, cap_watts, now):
-            is_comparable = False
-        devices.rest.observe(
-            draw_watts=efficiency.wall_watts(rest_watts + total.watts),
-            devices_watts=total.watts,
-            cap_watts=cap_watts if is_comparable else None,
-            efficiency=efficiency,
-            now=now,
-        )
-
-
-def _may_show_raise(devices: PowerDevices, total: DevicesDraw, cap_watts: int, now: float) -> bool:
-    """Whether the devices' draw may be that under another program's higher limit.
-
-    Undoing the raise corrects such an excess. Feedback on it would slow the GPUs for minutes.
-    """
-    if devices.external_writers._may_draw_more(now - total.age_seconds):
-        return True
-    # The reading may have seen the raise before the poll has.
-    limits_watts = total.limit_watts + devices.chassis.rest_watts
-    return limits_watts < inf and devices.chassis.inlet_watts(int(limits_watts)) > cap_watts
 
 
 def _devices_draw(snapshot: Snapshot, draws: dict[str, float], lost: Container[str]) -> DevicesDraw:

@@ -124,6 +124,8 @@ class _DeviceState:
     is_given_up: bool = False
     raised_watts: int = 0
     """Highest external limit since the attempt count was reset."""
+    raised_by_watts: int = 0
+    """The largest raise in that time, above the limit of this agent that it replaced."""
     is_confirmed: bool = False
     """A poll has shown our last write in force, so a higher request is another program's."""
     is_to_lower: bool = False
@@ -246,10 +248,14 @@ class ExternalWriters:
         state = self._states.get(device)
         return state.raised_watts if state is not None and state.is_given_up else 0
 
-    def _may_draw_more(self, at_seconds: float) -> bool:
-        """Whether another program's raise may show in a draw from that time on."""
-        times = (state.disturbed_at_seconds for state in self._states.values())
-        return any(at is not None and at_seconds <= at + self._settle_seconds for at in times)
+    def raised_excess_watts(self, since_seconds: float) -> int:
+        """Return the most that other programs' raises may have added to a draw since that time."""
+        return sum(
+            state.raised_by_watts
+            for state in self._states.values()
+            if state.disturbed_at_seconds is not None
+            and since_seconds <= state.disturbed_at_seconds + self._settle_seconds
+        )
 
     def is_reduction_due(self, device: str) -> bool:
         """Whether a contested device has a raise that is not yet reverted."""
@@ -284,6 +290,7 @@ class ExternalWriters:
         state.ceiling_watts = None
         state.disturbed_at_seconds = now
         state.raised_watts = max(state.raised_watts, found_watts)
+        state.raised_by_watts = max(state.raised_by_watts, found_watts - state.ours_watts)
         state.attempt_count += 1
         state.is_confirmed = False
         state.is_to_lower = True
@@ -349,4 +356,5 @@ def _forget_attempts(state: _DeviceState) -> None:
     state.attempt_count = 0
     state.is_given_up = False
     state.raised_watts = 0
+    state.raised_by_watts = 0
     state.disturbed_at_seconds = None

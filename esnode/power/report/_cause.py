@@ -3,6 +3,7 @@
 from collections.abc import Sequence
 
 from cluster.rack._unmet import UnmetKind
+from esnode.power._mode import CANNOT_PERSIST
 from esnode.readings._faulty_nodes import faulty_nodes
 from esnode.readings._power_states import SlotState
 from esnode.readings.schemas._verdict import VerdictCause
@@ -37,9 +38,18 @@ def cause_in(domain: DomainStatus) -> VerdictCause | None:
     ):
         return cause
     trading = _overridden_nodes(domain) if not domain.get("peak_watts") else ()
-    if not (faulty := [node for node in faulty_nodes(domain) if node not in trading]):
-        return None
-    return {"kind": "faulty_nodes", "domain": domain["currency"], "nodes": faulty, "watts": None}
+    faulty = [node for node in faulty_nodes(domain) if node not in trading]
+    for kind, nodes in (("faulty_nodes", faulty), ("disk_errors", _nodes_with_disk_errors(domain))):
+        if nodes:
+            return {"kind": kind, "domain": domain["currency"], "nodes": nodes, "watts": None}
+    return None
+
+
+def _nodes_with_disk_errors(domain: DomainStatus) -> list[str]:
+    """Return the nodes that can neither record a grant nor make one."""
+    return [
+        slot["node"] for slot in domain["slots"] if slot["node"] and CANNOT_PERSIST in slot["why"]
+    ]
 
 
 def _overridden_nodes(domain: DomainStatus) -> list[str]:

@@ -56,6 +56,8 @@ _UNKNOWN_RATIO = 2.0
 """Raises an estimate so far that the bound of a strict budget applies instead."""
 _PREDATING_RATIO = 0.25
 """A reading predates the history if at least this part of its period may lie before it."""
+_RECORDED_RATIO = 0.01
+"""A reading is fully explained by the history if at most this part may lie before it."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -311,6 +313,26 @@ class DrawEstimator:
             _, highest_watts = self._devices.range_watts
             return max(highest_watts, history.peak_watts(since))
         return history.peak_watts(since)
+
+    @property
+    def _reach_seconds(self) -> float:
+        """How old the load may be that the meter's present value describes."""
+        timing = self.timing
+        return timing.longest_seconds + (timing.period_seconds or timing.longest_seconds)
+
+    def _upper_watts(self, devices_watts: float, now: float) -> float | None:
+        """Return a high estimate of the node's draw while its devices draw this much.
+
+        Return None while the readings may describe a time before the history.
+        """
+        last = self.fit.last
+        if last is None or last.devices.unknown_ratio > _RECORDED_RATIO:
+            return None
+        level, error = self.fit.predict(devices_watts, now)
+        # If the meter is stuck, a repeated value makes every rise of the devices look like a fall
+        # of the other load. Only the devices' draw at the value's first appearance is known.
+        unshown_watts = max(0.0, last.devices.watts - self._present.matched_watts)
+        return level + error + self.fit.slope * unshown_watts
 
     def unanswered_watts(self, now: float) -> float:
         """Return how far the devices have moved for longer than the meter takes to show it."""

@@ -362,3 +362,45 @@ def test_every_external_raise_above_a_claim_is_reverted_without_a_cap() -> None:
         machine.in_force["gpu0"] = 700
         machine.see(float(second))
         assert machine.write(float(second)) == {"gpu0": 300}
+
+
+def refuse_reduction(machine: Machine, device: str, now: float) -> None:
+    """Write the plan, of which this device rejects its part."""
+    plan = machine.devices.plan(now)
+    machine.devices.record_request(plan, now)
+    outcomes = []
+    for limit in plan:
+        asked = {"device": limit.device, "asked_watts": limit.watts}
+        if limit.device == device:
+            outcomes.append(LimitRefused(**asked, reason="no", enforced_watts=700))
+        else:
+            outcomes.append(LimitWritten(**asked, before_watts=None, enforced_watts=limit.watts))
+            machine.in_force[limit.device] = limit.watts
+    machine.devices.record_outcomes(outcomes, now)
+
+
+def test_other_gpus_make_up_for_one_that_refuses_a_lower_limit() -> None:
+    machine = Machine()
+    machine.devices.cap_watts = 1100
+    refuse_reduction(machine, "gpu1", 10.0)
+
+    # The lower limit is retried, and the cap holds whether or not that succeeds.
+    assert {limit.device: limit.watts for limit in machine.devices.plan(11.0)} == {
+        "gpu0": 300,
+        "gpu1": 500,
+    }
+    refuse_reduction(machine, "gpu1", 11.0)
+    assert machine.devices.in_force_watts == 1100
+    assert not machine.devices.keeps_watts_for_raises
+
+
+def test_gpus_share_equally_again_once_the_limit_is_accepted() -> None:
+    machine = Machine()
+    machine.devices.cap_watts = 1100
+    for now in (10.0, 11.0):
+        refuse_reduction(machine, "gpu1", now)
+
+    for now in (12.0, 15.0):
+        machine.write(now)
+
+    assert machine.in_force == {"gpu0": 500, "gpu1": 500}

@@ -1,0 +1,97 @@
+"""A capped server whose meter and GPUs feed the agent's estimate of its draw."""
+
+import random
+
+from esnode.drivers.simulated.sensors import SimulatedMeter, parse_sensors
+from esnode.power.measure.snapshot_loads import device_loads
+from esnode.power.plan.device_limits import PowerDevices
+from esnode.power.plan.draw_feedback import NodeDrawTracker
+from esnode.readings.gpu import GpuIdentity, GpuReading
+from esnode.readings.limits import EnforcedLimit, LimitRange
+from esnode.readings.snapshot import GpuState, NodePower, PowerState, Snapshot
+
+NAMES = ("gpu0", "gpu1", "gpu2", "gpu3")
+LIMIT_WATTS, IDLE_WATTS = 340, 70
+CONFIGURED_WATTS, TRUE_WATTS = 600, 1200
+LEARNED_WATTS = 0.96 * TRUE_WATTS
+"""A meter with 1% of noise proves at least this much."""
+
+
+class MeteredServer:
+    """Four capped GPUs, whose fans draw `TRUE_WATTS` under load."""
+
+    def __init__(self, sensors="realistic", *, rest_watts=CONFIGURED_WATTS, fans_ratio=0.0, seed=1):
+        self.meter = SimulatedMeter(parse_sensors(sensors), random.Random(seed))
+        self.other_watts, self.fans_ratio, self.now = TRUE_WATTS, fans_ratio, 0
+        self.is_frozen, self.lost, self._shown_watts = False, (), 0.0
+        self.devices = PowerDevices(settle_seconds=2.0, rest_watts=rest_watts)
+        self.devices.record_discovery(
+            LimitRange(device=name, kind="gpu", minimum_watts=200, maximum_watts=700)
+            for name in NAMES
+        )
+        for name in NAMES:
+            self.devices.external_writers.record_write(name, LIMIT_WATTS, 0.0)
+        self.tracker = NodeDrawTracker()
+        self.sources = []
+        for seconds, watts in ((40, IDLE_WATTS), (33, LIMIT_WATTS), (37, IDLE_WATTS)):
+            self.run(seconds, watts)
+        self.run(150)
+
+    @property
+    def reserve_watts(self):
+        return self.devices.chassis.rest_watts
+
+    def poll(self, **limits):
+        polled = dict.fromkeys(NAMES, LIMIT_WATTS) | dict.fromkeys(self.lost) | limits
+        self.devices.record_poll(
+            [
+                EnforcedLimit(device=name, enforced_watts=watts, requested_watts=watts)
+                for name, watts in polled.items()
+            ],
+            self.now,
+        )
+
+    def run(self, seconds, gpu_watts=LIMIT_WATTS):
+        for _ in range(seconds):
+            self.now += 1
+            self.poll()
+            working = [name for name in NAMES if name not in self.lost]
+            fans_watts = self.other_watts - self.fans_ratio * 4 * (LIMIT_WATTS - gpu_watts)
+            true_watts = (len(working) * gpu_watts + fans_watts) / 0.92
+            reading_watts = self.meter.read(true_watts, self.now)
+            if not self.is_frozen:
+                self._shown_watts = reading_watts
+            snapshot = snapshot_of(working, gpu_watts, self._shown_watts)
+            self.devices.record_loads(device_loads(snapshot), self.now)
+            self.tracker.observe(snapshot, self.devices, is_settled=False, now=self.now)
+            self.sources.append(self.tracker.feedback_source)
+
+    def burst(self, count):
+        for _ in range(count):
+            self.run(7, IDLE_WATTS)
+            self.run(16)
+
+    def raise_often(self, count):
+        for _ in range(count):
+            self.poll(gpu0=LIMIT_WATTS + 10)
+            self.run(15)
+
+
+def snapshot_of(names, gpu_watts, meter_watts):
+    gpus = tuple(
+        GpuState(
+            uuid=name,
+            is_up=True,
+            age_seconds=0.0,
+            reading=GpuReading(
+                identity=GpuIdentity(uuid=name, index=index, name="H100", vendor="nvidia"),
+                power_instant_watts=gpu_watts,
+                power_limit_enforced_watts=LIMIT_WATTS,
+                power_limit_min_watts=200,
+                power_limit_max_watts=700,
+            ),
+        )
+        for index, name in enumerate(names)
+    )
+    meter = NodePower(power_watts=meter_watts, source="dcmi", is_estimated=False, age_seconds=0.0)
+    return Snapshot(taken_at_seconds=0.0, sequence=0, gpus=gpus, power=PowerState(node=meter))

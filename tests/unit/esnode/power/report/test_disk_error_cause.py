@@ -1,0 +1,22 @@
+"""A verdict blames a node that cannot write to its disk, and not the budget."""
+
+from esnode.display._power_cause import cause_text
+from esnode.power._mode import Budget, NodeFacts, governed_fault
+from esnode.power.report._cause import cause_in
+
+
+def domain_with(reason):
+    slots = [
+        {"node": "n1", "state": "enforcing", "why": ""},
+        {"node": "n2", "state": "enforcing", "why": reason and f"gate closed: {reason}"},
+    ]
+    return {"currency": "rack:r01", "budget_watts": 5000, "stranded_watts": 0, "slots": slots}
+
+
+def test_node_with_a_full_disk_is_the_cause():
+    reason = governed_fault(NodeFacts(budget=Budget.GOVERNED, disk_error="No space left"))
+
+    cause = cause_in(domain_with(reason))
+
+    assert cause_text(cause) == "n2 cannot write to disk, and so cannot trade watts"
+    assert cause_in(domain_with("")) is None

@@ -1,0 +1,169 @@
+"""What a node's meters have shown survives a restart, unless an operator has changed its basis."""
+
+import random
+from pathlib import Path
+
+import pytest
+import trio
+
+from esnode.config import load
+from esnode.daemon._assembly.meter_settings import node_meter_settings
+from esnode.power._mode import Budget, NodeFacts, governed_fault
+from esnode.power._supply_faults import latest_supply_faults
+from esnode.power.controller import PowerController
+from esnode.power.dependencies import NodePowerSettings, PowerDependencies
+from esnode.power.enforce.cap_writer import CapWriter
+from esnode.power.gate import PowerGate
+from esnode.power.lifecycle._restrictions import keep_restrictions
+from esnode.power.plan.device_limits import PowerDevices
+from esnode.power.rack.ledger_store import LedgerStore
+from esnode.power.report.audit import PowerAudit
+from esnode.readings.limits import LimitRange
+from esnode.readings.power import IpmiReading, SupplyReading
+from esnode.readings.snapshot import Snapshot
+
+GPUS = ("a", "b")
+BMC = frozenset({"bmc", "hwmon"})
+FAILED = SupplyReading(sensor="PS2 Status", is_ok=False, state="Failure detected")
+WORKING = SupplyReading(sensor="PS2 Status", is_ok=True, state="Presence detected")
+
+
+class Agent:
+    """The parts of an agent that restore and persist its findings."""
+
+    def __init__(self, folder: Path, *, rest_watts=600, meters=BMC):
+        self.deps = PowerDependencies(
+            settings=NodePowerSettings(settle_seconds=2.0),
+            gate=PowerGate(),
+            ledger_store=LedgerStore(folder, print),
+            audit=PowerAudit(folder, trio.current_time),
+            clock=trio.current_time,
+            rng=random.Random(1),
+            read_boot_id=lambda: f"boot {id(self)}",
+        )
+        self.devices = PowerDevices(settle_seconds=2.0, rest_watts=rest_watts)
+        writer = CapWriter(None, self.devices, clock=trio.current_time, notify=print)
+        self.controller = PowerController(self.deps, writer)
+        self.controller.set_meter_settings(meters)
+        self._file = self.deps.ledger_store.folder / "restrictions.json"
+
+    async def start(self, nursery, gpus=GPUS):
+        await nursery.start(keep_restrictions, self.deps, self.devices.node_chassis)
+        self.devices.record_discovery(
+            LimitRange(device=gpu, kind="gpu", minimum_watts=200, maximum_watts=700) for gpu in gpus
+        )
+        return self
+
+    async def wait_until_stored(self, text):
+        with trio.fail_after(30):
+            while not (self._file.exists() and text in self._file.read_text()):  # noqa: ASYNC110
+                await trio.sleep(0.02)
+
+
+def snapshot_with(ipmi):
+    return Snapshot(taken_at_seconds=0.0, sequence=0, ipmi=ipmi)
+
+
+@pytest.fixture
+async def crashed(tmp_path, monkeypatch):
+    """The state directory of an agent that learned 1,200 W and saw a failed supply."""
+
+    async def next_snapshot(_):
+        await trio.sleep(0.01)
+
+    monkeypatch.setattr("esnode.power.lifecycle._restrictions.next_snapshot", next_snapshot)
+    async with trio.open_nursery() as nursery:
+        agent = await Agent(tmp_path).start(nursery)
+        agent.devices.rest._set_learned(1200)
+        faulty = snapshot_with(IpmiReading(supplies=(FAILED,)))
+        agent.deps._supply_faults = latest_supply_faults(None, faulty)
+        await agent.wait_until_stored("1200")
+        nursery.cancel_scope.cancel()
+    return tmp_path
+
+
+@pytest.mark.parametrize(
+    ("gpus", "settings", "reserve_watts"),
+    [
+        pytest.param(GPUS, {}, 1260, id="unchanged"),
+        pytest.param(("a",), {}, 1260, id="a GPU is missing"),
+        pytest.param(GPUS, {"meters": BMC | {"meter 1 2"}}, 1260, id="a meter was added"),
+        pytest.param(("c", "d"), {}, 600, id="other hardware"),
+        pytest.param(GPUS, {"rest_watts": 700}, 700, id="another reserve"),
+        pytest.param(GPUS, {"meters": frozenset({"hwmon"})}, 600, id="the meter was disabled"),
+    ],
+)
+async def test_next_agent_starts_with_the_learned_reserve(
+    crashed, nursery, gpus, settings, reserve_watts
+):
+    agent = await Agent(crashed, **settings).start(nursery, gpus)
+
+    assert agent.devices.chassis.rest_watts == reserve_watts
+
+
+async def test_reserve_waits_for_a_late_driver(crashed, nursery):
+    agent = await Agent(crashed).start(nursery, gpus=())
+
+    assert agent.devices.node_chassis.learned_reserve().watts == 1200
+
+
+async def test_reload_that_replaces_the_meter_discards_its_findings(crashed, nursery):
+    agent = await Agent(crashed).start(nursery)
+    assert agent.deps._supply_faults.supplies == (FAILED,)
+
+    agent.controller.set_meter_settings(frozenset({"bmc Total_Power", "hwmon"}))
+
+    assert (agent.devices.chassis.rest_watts, agent.deps._supply_faults) == (600, None)
+    await agent.wait_until_stored('"node": null')
+
+
+@pytest.mark.parametrize(("measured_watts", "learned_watts"), [(900, 900), (1500, 1200), (1, 600)])
+async def test_calibration_overrules_a_higher_reserve(
+    crashed, nursery, measured_watts, learned_watts
+):
+    agent = await Agent(crashed).start(nursery)
+
+    agent.devices.node_chassis.limit_learned_reserve(measured_watts)
+
+    assert agent.devices.rest.seen_watts == learned_watts
+
+
+@pytest.mark.parametrize(
+    ("ipmi", "is_kept"),
+    [(None, True), (IpmiReading(), True), (IpmiReading(supplies=(WORKING,)), False)],
+    ids=["no answer", "no supply was read", "repaired"],
+)
+def test_failed_supply_counts_until_the_bmc_shows_its_repair(ipmi, is_kept):
+    known = latest_supply_faults(None, snapshot_with(IpmiReading(supplies=(FAILED,))))
+
+    assert latest_supply_faults(known, snapshot_with(ipmi)) == (known if is_kept else None)
+
+
+@pytest.mark.parametrize(
+    ("flags", "is_replaced"),
+    [
+        ({"enable_ipmi": "false"}, True),
+        ({"ipmi_power_sensor": "Total_Power"}, True),
+        ({"enable_power": "false"}, True),
+        ({"ipmi_interval": "5s"}, False),
+    ],
+)
+def test_settings_that_replace_a_meter(flags, is_replaced):
+    before, after = (
+        node_meter_settings(load(flags=given, environment={}, file=None).config)
+        for given in ({}, flags)
+    )
+
+    assert (not before <= after) == is_replaced
+
+
+def test_node_that_its_learned_reserve_keeps_from_working_names_the_remedy():
+    facts = NodeFacts(
+        budget=Budget.GOVERNED,
+        cap_problem="parked",
+        floor_watts=2000,
+        lowest_watts=5000,
+        reserve_source="metered",
+    )
+
+    assert "correct `ipmi_power_sensor` or disable the meter" in governed_fault(facts)
