@@ -5,7 +5,7 @@ from collections.abc import Iterable, Iterator, Mapping
 
 from esnode.display._draw import marked_draw
 from esnode.display._job_causes import limit_source_text
-from esnode.display._power_cause import cause_remedy, cause_text
+from esnode.display._power_cause import cause_remedy, cause_text, down_text
 from esnode.display.cluster_text import Painter, Units, cell_text, long_watts, percent, plain
 from esnode.display.power import _usable_prefix
 from esnode.display.text import duration
@@ -141,6 +141,9 @@ def coverage_lines(verdict: RackVerdict) -> list[str]:
     """Return which breakers an enforced budget protects, on which assumptions, and how."""
     covered, _, assumed = cell_text(verdict.get("coverage", "")).partition("; ")
     lines = [line for line in (covered, assumed) if line] if "coverage" in verdict else []
+    if verdict["protection"] == "enforced" and (absent := verdict.get("absent_nodes")):
+        # Only a node's own agent can see and undo another program's raise.
+        lines.append(f"assumes that no program raises GPU limits while {down_text(absent)}")
     return [*lines, cell_text(verdict["relies_on"])] if "relies_on" in verdict else lines
 
 
