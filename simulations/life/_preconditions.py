@@ -314,6 +314,7 @@ _UNDER_A_BUDGET = (
 _ON_A_JOB = (
     "stop-job", "reboot", "outage", "step-clock", "finish-during", "interrupt", "contend",
 )  # fmt: skip
+_SLOW_FAULTS = ("low-reserve", "faulty-meter", "lasting-writer", "refuse-limits")
 _UNDER_A_ROW = ("limit-row", "cut-row", "freeze-row", "lose-ledgers", "reset-row", "compare-views")
 _NEEDS: Mapping[str, tuple[Callable[[Cluster, _Arguments], _Steps], ...]] = {
     **dict.fromkeys(_UNDER_A_BUDGET, (_budget,)),
@@ -325,6 +326,7 @@ _NEEDS: Mapping[str, tuple[Callable[[Cluster, _Arguments], _Steps], ...]] = {
     **dict.fromkeys(_ON_A_JOB, (_running, _named_job)),
     "lose-gpu": (_running, _budget),
     "second-writer": (_running, _enforcing, _budget),
+    **dict.fromkeys(_SLOW_FAULTS, (_running, _enforcing, _budget_of(0.4))),
     "miss-cut": (_peers, _enforcing, _budget_of(0.7)),
     "wake": (_peers, _idle, _enforcing, _budget_of(0.7)),
     "drain-busy": (_peers, _enforcing, _budget_of(0.4)),

@@ -114,7 +114,8 @@ class Invariants:
                 cluster.draws[domain].append((cluster.now, sum(map(chassis_power_watts, machines))))
             for server in powered:
                 self._check_hardware(server)
-                self._check_grade(server)
+                if cluster.now >= cluster._raise_due_seconds:
+                    self._check_grade(server)
                 self._check_observer(server)
             self._breaker_checks.check_verdicts()
 

@@ -429,6 +429,14 @@ MUTANTS: Mapping[str, Mutant] = {
         summary="a wait does not search for a job whose node is silent",
         inject=_returning("esnode.sdk._work.waiting:JobWatch._switch_to_later_owner", False),
     ),
+    "reserve-decays-without-evidence": Mutant(
+        summary="the learned reserve falls towards the least that the meter proves",
+        inject=_returning("esnode.power.plan._reserve_learner:_most_watts", 0.0),
+    ),
+    "restart-forgets-reserve": Mutant(
+        summary="an agent starts with the configured reserve",
+        inject=_returning("esnode.power.measure._chassis:NodeChassis.inherit_reserve", None),
+    ),
     "reboot-unnoticed": Mutant(
         summary="a process of a later boot holds a job back",
         inject=_returning("esnode.workloads._process.runner:JobRunner.has_rebooted", False),

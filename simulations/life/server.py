@@ -126,6 +126,8 @@ class Server:
     """The hardware's energy when the agent last had to persist its usage."""
     unrecorded_joules: float = 0.0
     """The most energy that power cuts and very short runs may have kept out of the usage report."""
+    reserve_ratio: float = 1.0
+    """The configured reserve, as a part of what the server needs."""
     _first_limits: dict[str, int] = field(default_factory=dict)
     """By GPU: the limit that the running agent found at its start, in watts."""
     _has_recorded: bool = False
@@ -161,6 +163,7 @@ class Server:
     def settings(self) -> dict[str, str]:
         """Return the agent's configuration."""
         empty = str(self.folder / "empty")
+        needed_watts = REST_WATTS_PER_GPU * len(self.hardware.gpus)
         return _SETTINGS | {
             "state_dir": str(self.folder),
             "hardware": f"simulated:{self.hardware.spec}",
@@ -169,7 +172,7 @@ class Server:
             "cluster_bind": f"{self.host}:{PORT}",
             "power_raise_limits": str(self.may_raise_limits).lower(),
             "control_mode": "observe" if self.is_observing else "enforce",
-            "power_rest_watts": str(REST_WATTS_PER_GPU * len(self.hardware.gpus)),
+            "power_rest_watts": str(round(self.reserve_ratio * needed_watts)),
             "power_serving_reserve": self.serving_reserve,
             "procfs_path": empty,
             "sysfs_path": empty,

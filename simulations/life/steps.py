@@ -17,6 +17,7 @@ from simulations.life import (  # noqa: F401  # they register
     _rack_meter_operations,
     _second_feed_operations,
     _site_age_operations,
+    _slow_fault_operations,
     _wait_operations,
     _wiring_operations,
 )
@@ -41,6 +42,7 @@ _RARE_FEATURES = {
     "second-feed": 0.2,
     "second-writer": 0.15,
     "site-age": 0.1,
+    "slow-faults": 0.1,
     "sweeps": 0.1,
 }
 _JOINT_FEATURES = (

@@ -161,6 +161,8 @@ FAULTS = {
     "wait-hides-failures": (THREE_NODES, "wait 3; sweep n1 me early none", "true-wait"),
     "wait-stays-on-one-node": (THREE_NODES, "wait 3; sweep n1 ids none move-and-down", "late-wait"),
     "waiting-jobs-stay": (TWO_RACKS, "wait 3; crowd n3 none none", "starvation"),
+    "reserve-decays-without-evidence": (TWO_NODES, f"{BUDGET}; low-reserve n1 bursts", "bound"),
+    "restart-forgets-reserve": (TWO_NODES, f"{BUDGET}; low-reserve n1 crash", "bound"),
     "reboot-unnoticed": (TWO_NODES, f"{SAVING_JOB}; outage c 3", "lost-job"),
 }
 
@@ -196,6 +198,7 @@ SLOW_FAULTS = [
     "wait-covers-one-job",
     "wait-hides-failures",
     "wait-stays-on-one-node",
+    "restart-forgets-reserve",
 ]
 MUTANT_CASES = [*(name for name in FAULTS if name not in SLOW_FAULTS), *slow_cases(SLOW_FAULTS)]
 
@@ -252,7 +255,7 @@ def test_no_operation_is_rare_in_the_drawn_lives():
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", seeds(2))
 @pytest.mark.parametrize(
-    "feature", ["rows", "second-feed", "cabling", "lost-gpus", "second-writer"]
+    "feature", ["rows", "second-feed", "cabling", "lost-gpus", "second-writer", "slow-faults"]
 )
 def test_drawn_lives_with_a_feature_keep_every_invariant(feature, seed):
     assert drawn_life(seed, "--feature", feature)["violation"] is None
