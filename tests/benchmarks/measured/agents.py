@@ -67,11 +67,11 @@ class ConfiguredRack(NvmlRack):
 
 
 @contextmanager
-def second_writer(rack):
+def second_writer(rack, watts=H100.limit_max_watts):
     """Reset all limits periodically, and collect for how many seconds each reset lasted."""
     lasted_seconds = []
     has_ended = threading.Event()
-    milliwatts = 1000 * H100.limit_max_watts
+    milliwatts = 1000 * watts
     values = {
         f"gpu.{gpu}.{key}": milliwatts
         for gpu in range(8)
@@ -82,7 +82,7 @@ def second_writer(rack):
     libraries = [copy.deepcopy(machine.library) for machine in rack.machines.values()]
 
     def is_raised(library):
-        return min(library.limits_watts()) == H100.limit_max_watts
+        return min(library.limits_watts()) >= watts
 
     def run():
         while not has_ended.wait(RAISE_PERIOD_SECONDS):

@@ -1,0 +1,94 @@
+"""`python -m tests.benchmarks.pairs`: whether a rack keeps its bounds through two disturbances.
+
+Each case runs whole agents in virtual time, as `tests.simulation.pairs_life` describes. The default
+cases are the pairs that have failed before, a low reserve with each disturbance, and a seeded
+sample of the other pairs. They take under 30 minutes with two jobs.
+"""
+
+import argparse
+import random
+import sys
+from itertools import permutations
+
+from simulations.driver import run_all
+from tests.simulation.pair_disturbances import DISTURBANCES, SETUPS
+from tests.simulation.pair_verdicts import (
+    FAILED_BEFORE,
+    fault_of,
+    is_over,
+    measure,
+    why_unavoidable,
+)
+
+_MODES = ("strict", "peak")
+_ON_ALL_NODES = ("bursts", "meter-frozen", "meter-coarse", "meter-lost")
+"""These matter most if no node's margin can cover another's excess."""
+_EXCLUSIVE = (
+    {"fans", "hot"},
+    {"step", "bursts"},
+    {"restart", "crash", "dead", "reboot", "calibration"},
+    {"meter-lost", "no-node-meters"},
+    {"low-reserve", "no-node-meters"},
+)
+"""Each set would change one thing in two ways at once, or leave nothing to learn from."""
+
+
+def _word(name):
+    return f"{name}@all" if name in _ON_ALL_NODES else name
+
+
+def low_reserve_cases():
+    """Return a low reserve with each disturbance. The modes take turns."""
+    return [
+        f"{_MODES[number % 2]}:low-reserve+{_word(name)}"
+        for number, name in enumerate(DISTURBANCES)
+    ]
+
+
+def sampled_cases(seed, count):
+    """Return other pairs. Every fifth runs on the wired rack, whose breakers set its budget."""
+    rng = random.Random(seed)
+    pairs = [
+        pair
+        for pair in permutations((*SETUPS, *DISTURBANCES), 2)
+        if pair[1] not in SETUPS and not any(group >= {*pair} for group in _EXCLUSIVE)
+    ]
+    cases = []
+    for number, pair in enumerate(rng.sample(pairs, count)):
+        mode = "wired" if number % 5 == 0 and "cut" not in pair else rng.choice(_MODES)
+        cases.append(f"{mode}:{'+'.join(map(_word, pair))}")
+    return cases
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("cases", nargs="*", metavar="CASE", help="instead of the default cases")
+    parser.add_argument("--seed", type=int, default=1, help="of the sample (1)")
+    parser.add_argument("--sample", type=int, default=50, help="the number of sampled pairs (50)")
+    parser.add_argument("--jobs", type=int, default=2)
+    options = parser.parse_args()
+    default = (*FAILED_BEFORE, *low_reserve_cases(), *sampled_cases(options.seed, options.sample))
+    cases = options.cases or list(dict.fromkeys(default))
+
+    print(
+        "MINUTE and SECOND are the highest parts of a bound. LOST is the worst node's, in points."
+    )
+    print(f"{'CASE':44} MINUTE SECOND LOST HEALED")
+    faults_count = over_count = 0
+    for result in run_all(measure, cases, options.jobs):
+        fault = fault_of(result)
+        faults_count += bool(fault)
+        over_count += is_over(result)
+        excuse = why_unavoidable(result["case"]) if is_over(result) else None
+        print(
+            f"{result['case']:44} {result['minute_ratio']:6.1%} {result['instant_ratio']:6.1%} "
+            f"{max(result['points_lost']):4} {result['healed_seconds'] or '-':4} s  "
+            f"{f'FAILED: {fault}' if fault else excuse or ''}".rstrip(),
+            flush=True,
+        )
+    print(f"Of {len(cases)} cases, {over_count} exceeded a bound, and {faults_count} failed.")
+    return 1 if faults_count else 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,75 @@
+"""Judges a run of `pairs_life`. `docs/power-safety.md` lists the accepted excesses."""
+
+import json
+
+from tests.simulation.pairs_life import parse_case
+from tests.support.harness.forked_commands import run_life
+
+FAILED_BEFORE = (
+    "strict:low-reserve+bursts@all",
+    "peak:low-reserve+bursts@all",
+    "strict:low-reserve+raiser",
+    "strict:low-reserve+lost-gpu",
+    "strict:raiser+hot",
+    "strict:low-reserve+meter-lost+restart",
+    "strict:low-reserve+crash",
+    "peak:meter-frozen@all+fans",
+    "strict:refuse+cut=10",
+    "strict:step@n1+refuse",
+    "strict:disk-full+step=60@n1",
+    "peak:fans=240",
+)
+"""The release check repeats these."""
+PEER_LOSS_POINTS_MAX = {
+    "strict:refuse+cut=10": 11,
+    "strict:step@n1+refuse": 3,
+    "strict:disk-full+step=60@n1": 3,
+}
+"""What n1 may lose: a point more than without the fault of n2."""
+
+_LOWER_BOUND = {"cut", "limit", "mean-limit"}
+_NO_AGENT = {"dead", "restart", "crash"}
+_NO_READING = {"dead", "meter-lost", "no-node-meters", "meter-frozen"}
+
+
+def measure(case):
+    done = run_life("tests.simulation.pairs_life", case)
+    assert done.returncode == 0, case + done.stdout[-3000:] + done.stderr
+    return json.loads(done.stdout.splitlines()[-1])
+
+
+def names_in(case):
+    _, parts = parse_case(case)
+    return {name for name, _, _ in parts}
+
+
+def is_over(result):
+    return result["minute_ratio"] > 1 or result["seconds_over"] > 0
+
+
+def why_unavoidable(case):
+    """Return why no agent can prevent an excess in this case, if that is so."""
+    names = names_in(case)
+    if "hot" in names:
+        return "the load has outgrown the reserve"
+    if "resetter" in names or {"raiser", "dead"} <= names:
+        return "another program has raised the limits"
+    if "fans" in case.split(":")[1].split("+"):
+        return "the fans are faster than the documented rate"
+    return None
+
+
+def fault_of(result):
+    """Return what a run did wrong; None if nothing."""
+    case = result["case"]
+    names = names_in(case)
+    if is_over(result) and not why_unavoidable(case):
+        return f"exceeded a bound while it reported {result['reported_while_over']}"
+    may_last = ("hot" in names and names & _NO_READING) or {"resetter", "raiser"} & names
+    if result["last_minute_ratio"] > 1 and not may_last:
+        return f"still exceeded a bound in its last minute, as {result['last_status']}"
+    if result["points_lost"][0] > PEER_LOSS_POINTS_MAX.get(case, 100):
+        return f"the healthy node lost {result['points_lost'][0]} points"
+    if result["healed_seconds"] is None:
+        return f"did not recover: {result['last_state']}"
+    return "; ".join(result["errors"]) or None
