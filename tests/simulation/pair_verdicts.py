@@ -10,6 +10,7 @@ FAILED_BEFORE = (
     "peak:low-reserve+bursts@all",
     "strict:low-reserve+raiser",
     "strict:low-reserve+lost-gpu",
+    "peak:low-reserve+lost-gpu",
     "strict:raiser+hot",
     "strict:low-reserve+meter-lost+restart",
     "strict:low-reserve+crash",

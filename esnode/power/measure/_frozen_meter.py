@@ -35,8 +35,8 @@ _QUIETER_RATIO = 0.7
 _BURST_RATIO_MIN = 0.1
 """Devices burst if their draw spans this part of the reading."""
 _SAME_BURSTS_RATIO = 0.8
-_DOUBT_CHANCE = 1e-4
-"""A value is in doubt once a working meter would repeat it for so long with this probability."""
+_SUSPECT_CHANCE = 1e-4
+"""A value is suspect once a working meter would repeat it for so long with this probability."""
 _LONGEST_RATIO = 1.5
 """Real meters' repeats come in runs, so a value must also outlast the longest recent one."""
 
@@ -76,9 +76,9 @@ class FreezeDetector:
         if not self._changes or point.meter_watts != self._changes[-1].point.meter_watts:
             self._record(point)
         silent_seconds = now - estimator.timing.changed_seconds
-        is_unjudged = silent_seconds > METER_AGE_SECONDS_MAX and self._patience_seconds == inf
+        is_unchecked = silent_seconds > METER_AGE_SECONDS_MAX and self._patience_seconds == inf
         is_noisy = point.meter_watts >= _QUIETER_RATIO * self._noisy_watts
-        if is_unjudged and (is_noisy or self._misses_bursts()):
+        if is_unchecked and (is_noisy or self._misses_bursts()):
             self._patience_seconds = self._plausible_seconds()
         return silent_seconds / self._patience_seconds
 
@@ -135,7 +135,7 @@ class FreezeDetector:
         refreshes_count = max(1.0, fmean(intervals) / period) * len(intervals)
         # One repeat is added, because a few readings without any do not show that there are none.
         repeat_chance = 1 - len(intervals) / (refreshes_count + 1)
-        repeats_count = log(_DOUBT_CHANCE) / log(repeat_chance)
+        repeats_count = log(_SUSPECT_CHANCE) / log(repeat_chance)
         return max(
             METER_AGE_SECONDS_MAX, (repeats_count + 1) * period, _LONGEST_RATIO * max(intervals)
         )

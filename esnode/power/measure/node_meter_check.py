@@ -38,7 +38,7 @@ _BELOW_DEVICES = "shows less than the devices alone draw"
 _STUCK = "does not follow the devices' draw"
 _FROZEN = "has stopped changing, although it used to waver"
 _FROZEN_SILENCE_RATIO = 2.0
-"""A value that is merely in doubt raises no alarm, because a working meter soon changes it."""
+"""A value that is merely suspect raises no alarm, because a working meter soon changes it."""
 _RECENT_TICKS = 300
 """Five minutes, which cover the mean and the lag of all but the slowest meters."""
 
@@ -116,7 +116,7 @@ class NodeMeterCheck:
     ) -> DrawEstimate | None:
         """Process one tick's readings. `names` identifies the devices that the total covers.
 
-        Return the estimate, or None if there is none yet, the meter's value is in doubt, or the
+        Return the estimate, or None if there is none yet, the meter's value is suspect, or the
         meter is unusable. In the last case, `problem` says why.
         """
         # A modelled draw is not a meter reading.

@@ -66,6 +66,7 @@ class NodeDrawTracker:
         """The meter shows more than the reported draw, even if only because it is very late."""
         self._unread_watts = 0
         """The limits of the CPUs that report no draw."""
+        self._lost_gpus: set[str] = set()
         self.reserve_learner = ReserveLearner()
 
     def _resume_until(self, seconds: float) -> None:
@@ -88,6 +89,10 @@ class NodeDrawTracker:
         # The meter's fit learns how much less than its maximum a lost GPU draws.
         lost = devices.lost_gpus_watts
         draws |= lost
+        if not self._lost_gpus <= lost.keys():
+            # That fit would miss up to the whole draw of a GPU that has returned.
+            self.meter = NodeMeterCheck()
+        self._lost_gpus = set(lost)
         # A CPU's energy counter can be unreadable. The meter then shows that CPU as other load.
         unread = [part for part in parts if part.range.device not in draws]
         total = None

@@ -85,3 +85,14 @@ def test_reserve_is_not_learned_again_from_a_disabled_meters_last_reading():
     server.run(29)
 
     assert server.reserve_watts == CONFIGURED_WATTS
+
+
+def test_returned_gpu_counts_in_the_draw_before_the_meter_shows_it():
+    server = MeteredServer()
+    server.lost = ("gpu3",)
+    server.run(200)
+
+    server.lost = ()
+    server.run(2)
+
+    assert server.tracker.feedback_watts > 0.97 * (4 * LIMIT_WATTS + TRUE_WATTS) / 0.92
