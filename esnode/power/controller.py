@@ -27,10 +27,10 @@ from cluster.rack.model import NodeState
 from cluster.rack.units import PowerDomainId
 from esnode.power._departure import Stop
 from esnode.power._mode import OFFLINE, Budget, governed_fault
-from esnode.power._supply_faults import latest_supply_faults
 from esnode.power._unmet.node import Finding, NodeEvidence, check_node, first_fault
 from esnode.power._wiring.signed import signed_wiring
 from esnode.power._wiring.supplies import derating_ratios, excess_failures
+from esnode.power._wiring.supply_faults import latest_supply_faults
 from esnode.power.capacity._declared_work import DeclaredWork
 from esnode.power.capacity.uncapped_draw import UncappedDraws
 from esnode.power.dependencies import (

@@ -16,7 +16,7 @@ import structlog
 from cluster.base.structs import dataclass, replace
 from esnode.power._departure import Departure
 from esnode.power._mode import NodeFacts, NodeMode, node_mode
-from esnode.power._supply_faults import SupplyFaults
+from esnode.power._wiring.supply_faults import SupplyFaults
 from esnode.power.enforce._budget_marker import BudgetMarker
 from esnode.power.enforce.cap_writer import CapWriter
 from esnode.power.gate import PowerGate

@@ -12,7 +12,7 @@ import trio
 
 from cluster.rack.emergency import MILLION
 from esnode.power._mode import Budget
-from esnode.power._supply_faults import SupplyFaults
+from esnode.power._wiring.supply_faults import SupplyFaults
 from esnode.power.dependencies import PowerDependencies
 from esnode.power.measure._chassis import LearnedReserve, NodeChassis
 from esnode.power.rack._limit_clock import ClockMemory

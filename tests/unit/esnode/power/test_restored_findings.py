@@ -9,7 +9,7 @@ import trio
 from esnode.config import load
 from esnode.daemon._assembly.meter_settings import node_meter_settings
 from esnode.power._mode import Budget, NodeFacts, governed_fault
-from esnode.power._supply_faults import latest_supply_faults
+from esnode.power._wiring.supply_faults import latest_supply_faults
 from esnode.power.controller import PowerController
 from esnode.power.dependencies import NodePowerSettings, PowerDependencies
 from esnode.power.enforce.cap_writer import CapWriter
