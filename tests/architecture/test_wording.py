@@ -13,7 +13,7 @@ FOREIGN_TEXT = (
     "esnode/drivers/ipmi", "esnode/inputs/", "esnode/overview/logs.py", "esnode/policy/parser.py",
     "esnode/runtime/signals.py", "esnode/schedulers/slurm/", "esnode/telemetry/collectors/",
     "esnode/telemetry/events/", "esnode/workloads/_process/cgroups.py", "esnode/recordings/",
-    "esnode/readings/_gpu_models.py",
+    "esnode/readings/_gpu_models.py", "esnode/_instrument/esnode_hook/restore_failure.py",
 )  # fmt: skip
 """These parse the output of the kernel, of libraries and of other programs."""
 FORMATS = {

@@ -102,7 +102,7 @@ class CallState:
         if coverage is not None:
             self._resumed = Coverage(*map(coverage.__getitem__, Coverage._fields))
         if name is not None and (coverage is None or self._resumed.is_state_the_training):
-            self._judge_file(name, is_older=coverage is None)
+            self._assess_file(name, is_older=coverage is None)
         self.has_trained_weights = not self._resumed.is_state_the_training
         if self._resumed.refusal or name is None:
             return self._resumed.refusal
@@ -117,13 +117,13 @@ class CallState:
         self._is_falling_back = failure.is_suspect
         return ""
 
-    def _judge_file(self, name: str, *, is_older: bool) -> None:
+    def _assess_file(self, name: str, *, is_older: bool) -> None:
         """Check that the file is readable, and work out what an older hook has not recorded."""
         is_training, left_out = self._resumed.is_state_the_training, self._resumed.left_out
         try:
             if is_older:
                 sources = self._subject().sources
-                is_training, left_out = self.changes.judge_older_file(
+                is_training, left_out = self.changes.assess_older_file(
                     self._file(name), sources=sources
                 )
             else:

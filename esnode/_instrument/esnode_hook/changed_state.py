@@ -296,7 +296,7 @@ class ChangedState:
         ]
         return _possibly_learned(paths, {**slots, **changed}, sources)
 
-    def judge_older_file(self, file: Path, *, sources: Collection[str]) -> tuple[bool, list[str]]:
+    def assess_older_file(self, file: Path, *, sources: Collection[str]) -> tuple[bool, list[str]]:
         """Return `is_the_training` and `Omissions.left_out` for a file of 0.10.0 or earlier.
 
         Those hooks recorded neither. Call this before the framework loads the weights.
