@@ -14,7 +14,7 @@ from cluster.base.structs import replace
 from esnode.kubernetes.client import Object
 from esnode.kubernetes.pods import PodWatch
 from esnode.schedulers.kubernetes import _gpu_sharing, objects
-from esnode.schedulers.kubernetes._kai_gangs import KaiGangs, kai_job_group
+from esnode.schedulers.kubernetes._kai_gangs import KaiGangs
 from esnode.schedulers.kubernetes.api import NodeApi
 from esnode.schedulers.kubernetes.objects import DRAIN_TAINT, HEADROOM, MIGRATION_TAINT, OPT_IN
 from esnode.schedulers.model import (
@@ -83,8 +83,8 @@ class KubernetesBackend:
             and not _gpu_sharing.is_reservation_pod(pod)
         ]
         return [
-            replace(job, gang=await self._kai_gangs.gang_of(pod))
-            if not job.gang and kai_job_group(pod)
+            replace(job, gang="")
+            if job.gang and await self._kai_gangs.is_independent(pod, job)
             else job
             for pod, job in gpu_pods
         ]

@@ -81,8 +81,7 @@ def _gang_of(pod: Object, tags: Object) -> str:
     from the indexed Job that owns the pod. Different roles of one workload are different gangs.
 
     Volcano also groups a Deployment's independent replicas, under the name of their owner. Such a
-    group is ignored. So is the group that KAI makes for every Job, or for each of its pods. Only
-    the Job itself says whether it is a gang; see `_kai_gangs`.
+    group is ignored, and so is the group of one pod that some versions of KAI make for a Job's pod.
     """
     owner = controller_of(pod)
     namespace = pod["metadata"]["namespace"]
@@ -93,18 +92,14 @@ def _gang_of(pod: Object, tags: Object) -> str:
     is_replica = owner.get("kind") == "ReplicaSet" and (
         tags.get("scheduling.volcano.sh/group-min-member", "1") == "1"
     )
-    ignored: tuple[str, ...] = ("", f"podgroup-{owner['uid']}") if is_replica else ("",)
+    ignored = ("", f"podgroup-{owner['uid']}") if is_replica else ("",)
     is_indexed = owner.get("kind") == "Job" and _COMPLETION_INDEX in tags
-    if owner.get("kind") == "Job":
-        ignored = ("", _kai_group_name(owner), f"pg-{pod['metadata']['name']}-{owner.get('uid')}")
+    if is_indexed:
+        ignored = ("", f"pg-{pod['metadata']['name']}-{owner.get('uid')}")
     names = (tags[key] for key in _GANG_KEYS if tags.get(key, "") not in ignored)
     name = next(names, owner["name"] if is_indexed else "")
     roles = (tags[key] for key in _ROLE_KEYS if tags.get(key))
     return "/".join((namespace, name, *roles)) if name else ""
-
-
-def _kai_group_name(owner: Object) -> str:
-    return f"pg-{owner.get('name')}-{owner.get('uid')}"
 
 
 def runs_to_completion(pod: Object) -> bool:

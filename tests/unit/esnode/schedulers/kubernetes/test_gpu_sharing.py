@@ -13,7 +13,6 @@ from esnode.schedulers.decisions import is_opted_in
 from esnode.schedulers.jobs import JobTable, gpus_by_job
 from esnode.schedulers.kubernetes._gpu_sharing import gpus_for_replacement
 from esnode.schedulers.kubernetes.backend import KubernetesBackend
-from esnode.schedulers.model import SchedulerError
 from esnode.telemetry.derive.allocations import derive_gpu_jobs
 from esnode.workloads._inventory.workloads import list_workloads, tracked_workload
 from tests.support.builders.samples import sample
@@ -127,36 +126,3 @@ async def test_kai_pod_keeps_its_gpu_and_its_limit_while_it_is_idle():
     assert not entry.job.obstacle
     assert not is_opted_in(entry.job, ())
     assert gpus_for_replacement(user) == {"nvidia.com/gpu": 1}
-
-
-@pytest.mark.parametrize(
-    ("annotations", "gang"),
-    [
-        ({}, ""),
-        ({"kai.scheduler/batch-min-member": "1"}, ""),
-        ({"kai.scheduler/batch-min-member": "2"}, "ml/pg-sweep-77"),
-        (None, ""),
-    ],
-    ids=["default", "one member", "two members", "the Job cannot be read"],
-)
-async def test_kai_group_of_a_job_is_a_gang_only_if_it_needs_several_members(annotations, gang):
-    owner = {"kind": "Job", "name": "sweep", "uid": "77", "controller": True}
-    pods = {
-        name: api_pod(name, {"pod-group-name": "pg-sweep-77"}, {"nvidia.com/gpu": "1"}, [owner])
-        for name in ("sweep-a", "sweep-b")
-    }
-    paths = []
-
-    async def request(method, path):
-        paths.append(path)
-        if annotations is None:
-            raise SchedulerError("forbidden")
-        return {"metadata": {"annotations": annotations}}
-
-    backend = KubernetesBackend(
-        SimpleNamespace(request=request), SimpleNamespace(pods=pods, pod_error="")
-    )
-
-    for _ in range(2):
-        assert [job.gang for job in await backend.read_jobs(frozenset())] == [gang, gang]
-    assert paths == ["/apis/batch/v1/namespaces/ml/jobs/sweep"]
