@@ -272,10 +272,16 @@ def _unregistered_gpus(snapshot: Snapshot, candidates: list[GpuState]) -> Iterat
 
 
 def _is_registration_overdue(gpu: GpuState, snapshot: Snapshot) -> bool:
-    """The grace period begins once Fabric Manager's unit has started, also without NVSwitches."""
+    """The grace period begins once Fabric Manager's unit has started, also without NVSwitches.
+
+    A GPU that was overdue before that start gains no time, or a restart would end a real alarm.
+    """
     seconds = gpu.unready_fabric_seconds
     start = snapshot.fabric_manager_start
     if start is not None and seconds < FABRIC_START_SECONDS_MAX:
+        seconds_before_start = seconds - (snapshot.taken_at_seconds - start.began_at_seconds)
+        if seconds_before_start >= FABRIC_GRACE_SECONDS:
+            return True
         if start.ended_at_seconds is None:
             return False
         seconds = min(seconds, snapshot.taken_at_seconds - start.ended_at_seconds)

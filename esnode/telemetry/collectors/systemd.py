@@ -3,6 +3,7 @@
 Uses `systemctl`, which can be killed on timeout. Cgroups do not suffice: failed units have none.
 """
 
+import re
 from collections import Counter
 from typing import Literal
 
@@ -18,6 +19,7 @@ _STATES = ("active", "reloading", "inactive", "failed", "activating", "deactivat
 _FABRIC_MANAGER = "nvidia-fabricmanager.service"
 _FABRIC_MANAGER_PROCESS = "nv-fabricmanage\n"
 """The kernel keeps 15 characters of a program's name."""
+_INACTIVE = re.compile(rf"{re.escape(_FABRIC_MANAGER)} +loaded +inactive ")
 _NO_SYSTEMD = (
     "not been booted with systemd",
     "Failed to connect to bus",
@@ -66,6 +68,8 @@ class UnitsCollector:
     def __init__(self, *, run: RunProcess | None = None, procfs: str = "/proc") -> None:
         self._run = run or ProcessRunner()
         self._procfs = procfs
+        self._has_seen_process = False
+        """A Fabric Manager ran after the last listing, in which the unit waited for its turn."""
 
     def read(self) -> UnitsReading:
         """List all units.
@@ -90,12 +94,18 @@ class UnitsCollector:
                 else CollectFailed
             )
             raise error_type(f"systemctl: {detail}")
+        is_queued = reading.fabric_manager == "starting" and bool(_INACTIVE.search(outcome.output))
+        # A process may be the unit's own, just started, unless the next listing is still the same.
+        had_seen_process = self._has_seen_process
+        self._has_seen_process = is_queued and self._runs_another_fabric_manager()
+        if had_seen_process and self._has_seen_process:
+            return replace(reading, fabric_manager=None)
         if reading.fabric_manager == "failed" and self._runs_another_fabric_manager():
             return replace(reading, fabric_manager=None)
         return reading
 
     def _runs_another_fabric_manager(self) -> bool:
-        """Find one that runs in a container or was started by hand, beside the failed unit."""
+        """Find one that runs in a container or was started by hand, beside the unit."""
         # Without NVSwitches the unit always fails, and the search would be repeated for nothing.
         if isinstance(list_folder(f"{self._procfs}/driver/nvidia-nvswitch/devices"), Unreadable):
             return False
