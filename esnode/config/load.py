@@ -23,6 +23,8 @@ from esnode.inputs.files import read_file
 
 FILE_NAME = "esnode.toml"
 SYSTEM_FILE = Path("/etc/esnode/esnode.toml")
+AGENT_DIR_VARIABLE = "ESNODE_JOB_AGENT_DIR"
+"""Tells a job the state directory of the agent that runs it."""
 _SYSTEM_STATE_DIR = Path("/var/lib/esnode")
 _LASTING_STATE = {
     "identity": "a cluster identity",
@@ -480,7 +482,16 @@ def agent_folder(loaded: LoadedConfig, environment: Mapping[str, str] = os.envir
     """Return the local agent's state directory.
 
     That is the system service's, unless the user has an agent that runs or has state to return to.
+    Inside a job, it is that of the job's agent if no other agent is configured or found.
     """
+    folder = _usual_agent_folder(loaded, environment)
+    of_job = environment.get(AGENT_DIR_VARIABLE)
+    if of_job and loaded.config.state_dir is None and not os.path.exists(folder / "agent.sock"):
+        return Path(of_job)
+    return folder
+
+
+def _usual_agent_folder(loaded: LoadedConfig, environment: Mapping[str, str]) -> Path:
     own_folder = state_directory(loaded.config, environment)
     if not _is_system_agent_alternative(loaded, own_folder):
         return own_folder
