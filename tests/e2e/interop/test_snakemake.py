@@ -222,3 +222,10 @@ def test_ctrl_c_frees_every_gpu(rack, workflow, is_checking_status):
         seconds=60,
         why="all GPUs are free",
     )
+    assert "If jobs remain" not in workflow.log
+
+    workflow.start(ENDLESS_RUNS.replace("sleep 600", "touch {output}"))
+    assert workflow.exit_code() == 1  # Snakemake takes over the cancelled job that was queued
+    assert "again with --rerun-incomplete" in workflow.log
+    workflow.start(ENDLESS_RUNS.replace("sleep 600", "touch {output}"), "--rerun-incomplete")
+    assert workflow.exit_code() == 0, workflow.log
