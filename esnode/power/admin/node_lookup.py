@@ -5,6 +5,7 @@ from collections.abc import Sequence
 
 from cluster.base._members import CURRENT_MEMBER_STATES
 from cluster.rack.units import PowerDomainId
+from esnode.inputs._host_names import host_name_hint
 from esnode.inputs.names import fold_name
 from esnode.power.admin.errors import PowerCommandError
 from esnode.power.admin.inventory import InventoryNode
@@ -28,9 +29,8 @@ def find_machine(machines: Sequence[InventoryNode], text: str) -> InventoryNode:
     if len(matches) == 1:
         return matches[0]
     if not matches:
-        raise PowerCommandError(
-            f"unknown node {written!r}; `esnode nodes` lists them", is_usage=True
-        )
+        hint = host_name_hint(text, (node.name for node in machines)) or "`esnode nodes` lists them"
+        raise PowerCommandError(f"unknown node {written!r}; {hint}", is_usage=True)
     ids = ", ".join(f"{node.node_id} ({node.state})" for node in matches)
     raise PowerCommandError(f"node {written!r} is ambiguous; use its ID: {ids}", is_usage=True)
 

@@ -4,6 +4,9 @@ import pytest
 
 from esnode.cli.listings import _of_node, _of_nodes
 from esnode.inputs._host_names import nodes_of_host
+from esnode.power.admin.errors import PowerCommandError
+from esnode.power.admin.inventory import InventoryNode
+from esnode.power.admin.node_lookup import find_machine
 from esnode.sdk._base.errors import InvalidRequest
 from esnode.sdk._base.nodes import find_node, shown_node_name
 
@@ -37,6 +40,14 @@ def test_change_is_refused_with_the_nodes_name(text, name):
 
     with pytest.raises(InvalidRequest, match=f"did you mean {name}"):
         find_node(status, text)
+
+
+@pytest.mark.parametrize(("text", "name"), [SPELLINGS[0], *SPELLINGS[2:]])
+def test_power_command_is_refused_with_the_nodes_name(text, name):
+    machines = [InventoryNode(node_id=None, name=one, rack="r01", state="alive") for one in NAMES]
+
+    with pytest.raises(PowerCommandError, match=f"did you mean {name}"):
+        find_machine(machines, text)
 
 
 def test_ambiguous_host_name_is_refused():
