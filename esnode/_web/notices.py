@@ -5,7 +5,7 @@ from typing import NamedTuple
 
 from esnode._web.address import link
 from esnode._web.scene import EVENTS_MAX, Scene
-from esnode.display._alert_advice import ignore_prompt
+from esnode.display._alert_advice import ignore_advice
 from esnode.display._folding import generic
 from esnode.display.alerts import alert_place, alert_text
 from esnode.display.events import what_and_why
@@ -74,8 +74,7 @@ def _describe(alerts: list[Alert]) -> AlertGroup:
         alert_place(alert) for alert in alerts if alert["next_step"] != first["next_step"]
     ]:
         advice += f" Repeat for {range_list(dict.fromkeys(others), _NAME_RUNS_MAX)}."
-    if line := first.get("ignore_line"):
-        advice = f"{advice} {ignore_prompt(first)} `{line}`".lstrip()
+    advice = f"{advice} {ignore_advice(first)}".strip()
     return AlertGroup(
         severity=first["severity"],
         place=range_list(dict.fromkeys(map(alert_place, alerts)), _NAME_RUNS_MAX),

@@ -21,6 +21,15 @@ def ignored_entries(status: "NodeStatus") -> set[str]:
     }
 
 
+def ignored_gpus(status: "NodeStatus") -> set[str]:
+    """Return the UUIDs of the GPUs whose failed readings the agent ignores."""
+    return {
+        source["target"]
+        for source in status.get("sources", ())
+        if source["collector"] == "gpu" and source.get("is_ignored")
+    }
+
+
 def ignore_advice(status: "NodeStatus") -> str:
     """Return the lines of esnode.toml that would each end one warning; empty if there is none."""
     conditions = status.get("conditions", ())
@@ -33,7 +42,7 @@ def ignore_advice(status: "NodeStatus") -> str:
         lines[_LINES_MAX:] = [f"(--json has {len(lines) - _LINES_MAX} more)"]
     head = (
         f"To ignore a false or accepted fault, put {which} at the top of the agent's esnode.toml, "
-        "and reload it (`systemctl reload esnode`, or SIGHUP):"
+        "in place of an earlier one, and reload it (`systemctl reload esnode`, or SIGHUP):"
     )
     return "\n  ".join((head, *lines))
 
@@ -44,15 +53,32 @@ def ignore_checks(configured: Sequence[str], status: "NodeStatus | None") -> Ite
 
     in_force = configured if status is None else status.get("ignore_conditions", ())
     for entry in in_force:
-        yield Check(subject="ignore_conditions", state="note", detail=entry)
+        advice = "this node has no such GPU; write a whole UUID, or an index"
+        advice = advice if status and _names_unknown_gpu(entry, status) else ""
+        yield Check(subject="ignore_conditions", state="note", detail=entry, advice=advice)
     for entry in configured:
         if entry not in in_force:
             yield Check(
                 subject="ignore_conditions",
                 state="note",
                 detail=f"{entry} is configured here, but the running agent does not have it",
-                advice="run `systemctl reload esnode`, or send the agent SIGHUP",
+                advice="run `systemctl reload esnode`, or send the agent SIGHUP. If the agent has "
+                "the flag or ESNODE_IGNORE_CONDITIONS, that overrides the file",
             )
     for condition in status.get("conditions", ()) if status else ():
         if condition["kind"] == ConditionKind.CONDITION_IGNORED:
             yield Check(subject="  present now", state="note", detail=condition["message"])
+
+
+def _names_unknown_gpu(entry: str, status: "NodeStatus") -> bool:
+    """Whether an entry is for one GPU, but matches neither a GPU nor a present condition."""
+    from esnode.readings._ignoring.entries import IgnoredConditions
+    from esnode.readings._ignoring.kinds import DIAGNOSES, Parts
+
+    kind, _, part = entry.partition(":")
+    if not part or DIAGNOSES.get(kind) is not Parts.GPUS or entry in ignored_entries(status):
+        return False
+    gpus = status.get("gpus", ())
+    indices = tuple((gpu["uuid"], int(gpu["gpu"])) for gpu in gpus if gpu["gpu"])
+    ignored = IgnoredConditions(entries=(entry,), gpu_indices=indices)
+    return not any(ignored.covers(kind, gpu["uuid"]) for gpu in gpus)

@@ -16,7 +16,7 @@ import trio
 from cluster.base.structs import replace
 from cluster.rack.conditions import ConditionKind
 from esnode import __version__
-from esnode.cli._ignored_conditions import ignore_checks
+from esnode.cli._ignored_conditions import ignore_checks, ignored_gpus
 from esnode.cli.checks import Check, system_checks
 from esnode.cli.shared.context import (
     EXIT_DEGRADED,
@@ -260,13 +260,8 @@ def _check_agent_sources(status: NodeStatus) -> Iterator[Check]:
     """
     down_gpus = [gpu for gpu in status.get("gpus", ()) if gpu["up"] is False]
     sources = [source for source in status.get("sources", ()) if not source.get("is_ignored")]
-    ignored_targets = {
-        source["target"]
-        for source in status.get("sources", ())
-        if source["collector"] == "gpu" and source.get("is_ignored")
-    }
     for gpu in down_gpus:
-        if gpu["uuid"] in ignored_targets:
+        if gpu["uuid"] in ignored_gpus(status):
             continue
         name = gpu["uuid"] if gpu["gpu"] is None else f"GPU {gpu['gpu']}"
         yield Check(subject=f"  {name}", state="broken", detail=f"is down: {gpu['reason']}")

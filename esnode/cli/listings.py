@@ -33,6 +33,7 @@ from esnode.display.gpus import CLUSTER_GPU_COLUMNS, missing_gpus
 from esnode.display.jobs import _speed_notes, job_state, missing_jobs
 from esnode.display.table import TableStyle, lay_out, with_left_out
 from esnode.inputs._ranges import expand_names
+from esnode.inputs.errors import shortened_list
 from esnode.readings._job_states import FAILED_GPU_STATES, GpuAvailability, JobState
 from esnode.readings._routes.cluster import CLUSTER_STATUS
 from esnode.readings._routes.jobs import CLUSTER_GPUS
@@ -340,8 +341,8 @@ def gpus(
     A GPU is free if a job could start on it now. An idle GPU can also be reserved for a waiting
     job, or closed to jobs; the lines below the table say why.
 
-    Exits with 1 if a node or a GPU did not answer, or a listed GPU is faulty. For a full health
-    check, use `esnode cluster alerts`.
+    Exits with 1 if a node or a GPU did not answer, or a listed GPU is faulty, unless the node
+    ignores that fault. For a full health check, use `esnode cluster alerts`.
 
     \b
     esnode gpus
@@ -355,11 +356,14 @@ def gpus(
     names = tuple(expand_names(nodes if node is None else (node, *nodes)))
     endpoint = query_endpoint(ctx)
     summary: list[str] = []
+    unmatched: list[str] = []
 
     def read() -> ClusterGpus:
         document = _fetch_gpus(endpoint)
         with parsing_response(endpoint.shown):
             if names:
+                known = _node_names(document)
+                unmatched[:] = [name for name in names if shown_node_name(name, known) not in known]
                 document = _of_nodes(document, names)
             summary[:] = map(one_line, availability_lines(document["gpus"]))
             rows = list(filter(condition, document["gpus"]))
@@ -369,25 +373,34 @@ def gpus(
 
     def render(document: ClusterGpus) -> tuple[str, list[str]]:
         empty_text = "no free GPUs" if is_free else "no GPUs"
+        notes = [*([] if as_json else summary), *_gpu_notes(document)]
         if _gpu_notes(document):
             empty_text += " listed"
-        elif names and not summary:
+        if names and not (summary or as_json or _gpu_notes(document)):
             empty_text += f" on a node named {' or '.join(map(repr, names))}"
             empty_text += "; `esnode nodes` lists the nodes"
-        notes = [*([] if as_json else summary), *_gpu_notes(document)]
+        elif unmatched:  # such a node may exist without GPUs, so this is no error
+            problem = f"no GPUs on a node named {shortened_list(unmatched)}"
+            notes.append(one_line(f"warning: {problem}; `esnode nodes` lists the nodes"))
         return _gpu_table(document, is_wide=is_wide) or empty_text, notes
 
     printed = _print(endpoint, read, render, as_json=as_json, is_watching=is_watching)
     if printed is None:
         return
-    has_failed_gpu = any(row["state"] in FAILED_GPU_STATES for row in printed["gpus"])
+    has_failed_gpu = any(
+        row["state"] in FAILED_GPU_STATES and not row.get("is_ignored") for row in printed["gpus"]
+    )
     if (has_failed_gpu and not ignores_faults) or _gpu_notes(printed):
         ctx.exit(EXIT_DEGRADED)
 
 
+def _node_names(document: ClusterGpus) -> set[str]:
+    with_rows = (row["node_name"] for row in document["gpus"])
+    return {*with_rows, *document["unreachable"], *document.get("unidentified", ())}
+
+
 def _of_nodes(document: ClusterGpus, names: Sequence[str]) -> ClusterGpus:
-    known = {row["node_name"] for row in document["gpus"]}
-    known |= {*document["unreachable"], *document.get("unidentified", ())}
+    known = _node_names(document)
     names = [shown_node_name(name, known) for name in names]
     narrowed = document.copy()
     narrowed["gpus"] = [row for row in document["gpus"] if row["node_name"] in names]

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from esnode.cli._ignored_conditions import ignore_advice, ignored_entries
+from esnode.cli._ignored_conditions import ignore_advice, ignored_entries, ignored_gpus
 from esnode.cli.shared.context import EXIT_DEGRADED, wants_color
 from esnode.cli.shared.text import (
     UNKNOWN,
@@ -313,8 +313,10 @@ def _condition_lines(document: "NodeStatus", paint: Any) -> Iterator[str]:
 def _gpu_failure_lines(document: "NodeStatus", paint: Any) -> Iterator[str]:
     """Yield the GPUs that are down, and what the driver has lost or lacks."""
     down = {gpu["uuid"]: gpu for gpu in document["gpus"] if gpu["up"] is False}
-    for gpu in down.values():
-        yield paint(f"! GPU {gpu['gpu'] or gpu['uuid']} is down: {gpu['reason']}", "red")
+    ignored = ignored_gpus(document)
+    for uuid, gpu in down.items():
+        text = f"GPU {gpu['gpu'] or uuid} is down: {gpu['reason']}"
+        yield f"- {text}" if uuid in ignored else paint(f"! {text}", "red")
     driver = document.get("gpu_driver")
     if not driver:
         return

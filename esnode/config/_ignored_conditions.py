@@ -16,9 +16,21 @@ def parse_ignored_conditions(value: object) -> tuple[str, ...]:
     """Return the entries in their standard spelling, without repeats."""
     if isinstance(value, list | tuple) and len(value) > ENTRIES_MAX:
         raise BadValue(f"has more than {ENTRIES_MAX} entries; name kinds without their parts")
+    if isinstance(value, str) and value.lstrip().startswith("["):
+        return parse_ignored_conditions(_toml_list(value))
     if isinstance(value, str):
         return parse_ignored_conditions([item for item in value.split(",") if item.strip()])
     return tuple(dict.fromkeys(values.list_of(_parse_entry)(value)))
+
+
+def _toml_list(text: str) -> object:
+    """Read the printed line's value, which an operator may copy into a variable or a flag."""
+    import tomllib
+
+    try:
+        return tomllib.loads(f"entries = {text}")["entries"]
+    except (tomllib.TOMLDecodeError, RecursionError):
+        raise BadValue('is not a list; write ["swap", "gpu_fault:0"] or swap,gpu_fault:0') from None
 
 
 def _parse_entry(value: object) -> str:
@@ -51,6 +63,9 @@ def _parse_kind(written: str) -> str:
         return kind
     if kind in REFUSALS:
         raise BadValue(f"cannot be ignored: {REFUSALS[kind]}")
+    words = re.split(r"[\s;]+", kind)
+    if len(words) > 1 and words[0] in DIAGNOSES:
+        raise BadValue("is not a kind of condition; separate entries by commas, and a part by ':'")
     if near := difflib.get_close_matches(kind, [*DIAGNOSES, *REFUSALS], n=1):
         raise BadValue(f"is not a kind of condition; did you mean {near[0]}?")
     raise BadValue(

@@ -17,7 +17,7 @@ from esnode.control.status_conditions import gpu_names
 from esnode.power.controller import PowerController
 from esnode.power.view import _rack_draw_of
 from esnode.readings._domain_draw import exceeded_bound
-from esnode.readings._ignoring.entries import IgnoredConditions
+from esnode.readings._ignoring.entries import IgnoredConditions, entry_of
 from esnode.readings.snapshot import Snapshot
 from esnode.runtime.clock import unix_seconds
 
@@ -140,4 +140,5 @@ def _power_brake(snapshot: Snapshot, ignored: IgnoredConditions) -> Iterator[Con
     for subject, braked in ignored.split_gpus(kind, braked_gpus(snapshot)).items():
         names = gpu_names(snapshot)
         text = f"The power brake slows GPU {', '.join(names[uuid] for uuid in braked)}"
-        yield Condition.of(kind, text, subject)
+        entries = tuple(entry_of(kind, uuid) for uuid in braked)  # another GPU's brake still alarms
+        yield replace(Condition.of(kind, text, subject), ignore_entries=entries)

@@ -224,13 +224,14 @@ def _is_abridged(node: MemberStatus) -> bool:
 
 def _lacks_ignore_line(node: MemberStatus) -> bool:
     """Whether the node can ignore one of its warnings. Gossip has no room for that line."""
-    release = parse_release(node.get("version") or "")
-    if release is None or release < _FIRST_IGNORING_RELEASE:
+    return any(_can_ignore(node, condition) for condition in node["conditions"] or ())
+
+
+def _can_ignore(node: MemberStatus, condition: ConditionDocument) -> bool:
+    if condition["kind"] not in DIAGNOSES or condition["severity"] == "info":
         return False
-    return any(
-        condition["kind"] in DIAGNOSES and condition["severity"] != "info"
-        for condition in node["conditions"] or ()
-    )
+    release = parse_release(node.get("version") or "")
+    return release is not None and release >= _FIRST_IGNORING_RELEASE
 
 
 def _read_conditions(socket: AgentEndpoint, node: MemberStatus) -> None:
@@ -320,6 +321,8 @@ def _node_alerts(node: MemberStatus, now: float) -> Iterator[Alert]:
                 KIND_TRAITS[kind].summary if kind in ROUTINE_KINDS else condition["message"],
                 None if since is None else max(0.0, now - since),
             )
+            if _can_ignore(node, condition):
+                alert["can_be_ignored"] = True
             yield _with_ignore_line(alert, condition)
 
 
@@ -327,6 +330,7 @@ def _with_ignore_line(alert: Alert, condition: ConditionDocument) -> Alert:
     """Add the line to a warning. A notice has no effect that it could end."""
     if alert["severity"] != "info" and (line := condition.get("ignore_line")):
         alert["ignore_line"] = line
+        alert["can_be_ignored"] = True
     return alert
 
 

@@ -115,6 +115,8 @@ class GpuLister:
         for row in rows:
             if row["uuid"] in faulty and row["state"] != GpuUse.DOWN:
                 row["state"] = GpuUse.FAULTY.value
+            elif row["state"] == GpuUse.DOWN and _is_failure_ignored(row["uuid"], faulty, snapshot):
+                row["is_ignored"] = True
         workloads = self._jobs.work.inventory.workloads(snapshot)
         availability = self._availability()
         for row in rows:
@@ -162,13 +164,23 @@ class GpuLister:
         return names
 
 
+def _is_failure_ignored(uuid: str, faulty: set[str], snapshot: Snapshot) -> bool:
+    """Whether `ignore_conditions` covers both a GPU's failed readings and its fault, if any."""
+    return uuid not in faulty and any(
+        snapshot.ignored.covers_source(source)
+        for source in snapshot.sources
+        if (source.collector, source.target) == ("gpu", uuid)
+    )
+
+
 def _unidentified_count(snapshot: Snapshot) -> int:
-    """Count the lost GPUs that this agent has never seen."""
+    """Count the lost GPUs that this agent has never seen, except the ignored ones."""
     if (inventory := snapshot.gpu_inventory) is None:
         return 0
     present = {gpu.uuid for gpu in inventory.gpus}
     known = {f"gpu:{gpu.index}" for gpu in snapshot.gpus if gpu.uuid not in present}
-    return sum(loss.what not in known for loss in inventory.lost)
+    unknown = (loss.what for loss in inventory.lost if loss.what not in known)
+    return sum(not snapshot.ignored.covers_lost_gpu(name) for name in unknown)
 
 
 def _is_driver_unread(snapshot: Snapshot) -> bool:

@@ -112,8 +112,8 @@ def _render(listed: Sequence[Alert], incomplete: Sequence[str], paint: Painter) 
         age = group[0]["age_seconds"]
         lines.append(f"{label}  {places[key]:<{width}}  {short_duration(age):>4}  {first_line}")
         lines += [" " * len(head) + line for line in further_lines]
+        lines += [" " * len(head) + line for line in wrap(ignore_prompt(group[0]))]
         if ignore_line := group[0].get("ignore_line"):
-            lines += [" " * len(head) + line for line in wrap(ignore_prompt(group[0]))]
             lines.append(" " * len(head) + cell_text(ignore_line))  # not wrapped, for copying
 
     if is_long:

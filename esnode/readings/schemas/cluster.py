@@ -178,6 +178,8 @@ class Alert(TypedDict):
     next_step: str | None
     ignore_line: NotRequired[str]
     """The line of the node's esnode.toml that ignores the alert, if it can be ignored."""
+    can_be_ignored: NotRequired[bool]
+    """Also set if only gossip was read, which has no room for that line."""
 
 
 class _DomainTotals(TypedDict):

@@ -34,6 +34,8 @@ class GpuRow(TypedDict):
     job) or ``closed``. Agents before 0.8.0 omit it."""
     why_not_free: NotRequired[str | None]
     """Why a reserved or closed GPU takes no job."""
+    is_ignored: NotRequired[bool]
+    """Set if the GPU is down, and its node's `ignore_conditions` accepts that."""
 
 
 class ClusterGpus(TypedDict):

@@ -66,8 +66,36 @@ def test_alert_on_a_peer_gives_the_line_and_the_cluster_is_healthy_again(tmp_pat
 
         eventually(lambda: alerts(1))
         assert f"esnode.toml on {faulty}" in alerts(1)
+        page = rack.agents[asked].get("/", Accept="text/html").text
+        assert f"prints on {faulty}" in page  # the web view reads only gossip
         follow_advice(rack.agents[faulty], alerts(1))
 
         eventually(lambda: alerts(0))
         assert "Ignored (gpu_fault:" in alerts(0)
         rack.run("cluster", "status", on=asked)
+
+        # A GPU that awaits its spare stays down, but fails no command.
+        rack.run(machine, "simulated", "fault", "0", "xid", "79", on=faulty)
+        eventually(lambda: rack.run("gpus", on=asked, code=1))
+        eventually(lambda: alerts(1))
+        follow_advice(rack.agents[faulty], alerts(1))
+        eventually(lambda: rack.run("gpus", on=asked))
+        assert " down " in rack.run("gpus", on=asked)
+        assert "- GPU 0 is down" in rack.run("status", on=faulty)
+
+
+def test_entry_or_node_name_that_matches_nothing_is_named(tmp_path):
+    hardware = "--hardware=simulated:h100x2"
+    entries = "--ignore-conditions=gpu_fault:1,gpu_fault:7,swap"
+    with running_agent(tmp_path, hardware, entries, *QUIET_HOST) as agent:
+        wait_until(lambda: len(agent.status()["gpus"]) == 2, seconds=60, why="both GPUs")
+        state_dir = f"--state-dir={agent.state_dir}"
+
+        diagnostics = run_esnode(tmp_path, state_dir, hardware, "diagnostics", "--json")
+        listing = run_esnode(tmp_path, state_dir, "gpus", "--json", "--node=gpu-99")
+
+    checks = json.loads(diagnostics.stdout)["checks"]
+    unknown = [check["detail"] for check in checks if "no such GPU" in (check["advice"] or "")]
+    assert unknown == ["gpu_fault:7"]
+    assert "warning: no GPUs on a node named gpu-99" in listing.stderr
+    assert listing.returncode == 0

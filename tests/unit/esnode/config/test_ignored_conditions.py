@@ -103,3 +103,23 @@ def test_printed_line_ignores_any_part_and_keeps_the_present_entries():
         else:
             assert ignoring(*entries).covers("hardware_degraded", part), line
             assert ignoring(*entries).covers("swap")
+
+
+@pytest.mark.parametrize("text", ['["swap", "folder_hung:/a,b"]', " ['swap','folder_hung:/a,b',]"])
+def test_variable_takes_the_printed_list(text):
+    assert parse_ignored_conditions(text) == ("swap", "folder_hung:/a,b")
+
+
+@pytest.mark.parametrize(
+    ("text", "advice"),
+    [
+        ("[swap, gpu_fault:0]", "is not a list"),
+        ("[" * 5000, "is not a list"),
+        ("swap gpu_fault:0", "separate entries by commas"),
+        ("swap;gpu_ecc", "separate entries by commas"),
+    ],
+    ids=["unquoted", "nested", "space", "semicolon"],
+)
+def test_malformed_list_gets_the_right_spelling(text, advice):
+    with pytest.raises(BadValue, match=advice):
+        parse_ignored_conditions(text)

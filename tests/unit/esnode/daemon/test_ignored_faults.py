@@ -117,7 +117,8 @@ def test_brake_of_a_second_gpu_still_drains_the_node(tmp_path):
 
     (warning,) = warnings(agent)
     assert warning.message == "The power brake slows GPU 1"
-    assert warning.ignore_line == 'ignore_conditions = ["power_brake:0", "power_brake"]'
+    entries = ["power_brake:0", f"power_brake:{gpu_uuid(1)}"]
+    assert tomllib.loads(warning.ignore_line) == {"ignore_conditions": entries}
     assert set(agent.node._components.condition_monitor.unusable_gpus()) == {gpu_uuid(1)}
     assert effects(agent)["drain"] == "power-brake"
 
