@@ -23,7 +23,7 @@ from esnode.inputs.files import read_file
 
 FILE_NAME = "esnode.toml"
 SYSTEM_FILE = Path("/etc/esnode/esnode.toml")
-AGENT_DIR_VARIABLE = "ESNODE_JOB_AGENT_DIR"
+_AGENT_DIR_VARIABLE = "ESNODE_JOB_AGENT_DIR"
 """Tells a job the state directory of the agent that runs it."""
 _SYSTEM_STATE_DIR = Path("/var/lib/esnode")
 _LASTING_STATE = {
@@ -485,7 +485,7 @@ def agent_folder(loaded: LoadedConfig, environment: Mapping[str, str] = os.envir
     Inside a job, it is that of the job's agent if no other agent is configured or found.
     """
     folder = _usual_agent_folder(loaded, environment)
-    of_job = environment.get(AGENT_DIR_VARIABLE)
+    of_job = environment.get(_AGENT_DIR_VARIABLE)
     if of_job and loaded.config.state_dir is None and not os.path.exists(folder / "agent.sock"):
         return Path(of_job)
     return folder
