@@ -37,7 +37,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 
 def _shorten_temporary_paths(config: pytest.Config) -> None:
-    """A socket's path has at most 107 bytes, and pytest's default contains the user's name."""
+    """Shorten pytest's temporary paths, because a socket's path is limited to 107 bytes."""
     if config.option.basetemp:
         return
     default = f"{tempfile.gettempdir()}/pytest-of-{getpass.getuser()}"
@@ -53,7 +53,8 @@ def pytest_configure(config: pytest.Config) -> None:
     _shorten_temporary_paths(config)
     if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
         signal.signal(signal.SIGINT, signal.default_int_handler)
-    # Common where containers are built; with it each of hundreds of agents would compile itself.
+    # Container images often set this, and each of hundreds of agents would then compile the
+    # source.
     os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
     is_quick_run = config.args_source is pytest.Config.ArgsSource.TESTPATHS
     if is_quick_run and not config.getoption("--hypothesis-profile"):
@@ -84,7 +85,8 @@ def pytest_terminal_summary(terminalreporter, config: pytest.Config) -> None:
     path = config.getoption("--list-skipped")
     if path and not hasattr(config, "workerinput"):
         reports = terminalreporter.stats.get("skipped", ())
-        # Without parameters and xdist's group, neither of which is always a valid argument.
+        # Strip the parameters and xdist's group, which pytest does not always accept as an
+        # argument.
         names = {re.split(r"[\[@]", report.nodeid)[0] for report in reports}
         path.write_text("".join(f"{name}\n" for name in sorted(names)))
 

@@ -1,4 +1,4 @@
-"""Who may import whom: import-linter's contracts, which `pyproject.toml` holds."""
+"""The source keeps the import-linter contracts in `pyproject.toml`, and no test uses mocks."""
 
 import subprocess
 import sys
@@ -22,7 +22,7 @@ def test_every_import_keeps_the_contracts() -> None:
 
 
 def test_no_test_mocks_the_code_under_test() -> None:
-    """Wanting a mock means that an argument is missing."""
+    """Code that seems to need a mock should take that dependency as an argument."""
     import ast
 
     imported = {

@@ -1,4 +1,4 @@
-"""The documents say what the program does."""
+"""The manual agrees with the program's settings, options, metrics and routes."""
 
 import ast
 import importlib.util

@@ -12,7 +12,10 @@ LEGACY = re.compile(
     "|luggage|mate|neighbour|papers|peering|placer|powering|seeker|taker|tell|told|trouble|wish"
     "|wishes)s?"
 )
-"""Words with an ordinary technical meaning, such as `board` and `means`, are left to review."""
+"""The legacy words.
+
+Those with an ordinary technical meaning, such as `board`, are left to review.
+"""
 EXCEPTIONS = {
     # The word has its ordinary meaning: money, a nearby GPU or host, or an entry of an ARP table.
     r"\w*currenc(y|ies)": r"accounting|metrics|derive|registry|config|snapshot|meters|usage"

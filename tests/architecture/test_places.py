@@ -1,4 +1,4 @@
-"""Nothing depends on where somebody's checkout lies."""
+"""No file contains the absolute path of the checkout."""
 
 import re
 

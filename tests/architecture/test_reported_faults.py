@@ -1,4 +1,4 @@
-"""What users of other exporters reported: each has tests that prove our answer, or a reason."""
+"""Each fault that users of other exporters reported has tests, or a reason for having none."""
 
 import ast
 import re

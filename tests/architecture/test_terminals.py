@@ -1,4 +1,4 @@
-"""What others wrote cannot steer a terminal: one file prints, and makes it harmless before that."""
+"""Commands print only through the helper that escapes terminal control characters."""
 
 import ast
 from pathlib import Path
@@ -10,7 +10,7 @@ OTHERWISE = {
     "esnode/cli/__init__.py": "the standard output has just failed",
     "esnode/cli/job/logs.py": "the output of somebody's own job, with its colours",
 }
-"""Files that write by themselves, and why they may."""
+"""Files that may write to the terminal directly, each with the reason."""
 WAYS = ("click.echo", "click.secho", "print", "sys.stdout.write", "sys.stderr.write")
 
 

@@ -15,7 +15,7 @@ def thread_calls():
 
 
 def test_call_that_can_be_abandoned_names_its_own_pool():
-    """An abandoned thread keeps its token. Pass `limiter=thread_pool(__name__)`."""
+    """An abandoned thread keeps its place in the pool. Pass `limiter=thread_pool(__name__)`."""
     options = {place: {word.arg for word in call.keywords} for place, call in thread_calls()}
     abandoned = [place for place, names in options.items() if "abandon_on_cancel" in names]
 

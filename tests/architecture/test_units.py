@@ -1,4 +1,4 @@
-"""The unit is the last word of a number's name."""
+"""The name of a numeric field ends with its unit."""
 
 import dataclasses
 import types
@@ -31,10 +31,10 @@ UNITS = (
 RATES = ("_per_second", "_per_joule", "_per_token", "_per_kilowatt_hour", "_per_million_tokens")
 
 NUMBERS_WITHOUT_A_UNIT = {
-    # Loads and states that are numbers by themselves.
+    # Load averages, states and scores, which have no unit.
     "CpuReading.load1", "CpuReading.load5", "CpuReading.load15", "GpuReading.performance_state",
     "Snapshot.sequence", "HealthState.score",
-    # How many of what the name says.
+    # Counts of the thing that the name states.
     "CpuReading.processes_running", "CpuReading.processes_blocked",
     "FilesystemReading.inodes_free", "BlockDeviceReading.io_in_progress",
     "NetworkReading.tcp_connections_established", "AppReading.requests_running",
@@ -49,7 +49,7 @@ NUMBERS_WITHOUT_A_UNIT = {
     "SystemReading.file_handles_max", "ArrayReading.disks_active", "ArrayReading.disks_failed",
     "ArrayReading.disks_spare", "ArrayReading.disks_required", "LinkReading.queue_length_max",
     "BondReading.links", "BondReading.links_up",
-    # Identities.
+    # Identifiers.
     "ProcessorReading.cpu", "RunQueueReading.cpu",
     "ProcessReading.pid", "SoftnetReading.cpu",
     "GpuIdentity.index", "GpuIdentity.minor_number", "GpuIdentity.numa_node",

@@ -15,7 +15,7 @@ FOREIGN_TEXT = (
     "esnode/telemetry/events/", "esnode/workloads/_process/cgroups.py", "esnode/recordings/",
     "esnode/readings/_gpu_models.py", "esnode/_instrument/esnode_hook/restore_failure.py",
 )  # fmt: skip
-"""These parse the output of the kernel, of libraries and of other programs."""
+"""Files that parse the output of the kernel, of libraries and of other programs."""
 FORMATS = {
     ("esnode/workloads/_process/output.py", "--- esnode: end of epoch"),  # a stored format
     ("esnode/_instrument/esnode_hook/guards.py", "n (!="),  # Python's `is not None`

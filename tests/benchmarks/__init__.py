@@ -1,5 +1,5 @@
-"""Measurements of the agent beside node_exporter. Not tests: they print a table and judge nothing.
+"""Benchmarks of the agent against node_exporter. They print a table and assert nothing.
 
-Run with `python -m tests.benchmarks` (`--quick` for shorter loops, `--only NAME` for a part). All
-is on loopback. Ours and the peer's are measured alternately in one run, and medians are shown.
+Run `python -m tests.benchmarks`, with `--quick` for shorter loops or `--only NAME` for one part.
+Everything runs on loopback. Both programs are measured alternately, and the table shows medians.
 """

@@ -214,7 +214,7 @@ def compare_meters(files, meters, jobs):
 
 
 def compare_agents(file, ratio, *, has_peak, has_faults):
-    """Without faults, use the NVML library. The faults need the simulated machine."""
+    """Play a trace on real agents. Runs with faults use the simulated machine, and others NVML."""
     with tempfile.TemporaryDirectory() as folder, ExitStack() as stack:
         rack = (TraceRack if has_faults else NvmlRack)(Path(folder), stack, file)
         budget = round(ratio * NODE_WATTS * len(rack.names))

@@ -16,18 +16,21 @@ REQUEST_SECONDS = 25
 REQUEST_WATTS = 660
 WAITING_WATTS = 120
 BUSY_RATIOS = 70 * [0.6] + 130 * [0.85]
-"""The part of the servers that is busy in the long run, by second."""
+"""The expected fraction of busy servers in each second."""
 
 
 def wave(low_watts, off_seconds, on_seconds, seed):
-    """All GPUs pause together, and then work together. The seed changes only their ripple."""
+    """Generate a demand in which all GPUs pause and work together.
+
+    The seed changes only the ripple.
+    """
     cycle = off_seconds * [low_watts] + on_seconds * [WAVE_WATTS]
     watts = [cycle[second % len(cycle)] for second in range(WAVE_SECONDS)]
     return _trace(GPUS * [watts], WAVE_JOB_GPUS, random.Random(seed))
 
 
 def near_budget(seed):
-    """Independent servers of one GPU each get busier, until they about fill the budget."""
+    """Generate one-GPU servers that get busier independently, until they about fill the budget."""
     rng = random.Random(seed)
     return _trace([list(_server_watts(rng)) for _ in range(GPUS)], 1, rng)
 

@@ -51,7 +51,7 @@ def play_simulated(rack):
 
 
 def play_nvml(rack):
-    """These servers draw what the replay's nodes draw."""
+    """Play the trace on stand-in NVML servers, which draw what the replay's nodes draw."""
     run = rack.play()
     draws = [
         (at, {name: watts[row] for name, watts in run.draws_watts.items()})

@@ -41,7 +41,7 @@ def recorded_demand(trace, limits, columns, interval_seconds=None):
     idle_counts = Counter()
 
     def job(column, at_ms):
-        """GPUs that have been unused run a new job afterwards."""
+        """Return a GPU's job label. After an idle period, the GPU counts as running a new job."""
         if processes.is_running(column, at_ms / 1000 - trace.seconds[0]):
             return f"{trace.columns[column].job} {idle_counts[column]}"
         idle_counts[column] += 1
@@ -82,7 +82,7 @@ def predicted_percent(trace, limits, budget_watts, peak_watts):
 
 
 def errors(trace, budget_percent, peak_ratio):
-    """Each prediction minus the replayed work, in points."""
+    """Return each predicted speed minus the replayed speed, in percentage points."""
     half = len(trace.rows) // 2
     first, second = (
         replace(trace, seconds=trace.seconds[part], rows=trace.rows[part])

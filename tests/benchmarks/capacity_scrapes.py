@@ -41,7 +41,7 @@ SCRAPE_SECONDS = 15
 
 
 def estimate(trace, budget_watts, peak_watts=None, *, has_job_labels, has_meters=True):
-    """Each node is scraped at its own offset. A GPU has a job's label while it has a process."""
+    """Estimate from scrapes at random offsets. A GPU has a job's label while it has a process."""
     series, every = SeriesSet(), round(SCRAPE_SECONDS / trace.step_seconds)
     rng = random.Random(1)
     processes = TraceProcesses(trace)
@@ -129,7 +129,7 @@ def command_cost(*words):
 
 
 def logs(options):
-    """Four nodes of eight GPUs, read every `--interval` seconds."""
+    """Measure the command on logs of four 8-GPU nodes, read every `--interval` seconds."""
     for days in map(int, options.days.split(",")):
         with tempfile.TemporaryDirectory() as name:
             for node, rng in enumerate(map(random.Random, range(4))):

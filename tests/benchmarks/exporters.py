@@ -1,7 +1,7 @@
-"""One agent beside the two exporters that it stands for: node_exporter and nvitop-exporter.
+"""Compares one agent with the two exporters that it replaces: node_exporter and nvitop-exporter.
 
-All read the same machine and the same eight GPUs, those of the tests' NVML library, once a second,
-and are scraped as often; the peer's figures are those of both together.
+All three read the same host and the same eight stand-in NVML GPUs once a second, and are scraped as
+often. The baseline is the sum of both exporters.
 """
 
 import tempfile

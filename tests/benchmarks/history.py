@@ -58,7 +58,7 @@ def measure_agents(folder):
 
 
 def measure_store(folder, scrapes):
-    """Repeat the scrapes for ten days. Each hour is compressed apart, so repeats gain nothing."""
+    """Store the same scrapes for ten days. Hours are compressed separately, so that is fair."""
     ticks = [list(parse_exposition(body)) for body in scrapes]
     ticks = [(tick + [(f"copy_{key}", value) for key, value in tick])[:SERIES] for tick in ticks]
     with closing(HistoryStore(folder, 2**31)) as store:

@@ -1,4 +1,4 @@
-"""What the agent costs when nobody hurries it."""
+"""Measures the CPU time and memory of an idle agent."""
 
 import tempfile
 import time
@@ -23,7 +23,7 @@ AGENTS = {
 
 
 def measure(*, is_quick: bool) -> Iterator[Row]:
-    """All at once, so that they meet the same machine; they are idle nearly all the time."""
+    """Run all programs at once, so that other load affects them alike. They are mostly idle."""
     span_seconds = 20.0 if is_quick else 90.0
     with tempfile.TemporaryDirectory() as name, ExitStack() as running:
         folder = Path(name)

@@ -1,6 +1,6 @@
 """A node in accelerated time: real host readings, simulated GPUs, the real agent and tables.
 
-No thread, no server and no waiting: ticks follow each other as fast as they are worked out.
+It has no threads and no server, and computes its ticks without waiting between them.
 """
 
 from pathlib import Path
@@ -26,7 +26,7 @@ DETAIL_INTERVAL_TICKS = 10
 
 
 class ImaginedNode:
-    """One node whose clock is turned by hand."""
+    """A node whose clock advances only with `tick`."""
 
     def __init__(self, folder: Path, spec: str) -> None:
         self.now_seconds = 1000.0
@@ -58,7 +58,7 @@ class ImaginedNode:
             self._driver.set_load(gpu.uuid, (number % 10) / 10)
 
     def tick(self, seconds: float = 1.0) -> MetricsView:
-        """Let time go by, read everything, and fold it."""
+        """Advance the clock, take a reading, and return the resulting metrics view."""
         self.now_seconds += seconds
         if self._ticks % HOST_INTERVAL_TICKS == 0:
             self._collect_host()

@@ -1,8 +1,8 @@
-"""`python -m tests.benchmarks.jobs [--count 100]`: what jobs cost, and how soon things happen.
+"""`python -m tests.benchmarks.jobs [--count 100]`: the overhead and latency of jobs.
 
-Twenty jobs, or as many as told, at one real agent: memory and CPU of their supervisors, how long
-after its start an agent that was killed has adopted them all, and how soon a job of high priority
-gets the GPU of another on a full machine (whose victim ends at once when asked).
+It runs `--count` jobs (20 by default) on one real agent. It measures the memory and CPU time of
+their supervisors, how soon a restarted agent has adopted them all, and how soon a high-priority job
+preempts another on a full machine. The preempted job exits at once.
 """
 
 import argparse
@@ -79,7 +79,7 @@ def high_priority(place: Path) -> float:
         place,
         "--hardware=simulated:h100x2",
         "--control-preemption=enforce",
-        "--control-settle=1s",  # as if it had been there for long
+        "--control-settle=1s",  # so that the new agent may act at once
     ) as agent:
         for job in [submit(agent, "sleep 600", LOW) for _ in range(2)]:
             wait_for(agent, job, "running")

@@ -20,7 +20,7 @@ class Row:
     ours: float
     peer: float | None = None
     most_ratio: float | None = None
-    """The target: ours is to be at most this many times the peer's."""
+    """The target: the highest allowed ratio of esnode's figure to the baseline's."""
     digits: int = 2
 
     @property
@@ -29,7 +29,7 @@ class Row:
 
     @property
     def is_met(self) -> bool | None:
-        """Whether all targets of the row are met; ``None`` where there is none to compare."""
+        """Whether the row meets its target; None without a target or a baseline."""
         if self.most_ratio is None or self.ratio is None:
             return None
         return self.ratio <= self.most_ratio
@@ -56,7 +56,7 @@ def print_table(rows: Sequence[Row]) -> None:
 
 
 def machine_line() -> str:
-    """What else the figures depend on."""
+    """Describe the machine and its load, on which the figures depend."""
     model = next(
         (
             line.partition(":")[2].strip()
@@ -75,17 +75,17 @@ def machine_line() -> str:
 
 
 def cpu_seconds(pid: int) -> float:
-    """Time on the processor of a process, all threads, those that have ended too.
+    """Return the CPU time of all threads of a process, including those that have exited.
 
-    By the scheduler's own clock (clock_getcpuclockid(3)): `/proc/PID/stat` counts the ticks of a
-    timer, which wrongs a process that wakes by timers for a millisecond.
-    Source: MAKE_PROCESS_CPUCLOCK, linux/posix-timers_types.h.
+    This reads the scheduler's clock (clock_getcpuclockid(3)). `/proc/PID/stat` counts timer ticks,
+    which is inaccurate for a process that wakes on timers for a millisecond at a time. Source:
+    MAKE_PROCESS_CPUCLOCK, linux/posix-timers_types.h.
     """
     return time.clock_gettime(~pid << 3 | 2)
 
 
 def memory_mib(pid: int) -> tuple[float, float]:
-    """Resident and proportional set size."""
+    """Return the resident and the proportional set size."""
     sizes = {}
     for line in Path(f"/proc/{pid}/smaps_rollup").read_text().splitlines()[1:]:
         name, _, rest = line.partition(":")
@@ -103,7 +103,7 @@ def median(values: Sequence[float]) -> float:
 
 
 class Scraper:
-    """A keep-alive client that asks for one page again and again, and costs little itself."""
+    """A lightweight keep-alive HTTP client that requests the same page repeatedly."""
 
     def __init__(self, port: int, path: str = "/metrics") -> None:
         self._socket = socket.create_connection(("127.0.0.1", port), timeout=30)
@@ -113,7 +113,7 @@ class Scraper:
         )
 
     def scrape(self) -> bytes:
-        """The body of one answer."""
+        """Request the page once, and return its body."""
         self._socket.sendall(self._request)
         got = b""
         while b"\r\n\r\n" not in got:
@@ -150,7 +150,7 @@ def scraper(port: int) -> Iterator[Scraper]:
 
 
 def latencies_ms(port: int, *, scrapes: int, clients: int = 1) -> list[float]:
-    """Time of each scrape, with so many clients at once."""
+    """Return the latency of each scrape, while `clients` scrape concurrently."""
     found: list[float] = []
 
     def work() -> None:

@@ -21,7 +21,7 @@ START = 1_800_000_000
 
 
 def noisy_snapshots(rng):
-    """Eight GPUs whose readings vary over their whole range, which compresses worst."""
+    """Yield snapshots of eight GPUs whose readings vary over their whole range, the worst case."""
     snapshot = rich_snapshot()
     gpu = snapshot.gpus[0]
 

@@ -41,9 +41,9 @@ USABLE_RATIO = 0.97
 ROW_JOBS, ROW_RACKS, RACK_NODES = 64, 4, 4
 GENERATED_SECONDS = 1200
 RACK_RATIO = 1.25
-"""A rack of the row may draw this many times its equal part."""
+"""A rack of the row may draw this many times its equal share."""
 LOSS_POINTS = 1.0
-"""A job loses if it is this much slower than with the best fixed limit."""
+"""A job counts as losing if it is this many points slower than with the best fixed limit."""
 DIP_SECONDS = 15
 WAVE = re.compile(r"wave-(\d+)-(\d+)-([1-9]\d*)")
 
@@ -55,9 +55,9 @@ def budget_for(trace, nodes):
 
 
 def fixed_budgets(trace):
-    """Return the budgets of tuned caps and of fixed limits that use the peak, and their scores.
+    """Return the budgets and scores of tuned caps, and of fixed limits that use the peak.
 
-    Both have the same limit. The second keeps the budget only for this demand, which it knows.
+    Both have the same GPU limit. The second keeps its budget only for this known demand.
     """
     gpus = len(trace.columns)
     candidates = range(200, 701)
@@ -169,7 +169,7 @@ class Comparison(NamedTuple):
 
 
 def dip_points(trace, limits, budget):
-    """Return how far the work of the worst 15 s is behind that of tuned caps."""
+    """Return the percentage points by which the work of the worst 15 s is below tuned caps."""
     tuned = next(iter(demand_score.tuned_static_limits(trace, budget)))
     length = round(DIP_SECONDS / trace.step_seconds)
     first = round(demand_score.WARM_UP_SECONDS / trace.step_seconds)

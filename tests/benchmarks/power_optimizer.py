@@ -28,7 +28,7 @@ def _by_step(path, *columns):
 
 
 def _window(requests, draws, start, end):
-    """A request's tokens are spread evenly over its duration."""
+    """Measure one window. Each request's tokens are spread evenly over its duration."""
     tokens = sum(n * max(0, min(end, b) - max(start, a)) / (b - a) for a, b, n in requests)
     draw = fmean(watts for at, watts in draws if start <= at < end)
     return Measurement(work_per_second=tokens / (end - start), gpu_watts=draw)

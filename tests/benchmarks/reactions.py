@@ -21,7 +21,7 @@ from tests.support.harness.nvml_racks import SteadyRack
 TRIALS = 8
 XID_EVENT = 0x8
 STEADY_SECONDS = 13
-"""An agent polls its limits less often after 10 s without a change."""
+"""The time after which an agent without changes polls its limits less often."""
 
 
 def seconds_until(condition):
@@ -69,7 +69,7 @@ def job_seconds(folder, agent, checkout):
 
 
 def lone_agent_reactions(folder, checkout):
-    """Each agent is resting when its first trial begins."""
+    """Measure a standalone agent's reaction times. Each agent is at rest before its first trial."""
     with ExitStack() as stack:
         heated, sensors = start_agent(folder, stack, "heated", checkout)
         faulty, events = start_agent(folder, stack, "faulty", checkout)
@@ -139,7 +139,10 @@ def print_times(what, before, after):
 
 
 def compare_job_starts(folder, checkouts):
-    """The versions take turns, because a start is mostly CPU time, for which they would compete."""
+    """Compare the job start times.
+
+    The versions take turns, since they would compete for CPU time.
+    """
     with ExitStack() as stack:
         trials = [
             job_seconds(folder, start_agent(folder, stack, f"jobs-{number}", path)[0], path)

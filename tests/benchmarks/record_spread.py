@@ -25,7 +25,7 @@ def catch_up_seconds(seed, partition_seconds):
 
 
 class CountingFleet(Fleet):
-    """Gossip alone. A sync brings nothing here, so the count is an upper bound."""
+    """Counts the syncs that gossip requests. They transfer nothing, so this is an upper bound."""
 
     syncs = 0
 

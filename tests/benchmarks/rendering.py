@@ -1,4 +1,4 @@
-"""Making the body of a tick, beside prometheus_client, and making very many."""
+"""Measures the rendering of `/metrics` against prometheus_client, and over very many ticks."""
 
 import os
 import tempfile
@@ -30,7 +30,7 @@ def measure(*, is_quick: bool) -> Iterator[Row]:
 
 
 class _Ready:
-    """Families that were made before, for prometheus_client to write out."""
+    """A prometheus_client collector that returns prebuilt metric families."""
 
     def __init__(self, families: Iterable[Family]) -> None:
         self._families = list(families)
@@ -65,7 +65,7 @@ def _render(folder: Path, *, calls: int) -> Iterator[Row]:
 
 
 def _check_meaning(table: Iterable[Metric], view: MetricsView, renderer: Renderer) -> None:
-    """Both formats, read by prometheus_client, hold the samples of the table and no others."""
+    """Check that both formats, parsed by prometheus_client, have exactly the table's samples."""
     wanted: Samples = {}
     for metric in table:
         for labels, value in metric.read(view):
@@ -90,7 +90,7 @@ def _check_meaning(table: Iterable[Metric], view: MetricsView, renderer: Rendere
 
 
 def _samples(families: Iterable[Family]) -> Samples:
-    """Without `_total`, which prometheus_client's parser adds to DCGM's counters."""
+    """Return the samples by name and labels. Strips `_total`, which the parser adds to counters."""
     found = {}
     for family in families:
         for sample in family.samples:

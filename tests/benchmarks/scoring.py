@@ -18,7 +18,7 @@ class _Span(NamedTuple):
 
 
 class JobTally(WorkTally):
-    """Also knows when each job had its GPUs within the scored period."""
+    """A work tally that also records when each job held its GPUs within the scored period."""
 
     def __init__(self):
         super().__init__(DEFAULT)

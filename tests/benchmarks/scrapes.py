@@ -1,4 +1,4 @@
-"""What scrapes cost: processor time, latency, memory after load."""
+"""Measures the CPU time and latency of scrapes, and the agent's memory afterwards."""
 
 import tempfile
 from collections.abc import Iterator
@@ -18,7 +18,7 @@ from tests.support.harness.agents import ask, running_agent, wait_until
 from tests.support.harness.peer_processes import node_exporter
 
 LARGE = ("--hardware=simulated:h100x16", "--metric-aliases=esnode-core,dcgm")
-"""About 2000 samples."""
+"""Flags for an agent that serves about 2,000 samples."""
 
 
 def measure(*, is_quick: bool) -> Iterator[Row]:

@@ -27,11 +27,11 @@ from tests.benchmarks.scoring import scores
 FORMS = {"ordinary": "unused", "within-rating": "within the rating", "overload": "brief overload"}
 """By option, the use of the second feed as the table names it."""
 NOTICE_SECONDS = 3.0
-"""From the loss until the agents apply the fallback: a poll, gossip and a tick."""
+"""The delay from a feed's loss until agents apply the fallback: a poll, gossip and a tick."""
 SETTLED_SECONDS = 10.0
 GENERATED_SECONDS = 1200
 LOSS_COUNT = 3
-"""The feed is lost at this many of the highest draws, in separate replays."""
+"""The number of replays. Each loses the feed at another of the highest draws."""
 
 
 def read_trace(name, seed):
@@ -49,7 +49,7 @@ def bounds_of(form, rating):
 
 
 class TwoFeedRack(TraceRack):
-    """Its agents know their fallback from the start, and so allow no longer overload."""
+    """A rack whose agents know their fallback from the start, and so limit an overload's length."""
 
     def __init__(self, fallback, *arguments, **options):
         self._fallback = fallback
@@ -98,7 +98,7 @@ def highest_minute(draws, step_seconds):
 
 
 def worst_moments(draws, step_seconds):
-    """Return the rows of the highest draws, a minute apart, that leave two minutes to measure."""
+    """Return the rows of the highest draws, a minute apart and two minutes before the end."""
     minute = round(60 / step_seconds)
     rows = sorted(range(minute, len(draws) - 2 * minute), key=lambda row: -draws[row])
     chosen = []
@@ -109,7 +109,7 @@ def worst_moments(draws, step_seconds):
 
 
 def after_loss(trace, form, rating, seed, row):
-    """Return the slowdown, the highest draw and its time above the rating, and the later minute."""
+    """Return the slowdown, highest draw, time above the rating and settled draw after a loss."""
     step_seconds = trace.seconds[1] - trace.seconds[0]
     limits = replay(trace, form, rating, seed, trace.seconds[row] - trace.seconds[0])[row:]
     rest = replace(trace, seconds=trace.seconds[row:], rows=trace.rows[row:])

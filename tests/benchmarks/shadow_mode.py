@@ -48,7 +48,7 @@ class ShadowRack(NvmlRack):
 
 
 def write_excerpt(source, target, seconds):
-    """Keep every other node, because the traces list nodes of one kind together."""
+    """Write the start of a trace with every second node, since traces group nodes by workload."""
     trace = read_demand_trace(source)
     kept = [at for columns in list(trace.nodes.values())[::2] for at in columns]
     with target.open("w", newline="") as file:

@@ -84,7 +84,7 @@ def draws_of(samples):
 
 
 def breaker_ratios(site, timed_draws):
-    """Return the highest current and the highest minute, as parts of their ratings."""
+    """Return the highest current and the highest minute's mean, as fractions of their ratings."""
     peaks = BreakerPeaks()
     for at, draws in timed_draws:
         peaks.record(breaker_amperes(site, draws), at)
@@ -94,7 +94,7 @@ def breaker_ratios(site, timed_draws):
 
 
 def measure(folder):
-    """Return the highest current and minute as parts of their ratings, and each failure's work."""
+    """Return the breaker ratios of the whole run, and the work under each failure."""
     lines = ("[racks.r01]", *site_lines("a-and-b", "n[1-4]", AMPERES))
     (folder / "site.toml").write_text("\n".join(lines))
     with ExitStack() as stack:

@@ -1,4 +1,4 @@
-"""How long one waits for the command line and for an agent."""
+"""Measures the start-up time of the command line and of an agent."""
 
 import subprocess
 import tempfile

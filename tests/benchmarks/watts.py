@@ -1,7 +1,7 @@
-"""`python -m tests.benchmarks.watts`: how soon watts follow work that moves, with real agents.
+"""`python -m tests.benchmarks.watts`: how soon caps follow a load that moves between real agents.
 
-No fault is played: those are for `tests.soak.power`. The times are of the machines' own files, so
-what agents say of themselves is in none of them. Ends with 1 if the budget was passed.
+It injects no faults; `tests.soak.power` does that. The times come from the simulated machines'
+files, not from the agents' reports. The exit code is 1 if the budget was exceeded.
 """
 
 import argparse
@@ -22,7 +22,7 @@ STARTED_SECONDS = 4.0
 
 
 def main() -> int:
-    """Let work move, and say how soon watts were there."""
+    """Move the load repeatedly, and print how soon the caps followed."""
     parser = argparse.ArgumentParser(prog="python -m tests.benchmarks.watts", description=__doc__)
     parser.add_argument("--nodes", type=int, default=8, metavar="N", help="agents (8)")
     parser.add_argument("--moves", type=int, default=12, metavar="K", help="of work (12)")

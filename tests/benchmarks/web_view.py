@@ -122,7 +122,7 @@ def measure_browsers(seconds):
 
 
 def measure_unwatched(baseline, seconds):
-    """The two agents run at the same time, so that other load affects both alike."""
+    """Run both agents at the same time, so that other load affects them alike."""
     checkouts = {"baseline": baseline, "this checkout": REPOSITORY}
     with ExitStack() as stack:
         agents = {

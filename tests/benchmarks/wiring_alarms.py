@@ -1,4 +1,4 @@
-"""Counts the false wiring alarms of right racks, and the wrong cords that are found.
+"""Counts false wiring alarms in correctly wired racks, and the wrong cords that are found.
 
 The true currents come from the phasor checker, with one load for each supply. Each rack gets one
 comparison of steady means, as if its sensors' errors never averaged out.
@@ -57,7 +57,7 @@ DESIGNS = {
 
 
 class Rack:
-    """Two to eight servers, plugged in as stated until `move_cord`."""
+    """A rack of two to eight servers, plugged in as stated until `move_cord` is called."""
 
     def __init__(self, design: Design, rng: random.Random) -> None:
         self._design = design

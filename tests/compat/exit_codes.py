@@ -27,7 +27,7 @@ HEALTH_CHECKS = (
     "nodes", "racks", "gpus", "gpus --json", "jobs", "jobs --json", "power status",
     "power status --json", "power site status", "report",
 )  # fmt: skip
-"""Run in every state."""
+"""The commands that are run in every state."""
 OTHER_COMMANDS = {
     "no agent": (
         "config show", "config set no_such_key=1", "no-such-command", "status --no-such-option",
@@ -50,7 +50,7 @@ OTHER_COMMANDS = {
     "faulty GPU on both nodes": ("job list", "job show sleeper"),
 }  # fmt: skip
 WITHOUT_THE_HOST = tuple(f"--enable-{part}=false" for part in ("cpu", "memory", "disk", "network"))
-"""A busy or full test machine must not degrade a node."""
+"""Settings that keep a busy or full test machine from degrading a node."""
 SETTLE_SECONDS = 15
 
 

@@ -22,7 +22,9 @@ import click
 FROZEN = Path(__file__).with_name("frozen")
 PACKAGES = ("cluster", "esnode", "simulations")
 EARLY_LISTS = ("0.1.0", "0.2.0", "0.3.0")
-"""These include private modules, and omit lazy exports and the members of their classes."""
+"""The frozen lists that include private modules, and omit lazy exports and their
+classes' members.
+"""
 
 
 def read_frozen(name):

@@ -37,7 +37,10 @@ CONTAINER_JOBS = {
 _WITHOUT_CONTAINERS = ("0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0")
 _FROM_THE_ENGINE = ("HOME", "HOSTNAME", "PATH", "TERM", "container")
 _FROM_THE_TEST_MACHINE = ("LC_CTYPE", "PYTHONPATH")
-"""Python sets the first if the locale exists. The second selects the release under test."""
+"""Variables to ignore.
+
+Python sets the first if the locale exists; the second selects the release.
+"""
 
 
 class JobEnvironments:

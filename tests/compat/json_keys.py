@@ -32,10 +32,10 @@ print(json.dumps(describe(rich_snapshot(), hostname="n1", unix_seconds=2e9, upti
 NOT_DOCUMENTS = (
     "/", "/events", "/healthz", "/metrics", "/readyz", "/tsdb/export", "/v1/control/nodes/{node}",
 )  # fmt: skip
-"""Not JSON, or a relay of another route."""
+"""Routes that are skipped, because they are not JSON or only relay another route."""
 FROM_THE_HOST = ("/status", "/v1/status")
 TRANSIENT = ("$.cap.settle_seen.",)
-"""Present only if a reading happened to catch a limit while it settled."""
+"""Keys that are present only if a reading happened to catch a limit while it settled."""
 COMMANDS = (
     "audit verify", "cluster members", "cluster operator list", "cluster show-certificate",
     f"cluster drain {TWO} --dry-run", "config show", "control plan", "job explain counter",

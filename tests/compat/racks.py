@@ -1,4 +1,4 @@
-"""A rack of real agents, each of a release or of the working tree."""
+"""A rack of real agents, each running either a release or the working tree."""
 
 import json
 
@@ -94,7 +94,7 @@ class UpgradingRack(MovingRack):
         self.wait_for_runs(runs + 1)
 
     def state(self, name):
-        """Everything that an upgrade of this node must preserve."""
+        """Return the node's state that an upgrade must preserve."""
 
         def get(path):
             answer = self.agents[name].get(path)

@@ -33,7 +33,7 @@ COMMITS = {
     "0.10.0": "87c320fa",
 }
 BEFORE_0_7_0 = list(COMMITS)[: list(COMMITS).index("0.7.0")]
-"""Scripts for these releases need the settings that the changelog lists for 0.8.0."""
+"""The settings that scripts for releases before 0.7.0 need, as listed in the changelog of 0.8.0."""
 
 
 @dataclass(frozen=True)
@@ -45,7 +45,9 @@ class Release:
 
     @property
     def marker(self):
-        """Appended to the installed copy's version, so that an agent reports which code it runs."""
+        """A suffix for the installed copy's version, so that an agent reports which
+        code it runs.
+        """
         return f"+g{COMMITS[self.version]}"
 
     @property

@@ -1,4 +1,4 @@
-"""A freeze in a rack that still has an agent of a release."""
+"""`cluster freeze` in a rack in which one agent still runs an earlier release."""
 
 from contextlib import ExitStack
 

@@ -16,7 +16,7 @@ from tests.compat.release import COMMITS
 from tests.support.harness.agents import running_agent, wait_until
 
 UNAVAILABLE = ("dnp3py", "gufo", "paho", "pymodbus") if sys.version_info >= (3, 15) else ()
-"""The `dev` extra leaves out `meters` on those versions."""
+"""Modules that cannot be imported, on the Python versions for which `dev` omits `meters`."""
 
 
 @pytest.fixture(scope="module", params=COMMITS)

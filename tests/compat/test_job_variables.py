@@ -22,7 +22,7 @@ from tests.support.harness.forked_commands import forked_commands
 pytestmark = pytest.mark.process
 
 SUPERSEDED = {("0.1.0", "two GPUs in PCI order", "CUDA_VISIBLE_DEVICES")}
-"""Every later release gives indexes to a job that sets their order."""
+"""A variable of 0.1.0 that is not checked. Later releases give such a job indexes instead."""
 with_each_setting = pytest.mark.parametrize(
     ("flags", "versions"),
     [

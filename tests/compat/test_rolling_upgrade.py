@@ -16,7 +16,7 @@ DEFAULT_LIMIT_WATTS = 700
 
 
 def recorded(rack, name):
-    """The samples and timeline events of a node. An upgrade may only add to them."""
+    """Return a node's history samples and timeline events. An upgrade may only add to them."""
     if not rack.has_policies:
         return set()
     agent = rack.agents[name]
@@ -29,7 +29,7 @@ def recorded(rack, name):
 
 
 def usage(rack, name):
-    """A node's recorded energy, and what a lost record of the temporary limit would reset."""
+    """Return a node's recorded energy, and the stored figures of the temporary limit."""
     if not rack.has_limits:
         return 0, None
     agent = rack.agents[name]

@@ -1,4 +1,6 @@
-"""Additions that break an older agent or caller: a required JSON key, and a tuple's field."""
+"""Detects additions that would break an older agent or caller: required JSON keys
+and tuple fields.
+"""
 
 import copy
 import importlib
@@ -12,9 +14,12 @@ from tests.compat.openapi import DESCRIPTION
 from tests.compat.release import COMMITS
 
 TYPED_RELEASES = list(COMMITS)[list(COMMITS).index("0.4.0") :]
-"""Earlier agents omit keys that the released types already require."""
+"""The releases that are checked. Earlier agents omit keys that the released types require."""
 GROWN_TUPLES = {"KindTraits": "0.6.0", "MeterContext": "0.6.0", "DemandStep": "0.8.0"}
-"""The release in which each last grew. No length serves both its callers and earlier ones."""
+"""The release in which each tuple last gained a field.
+
+Callers of earlier releases cannot unpack it, and no length would suit both.
+"""
 
 
 def missing_keys(description, schema, path, sent):

@@ -135,7 +135,7 @@ def test_applied_calibration_gives_the_same_floor_after_an_upgrade(rack):
 @pytest.mark.slow
 def test_merged_fork_stays_merged_after_an_upgrade(rack):
     def set_budget(watts, name):
-        """The other node may be down, so the command is not awaited."""
+        """Set a budget without waiting for confirmation, because the other node may be down."""
         words = ("power", "budget", "set", "r01", str(watts), "--yes", "--wait=0s")
         eventually(lambda: rack.run(*words, on=name))
 

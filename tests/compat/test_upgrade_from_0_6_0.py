@@ -126,7 +126,9 @@ def _leaves(value, path=()):
 
 @slow
 def test_stored_confirmations_keep_the_cap_while_a_member_stays_off(rack):
-    """Without them, the absent member would count at the earlier, higher budget."""
+    """Without the stored confirmations, the absent member would count at the earlier, higher
+    budget.
+    """
     rack.create_budget()
     lower = round(0.85 * rack.budget_watts)
     rack.run("power", "budget", "set", "r01", str(lower), "--yes", "--wait=50s")

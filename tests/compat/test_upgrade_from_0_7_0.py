@@ -36,7 +36,7 @@ banks.b1 = {{ nodes = "gpu-01", breaker = {{ amps = 10, volts = 230, phases = 1 
 banks.b2 = {{ nodes = "gpu-02", breaker = {{ amps = 10, volts = 230, phases = 1 }} }}
 banks.b3 = {{ nodes = "gpu-03", breaker = {{ amps = 10, volts = 230, phases = 1 }} }}
 """
-"""Each node has one cord, from a line to neutral, so this overloads no breaker."""
+"""A site file. Each node has one cord, from a line to neutral, so no breaker is overloaded."""
 CIRCUITS = {
     ONE: {"rack:r01", "phase:r01.l1", "bank:r01.b1"},
     TWO: {"rack:r01", "phase:r01.l1", "bank:r01.b2"},
@@ -127,7 +127,7 @@ def test_stored_wiring_stays_enforced_through_a_rolling_upgrade(rack):
 
 @slow
 def test_wiring_with_peaks_survives_an_upgrade_and_a_rollback(rack, release):
-    """Above 20 A, a rack must have stated its banks."""
+    """With a breaker above 20 A, a rack must also have stated its PDUs' banks."""
     site = SITE.replace('peak = "{peak}"\n', "").format(amps=32)
     circuits, exported = apply_site(rack, site)
     assert all(peak > budget for budget, peak, _ in circuits.values())

@@ -32,7 +32,7 @@ lines = "L1, L2, L3"
 peak = "none"
 """
 BANKS_WATTS = 4 * 0.8 * 5 * 208
-"""Four supplies carry a node after two failures, each on a bank at its continuous rating."""
+"""After two failures, four supplies carry a node, each on a bank at its continuous rating."""
 PLUGGED_SITE = """
 [racks.r01]
 breaker = { amps = 20, volts = 208, phases = 3 }

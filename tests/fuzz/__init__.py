@@ -1,1 +1,1 @@
-"""Bytes that nobody should send, in large numbers, against code that must not mind."""
+"""Fuzzers for the cluster's parsers and its gossip protocol."""

@@ -1,8 +1,8 @@
 """`python -m tests.fuzz datagrams|frames|papers|tokens --count N --seed S [--json]`.
 
-Exit code 0: all was refused or read as it should be, memory and members are what they were; 1: a
-violation; 2: wrong usage. An exception that nobody has foreseen ends the run with its traceback,
-after a line that says how to repeat it.
+The exit code is 0 if every input was decoded or rejected, and memory and membership are unchanged.
+It is 1 for a violation, and 2 for a usage error. An unexpected exception prints the command that
+reproduces it, and then its traceback.
 """
 
 import argparse
@@ -33,7 +33,7 @@ def main(arguments: list[str]) -> int:
 
 
 def run(kind: str, count: int, seed: int) -> Outcome:
-    """One run of a kind, with a progress line where somebody looks."""
+    """Run one fuzzer, with a progress line if standard error is a terminal."""
     progress = _progress_line(sys.stderr.isatty())
     try:
         if kind == "datagrams":

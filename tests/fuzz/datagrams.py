@@ -1,4 +1,4 @@
-"""A running node under a flood of hostile datagrams: it must stay as it was, and as small."""
+"""Floods a running node with hostile datagrams. Its membership and memory must not change."""
 
 import random
 import time
@@ -10,13 +10,13 @@ from tests.fuzz.peers import Node, Peers
 
 NODES = 6
 GAP_SECONDS = 0.001
-"""Of the node's time, between two datagrams: it sees a flood of 1000 a second."""
+"""The virtual time between two datagrams, which makes a flood of 1,000 a second."""
 CALM_SECONDS_MAX = 600.0
-"""Until what accusations have left (shown as `degraded`) is forgotten."""
+"""The longest wait until members that were falsely accused are no longer `degraded`."""
 
 
 class Siege:
-    """One node, four honest peers, and one that has gone bad."""
+    """The target node, four honest peers, and one malicious member."""
 
     def __init__(self, seed: int) -> None:
         self.peers = Peers(NODES, seed)
@@ -34,13 +34,13 @@ class Siege:
         self._by_id = {node.keys.identity.node_id: node for node in honest}
         self._states_seconds = 0.0
         self.live(10.0)
-        # From here on, only the fuzzer speaks for it.
+        # From here on, only the fuzzer sends in the malicious member's name.
         del self.peers.nodes[rogue.address]
         self.before = self.seen_by(self.target)
         assert {entry[0] for entry in self.before.values()} == {"alive"}, self.before
 
     def live(self, seconds: float) -> None:
-        """Ordinary life, states once a second included."""
+        """Run normal gossip, in which each node publishes its state once a second."""
         end = self.peers.now + seconds
         while self.peers.now < end:
             if self.peers.now >= self._states_seconds:
@@ -50,7 +50,7 @@ class Siege:
             self.peers.run_for(min(end, self._states_seconds) - self.peers.now)
 
     def attack(self) -> None:
-        """One hostile datagram, and the time until the next."""
+        """Deliver one hostile datagram, and advance the clock to the next."""
         data, source = self.hostile.next()
         self.peers.hand_in(self.target, Datagram(source=source, data=data))
         for asker, answer in list(self.hostile.answers()):
@@ -59,12 +59,17 @@ class Siege:
         self.live(GAP_SECONDS)
 
     def seen_by(self, node: Node) -> dict[str, tuple[str, ...]]:
-        """Honest members as one sees them; what the bad one has become is its own affair."""
+        """Return a node's view of the honest members.
+
+        The malicious member's status is not checked.
+        """
         seen = self.peers.statuses(node)
         return {name: entry for name, entry in seen.items() if name != self.rogue.name}
 
     def violations(self) -> list[str]:
-        """What must not have happened."""
+        """Describe each honest member that was declared gone, and any change in the
+        target's view.
+        """
         found = [f"{line}" for node in self.honest for line in self._given_up(node)]
         after = self.seen_by(self.target)
         if after != self.before:
@@ -72,7 +77,7 @@ class Siege:
         return found
 
     def calm_down(self) -> float:
-        """Leave the node alone until all is as it was; how long that took."""
+        """Run without attacks until the target's view is restored; return how long that took."""
         begin = self.peers.now
         while self.seen_by(self.target) != self.before:
             if self.peers.now - begin > CALM_SECONDS_MAX:
@@ -90,7 +95,7 @@ class Siege:
 
 
 def run(count: int, seed: int, progress: Progress) -> Outcome:
-    """The whole run."""
+    """Send `count` hostile datagrams, and return the outcome."""
     outcome = Outcome(kind="datagrams", seed=seed)
     started = time.perf_counter()
     siege = Siege(seed)

@@ -1,6 +1,6 @@
-"""Everything else that strangers can hand in: frames and papers of streams, operators' records,
-tokens. Whatever the bytes, there is a value or one error, and nothing is believed that was not
-signed.
+"""Fuzzes the other untrusted inputs: stream frames, certificates, operator records and tokens.
+
+Any input must give a value or the expected error, and nothing unsigned may be accepted.
 """
 
 import random
@@ -28,11 +28,11 @@ from tests.support.builders.identities import DAY, R01, Lab
 from tests.support.builders.rosters import RosterBuilder
 
 Step = Callable[[], str]
-"""One thing handed in, and what came of it."""
+"""Feeds one input to the code under test, and returns the kind of result."""
 
 
 def frames(seed: int) -> Step:
-    """Streams of whole, spoiled and joined frames, cut anywhere."""
+    """Fuzz the frame decoder with valid, corrupted and spliced frames, split at any byte."""
     chance = random.Random(f"frames {seed}")
     spoil = Mutator(chance)
     good = [case.encoded for case in stream_cases() if case.name.startswith("frame-")]
@@ -74,7 +74,7 @@ def frames(seed: int) -> Step:
 
 
 def records(seed: int) -> Step:
-    """Certificates, admissions and operators' records, spoiled, into a roster of a member."""
+    """Fuzz a member's roster with corrupted certificates, admissions and operator records."""
     chance = random.Random(f"papers {seed}")
     spoil = Mutator(chance)
     club = RosterBuilder(seed)
@@ -103,7 +103,7 @@ def records(seed: int) -> Step:
 
 
 def tokens(seed: int) -> Step:
-    """Invite tokens as they come out of mail, chat and dirty clipboards."""
+    """Fuzz the parser of invite tokens with the damage that mail, chat and clipboards cause."""
     chance = random.Random(f"tokens {seed}")
     spoil = Mutator(chance)
     lab = Lab(seed)
@@ -136,7 +136,7 @@ KINDS: dict[str, Callable[[int], Step]] = {"frames": frames, "papers": records, 
 
 
 def run(kind: str, count: int, seed: int, progress: Progress) -> Outcome:
-    """The whole run."""
+    """Feed `count` inputs of one kind, and return the outcome."""
     outcome = Outcome(kind=kind, seed=seed)
     step = KINDS[kind](seed)
     came: Counter[str] = Counter()

@@ -1,6 +1,4 @@
-"""What a network sends to one node that does not like it: real datagrams spoiled, and a member that
-has gone bad, whose signatures hold.
-"""
+"""Generates hostile datagrams: corrupted real traffic, and a malicious member's signed messages."""
 
 import itertools
 import random
@@ -19,13 +17,13 @@ from cluster.identity.enrolment import NodeKeys
 from tests.fuzz.mutation import Mutator
 
 _KIND_WEIGHTS = (20, 20, 20, 20, 19, 1)
-"""Of the kinds of statements: whoever has left is not listened to, until its next life."""
+"""The weights of the statement kinds. Leaving is rare, since peers then ignore that incarnation."""
 _U64 = (0, 1, 2, 77, 2**32, 2**64 - 1)
 _KEPT = 512
 
 
 class Hostile:
-    """Makes datagrams; the same ones for the same seed and the same traffic overheard."""
+    """Generates datagrams. The same seed and the same recorded traffic give the same ones."""
 
     def __init__(
         self,
@@ -63,7 +61,9 @@ class Hostile:
         self._weights = [weight for _, weight, _ in self._ways]
 
     def overhear(self, data: bytes, to: Address) -> None:
-        """Real traffic, to be spoiled or repeated; questions to the bad member, to be answered."""
+        """Record a real datagram to corrupt or replay, or to answer if it is for the malicious
+        member.
+        """
         self._overheard.append(data)
         if to == self._rogue_address:
             seen = parse_envelope(data, self._cluster)
@@ -71,7 +71,10 @@ class Hostile:
                 self._asked.append(seen)
 
     def answers(self) -> Iterator[tuple[NodeId, bytes]]:
-        """The bad member says that it is there, so that its word counts: to whom, and what."""
+        """Yield each pinging node with its ack.
+
+        The malicious member must stay alive to be trusted.
+        """
         while self._asked:
             asked = self._asked.popleft()
             for message in decode_payload(asked.payload):
@@ -82,7 +85,7 @@ class Hostile:
                     yield asked.sender, self._seal(join_messages([ack]), version, self._signer)
 
     def next(self) -> tuple[bytes, Address]:
-        """One datagram, and where it seems to come from."""
+        """Return the next datagram and its claimed source address."""
         name, _, make = self._chance.choices(self._ways, self._weights)[0]
         self.made[name] += 1
         return make(), self._source()
@@ -90,7 +93,7 @@ class Hostile:
     def _source(self) -> Address:
         if self._chance.random() < 0.3:
             return self._chance.choice(self._addresses)
-        # A few that come again, and some that never do.
+        # A few source addresses recur, and the others are random.
         last = self._chance.choice((self._chance.randint(1, 9), self._chance.getrandbits(16)))
         return Address(f"192.0.2.1:{last % 65_535 + 1}")
 
@@ -98,7 +101,7 @@ class Hostile:
         return self._chance.choice(self._overheard)
 
     def _with_other_head(self) -> bytes:
-        """Another cluster, another sender, another number."""
+        """Return a real datagram with another cluster ID, sender or version in its header."""
         data = self._real()
         id_ = bytes(self._chance.choice(self._ids))
         number = self._chance.choice(_U64).to_bytes(8, "big")
@@ -113,7 +116,7 @@ class Hostile:
                 return data[:17] + self._chance.randbytes(16) + data[33:]
 
     def _signed_odd(self) -> bytes:
-        """Under the signature of a member: messages that no honest one would send."""
+        """Return a correctly signed datagram with messages that no honest member would send."""
         if self._chance.random() < 0.005:
             self._epoch += self._chance.choice((1, 1, 2, 2**32))
         version = Version(epoch=self._epoch, sequence=next(self._numbers))
@@ -152,7 +155,7 @@ class Hostile:
         return encode_document(fields[: max(1, len(fields) - self._chance.choice((0, 0, 0, 1)))])
 
     def _fields(self, tag: int) -> tuple[Value, ...]:
-        """About as the message of this tag should be."""
+        """Return nearly valid fields for the message with this tag."""
         number, id_ = self._number, self._id
         match tag:
             case 1:
@@ -187,11 +190,11 @@ class Hostile:
         return encode_document((11, self._statement()))
 
     def _statement(self) -> bytes:
-        """A word of the bad member: of any kind, about anybody, in any version."""
+        """Return a statement of the malicious member, with a random kind, subject and version."""
         kind = self._chance.choices(list(StatementKind), _KIND_WEIGHTS)[0]
         version = Version(epoch=self._epoch, sequence=next(self._numbers))
         if kind in self._said and self._chance.random() < 0.1:
-            version = self._said[kind]  # another content under a number that it has used
+            version = self._said[kind]  # reuse a version for different content
         elif self._chance.random() < 0.1:
             older = max(1, version.sequence - self._chance.randint(1, 50))
             version = Version(epoch=self._epoch, sequence=older)
@@ -206,7 +209,7 @@ class Hostile:
         if pick < 0.1:
             return self._spoil.spoil(made)
         if pick < 0.2:
-            return made[:1] + self._id() + made[17:]  # in the name of another
+            return made[:1] + self._id() + made[17:]  # forge another node's ID
         return made
 
     def _body(self, kind: StatementKind) -> tuple[Value, ...]:

@@ -1,11 +1,11 @@
-"""Ways to spoil bytes that were good."""
+"""Random corruptions of valid bytes."""
 
 import random
 from collections.abc import Sequence
 
 
 class Mutator:
-    """Spoils bytes, the same way for the same seed."""
+    """Corrupts bytes. The same seed gives the same corruptions."""
 
     def __init__(self, chance: random.Random) -> None:
         self._chance = chance
@@ -20,17 +20,17 @@ class Mutator:
         )
 
     def spoil(self, data: bytes) -> bytes:
-        """One to three changes."""
+        """Return the data with one to three random changes."""
         for _ in range(self._chance.choice((1, 1, 1, 2, 3))):
             data = self._chance.choice(self._ways)(data)
         return data
 
     def join(self, one: bytes, other: bytes) -> bytes:
-        """The begin of one and the end of another."""
+        """Splice the start of `one` to the end of `other`."""
         return one[: self._place(one)] + other[self._place(other) :]
 
     def noise(self, bytes_max: int) -> bytes:
-        """Bytes without any sense."""
+        """Return up to `bytes_max` random bytes."""
         return self._chance.randbytes(self._chance.randint(0, bytes_max))
 
     def pick(self, some: Sequence[bytes]) -> bytes:
@@ -69,7 +69,7 @@ class Mutator:
         return data[:at] + part * self._chance.randint(2, 8) + data[at:]
 
     def _lengthen(self, data: bytes) -> bytes:
-        """A length somewhere says more, or less, than there is."""
+        """Overwrite two bytes, which may be a length field, with random ones."""
         if len(data) < 2:
             return data
         at = self._chance.randrange(len(data) - 1)

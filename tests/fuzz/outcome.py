@@ -1,4 +1,4 @@
-"""What came of a run, and what it may cost in memory."""
+"""The result of a fuzzer's run, and its limit on memory growth."""
 
 import gc
 import os
@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 WARM_UP = 0.25
-"""The part of a run after which nothing may grow any more: bounded tables are full by then."""
+"""The fraction of a run after which memory must stop growing, because bounded tables are full."""
 GROWTH_BYTES_MAX = 4 << 20
 
 Progress = Callable[[int, int], None]
@@ -15,7 +15,7 @@ Progress = Callable[[int, int], None]
 
 @dataclass
 class Outcome:
-    """What came of a run."""
+    """The figures and violations of one run."""
 
     kind: str
     seed: int
@@ -42,7 +42,7 @@ class Outcome:
 
 
 def resident_bytes() -> int:
-    """What this process has of memory, now that nothing unreachable is left."""
+    """Collect garbage, and return this process's resident memory."""
     gc.collect()
     pages = int(Path("/proc/self/statm").read_text().split()[1])
     return pages * os.sysconf("SC_PAGE_SIZE")

@@ -1,4 +1,4 @@
-"""A few real peers, with real keys and certificates, in a network that loses nothing."""
+"""A few gossip peers with real keys and certificates, on a lossless simulated network."""
 
 import heapq
 import itertools
@@ -24,13 +24,13 @@ DELAY_SECONDS = 0.001
 
 @dataclass(eq=False)
 class Node:
-    """One of them."""
+    """One peer, with its keys and address."""
 
     keys: NodeKeys
     address: Address
     peer: Peer
     gone: list[MemberChanged] = field(default_factory=list)
-    """Who was given up, or has left; all else would fill the memory that is measured."""
+    """The members that failed or left. Keeping other events would distort the memory figures."""
     rejected: Counter[str] = field(default_factory=Counter)
     effects: Counter[str] = field(default_factory=Counter)
 
@@ -40,7 +40,7 @@ class Node:
 
 
 class Peers:
-    """All of them, and the time."""
+    """The peers, their network and their virtual clock."""
 
     def __init__(self, count: int, seed: int) -> None:
         self.now = 1000.0
@@ -71,7 +71,7 @@ class Peers:
         self._obey(node, peer.start(self.now, now_unix_seconds=NOW))
 
     def run_for(self, seconds: float) -> None:
-        """Let time pass."""
+        """Advance the clock, while delivering datagrams and firing timers."""
         end = self.now + seconds
         while True:
             due, node = min(
@@ -90,14 +90,14 @@ class Peers:
                 return
 
     def hand_in(self, node: Node, datagram: Datagram) -> None:
-        """Something comes to a node."""
+        """Deliver a datagram to a node, and carry out the effects."""
         self._obey(node, node.peer.receive(datagram, self.now))
 
     def publish(self, node: Node, state: bytes) -> None:
         self._obey(node, node.peer.publish_state(state, self.now))
 
     def statuses(self, node: Node) -> dict[str, tuple[str, ...]]:
-        """What a node sees of the others."""
+        """Return each member's status, rack, address and ID, as this node sees them."""
         members = node.peer.view(self.now).gossip.members
         return {
             one.name: (str(one.status), one.rack, str(one.address), one.node_id.hex())

@@ -1,4 +1,4 @@
-"""A short run of each kind; the long ones are `python -m tests.fuzz`."""
+"""A short run of each fuzzer. `python -m tests.fuzz` makes longer runs."""
 
 import json
 

@@ -73,7 +73,7 @@ SECOND = {
     "cluster maintenance": "cluster drain",
     "backtest": "policy plan",
 }
-"""Both sets are model-written. `FIRST` led to the synonyms; `SECOND` scored 16 unseen."""
+"""Both sets of guesses are model-written. The synonyms were chosen from `FIRST` alone."""
 
 
 def answer(guess):
@@ -107,7 +107,7 @@ def test_unrelated_word_gets_no_hint(word):
 
 
 NO_REPAIR = {
-    # These only show something.
+    # These commands only show information.
     "", "aiops", "aiops rca", "aiops risk", "cluster", "cluster alerts", "cluster events",
     "cluster log", "cluster operator list", "cluster show-certificate", "cluster status",
     "config show", "control status", "diagnostics", "events", "gpus", "help", "history",
@@ -117,7 +117,7 @@ NO_REPAIR = {
     "power capacity", "power explain", "power limit list", "power limit report",
     "power meter test", "power site export", "power site status", "power status", "racks",
     "report", "scheduler", "status", "why", "xid",
-    # These are named as the way to do something that the user may want.
+    # Messages name these as a way to do something, not as a remedy.
     "agent", "cluster freeze", "cluster invite", "cluster leave", "cluster undrain",
     "control pause", "demo", "instrument", "job migrate", "job submit", "policy apply",
     "job exec", "job priority", "job time", "power budget remove", "power create",
@@ -153,7 +153,7 @@ LIFE_CASES = (
     "power slot remove",
     "power slot set",
 )
-"""Each has a function in `tests.simulation.remedy_life`."""
+"""Remedies that a function in `tests.simulation.remedy_life` tests."""
 _SETUP = "unit/esnode/cli/test_setup_checks.py::test_remedies_of_a_join_end_its_warnings"
 _RENEWAL = "simulation/remedy_life.py::cluster_renew"
 OTHER_CASES = {

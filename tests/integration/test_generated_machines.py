@@ -1,4 +1,4 @@
-"""Machines that nobody has recorded: cards are mixed, lose values and functions, and fail."""
+"""Generated machines whose cards are mixed, lack values and functions, and fail."""
 
 import re
 from pathlib import Path
@@ -56,7 +56,8 @@ def check_files(card, shown, failing):
         paths = [path for path in card.device.glob(pattern) if str(path) not in failing]
         if paths and not card.is_suspended:
             assert shown[key] == pytest.approx(int(paths[0].read_text()) * factor), key
-        elif key != "util_percent" or shown["vendor"] == "amd":  # Intel's comes from its clients
+        # Intel's utilization comes from its clients' fdinfo.
+        elif key != "util_percent" or shown["vendor"] == "amd":
             assert shown[key] is None, key
 
 
@@ -88,7 +89,7 @@ def check_monitoring(generated, agent, *, has_errors):
 
 
 def is_silent(card):
-    """Whether a card's errors leave it no value. One broken sensor alone is no proof of that."""
+    """Whether a card's errors must make it count as down. A single broken sensor is not enough."""
     if card.device is None:
         return True
     names = ("gpu_busy_percent", "hwmon/*/temp2_input", "hwmon/*/power1_input")

@@ -1,4 +1,4 @@
-"""The platform matrix's table of faults by generation is what an agent sees."""
+"""The platform matrix's table of faults by GPU generation matches what an agent detects."""
 
 from contextlib import asynccontextmanager
 
@@ -42,7 +42,7 @@ FAULTS = {
     "Degraded fabric": ("degraded bandwidth", [{"fabric_health": 0xA9}]),
 }
 MINUTE_SECONDS = 75
-"""Long enough for a slow reading, and for a fault to have lasted."""
+"""One step of the test, long enough for a slow reading and for a fault to count as lasting."""
 
 
 def read_table():

@@ -22,14 +22,14 @@ from tests.support.machines.inline_agent import TICK_SECONDS, InlineAgent
 RUNNING = "loaded active running"
 FAILED = "loaded failed failed"
 PHASE_SECONDS = 100
-"""Longer than any fault must last before it is reported."""
+"""The length of each phase, which is longer than any fault must last to be reported."""
 LOADED = {"utilization_gpu": 100, "performance_state": 0, "temperature.0": 62}
 IN_PROGRESS = {"fabric_state": 2}
 
 
 @dataclass
 class Case:
-    """A machine, and what its BMC and systemd say."""
+    """A machine, with the output of its BMC and of systemd."""
 
     machine: Machine
     fans: str = "FAN1 | 41h | ok | 29.1 | 9000 RPM"
@@ -133,7 +133,7 @@ async def test_healthy_machine_has_no_warning_and_runs_a_job(
 
 
 def add_host_readings(agent, monkeypatch, fans, host):
-    """Let the BMC and systemd answer, whose collectors an inline agent does not run."""
+    """Add the BMC's and systemd's readings, whose collectors an inline agent does not run."""
     read = agent._collection.reading
 
     def reading():

@@ -48,7 +48,7 @@ def server(name, *cords):
 
 
 class CordedRacks(WiredRack):
-    """After every write, the limits must fit each breaker of each of the given `sites`."""
+    """Racks whose GPU limits are checked, after every write, against each breaker of `sites`."""
 
     def __init__(self, folder, racks):
         self.life = Cluster(SEED, folder, lambda line: print(line, file=sys.__stdout__, flush=True))
@@ -75,7 +75,7 @@ class CordedRacks(WiredRack):
         self._check()
 
     def highest_minute_ratio(self, site):
-        """Return the highest mean current of a minute, of the breaker's continuous rating."""
+        """Return the highest one-minute mean current, as a fraction of the continuous rating."""
         peaks = BreakerPeaks()
         for _ in range(62):
             self.wait(1)
@@ -91,7 +91,10 @@ class CordedRacks(WiredRack):
         return {key for key in self.life._budgeted() if not key.startswith(("rack:", "row:"))}
 
     def is_healthy(self, name="n1"):
-        """Whether no rack and no domain has a warning. The simulated nodes have some."""
+        """Whether no rack or power domain has a warning.
+
+        Warnings about single nodes are ignored.
+        """
         warnings = self.run(name, "cluster status --json").document["warnings"]
         subjects = {warning["subject"] for warning in warnings if warning["severity"] != "info"}
         return subjects <= self.life.servers.keys()
@@ -106,7 +109,10 @@ def without_supplies(site, *supplies):
 
 
 def options(folder):
-    """One command protects the banks, without a ledger until a switch makes them unequal."""
+    """The options of `budget set` protect a PDU's banks.
+
+    The banks need their own ledger only once a network switch loads them unequally.
+    """
     racks = CordedRacks(folder, dict.fromkeys(("n1", "n2", "n3"), "r01"))
     racks.load(1.0, "n1", "n2", "n3")
     command = "power budget set r01 --breaker 32A --volts 230/400 --phases 3 --peak breaker"
@@ -149,7 +155,7 @@ def options(folder):
 
 
 def reserved_slot(folder):
-    """An empty slot counts on every phase, until and while its node joins."""
+    """An empty slot counts on every phase, both before and while its node joins."""
     racks = CordedRacks(folder, dict.fromkeys(("n1", "n2"), "r01"))
     racks.load(1.0, "n1", "n2")
     racks.write(
@@ -190,7 +196,7 @@ plugs = {{ n3 = "L3" }}
 
 
 def interrupted(folder):
-    """An apply that ends after any of its records is not healthy, and a second one completes it."""
+    """An interrupted `site apply` leaves the site unhealthy, and running it again completes it."""
     racks = CordedRacks(folder, {"n1": "r01", "n2": "r01", "n3": "r02"})
     Path("site.toml").write_text(BUSWAY_FILE.format(amps=8, lines='lines = "L2, L3, L1"'))
     post_records = plan.post_records
@@ -219,7 +225,7 @@ def interrupted(folder):
 
 
 def busway(folder):
-    """Nodes of two racks share a line of their busway, whose phases are rotated."""
+    """Nodes of two racks share one line of a busway, whose phases are rotated between the racks."""
     racks = CordedRacks(folder, {"n1": "r01", "n2": "r01", "n3": "r02"})
     racks.load(1.0, "n1", "n2", "n3")
     Path("site.toml").write_text(BUSWAY_FILE.format(amps=8, lines=""))
@@ -325,7 +331,7 @@ def three_feeds(folder):
     preview = racks.keyed("n1", f"power budget set {min(racks.domains())} 700W --dry-run")
     assert preview.exit_code == 0
 
-    # The portions fall with fewer spare supplies, and rise again.
+    # Each node's portion of a feed falls with fewer spare supplies, and rises again with more.
     racks.write(THREE_FEEDS.replace("4+2", "5+1"))
     racks.keep_sites()
     assert "if a PDU loses power" in racks.apply()
@@ -375,7 +381,8 @@ def static_supply(folder):
     hardware.apply(FaultInjected(gpu=hardware.gpus[0].uuid, kind="supply-failed"))
     racks.until(lambda: list(racks.unmet("n1")) == ["supplies_failed"])
 
-    racks.until(lambda: racks.is_open("n2") and racks.limit("n2") == 700)  # the slot covers that
+    # The static slot's watts cover that limit.
+    racks.until(lambda: racks.is_open("n2") and racks.limit("n2") == 700)
     racks.life.servers["n2"].is_observing = True
     operations.power_off(racks.life, "n2")
     operations.up(racks.life, "n2")
@@ -383,7 +390,7 @@ def static_supply(folder):
 
 
 def growing_row(folder):
-    """The command that adds a rack to a row records its breaker, and extends its lines."""
+    """Adding a rack to a row records the row's breaker, and adds the rack to the row's lines."""
     racks = CordedRacks(folder, {"n1": "r01", "n2": "r02", "n3": "r03"})
     tables = (
         f"[racks.r0{number}]\nbreaker = {{ amps = 16, volts = 400, phases = 3 }}\n"

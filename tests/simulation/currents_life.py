@@ -29,7 +29,7 @@ THREE_BANKS = (
     'banks = { count = 3, amps = 7, phases = "L1-L2, L2-L3, L3-L1" }',
     'plugs = { n1 = "1", n2 = "2", n3 = "3" }',
 )
-"""A busy node draws 5.4 A, so a bank carries one of them continuously, but not two."""
+"""Three banks of 7 A. A busy node draws 5.4 A, so a bank carries one continuously, but not two."""
 CONTINUOUS_AMPERES = 5.6
 
 
@@ -40,7 +40,7 @@ def one_node_per_bank(amperes=16, bank_amperes=7):
 
 
 class PduClient:
-    """Stands for both connections of a protocol's client."""
+    """A fake meter client that reads both the PDU's total and its currents."""
 
     def __init__(self, racks, pdu):
         self._racks = racks
@@ -77,7 +77,7 @@ class PduClient:
 
 
 class MeteredRacks(CordedRacks):
-    """Rack r01 reads one PDU. A test may change the physical `site`."""
+    """Racks in which r01 reads one PDU. A test may change the physical wiring in `site`."""
 
     def __init__(self, folder, site, stated, racks=RACK):
         super().__init__(folder, racks)
@@ -138,7 +138,7 @@ class MeteredRacks(CordedRacks):
 
 
 def wrong_bank(folder):
-    """A node on another's bank throttles the whole rack, and raises the alert in every view."""
+    """A node plugged into the wrong bank throttles the whole rack, and every view has the alert."""
     racks = MeteredRacks(folder, one_node_per_bank(), THREE_BANKS, RACK | {"n4": "r02"})
     racks.load(1.0, *RACK)
     racks.wait(20)
@@ -215,7 +215,7 @@ def delta_line(folder):
 
 
 def stuck_meter(folder):
-    """A stuck meter costs nothing, or else no more than the excess that it last showed."""
+    """A stuck meter causes no throttle, beyond any excess that it showed before it stuck."""
     racks = MeteredRacks(folder, one_node_per_bank(), THREE_BANKS)
     racks.pdu.is_stuck = True
     racks.load(1.0, "n1", "n2")
@@ -240,7 +240,7 @@ def stuck_meter(folder):
 
 
 def smaller_pdu(folder):
-    """Every node reports a PDU below the stated breaker, until the file is corrected."""
+    """Every node reports a PDU rated below the stated breaker, until the file is corrected."""
     racks = MeteredRacks(folder, one_node_per_bank(amperes=10), THREE_BANKS)
     racks.until(lambda: all("pdu_mismatch" in racks.unmet(name) for name in RACK))
     reader = min(racks.life.servers.values(), key=lambda server: server.node_id).name

@@ -1,4 +1,4 @@
-"""What follows a single failure, and static slots: whole agents in virtual time.
+"""Scenarios after a single failure, and with static slots: whole agents in virtual time.
 
 Run as a program, like `single_failure_life`.
 """
@@ -23,7 +23,7 @@ def grade(rack):
 
 
 def lost_gpu(folder):
-    """An idle node obtains the watts for its lost GPU, and a restart keeps that GPU's range."""
+    """An idle node gets watts to cover its lost GPU, and a restart keeps that GPU's range."""
     rack = BusyRack(folder, "one-pdu", 2, 20)
     rack.keep_sites(rack.site)
     rack.load(0.0, "n2")
@@ -58,7 +58,7 @@ def lost_gpu(folder):
 
 
 def second_writer(folder):
-    """Every raise is undone within a poll and a write, and work still starts between raises."""
+    """Another program's raises are undone within a poll and a write, and jobs still start."""
     rack = BusyRack(folder, "one-pdu", 2, 20)
     hardware = rack.victim.hardware
     for _ in range(6):
@@ -81,7 +81,7 @@ def second_writer(folder):
 
 
 def raise_limits(rack, gpus, watts, count):
-    """Raise these GPUs of the victim every 15 s, as a power agent does."""
+    """Raise GPU limits on the victim every 15 s, as another power manager would."""
     for _ in range(count):
         for gpu in rack.victim.hardware.gpus[:gpus]:
             rack.victim.hardware.apply(LimitSet(gpu=gpu.uuid, watts=watts))
@@ -89,7 +89,7 @@ def raise_limits(rack, gpus, watts, count):
 
 
 def second_writer_under_a_strict_budget(folder):
-    """A slowed peer names the node that keeps watts for the raises, and only while it does."""
+    """A slowed node names the peer that reserves watts for another program's raises."""
     rack = BusyRack(folder, "one-pdu", 2, 20)
     rack.sign("n1", "power budget set r01 11.5kW")
     rack.wait(15)
@@ -113,7 +113,7 @@ def second_writer_under_a_strict_budget(folder):
 
 
 def isolated_node_dies(folder):
-    """A node that pauses while it is cut off must not raise the cap at which its peer counts it."""
+    """A node that idles during a partition must not raise its cap above what its peer assumes."""
     rack = BusyRack(folder, "one-pdu", 2)
     rack.feeds.states["pdu-a"] = "unreachable"  # or its emergency throttle would hide an excess
     rack.life.network.isolated = {rack.victim.host}
@@ -126,7 +126,7 @@ def isolated_node_dies(folder):
 
 
 def more_hardware(folder):
-    """A node returns unheard with twice the GPUs that its peer remembers."""
+    """A node returns behind a partition, with twice the GPUs that its peer remembers."""
     rack = BusyRack(folder, "one-pdu", 2, 23, victim_gpus=4)
     rack.feeds.states["pdu-a"] = "unreachable"
     rack.victim.power_off()
@@ -142,7 +142,7 @@ def more_hardware(folder):
 
 
 def bank_raised_by_an_earlier_release(folder):
-    """A lone node keeps its bank's full rating, although the signed peak is higher."""
+    """A bank's only node stays within its full rating, although the signed peak is higher."""
     patch("esnode.power._wiring.second_feed:_tolerates_an_absent_agent", lambda *_: True)
     rack = BusyRack(folder, "two-feeds", 2, 18)
     config = rack.life.config("bank:r01.a-4")
@@ -157,7 +157,9 @@ def bank_raised_by_an_earlier_release(folder):
 
 
 def lost_feed_with_unwatched_bank(folder):
-    """The rack's total fits one feed, but nobody holds the mean of a dead agent's banks."""
+    """After a lost feed, the rack's total fits, but no agent keeps a dead agent's
+    banks in budget.
+    """
     patch("esnode.power._wiring.second_feed:_tolerates_an_absent_agent", lambda *_: True)
     rack = BusyRack(folder, "two-feeds", 2)
     rack.load(0.0, "n1")
@@ -170,7 +172,7 @@ def lost_feed_with_unwatched_bank(folder):
 
 
 def uncovered_pdu_loss(folder):
-    """The site's tree shows a hazard that is only a notice."""
+    """`power site status` shows a wiring hazard, even if it is only a notice."""
     racks = CordedRacks(folder, {"n1": "r01", "n2": "r02"})
     racks.sign(
         "n1", "power budget set r01 --breaker 32A --volts 400 --phases 3 --pdus 2 --cords 4+2"
@@ -180,7 +182,7 @@ def uncovered_pdu_loss(folder):
 
 
 def static_slot(folder):
-    """The slot's watts cap an enforcing node, also behind banks. An observer can exceed them."""
+    """A static slot caps an enforcing node, also behind banks, but not one in shadow mode."""
     rack = BusyRack(folder, "a-and-b", 2, 50)
     rack.write(*site_lines("a-and-b", "n[1-3]", 100))
     rack.apply()

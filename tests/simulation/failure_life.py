@@ -127,7 +127,9 @@ def blackout():
 
 
 def missed_cut():
-    """A node that is off during a cut still counts at the higher budget after an outage."""
+    """A node that was off during a budget cut still counts at the higher budget after peers
+    restart.
+    """
     rack = BusyRack(3)
     rack.signed("power budget set r01 3000")
     rack.wait(5)
@@ -297,7 +299,7 @@ def way_back():
 
 
 def raised_reserve(count, raised, domain="r01", rebooted=""):
-    """The first `raised` nodes outgrow their floors. The printed advice repairs the rack."""
+    """The first `raised` nodes need more than their floors. The printed advice repairs the rack."""
     rack = BusyRack(int(count))
     budget_watts = 800 * int(count)
     rack.signed(f"power budget set r01 {budget_watts}")

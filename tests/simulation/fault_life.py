@@ -262,14 +262,17 @@ def stopped_job_of_a_removed_node(row):
 
 
 def stopped_jobs_of_a_dead_node(row):
-    """A recovered job stays stopped until its user resumes it, and its old node gives it up."""
+    """A recovered job that was stopped stays stopped until resumed, and its old node
+    gives it up.
+    """
     row.sign("n1", "cluster drain n[1-3]")
     row.run("n4", "job submit --name once --gpus 1 -- true")
     row.run("n4", "job submit --name pinned --node n4 -- true")
     row.wait(5)
     assert "warning" not in row.run("n4", "job stop once pinned").output
     row.wait(5)
-    assert re.search(r"backup +on n[12]", row.run("n4", "job show once").output)  # though drained
+    # Although its peers are drained.
+    assert re.search(r"backup +on n[12]", row.run("n4", "job show once").output)
     row.sign("n1", "cluster undrain n[1-3]")
     row.wait(30)
     assert re.search(r"backup +on n[12]", row.run("n4", "job show once").output)
@@ -302,7 +305,10 @@ def stopped_jobs_of_a_dead_node(row):
 
 
 def job_of_a_dead_node(row):
-    """`job show` gives the backup, and `report` tells a removed node from a silent one."""
+    """`job show` finds a dead node's job in its backup.
+
+    `report` tells removed from silent nodes.
+    """
     row.sign("n1", "cluster drain n[1-3]")
     row.run("n1", "job submit --name far --gpus 1 -- true")
     row.run("n4", "job submit --name pinned --node n4 --gpus 1 -- true")
@@ -338,7 +344,10 @@ def larger_replacement(row):
 
 
 def recovery_just_after_a_stop(row):
-    """The node's last report is still fresh. Its successor then needs a higher floor."""
+    """Recover a node whose last report is still fresh.
+
+    Its replacement then needs a higher floor.
+    """
 
     def said(node, command):
         return " ".join(row.sign(node, command).output.split())
@@ -395,7 +404,7 @@ def restored_state_without_budget(row):
 
 
 def slurm_power_saving(row):
-    """The advice of slurm.md: a node is shut down while idle, and resumed later."""
+    """Follows slurm.md on power saving: a node is shut down while idle, and resumed later."""
 
     def suspend():
         server.stop()
@@ -418,7 +427,7 @@ def slurm_power_saving(row):
     server = row.life.servers["n2"]
     row.sign("n1", "power budget set r01 1.6kW")
     row.wait(10)
-    blocked, limit = suspend()  # in an idle rack, so with its share
+    blocked, limit = suspend()  # in an idle rack, so the node keeps its share
     resume()
     assert row.limit("n1") > limit + 100  # as with SuspendExcNodes
     less_blocked, higher_limit = suspend()  # beside a busy peer
@@ -481,7 +490,7 @@ def restart_with_a_low_reserve(row):
 
 
 def floor_above_a_low_reserve(row):
-    """Nothing may advise a floor that rests on a reserve which the meter contradicts."""
+    """No command may advise a lower floor while the meter shows that the reserve is too low."""
     restart_with_a_low_reserve(row)
     row.until(lambda: "reserve_too_low" in row.run("n2", "status").output)
 
@@ -501,7 +510,7 @@ def budget_with_a_low_reserve(row):
 
 
 def draw_below_the_meter(row):
-    """Until the reserve is raised, the draw that it bounds must not pass for a measurement."""
+    """While the reserve is too low, the estimated draw must not be presented as a measurement."""
     budget_with_a_low_reserve(row)
 
     for node in ("n1", "n2"):
@@ -526,7 +535,7 @@ def draw_below_the_meter(row):
 
 
 def floor_below_a_raised_reserve(row):
-    """A node that cannot reach a low cap must not blame its hardware."""
+    """A node that cannot reach a low cap because of its reserve must not blame its hardware."""
     budget_with_a_low_reserve(row)
     row.load(1.0, "n1", "n2")
     row.until(lambda: "raised by the node's meter" in words(row.run("n1", "power explain n1")), 660)
@@ -569,7 +578,9 @@ def last_peer_removed(row):
 
 
 def first_budget(row):
-    """The limits from before a budget are no emergency while the nodes replace them."""
+    """While nodes apply a first budget, their earlier, higher limits do not count as
+    an emergency.
+    """
     for name in ("n5", "n6"):
         row.life.add(name, "r03")
     row.wait(8)
@@ -587,7 +598,7 @@ def first_budget(row):
 
 
 def recovery_seen_from_another_rack(row):
-    """The last report of a node that was recovered at once does not show that it still runs."""
+    """A recovered node's last report, although still fresh, does not count as a running node."""
     row.sign("n1", "power budget set row:a 3.2kW --racks r01,r02")
     row.wait(5)
     row.life.servers.pop("n4").power_off()

@@ -204,7 +204,7 @@ def row(rack):
 
 
 def quiet(rack, seconds=3600):
-    """Count false fallbacks under a load that comes and goes. Too long for the test tiers."""
+    """Assert that a changing load causes no false fallback. Too long for the regular test runs."""
     rack.begin()
     states = [one.agent.power.deps.rack_state for one in rack.life.servers.values()]
     for second in range(seconds):

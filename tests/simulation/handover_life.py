@@ -1,4 +1,4 @@
-"""From static caps to enforcing and back, in virtual time. Run with the names of its parts."""
+"""Racks go from static caps to enforcing and back, in virtual time. Pass the scenarios' names."""
 
 import os
 import sys
@@ -72,7 +72,7 @@ def handover(row):
 
 
 def under_peak(row):
-    """The budget was lowered and given a peak in shadow mode; one node then enforces."""
+    """A budget with a peak is set in shadow mode, and then one node begins to enforce it."""
     row.load(1.0, "n1", "n2")
     budget = round(row.caps_watts() / 2 / 0.97) + 150
     row.sign("n1", f"power budget set r01 {budget} --peak {round(1.25 * budget)}")
@@ -80,7 +80,7 @@ def under_peak(row):
 
 
 def under_row(row):
-    """The same for a row in which one rack enforces."""
+    """A row's budget with a peak is set in shadow mode, and then one rack begins to enforce it."""
     row.load(1.0, "n1", "n3", "n4")
     budget = round(row.caps_watts() / 0.97) + 300
     row.sign("n1", "power budget set row:a 7kW --racks r01,r02")

@@ -1,4 +1,4 @@
-"""Operators' changes that meet faults and each other: whole agents in virtual time.
+"""Operators' changes during faults and during other changes: whole agents in virtual time.
 
 Run as a program, because the sandbox cannot be undone. It prints each command and its output.
 """
@@ -28,7 +28,7 @@ from tests.simulation.site_life import Site
 
 
 class BusySite(Site):
-    """A busy node with one H100 for each rack name. Its floor is about 550 W."""
+    """A site with one busy H100 node for each given rack name. A node's floor is about 550 W."""
 
     def __init__(self, *racks, observing=()):
         self.life = Cluster(
@@ -73,7 +73,7 @@ class BusySite(Site):
 
 @contextmanager
 def without(*checks):
-    """Sign as an older command does, which lacks these checks."""
+    """Disable these checks, so that the command signs as an older version does."""
     originals = {check: patch(check, lambda *_: []) for check in checks}
     yield
     for check, original in originals.items():
@@ -493,7 +493,7 @@ def replacement_enforces_when_the_recovery_ends():
 
 
 def exit_codes_match_the_hardware(fault):
-    """Run every kind of change from r02 on r01, whose busy node n3 has this fault."""
+    """Each change that r02 makes to r01 has a truthful exit code, while node n3 has this fault."""
     site = BusySite("r02", "r01", "r01", observing=["n3"] * (fault == "observing"))
     life, is_absent = site.life, fault in ("dead", "partitioned")
     site.load(0.0, "n2")
@@ -679,7 +679,7 @@ def join_advice_names_the_failed_node():
     joined = []
 
     def join_with_running_agent(server, command, **options):
-        """Only a running agent gives advice, and a simulated server otherwise joins without one."""
+        """Join while the agent runs, because only a running agent gives advice."""
         if not command.startswith("cluster join"):
             return run(server, command, **options)
         site.life.servers[server.name] = server
@@ -695,7 +695,10 @@ def join_advice_names_the_failed_node():
 
 
 def hand_over(peak):
-    """Stop a frozen rack's agents one by one. Only without a peak do the limits stay."""
+    """Stop a frozen rack's agents one by one.
+
+    The GPU limits stay only if the budget has no peak.
+    """
     site = BusySite("r01", "r01", "r01")
     site.sign("n1", "power budget set r01 2.7kW --peak 3.6kW")
     if peak == "removed":

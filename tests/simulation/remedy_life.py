@@ -1,4 +1,4 @@
-"""Brings whole agents into a state, runs the remedy that they print, and sees the problem end.
+"""Puts whole agents into a bad state, runs the remedy that they print, and checks that it works.
 
 Run as a program, because the sandbox cannot be undone. Each function is named after its command.
 """
@@ -40,7 +40,7 @@ def wait_for(site, is_done):
 
 
 def type_in(site, command, node="n1"):
-    """Run a command as printed. Only the answer to a prompt is added, and the key's place."""
+    """Run a command as it was printed, adding only `--yes` and the location of the key."""
     if not command.startswith(("control", "release", "job", "cluster join", "cluster init")):
         site.until(lambda: site.life.is_current(site.life.servers[node]))
         if "--yes" in site.run(node, f"{command} --help").output:
@@ -138,7 +138,9 @@ def cluster_join():
 
 
 def cluster_kubernetes_secrets():
-    """These agents have no API server, so the test mounts the Secret and runs their check of it."""
+    """These agents have no API server, so the test mounts the Secret and calls their
+    check of it.
+    """
     site = BusySite("r01")
     invite = Path("rack.r01")
     socket = site.life.servers["n1"].folder / "agent.sock"
@@ -201,7 +203,10 @@ def expiring_node():
 
 
 def cluster_renew():
-    """Expiry matters only with an issuer. The alert's command works even if that has failed."""
+    """Expiry is reported only in a cluster with an issuer.
+
+    Its remedy works even if the issuer failed.
+    """
     site = expiring_node()
     assert "certificate" not in shown(site, "cluster alerts").lower()
     refusal = shown(site, "cluster renew")
@@ -220,7 +225,7 @@ def cluster_renew():
 
 
 def cluster_revoke():
-    """An old agent blocks the removal of a leaked key that has signed on a fork."""
+    """An older agent blocks the removal of a leaked key that has signed on a fork of the log."""
     site = BusySite("r01", "r02")
     life = site.life
     site.declare(rack_watts=900)
@@ -380,7 +385,7 @@ def power_reset():
 
 
 def power_site_apply():
-    """A node that the wiring does not list replaces another, and no phase has room to count it."""
+    """An unlisted node replaces another, and no phase has room for it until the site is applied."""
     site = WiredRack(Path.cwd(), 3)
     site.wire("n1 n2", "n3", "")
     site.apply()

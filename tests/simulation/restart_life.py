@@ -1,4 +1,4 @@
-"""Restrictions outlast their agents: whole agents and real commands, in virtual time.
+"""Limits and throttles survive agent restarts: whole agents and real commands, in virtual time.
 
 Run as a program, because the sandbox cannot be undone.
 """
@@ -65,7 +65,9 @@ def fast_clock(folder):
 
 
 def fast_clock_after_reboot(folder):
-    """Only the peers can tell that the limit has not ended."""
+    """After a reboot with a clock that is ahead, the peers tell the node that the limit still
+    holds.
+    """
     racks = limited_rack(folder, 3)
     limit_watts = racks.limit("n1")
     server = racks.life.servers["n1"]
@@ -90,7 +92,9 @@ def total_watts(racks):
 
 
 def load_without_a_slot(folder):
-    """The load counts when work begins after the restart, and its cut outlasts another."""
+    """A load without a slot still counts after a restart, and its throttle survives another
+    restart.
+    """
     racks = rack_with_a_heater(folder)
     racks.wait(70)
     racks.pdu.is_reachable = False
@@ -108,7 +112,7 @@ def load_without_a_slot(folder):
 
 
 def dead_reader(folder):
-    """A cut stays although no running agent has heard of the meter."""
+    """A throttle survives restarts, even if no running agent has the meter that caused it."""
     racks = rack_with_a_heater(folder)
     for name in ("n1", "n2"):
         racks.life.servers[name].meter_tables = []

@@ -1,4 +1,4 @@
-"""The life of a row: whole agents and the real commands in virtual time.
+"""Creates, grows and limits a row of racks: whole agents and real commands in virtual time.
 
 Run as a program, because the sandbox cannot be undone. It prints each command and its output.
 """
@@ -92,7 +92,7 @@ class Row:
 
 
 def operate(row: Row) -> None:
-    """Create the row, trade across it, and limit it."""
+    """Create the row, trade watts between its racks, and set a temporary limit on it."""
     row.sign("n1", "power budget set row:a 3.2kW", exit_code=1)
     row.sign("n1", "power budget set row:a 3.2kW --racks r01,r09", exit_code=2)
     row.sign("n1", "power budget set row:a 1kW --racks r01,r02", exit_code=1)
@@ -153,7 +153,9 @@ def operate(row: Row) -> None:
 
 
 def check_binding_row(row: Row) -> None:
-    """With every node busy, metrics, the report and schedulers follow the row, not the rack."""
+    """With every node busy, the metrics, the report and the schedulers name the row
+    as the limit.
+    """
     agent = row.life.servers["n1"].agent
     assert agent is not None
     stats = count_power(agent.power)
@@ -245,7 +247,7 @@ def extend(row: Row) -> None:
 
 
 def trade_under_limit(row: Row) -> None:
-    """A limit stays met while the nodes that cover for a dead agent trade."""
+    """A temporary limit stays met while nodes trade watts and make up for a dead agent."""
     row.sign("n1", "power budget set row:a 3.4kW --racks r01,r02")
     row.load(1.0, *RACKS)
     row.wait(10)
@@ -303,7 +305,7 @@ def name_the_bound(row: Row) -> None:
 
 
 def borrow_up_to_the_rack(row: Row) -> None:
-    """An idle rack lifts the row's allowance above that of a rack with a dead agent."""
+    """When another rack idles, a rack with a dead agent borrows watts only up to its own budget."""
     row.sign("n1", "power budget set r01 1.65kW --peak 2.5kW")
     row.sign("n1", "power budget set row:a 2.7kW --peak 3.1kW --racks r01,r02")
     row.sign("n3", "power budget set r02 2kW --peak 2.5kW")
@@ -317,7 +319,7 @@ def borrow_up_to_the_rack(row: Row) -> None:
 
 
 def pool_across_racks(row: Row) -> None:
-    """Busy nodes use what another rack leaves, unless an older agent relays their rack's draws."""
+    """Busy nodes use the watts that another rack leaves, unless an older agent is the relay."""
 
     def borrowed_watts() -> int:
         return row.run("n1", "power status --json").document["cap"].get("borrowed_watts", 0)

@@ -32,7 +32,7 @@ breaker = { amps = 4, volts = 400, phases = 3 }
 pdus = 2
 plugs = { n1 = "a.L1 a.L2 b.L1 b.L2", n2 = "a.L1 a.L2 b.L1 b.L2", n3 = "a.L3 b.L3" }
 """
-"""One feed carries 2,216 W continuously, and 2,771 W at its full rating."""
+"""A rack on two feeds. One feed carries 2,216 W continuously, and 2,771 W at its full rating."""
 FEEDS = 'feeds = ["pdu-a", "pdu-b"]'
 WITHIN_RATING = (FEEDS, 'budget = "2771 W"')
 BRIEF_OVERLOAD = (*WITHIN_RATING, 'peak = "3463 W"')
@@ -78,14 +78,18 @@ class FedRacks(CordedRacks):
         return next(one["fallback"]["reason"] for one in domains if one["fallback"])
 
     def caps_ratio(self, site=ONE_FEED):
-        """Return the highest current that the GPUs' limits allow, of the breaker's full rating."""
+        """Return the highest current that the GPUs' limits allow, as a fraction of
+        the full rating.
+        """
         servers = self.life.servers.items()
         caps = {name: wall_watts(map(limit_watts, one.hardware.gpus)) for name, one in servers}
         ratings = site.ratings_amperes()
         return max(amperes / ratings[key] for key, amperes in breaker_amperes(site, caps).items())
 
     def fit(self, name, seconds, site=ONE_FEED):
-        """Wait until the limits fit the full ratings, and keep them there."""
+        """Wait until the limits fit the breakers' full ratings, and check from then on that they
+        do.
+        """
         assert 1.02 < self.caps_ratio(site) <= 1.25
         start = self.life.now
         while self.caps_ratio(site) > 1 and self.life.now - start < seconds:
@@ -95,14 +99,16 @@ class FedRacks(CordedRacks):
         self.wait(0)
 
     def lift(self, site=ONE_FEED):
-        """Wait until the fallback is lifted. Nodes that draw little have the highest caps."""
+        """Idle the nodes, which then get the highest caps, and wait until the
+        fallback is lifted.
+        """
         self.keep_sites()
         self.load(0.0, *NODES)
         self.until(lambda: self.caps_ratio(site) > 1.02, seconds=70)
         self.wait(10)
 
     def busy_minute_ratio(self, site):
-        """Return the highest mean current of a minute under full load, of the continuous rating."""
+        """Load all nodes, and return the highest minute's current over the continuous rating."""
         self.load(1.0, *NODES)
         return self.highest_minute_ratio(site)
 
@@ -115,7 +121,7 @@ class FedRacks(CordedRacks):
 
 
 def without_reaction(folder):
-    """The caps always fit one feed, and only the mean follows a lost one."""
+    """The caps always fit one feed's full rating, so a lost feed lowers only the mean draw."""
     racks = FedRacks(folder)
     preview = racks.begin(*WITHIN_RATING)
     racks.keep_sites(ONE_FEED)
@@ -151,7 +157,9 @@ def without_reaction(folder):
 
 
 def unlisted_load(folder):
-    """On one feed, the metered draw is held within the continuous rating, as in any rack."""
+    """With a feed lost, the metered draw stays within the continuous rating despite an unlisted
+    load.
+    """
     racks = FedRacks(folder)
     racks.begin(*WITHIN_RATING)
     racks.feeds.undeclared_watts = 300
@@ -180,7 +188,10 @@ def unlisted_load(folder):
 
 
 def with_reaction(folder):
-    """A brief overload, and what an operator may do while a feed is lost."""
+    """A lost feed overloads the other briefly.
+
+    Operators can still make changes while it is lost.
+    """
     racks = FedRacks(folder)
     preview = racks.begin(*BRIEF_OVERLOAD)
     assert "up to 3,463 W, 125% of their full rating, for about 6 s, or 12 s" in preview
@@ -229,7 +240,7 @@ def with_reaction(folder):
 
 
 def without_evidence(folder):
-    """Whatever could hide a lost feed, or delay the reaction, counts as a lost feed."""
+    """A silent meter or absent agents could hide a lost feed, so they trigger the fallback too."""
     racks = FedRacks(folder)
     racks.begin(*BRIEF_OVERLOAD)
     racks.lift()
@@ -268,7 +279,7 @@ def without_evidence(folder):
 
 
 def absent_agent(folder):
-    """With as many agents absent as the preview tolerates, the others keep the mean too."""
+    """With as many agents absent as the preview tolerates, the mean stays within the budget."""
     racks = FedRacks(folder)
     racks.meter()
     breaker = "breaker = { amps = 4, volts = 400, phases = 3 }"
@@ -285,7 +296,7 @@ def absent_agent(folder):
 
 
 def dead_agent_with_high_caps(folder):
-    """Whichever agent dies, and whatever it holds, a lost feed leaves no breaker overloaded."""
+    """Whichever agent dies, and however high its cap is, a lost feed overloads no breaker."""
     racks = FedRacks(folder)
     racks.begin(*BRIEF_OVERLOAD)
     for name in ("n3", "n2"):
@@ -300,7 +311,10 @@ def dead_agent_with_high_caps(folder):
 
 
 def previews(folder):
-    """An empty slot is no agent, but a future load. A young record cannot show a meter's delay."""
+    """Previews count an empty slot as a load, but not as an agent.
+
+    They also need enough history before they can state a meter's delay.
+    """
     racks = FedRacks(folder)
     racks.meter()
     racks.sign("n1", "power budget set r01 --breaker 16A --volts 230 --phases 1 --peak breaker")
@@ -328,7 +342,9 @@ def previews(folder):
 
 
 def commands(folder):
-    """`budget set` takes the same combination, its circuits follow, and a loss is rehearsed."""
+    """`budget set` configures a second feed and its circuits, and `--lost-feed`
+    rehearses a loss.
+    """
     racks = FedRacks(folder)
     racks.meter()
     breaker = "--breaker 4A --volts 400 --phases 3 --pdus 2 --cords 3+3"
@@ -387,7 +403,7 @@ def commands(folder):
 
 
 def three_feeds(folder):
-    """Of three feeds, one may fail."""
+    """A rack on three feeds tolerates the loss of one."""
     racks = FedRacks(folder)
     racks.meter(names=("pdu-a", "pdu-b", "pdu-c"))
     racks.write(
@@ -409,7 +425,7 @@ def three_feeds(folder):
 
 
 def signer(folder):
-    """`power reconcile` raises nothing until the feeds are metered, and then also the circuits."""
+    """`power reconcile` raises the rack's and circuits' budgets only once the feeds are metered."""
     racks = FedRacks(folder)
     racks.write(DUAL)
     racks.apply()
@@ -460,7 +476,7 @@ lines = "L1, L2, L3"
 
 
 def busways(folder):
-    """The lines of two busways rise and fall with their total, across racks."""
+    """The budgets of two busways' lines follow their total, across racks."""
     racks = FedRacks(folder, ("r01", "r01", "r02"))
     Path("site.toml").write_text(re.sub(r"(feeds|budget|peak) = .*\n", "", BUSWAYS))
     racks.apply()
@@ -491,7 +507,7 @@ def busways(folder):
 
 
 def busway_forecast(folder):
-    """The predicted speed with a busway lost is the one that its lines then allow."""
+    """The speed that is predicted for a lost busway matches the speed that its lines then allow."""
     racks = FedRacks(folder, ("r01", "r01", "r02"))
     generous = re.sub(r"(feeds|budget|peak) = .*\n", "", BUSWAYS).replace("amps = 7", "amps = 32")
     Path("site.toml").write_text(generous)
@@ -527,7 +543,9 @@ def busway_forecast(folder):
 
 
 def stated_fallback_forecast(folder):
-    """A fallback in watts, as for a generator, also bounds each form of using the second feed."""
+    """A fallback stated in watts, as for a generator, also bounds every forecast for
+    a second feed.
+    """
     racks = FedRacks(folder)
     racks.meter()
     racks.sign("n1", "power budget set r01 4000W --fallback 2400W --feeds pdu-a,pdu-b")

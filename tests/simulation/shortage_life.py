@@ -1,4 +1,4 @@
-"""Jobs that move for power, between two racks of one node with four GPUs.
+"""Jobs that migrate because their rack is short of power, between two racks of one 4-GPU node.
 
 Run as a program, like `row_life`. Speeds are those of the simulated GPUs.
 """
@@ -21,7 +21,7 @@ from tests.simulation.row_life import SEED, Row
 
 
 class Racks(Row):
-    """n1 is rack r01, and n2 is rack r02. Both have the default reserve."""
+    """Two racks: r01 with the node n1, and r02 with n2. Both nodes have the default reserve."""
 
     def __init__(self, folder):
         life_settings = Server.settings
@@ -83,7 +83,9 @@ class Racks(Row):
 
 
 def freed_watts(racks):
-    """The job alone would gain less than the minimum."""
+    """A job moves because it frees watts for its rack, although its own gain is
+    below the minimum.
+    """
     racks.start(3500, 3500)
     before, after = racks.move_one_job([3, 1])
     assert after > before + 0.05
@@ -98,7 +100,7 @@ def older_destination(racks):
 
 
 def both_short(racks):
-    """The destination's jobs pay what the audit says, and no job moves back."""
+    """The destination's jobs slow down as the audit log predicts, and no job moves back."""
     # Without the rate limits, only the gain decides whether a job moves again.
     policy.COOL_DOWN_SECONDS = policy.HOUR_SECONDS = 1.0
     racks.start(2900, 3800, second_jobs_count=2, load="compute")  # the simulated GPUs' curve
@@ -118,7 +120,7 @@ def both_short(racks):
 
 
 def one_row(racks):
-    """A job takes the same watts from the row in either rack."""
+    """No job moves between two racks of one capped row, since it would get the same watts."""
     racks.start(5000, 5000)
     racks.sign("n1", "power budget set row:a 5600W --racks r01,r02")
     racks.wait(200)

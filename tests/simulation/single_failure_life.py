@@ -48,7 +48,10 @@ FAILURES = (
 GPUS = 8
 VOLTS = 208
 AMPERES_PER_NODE = 25
-"""Tuned caps are then about 500 W for each GPU. The README's rack has 30."""
+"""The breaker's rating per node, which gives tuned caps of about 500 W.
+
+The README's rack has 30.
+"""
 VICTIM = "n2"
 _WARM_SECONDS = 45
 _GRACE_SECONDS = 30
@@ -76,7 +79,7 @@ def physical_site(wiring, names, amperes):
 
 
 def site_lines(wiring, nodes, amperes):
-    """State the same wiring. `nodes` is a pattern of names."""
+    """Yield the site file's lines for the wiring of `physical_site`. `nodes` is a name pattern."""
     yield f"breaker = {{ amps = {amperes}, volts = {VOLTS}, phases = 3 }}"
     yield f'banks = {{ count = 6, amps = {round(amperes / 3)}, phases = "L1-L2, L2-L3, L3-L1" }}'
     if wiring == "one-pdu":
@@ -89,7 +92,7 @@ def site_lines(wiring, nodes, amperes):
 
 
 def highest_ratio(site, amperes):
-    """Return the highest of these currents, as a part of its breaker's full rating."""
+    """Return the highest of these currents, as a fraction of its breaker's full rating."""
     ratings = site.ratings_amperes()
     return max(current / ratings[breaker] for breaker, current in amperes.items())
 
@@ -127,7 +130,7 @@ def best_safe_points(rack, site, tuned_watts, victim_limits):
 
 
 def speed(gpu, watts=None):
-    """Return a GPU's part of its uncapped work, under its own limit or under this one."""
+    """Return a GPU's speed relative to uncapped, under its own limit or under `watts`."""
     if watts is not None:
         gpu = replace(gpu, limit_in_force_watts=watts)
     return performance_ratio(gpu, operate(gpu, 25.0))
@@ -162,7 +165,7 @@ class BusyRack(CordedRacks):
         hardware.apply(FaultInjected(gpu=hardware.gpus[3].uuid, kind=kind))
 
     def fail(self, failure):
-        """Cause a failure. Return after how many seconds the agent starts again, if it does."""
+        """Cause a failure. Return the seconds after which the agent restarts, if it does."""
         match failure:
             case "lost-gpu":
                 self.inject(LOST)
@@ -219,7 +222,7 @@ def _time_out_hung_calls():
 
 
 def measure(folder, wiring, count, failure, amperes_per_node=AMPERES_PER_NODE):
-    """Return the work in points above tuned caps, and the currents as parts of their bounds."""
+    """Return the work in points above tuned caps, and the currents as fractions of their bounds."""
     rack = BusyRack(folder, wiring, int(count), int(amperes_per_node))
     # Fixed limits cannot react, so they must allow for a lost PDU.
     weakest = rack.site if wiring == "one-pdu" else rack.site.with_failed_feed("b")

@@ -1,4 +1,4 @@
-"""The life of a site that is set up from one file: whole agents and real commands, in virtual time.
+"""Operates a site that is set up from one file: whole agents and real commands, in virtual time.
 
 Run as a program, because the sandbox cannot be undone. It prints each command and its output.
 """
@@ -59,7 +59,7 @@ ROW_A, ROW_B, SITE = ("r01", "r02"), ("r03",), ("r01", "r02", "r03")
 
 
 class Site(Row):
-    """Three racks without budgets, with a check of every bound after every write."""
+    """Three racks that start without budgets. Every bound is checked after every write."""
 
     def __init__(self, folder):
         self.life = Cluster(SEED, folder, lambda line: print(line, file=sys.__stdout__, flush=True))
@@ -107,7 +107,9 @@ class Site(Row):
 
 
 def operate(site):
-    """Create everything from the file, move watts between rows, and keep a cut."""
+    """Create all budgets from the site file, move watts between rows, and keep an
+    operator's cut.
+    """
     site.write(4800, 1000, 2000)
     assert "site.toml: line 5: row-a: 1,000 W cannot hold" in site.apply(exit_code=1)
     assert site.tree()["rack:r01"]["budget_watts"] is None
@@ -175,7 +177,7 @@ def operate(site):
 
 
 def divide(site):
-    """Reserved slots make the site too large for a ledger."""
+    """Reserved slots make the site too large for one ledger, so its budget is divided."""
     for rack, nodes in (("r01", ("n1", "n2")), ("r03", ("n5", "n6"))):
         slots = [f'{{slot="{name}",node="{name}",floor=620}}' for name in nodes]
         slots += [f'{{slot="s{number}",floor=1}}' for number in range(130)]
@@ -209,7 +211,7 @@ def divide(site):
 
 
 def reconcile(site):
-    """The reconciler of the Helm chart keeps the same file, and admits a new node to each level."""
+    """The Helm chart's reconciler applies the site file, and admits a new node at each level."""
     server = site.life.servers["n1"]
 
     def settle(steps=40):
@@ -289,7 +291,7 @@ def count_requests(site, command):
 
 
 def move(site):
-    """Move a rack to another row and back, with its watts, despite interruptions and a reboot."""
+    """Move a rack and its watts to another row and back, despite interruptions and a reboot."""
     site.load(1.0, *RACKS)
     site.write(5400, 3600, 1800)
     site.apply()
@@ -440,7 +442,7 @@ def reset(site):
 
 
 def replace_row(site):
-    """Every node of a rack dies, and with it the whole of its row."""
+    """All nodes of a rack die, which was its row's only rack. A new node then replaces them."""
     site.load(1.0, *RACKS)
     site.write(4800, 4200, 1800)
     site.apply()

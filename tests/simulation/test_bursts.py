@@ -1,4 +1,4 @@
-"""Bursts in a rack with a peak: they pass while the minute has room, and faults never break it."""
+"""Under a peak, bursts run while the minute's mean allows it, and faults never break that mean."""
 
 from statistics import fmean
 
@@ -15,7 +15,7 @@ from tests.support.builders.demand_traces import budget_for, trace_of
 
 RISE_SECONDS = 30
 FAULT_SECONDS = RISE_SECONDS + 9
-"""The excess is then close to its largest."""
+"""The time of the fault, at which the rack's accumulated excess is close to its largest."""
 LAGGING = "realistic,gpu-mean=1,flicker=0.2,fans=20"
 
 
@@ -64,7 +64,7 @@ def restart(rack, node, stop=TraceNode.stop):
 
 
 def upgrade_all(rack, node):
-    """No agent that has seen the excess is left to repay all of it."""
+    """Restart every agent in turn, so that none that saw the whole excess is left to repay it."""
     for turn, each in enumerate(rack.nodes.values()):
         rack.world.after(4 * turn, restart, rack, each, TraceNode._stop_cleanly)
 
@@ -109,7 +109,7 @@ def test_lasting_rise_is_blamed_on_the_budget_and_its_repayment_is_named():
 
 
 def test_repaying_a_debt_is_not_taken_for_a_fall_of_demand():
-    """Beside a dead agent, the only other node would alternate between excess and cut."""
+    """With that mistake, a dead agent's only peer would alternate between an excess and a cut."""
     rack = BurstRack(rising, 2, meter="ideal")
     rack.at(RISE_SECONDS, next(iter(rack.nodes.values())).stop)
 

@@ -1,4 +1,4 @@
-"""A checker that cannot fail checks nothing: each is shown what it is there for."""
+"""Each invariant checker of the simulation detects a deliberate violation."""
 
 from collections.abc import Callable
 
@@ -16,7 +16,7 @@ from simulations.node import Node
 
 
 class Trusting:
-    """A verifier that believes everybody: the core of whoever has it is broken."""
+    """A verifier that accepts every signature, which breaks the node that uses it."""
 
     def verify(self, *, public_key: bytes, signature: bytes, message: bytes) -> bool:
         return True
@@ -79,7 +79,7 @@ def raised_by_another(victim: Node, liar: Node) -> bytes:
 
 def moved_by_another(victim: Node, liar: Node) -> bytes:
     elsewhere = (Address("10.6.6.6:7947"),)
-    # The version is one that the victim has signed: its address is what is false.
+    # The victim has signed this version. Only the address is false.
     version = Version(epoch=1, sequence=2)
     member_record(victim, version)
     lie = member_record(victim, version, addresses=elsewhere, signer=liar.signer)
@@ -138,7 +138,7 @@ def test_checker_flags_invite_overuse() -> None:
     fleet, checkers = peers()
     assert fleet.office is not None
     invite = fleet.office.invite(fleet.nodes[0].introduction.rack, uses=2)
-    # Certificates say two, the office meant one: to it the cores that count to two are broken.
+    # The certificate allows two uses but the checker expects one, so correct nodes now violate it.
     fleet.office.uses[invite.serial] = 1
 
     for node in fleet.nodes[-2:]:

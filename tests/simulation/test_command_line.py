@@ -1,4 +1,4 @@
-"""`python -m simulations`: what it prints, and with which code it ends."""
+"""The output and exit codes of `python -m simulations`."""
 
 import json
 
@@ -10,14 +10,14 @@ from simulations.scenarios import SCENARIOS, Scenario
 
 
 def fail(stage: ScenarioContext) -> None:
-    """Something goes wrong."""
+    """A scenario that violates a requirement."""
     stage.settle()
     stage.require(False, "the sky has fallen")
     stage.measure(skies=0)
 
 
 def stumble(stage: ScenarioContext) -> None:
-    """Our own code has a bug."""
+    """A scenario that raises an unexpected exception."""
     stage.settle()
     raise KeyError("no such thing")
 

@@ -1,4 +1,4 @@
-"""The agent's own allocation on generated demand, which it has to estimate from sensors."""
+"""The agents' power allocation on generated demand, which they must estimate from sensors."""
 
 import json
 import subprocess

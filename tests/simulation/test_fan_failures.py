@@ -1,4 +1,4 @@
-"""Dying and mended fans over a machine with work on it: bounded changes, and nobody starves."""
+"""Through fan failures and repairs on a busy machine, changes stay bounded and no job starves."""
 
 import random
 from dataclasses import replace
@@ -11,9 +11,9 @@ from tests.support.harness.cooling_bench import MOVABLE, CoolingBench
 from tests.support.harness.slow_cases import seeds
 
 CHANGES_PER_HOUR_MAX = 100
-"""Of one GPU's limit: a step each 30 s down from the care's own figures, and the way back."""
+"""The most changes of one GPU's limit in an hour. Thermal control steps down every 30 s."""
 SECONDS_BETWEEN_STOPS = THERMAL.cooldown_seconds
-"""Of one job, however many fans die under it."""
+"""The shortest time between two stops of one job, however many fans fail."""
 HOUR_SECONDS = 3600.0
 
 

@@ -1,4 +1,4 @@
-"""Runs the scenarios of `feed_life` and `second_feed_life`, and a day of the decision alone."""
+"""Runs the scenarios of `feed_life` and `second_feed_life`, and a day of `FeedWatch` alone."""
 
 import random
 
@@ -57,7 +57,10 @@ def test_predicted_speed_with_a_feed_lost_obeys_every_fallback(scenario):
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", [1, 2, 3])
 def test_day_with_idle_periods_and_lost_polls_has_no_false_fallback(seed):
-    """The node polls nothing itself: two readers gossip to it, a tick late and with losses."""
+    """The node polls no meter itself.
+
+    Two peers gossip their readings, a tick late and with losses.
+    """
     rng, watts, watch = random.Random(seed), 5000, FeedWatch(NAMES)
     feeds = Feeds(lambda: watts, rng)
     due = {(reader, name): rng.random() for reader in "xy" for name in NAMES}

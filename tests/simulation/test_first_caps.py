@@ -13,7 +13,7 @@ from simulations.replay import demand_score
 from tests.support.builders.demand_traces import GPUS, budget_for, trace_of
 
 FIRST_LIMIT_WATTS = 330
-"""What the budget gives each GPU without feedback. Tuned caps give about 445 W."""
+"""Each GPU's limit before meter feedback raises it. Tuned caps give about 445 W."""
 
 
 def busy_rack(seconds, node_count=2, meter="realistic", kind=TraceRack):

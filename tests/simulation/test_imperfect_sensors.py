@@ -1,4 +1,4 @@
-"""The agent's own allocation in closed loop, behind sensors that it is told nothing about."""
+"""The agents' power allocation in a closed loop, with unknown sensor delay and noise."""
 
 import json
 import random
@@ -97,7 +97,7 @@ def test_flickering_throttle_flag_costs_little():
 
 
 def limited(peak_ratio, *limits):
-    """Return the minute after a busy rack's limits, given as (part of the budget, is a mean)."""
+    """Return the minute after these limits, each given as (fraction of the budget, is a mean)."""
     trace = trace_of(125, 690, 690)
     budget = budget_for(trace, 450)
     peak = peak_ratio and int(peak_ratio * budget)

@@ -1,4 +1,4 @@
-"""Fleets of whole peers: certificates, admissions and operators' records go their real ways."""
+"""Certificates, admissions and operator records spread through simulated fleets of real peers."""
 
 import random
 

@@ -1,7 +1,6 @@
-"""Jobs handed over while everything goes wrong: one copy, none lost, and all comes to an end.
+"""Under random faults, a migrating job never runs twice, is never lost, and finally settles.
 
-`python -m simulations.migration storm --seeds 1000`, `mistakes` and `explore` play what takes too
-long here.
+For longer runs, use `python -m simulations.migration storm --seeds 1000`, `mistakes` or `explore`.
 """
 
 import pytest

@@ -1,4 +1,4 @@
-"""Operators' changes that meet faults and each other, on whole agents in virtual time."""
+"""Operators' changes during faults and during other changes, on whole agents in virtual time."""
 
 import pytest
 

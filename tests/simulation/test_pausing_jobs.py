@@ -17,7 +17,7 @@ SENSORS = parse_sensors("realistic,gpu-mean=1,flicker=0.1")
 
 
 def pausing(busy_seconds, pause_seconds):
-    """The first burst begins after the warm-up, which is not scored."""
+    """Return a demand that alternates bursts and pauses. It begins after the unscored warm-up."""
     period = busy_seconds + pause_seconds
     return lambda at, gpu: 690 if at >= 20 and (at - 20) % period < busy_seconds else 120
 

@@ -1,4 +1,4 @@
-"""The benchmark of placement, small: the score saves energy and does not cost time."""
+"""In a small run of the placement benchmark, esnode's scoring saves energy and costs no time."""
 
 import statistics
 

@@ -1,4 +1,4 @@
-"""Over days of virtual time: nobody starves, and nobody is driven out again and again."""
+"""Over days of virtual time, no job starves and no job is preempted again and again."""
 
 import pytest
 
@@ -11,7 +11,7 @@ SEEDS = range(4)
 RUN_SECONDS = 1800.0
 STRICT = PreemptionPolicy(preemptions_per_hour=2)
 PREEMPTED_MAX = 2
-"""Of one job of these traces: a second time is an hour after its next start, a third two more."""
+"""The most preemptions of one job. It is immune for an hour after the first, then for two hours."""
 
 
 @pytest.mark.parametrize("seed", SEEDS)

@@ -1,7 +1,7 @@
-"""Racks in the storm: the promise holds in every seed, and each deliberate mistake is caught.
+"""Under random faults, the caps never exceed the budget, and each deliberate bug is detected.
 
-`python -m simulations.power chaos --seeds 500 --jobs 2`, `overlap` and `mistakes --seeds 40` play
-what takes too long here.
+For longer runs, use `python -m simulations.power chaos --seeds 500 --jobs 2`, `overlap` or
+`mistakes --seeds 40`.
 """
 
 import pytest
@@ -12,7 +12,7 @@ from tests.support.harness.slow_cases import seeds, slow_cases
 
 NODES = 16
 UNSERVED_RATIO_MAX = 0.07
-"""Of the budget, 80 s after the storm: nobody with working hardware lacks more."""
+"""The most that a working node may lack 80 s after the last fault, as a fraction of the budget."""
 SEEDS_MAX = 8
 
 
@@ -84,12 +84,13 @@ def test_chaos_run_detects_each_mutant(mistake: str) -> None:
 
     kinds = {one.promise for one in outcome.violations}
     assert kinds
-    assert kinds <= {"caps", "node", "minted", "lost", "minute"}  # and no error of the code
+    # Only broken invariants, and no exception.
+    assert kinds <= {"caps", "node", "minted", "lost", "minute"}
 
 
 @pytest.mark.slow
 def test_nodes_stay_at_their_lowest_when_silent_nodes_leave_too_little():
-    # In this seed, the allowance of a parked node used to go to a peer that then drew it.
+    # This seed parks a node, whose allowance must not go to a peer that would then draw it.
     outcome = play(RunRequest(scenario="chaos-peak", nodes=5, seed=69, loss_ratio=0.2))
 
     assert outcome.violations == ()

@@ -1,4 +1,4 @@
-"""Small worlds of three ledgers, in every order: nothing is broken, and what is wrong is found."""
+"""Model checking of three ledgers: no event order breaks an invariant, and mutants are detected."""
 
 from dataclasses import replace
 

@@ -21,7 +21,7 @@ SECONDS_MAX = {
     "two-operators": ("to_the_lower_budget_seconds", 5.0),
     "two-feeds": ("to_the_lower_feed_seconds", 4.0),
 }
-"""Far above what is measured: these are broken only by something that hangs."""
+"""Time limits far above the measured times, which only a hang would exceed."""
 
 
 @pytest.mark.parametrize("name", SECONDS_MAX)

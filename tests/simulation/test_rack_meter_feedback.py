@@ -1,4 +1,4 @@
-"""Nodes without their own meter hold a budget by the rack's PDU, or by their whole reserve."""
+"""Nodes without their own meter keep a budget through the rack's PDU, or else their reserve."""
 
 from functools import partial
 from itertools import accumulate
@@ -55,13 +55,13 @@ class Replay:
         self.rack.at(second, partial(vars(self.pdu).update, faults))
 
     def play(self, ratio_max=MINUTE_RATIO_MAX):
-        """Play the trace, and check the highest minute."""
+        """Play the trace, and assert that the highest minute's mean is within the bound."""
         self.limits = self.rack.play()
         assert highest_minute(self.draws) <= ratio_max * self.budget_watts
 
     @property
     def last_ratio(self):
-        """The draw of the last half minute, as a part of the budget."""
+        """The mean draw of the last 30 s, as a fraction of the budget."""
         return sum(self.draws[-30:]) / 30 / self.budget_watts
 
     def problem(self, index=0):

@@ -1,4 +1,4 @@
-"""A run is its scenario, its number of nodes and its seed, and nothing else."""
+"""A simulation's trace depends only on its scenario, its number of nodes and its seed."""
 
 import json
 import os

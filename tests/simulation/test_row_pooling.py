@@ -31,7 +31,10 @@ def pulsing(at, gpu):
 
 
 def layout_of(trace, *, rack_ratio=1.25, peak_ratio=PEAK_RATIO, feed_ratio=None):
-    """A row of racks with `rack_ratio` times their equal part. A feed has all but the first."""
+    """Return a row whose racks may each draw `rack_ratio` times their equal part.
+
+    With `feed_ratio`, all racks but the first also share a feed.
+    """
     names = list(trace.nodes)
     starts = range(0, len(names), RACK_NODES)
     nodes = {rack_name(at // RACK_NODES): names[at : at + RACK_NODES] for at in starts}
@@ -131,7 +134,7 @@ def test_every_minute_holds_at_every_level_when_all_idle_nodes_wake(fault, load,
 @pytest.mark.slow
 @pytest.mark.parametrize("is_mean", [False, True])
 def test_limit_on_the_borrowers_rack_holds_while_other_racks_have_room(is_mean):
-    """A feed's fallback is such a limit."""
+    """The fallback after a lost feed is an example of such a limit."""
     trace = trace_of(130, 700, 700, 120, 120, 120, 120)
     layout = layout_of(trace)
     row = FaultyRow(trace, layout)

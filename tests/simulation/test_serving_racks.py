@@ -149,7 +149,9 @@ def test_every_minute_stays_within_the_budget_when_servers_wake_repeatedly(perio
 @pytest.mark.parametrize("meter", METERS)
 @pytest.mark.parametrize("peak_ratio", [1.25, 2.0])
 def test_every_minute_stays_within_the_budget_when_the_first_load_ends(peak_ratio, meter):
-    """An agent that has seen only one load can underestimate a lower one, and leave too much."""
+    """An agent that has seen only one load can underestimate a lower one, and lend
+    too many watts.
+    """
 
     def ending(at, gpu):
         return 700 if at < 40 else 120

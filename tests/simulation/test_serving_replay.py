@@ -1,4 +1,4 @@
-"""`replay serving`: its plant, its inputs, and the agent's results on generated arrivals."""
+"""`replay serving`: its model of the servers, its inputs, and the results on generated requests."""
 
 import json
 import random
@@ -21,7 +21,7 @@ REFERENCE = SHARED / "bench" / "serving_model.py"
 
 @pytest.fixture
 def inputs(tmp_path):
-    """Steady chat, code in bursts of 15 s, and steady training."""
+    """Write the replay's inputs: steady chat, code requests in 15 s bursts, and steady training."""
     rng = random.Random(1)
     for name, rate, prompt, output in (("chat", 5, 1100, 200), ("code", 20, 2000, 30)):
         times = sorted(rng.uniform(0, 300) for _ in range(300 * rate))

@@ -19,7 +19,7 @@ STEPS = (
 
 @pytest.fixture(scope="module")
 def phases():
-    """The transcript up to the first prediction, and from each prediction on."""
+    """Return the life's transcript by phase, split at each prediction."""
     words = ("life", "--seed", str(OBSERVERS), "--steps", STEPS, "--verbose")
     done = run_life("simulations", *words)
     assert done.returncode == 0, done.stdout

@@ -1,11 +1,11 @@
-"""What the explorer leaves out is stood for by what it visits."""
+"""The model checker's state reduction loses no reachable state of the nodes."""
 
 from simulations.migration.bounded_model import PLANS, MigrationModel, MigrationModelState
 from simulations.model_checker import ModelChecker
 
 
 class _Watched(MigrationModel):
-    """Notes what the places ever look like; if `is_whole`, no state stands for another."""
+    """Records every state of the nodes that is visited. `is_whole` turns state reduction off."""
 
     def __init__(self, name: str, *, is_whole: bool) -> None:
         super().__init__(PLANS[name])

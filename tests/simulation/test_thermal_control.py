@@ -1,4 +1,4 @@
-"""Thermal care over the simulated machine's own physics: hours of heat, dying fans, bad sensors."""
+"""Thermal control on the simulated machine: hours of heat, failing fans and bad sensors."""
 
 import random
 from dataclasses import replace
@@ -10,13 +10,15 @@ from esnode.drivers.simulated.machine import FaultInjected
 from tests.support.harness.thermal_bench import ThermalBench, weather
 
 HELD_SECONDS_MAX = 20.0
-"""How long in a row a GPU's own protection may have to help. A heat sink has a time constant of 20
-to 30 s, and with looks every 5 s three that agree take 10."""
+"""The longest time for which a GPU may be in its own thermal slowdown.
+
+A heat sink has a time constant of 20 to 30 s, and three readings that are 5 s apart take 10 s.
+"""
 
 CHANGES_PER_HOUR_MAX = 100
 TURNS_PER_HOUR_MAX = 8
 WORDS_PER_HOUR_MAX = 16
-"""How often its state may be another one."""
+"""The most changes of a GPU's thermal state in an hour."""
 
 CALM_SECONDS = 2 * 3600.0
 
@@ -26,14 +28,14 @@ HASTY = ThermalSettings(
     penalty_min_seconds=0.0,
     penalty_max_seconds=0.0,
 )
-"""The mistake: no hysteresis, no pause, no penalty."""
+"""Deliberately bad settings, without hysteresis, pause or penalty."""
 
 GREEDY = replace(HASTY, raise_ratio=0.2, raise_seconds=10.0)
-"""And what was taken is given back as fast as it was taken."""
+"""Even worse settings, which also raise a limit as fast as they lowered it."""
 
 
 def problems(bench: ThermalBench, hours: float) -> list[str]:
-    """What a person at the rack would complain of."""
+    """Describe each bound on slowdowns, limit changes and state changes that a GPU exceeded."""
     found = []
     for uuid, seen in bench.seen.items():
         if seen.held_seconds_max > HELD_SECONDS_MAX:
@@ -192,7 +194,7 @@ def test_thermal_checks_fail_without_thermal_control() -> None:
 
 
 def shifting_work_in_hot_air(settings: ThermalSettings | None) -> list[str]:
-    """Two hours of five minutes' work and five minutes' rest, and what there is to complain of."""
+    """Alternate 5 minutes of high and low load for two hours, and return the `problems`."""
     bench = ThermalBench("h100x1", settings=settings, look_seconds=2.0)
     bench.heat(46.0)
     for _ in range(12):

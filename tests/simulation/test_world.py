@@ -1,4 +1,4 @@
-"""Time, networks and machines of a simulation behave as they say."""
+"""The simulator's clock, network and machines behave as documented."""
 
 import random
 

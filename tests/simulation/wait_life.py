@@ -71,7 +71,7 @@ class Lab:
 
 
 def corrected_job(lab):
-    """As released, the latest job of a name decides. The earlier failure gets a warning."""
+    """The latest job of a name decides the result. An earlier failure only gets a warning."""
     failed = lab.submit("n2", "train")
     lab.end(failed, is_failure=True)
     corrected = lab.submit("n1", "train")
@@ -93,7 +93,7 @@ def corrected_job(lab):
 
 
 def earlier_sweep(lab):
-    """As released, a pattern covers an earlier sweep's other names, now with their end's time."""
+    """A pattern also matches the jobs of an earlier sweep, and a note says when they ended."""
     earlier = lab.submit("n2", "sweep-0.1")
     lab.end(earlier, is_failure=True)
     lab.end_later(5, lab.submit("n1", "sweep-0.2"))
@@ -105,7 +105,10 @@ def earlier_sweep(lab):
 
 
 def library_and_changes(lab):
-    """The library covers both jobs of a name. A change still means the local one."""
+    """The library waits for both jobs of a name.
+
+    A command that changes a job picks the local one.
+    """
     remote, local = lab.submit("n2", "fold"), lab.submit("n1", "fold")
     preview = lab.run("n1", "job time 1h fold --dry-run").stdout
     assert (local in preview, remote in preview) == (True, False)
@@ -120,7 +123,7 @@ def library_and_changes(lab):
 
 
 def many_of_one_name(lab):
-    """A search returns at most 50 jobs of a node, and a wait covers more."""
+    """A wait covers all jobs of a name, although a search returns at most 50 from each node."""
     first = lab.submit("n2", "many", "--node n2 --gpus 1")
     for _ in range(52):
         lab.submit("n2", "many", "--node n2 --gpus 1", seconds=0.1)
@@ -131,7 +134,7 @@ def many_of_one_name(lab):
 
 
 def job_on_a_silent_node(lab):
-    """As released, the exit code is 3 if a selected job's node is down at the start."""
+    """The exit code is 3 if a selected job's node is down when the wait starts."""
     away = lab.submit("n2", "sweep-1")
     lab.end_later(60, lab.submit("n1", "other"))
     operations.down(lab.life, "n2", "kill")
@@ -144,7 +147,7 @@ def job_on_a_silent_node(lab):
 
 
 def node_goes_after_its_job(lab):
-    """A result is read when its job ends, and not only when the earlier jobs have ended."""
+    """A job's result is read as soon as it ends, so the later loss of its node does not matter."""
     long, short = lab.submit("n1", "long"), lab.submit("n2", "short")
     lab.end_later(5, short)
     lab.end_later(40, long)
@@ -154,7 +157,7 @@ def node_goes_after_its_job(lab):
 
 
 def job_lost_with_its_node(lab):
-    """A job that only its removed node could run does not keep the wait going."""
+    """A wait ends if its job could run only on a node that has been removed."""
     pinned = lab.submit("n2", "pinned", "--node n2")
     session = lab.operator("n1")._session
     (job,) = select_for_wait(session, [pinned]).jobs
@@ -207,7 +210,7 @@ def result_from_another_node(lab):
 
 
 def wait_inside_a_job(lab):
-    """A wait leaves out its own job, and a pattern also that job's earlier runs."""
+    """A wait inside a job excludes that job. A pattern also excludes the job's earlier runs."""
     lab.end(lab.submit("n1", "train-then-eval"), is_failure=True)
     own = os.environ["ESNODE_JOB_ID"] = lab.submit("n1", "train-then-eval")
     for selection in ("train*", "--me"):
@@ -224,7 +227,7 @@ def wait_inside_a_job(lab):
 
 
 def library_limits(lab):
-    """The library refuses an ambiguous part of an ID, and keeps its timeout during a start."""
+    """The library refuses an ambiguous ID prefix, and keeps its timeout while the agent starts."""
     first, _ = lab.submit("n1", "one"), lab.submit("n1", "two")
     with pytest.raises(InvalidRequest, match="names 2 jobs"):
         lab.operator("n1").wait_for_job(first[:4], timeout_seconds=1)

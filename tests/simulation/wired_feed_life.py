@@ -1,4 +1,4 @@
-"""The second feed's gain in a rack with banks: whole agents and real commands, in virtual time.
+"""The gain from a second feed in a rack with banks: whole agents and commands, in virtual time.
 
 Run as a program, because the sandbox cannot be undone:
 `python -m tests.simulation.wired_feed_life NODES GPUS AMPERES`. The last line is the result.
@@ -37,7 +37,7 @@ def mean_speed(rack, names=None):
 
 
 def measure(folder, count, gpus, amperes):
-    """Return each form's measured speed, and the speed that the ordinary rack predicted for it."""
+    """Return the measured and the predicted speed for each way of using the second feed."""
     rack = BusyRack(folder, "a-and-b", count, amperes // count, victim_gpus=gpus, gpus=gpus)
     measured = {"ordinary": mean_speed(rack)}
     forms = rack.run("n1", "power capacity r01 --second-feed --json").document["second_feed"]

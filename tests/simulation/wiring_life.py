@@ -1,4 +1,4 @@
-"""The life of a rack on phases and banks: whole agents and real commands, in virtual time.
+"""Operates a rack on phases and banks: whole agents and real commands, in virtual time.
 
 Run as a program, because the sandbox cannot be undone. It prints each command and its output.
 """
@@ -26,12 +26,12 @@ from tests.simulation.site_life import Site
 
 BREAKER = "breaker = { amps = 8, volts = 400, phases = 3 }"
 PHASE_BUDGET_WATTS, PHASE_PEAK_WATTS = 1477, 1847
-"""Room for the floors of two nodes, but not for both at their maximum."""
+"""A phase's bounds. They fit the floors of two nodes, but not both nodes at their maximum."""
 LOWEST_LIMIT_WATTS = 200
 
 
 class WiredRack(Site):
-    """One rack. After every write, the limits of each given set of nodes must be within a bound."""
+    """A rack in which each given set of nodes is checked against its bound after every write."""
 
     def __init__(self, folder, count):
         self.life = Cluster(SEED, folder, lambda line: print(line, file=sys.__stdout__, flush=True))
@@ -109,7 +109,10 @@ class WiredRack(Site):
 
 
 def unstated(folder):
-    """Without the wiring, a preview and the status warn. Stating it ends the overload."""
+    """While the wiring is not stated, the preview and the status warn.
+
+    Stating it ends the overload.
+    """
     rack = WiredRack(folder, 3)
     command = "power budget set r01 --breaker 4A --volts 400 --phases 3 --peak breaker"
     preview = " ".join(rack.sign("n1", command).output.split())
@@ -151,7 +154,7 @@ def unstated(folder):
 
 
 def operate(folder):
-    """One apply protects the phases. Nodes swap phases, and removing the budget frees them."""
+    """One `site apply` protects the phases. Nodes then swap phases, and the budget is removed."""
     rack = WiredRack(folder, 6)
     rack.load(1.0, "n1", "n2")
     rack.wire("n1 n2 n3", "n4 n5", "n6")
@@ -321,7 +324,7 @@ def membership(folder):
 
 
 def feeds_and_banks(folder):
-    """Two feeds are wired differently, between lines, and a bank has its own breaker."""
+    """Two feeds have different line-to-line wiring, and a bank has its own breaker."""
     rack = WiredRack(folder, 4)
     rack.load(1.0, "n1", "n2", "n3", "n4")
     breaker = 'breaker = { amps = "15A", volts = 208, phases = 3 }'

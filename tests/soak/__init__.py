@@ -1,1 +1,1 @@
-"""Long checks with real processes. `python -m tests.soak.power` is the one of rack power."""
+"""Long-running tests with real processes, such as `python -m tests.soak.power` for rack power."""

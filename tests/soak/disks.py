@@ -1,6 +1,6 @@
-"""Small disks that can be filled: file systems in files, mounted through loop devices.
+"""Small loop-mounted file systems that a test can fill.
 
-Not in memory: a node whose state does not survive a reboot does not trade, and would prove nothing.
+A tmpfs would not do, because a node whose state does not survive a reboot never trades watts.
 """
 
 import os
@@ -10,14 +10,14 @@ from pathlib import Path
 
 DISK_BYTES = 16 << 20
 PIECES_BYTES = (1 << 20, 4096, 1)
-"""What is written to fill one: large pieces first, then what is left between them."""
+"""The write sizes that fill a disk. The small ones use up the space that large ones leave."""
 FILL = "fill"
 OPTIONS = ("-q", "-m", "0", "-b", "1024", "-O", "^has_journal")
-"""Nothing kept back for root, blocks that are soon full, and no journal to make it slow."""
+"""Options for mkfs.ext4: no blocks reserved for root, small blocks, and no journal."""
 
 
 def why_none(folder: Path) -> str:
-    """Why there are no such disks here; empty where there are."""
+    """Return the reason why loop mounts are unavailable here; empty if they work."""
     if os.geteuid() != 0:
         return "mounting needs root"
     missing = [name for name in ("mkfs.ext4", "unshare", "mount") if shutil.which(name) is None]
@@ -38,21 +38,21 @@ def why_none(folder: Path) -> str:
 
 
 def make_image(image: Path) -> None:
-    """A file with an empty file system in it."""
+    """Create a file that holds an empty ext4 file system."""
     with image.open("wb") as file:
         file.truncate(DISK_BYTES)
     subprocess.run(["mkfs.ext4", *OPTIONS, image], check=True, capture_output=True)
 
 
 def mount(image: Path, at: Path) -> None:
-    """In the mounts of this process."""
+    """Mount the image in this process's mount namespace."""
     at.mkdir(parents=True, exist_ok=True)
     subprocess.run(["mount", "-o", "loop", image, at], check=True, capture_output=True)
     at.chmod(0o700)
 
 
 def fill(at: Path) -> None:
-    """Leave no room for another byte in another block."""
+    """Write a file until the disk has no free block."""
     with (at / FILL).open("wb", buffering=0) as file:
         for piece in PIECES_BYTES:
             try:
@@ -63,5 +63,5 @@ def fill(at: Path) -> None:
 
 
 def free(at: Path) -> None:
-    """Make room again."""
+    """Delete the file that `fill` wrote."""
     (at / FILL).unlink(missing_ok=True)

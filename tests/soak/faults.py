@@ -1,6 +1,6 @@
-"""What a soak does to agents and their disks, drawn from a seed; each fault has an end.
+"""Injects temporary faults into agents and their disks, chosen from a seed.
 
-It must not know what is promised: whatever is done here, the promise has to hold.
+This module knows nothing of the budget, which must hold whatever faults it injects.
 """
 
 import random
@@ -14,19 +14,22 @@ from tests.soak.machines import SoakRack
 
 KILL, STOP, FULL, TORN, BACKUP = "kill", "stop", "full", "torn", "backup"
 WEIGHTS = {KILL: 4, STOP: 4, FULL: 2, TORN: 2}
-"""How often each comes. An old backup comes once: its node is out for good."""
+"""The relative frequency of each fault.
+
+An old ledger is restored only once, since that quarantines its node permanently.
+"""
 SECONDS = {KILL: (0.5, 12.0), STOP: (1.0, 10.0), FULL: (4.0, 12.0), TORN: (0.5, 8.0)}
 EVERY_SECONDS = (2.0, 8.0)
 AT_ONCE_MAX = 2
 QUIET_SECONDS = 15.0
-"""At the end nothing new is begun, so that all return before the last look."""
+"""No fault begins this close to the end, so that all agents recover before the final check."""
 TORN_RECORD = b"\x00\x00\x00\x60\xde\xad\xbe\xef" + b"\x93half of an entry"
-"""The head of a record of 96 bytes, and fewer of them: what a crash in a write leaves."""
+"""A header for a record of 96 bytes with a shorter body, as a crash during a write leaves it."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Fault:
-    """One that was begun."""
+    """An injected fault, and the function that repairs it."""
 
     kind: str
     name: str
@@ -36,7 +39,7 @@ class Fault:
 
 
 class Faults:
-    """All faults of one soak."""
+    """Schedules, injects and repairs the faults of one soak."""
 
     def __init__(self, rack: SoakRack, rng: random.Random, kinds: tuple[str, ...]) -> None:
         self._rack = rack
@@ -47,20 +50,20 @@ class Faults:
         self._backup: bytes | None = None
         self.done: list[Fault] = []
         self.quarantined = ""
-        """Who was given an old copy of its ledger."""
+        """The name of the node that gets an old copy of its ledger."""
 
     @property
     def counts(self) -> Counter[str]:
-        """How many of each kind there have been."""
+        """The number of injected faults, by kind."""
         return Counter(fault.kind for fault in (*self.done, *self._open))
 
     def take_backup(self, name: str) -> None:
-        """Of the ledger of somebody who will be set back to it."""
+        """Copy a node's ledger, so that `restore_backup` can roll the node back later."""
         self._backup = self._rack.ledger_path(name).read_bytes()
         self.quarantined = name
 
     def play(self, now: float, *, ends_seconds: float) -> None:
-        """End what is over, and begin what is due."""
+        """Repair the faults that have expired, and inject the next one if it is due."""
         for fault in [one for one in self._open if now >= one.ends_seconds]:
             self._end(fault)
         if now < self._next_seconds or now > ends_seconds - QUIET_SECONDS:
@@ -75,7 +78,7 @@ class Faults:
         self._begin(kind, self._rng.choice(whole), now)
 
     def set_back(self, now: float) -> None:
-        """Kill the one whose backup was taken, and put the backup in the place of its ledger."""
+        """Kill the node whose ledger was copied, restore that old copy, and restart the node."""
         name, backup = self.quarantined, self._backup
         assert backup is not None
         self._rack.kill(name)
@@ -86,12 +89,12 @@ class Faults:
         )
 
     def end(self) -> None:
-        """Mend everything."""
+        """Repair all active faults."""
         for fault in list(self._open):
             self._end(fault)
 
     def was_quiet(self, begins_seconds: float, ends_seconds: float) -> bool:
-        """Whether nobody was broken in this time."""
+        """Whether no fault was active between these times."""
         return all(
             fault.ends_seconds < begins_seconds or fault.begins_seconds > ends_seconds
             for fault in (*self.done, *self._open)

@@ -1,8 +1,8 @@
-"""`python -m tests.soak.jobs [--minutes 2] [--seed 1]`: jobs while everybody around them is killed.
+"""`python -m tests.soak.jobs [--minutes 2] [--seed 1]`: jobs under random process kills.
 
-Agents, supervisors and the jobs' own processes are killed or halted at random. Each copy of a job
-holds a lock for as long as any of it lives, so a second copy beside it is seen by the job itself.
-Ends with 0 only if there never was one, and if every job runs again when it is left in peace.
+Agents, supervisors and the jobs' own processes are killed or suspended at random. Each copy of a
+job holds a lock while any of its processes lives, so the job itself detects a second copy. The exit
+code is 0 only if no job ever ran twice at once, and every job runs again after the faults end.
 """
 
 import argparse
@@ -22,7 +22,7 @@ from tests.support.harness.job_agents import end_all, folder_of, jobs, submit
 FLAGS = ("--hardware=simulated:h100x8", "--control-settle=1s")
 COUNT = 8
 LIFE_SECONDS = (0.2, 12.0)
-"""Of one agent: some die while they adopt what the one before them left."""
+"""The range of an agent's lifetime. Some agents die while they adopt their predecessor's jobs."""
 PAUSE_SECONDS = (0.0, 0.8)
 PEACE_SECONDS = 90.0
 SCRIPT = """
@@ -39,7 +39,7 @@ FAULTS = ("supervisor", "main", "halt supervisor", "halt main")
 
 
 def break_one(agent: AgentProcess, job: str, fault: str) -> bool:
-    """One fault at one job, by what its supervisor has written; whether there was anybody."""
+    """Kill or suspend a job's supervisor or main process. Return whether that process existed."""
     try:
         document = json.loads((folder_of(agent, job) / "state.json").read_text())
         one = document["supervisor" if "supervisor" in fault else "main"]
@@ -53,7 +53,7 @@ def break_one(agent: AgentProcess, job: str, fault: str) -> bool:
 
 
 def storm(place: Path, seconds: float, rng: random.Random) -> Counter[str]:
-    """Faults for so long; how many of each."""
+    """Inject faults for `seconds`, and return their number by kind."""
     counts: Counter[str] = Counter()
     ends = time.perf_counter() + seconds
     ids: list[str] = []
@@ -72,7 +72,7 @@ def storm(place: Path, seconds: float, rng: random.Random) -> Counter[str]:
 
 
 def main() -> int:
-    """One storm, then peace."""
+    """Inject faults, and then check that every job runs again."""
     parser = argparse.ArgumentParser(prog="python -m tests.soak.jobs")
     parser.add_argument("--minutes", type=float, default=2.0)
     parser.add_argument("--seed", type=int, default=1)

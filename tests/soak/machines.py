@@ -1,4 +1,4 @@
-"""The agents of a soak: a rack of them, killed and started again without waiting for them."""
+"""The rack of agents that a soak kills and restarts."""
 
 import signal
 import socket
@@ -18,7 +18,7 @@ FLAGS = ("--scrape-interval=1s", "--enable-app=false")
 
 
 class SoakRack(PowerRack):
-    """Agents that come and go."""
+    """A rack whose agents can be killed and restarted without waiting for them."""
 
     def __init__(self, folder: Path, stack: ExitStack, nodes: int, *, has_disks: bool) -> None:
         names = [f"gpu-{number:02}" for number in range(1, nodes + 1)]
@@ -26,8 +26,11 @@ class SoakRack(PowerRack):
         self._lives: dict[str, ExitStack] = {}
         self._logs = 0
         self._addresses = dict(zip(names, _free_addresses(len(names)), strict=True))
-        """An agent that is started again is where it was: addresses are kept once a minute, and a
-        rack whose agents all moved meanwhile would have lost sight of itself."""
+        """Each agent keeps its address across restarts.
+
+        Agents store their peers' addresses only once a minute, so they could lose each other if all
+        addresses changed within that time.
+        """
         if has_disks:
             for name in names:
                 image = folder / f"{name}.img"
@@ -38,21 +41,21 @@ class SoakRack(PowerRack):
         return (*super().flags_of(name), f"--cluster-bind={self._addresses[name]}")
 
     def kill(self, name: str) -> None:
-        """As a power cut would; its log is kept."""
+        """Kill an agent with SIGKILL, and keep its log."""
         agent = self.agents[name]
         agent.end(signal.SIGKILL)
         self._logs += 1
         agent.log_path.replace(self.folder / f"{name}.{self._logs}.log")
 
     def restart(self, name: str) -> None:
-        """The same node again; it is not waited for."""
+        """Start a node's agent again, without waiting until it serves."""
         agent = self._stack.enter_context(
             started_agent(self.folder, *self.flags_of(name), name=name)
         )
         self.agents[name] = agent
 
     def work(self, name: str, ratio: float) -> bool:
-        """Let all GPUs of a machine work; whether it took that."""
+        """Set the load of all GPUs of a machine, and return whether that succeeded."""
         store = Store(self.machine_path(name))
 
         def plan(machine: Machine) -> list[LoadSet]:
@@ -62,11 +65,11 @@ class SoakRack(PowerRack):
         try:
             store.change(plan, cause="soak")
         except StoreFailed:
-            return False  # its agent was stopped in the middle of a change
+            return False  # its agent was suspended while it held the machine's lock
         return True
 
     def reported(self, name: str) -> dict[str, Any] | None:
-        """What an agent says of its power; None while it says nothing."""
+        """Return an agent's power document, or None if the agent does not answer."""
         endpoint = socket_endpoint(self.state_dir(name) / SOCKET_NAME)
         try:
             return request_document(
@@ -76,12 +79,12 @@ class SoakRack(PowerRack):
             return None
 
     def log_lines(self, words: str) -> int:
-        """How many lines of all logs, of all lives, hold these words."""
+        """Count the occurrences of this text in the logs of all agents, past and present."""
         return sum(path.read_text().count(words) for path in self.folder.glob("*.log"))
 
 
 def _free_addresses(count: int) -> list[str]:
-    """Of loopback, free for datagrams and streams now."""
+    """Return loopback addresses whose ports are currently free for both UDP and TCP."""
     with ExitStack() as stack:
         found: list[str] = []
         while len(found) < count:

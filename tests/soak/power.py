@@ -1,7 +1,7 @@
-"""`python -m tests.soak.power`: real agents of one rack, faults from a seed, and a witness.
+"""`python -m tests.soak.power`: a rack of real agents under seeded faults, with a budget checker.
 
-Ends with 0 only if the machines could at no instant draw more than the budget less its margin.
-With root it runs among mounts of its own, so that disks can be filled.
+The exit code is 0 only if the machines' caps never exceeded the budget less its margin. As root, it
+runs in a private mount namespace, so that it can also fill disks.
 """
 
 import argparse
@@ -28,18 +28,18 @@ from tests.soak.shifts import Shifts
 from tests.support.harness.power_racks import boottime_seconds
 
 MOUNTED, NO_DISKS = "ESNODE_SOAK_MOUNTED", "ESNODE_SOAK_NO_DISKS"
-"""Whether this program was started anew among mounts of its own, or why it was not."""
+"""Environment variables: whether this process has a private mount namespace, or else why not."""
 NONE = "none"
 TICK_SECONDS = 0.1
 PROGRESS_SECONDS = 10.0
 BACKUP_TAKEN_RATIO, BACKUP_USED_RATIO = 0.15, 0.5
 SETTLING_SECONDS = 12.0
-"""After the last fault, until everybody is asked how it is."""
+"""The pause between the last fault and the final status request."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Report:
-    """What one soak has found."""
+    """The results of one soak."""
 
     seed: int
     nodes: int
@@ -54,28 +54,28 @@ class Report:
     left_out: dict[str, str]
     shifts: int
     follow_quiet_seconds: dict[str, float | int | None]
-    """Of moves during which nobody was broken."""
+    """How soon the caps followed the load, for the moves during which no fault was active."""
     follow_seconds: dict[str, float | int | None]
     states: dict[str, str]
-    """What each node says of itself at the end."""
+    """The power state that each node reports at the end."""
     grades: list[str]
     set_back: str
-    """Whose ledger was replaced by an old copy; empty for nobody."""
+    """The node whose ledger was replaced by an old copy; empty if there was none."""
     tracebacks: int
     waits_for_disk: int
     cuts: int
-    """How often a torn end of a ledger was cut off, and told."""
+    """How often an agent reported that it had truncated a torn ledger."""
     notes: list[str] = field(default_factory=list)
 
     @property
     def is_good(self) -> bool:
-        """Whether everything was as promised."""
+        """Whether the budget held, no agent logged a traceback, and any rollback was detected."""
         is_rollback_reported = not self.set_back or self.states[self.set_back] == "quarantined"
         return not self.over and not self.tracebacks and is_rollback_reported and self.instants > 0
 
 
 def percentiles(values: Sequence[float]) -> dict[str, float | int | None]:
-    """How many, the middle, and what 95 % are below."""
+    """Return the count, the median, the 95th percentile and the maximum."""
     ordered = sorted(values)
 
     def at(ratio: float) -> float | None:
@@ -86,7 +86,7 @@ def percentiles(values: Sequence[float]) -> dict[str, float | int | None]:
 
 
 def run(options: argparse.Namespace, folder: Path) -> Report:
-    """One soak, from the first agent to the last word of the witness."""
+    """Run one soak, from the start of the agents to the final budget check."""
     rng = random.Random(options.seed)
     kinds = tuple(options.faults.split(","))
     left_out = {}
@@ -187,7 +187,7 @@ def _state(reported: dict[str, Any] | None) -> str:
 
 
 def _grade(reported: dict[str, Any] | None) -> str:
-    """With what it says of those who do not hold the promise."""
+    """Return the rack's grade, followed by the reason for each slot that is not enforced."""
     if reported is None:
         return "-"
     waiting = [
@@ -236,7 +236,7 @@ def main() -> None:
 
 
 def _again(folder: Path, environment: dict[str, str]) -> None:
-    """Run this program anew, where it may among mounts of its own; ends with its code."""
+    """Run this program again, in a private mount namespace if possible, and exit with its code."""
     command = [sys.executable, "-m", "tests.soak.power", *sys.argv[1:]]
     if "--keep" not in sys.argv:
         command += ["--keep", str(folder)]

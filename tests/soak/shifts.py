@@ -1,4 +1,4 @@
-"""Work that moves from node to node, and how fast watts followed it, by the machines' own files."""
+"""Moves the load between nodes, and measures from the machines' files how soon the caps follow."""
 
 import random
 from collections.abc import Sequence
@@ -10,22 +10,22 @@ from tests.soak.machines import SoakRack
 EVERY_SECONDS = (9.0, 13.0)
 FOLLOWED_RATIO = 0.9
 WATTS_MIN = 100
-"""A move of less is no move: those who work had theirs already."""
+"""A smaller rise of the caps is not measured, because the busy nodes already had their watts."""
 STEP_SECONDS = 0.05
 IDLE_RATIO = 0.0
-"""The job ends. One that only pauses keeps its watts, and nothing would be traded."""
+"""The load of an idle node. Its job must end, because a job that only pauses keeps its watts."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Shift:
-    """From an instant on these work."""
+    """The nodes that are busy from a given time on."""
 
     at_seconds: float
     names: tuple[str, ...]
 
 
 class Shifts:
-    """All moves of one soak."""
+    """Schedules the load moves of one soak."""
 
     def __init__(self, rack: SoakRack, rng: random.Random) -> None:
         self._rack = rack
@@ -34,13 +34,13 @@ class Shifts:
         self.done: list[Shift] = []
 
     def play(self, now: float) -> None:
-        """Let others work, when it is time."""
+        """Move the load to other nodes, if the next move is due."""
         if now >= self._next_seconds:
             self._next_seconds = now + self._rng.uniform(*EVERY_SECONDS)
             self.move(now)
 
     def move(self, now: float) -> None:
-        """Let half of the nodes work from now on, and the others idle."""
+        """Load a random half of the nodes, and idle the others."""
         names = self._rack.names
         working = sorted(self._rng.sample(names, len(names) // 2))
         ratios = {name: 1.0 if name in working else IDLE_RATIO for name in names}
@@ -50,9 +50,9 @@ class Shifts:
         )
 
     def follow_seconds(self, shift: Shift, until_seconds: float) -> float | None:
-        """From a move to 90 % of the watts that those who work then have at the end of it.
+        """Return the seconds from a move until the busy nodes have 90% of their final watts.
 
-        None where they had them already, or nothing is known.
+        Returns None if they had those watts already, or if their caps are unknown.
         """
         histories = [MachineHistory(self._rack.machine_path(name)) for name in shift.names]
         for history in histories:

@@ -1,1 +1,1 @@
-"""Sites from vendors' data, planned by esnode and checked by the phasors. See `__main__`."""
+"""Generates sites from vendors' data, and checks esnode's plans against phasor calculations."""

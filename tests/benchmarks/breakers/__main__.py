@@ -31,7 +31,7 @@ NODES_PER_RACK = 8
 
 
 def report_sites(first_seed, site_count):
-    """Print the figures of so many accepted sites, and return whether they meet the targets."""
+    """Print the figures of `site_count` accepted sites; return whether they meet the targets."""
     results = []
     refused_count = 0
     for result in map(measure, count(first_seed)):

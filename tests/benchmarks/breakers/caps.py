@@ -54,7 +54,7 @@ def _eliminated(row, pivot, column):
 
 
 def fair_caps(rooms):
-    """Return what busy nodes get: all rise equally, and each stops when a domain of its is full."""
+    """Return the caps of busy nodes: all rise equally, each until one of its domains is full."""
     watts = {name: 0.0 for room in rooms for name in room.portions}
     rising = set(watts)
     while rising:

@@ -18,7 +18,7 @@ from tests.benchmarks.breakers.sites import PDU_MODELS, Load, Rack, Site, genera
 
 CONTINUOUS_RATIO = 0.8
 ROUNDING_RATIO = 1.001
-"""esnode rounds to whole watts, which its margin of 3% covers. These checks allow no margin."""
+"""The tolerance for rounding. esnode rounds to whole watts, and these checks allow no margin."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -27,13 +27,15 @@ class Result:
     refusal: str = ""
     has_fault: bool = False
     protected: tuple[tuple[float, str], ...] = ()
-    """The worst current of each loaded breaker that no fault concerns, as a part of its bound."""
+    """Each loaded breaker without a reported fault: its worst current over its
+    bound, and its name.
+    """
     exposed: tuple[tuple[float, str], ...] = ()
-    """The same for the other breakers."""
+    """The same figures for the breakers about which esnode reports a fault."""
     comparison_count: int = 0
     rises: tuple[str, ...] = ()
     merging_loss_ratio: float | None = None
-    """None unless ledgers are merged."""
+    """The capacity that merged ledgers cost. None if no ledgers are merged."""
 
 
 def plan_of(site):
@@ -82,7 +84,7 @@ def _worst_draws(site, rooms):
 
 
 def worst_currents(site, plan):
-    """Yield each breaker's worst current over its bound, its name, and whether a fault warns.
+    """Yield each breaker's ratio of worst current to bound, its name, and whether it has a fault.
 
     Budgets must fit the continuous rating, and peaks the full rating.
     """
@@ -122,7 +124,7 @@ def _rises(before, after):
 
 
 def _busy_draws(site, plan):
-    """Return the watts of busy loads: a budget with a peak holds their mean at its margin."""
+    """Return each load's watts in a busy site. A budget with a peak counts without its margin."""
     caps = fair_caps(_rooms(plan, lambda domain: USABLE_RATIO * domain.budget_watts))
     return {name: watts + caps.get(name, 0.0) for name, watts in _floors(site).items()}
 
@@ -170,7 +172,7 @@ def stated_by_cords(rack):
 
 
 def binding_ratios(rack):
-    """Return the highest current of a busy rack over its continuous rating.
+    """Return the highest current of a busy rack, as a fraction of its continuous rating.
 
     The first figure is after the worst allowed failures, and the second without any.
     """

@@ -22,7 +22,7 @@ _EMPTY_CLUSTER = Present(configs={}, is_in_shadow_mode=lambda config: False)
 
 @dataclass(frozen=True, kw_only=True)
 class Domain:
-    """What one ledger allows: the floors, and the portions of the nodes' watts above those."""
+    """A power domain: its bounds, its floors, and its portion of each node's watts."""
 
     budget_watts: int
     limit_watts: int
@@ -35,7 +35,7 @@ class Domain:
 class SitePlan:
     domains: dict[str, Domain]
     faults: dict[str, list[str]]
-    """By rack: the kinds of its unmet conditions that are faults."""
+    """The kinds of unmet conditions that are faults, by rack."""
 
 
 def plan_site(text, racks):

@@ -31,7 +31,7 @@ def _breaker(site, amperes, volts, phases):
 
 
 def _volts(rack, connection):
-    """Round down, as 230 V do for a system of 400 V."""
+    """Return the voltage of a connection. Line to neutral is rounded down: 400 V gives 230 V."""
     return int(rack.model.volts / 3**0.5) if "n" in connection else rack.model.volts
 
 

@@ -1,4 +1,4 @@
-"""Generates sites from the catalog, as they really are. It imports nothing from esnode."""
+"""Generates the physical wiring of sites from the catalog. It imports nothing from esnode."""
 
 import random
 from dataclasses import dataclass, replace
@@ -11,7 +11,7 @@ from simulations._phasors.failures import WorstCase
 from simulations._phasors.wiring import DELTA, LINES, WYE, Bank, Busway, Cord
 
 FLOOR_RATIO = 0.25
-"""Of a server's maximum draw."""
+"""A server's floor, as a fraction of its maximum draw."""
 _NODES_MAX = 8
 _DGX = SERVERS["NVIDIA DGX H100"]
 _SINGLE_PHASE_230 = PduModel(
@@ -44,9 +44,11 @@ class Rack:
     name: str
     model: PduModel
     pdus: str
-    """One letter for each."""
+    """The names of the rack's PDUs, one letter each."""
     statement: str
-    """``cords``, ``plugs``, ``in turn``, or the released ``lists`` and ``spread``."""
+    """How the site file states the wiring: ``cords``, ``plugs``, ``in turn``, ``lists`` or
+    ``spread``.
+    """
     taps: tuple[str, ...] = LINES
     has_wye_outlets: bool = False
     """Without banks, a 208 V PDU with a neutral can have outlets of 120 V."""
@@ -219,7 +221,7 @@ def _static_load(rng, rack, number):
 
 
 def outlets_in_turn(rack, index, count):
-    """Give a server the next places of every PDU."""
+    """Return the outlets of a server that takes the next free bank or phase of every PDU."""
     each = count // len(rack.pdus)
     places = range(index * each, (index + 1) * each)
     return tuple((pdu, place % len(rack.places)) for pdu in rack.pdus for place in places)

@@ -1,1 +1,1 @@
-"""How fast a checkpoint travels, beside programs that copy files."""
+"""Measures the speed of a checkpoint transfer against programs that copy files."""

@@ -2,17 +2,16 @@
 
 One file of N MiB (256) and a thousand of 16 KiB, from one folder to another of the same disk:
 
-- **ours**: over mutual TLS on loopback; source and destination are processes of their own, as on
-two
-  nodes. Each chunk is hashed by the source before (`describe`, a row of its own) and read back and
+- **ours**: over mutual TLS on loopback; source and destination are separate processes, as on two
+  nodes. Each chunk is hashed by the source beforehand (the row `describe`), and read back and
   hashed by the destination; everything is on disk at the end.
-- **TLS and SHA-256 alone**: the same way with blocking calls in C and no disk, as a measure of the
-  machine in that very round.
+- **TLS and SHA-256 alone**: the same transfer with blocking calls in C and no disk, as a baseline
+  for the machine's speed in that round.
 - **rsync**: `rsync --daemon` on loopback: no encryption, no hash unless `--checksum`.
-- **scp**: needs a server; told of where there is none.
+- **scp**: needs a server; reported as missing without one.
 - **cp**: no network, no hash; `cp -r` and `sync`.
 
-All of them end with `sync -f`. The order is turned round in the second round.
+All of them end with `sync -f`. The order is reversed in the second round.
 """
 
 import argparse
@@ -35,7 +34,7 @@ ROUNDS = 3
 
 
 def make_source(folder: Path, size_mib: int) -> float:
-    """The tree; how many MiB it has."""
+    """Write the source tree, and return its size in MiB."""
     rng = random.Random(1)
     (folder / "small").mkdir(parents=True)
     with (folder / "big").open("wb") as file:
@@ -52,7 +51,7 @@ def run(*command: str) -> None:
 
 @contextmanager
 def rsync_daemon(folder: Path, source: Path) -> Iterator[str]:
-    """Where it serves the source."""
+    """Run an rsync daemon that serves the source, and yield its URL."""
     port = free_port()
     settings = folder / "rsyncd.conf"
     settings.write_text(f"use chroot = no\n[source]\npath = {source}\nuid = 0\ngid = 0\n")
@@ -66,7 +65,7 @@ def rsync_daemon(folder: Path, source: Path) -> Iterator[str]:
 
 
 def ours(source: Path, target: Path) -> dict[str, float]:
-    """Seconds of describing and of carrying, as the destination's process measured them."""
+    """Return the seconds that esnode takes to hash the source, and to transfer it."""
     command = [
         sys.executable,
         "-m",
@@ -79,7 +78,7 @@ def ours(source: Path, target: Path) -> dict[str, float]:
 
 
 def measure(folder: Path, source: Path) -> dict[str, list[float]]:
-    """Seconds of each, in all rounds."""
+    """Return each method's duration in seconds, for every round."""
     seconds: dict[str, list[float]] = {}
 
     def timed(name: str, work: Callable[[Path], None]) -> None:

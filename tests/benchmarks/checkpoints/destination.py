@@ -1,7 +1,8 @@
 """Both ends of a measured transfer: the source in its own process, the destination in this one.
 
 `python -m tests.benchmarks.checkpoints.destination SOURCE TARGET` prints `describe SECONDS` and
-`ours SECONDS`; with two more arguments it is the source, and serves until its input ends.
+`ours SECONDS`; with two more arguments it is the source, and serves until its standard input
+closes.
 """
 
 import pickle
@@ -61,7 +62,7 @@ def take(source: Path, target: Path) -> None:
 
 
 async def pull(target: Path, address: Address, ticket: DownloadTicket) -> float:
-    """Seconds."""
+    """Download the checkpoint, and return the seconds that this took."""
     async with End.make(target / "destination").keeping_client() as client:
 
         async def ask(at: Address, kind: str, body: bytes) -> tuple[bytes, ...]:

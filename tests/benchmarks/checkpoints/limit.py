@@ -1,4 +1,4 @@
-"""What this machine does at best: TLS and SHA-256 with blocking calls in C, and no disk.
+"""The machine's best transfer speed: TLS and SHA-256 with blocking calls in C, and no disk.
 
 `python -m tests.benchmarks.checkpoints.limit FOLDER MIB` prints the seconds; one process sends, the
 other receives and hashes, as source and destination do.
@@ -25,7 +25,7 @@ def send(connection: socket.socket, end: End, size_mib: int) -> None:
 
 
 def receive(connection: socket.socket, end: End) -> float:
-    """Seconds."""
+    """Receive and hash the stream, and return the seconds that this took."""
     buffer, digest = bytearray(MIB), hashlib.sha256()
     began = time.perf_counter()
     with end.client_context().wrap_socket(connection, suppress_ragged_eofs=True) as stream:

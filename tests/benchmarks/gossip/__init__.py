@@ -1,8 +1,9 @@
-"""Our gossip beside HashiCorp's serf: real processes in one private network namespace.
+"""Compares esnode's gossip with HashiCorp's serf, as real processes in a network namespace.
 
-Not tests: `python -m tests.benchmarks.gossip` prints a table (`--help` for parts of it). A node of
-ours is `agent`: a process with all that makes it a member and nothing else, no collectors and no
-HTTP. serf's are Debian's. Only one of the two fleets runs at a time; they take turns. Nodes have
-addresses of their own below 127.0.0.0/8; loss and silence are made by nftables on the input hook.
-Every process is up and waits before anything is measured. Needs root.
+`python -m tests.benchmarks.gossip` prints a table; see `--help`. It needs root.
+
+An esnode node is the program `agent`, which only gossips: it has no collectors and no HTTP. serf is
+Debian's build. The two fleets take turns, and all processes of a fleet have started before a
+measurement begins. Each node has its own address in 127.0.0.0/8. nftables drops packets on the
+input hook to simulate loss and dead machines.
 """

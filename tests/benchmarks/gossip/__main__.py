@@ -20,12 +20,12 @@ from tests.benchmarks.measuring import machine_line
 
 RACK_SIZE = 10
 HELD_SECONDS = 1.5
-"""Between the start of the last process and the beginning, so that all are at rest."""
+"""The pause between the start of the last process and the measurement, so that all are idle."""
 Deed = Callable[[Fleet, random.Random], Figures]
 
 
 def deeds(window_seconds: float, loss_seconds: float) -> dict[str, Deed]:
-    """In racks of ten, as they are in service: our nodes publish their states."""
+    """Return the scenarios for racks of ten, in which esnode's nodes publish their states."""
     return {
         "idle": lambda fleet, _: scenarios.idle(fleet, seconds=window_seconds),
         "crash": scenarios.crash,
@@ -39,7 +39,7 @@ def deeds(window_seconds: float, loss_seconds: float) -> dict[str, Deed]:
 
 
 def one_rack_deeds(window_seconds: float) -> dict[str, Deed]:
-    """All in one rack, which all states have to cross."""
+    """Return the scenarios for one large rack, in which every state must reach every node."""
     return {
         "cost": lambda fleet, _: scenarios.publishing_cost(fleet, seconds=window_seconds),
         "state": lambda fleet, _: scenarios.staleness(fleet, seconds=window_seconds),
@@ -65,13 +65,13 @@ class Bench:
             held.setdefault(name, []).append(value)
 
     def fleets(self, count: int, rack_size: int, folder: Path) -> Iterable[Callable[[], Fleet]]:
-        """Ours and the peer's, to be made one after the other."""
+        """Yield a factory for esnode's fleet and, if requested, one for serf's."""
         yield lambda: OurFleet(count, folder, rack_size=rack_size)
         if self.options.peer == "serf":
             yield lambda: SerfFleet(count, folder)
 
     def run(self, count: int, rack_size: int, wanted: dict[str, Deed]) -> None:
-        """One turn of each side."""
+        """Run the scenarios once on each fleet."""
         with tempfile.TemporaryDirectory() as name:
             for make in self.fleets(count, rack_size, Path(name)):
                 fleet = make()

@@ -1,13 +1,13 @@
 """`python -m tests.benchmarks.gossip.agent FOLDER HOST`: one node, gossip only.
 
-Says `{"ready": true}` once it has its sockets, and waits for a line on its standard input:
+Prints `{"ready": true}` once its sockets are open, and then reads these commands:
 
     go            become a member
-    publish SIZE  sign a state of so many bytes each second; 0 ends that
-    sample S      look each S seconds how old the newest state of each rack mate is; 0 ends that
-    report        print what was counted since the start; ages of states since the last report
+    publish SIZE  publish a signed state of SIZE bytes each second; 0 stops
+    sample S      every S seconds, record the age of each rack peer's newest state; 0 stops
+    report        print the counters since the start, and the state ages since the last report
 
-Everything that it sees of others goes to standard output as a line of JSON, with CLOCK_MONOTONIC.
+Each membership event is printed as a line of JSON, with its CLOCK_MONOTONIC time.
 """
 
 import gc
@@ -32,7 +32,7 @@ from cluster.transport.binding import open_both_sockets
 PORT = 7947
 AGE_BUCKET_SECONDS = 0.01
 REPORT_SECONDS = 0.05
-"""What is seen is told together: each line wakes the observer, who shares the processors."""
+"""Events are printed in batches, because each line wakes the benchmark, which shares the CPUs."""
 _STAMP_BYTES = 8
 
 
@@ -49,7 +49,7 @@ def say(*lines: dict[str, object]) -> None:
 
 
 class Agent:
-    """One node and the commands that it obeys."""
+    """A gossip node that takes commands from standard input."""
 
     def __init__(self, folder: Path, host: str) -> None:
         self.publishing = trio.CancelScope()
@@ -89,7 +89,7 @@ class Agent:
         self.has_seen.set()
 
     async def send(self) -> None:
-        """Say what was seen, until cancelled."""
+        """Print the membership events in batches, until cancelled."""
         while True:
             await self.has_seen.wait()
             await trio.sleep(REPORT_SECONDS)
@@ -98,7 +98,7 @@ class Agent:
             self.seen.clear()
 
     async def obey(self, nursery: trio.Nursery) -> None:
-        """Commands, until standard input ends."""
+        """Execute commands until standard input closes."""
         held = b""
         while True:
             await trio.lowlevel.wait_readable(0)
@@ -129,7 +129,7 @@ class Agent:
                 raise SystemExit(f"no command: {word}")
 
     async def publish(self, size_bytes: int) -> None:
-        """Once a second, at a moment of its own within it."""
+        """Publish a state once a second, at a random offset within the second."""
         padding = self.rng.randbytes(size_bytes - _STAMP_BYTES)
         with trio.CancelScope() as self.publishing:
             due = trio.current_time() + self.rng.random()
@@ -183,5 +183,5 @@ async def main(folder: Path, host: str) -> None:
 
 if __name__ == "__main__":
     gc.collect()
-    gc.freeze()  # as the agent does: what start-up made need not be walked again
+    gc.freeze()  # as in the agent, so that the collector skips objects from start-up
     trio.run(main, Path(sys.argv[1]), sys.argv[2])

@@ -1,4 +1,4 @@
-"""Many nodes as processes, and what each says of the others; the same for ours and for serf's."""
+"""The base class for a fleet of esnode or serf processes, and their membership events."""
 
 import os
 import selectors
@@ -26,7 +26,7 @@ def address_of(number: int) -> str:
 
 @dataclass(frozen=True, kw_only=True)
 class Event:
-    """One node says something of another."""
+    """A change that the node `observer` has seen in the status of the node `subject`."""
 
     at: float
     observer: int
@@ -36,7 +36,7 @@ class Event:
 
 
 class Fleet(ABC):
-    """So many nodes; each has a number, which gives it an address and a name."""
+    """A group of node processes. Each node's number determines its address and name."""
 
     name: str
     port: int
@@ -55,15 +55,15 @@ class Fleet(ABC):
         self._reader = threading.Thread(target=self._read_for_ever, daemon=True)
         self._reader.start()
 
-    # What differs.
+    # Methods that esnode and serf implement differently.
 
     @abstractmethod
     def command(self, number: int) -> list[str]:
-        """How a node is started."""
+        """Return the command line that starts a node."""
 
     @abstractmethod
     def receive(self, number: int, line: bytes, at: float) -> Iterator[Event]:
-        """What a line of a node's output says."""
+        """Parse a line of a node's output into events."""
 
     @abstractmethod
     def hold(self, number: int) -> None:
@@ -71,23 +71,23 @@ class Fleet(ABC):
 
     @abstractmethod
     def go(self, numbers: Iterable[int]) -> None:
-        """Let these join, all at once."""
+        """Tell these nodes to join, all at once."""
 
     @abstractmethod
     def publish(self, size_bytes: int) -> None:
-        """Every node tells all others so many bytes each second; 0 ends that."""
+        """Make every node broadcast `size_bytes` each second. A size of 0 stops that."""
 
-    # What is the same.
+    # Methods that both fleets share.
 
     def start(self) -> None:
-        """Every process is up and waits."""
+        """Start every process, and wait until all are ready to join."""
         for number in range(self.count):
             self.spawn(number)
         for number in range(self.count):
             self.hold(number)
 
     def join(self, seconds: float) -> float | None:
-        """How long until everybody sees everybody; None if not in time."""
+        """Join all nodes. Return the seconds until all see each other, or None on a timeout."""
         began = time.perf_counter()
         self.go(range(self.count))
         if not self.wait(self.is_full, seconds):
@@ -95,7 +95,7 @@ class Fleet(ABC):
         return max(one.at for one in self.since(began, "here")) - began
 
     def restart(self, number: int, seconds: float = 90.0) -> float | None:
-        """A node that was killed comes back; how long until everybody sees it."""
+        """Restart a killed node, and return the seconds until every node sees it."""
         self.spawn(number)
         self.hold(number)
         began = time.perf_counter()
@@ -131,12 +131,12 @@ class Fleet(ABC):
     def send(self, number: int, line: str) -> None:
         pipe = self._processes[number].stdin
         assert pipe is not None
-        with suppress(OSError):  # it has just died
+        with suppress(OSError):  # the process may have just died
             pipe.write(line.encode() + b"\n")
             pipe.flush()
 
     def kill(self, numbers: Sequence[int]) -> float:
-        """End these at once; when that was."""
+        """Kill these nodes at once, and return the time."""
         for number in numbers:
             self._processes[number].kill()
         at = time.perf_counter()
@@ -152,7 +152,7 @@ class Fleet(ABC):
                 process.stdin.close()
 
     def pause(self, numbers: Iterable[int], *, is_paused: bool) -> float:
-        """Stop these processes, or let them go on; when that was."""
+        """Suspend or resume these processes, and return the time."""
         for number in numbers:
             os.kill(self.pid(number), signal.SIGSTOP if is_paused else signal.SIGCONT)
         return time.perf_counter()

@@ -1,4 +1,4 @@
-"""A network of one's own: loopback alone, with counters, loss and silence by nftables."""
+"""A private network namespace, in which nftables counts and drops loopback packets."""
 
 import ctypes
 import json
@@ -16,7 +16,7 @@ _PACKAGES = {"ip": "iproute2", "nft": "nftables", "serf": "serf"}
 
 
 def missing_line(*programs: str) -> str | None:
-    """What has to be there before anything can be measured; None if it is."""
+    """Return a message that names a missing prerequisite, or None if nothing is missing."""
     if os.geteuid() != 0:
         return "needs root, for a network namespace and nftables"
     absent = [one for one in programs if shutil.which(one) is None]
@@ -27,27 +27,27 @@ def missing_line(*programs: str) -> str | None:
 
 
 def enter() -> None:
-    """Move this process, and all that it starts, into a network of its own."""
+    """Move this process and its future children into a new network namespace."""
     if _LIBC.unshare(_CLONE_NEWNET) != 0:
         raise SystemExit(f"no network namespace: {os.strerror(ctypes.get_errno())}")
     subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
 
 
 def die_with_parent() -> None:
-    """For a child between fork and exec."""
+    """Have the kernel kill this child when its parent exits. Call it between fork and exec."""
     _LIBC.prctl(_PR_SET_PDEATHSIG, _SIGKILL)
 
 
 @dataclass(frozen=True, kw_only=True)
 class Traffic:
-    """Packets and bytes of IP that came in, all nodes together."""
+    """The IP packets and bytes that all nodes together have received."""
 
     packets: int
     bytes: int
 
 
 class Network:
-    """What happens to packets for one gossip port."""
+    """The nftables rules for one gossip port."""
 
     def __init__(self, port: int) -> None:
         self._port = port
@@ -56,17 +56,17 @@ class Network:
         self._apply()
 
     def lose(self, ratio: float) -> None:
-        """Each packet for the port is lost with this chance."""
+        """Drop each packet for the port with this probability."""
         self._loss_ratio = ratio
         self._apply()
 
     def silence(self, addresses: Iterable[str]) -> None:
-        """Nothing to or from these arrives any more, not even that they are gone."""
+        """Drop all packets to and from these addresses, including ICMP errors."""
         self._silent = tuple(addresses)
         self._apply()
 
     def udp(self) -> Traffic:
-        """Datagrams since the rules were last changed."""
+        """Return the UDP traffic since the rules last changed."""
         listed = subprocess.run(
             ["nft", "-j", "list", "counters", "table", "inet", "gossip"],
             check=True,

@@ -1,4 +1,4 @@
-"""A fleet of our gossip-only agents, with a cluster made for them."""
+"""A fleet of esnode's gossip-only agents, in a newly created cluster."""
 
 import json
 import secrets
@@ -35,7 +35,7 @@ Report = dict[str, Any]
 
 
 class OurFleet(Fleet):
-    """Everybody knows the first node as a seed, and is new to the cluster."""
+    """New members of one cluster, which all have the first node as their seed."""
 
     name = "ours"
     port = PORT
@@ -123,12 +123,12 @@ class OurFleet(Fleet):
             self.send(number, f"publish {size_bytes}")
 
     def sample(self, interval_seconds: float) -> None:
-        """Every node looks how old its newest states are."""
+        """Make every node record the age of its peers' newest states at this interval."""
         for number in self.live:
             self.send(number, f"sample {interval_seconds}")
 
     def reports(self) -> list[Report]:
-        """What every node has counted since it was asked before."""
+        """Request and return the counters of every live node."""
         self._reports.clear()
         live = self.live
         for number in live:
@@ -139,7 +139,7 @@ class OurFleet(Fleet):
 
 
 def ages_of(reports: Iterable[Report]) -> tuple[list[float], int]:
-    """Ages of states in order, and how often there was none."""
+    """Return the sorted state ages in seconds, and the number of samples without a state."""
     buckets: Counter[int] = Counter()
     missing = 0
     for report in reports:

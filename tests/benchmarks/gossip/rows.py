@@ -12,7 +12,7 @@ Results = dict[tuple[str, int], dict[str, dict[str, Values]]]
 
 @dataclass(frozen=True, kw_only=True)
 class Line:
-    """One figure of one scenario."""
+    """A row of the table: one figure of one scenario, and its target."""
 
     scenario: str
     figure: str
@@ -21,7 +21,7 @@ class Line:
     most: float | None = None
     least: float | None = None
     most_ratio: float | None = None
-    """Of the medians."""
+    """The highest allowed ratio of esnode's median to serf's."""
     is_worst: bool = False
     """The target holds for every run, not for the median."""
 
@@ -176,7 +176,7 @@ LINES = (
 
 
 def print_table(results: Results) -> None:
-    """Medians, with the least and the most of the runs where they differ."""
+    """Print the medians, with the range of the runs if they differ."""
     table = [["what", "nodes", "serf", "ours", "target", ""]]
     for line in LINES:
         for (scenario, count), sides in sorted(results.items(), key=lambda one: one[0][1]):

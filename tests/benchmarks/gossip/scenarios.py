@@ -1,7 +1,7 @@
-"""What is done to a fleet, and what is measured of it; each scenario is bounded in time.
+"""The scenarios of the gossip benchmark. Each has a time limit.
 
-A figure is a number under a name; `None` stands for what did not happen in time. Times are in
-seconds from the moment of the deed.
+A scenario returns its figures by name. `None` means that an event did not happen in time. Times are
+in seconds since the scenario's action, such as a kill.
 """
 
 import random
@@ -17,16 +17,16 @@ from tests.benchmarks.measuring import cpu_seconds, median, percentile
 Figures = dict[str, float | None]
 STATE_BYTES = 300
 STATE_FRAME_BYTES = STATEMENT_OVERHEAD_BYTES + 4
-"""Head and signature of a statement, and the array around its one byte string."""
+"""The overhead of a state: the statement's header and signature, and the array around its bytes."""
 JOIN_SECONDS = 120.0
 SETTLE_SECONDS = 3.0
 SILENT_SECONDS = 40.0
 EPISODE_SECONDS = 2.0
-"""Suspicions of one node that are closer together than this are one."""
+"""Suspicions of the same node within this time count as one episode."""
 
 
 def mass_join(fleet: Fleet) -> Figures:
-    """All become members at once."""
+    """All nodes join at once."""
     before = sum(cpu_seconds(fleet.pid(one)) for one in fleet.live)
     figures: Figures = {"all see all": fleet.join(JOIN_SECONDS)}
     after = sum(cpu_seconds(fleet.pid(one)) for one in fleet.live)
@@ -35,7 +35,7 @@ def mass_join(fleet: Fleet) -> Figures:
 
 
 def crash(fleet: Fleet, rng: random.Random) -> Figures:
-    """One process is killed, its machine goes on and refuses; then it comes back."""
+    """A process is killed and restarted. Meanwhile, its host refuses packets with ICMP errors."""
     victim = rng.randrange(1, fleet.count)
     figures = _deaths(fleet, [victim], fleet.kill([victim]), SILENT_SECONDS)
     figures["restart"] = fleet.restart(victim)
@@ -44,7 +44,7 @@ def crash(fleet: Fleet, rng: random.Random) -> Figures:
 
 
 def silent(fleet: Fleet, rng: random.Random) -> Figures:
-    """One machine is gone without a word."""
+    """A machine disappears, so that its packets are dropped without an ICMP error."""
     victim = rng.randrange(1, fleet.count)
     fleet.network.silence([address_of(victim)])
     figures = _deaths(fleet, [victim], fleet.kill([victim]), SILENT_SECONDS)
@@ -55,17 +55,17 @@ def silent(fleet: Fleet, rng: random.Random) -> Figures:
 
 
 def rack_refused(fleet: Fleet, rng: random.Random) -> Figures:
-    """A fifth is killed at once; their machines refuse."""
+    """A fifth of the processes are killed at once, and their hosts refuse packets."""
     return _rack(fleet, rng, is_silent=False)
 
 
 def rack_silent(fleet: Fleet, rng: random.Random) -> Figures:
-    """A fifth loses its power at once."""
+    """A fifth of the machines lose power at once."""
     return _rack(fleet, rng, is_silent=True)
 
 
 def pause(fleet: Fleet, rng: random.Random, *, seconds: float = 5.0) -> Figures:
-    """A tenth is stopped for a while, and goes on."""
+    """A tenth of the processes are suspended for `seconds`, and then resumed."""
     victims = rng.sample(range(1, fleet.count), max(1, fleet.count // 10))
     began = fleet.pause(victims, is_paused=True)
     time.sleep(seconds)
@@ -91,7 +91,7 @@ def pause(fleet: Fleet, rng: random.Random, *, seconds: float = 5.0) -> Figures:
 
 
 def loss(fleet: Fleet, ratio: float, *, seconds: float) -> Figures:
-    """Every packet may be lost; nobody dies."""
+    """The network drops packets at random, while every node stays alive."""
     fleet.network.lose(ratio)
     began = time.perf_counter()
     time.sleep(seconds)
@@ -109,14 +109,14 @@ def loss(fleet: Fleet, ratio: float, *, seconds: float) -> Figures:
 
 
 def idle(fleet: Fleet, *, seconds: float) -> Figures:
-    """Nothing changes."""
+    """Measure the cost of a fleet that publishes nothing."""
     fleet.publish(0)
     time.sleep(2 * SETTLE_SECONDS)
     return _cost(fleet, seconds)
 
 
 def publishing_cost(fleet: Fleet, *, seconds: float) -> Figures:
-    """Every node tells all others its state each second."""
+    """Measure the cost of a fleet in which every node broadcasts its state each second."""
     fleet.publish(STATE_BYTES)
     time.sleep(2 * SETTLE_SECONDS)
     figures = _cost(fleet, seconds)
@@ -129,7 +129,7 @@ def publishing_cost(fleet: Fleet, *, seconds: float) -> Figures:
 
 
 def staleness(fleet: Fleet, *, seconds: float) -> Figures:
-    """How old is the newest state that each node holds of each other one?"""
+    """Measure the age of the newest state that each node has from each peer."""
     fleet.publish(STATE_BYTES)
     time.sleep(2 * SETTLE_SECONDS)
     if isinstance(fleet, OurFleet):
@@ -209,7 +209,7 @@ def _cost(fleet: Fleet, seconds: float) -> Figures:
 
 
 def _deaths(fleet: Fleet, victims: Sequence[int], at: float, seconds: float) -> Figures:
-    """When the survivors knew."""
+    """Return how long the survivors took to detect the victims' failures."""
     survivors = fleet.live
     wanted = {(observer, subject) for observer in survivors for subject in victims}
 
@@ -234,7 +234,7 @@ def _deaths(fleet: Fleet, victims: Sequence[int], at: float, seconds: float) -> 
 
 
 def _episodes(events: Sequence[Event]) -> int:
-    """How often somebody was suspected, however many nodes noticed it."""
+    """Count the episodes of suspicion, however many nodes took part in each."""
     last: dict[int, float] = {}
     count = 0
     for one in sorted(events, key=lambda one: one.at):

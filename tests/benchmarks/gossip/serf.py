@@ -1,4 +1,4 @@
-"""A fleet of HashiCorp serf agents, joined over their RPC, read by their log lines."""
+"""A fleet of HashiCorp serf agents, controlled over RPC and observed through their logs."""
 
 import re
 import socket
@@ -20,7 +20,7 @@ _SAID = re.compile(
 
 
 class _Rpc:
-    """Sends commands and throws away the answers."""
+    """A serf RPC client that discards the responses."""
 
     def __init__(self, host: str) -> None:
         end = time.perf_counter() + START_SECONDS
@@ -56,7 +56,7 @@ class _Rpc:
 
 
 class SerfFleet(Fleet):
-    """serf with its profile for local networks, every agent alone until it joins the first."""
+    """serf agents with the LAN profile. Each starts alone, and later joins the first."""
 
     name = "serf"
     port = 7946
@@ -69,7 +69,7 @@ class SerfFleet(Fleet):
         self._is_publishing = False
         self._turns_total = 0
         self.published: dict[str, float] = {}
-        """When each event was handed in, by its name."""
+        """The time at which each event was submitted, by the event's name."""
 
     def command(self, number: int) -> list[str]:
         host = address_of(number)
@@ -92,7 +92,7 @@ class SerfFleet(Fleet):
             origin = int(name.partition(".")[0])
             yield Event(at=at, observer=number, kind="user", subject=origin, detail=name)
         elif match["suspect"]:
-            # Its members still show it as alive.
+            # serf's member list still shows a suspected node as alive.
             yield Event(at=at, observer=number, kind="suspect", subject=int(match["suspect"]))
         else:
             subject = int(match["member"])
@@ -128,7 +128,7 @@ class SerfFleet(Fleet):
             self._publishing.start()
 
     def _publish_for_ever(self, size_bytes: int) -> None:
-        """Each agent once a second, spread over it."""
+        """Make each agent publish once a second, at evenly spread times."""
         due = time.perf_counter()
         while self._is_publishing:
             for number in self.live:

@@ -55,7 +55,7 @@ def free_port():
 
 
 class Site(contextlib.AbstractContextManager):
-    """With `has_budgets`, every rack and row has its budget from the start."""
+    """A large site. With `has_budgets`, every rack and row has its budget from the start."""
 
     def __init__(self, nodes, rack_nodes=8, row_nodes=144, has_budgets=True, has_summaries=True):
         self.count, self.rack_nodes = nodes // rack_nodes * rack_nodes, rack_nodes

@@ -36,12 +36,12 @@ from cluster.transport.stream import StreamServer
 from cluster.transport.stream_frames import Hello
 from esnode.runtime.clock import unix_seconds
 
-FLOOR_WATTS, RACK_WATTS, ROW_WATTS = 5300, 9000, 8000  # for each node
+FLOOR_WATTS, RACK_WATTS, ROW_WATTS = 5300, 9000, 8000  # all per node
 KIND = messages.StatementKind
 
 
 class StandIns:
-    """Every member except the agent."""
+    """Stand-ins for every member except the real agent."""
 
     def __init__(self, site):
         self.site, self.own, self.members = site, site.founder, site.members
@@ -83,7 +83,7 @@ class StandIns:
         self.send(one, [messages.Application(channel=channel, priority=0, payload=payload)])
 
     def follow_log(self):
-        """Read the agent's own files, which costs the agent nothing."""
+        """Follow the operator log in the agent's own files, which costs the agent nothing."""
         files = [self.site.state / name for name in ("operator.log", "limits.log")]
         if self.seen == (seen := [path.stat().st_size for path in files if path.exists()]):
             return

@@ -34,19 +34,27 @@ from tests.benchmarks.scoring import slowdown_percent, tally_work
 
 
 class Result(NamedTuple):
-    """One case. The dictionaries are by set-up or baseline, and slowdowns are in percent."""
+    """The result of one case.
+
+    The dictionaries' keys are set-ups or baselines; slowdowns are percent.
+    """
 
     workload: str
     use_percent: int
     budget_watts: int
     slowdowns: dict[str, float]
     behind_points: dict[str, float]
-    """The most that a whole job loses: with the peak against the best fixed limit, and under a
-    strict budget against tuned caps."""
+    """The worst extra slowdown of any job.
+
+    The baseline is the best fixed limit for a budget with a peak, and tuned caps for a strict one.
+    """
     highest_minute_ratio: float
     highest_ratio: float
     above_budget_ratio: float
-    """The part of the time in which the draw exceeds the budget. These three are with the peak."""
+    """The fraction of time in which the draw exceeds the budget.
+
+    This field and the next two describe the budget with a peak.
+    """
     highest_strict_ratio: float
     predicted: Predicted
 

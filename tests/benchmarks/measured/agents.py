@@ -33,13 +33,15 @@ LOADING_SECONDS = 5
 LOADING_WATTS = 110
 RAISE_PERIOD_SECONDS = 15
 UNDO_SECONDS_MAX = 1.5
-"""The longest pause between two polls, and a write."""
+"""The time allowed to undo another program's reset: the longest pause between polls,
+and a write.
+"""
 BEHIND_POINTS_MAX = 1.0
 _GAIN = r"gain about (\d+) points? of speed \((-?\d+) to (\d+)\)"
 
 
 class ConfiguredRack(NvmlRack):
-    """Each agent has a configuration file, which a calibration can edit."""
+    """A rack whose agents each have a configuration file, which a calibration can edit."""
 
     def config_file(self, name):
         path = self.folder / f"{name}.toml"
@@ -158,7 +160,7 @@ def calibrate(rack, advice):
 
 
 def is_as_stated(points, advice, way_out):
-    """Whether a gain is within the range that the advice states for this way out."""
+    """Whether a measured gain is within the range that the advice states for this remedy."""
     stated, low, high = map(int, re.search(f"{way_out}.*?{_GAIN}", advice).groups())
     print(f"{way_out}: gained {points:.1f} points; stated: {stated} ({low} to {high})", flush=True)
     return low <= points <= high

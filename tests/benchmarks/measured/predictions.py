@@ -13,11 +13,11 @@ from tests.benchmarks.fixed_limits import layout_of
 
 
 class Predicted(NamedTuple):
-    """Both are by set-up."""
+    """The predicted slowdowns and gains, by set-up."""
 
     slowdowns: dict[str, float]
     gains: dict[str, StatedGain]
-    """Over the strict budget with the default reserve."""
+    """The gains over a strict budget with the default reserve."""
 
 
 def predict(case) -> Predicted:

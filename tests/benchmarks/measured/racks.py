@@ -22,7 +22,7 @@ SECONDS = 480
 STEP_SECONDS = 0.5
 UNUSED_WATTS = 70
 TURNOVER_SECONDS = 10.0
-"""From the end of a job until the next one draws power."""
+"""The time from the end of a job until the next one draws power."""
 _WHOLE_NODES = (8, 8, 8, 8)
 _ALL_SIZES = (8, 4, 4, 2, 2, 2, 2, 1, 1, 1, 1, 1, 1, 1, 1)
 _SERVED_MODELS = {

@@ -15,9 +15,9 @@ from esnode.drivers.simulated.parts import H100
 _WORKING_WATTS = 300
 """A recording is cut to the time from its first to its last reading above this."""
 _PROCESS_WATTS = 110
-"""The least draw of an H100 that a process has open."""
+"""The lowest draw of an H100 while a process has it open."""
 _PRETRAINING_READINGS = 120
-"""Of runs that last for days, the first hour or two of work."""
+"""Only this many readings, an hour or two of work, are used from runs that last for days."""
 
 
 class MissingRecording(Exception):
@@ -60,7 +60,10 @@ def _lines(path: Path, *, has_header: bool = True) -> list[list[str]]:
 
 
 def checkpointing(folder: Path, steps: int) -> Recording:
-    """A training on 8 H100 that saves every so many steps. Eight lines make one reading."""
+    """Read a training run on 8 H100s that saves every `steps` steps.
+
+    Eight lines are one reading.
+    """
     lines = _lines(folder / f"training_profile/h100-traces/ckpt{steps}.csv")
     readings = []
     for start in range(0, len(lines) - 8, 8):  # the last line can be cut off

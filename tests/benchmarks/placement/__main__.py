@@ -1,12 +1,12 @@
 """`python -m tests.benchmarks.placement [--seeds 1,2,3] [--hours H] [--patience MIN] [--jobs N]`.
 
-The same jobs, machines, hard rules, queue and choice of GPUs within a machine for all four; only
-the choice among the machines that have a place differs.
+Compares four placement rules. All have the same jobs, machines, filters, queue and choice of GPUs
+within a machine. They differ only in their choice among the machines that have room.
 
 - **ours**: `esnode.workloads.scheduler.scoring.best`.
 - **best-fit**: the machine on which the fewest GPUs are left free.
-- **first-fit**: the machine of lowest name.
-- **random**: any.
+- **first-fit**: the machine whose name sorts first.
+- **random**: a random machine.
 """
 
 import argparse
@@ -37,17 +37,17 @@ MEGAWATT_HOUR = 3.6e9
 
 @dataclass(frozen=True, kw_only=True)
 class Outcome:
-    """One trace under one rule."""
+    """The result of one trace under one placement rule."""
 
     makespan_seconds: float
     energy_joules: float
-    """Everything, until the last job has ended."""
+    """The energy of all machines until the last job has ended."""
     busy_joules: float
-    """Only what GPUs at work drew above their idle draw."""
+    """The energy that busy GPUs used above their idle draw."""
     idle_watts: float
     waited_seconds: float
     turnaround_seconds: float
-    """Mean, from arrival to end."""
+    """The mean time from a job's arrival to its end."""
     decisions_count: int
     deciding_seconds: float
 
@@ -87,7 +87,7 @@ def simulate(
     hours: float = ARRIVAL_HOURS,
     patience_seconds: float = 0.0,
 ) -> Outcome:
-    """The whole trace."""
+    """Run the whole trace under one placement rule."""
     rng = random.Random(seed)
     jobs = arrivals(rng, job_count, hours, patience_seconds)
     machines = nodes(rng, node_count)
@@ -164,7 +164,7 @@ def main() -> None:
 
 
 def print_table(found: dict[str, list[Outcome]]) -> None:
-    """Medians over the seeds."""
+    """Print each rule's medians over the seeds."""
     horizons = [
         max(outcome.makespan_seconds for outcome in outcomes)
         for outcomes in zip(*found.values(), strict=True)

@@ -1,17 +1,18 @@
-"""The jobs and the machines: made from a seed, the same for every rule of placement.
+"""Generates jobs and machines from a seed, so that every placement rule gets the same ones.
 
-**Jobs.** 1000 jobs arrive as a Poisson process over `ARRIVAL_HOURS`. Each asks for 0, 1, 2, 4
-or 8 GPUs (`GPU_COUNTS`: small ones are most, as in published traces of GPU clusters), is of one of
-three loads, and has so much work that on unhindered H100s it takes a time from a log-normal
-distribution (median 25 minutes, a tenth of them longer than 2.5 hours, cut at 8 hours): heavy
-tails, as in those traces. Priorities are 2 to 7. One in five names a least memory of each GPU,
-which rules out some models. Nobody knows how long a job will run.
+**Jobs.** 1000 jobs arrive as a Poisson process over `ARRIVAL_HOURS`. Each asks for 0, 1, 2, 4 or 8
+GPUs (`GPU_COUNTS`: most jobs are small, as in published traces of GPU clusters), and has one of
+three workload types. Its run time on uncapped H100s follows a log-normal distribution (median 25
+minutes, a tenth of them longer than 2.5 hours, cut at 8 hours): heavy tails, as in those traces.
+Priorities are 2 to 7. One in five requires a minimum of GPU memory, which rules out some models.
+The scheduler does not know the run times.
 
 Source: the shape, not the figures, follows M. Jeon et al., Analysis of Large-Scale Multi-Tenant GPU
 Clusters (USENIX ATC 2019): most jobs are small, run times span four orders of magnitude.
 
-**Machines.** 200 of eight GPUs, 40 of each simulated part, shuffled into racks of ten, so that most
-racks are mixed. A rack's budget is `BUDGET_RATIO` of what its machines draw at their maximum.
+**Machines.** 200 machines with eight GPUs each, 40 of each simulated model, shuffled into racks of
+ten, so that most racks are mixed. A rack's budget is `BUDGET_RATIO` of what its machines draw at
+their maximum.
 """
 
 import random
@@ -39,16 +40,16 @@ Choice = TypeVar("Choice", int, str)
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Arrival:
-    """A job as the trace has it."""
+    """A job of the trace: its request, and its amount of work."""
 
     need: ResourceRequest
     work: float
-    """In seconds of all its GPUs, if they were unhindered H100s."""
+    """The job's GPU-seconds on uncapped H100s."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Node:
-    """A machine as the trace has it."""
+    """A machine of the trace."""
 
     name: str
     rack: str
@@ -56,7 +57,7 @@ class Node:
 
     @property
     def maximum_watts(self) -> float:
-        """At the inlet, all GPUs at their highest limit."""
+        """The wall power with all GPUs at their highest limit."""
         each = self.part.limit_max_watts + self.part.chassis_share_watts
         return GPUS * each / SUPPLY_EFFICIENCY_RATIO
 
@@ -67,7 +68,7 @@ def arrivals(
     hours: float = ARRIVAL_HOURS,
     patience_seconds: float = 0.0,
 ) -> list[Arrival]:
-    """Jobs in the order in which they come."""
+    """Generate the jobs, in the order of their arrival."""
     at = 0.0
     made = []
     for number in range(count):
@@ -91,7 +92,7 @@ def arrivals(
 
 
 def nodes(rng: random.Random, count: int = NODE_COUNT) -> list[Node]:
-    """Machines by name."""
+    """Generate the machines, sorted by name."""
     keys = "h100", "h200", "b200", "a100", "l40s"
     parts = [PARTS[key] for key in keys for _ in range(count // len(keys))]
     rng.shuffle(parts)
@@ -102,7 +103,7 @@ def nodes(rng: random.Random, count: int = NODE_COUNT) -> list[Node]:
 
 
 def budgets(machines: list[Node]) -> dict[str, float]:
-    """Watts of each rack."""
+    """Return each rack's budget in watts."""
     sums: dict[str, float] = {}
     for one in machines:
         sums[one.rack] = sums.get(one.rack, 0.0) + one.maximum_watts

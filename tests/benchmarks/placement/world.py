@@ -1,12 +1,12 @@
-"""What becomes of the jobs: power is shared in each rack, work is done, energy is counted.
+"""Models the power, progress and energy of running jobs.
 
-Between two events (a job comes, a job ends) everything is constant. In a rack every busy GPU gets
-what its load would draw, or, where the budget is less, the same part of the way from its lowest
-limit to that. A job goes at the pace of its curve at those watts, times its model's speed, times an
-error of the data sheet (`SPEED_SIGMA`) that no rule of placement knows.
+Everything is constant between two events, which are the arrivals and ends of jobs. Each busy GPU
+gets its workload's demand. If the rack's budget is too small, all GPUs get the same fraction of the
+range from their lowest limit to their demand. A job's speed is that of its curve at this power,
+times its GPU model's speed, times a data sheet error (`SPEED_SIGMA`) that no placement rule knows.
 
-Counted at the inlet: GPUs at work, GPUs without work at their idle draw, and a fixed share for the
-rest of each machine. A machine without work is credited nothing: none is ever switched off.
+Energy is counted at the wall: busy GPUs, idle GPUs, and a fixed share for the rest of each machine.
+An idle machine is never switched off.
 """
 
 import random
@@ -26,13 +26,13 @@ MEMORY_BYTES = 2 * 1024**4
 
 @dataclass(slots=True, kw_only=True)
 class Work:
-    """A job that runs."""
+    """A running job."""
 
     need: ResourceRequest
     node: str
     gpus: tuple[int, ...]
     speed: float
-    """Against unhindered H100s, if nothing hinders it here."""
+    """The job's uncapped speed on this machine, relative to uncapped H100s."""
     left: float
     lowest_watts: float
     wanted_watts: float
@@ -50,16 +50,16 @@ class Work:
 
 @dataclass(slots=True, kw_only=True)
 class Rack:
-    """One budget and what draws on it."""
+    """A rack's budget, machines and running jobs."""
 
     budget_watts: float
     nodes: list[Node]
     running: dict[str, Work] = field(default_factory=dict)
     draw_watts: float = 0.0
-    """At the inlet, with all that is fixed."""
+    """The rack's wall power, including the fixed loads."""
     floor_watts: float = 0.0
     busy_watts: float = 0.0
-    """At the inlet, what the jobs' GPUs draw above their idle draw."""
+    """The wall power that the jobs' GPUs draw above their idle draw."""
     updated: float = 0.0
     energy_joules: float = 0.0
     busy_joules: float = 0.0
@@ -73,7 +73,7 @@ class Rack:
         self.updated = now
 
     def share(self) -> None:
-        """Give out the budget anew."""
+        """Divide the budget among the running jobs again."""
         parts = {node.name: node.part for node in self.nodes}
         busy = [work for work in self.running.values() if work.gpus]
         fixed = sum(GPUS * (part.idle_watts + part.chassis_share_watts) for part in parts.values())
@@ -90,7 +90,7 @@ class Rack:
         self.busy_watts = (drawn - idle) / SUPPLY_EFFICIENCY_RATIO
 
     def places(self) -> list[NodeCapacity]:
-        """The machines as placement is told of them."""
+        """Return the machines' capacities, as input for placement."""
         spare = self.budget_watts - self.draw_watts
         pressed = self.budget_watts - self.floor_watts
         return [self._place(node, max(0.0, spare), max(0.0, pressed)) for node in self.nodes]
@@ -131,7 +131,7 @@ class Rack:
 
 
 class World:
-    """All racks."""
+    """All racks of the simulated cluster."""
 
     def __init__(self, machines: Sequence[Node], budgets: dict[str, float], seed: int) -> None:
         self._seed = seed
@@ -148,7 +148,7 @@ class World:
         return [place for places in self.places.values() for place in places]
 
     def start(self, arrival: Arrival, node: str, gpus: Sequence[str], now: float) -> None:
-        """A job begins."""
+        """Start a job on these GPUs of a node."""
         need, part = arrival.need, self.nodes[node].part
         error = random.Random(f"{self._seed} {need.job} {part.key}").lognormvariate(0, SPEED_SIGMA)
         peak = peak_work(part.name, need.load) if gpus else 1.0
@@ -172,7 +172,7 @@ class World:
         self._changed(self.nodes[node].rack, now)
 
     def next_end(self) -> float | None:
-        """When the next job ends, if nothing changes before."""
+        """Return the time at which the next job ends, if nothing changes until then."""
         ends = [
             rack.updated + max(0.0, work.left) / work.rate
             for rack in self.racks.values()
@@ -181,7 +181,7 @@ class World:
         return min(ends, default=None)
 
     def end_until(self, now: float) -> int:
-        """All jobs that are done by now have ended; how many."""
+        """Remove the jobs that have finished by `now`, and return their number."""
         count = 0
         for name, rack in self.racks.items():
             done = [
@@ -203,7 +203,7 @@ class World:
 
     @property
     def idle_watts(self) -> float:
-        """What everything draws while nothing is at work, at the inlet."""
+        """The wall power of all machines while no job runs."""
         each = (
             node.part.idle_watts + node.part.chassis_share_watts for node in self.nodes.values()
         )

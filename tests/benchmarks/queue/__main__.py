@@ -23,7 +23,7 @@ _HANDOVER_SECONDS = 10.0
 
 
 def backfill_figures(replay: Replay) -> dict[str, float]:
-    """Count the holders that started late, or could have if a backfilled job had used its limit."""
+    """Count the jobs with held GPUs that started late, or that a backfill could have delayed."""
     starts = {job.job: seconds for job, seconds in replay.starts.items()}
     late = set()
     kept_waiting = set()

@@ -39,14 +39,14 @@ FAIR = QueueRules()
 SUBMISSION_ORDER = QueueRules(is_fair=False)
 _MESSAGE_SECONDS = (0.05, 0.5)
 _LATE_RATIO = 0.01
-"""Of the reports. These fail, and are repeated after 5 s."""
+"""The fraction of queue reports that fail, and are sent again after 5 s."""
 _MOVE_SECONDS = 1.0
-"""From a reservation on another node to the start."""
+"""The delay from a reservation on another node to the job's start."""
 _GOSSIP_SECONDS = (1.0, 3.0)
-"""Until gossip shows a GPU as idle."""
+"""The range of the delay until gossip shows a GPU as idle."""
 _STOP_SECONDS = 30.0
 _AGED_MINUTES = 30
-"""Ageing is complete after this wait."""
+"""A job's priority stops rising after this wait."""
 
 
 class Backfill(NamedTuple):
@@ -65,7 +65,7 @@ class Node:
     def __init__(self, name: str) -> None:
         self.name = name
         self.waiting: dict[str, list[Submission]] = {}
-        """By group."""
+        """The waiting jobs, by group."""
         self.allocations: dict[str, Allocation] = {}
         self.last_starts: dict[str, float] = {}
         self.departures: dict[str, tuple[str, Allocation]] = {}
@@ -129,7 +129,7 @@ def _group(jobs: Sequence[Submission], listed_count: int, now: float) -> Group:
 
 
 class Replay(ABC):
-    """Virtual time and the nodes. A subclass reacts to each change of a node."""
+    """The virtual clock and the nodes of a replay. A subclass reacts to each change of a node."""
 
     def __init__(self, jobs: Sequence[Submission], node_count: int, seed: int) -> None:
         self.now = 0.0
@@ -144,7 +144,10 @@ class Replay(ABC):
         self._numbers = itertools.count()
         self._planned_at = 0.0
         self._plans: dict[frozenset[int], tuple[Sequence[Turn], object]] = {}
-        """Each keeps its reports alive, so that their IDs stay unique."""
+        """Cached plans.
+
+        Each keeps a reference to its reports, so that their `id()` stays unique.
+        """
         for job in jobs:
             self.later(job.at_seconds, partial(self.submit, job))
 
@@ -186,12 +189,14 @@ class Replay(ABC):
         return [(self.nodes[turn.owner].job_of(turn), turn) for turn in turns if turn.node]
 
     def note_backfill(self, job: Submission, turn: Turn, turns: Sequence[Turn]) -> None:
-        """Record the holder's start by the node's true state, which the plan may not have had."""
+        """Record when the waiting job was due to start, from the node's true state and not the
+        plan's.
+        """
         self.backfills = [backfill for backfill in self.backfills if backfill.job != job]
         if turn.is_backfill:
             hold = next(other for other in turns if other.node == turn.node and not other.is_start)
             report = self.nodes[turn.node].report
-            # Jobs that go before the holder delay it by right, even if they have not arrived yet.
+            # Jobs ahead of the holder may delay it, even if they have not reached the node yet.
             ahead = [
                 _allocation(other.group, self.now)
                 for other in turns[: turns.index(hold)]
@@ -249,7 +254,7 @@ class Leaderless(Replay):
     def __init__(self, jobs: Sequence[Submission], node_count: int, seed: int) -> None:
         super().__init__(jobs, node_count, seed)
         self._views: dict[str, dict[str, tuple[float, QueueReport]]] = {}
-        """Of the nodes that have waiting jobs."""
+        """The reports that each node with waiting jobs has received."""
         self._offered: set[Submission] = set()
 
     def react(self, node: Node) -> None:
@@ -353,7 +358,7 @@ class _FixedHolds(QueueState):
 
 
 class WithoutBackfill(Leaderless):
-    """Release 0.8.0: a hold prefers any time limit to none, and its GPUs stay idle."""
+    """The policy of 0.8.0: GPUs that are held for a waiting job stay idle."""
 
     def plan(self, reports: dict[str, QueueReport]) -> Sequence[Turn]:
         return tuple(_FixedHolds(reports, FAIR).take_turns())
@@ -366,7 +371,7 @@ class QueuePerNode(Replay):
         super().__init__(jobs, node_count, seed)
         self._polls_at: dict[str, float] = {}
         self._refused: dict[str, set[Submission]] = {name: set() for name in self.nodes}
-        """By node, since its last change."""
+        """The jobs that each node has refused since its last change."""
 
     def submit(self, job: Submission) -> None:
         super().submit(job)
@@ -412,7 +417,7 @@ class QueuePerNode(Replay):
         return False
 
     def _accepts(self, node: Node, job: Submission) -> bool:
-        """The job competes with the node's queue as if it were queued there."""
+        """Whether the node would start the job, if it competed in that node's own queue."""
         visitor = QueueReport(groups=(_group([job], 1, self.now),))
         plan = plan_queue({node.name: node.report, "visitor": visitor}, SUBMISSION_ORDER)
         return any(turn.is_start and turn.owner == "visitor" for turn in plan.turns)

@@ -13,7 +13,7 @@ GPUS_PER_NODE = 8
 USERS = tuple(f"user{number}" for number in range(10))
 SWEEPER = USERS[0]
 _SWEEP_RATIO = 0.3
-"""Of the jobs with one GPU. They are all submitted after a quarter of the time."""
+"""The fraction of single-GPU jobs that form the sweep, submitted a quarter into the trace."""
 _LOAD_RATIO = 0.9
 _RUN_SECONDS_MAX = 12 * 3600
 _FIRST_SECONDS = 10_000_000

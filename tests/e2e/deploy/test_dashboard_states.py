@@ -1,4 +1,6 @@
-"""A rack goes from static caps to a freeze and back, watched by a real Prometheus."""
+"""Dashboards and alerts in a real Prometheus, as a rack goes from static caps to a
+freeze and back.
+"""
 
 import json
 import re

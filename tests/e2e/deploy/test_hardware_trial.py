@@ -1,4 +1,4 @@
-"""The manual's run for an owner of GPUs, from the deb under systemd, on simulated GPUs."""
+"""The manual's hardware trial, run from the deb under systemd on simulated GPUs."""
 
 import json
 import re

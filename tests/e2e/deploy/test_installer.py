@@ -19,7 +19,7 @@ OTHER_ARCH = "arm64" if Packages.arch == "amd64" else "amd64"
 
 @pytest.fixture
 def dist(tmp_path):
-    """Versions 1.0 and 2.0; 3.0 does not run, and 4.0 was corrupted after its checksum was made."""
+    """Build four archives. 1.0 and 2.0 work, 3.0 does not run, and 4.0 fails its checksum."""
     folder = tmp_path / "my dist"
     (folder / "esnode/bin").mkdir(parents=True)
     run("cp", "-r", DEPLOY / "systemd", folder / "esnode")

@@ -1,4 +1,4 @@
-"""The life of a capped rack under real kubelets. tests/README.md has the command."""
+"""Installs and operates a capped rack under real kubelets. tests/README.md has the command."""
 
 import json
 import re
@@ -16,7 +16,7 @@ TAINT = "esnode.io/power-gate"
 NODES = ("gpu-01", "gpu-02", "gpu-03")
 DEFAULT_WATTS, LOWEST_WATTS = 700, 200
 BUDGET_WATTS, CUT_WATTS = 5000, 4600
-"""Too low for any node to reach its GPUs' default limit, even with all shared watts."""
+"""Both budgets are too low for any node to reach its GPUs' default limit."""
 LIMIT = '"limit_requested_watts": *[0-9]*'
 RECORD_LIMITS = f"""
 trap exit TERM
@@ -231,7 +231,7 @@ def upgrade_during_cut(rack):
 
 
 def evict_trainer(rack, name, code, **job):
-    """Ask for the eviction of a Job that saves and exits; return the command's output."""
+    """Evict a Kubernetes Job that saves and exits with `code`. Return the command's output."""
     template = gpu_pod(rack.shared, name, f"CODE={code}{TRAIN}", restartPolicy="Never")
     if code:
         template["metadata"]["annotations"]["esnode.io/eviction-exit-code"] = str(code)

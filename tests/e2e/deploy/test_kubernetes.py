@@ -74,7 +74,7 @@ def test_the_manifests_apply_with_read_only_rbac(cluster):
 
 
 class Rack:
-    """The chart's three pods."""
+    """The three agent pods of the Helm chart, run as local processes."""
 
     def __init__(self, cluster, stack):
         self.cluster, self.stack = cluster, stack

@@ -28,7 +28,7 @@ GPU_WATTS = 69.85
 
 
 def write_host(folder):
-    """Each byte counter holds one minute's traffic."""
+    """Write the host's files. Each byte counter holds one minute's traffic."""
     counters = {name: f"{rate * 60_000_000} 9 0 0 0 0 0 0" for name, rate in MEGABYTES.items()}
     net = "sys/class/net"
     files = {
@@ -51,7 +51,7 @@ def write_host(folder):
 
 @pytest.fixture(scope="module")
 def scrape(tmp_path_factory):
-    """The samples of a cluster's only node. GPU 1 has two MIG instances, and so no NVLink."""
+    """Return the samples of a one-node cluster. GPU 1 has two MIG instances, and so no NVLink."""
     folder = tmp_path_factory.mktemp("host")
     write_host(folder)
     library = NvmlLibrary(folder)

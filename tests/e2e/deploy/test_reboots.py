@@ -156,7 +156,7 @@ def wait_for_limits(machine, total_watts):
 
 
 def boot_again(machine, **options):
-    """The cap returns, and the GPU jobs wait until Fabric Manager has registered the GPUs."""
+    """Boot again, and check that the cap returns and that GPU jobs wait for Fabric Manager."""
     machine.boot(**options)
     wait_for_limits(machine, BUDGET_WATTS - RESERVE_WATTS)
     wait_for_output(machine, LIST_JOBS, lambda text: "Fabric Manager" in text, "the jobs wait")
@@ -187,7 +187,7 @@ def wait_for(machine, **expected):
 
 
 def wait_until_working(machine, attempt):
-    """Wait until the three lasting jobs do their work in this attempt; return the steps so far."""
+    """Wait until the three long-running jobs work in this attempt; return the steps so far."""
     running = ("running", attempt)
     wait_for(machine, train=running, box=running, serve=running, queued=("queued", 0))
     script = f"""

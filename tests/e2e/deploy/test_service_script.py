@@ -76,7 +76,7 @@ def wait_for_limits(host):
 
 
 def reboot(host):
-    """Stop the units, reset the GPUs, and start those that are enabled."""
+    """Imitate a reboot: stop the units, reset the GPUs, and start the enabled units."""
     host.run(f"""
         systemctl stop {UNITS}
         export ESNODE_HARDWARE=simulated:rtx4090x2 ESNODE_STATE_DIR=/var/lib/esnode

@@ -1,4 +1,4 @@
-"""A real GPU through NVML: readings are sane, and nothing of the device is changed.
+"""On a real GPU, NVML's readings are plausible. These tests change nothing on the device.
 
 Skipped where there is none. On a machine that has one: `pytest tests/e2e/hardware`.
 """

@@ -31,11 +31,11 @@ H100 = "NVIDIA H100 80GB HBM3"
 DCGM = "DCGM_FI_DEV_POWER_USAGE"
 DCGM_4_9 = "DCGM_FI_DEV_BOARD_POWER_WATTS"
 PASSWORD_HASH = "$2b$04$hi30MAZW8wt5fd5VkLPIU.J87.bPDCWFK7vxzR8TGddW53.IVujca"
-"""Of `s3cret`."""
+"""The bcrypt hash of the password `s3cret`."""
 
 
 def draws(node, times=TIMES):
-    """Node 1 is busy, and node 2 is idle."""
+    """Return the GPUs' draws: node 1 is busy, and node 2 is idle."""
     return [(at, 680 if node == 1 else 70) for at in times]
 
 
@@ -47,7 +47,7 @@ def dcgm(site, node, gpu, **more):
 
 
 def series_of_gpu(node, gpu):
-    """The same GPU at several sites, each recorded in its own way."""
+    """Return one GPU's series as several sites would record it, each in its own way."""
     points, early, late = draws(node), TIMES[:20], TIMES[20:]
     yield DCGM, dcgm("plain", node, gpu), points
     yield DCGM, dcgm("twice", node, gpu, job="a"), points
@@ -265,7 +265,9 @@ def test_private_ca_password_prefix_and_a_low_sample_limit(tmp_path, plain):
 
 @contextmanager
 def gateway(url, respond):
-    """Serve `respond(headers, query, forward)` in front of a server."""
+    """Run a proxy in front of a server, which handles requests with `respond(headers, query,
+    forward)`.
+    """
 
     class Gateway(http.server.BaseHTTPRequestHandler):
         def answer(self):

@@ -112,7 +112,7 @@ def taints(cluster):
 
 @contextmanager
 def agent_on_n1(cluster, folder, pods, *flags, **environment):
-    """The kubelet has given GPU N to the Nth pod."""
+    """Run an agent on n1, whose kubelet has allocated GPU N to the Nth pod."""
     allocations = b"".join(
         kubelets.pod("default", pod, kubelets.container("main", {"nvidia.com/gpu": [str(gpu)]}))
         for gpu, pod in enumerate(pods)

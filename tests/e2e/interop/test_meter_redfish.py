@@ -49,7 +49,7 @@ def holding(tree, name, *systems):
 
 
 def with_sensor(name, sensor, kind="Other"):
-    """Like a DGX H100: no total in `Power`, and hundreds of sensors."""
+    """Return a BMC like a DGX H100's: no total in `Power`, and this sensor among hundreds."""
     sensors = "Chassis/DGX/Sensors"
     tree = bmc(DGX=(kind, {"Power": legacy_power(None), "Sensors": {}}), HGX_0=chassis(825))
     tree |= collection(sensors, *(f"PWR_GPU{n}" for n in range(300)), name)
@@ -76,7 +76,7 @@ def with_power(resource):
 
 
 def with_ranged_supplies(*watts):
-    """Supplies whose only ratings are those for each input voltage."""
+    """Return a BMC whose supplies state a rating only for each input voltage."""
     ranges = [{"OutputWattage": 500}, {"OutputWattage": 750}, {}]
     supplies = [{"PowerInputWatts": value, "InputRanges": ranges} for value in watts]
     return with_power(legacy_power(None) | {"PowerSupplies": supplies})
@@ -193,7 +193,7 @@ def test_credentials_and_private_ca_are_applied(tmp_path):
 
 
 def use_cipher_list(monkeypatch, *, is_system_policy):
-    """Give clients only forward-secret AEAD ciphers, as Python's own list or a policy does."""
+    """Limit clients to forward-secret AEAD ciphers, as Python's default or a system policy does."""
     create, get_config_var = base.client_context, sysconfig.get_config_var
 
     def restricted(ca_path):

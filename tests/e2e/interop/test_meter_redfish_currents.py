@@ -18,7 +18,7 @@ def sensors(**readings):
 
 
 def branch(amperes, line, other):
-    """The mockup's banks lie between two lines, but also measure a voltage to the neutral."""
+    """Return a bank as in DMTF's mockup: between two lines, with a voltage to the neutral too."""
     return {
         "PhaseWiringType": "TwoPhase3Wire",
         "RatedCurrentAmps": 16,

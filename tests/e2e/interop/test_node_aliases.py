@@ -1,6 +1,6 @@
-"""The names of node_exporter that we serve, beside what it says itself of the same machine.
+"""The metrics that esnode serves under node_exporter's names equal node_exporter's own.
 
-Both read the recorded trees of real hosts, so that there are memory errors, RDMA ports and sensors.
+Both read recorded `/proc` and `/sys` trees, which have memory errors, RDMA ports and sensors.
 """
 
 import re
@@ -38,10 +38,13 @@ LEFT_OUT = re.compile(
     r"node_(uname|scrape|time_seconds|boot|pressure_irq|os_|netstat_TcpExt_TCP(OFO|Rcv)|watchdog|"
     r"nf_conntrack_entries$|dmi)"
 )
-"""What does not come out of the trees, what Debian's version is too old for, and two whose files
-were recorded on different machines or hold control characters."""
+"""Metrics that are not compared.
+
+Some do not come from the trees, and some are newer than Debian's node_exporter. Two have files that
+were recorded on different machines or hold control characters.
+"""
 OUR_OWN_WAY = ("ieee80211_phy0", "platform_asus_nb_wmi")
-"""Two chips of one device: node_exporter gives both one name, and then loses one of them."""
+"""Devices with two hwmon chips. node_exporter gives both chips one name, and drops one of them."""
 _LINE = re.compile(r"(\w+)(?:\{(.*)\})? (\S+)")
 _LABEL = re.compile(r'(\w+)="((?:[^"\\]|\\.)*)"')
 
@@ -85,7 +88,7 @@ def ours(view: MetricsView, linux_host_tree: Path) -> Series:
 
 
 def labels_of(labels: Iterable[tuple[str, str]]) -> frozenset[tuple[str, str]]:
-    """An empty label is as good as none."""
+    """Drop the empty labels, which Prometheus treats as absent."""
     return frozenset((name, value) for name, value in labels if value)
 
 
@@ -108,7 +111,7 @@ def test_alias_values_match_node_exporter(ours: Series, theirs: Series) -> None:
         if theirs.get(key) != pytest.approx(value, rel=1e-6) and not is_our_own_way(key[1])
     }
 
-    # It names no chip whose `name` lies in an old driver's `device` folder.
+    # node_exporter omits a chip whose `name` file is in the `device` folder, as with old drivers.
     chip = frozenset({("chip", "platform_applesmc_768"), ("chip_name", "applesmc")})
     assert different.keys() <= {("node_hwmon_chip_names", chip)}
 
@@ -162,7 +165,7 @@ def families_of(text: str) -> set[str]:
 def test_every_family_of_node_exporter_is_served_or_left_out_with_a_reason(
     linux_host_tree: Path, tmp_path: Path
 ) -> None:
-    """Those of this machine, and those of hosts with everything."""
+    """Checks the metric families of this machine, and those of the recorded hosts."""
     flags = (f"--path.procfs={linux_host_tree}/proc", f"--path.sysfs={linux_host_tree}/sys")
     families: set[str] = set()
     for some in ((), flags):

@@ -1,4 +1,4 @@
-"""Our host values and node_exporter's, of one machine at one time."""
+"""esnode's host metrics agree with node_exporter's, scraped on one machine at one time."""
 
 from collections.abc import Iterator, Mapping
 
@@ -12,7 +12,7 @@ pytestmark = pytest.mark.peers
 
 
 class Both:
-    """One scrape of ours, between two of theirs."""
+    """One scrape of the agent, between two scrapes of node_exporter."""
 
     def __init__(self, ours: str, theirs: str, theirs_later: str) -> None:
         self._ours = ours
@@ -26,7 +26,7 @@ class Both:
         return samples(self._theirs, name)
 
     def assert_counts(self, ours: str, theirs: str) -> None:
-        """What only grows lies between what the other saw before and after."""
+        """Assert that the agent's counter lies between node_exporter's earlier and later values."""
         later = samples(self._theirs_later, theirs)[""]
         assert self.theirs(theirs)[""] <= self.ours(ours)[""] <= later, (ours, theirs)
 
@@ -64,7 +64,7 @@ def label(labels: str, name: str) -> str:
 
 
 def by(series: Mapping[str, float], name: str) -> dict[str, float]:
-    """Summed by one label."""
+    """Sum the series by one label."""
     summed: dict[str, float] = {}
     for labels, value in series.items():
         key = label(labels, name)

@@ -22,7 +22,7 @@ pytestmark = [pytest.mark.process, pytest.mark.peers]
 
 @pytest.fixture
 def topic(tmp_path):
-    """Yield the URL of a topic. Nothing in it says that the server is ntfy."""
+    """Yield the URL of a topic, which does not reveal that the server is ntfy."""
     if (program := shutil.which("ntfy")) is None:
         pytest.skip("ntfy is not installed")
     command = [program, "serve", f"--config={os.devnull}", "--listen-http=127.0.0.1:0"]

@@ -1,7 +1,7 @@
-"""nvitop, a program of others, sees in the tests' NVML library the machine that esnode sees.
+"""nvitop and esnode show the same machine through the stand-in NVML library.
 
-It checks the library: what both read alike is no misreading of ours. It is looked for on PATH, with
-a binding of its own, and skipped where it is missing.
+This checks the library against an independent reader. nvitop must be on PATH, with its own NVML
+binding; the test is skipped otherwise.
 """
 
 import os

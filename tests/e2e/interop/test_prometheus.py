@@ -1,4 +1,4 @@
-"""Prometheus' own programs take what the agent serves, and make sense of it."""
+"""Prometheus and promtool accept the agent's metrics, and queries give the right values."""
 
 import subprocess
 from collections.abc import Iterator
@@ -23,7 +23,7 @@ def agent(tmp_path_factory: pytest.TempPathFactory) -> Iterator[AgentProcess]:
 
 
 def check(exposition: bytes) -> str:
-    """What promtool says of an exposition."""
+    """Return the output of `promtool check metrics`."""
     done = subprocess.run(
         [find_program("promtool"), "check", "metrics"],
         input=exposition,
@@ -48,7 +48,7 @@ def test_promtool_can_read_every_alias_set(tmp_path: Path) -> None:
 
         said = check(agent.get("/metrics").body)
 
-    # The predecessor's and DCGM's names break the naming rules, which is why they are aliases.
+    # The names of esnode-core and DCGM break the naming rules, which is why they are aliases.
     assert "error while linting" not in said
     assert not [line for line in said.splitlines() if line.startswith("esnode_gpu_power_watts ")]
 
@@ -85,7 +85,7 @@ def test_prometheus_scrapes_and_its_sums_are_right(agent: AgentProcess, tmp_path
         assert rate == pytest.approx(draw_watts, rel=0.03)
         assert server.one("count(esnode_gpu_up == 1)") == 8
         assert server.one("esnode_gpus_found") == 8
-        # Identity joins on the UUID.
+        # The info metric joins on the UUID.
         joined = server.query("esnode_gpu_power_watts * on(uuid) group_left(name) esnode_gpu_info")
         assert len(joined) == 8
         assert all("H100" in dict(labels)["name"] for labels in joined)
@@ -133,6 +133,6 @@ def test_a_lost_gpu_is_down_in_prometheus_and_its_series_end(tmp_path: Path) -> 
                 seconds=20,
                 why="no stale draw is kept",
             )
-            # The device says it at once, the driver's count at the next discovery.
+            # The GPU is down at once, but counts as lost only after the next discovery.
             wait_until(lambda: server.one("esnode_gpus_lost") == 1, seconds=20, why="it is counted")
             assert server.one("up") == 1

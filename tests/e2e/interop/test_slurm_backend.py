@@ -24,7 +24,7 @@ class Crash(Exception):
 
 
 class Client(SlurmClient):
-    """Records commands, and can crash right after a write."""
+    """A Slurm client that records commands, and can crash right after a write."""
 
     def __init__(self, slurm, crash_after=None):
         super().__init__(None, slurm.environment | {"SQUEUE_USERS": "nobody"})
@@ -73,7 +73,7 @@ def begin(job, to=""):
 
 
 async def drive(backend, migration, until=None, blocked=""):
-    """Return the last step that an agent would have persisted."""
+    """Advance a migration, and return the last state that an agent would have persisted."""
     with trio.fail_after(90):
         while migration.is_active and migration.step is not until:
             try:
@@ -172,7 +172,7 @@ async def test_running_jobs_are_read_without_listing_the_queue(slurm, connect):
 
 
 async def test_job_is_matched_by_its_sluid_in_a_release_that_has_one(slurm, connect):
-    """Slurm 22.05 stands in: its Name column plays the SLUID."""
+    """Slurm 22.05 has no SLUID, so the test imitates a newer release with the Name column."""
     sluid = "sEKNKTV3WPV500"
 
     class NewerClient(Client):
@@ -236,7 +236,7 @@ async def test_the_sites_weight_survives_crashes_and_changes(slurm, connect):
 
 @pytest.mark.parametrize("comes_back", [True, False])
 async def test_no_crash_leaves_a_job_held(slurm, connect, comes_back):
-    """One array task for each write of a migration, and one task that must not be touched."""
+    """Each array task has a crash after another write. One further task must not be touched."""
     array = slurm.submit("--array=0-8", "--exclude=s2")
     slurm.update(f"JobId={array}", 'AdminComment={"site": 1}')
     saved = []
@@ -296,7 +296,7 @@ async def test_a_pause_spares_a_running_job_and_releases_a_held_one(slurm, conne
 
 
 def submit_with_trap(slurm, handler, option=""):
-    """The job finishes by itself once its file is removed."""
+    """Submit a job with a signal trap. It finishes by itself once its file is removed."""
     script = f"trap {handler} USR1; touch $SLURM_JOB_ID; while ls $SLURM_JOB_ID; do sleep 0.1; done"
     job = slurm.submit(f"--comment=esnode:migrate {option}", script=script)
     wait_until((slurm.folder / job).exists, seconds=30, why="the handler")

@@ -88,7 +88,7 @@ class Laptop:
         return json.loads(self.run(socket, *words).stdout)
 
     def form_cluster(self):
-        """Create the cluster and its budget without a command on any node."""
+        """Create the cluster and its budget from the laptop, without a command on any node."""
         self.login()
         for name in (ONE, TWO):
             self.rack.start(name)

@@ -1,4 +1,4 @@
-"""What the agent serves of a GPU is what nvidia-smi said of it, on machines that were recorded."""
+"""The agent's GPU metrics match the nvidia-smi output that was recorded on real machines."""
 
 from pathlib import Path
 

@@ -1,4 +1,4 @@
-"""Clients that speak nonsense, that are slow, and that never read: the agent goes on."""
+"""The agent keeps serving despite malformed requests, slow clients and clients that never read."""
 
 import os
 import random
@@ -41,7 +41,7 @@ def connect(agent: AgentProcess) -> socket.socket:
 
 
 def all_of(client: socket.socket) -> bytes:
-    """What comes until the other side closes, falls silent for 3 s, or resets."""
+    """Read until the server closes the connection, resets it, or sends nothing for 3 s."""
     got = b""
     try:
         while block := client.recv(1 << 16):
@@ -118,7 +118,7 @@ def test_malformed_request_is_rejected_or_dropped(
             client.sendall(request_bytes)
             client.shutdown(socket.SHUT_WR)
         except OSError:
-            pass  # it hung up in the middle, which is an answer too
+            pass  # the agent may close the connection before the request is complete
         client.settimeout(1.5)
         answer = all_of(client)
 
@@ -207,7 +207,7 @@ def open_files(agent: AgentProcess) -> int:
 
 
 def stalled_reader(agent: AgentProcess, path: bytes) -> socket.socket:
-    """A client that asks and never reads; its receive buffer is as small as it may be."""
+    """Return a client that sends a request and never reads. Its receive buffer is minimal."""
     client = socket.socket()
     client.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 1024)
     client.settimeout(60)
@@ -256,7 +256,7 @@ def test_stalled_readers_use_little_memory_and_delay_nothing(
 @pytest.mark.slow
 def test_a_client_that_never_reads_is_dropped_in_the_end(tmp_path: Path) -> None:
     with running_agent(tmp_path, "--hardware=simulated:h100x8") as agent:
-        time.sleep(0.5)  # the connection of the last question is gone
+        time.sleep(0.5)  # until the previous request's connection has closed
         before = open_files(agent)
         with stalled_reader(agent, b"/metrics") as client:
             client.sendall(SCRAPE * 100)

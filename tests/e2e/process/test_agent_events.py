@@ -1,4 +1,4 @@
-"""Real agents hear what GPUs and the kernel report: once each, also through restarts."""
+"""Real agents count each event from the GPU driver or the kernel log once, even across restarts."""
 
 import json
 import signal
@@ -14,7 +14,7 @@ from tests.support.harness.nvml_agents import agent_over, wait_for_ups
 
 SIMULATED = ("--hardware", "simulated:h100x2", "--scrape-interval", "200ms")
 ADDRESS = "0000:f1:00"
-"""Of a GPU that the driver does not know."""
+"""The PCI address of a GPU that the driver does not list."""
 
 pytestmark = pytest.mark.process
 
@@ -30,7 +30,7 @@ def events(agent: AgentProcess) -> list[dict[str, object]]:
 
 
 def xids(agent: AgentProcess) -> dict[tuple[str, str], float]:
-    """What is counted, by GPU and number."""
+    """Return the Xid counters, by GPU UUID and Xid number."""
     found = {}
     for line in agent.get("/metrics").text.splitlines():
         if line.startswith("esnode_gpu_xid_errors_total{"):

@@ -1,4 +1,4 @@
-"""Bad arguments: one line for each mistake, exit code 2, and nothing left behind."""
+"""Invalid arguments give one line of error each and exit code 2, and leave no files behind."""
 
 from collections.abc import Sequence
 from pathlib import Path

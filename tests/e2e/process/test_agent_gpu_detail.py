@@ -1,4 +1,4 @@
-"""A real agent over a real library: links, activity and MIG instances, and a device that blocks."""
+"""A real agent serves NVLink, activity and MIG metrics, even while a device's calls hang."""
 
 from collections.abc import Iterator
 from pathlib import Path

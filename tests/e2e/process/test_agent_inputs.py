@@ -1,4 +1,4 @@
-"""Settings and user text, through a running agent."""
+"""A running agent handles unusual settings and user-supplied text safely."""
 
 import json
 

@@ -1,4 +1,4 @@
-"""A real agent beside a kubelet: it alone is asked for pods, and its silence costs nothing else."""
+"""A real agent resolves pods through the kubelet alone, and a hung kubelet delays no scrape."""
 
 import socket
 from collections.abc import Iterator
@@ -16,7 +16,7 @@ pytestmark = pytest.mark.process
 
 @pytest.fixture
 def api_server() -> Iterator[socket.socket]:
-    """Whatever calls it is kept waiting in its queue."""
+    """Yield a listener that never accepts, so that any connection stays in its backlog."""
     with socket.create_server(("127.0.0.1", 0)) as listener:
         listener.setblocking(False)
         yield listener

@@ -1,4 +1,4 @@
-"""A log that cannot be written costs its lines and nothing else."""
+"""An agent whose log cannot be written loses those lines, and keeps working."""
 
 import json
 import os
@@ -23,7 +23,7 @@ READER_HANGS = "2>hangs"
 
 @contextmanager
 def serving_agent(folder: Path, redirection: str, *flags: str) -> Iterator[AgentProcess]:
-    """An agent that serves, whose log goes where a shell sends it."""
+    """Run an agent whose output has this shell redirection, and wait until it serves."""
     within = ("sh", "-c", f'exec "$@" {redirection}', "sh")
     with started_agent(folder, *flags, within=within) as agent:
         announced = agent.state_dir / "agent.json"
@@ -34,7 +34,7 @@ def serving_agent(folder: Path, redirection: str, *flags: str) -> Iterator[Agent
 
 
 def make_full_pipe(path: Path) -> int:
-    """A pipe that its reader has let fill up; gives the reader's handle."""
+    """Create a named pipe with a full buffer, and return its descriptor."""
     os.mkfifo(path)
     handle = os.open(path, os.O_RDWR | os.O_NONBLOCK)
     try:
@@ -70,7 +70,7 @@ def test_first_log_line_after_a_loss_reports_the_count(tmp_path: Path) -> None:
             seconds=60,
             why="every collector's first result, which is logged too",
         )
-        os.read(reader, 1 << 20)  # all that filled it
+        os.read(reader, 1 << 20)  # drain the pipe
         agent.end()
         reported = [json.loads(line) for line in os.read(reader, 1 << 16).splitlines()]
     os.close(reader)
@@ -84,7 +84,7 @@ def test_a_live_table_that_cannot_be_shown_does_not_end_the_agent(tmp_path: Path
     flags = ("--live", "--scrape-interval=200ms")
     with serving_agent(tmp_path, "1>/dev/full", *flags) as agent:
         wait_until(lambda: agent.status()["cpu_util_percent"] is not None, seconds=30, why="rates")
-        time.sleep(1.5)  # another tick: the table comes after its document
+        time.sleep(1.5)  # one more tick, because the table is printed after the status is published
         assert agent.get("/healthz").status == 200
         agent.end()
         assert agent.process.returncode == 0

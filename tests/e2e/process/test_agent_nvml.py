@@ -1,6 +1,6 @@
-"""An agent over a driver that hangs, loses GPUs, is reloaded and upgraded: nothing needs a restart.
+"""The agent needs no restart when the NVML driver hangs, loses GPUs, or is reloaded or upgraded.
 
-The driver is the library of `tests/support/fakes/nvml_library`, changed while the agent runs.
+The driver is `tests/support/fakes/nvml_library`, which the tests change while the agent runs.
 """
 
 from collections.abc import Iterator
@@ -28,7 +28,7 @@ def agent(library: NvmlLibrary, tmp_path: Path) -> Iterator[AgentProcess]:
 
 
 def of_gpu(agent: AgentProcess, name: str, gpu: int) -> float | None:
-    """One GPU's only series of a family."""
+    """Return the value of a metric that has one series per GPU."""
     found = [v for k, v in agent.samples(f"esnode_gpu_{name}").items() if uuid_of(gpu) in k]
     return found[0] if found else None
 

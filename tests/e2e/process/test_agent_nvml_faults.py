@@ -1,4 +1,4 @@
-"""Faults of a driver that have silenced other agents, each with what this one does instead."""
+"""The agent survives NVML faults that are reported to have stopped other exporters."""
 
 import time
 from functools import partial
@@ -69,7 +69,7 @@ def test_a_driver_is_opened_once_and_not_for_each_reading(
 ) -> None:
     with agent_over(library, tmp_path) as agent:
         wait_for_ups(agent, True, True, True)
-        library.fail("nvmlInit_v2", 999)  # whoever opened it again would have nothing
+        library.fail("nvmlInit_v2", 999)  # a second initialization would now fail
 
         for heat in (50, 60, 70):
             library.change({"temperature.0": heat}, gpu=0)
@@ -115,7 +115,7 @@ def test_an_agent_that_ends_closes_the_driver_itself(library: NvmlLibrary, tmp_p
 
         agent.end()
 
-    # What the kernel closes for a process that was killed has left GPUs hanging.
+    # The agent must shut NVML down itself: leaving that to the kernel has left GPUs hanging.
     assert library.read("closed_by") == str(agent.pid)
 
 

@@ -1,4 +1,4 @@
-"""SIGHUP: a new file is taken whole or refused whole, and what needs a restart is named."""
+"""SIGHUP applies a configuration entirely or not at all, and names keys that need a restart."""
 
 import json
 import signal
@@ -57,7 +57,8 @@ def test_valid_config_is_applied_on_reload(tmp_path: Path) -> None:
             return {
                 s["interval_seconds"]
                 for s in agent.status()["sources"]
-                # GPUs and mounts are read as often as the rest, and listed more seldom.
+                # Skip the discovery of GPUs and mounts, which has a longer interval than their
+                # reads.
                 if s["collector"] not in own_time
                 and (s["target"] or s["collector"] not in ("gpu", "filesystem"))
             }

@@ -1,4 +1,4 @@
-"""State folders, ports and restarts: one agent a folder, one line when it cannot be."""
+"""Restarts, and the one-line errors for a state directory or port that is already in use."""
 
 import json
 import socket
@@ -28,7 +28,7 @@ input()
 
 
 def read_joules(agent: AgentProcess) -> float:
-    """What its GPUs have used, once they were asked: in the first moments they were not."""
+    """Wait for the first reading of both GPUs, and return their total energy."""
     wait_until(
         lambda: len(agent.samples("esnode_gpu_energy_joules_total")) == 2,
         seconds=30,
@@ -53,7 +53,7 @@ def test_killed_agent_restarts_on_its_state_directory(tmp_path: Path) -> None:
         with running_agent(tmp_path, *flags, state_dir=state, name="two") as two:
             assert json.loads((state / "agent.json").read_text())["pid"] == two.pid
             assert two.status()["healthy"] is True
-            # The simulated machine, like a real one, did not notice.
+            # Like real hardware, the simulated machine keeps counting while no agent runs.
             assert read_joules(two) > first_joules
             found = run_esnode(tmp_path, f"--state-dir={state}", "status", "--json")
             assert found.returncode == 0

@@ -1,4 +1,4 @@
-"""An agent over simulated GPUs: a device that breaks is down, and nothing else is late."""
+"""A broken simulated GPU is reported as down, and delays no other reading."""
 
 import json
 import time
@@ -16,7 +16,7 @@ pytestmark = pytest.mark.process
 FLAGS = ("--hardware=simulated:h100x8", "--scrape-interval=200ms", "--collect-deadline=400ms")
 ALL_UP = dict.fromkeys(range(8), 1.0)
 FRESH_SECONDS = 1.5
-"""A tick is 1 s, a reading 200 ms."""
+"""The highest expected age of a reading: a tick takes 1 s, and a read 200 ms."""
 
 
 @pytest.fixture
@@ -27,7 +27,7 @@ def agent(tmp_path: Path) -> Iterator[AgentProcess]:
 
 
 def by_index(agent: AgentProcess, name: str) -> dict[int, float]:
-    """The series of a GPU family by the GPU's index, of those that both answers know."""
+    """Return a GPU metric's values by index, for the GPUs in both `/status` and `/metrics`."""
     status = agent.status()["gpus"]
     assert isinstance(status, list)
     index = {gpu["uuid"]: int(gpu["gpu"]) for gpu in status}
@@ -93,7 +93,7 @@ def test_one_broken_gpu_is_down_and_the_others_stay_fresh(
         ages = by_index(agent, "esnode_gpu_reading_age_seconds")
         return all(ages[index] < FRESH_SECONDS for index in (0, 1, 2, 4, 5, 6, 7))
 
-    time.sleep(FRESH_SECONDS)  # a reading from before the fault is now too old to pass
+    time.sleep(FRESH_SECONDS)  # so that a reading from before the fault cannot count as fresh
     wait_until(are_others_fresh, seconds=30, why="the other GPUs are still read")
     assert agent.get("/healthz").json()["status"] == "ok"
     assert agent.get("/readyz").status == 200

@@ -1,4 +1,4 @@
-"""Sources that hang, that are elsewhere, and that are off, under a real agent."""
+"""A real agent copes with collectors that hang, read another root directory, or are disabled."""
 
 import contextlib
 import os
@@ -175,7 +175,7 @@ def test_unreadable_meter_does_not_flood_the_log(tmp_path: Path) -> None:
 
 
 def open_files(pid: int) -> list[str]:
-    """What a process has open; files that it closes meanwhile are left out."""
+    """Return the paths that a process has open, without those that it closes during the listing."""
     opened = []
     for link in Path(f"/proc/{pid}/fd").iterdir():
         with contextlib.suppress(FileNotFoundError):
@@ -185,7 +185,7 @@ def open_files(pid: int) -> list[str]:
 
 @pytest.mark.parametrize("is_on", [True, False], ids=["on", "off"])
 def test_disabled_gpu_collection_loads_no_driver_library(tmp_path: Path, is_on: bool) -> None:
-    # Any library under the driver's name: it is opened, and found to be another one.
+    # Put any library under the driver's name. The agent loads it before it can reject it.
     mapped = {line.split()[-1] for line in Path("/proc/self/maps").read_text().splitlines()}
     (some_library, *_) = [path for path in sorted(mapped) if "libc.so" in path or "libm.so" in path]
     libraries = tmp_path / "lib"

@@ -1,4 +1,4 @@
-"""What an agent says before it has read its identity, and after a failed join."""
+"""The agent's status right after its start, and after a failed join."""
 
 import socket
 from contextlib import ExitStack

@@ -1,4 +1,4 @@
-"""An agent ends at once when told to, whoever is connected and whatever hangs."""
+"""A signal stops the agent promptly, despite connected clients and hung collectors."""
 
 import os
 import signal
@@ -18,7 +18,7 @@ pytestmark = pytest.mark.process
 
 @contextmanager
 def open_stream(agent: AgentProcess) -> Iterator[socket.socket]:
-    """A client of /events that got its first event."""
+    """Yield a client of `/events` that has received its first event."""
     with socket.create_connection(("127.0.0.1", agent.port), timeout=5) as client:
         client.sendall(b"GET /events HTTP/1.1\r\nHost: x\r\n\r\n")
         got = b""
@@ -96,7 +96,8 @@ def test_repeated_signals_during_shutdown_are_harmless(tmp_path: Path) -> None:
             seconds=30,
             why="the end has begun",
         )
-        while agent.process.poll() is None:  # ends: the agent stops within its grace
+        # The loop ends, because the agent stops within its grace period.
+        while agent.process.poll() is None:
             agent.process.send_signal(others[time.monotonic_ns() % len(others)])
             time.sleep(0.0005)
 

@@ -1,4 +1,4 @@
-"""HTTPS: a certificate and its key, and the mistakes made with them."""
+"""The agent serves HTTPS, and gives a one-line error for an unusable certificate or key."""
 
 import http.client
 import ssl
@@ -13,7 +13,7 @@ pytestmark = pytest.mark.process
 
 
 def certificate(folder: Path) -> tuple[Path, Path, Path]:
-    """(authority, chain, key) for 127.0.0.1, as PEM files."""
+    """Write PEM files for 127.0.0.1, and return the paths of the CA, the chain and the key."""
     authority = trustme.CA()
     made = authority.issue_cert("127.0.0.1")
     paths = (folder / "ca.pem", folder / "chain.pem", folder / "key.pem")

@@ -1,4 +1,4 @@
-"""The README's rack outlasts the loss of any one machine, together with its home folder."""
+"""The README's rack survives the loss of any one machine, including its home directory."""
 
 import json
 import os

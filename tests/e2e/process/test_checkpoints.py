@@ -1,4 +1,4 @@
-"""Takers of checkpoints that are killed, and disks that are full."""
+"""A checkpoint download resumes after a kill, and reports a full disk."""
 
 import subprocess
 import sys

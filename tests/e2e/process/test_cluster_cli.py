@@ -1,4 +1,4 @@
-"""`esnode cluster` and real agents: from nothing to a cluster, and what operators do with it."""
+"""`esnode cluster` with real agents: forming a cluster, and adding and removing nodes."""
 
 import json
 import os
@@ -30,7 +30,7 @@ def test_three_nodes_form_a_cluster_visible_from_each(rack: Rack) -> None:
     token = rack.run(first, "invite", "--rack", "r01")
     rack.run(second, "join", "--name", "gpu-02", typed=token)
     rack.run(rack.folder / "c-state", "join", "--name", "gpu-03", typed=token)
-    third = rack.start("c")  # it was told to join while it was stopped
+    third = rack.start("c")  # `join` ran before this agent started
 
     for agent in (first, second, third):
         rack.wait_for(agent, gpu_01="alive", gpu_02="alive", gpu_03="alive")

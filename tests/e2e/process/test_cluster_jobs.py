@@ -1,4 +1,4 @@
-"""Real agents tell each other's jobs, at whichever of them somebody asks."""
+"""Every real agent lists the jobs of all nodes."""
 
 import json
 import signal

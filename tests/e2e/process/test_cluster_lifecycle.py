@@ -1,4 +1,4 @@
-"""Three machines and the commands of the README, from the first day to a stolen key."""
+"""The README's commands on three machines, from creating a cluster to handling a stolen key."""
 
 import json
 from collections.abc import Iterator

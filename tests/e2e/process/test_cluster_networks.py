@@ -1,4 +1,4 @@
-"""Real agents, each in a network namespace of its own: cuts, pauses, moves, ports and addresses."""
+"""Real agents in separate network namespaces: partitions, pauses, address changes and ports."""
 
 import base64
 import contextlib
@@ -40,7 +40,7 @@ def standing(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Fleet]:
 
 @pytest.fixture
 def fleet(standing: Fleet) -> Fleet:
-    """The same five for all tests here; each begins with all of them alive."""
+    """Return the five machines that all tests here share, with every agent alive and connected."""
     standing.network.heal()
     for machine in standing.machines:
         if machine.agent is None:
@@ -133,7 +133,7 @@ def test_paused_agent_is_suspected_and_accuses_no_peer_on_resume(
 def test_torn_epoch_file_is_reported_and_recovered_from_peers(fleet: Fleet) -> None:
     first, *_, last = fleet.machines
     last.kill()
-    last.start()  # so that it is in a life that an empty disk would not count to
+    last.start()  # raises its incarnation above the one that an empty disk would give
     fleet.all_here()
     epoch = first.node("n5")["epoch"]
 
@@ -153,7 +153,7 @@ def test_torn_epoch_file_is_reported_and_recovered_from_peers(fleet: Fleet) -> N
 
 
 def states_of(machine: NamespaceHost, name: str) -> dict[str, str]:
-    """The ids of all nodes of a name, by state."""
+    """Return the IDs of the nodes with this name, by state."""
     nodes = machine.cluster()["nodes"]
     return {node["state"]: node["id"] for node in nodes if node["name"] == name}
 
@@ -182,7 +182,7 @@ def test_a_reimaged_machine_is_another_node_of_the_same_name(tmp_path: Path) -> 
 
 
 def on_a_small_disk(machine: NamespaceHost) -> None:
-    """Its state folder is a disk of its own, of 400 kB, that nobody else sees."""
+    """Move the machine's state directory to a private tmpfs of 400 kB."""
     image = machine.state.with_name(f"{machine.name}-image")
     machine.state.rename(image)
     machine.state.mkdir()
@@ -193,7 +193,7 @@ def on_a_small_disk(machine: NamespaceHost) -> None:
 
 
 def introduced(cluster: Cluster) -> dict[str, str]:
-    """An operator's record, as operators hand it in; every member has to keep it."""
+    """Return the request body of a signed operator record, which every member must persist."""
     cluster_id = cluster.authority.authority.cluster_id
     record = OperatorRecord(
         cluster_id=cluster_id,
@@ -225,7 +225,7 @@ def test_agent_reports_a_full_disk_and_recovers(tmp_path: Path) -> None:
                 fill.write(bytes(4096))
 
         spoken = first.post("/v1/control/cluster/records", introduced(fleet.cluster))
-        line = "operator.log: No space left on device"  # before that, another file may refuse
+        line = "operator.log: No space left on device"  # a write to another file may fail first
         wait_until(
             lambda: line in second.warnings().get("not-kept", ""), seconds=30, why="it says so"
         )
@@ -240,7 +240,7 @@ def test_agent_reports_a_full_disk_and_recovers(tmp_path: Path) -> None:
 
 
 def hog(machine: NamespaceHost, stack: ExitStack) -> "subprocess.Popen[bytes]":
-    """Another program that has the port."""
+    """Start another program that occupies the gossip port."""
     script = (
         "import socket,time; s=socket.socket(socket.AF_INET, socket.SOCK_DGRAM);"
         f"s.bind(('0.0.0.0', {PORT})); print('bound', flush=True); time.sleep(600)"

@@ -1,4 +1,4 @@
-"""Agents of two versions, of which one says more in everything, are one cluster."""
+"""Agents form one cluster with a newer version that adds a field to every message."""
 
 import subprocess
 import sys
@@ -22,7 +22,7 @@ FLAGS = (
 
 
 class Mixed:
-    """Agents of both versions, the first of one of them."""
+    """A cluster with agents of the current and of the newer version."""
 
     def __init__(self, folder: Path, stack: ExitStack) -> None:
         self._folder = folder
@@ -59,11 +59,11 @@ class Mixed:
         return next(one for one in nodes if one["name"] == (asked if name == "self" else name))
 
     def all_agree(self, asked: str) -> bool:
-        """Whether all of them have the same member records."""
+        """Whether all agents have the same member records, according to the agent `asked`."""
         return self.document(asked, "?view=all")["cluster"]["view"]["agreeing"] == len(self.agents)
 
     def knows_all(self, asked: str) -> bool:
-        """Whether it sees all of them, and what each of them draws."""
+        """Whether the agent `asked` sees every node as alive, and knows its power draw."""
         nodes = self.document(asked).get("nodes", [])
         return len(nodes) == len(self.agents) and all(
             node["state"] == "alive" and node["power"]["draw_watts"]["value"] for node in nodes

@@ -1,4 +1,4 @@
-"""A job owns its container, on a real engine and through the real clients."""
+"""esnode manages a job's container, on a real engine and through the real clients."""
 
 import json
 import re

@@ -1,4 +1,4 @@
-"""`esnode demo`: it shows a settled machine, or ends in one line, and leaves nothing."""
+"""`esnode demo` shows a steady machine or a one-line error, and always cleans up."""
 
 import json
 import os
@@ -41,7 +41,7 @@ def test_demo_once_prints_settled_state_and_cleans_up(tmp_path: Path) -> None:
 
 
 def agent_under_load(folder: Path) -> int:
-    """The process of the demo's agent, once its GPUs have been given work."""
+    """Wait until the demo has loaded its GPUs, and return the PID of its agent."""
 
     def has_load() -> bool:
         histories = folder.glob("esnode-demo-*/*.history")

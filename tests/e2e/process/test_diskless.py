@@ -1,4 +1,4 @@
-"""A node whose state is on tmpfs: the warning, and the manual's way to run it."""
+"""A node with its state on tmpfs gets a warning, and can run as a static load instead."""
 
 import os
 import tempfile

@@ -31,7 +31,7 @@ EXPECTED = [
     ("kernel_events_total", "gpu_init_failed", 1),
     ("degradation_flag", "0000:5d:00", 1),
 ]
-"""(metric, part of its labels, value)."""
+"""The expected samples, as (metric, some of its labels, value)."""
 
 
 def test_agent_reports_the_right_values_for_field_inputs(tmp_path):

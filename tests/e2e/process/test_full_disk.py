@@ -18,7 +18,7 @@ BEFORE = "# written by hand\nscrape_interval = '7s'\n"
 
 
 def full_disk(at: Path, first: str = "true") -> str:
-    """A shell script: a small disk at `at`, on which `first` is done before it is filled."""
+    """Return a shell script that mounts a small tmpfs at `at`, runs `first`, and fills it."""
     fill = f"cat /dev/zero > '{at}/fill' 2>/dev/null; true"
     return f"mount -t tmpfs -o size=64k,mode=700 none '{at}' && {first} && {{ {fill}; }}"
 

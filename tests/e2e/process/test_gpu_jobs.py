@@ -1,4 +1,4 @@
-"""Who has which GPU, as a real agent learns it and serves it."""
+"""A real agent attributes each GPU to the pod or job that holds it."""
 
 from pathlib import Path
 

@@ -15,7 +15,7 @@ from tests.support.harness.migration_racks import MovingRack
 pytestmark = [pytest.mark.process, pytest.mark.slow, needs_root]
 
 JOBS_COUNT = 48
-"""More than trio's default pool has threads."""
+"""The number of jobs, which exceeds the threads of trio's default pool."""
 SILENT_SERVER = """
 import ctypes, os, sys
 libc, where = ctypes.CDLL(None), sys.argv[1].encode()
@@ -28,7 +28,7 @@ libc.umount2(where, 2)  # MNT_DETACH
 
 @contextmanager
 def hung(folder, agent):
-    """Cover the folder in the agent's own mount namespace."""
+    """Mount the hung file system over the folder, in the agent's own mount namespace."""
     command = ["nsenter", "-m", "-t", str(agent.pid), sys.executable, "-c", SILENT_SERVER, folder]
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as server:
         assert server.stdout.readline() == b"0\n"

@@ -1,4 +1,4 @@
-"""A job runs what was submitted, or says so. Scripts for 0.7.0 and for 0.8.0 both work."""
+"""A job runs what was submitted, or warns of the difference. Scripts for 0.7.0 and 0.8.0 work."""
 
 import json
 import os

@@ -1,4 +1,4 @@
-"""Jobs that cannot run say so at submission and while they wait."""
+"""A job that cannot run is reported at its submission, and while it waits."""
 
 import json
 import signal

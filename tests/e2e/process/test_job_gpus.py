@@ -1,4 +1,4 @@
-"""A job stays on its GPUs under real launchers, and a process that leaves them is named."""
+"""A job stays on its GPUs under real launchers, and a process that uses others is reported."""
 
 import json
 import subprocess
@@ -18,7 +18,7 @@ REPORT = "import os; print('rank on', os.environ['CUDA_VISIBLE_DEVICES'])"
 
 @pytest.fixture(scope="module")
 def machine(tmp_path_factory):
-    """Two GPUs, of which another job holds the first. Without cgroups, no device is denied."""
+    """Yield an agent with two GPUs, of which another job holds the first. It has no cgroups."""
     folder = tmp_path_factory.mktemp("gpus")
     (folder / "sys").mkdir()
     library = NvmlLibrary(folder)

@@ -1,4 +1,4 @@
-"""Real agents hand a real job to each other, and are killed at every record of that."""
+"""Real agents migrate a real job, even when they are killed at each journal record."""
 
 import json
 import signal
@@ -40,7 +40,7 @@ def rack(tmp_path: Path) -> Iterator[MovingRack]:
 
 
 def restart(rack: MovingRack, name: str, **more: object) -> None:
-    """Wait for both GPUs too: a node that has read only one can win the placement."""
+    """Kill and restart an agent. Wait for both GPUs, or it could win a placement with only one."""
     rack.agents[name].end(signal.SIGKILL)
     wait_for_ups(rack.start(name, **more), True, True)
 
@@ -78,7 +78,7 @@ def test_checkpoint_timeout_leaves_the_job_running_in_place(rack: MovingRack) ->
     assert "nor exited within checkpoint.timeout, and keeps running" in done.stdout + done.stderr
     assert rack.job(ONE, job)["state"] == "running"
     lines = rack.output.read_text().splitlines()
-    assert len({line.split()[2] for line in lines}) == 1  # one process from the beginning
+    assert len({line.split()[2] for line in lines}) == 1  # the job was never restarted
 
 
 @pytest.mark.slow
@@ -93,7 +93,8 @@ def test_job_that_does_not_fit_is_placed_on_another_node(rack: MovingRack) -> No
 
     went_to = [rack.wait_for(job, TWO, THREE) for job in jobs]
     assert sorted(went_to) == [TWO, TWO, THREE, THREE]
-    assert "GPU" in rack.run("migrate", jobs[0], "--to", ONE, "--dry-run")  # full, and says so
+    # The node is full, and the dry run says so.
+    assert "GPU" in rack.run("migrate", jobs[0], "--to", ONE, "--dry-run")
     for job, name in zip(jobs, went_to, strict=True):
         output = [
             run_esnode(rack.folder, "--state-dir", str(rack.state_dir(ONE)), "job", verb, job)
@@ -122,7 +123,7 @@ def test_job_is_not_stopped_if_its_checkpoint_does_not_fit_the_destination(
 
     wait_until(is_refused, seconds=30, why="the refusal")
     lines = rack.output.read_text().splitlines()
-    assert len({line.split()[2] for line in lines}) == 1  # one process from the beginning
+    assert len({line.split()[2] for line in lines}) == 1  # the job was never restarted
 
 
 @pytest.mark.slow
@@ -270,7 +271,7 @@ def test_high_priority_job_preempts_on_another_node(tmp_path: Path) -> None:
 @pytest.mark.slow
 @needs_root
 def test_drain_skips_a_node_without_the_shared_storage(rack: MovingRack, tmp_path: Path) -> None:
-    """The checkpoint path is absolute, and the job never creates its directory."""
+    """The checkpoint's path is absolute, and the job never creates that directory."""
     scratch = tmp_path / "scratch"
     scratch.mkdir()
     restart(rack, ONE, ESNODE_JOBS_TO_PEERS="false")

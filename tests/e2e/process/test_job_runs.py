@@ -1,4 +1,4 @@
-"""What a job finds when it runs, what it may, and where its output goes."""
+"""A running job's environment, permissions and output."""
 
 import os
 import subprocess
@@ -27,7 +27,7 @@ def place(request, tmp_path):
 
 @pytest.fixture
 def open_place():
-    """Where other users come to as well, unlike a folder of this test runner's."""
+    """Yield a job bench in a directory that other users can enter, unlike pytest's."""
     with tempfile.TemporaryDirectory() as folder:
         os.chmod(folder, 0o711)
         with bench(Path(folder) / "jobs") as made:
@@ -36,7 +36,10 @@ def open_place():
 
 @pytest.mark.parametrize(("has_terminal", "size"), [(False, 1 << 30), (True, 1 << 25)])
 def test_output_flood_is_bounded_and_does_not_block_the_job(place, monkeypatch, has_terminal, size):
-    """A container's client writes to a pipe, and any other job to a terminal, which is slower."""
+    """A container's client writes to a pipe.
+
+    Any other job writes to a terminal, which is slower.
+    """
     document = launch.launch_document
     monkeypatch.setattr(
         launch,
@@ -84,7 +87,7 @@ def test_a_job_of_another_user_can_open_its_output_by_name(open_place):
 
 
 def test_file_size_limit_loses_output_but_not_the_job(place):
-    """The supervisor itself is under the limit, as on a disk that takes no more."""
+    """The limit also applies to the supervisor, so it acts like a full disk."""
     job = place.job("bash", "-c", "head -c 3000000 /dev/zero; echo done > done")
     place.prepare(job)
     limited = ["prlimit", "--fsize=200000", *place.supervisor_command(job)]
@@ -184,7 +187,9 @@ def test_job_above_its_memory_limit_is_oom_killed(place):
 
 @pytest.mark.slow
 def test_instantly_exiting_job_does_not_kill_its_launcher(place):
-    """Whoever starts a supervisor carries the job's name until it has ended."""
+    """The launcher has the job's ID in its environment, so a cleanup could mistake
+    it for the job.
+    """
     jobs = [place.start("true") for _ in range(30)]
 
     assert [place.wait_for_end(job).exit_code for job in jobs] == [0] * 30
@@ -217,7 +222,7 @@ def test_other_users_process_with_the_job_id_is_left_alone(open_place):
 
 @needs_root
 def test_supervisor_waits_on_a_full_disk_until_the_exit_is_persisted(tmp_path):
-    """In mounts of its own, so that nothing else sees the full disk."""
+    """The full disk is a tmpfs in a private mount namespace, so it affects nothing else."""
     folder = tmp_path / "small"
     folder.mkdir()
     script = f"mount -t tmpfs -o size=512k tmpfs {folder}"

@@ -1,4 +1,4 @@
-"""How jobs of a real agent are ended: drained, saved, asked, killed, in this order."""
+"""A real agent stops a job in order: drain, checkpoint, stop signal, kill."""
 
 import json
 import signal

@@ -1,4 +1,4 @@
-"""Supervisors of jobs: what they start, how they end it, and that nothing is left."""
+"""A job's supervisor starts it, records its exit, and leaves no process behind."""
 
 import os
 import signal

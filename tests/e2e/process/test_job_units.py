@@ -1,4 +1,4 @@
-"""Under a real systemd: jobs outlive their agent's unit, which passes its group on to them."""
+"""Under a real systemd, jobs survive a restart of the agent's unit, which delegates its cgroup."""
 
 import contextlib
 import json
@@ -32,7 +32,7 @@ pytestmark = [
 
 
 class Machine:
-    """A systemd of its own, over a copy of this machine's files that is thrown away."""
+    """A private systemd instance on a disposable copy of this machine's files."""
 
     def __init__(self, folder: Path) -> None:
         self.environment = {**os.environ, "SYSTEMD_LOCAL_DIR": str(folder)}
@@ -70,7 +70,7 @@ def machine(tmp_path):
     made.run("/bin/systemctl", "start", "basic.target")
     made.run("/bin/systemctl", "cancel")
     made.run("/bin/systemctl", "mask", "--now", "systemd-networkd-wait-online.service")
-    # Its empty /tmp would hide a Python or a checkout in the copy of this machine's.
+    # The instance's empty /tmp would hide a Python or a checkout below the host's /tmp.
     made.run("/bin/umount", "--lazy", "/tmp")
     yield made
     with contextlib.suppress(AssertionError):

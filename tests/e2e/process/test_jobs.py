@@ -1,4 +1,4 @@
-"""Jobs of real agents: they run once, outlive the agent, and their ends are kept."""
+"""Jobs of real agents run once and outlive the agent, and their results are recorded."""
 
 import json
 import os

@@ -29,9 +29,10 @@ BUDGETS = {
     "rtx5090x2": 1650,
 }
 TIMED_CHECKS = {"calls", "gpu_calls", "stalls", "settling", "disk"}
-"""These also measure the host, or need longer steps. The unit tests judge them on a fake clock.
+"""Checks that may fail here, because they also measure the host or need longer steps.
 
-With steps of 4 s, the non-GPU draw can be the upper bound of the line fitted to the meter.
+Unit tests cover them on a fake clock. With steps of 4 s, the non-GPU draw can be the upper bound of
+the line fitted to the meter.
 """
 
 

@@ -1,4 +1,4 @@
-"""A hundred short jobs at one agent that is killed meanwhile: each runs once, and none is lost."""
+"""Each of a hundred short jobs runs once and none is lost, although the agent is killed."""
 
 import json
 import signal
@@ -15,8 +15,11 @@ pytestmark = pytest.mark.process
 HARDWARE = "--hardware=simulated:h100x4"
 COUNT = 100
 NOW_AND_THEN = ("succeeded", "interrupted")
-"""A supervisor that is told of its job, and of which nothing else is seen, may have begun it: such
-a job is not run again, and says so. That takes a kill within a few milliseconds."""
+"""The accepted final states.
+
+A kill within a few milliseconds of a start can leave it unknown whether the job began. That job is
+reported as interrupted, and does not run again.
+"""
 
 
 def submit_all(agent: AgentProcess, place: Path) -> list[str]:

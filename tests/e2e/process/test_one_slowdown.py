@@ -54,7 +54,7 @@ class Rack(PowerRack):
 
 
 def assert_within_a_point(figures):
-    """Some views show whole percents. Beside an exact figure, their rounding would count."""
+    """Assert agreement within one point. Exact and rounded figures are compared separately."""
     exact = [value for value in figures.values() if abs(value - round(value)) > 1e-6]
     for values in (exact, [round(value) for value in figures.values()]):
         assert max(values, default=0) - min(values, default=0) <= 1, figures
@@ -70,7 +70,9 @@ def assert_agreement(rack_slowdowns, job_slowdowns):
 
 
 def start_jobs_under_the_sites_limits(rack):
-    """The agents see each job's draw before the limits hide it."""
+    """Start the jobs, and set the site's limits once the agents have seen each job's
+    uncapped draw.
+    """
     for name, load in LOADS.items():
         spec = rack.folder / f"{load}.yaml"
         spec.write_text(

@@ -1,4 +1,4 @@
-"""The predecessor's control routes, over TCP with a token, at a real agent."""
+"""A real agent serves esnode-core's control routes over TCP, with a token."""
 
 import http.client
 import json
@@ -47,7 +47,7 @@ def ask(agent, method, path, body=None, *, token=TOKEN, **headers):
 
 @pytest.fixture
 def place():
-    """A folder that other users may pass through, as they may through the agent's own."""
+    """Yield a directory that other users can enter, like the agent's own."""
     folder = Path(tempfile.mkdtemp(prefix="esnode-"))
     folder.chmod(0o755)
     yield folder

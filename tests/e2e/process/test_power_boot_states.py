@@ -52,7 +52,7 @@ def simulate(rack: PowerRack, *words: str) -> None:
 
 
 def slot(rack: PowerRack) -> dict[str, Any]:
-    """The peer's view of NODE."""
+    """Return the slot of `NODE` and the rack's grade, as the peer sees them."""
     (domain,) = rack.power(PEER)["currencies"]
     return {"grade": domain["grade"], **domain["slots"][1]}
 

@@ -85,7 +85,7 @@ def mismatches(rack):
 
 
 def watch(rack, seconds):
-    """Let a whole mean pass, during which the true wiring must raise no alert."""
+    """Wait for `seconds`, and assert throughout that the correct wiring raises no alert."""
     end = boottime_seconds() + seconds
     while boottime_seconds() < end:
         assert mismatches(rack) == []

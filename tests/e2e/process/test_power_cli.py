@@ -1,4 +1,4 @@
-"""`esnode power` and real agents: a rack from its proposal to a retirement."""
+"""`esnode power` with real agents, from a rack's proposed budget to a node's retirement."""
 
 import signal
 import tomllib
@@ -52,7 +52,7 @@ def test_an_operator_runs_a_rack_from_the_command_line(rack: PowerRack) -> None:
     assert "is allocated" in rack.run("power", "explain", "gpu-02")
 
     off = ("power", "retire", "gpu-03", "--powered-off", "--yes")
-    rack.run(*off, code=1)  # it is alive
+    rack.run(*off, code=1)  # refused, because the node is alive
     rack.agents.pop("gpu-03").end(signal.SIGKILL)
     wait_until(lambda: is_failed(rack, "gpu-03"), seconds=40, why="gpu-03 is given up")
     rack.run(*off)

@@ -1,4 +1,4 @@
-"""Real agents keep every breaker through three failures. The benchmark judges their work."""
+"""Real agents protect every breaker through three failures. The benchmark measures their work."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""One fault at a time, at real agents of one rack: what each does to the rack, and what is said."""
+"""A rack of real agents keeps its budget through single faults, and reports each of them."""
 
 import os
 import shutil
@@ -28,7 +28,7 @@ pytestmark = pytest.mark.process
 
 FIRST, OTHER, WORKER = "gpu-01", "gpu-02", "gpu-03"
 FOLLOWED_SECONDS = 6.0
-"""In which watts follow work."""
+"""The time allowed for the caps to follow a moved load."""
 EACH_SECOND = "--scrape-interval=1s"
 FULL = "No space left on device"
 SHIFTS_MAX = 60
@@ -41,14 +41,14 @@ def rack(tmp_path: Path) -> Iterator[PowerRack]:
 
 
 def found(rack: PowerRack) -> int:
-    """The rack under its budget, everybody with the same cap; how high that is."""
+    """Form the rack and set its budget. Return the cap, which is the same on every node."""
     rack.form()
     rack.create_budget()
     return rack.cap(WORKER)
 
 
 def let_watts_come(rack: PowerRack, even: int) -> None:
-    """Work at one node, until it has the watts of the others."""
+    """Load one node, and wait until it has received watts from the idle nodes."""
     rack.load(WORKER, 1.0)
     wait_until(
         lambda: rack.cap(WORKER) > even + 0.6 * (even - rack.floor_watts),
@@ -244,7 +244,10 @@ def test_node_keeps_trading_after_a_job_has_filled_its_disk(
 
 
 def shift_until(rack: PowerRack, is_so: Callable[[], bool]) -> None:
-    """Let work move to and fro: each move is a few entries, and blocks have room for some."""
+    """Move the load between two nodes until `is_so` holds. Each move appends ledger entries.
+
+    A full disk fails a write only once the ledger's last block has no room left.
+    """
     for turn in range(SHIFTS_MAX):
         rack.load(FIRST, float(turn % 2))
         rack.load(WORKER, float(1 - turn % 2))
@@ -260,7 +263,7 @@ def shift_until(rack: PowerRack, is_so: Callable[[], bool]) -> None:
 def test_node_with_a_cloned_disk_makes_the_rack_unprotected(
     rack: PowerRack,
 ) -> None:
-    """It draws from the same breaker, and stands in no slot."""
+    """The clone draws from the same breaker, but has no slot in the budget."""
     found(rack)
     ignored = shutil.ignore_patterns("*.sock", "*.lock", "*.turn", "agent.json", "simulated-*")
     shutil.copytree(rack.state_dir(OTHER), rack.state_dir("copy"), ignore=ignored)

@@ -1,4 +1,4 @@
-"""Real agents under load: a rack gets a budget, grows, changes and shrinks within that budget."""
+"""A loaded rack of real agents gets a budget, and then grows and shrinks within it."""
 
 import re
 import signal

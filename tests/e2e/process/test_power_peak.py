@@ -1,4 +1,4 @@
-"""Real agents hold a continuous budget under a peak, and play demand traces."""
+"""Real agents play demand traces, and keep a budget on the mean draw together with its peak."""
 
 import signal
 from contextlib import ExitStack
@@ -72,7 +72,7 @@ def test_peak_survives_a_lost_meter_and_a_kill_and_can_be_removed(tmp_path):
 
         rack.run("simulated", "fault", "all", "clear", on=NAMES[1])
         allowance = rack.power(NAMES[0])["cap"]["allowance_watts"]
-        # Two peers share what the silent node's recent cap exceeds its allowance by.
+        # The two peers make up for the silent node's recent cap above its allowance.
         wait_until(
             lambda: (
                 (domain(rack)["slots"][2]["cap_watts"] or 0)

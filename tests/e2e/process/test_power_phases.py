@@ -32,7 +32,7 @@ SOURCES = {
     "n5": ("llm-and-training", "n1"),
     "n6": ("llm-and-training", "n3"),
 }
-"""Both nodes of L1 train, and those of L2 leave most of their watts unused."""
+"""Each node's trace. Both nodes on L1 train, and those on L2 leave most of their watts unused."""
 SITE_FILE = """\
 [racks.r01]
 breaker = { amps = 63, volts = 400, phases = 3 }

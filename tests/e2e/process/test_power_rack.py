@@ -1,4 +1,4 @@
-"""Real agents of one rack hold its budget: from the genesis on, through load, kill and return."""
+"""A rack of real agents keeps its budget from its creation, through load, kills and restarts."""
 
 import json
 import os

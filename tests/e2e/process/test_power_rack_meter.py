@@ -20,7 +20,7 @@ PEAK = ("--peak", str(PEAK_WATTS))
 TUNED_WATTS = (
     BUDGET_WATTS * (1 - MARGIN_RATIO) * SUPPLY_EFFICIENCY_RATIO / GPUS - H100.chassis_share_watts
 )
-"""The equal limit at which the busy machines draw the budget less its margin."""
+"""The equal GPU limit at which the busy machines draw the budget less its margin."""
 
 
 def busy_rack(folder, stack, sensors):

@@ -1,4 +1,4 @@
-"""A node ignores its limits and overloads its rack: what operators see, and the opt-in remedy."""
+"""When a node ignores its limits and overloads its rack: the alerts, and the opt-in remedy."""
 
 import json
 from contextlib import ExitStack

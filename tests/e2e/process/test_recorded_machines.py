@@ -20,11 +20,11 @@ pytestmark = pytest.mark.process
 
 AMPLE_BUDGET = "30kW"
 HOST_COLLECTORS = ("cpu", "memory", "disk", "network", "ipmi", "units")
-"""The test's own host is not the recorded one, and may be overloaded."""
+"""The collectors to disable. The test's host is not the recorded one, and may be overloaded."""
 
 
 class Owner:
-    """Runs commands on a machine."""
+    """The owner of a recorded machine, who runs an agent and commands on it."""
 
     def __init__(self, folder, machine):
         self.folder, self.library = folder, machine.install(folder)

@@ -1,7 +1,7 @@
-"""`esnode release`: the agent lets go of the GPUs, says honestly whether it did, and comes back.
+"""`esnode release` closes the GPUs, reports whether that succeeded, and opens them again later.
 
-The device files are real names under a /dev of the agent's own, so that the process table shows
-what it would show on a machine with GPUs.
+The agent has a private /dev with NVIDIA's device names, so `/proc` lists its open files as it would
+on a machine with GPUs.
 """
 
 import re
@@ -30,7 +30,7 @@ pytestmark = [pytest.mark.process, needs_root]
 
 
 def own_devices(folder: Path) -> tuple[str, ...]:
-    """Run what follows with a /dev that has GPUs."""
+    """Return a command prefix that provides a private /dev with NVIDIA's device files."""
     devices = folder / "dev"
     devices.mkdir()
     return private_mounts(
@@ -66,7 +66,7 @@ def open_files(agent: AgentProcess) -> set[str]:
 
 
 def among(agent: AgentProcess, *command: str) -> list[str]:
-    """A command that sees the agent's /dev."""
+    """Return a command line that runs `command` in the agent's mount namespace."""
     return ["nsenter", f"--target={agent.pid}", "--mount", *command]
 
 
@@ -116,7 +116,7 @@ def test_release_closes_all_gpus_until_resume(agent: AgentProcess) -> None:
 def test_release_ends_automatically_after_its_duration(agent: AgentProcess) -> None:
     done = release(agent, "--for", "3s")
 
-    # What is left of it by then: a slow machine has used some.
+    # The output shows the remaining time, which is shorter on a slow machine.
     assert re.match("released: the agent has no GPU open, for [0-3] s\\n", done.stdout), done.stdout
     assert open_files(agent) == set()
     wait_for_ups(agent, True, True)

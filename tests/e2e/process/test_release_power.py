@@ -1,4 +1,4 @@
-"""What a rack says of a machine whose GPUs were let go: that nothing is known to hold it."""
+"""A rack is unprotected while a node has released its GPUs."""
 
 from collections.abc import Iterator
 from contextlib import ExitStack
@@ -25,7 +25,7 @@ def rack(tmp_path: Path) -> Iterator[PowerRack]:
 
 
 def grades(rack: PowerRack) -> set[str]:
-    """What its members say of the rack."""
+    """Return the enforcement grades that the members report for the rack."""
     return {rack.power(name)["currencies"][0]["grade"] for name in NAMES}
 
 

@@ -1,4 +1,4 @@
-"""Real agents move a model server that may serve twice: at no instant does nobody answer."""
+"""While real agents move a replicable model server, one of its copies always answers."""
 
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack
@@ -17,7 +17,7 @@ DONOR = [("submitted", "after"), ("handed", "before"), ("handed", "after"), ("re
          ("stop", "before"), ("stop", "after"), ("ended", "before")]  # fmt: skip
 RECIPIENT = [("submitted", "before"), ("submitted", "after"), ("starting", "after")]
 TELLING = [("handed", "after"), ("starting", "after")]
-"""The second copy is on its way, and has begun unseen."""
+"""Kill points at which the second copy is being handed over, or has started unnoticed."""
 
 
 @pytest.fixture

@@ -1,4 +1,4 @@
-"""A job that uses up the state disk or the processes leaves a reserve, and stops no other job."""
+"""A job that fills the state disk or the process table leaves a reserve, and stops no other job."""
 
 import json
 import os
@@ -48,7 +48,7 @@ for _ in range(count - 1):
 
 @contextmanager
 def agent_on_a_small_disk(folder):
-    """Commands reach the disk through the agent's mount namespace."""
+    """Run an agent with a small state disk, which commands reach through its mount namespace."""
     disk = folder / "disk"
     disk.mkdir()
     mounts = private_mounts(f"mount -t tmpfs -o size=32m,nr_inodes=1500,mode=711 none '{disk}'")
@@ -171,7 +171,7 @@ def test_records_are_written_beside_a_writer_that_takes_all_freed_space(
 
 
 def test_job_that_forks_without_end_leaves_processes_to_the_agent():
-    """A cgroup with 100 tasks stands for the node."""
+    """A cgroup with a limit of 100 tasks stands in for the whole node."""
     mount = next((path for path in PIDS_MOUNTS if has_pids_controller(path)), None)
     if mount is None:
         pytest.skip("needs the pids controller")

@@ -8,7 +8,9 @@ from tests.support.harness.agents import run_esnode, running_agent, wait_until
 pytestmark = pytest.mark.process
 
 HOST_CHECKS_OFF = ("--enable-disk=false", "--enable-network=false", "--enable-memory=false")
-"""A warning about this machine's load would keep the agent awake."""
+"""Flags that disable the host's checks, since a warning about its load would keep
+the agent awake.
+"""
 
 
 @pytest.mark.slow

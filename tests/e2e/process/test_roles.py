@@ -73,7 +73,10 @@ FORWARDED_FOR_OWNER = OWNER_ONLY | routes("GET", "/v1/jobs/{job}/", "explain", "
 
 
 class Lab:
-    """Node n1 is the machine's own agent. Each node has an ended job of `OWNER`."""
+    """Two root agents, of which n1 is the machine's own.
+
+    Each has an ended job of the user `OWNER`.
+    """
 
     def __init__(self, machine):
         self.machine = machine

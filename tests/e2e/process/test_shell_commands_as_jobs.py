@@ -81,7 +81,7 @@ def make_project(home):
 
 
 def as_ordinary_user():
-    """Root's tests become `nobody`, who may read Python and the source wherever they are."""
+    """Return a prefix that runs a command as `nobody`, still able to read Python and the source."""
     if os.geteuid() != 0:
         return ()
     ids = (f"--reuid={NOBODY}", f"--regid={NOBODY}", "--clear-groups")

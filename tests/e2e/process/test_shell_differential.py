@@ -1,4 +1,4 @@
-"""A job gives the same output and files as the shell, or its submission says why not."""
+"""A job gives the same output and files as a shell would, or its submission says why not."""
 
 import contextlib
 import os

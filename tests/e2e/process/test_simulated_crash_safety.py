@@ -76,7 +76,7 @@ def wait_for_output(process: subprocess.Popen[bytes]) -> None:
 
 
 def requested_sums(lines: Sequence[HistoryLine], watts: list[int]) -> list[int]:
-    """The sum of both requested limits after each trade of two lines."""
+    """Return the sum of both GPUs' requested limits after each pair of changes."""
     sums = []
     trades = [line.event for line in lines if isinstance(line.event, LimitSet)]
     for one, other in zip(trades[::2], trades[1::2], strict=True):

@@ -1,4 +1,4 @@
-"""The Python of a distribution is an older build than ours, and what operators install on."""
+"""Agents work under the distribution's Python, which is older than the one in our packages."""
 
 import json
 import platform

@@ -1,4 +1,4 @@
-"""A real agent beside a dying fan: the job leaves once, over a kill; a pause stops all of it."""
+"""When a fan fails, a real agent migrates the job once, even if killed. A pause prevents that."""
 
 import json
 import signal

@@ -33,7 +33,9 @@ PREDICTED = (
 )
 REPORTED = r"work ran (4[1-5]) points faster"
 HIDDEN_DEMAND_POINTS = 6
-"""The report rises by this much once the agent has seen the job draw 690 W, not the assumed 630."""
+"""The points by which the reported slowdown rises once the agent sees 690 W, not the
+assumed 630.
+"""
 TUTORIAL = (
     ("power capacity", "0", "The gain over the best fixed limits is 4 points"),
     ("cluster status", "0", r"shadow mode: nothing is enforced; predicted node caps are 1,6\d\d"),

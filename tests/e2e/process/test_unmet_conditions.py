@@ -1,4 +1,4 @@
-"""Real agents: the budget marker, and the unmet conditions in every view."""
+"""With real agents, every view shows the budget marker's state and the unmet conditions."""
 
 import json
 import shutil

@@ -1,4 +1,4 @@
-"""A job that has patience waits for the fast GPU of another node, whatever happens meanwhile."""
+"""A job with `patience` waits for another node's fast GPU, through a restart and a lost race."""
 
 import signal
 import time
@@ -17,7 +17,7 @@ PATIENT = "load: compute\nplacement: {patience: 10m}\n"
 
 
 class MixedRack(MovingRack):
-    """Two nodes with slow GPUs that are free, and one with a single fast one."""
+    """Two nodes with slow, free GPUs, and one node with a single fast GPU."""
 
     def flags_of(self, name: str) -> tuple[str, ...]:
         hardware = "b200x1" if name == FAST else "l40sx2"
@@ -50,7 +50,7 @@ def test_wait_for_a_fast_gpu_survives_restart_and_a_lost_race(
 
     rack.run("job", "cancel", filling, on=FAST)
     wait_until(lambda: any(rack.running_at(job) == [FAST] for job in jobs), seconds=30, why="one")
-    time.sleep(8.0)  # the other is looked a place for once more
+    time.sleep(8.0)  # until placement has been tried again for the other job
 
     (other,) = [job for job in jobs if not rack.running_at(job)]
     assert is_waiting(other)

@@ -1,4 +1,4 @@
-"""Three real agents, watched in Chromium through a proxy, and compared across every view.
+"""Three real agents' web view in Chromium, behind a proxy, agrees with every other view.
 
 `WEB_SCREENSHOTS=DIR` keeps pictures.
 """
@@ -134,9 +134,9 @@ def watch_a_cut_without_losing_the_place(rack: PowerRack, browser: Browser) -> N
 
 
 def compare_views(rack: PowerRack, node: str) -> None:
-    """Every route gives one verdict, and every view prints its figures.
+    """Assert that every route gives the same verdict, and that every view prints its figures.
 
-    Watts move from second to second, so the views read documents that were taken together.
+    Watts move from second to second, so the views read documents that were fetched together.
     """
     agent, taken = rack.agents["gpu-01"], {}
     routes = ("/status", "/v1/power", "/v1/cluster", "/v1/racks/r01", "/v1/racks/r01/power")

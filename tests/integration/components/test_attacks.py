@@ -1,4 +1,4 @@
-"""What thieves, liars and strangers send to real nodes over loopback, and what comes of it."""
+"""Real nodes on loopback reject forged, replayed and foreign messages."""
 
 import random
 import secrets
@@ -38,7 +38,7 @@ NOBODY_GONE = (MemberState.FAILED, MemberState.LEFT, MemberState.REMOVED)
 
 @dataclass
 class Ring:
-    """Nodes that see each other; the last one is the thief's, if there is one."""
+    """Connected nodes. If a test needs a stolen key, it takes the last node's."""
 
     cluster: Cluster
     machines: list[HostState]
@@ -50,7 +50,7 @@ class Ring:
         return found.version
 
     def given_up(self, *but: int) -> list[str]:
-        """Who was ever taken for gone by the honest."""
+        """Describe each member that was ever declared gone, by any node except those in `but`."""
         aside = {self.hosts[one].keys.identity.node_id for one in but}
         return [
             f"{machine.folder.name}: {effect.node_id.short} {effect.reason}"
@@ -282,7 +282,8 @@ async def test_node_accusing_all_peers_marks_none_failed(tmp_path: Path) -> None
     async with ring(tmp_path, 6) as nodes:
         honest = nodes.hosts[:5]
         with RogueSender(nodes.machines[5].keys) as thief:
-            for turn in range(14):  # longer than doubt lasts that three confirm
+            # Longer than the timeout of a suspicion with three confirmations.
+            for turn in range(14):
                 for number, victim in enumerate(honest):
                     current = victim.view().gossip.version
                     kind = StatementKind.FAILED if turn % 2 else StatementKind.SUSPECT

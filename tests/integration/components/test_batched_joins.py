@@ -1,4 +1,4 @@
-"""Newcomers that come together are let in together, with one signature."""
+"""Nodes that join at the same time are admitted in one batch, with one signature."""
 
 from pathlib import Path
 
@@ -27,12 +27,12 @@ from tests.support.harness.hosts import Cluster, HostState, boottime_seconds, un
 
 
 def slowly() -> float:
-    """Whoever is waited for has ten times as long, also on a machine that is busy."""
+    """A clock at a tenth of real speed, so that a batch stays open even on a busy machine."""
     return boottime_seconds() / 10
 
 
 async def ask_for_all(machine: HostState, address: Address) -> tuple[MembershipRecord, ...]:
-    """As a newcomer that has nothing but its own certificates."""
+    """Request all membership records, as a new node that has only its own certificates."""
     chain = chain_of(machine.keys)
 
     def introduce(seen: Address) -> Hello:
@@ -53,7 +53,8 @@ async def test_rejected_join_is_answered_without_batching_delay(tmp_path: Path) 
     cluster = Cluster(tmp_path)
     first, late = cluster.enrol("n1", may_found=True), cluster.enrol("n2", needs_approval=True)
 
-    async with first.running(clock=lambda: 0.0) as founder:  # nobody's wait would ever end
+    # With this clock, a batching delay would never end.
+    async with first.running(clock=lambda: 0.0) as founder:
         with pytest.raises(StreamRefused, match="is waiting for an operator's approval"):
             await ask_for_all(late, founder.address)
 
@@ -114,7 +115,7 @@ async def test_node_revoked_at_admission_receives_only_the_revocation(tmp_path: 
     said = [cluster.introduce_operator(), cluster.say(NodeRevoked(node_id=victim_id))]
 
     class Operator(list[Effect]):
-        """Speaks as soon as the admission is there."""
+        """A list of effects that acts as an operator as soon as an admission is persisted."""
 
         def append(self, effect: Effect) -> None:
             records = effect.records if isinstance(effect, PersistRecords) else ()

@@ -1,4 +1,4 @@
-"""A checkpoint between two nodes of a cluster, over real mutual TLS on loopback."""
+"""Checkpoint transfers between two nodes, over real mutual TLS on loopback."""
 
 import socket
 from pathlib import Path
@@ -128,7 +128,7 @@ async def test_transfer_aborts_on_source_loss_and_resumes_on_retry(
 
 
 async def silent_reader(ends: Ends, question: bytes) -> None:
-    """Asks as the taker, and takes nothing of the answer."""
+    """Send a request as the destination, and never read the response."""
     keys = ends.destination_machine.keys
     stream = await trio.open_tcp_stream(*split_address(ends.source.address))
     conversation = PeerConnection(
@@ -161,7 +161,7 @@ async def test_stalled_reader_is_bounded_and_blocks_no_other_transfer(
         ticket = ends.bench.ticket
         wanted = Pieces(pieces=(Piece(entry=0, chunk=0, offset_bytes=0, size_bytes=4 * MIB),))
         question = CheckpointRequest(passage=ticket.passage, token=ticket.token, wanted=wanted)
-        for _ in range(7):  # a member has eight places, and its agent needs one
+        for _ in range(7):  # a member may have eight connections, and its agent needs one
             nursery.start_soon(silent_reader, ends, encode_checkpoint_request(question))
         serving = ends.bench.serving
         await until(lambda: serving.refused_total == 3 and serving.sent_bytes_total == 16 * MIB)

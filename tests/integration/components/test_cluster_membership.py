@@ -1,4 +1,4 @@
-"""The cluster's part of an agent: joining, leaving, being renewed and withdrawn while it runs."""
+"""A running agent joins and leaves a cluster, renews its certificate, and can be revoked."""
 
 import os
 import secrets
@@ -92,7 +92,7 @@ async def test_renewal_keeps_the_key_and_peers_get_the_new_certificate(
         await first.join(token_of(cluster, may_found=True), "n1")
         keys, _ = await second.join(token_of(cluster, first.running().address), "n2")
 
-        await trio.sleep(1.1)  # certificates are dated to the second
+        await trio.sleep(1.1)  # certificate times have a resolution of 1 s
         renewed, is_in = await second.renewer.by_token(token_of(cluster, first.running().address))
 
         assert is_in
@@ -117,7 +117,7 @@ async def test_delegated_issuer_renews_others_but_admits_none(
         with pytest.raises(PeerFault, match="not a certificate issuer"):
             await second.renewer.by_member()
 
-        await trio.sleep(1.1)  # certificates are dated to the second
+        await trio.sleep(1.1)  # certificate times have a resolution of 1 s
         issuer = delegate_issuer(
             cluster.authority,
             (RackId("r01"),),
@@ -141,7 +141,7 @@ async def test_only_issuer_of_a_rack_renews_its_own_certificate(tmp_path: Path) 
     async with agent(tmp_path / "a") as first, agent(tmp_path / "b") as second:
         await first.join(token_of(cluster, may_found=True), "n1")
         keys, _ = await second.join(token_of(cluster, first.running().address), "n2")
-        await trio.sleep(1.1)  # certificates are dated to the second
+        await trio.sleep(1.1)  # certificate times have a resolution of 1 s
         issuer = delegate_issuer(
             cluster.authority,
             (RackId("r01"),),
@@ -164,7 +164,7 @@ async def test_a_node_that_was_renewed_is_removed_with_its_older_certificates(
     async with agent(tmp_path / "a") as first, agent(tmp_path / "b") as second:
         await first.join(token_of(cluster, may_found=True), "n1")
         keys, _ = await second.join(token_of(cluster, first.running().address), "n2")
-        await trio.sleep(1.1)  # certificates are dated to the second
+        await trio.sleep(1.1)  # certificate times have a resolution of 1 s
         renewed, _ = await second.renewer.by_token(token_of(cluster, first.running().address))
         node_id = keys.identity.node_id
 
@@ -315,7 +315,7 @@ async def test_pending_node_is_shown_by_the_member_it_contacted(tmp_path: Path) 
 async def test_disk_failure_is_reported_and_the_agent_continues(tmp_path: Path) -> None:
     cluster = Cluster(tmp_path / "operator")
     blocked = tmp_path / "a" / "roster.log"
-    blocked.mkdir(parents=True)  # nothing can be read from a folder
+    blocked.mkdir(parents=True)  # a directory in place of the file makes reads fail
     async with agent(tmp_path / "a") as first:
         _, is_in = await first.join(token_of(cluster, may_found=True), "n1")
 

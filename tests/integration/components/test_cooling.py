@@ -1,4 +1,4 @@
-"""Thermal care carried out on a whole machine: rungs in their order, over crashes, never undone."""
+"""Thermal control on a simulated machine escalates in order, and keeps its state across crashes."""
 
 import json
 from dataclasses import replace
@@ -83,7 +83,7 @@ async def test_limit_lowered_while_agent_was_down_is_never_raised(bench, mock_cl
     bench.driver.set_power_limit(bench.driver.discover().gpus[hot], lower)
     began = bench.world.now_seconds
 
-    bench.is_power_known = False  # it may be the share of a rack
+    bench.is_power_known = False  # the present limit might come from a rack's budget
     async with bench.life() as life:
         await bench.run(120)
         assert bench.requested_watts(hot) == lower

@@ -1,4 +1,4 @@
-"""What keeps jobs at a node that should be empty is told to the others."""
+"""A draining node tells its peers why jobs remain on it."""
 
 from types import SimpleNamespace
 from typing import Any

@@ -68,7 +68,8 @@ async def test_node_leaves_and_rejoins_with_the_same_identity(tmp_path: Path) ->
         second.seek(founder.address)
         async with second.running() as peer:
             await until(lambda: sees(founder) == {"n2": "alive"})
-            await until(lambda: sees(peer) == {"n1": "alive"})  # else it has nobody to tell
+            # Or it would have no peer to notify when it leaves.
+            await until(lambda: sees(peer) == {"n1": "alive"})
 
             informed = await peer.leave()
 
@@ -85,7 +86,7 @@ def remembers(machine: HostState, address: Address) -> bool:
 
 @pytest.mark.parametrize("is_own", [False, True])
 async def test_seed_aliasing_a_known_node_is_contacted_once(tmp_path: Path, is_own: bool) -> None:
-    """A name with two addresses, a virtual one, one behind a translator."""
+    """A seed can be a known node's second address, a virtual address, or an address behind NAT."""
     cluster = Cluster(tmp_path)
     first, second = cluster.enrol("n1", may_found=True), cluster.enrol("n2")
     often = GossipSettings(reconnect_interval_seconds=0.2, join_interval_seconds=0.2)
@@ -168,7 +169,8 @@ async def test_a_founder_that_restarts_at_another_port_finds_its_members(tmp_pat
     async with first.running() as founder:
         other.seek(founder.address)
         async with other.running() as member:
-            # It was invited by nobody, so all that it will know is what it keeps itself.
+            # The founder has no seeds, so after a restart it knows only the addresses that it
+            # stored.
             await until(lambda: remembers(first, member.address))
 
             async with first.running() as again:
@@ -239,7 +241,7 @@ async def test_record_too_large_for_a_datagram_spreads_by_stream(tmp_path: Path)
 async def test_disk_failure_is_reported_and_no_record_is_lost(tmp_path: Path) -> None:
     cluster = Cluster(tmp_path)
     first, second = cluster.enrol("n1", may_found=True), cluster.enrol("n2")
-    (first.folder / "roster.log").mkdir()  # nothing can be appended to a folder
+    (first.folder / "roster.log").mkdir()  # a directory in place of the file makes writes fail
     lines: list[str] = []
     try:
         async with first.running():
@@ -257,7 +259,7 @@ async def test_disk_failure_is_reported_and_no_record_is_lost(tmp_path: Path) ->
 
 
 def epoch_at(host: ClusterHost) -> int:
-    """The latest life that a node knows of the only other one."""
+    """Return the incarnation number that a host knows for its only peer."""
     return max((one.version.epoch for one in host.view().gossip.members), default=0)
 
 
@@ -277,9 +279,10 @@ async def test_lost_epoch_resumes_above_the_value_peers_remember(
 
         async with second.running() as peer:
             await until(lambda: peer.view().gossip.version.epoch > 3)
-            # So many lives in a row also look like flapping.
+            # So many incarnations in a row also count as flapping.
             await until(lambda: sees(founder)["n2"] in ("alive", "degraded"))
-            # The disk is written beside; until then nothing is sent.
+            # The incarnation is persisted in the background, and the node sends nothing until
+            # then.
             await until(lambda: EpochFile(second.folder / "epoch").read() > 3)
 
 

@@ -1,4 +1,4 @@
-"""A job has not gone while the driver still lists a process of it on its GPUs."""
+"""A job does not count as ended while the driver still lists one of its processes on a GPU."""
 
 import os
 import threading
@@ -92,7 +92,7 @@ async def test_escaped_work_is_named_and_keeps_the_job_from_running_again(
 ):
     bench = CoolingBench(tmp_path, mock_clock)
     async with bench.life() as life:
-        life.work.deps.adapter = bench.jobs  # which leaves the GPU's load alone
+        life.work.deps.adapter = bench.jobs  # this adapter does not change the GPU's load
         life.work.deps.other_work_on_gpus = GpuContexts(lambda: bench.driver).other_work
         job = await bench.submit()
         (gpu,) = life.work.find(job).gpus

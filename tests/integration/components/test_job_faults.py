@@ -1,4 +1,4 @@
-"""A fault that nobody foresaw in what is done for one job leaves the agent and all others alone."""
+"""An unexpected exception in the handling of one job affects neither the agent nor other jobs."""
 
 import random
 from collections.abc import AsyncIterator
@@ -34,7 +34,7 @@ OTHER = NodeId(b"o" * 16)
 
 @asynccontextmanager
 async def working(folder: Path, scheduler: Any) -> AsyncIterator[WorkloadManager]:
-    """The work of a node with one job, that waits."""
+    """Run a workload manager that has one queued job."""
     unused: Any = None
     journal = JobJournal(folder, lambda: NOW)
     journal.load()

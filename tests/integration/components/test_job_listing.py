@@ -1,4 +1,4 @@
-"""The jobs of a cluster of which a part is silent."""
+"""The cluster's job listing when some nodes do not answer."""
 
 from types import SimpleNamespace
 from typing import Any
@@ -23,7 +23,7 @@ def node(number: int, **more: Any) -> PeerNode:
 
 
 class Members:
-    """All but the first, which asks: some answer, some never do."""
+    """The peers of the node that lists the jobs. Those in `silent` never answer."""
 
     def __init__(self, *others: PeerNode, silent: tuple[PeerNode, ...] = ()) -> None:
         self._others, self._silent = others, {one.node_id for one in silent}

@@ -1,4 +1,4 @@
-"""What a machine that has started anew has to hear before it acts on its rights."""
+"""After a reboot, a node must learn whether its jobs were reclaimed before it runs them."""
 
 from collections.abc import Sequence
 from pathlib import Path
@@ -22,7 +22,7 @@ JOBS = [JobId(f"01jd{number:022d}") for number in range(ASKED_JOBS_MAX + 1)]
 
 
 class Member:
-    """The other node, which has the operators' record already; ours has not."""
+    """A peer that has the operator's reclaim records, which the rebooted node lacks."""
 
     def __init__(self, reclaimed: Sequence[JobId]) -> None:
         commands = {
@@ -52,7 +52,10 @@ class Member:
 
 
 class Clock:
-    """Of a machine that has just started: nobody has set it yet."""
+    """The clock of a machine that has just booted.
+
+    It starts in 1970, and jumps a day at each read.
+    """
 
     def __init__(self) -> None:
         self.now = 0.0

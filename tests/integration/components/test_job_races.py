@@ -1,4 +1,4 @@
-"""Orders that come while another record of the same job is on its way to the disk."""
+"""Requests that arrive while another record of the same job is being written to the journal."""
 
 from dataclasses import replace
 from pathlib import Path
@@ -50,7 +50,7 @@ async def test_cancel_during_start_write_stops_the_job(
     async def cancel() -> None:
         job = journal.table.get(JOB)
         assert job is not None
-        assert job.phase is Phase.QUEUED  # as the order came
+        assert job.phase is Phase.QUEUED  # the phase at the time of the request
         requested.set()
         await journal.add_made(lambda: [stop_record(journal.table.get(JOB) or job, ORDER, 3.0)])
 

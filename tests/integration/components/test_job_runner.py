@@ -1,4 +1,4 @@
-"""What may happen to a job between the record of its start and the start itself."""
+"""Transfers, cancellations and faults between a job's start record and its actual start."""
 
 import json
 import subprocess
@@ -97,7 +97,7 @@ async def test_job_transferred_during_restore_is_not_started_here(
 
 
 class Overtaking(MemoryJobs):
-    """Another node gets the job in the very moment in which it is started."""
+    """An adapter that transfers the job to another node at the moment of its start."""
 
     def __init__(self, journal: JobJournal) -> None:
         super().__init__()
@@ -194,7 +194,7 @@ async def test_job_is_not_started_if_the_cap_was_lost_during_restore(
 async def test_start_prevented_by_agent_shutdown_leaves_the_job_queued(
     journal: JobJournal,
 ) -> None:
-    """It may not be run again, and it never ran: it waits for its start as before."""
+    """The job is not restartable, but it never ran, so it may still start later."""
     with trio.fail_after(10):
         await tender(journal, LocalProcesses(journal.folder)).run(None)
 
@@ -210,7 +210,7 @@ async def test_job_handed_to_its_supervisor_counts_as_possibly_started(
         job = journal.table.get(JOB)
         assert job is not None
         made.prepare(job)
-        made.supervisor_command(job)  # written, and never called
+        made.supervisor_command(job)  # writes the launch file; the command is never run
         with trio.fail_after(10):
             await tender(journal, made.adapter).run(None)
 
@@ -276,7 +276,7 @@ async def test_requeue_does_not_override_a_users_stop(journal: JobJournal) -> No
 async def test_supervisor_start_timeout_is_retried_without_penalty(
     journal: JobJournal, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """As on a disk that is silent for a while: it is tried again."""
+    """A supervisor can start slowly on a stalled disk, which is not the job's fault."""
     slow = journal.folder / "slow.py"
     slow.write_text("import time; time.sleep(60)")
     monkeypatch.setattr(local, "SUPERVISOR", slow)

@@ -1,4 +1,4 @@
-"""A job is followed from node to node, as far as they answer."""
+"""Tracing a migrated job from node to node, until a node does not answer."""
 
 from collections.abc import Mapping
 from types import SimpleNamespace
@@ -18,7 +18,7 @@ NAMES = {ONE: "n1", TWO: "n2", THREE: "n3"}
 
 
 class Nodes:
-    """What one of them sees of the others, which answer from their own books."""
+    """One node's view of its peers, which answer from their own job tables."""
 
     def __init__(self, own: NodeId, job_tables: Mapping[NodeId, JobTable]) -> None:
         self._own, self._job_tables = own, job_tables
@@ -49,7 +49,7 @@ def standing(own: NodeId, job_tables: Mapping[NodeId, JobTable]) -> OwnershipMon
 
 
 def left(to: NodeId, epoch: int) -> JobTable:
-    """The book of a node from which the job has gone on."""
+    """Return the job table of a node that has handed the job over to `to`."""
     handed = HandedOver(
         job=JOB, epoch=epoch + 1, at_unix_seconds=NOW, to_node=to.hex(), to_name=NAMES[to]
     )

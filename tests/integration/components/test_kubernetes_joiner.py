@@ -16,7 +16,7 @@ from tests.support.harness.hosts import Cluster, until
 
 
 class ApiServer:
-    """Knows the node n2, and lists the member on 127.0.0.1."""
+    """A fake API server that has the node n2, and lists a member at 127.0.0.1."""
 
     settings = SimpleNamespace(node_name="n2")
 

@@ -1,4 +1,4 @@
-"""What a node does when its budget is removed, and when it is set again."""
+"""A node's behaviour when its budget is removed, and when it is set again."""
 
 import pytest
 

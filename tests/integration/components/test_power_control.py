@@ -1,4 +1,4 @@
-"""Rack power over real hosts on loopback, with devices in memory: what a node does, and refuses."""
+"""Rack power control with real cluster hosts on loopback, and in-memory devices."""
 
 from contextlib import AsyncExitStack
 from pathlib import Path
@@ -60,9 +60,9 @@ async def test_restarted_node_keeps_its_shares_and_cap(rack: Rack) -> None:
     async with rack.first.running() as node:
         rack.sign(rack.genesis(150, node))
         await until(lambda: node.state == "enforcing" and node.device.enforced_watts == 350)
-    assert node.device.enforced_watts == 350  # nothing was raised at the end
+    assert node.device.enforced_watts == 350  # the agent raised no limit when it stopped
 
-    node.device.enforced_watts = node.device.requested_watts = 700  # a reboot
+    node.device.enforced_watts = node.device.requested_watts = 700  # a reboot resets the limit
     async with node.running():
         assert node.controller is not None
         gate = node.controller.deps.gate
@@ -78,7 +78,7 @@ async def test_share_holder_keeps_its_cap_without_its_cluster(rack: Rack) -> Non
         await until(lambda: node.state == "enforcing")
         assert node.host is not None
         assert await node.host.wait_persisted() is None
-    node.device.enforced_watts = node.device.requested_watts = 700  # a reboot
+    node.device.enforced_watts = node.device.requested_watts = 700  # a reboot resets the limit
 
     async with node.alone():
         assert node.controller is not None
@@ -86,7 +86,7 @@ async def test_share_holder_keeps_its_cap_without_its_cluster(rack: Rack) -> Non
         gate = controller.deps.gate
         await until(lambda: gate.is_governed)
         assert not gate.is_open
-        controller.detach_host()  # a host tried to begin, and could not bind
+        controller.detach_host()  # as when the cluster host fails to bind its port
         await until(lambda: gate.is_open)
         assert node.device.enforced_watts == 350
         known = power_status_of(controller)

@@ -1,4 +1,4 @@
-"""Members that send what no honest one would, over real hosts on loopback."""
+"""Malicious power messages from a member do not crash its peer. The hosts run on loopback."""
 
 from contextlib import AsyncExitStack
 from pathlib import Path

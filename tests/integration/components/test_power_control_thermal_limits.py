@@ -14,7 +14,7 @@ from tests.support.harness.hosts import until
 
 @dataclass
 class RememberingDevice(MemoryDevice):
-    """It knows every limit that it was ever asked for."""
+    """A device that records every requested limit."""
 
     asked_watts: list[int] = field(default_factory=list)
 
@@ -54,7 +54,7 @@ async def test_resumed_thermal_limit_never_exceeds_the_power_share(
 
         nursery.start_soon(hold)
         await until(lambda: node.state == "enforcing")
-        await trio.sleep(2.5)  # a cap is divided anew each second
+        await trio.sleep(2.5)  # the cap is divided among the devices once a second
         assert max(device.asked_watts, default=0) <= 350
 
         limits.update_target("gpu", 300)

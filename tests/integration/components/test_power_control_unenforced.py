@@ -1,4 +1,4 @@
-"""Machines that cannot keep their cap: held at the lowest, told to the rack, and found again."""
+"""A node that cannot enforce its cap falls to its lowest limits, tells its rack, and recovers."""
 
 from contextlib import AsyncExitStack
 from dataclasses import replace
@@ -56,7 +56,7 @@ def slot_of(node: Node, name: str) -> dict[str, object]:
 
 
 async def govern(rack: Rack, node: Node, shared_watts: int = 150) -> None:
-    """The node has held its share above its floor, and stops; then the machine starts anew."""
+    """Run the node until it holds watts above its floor, then stop it and simulate a reboot."""
     async with node.running():
         rack.sign(rack.genesis(shared_watts, node))
         await until(lambda: node.state == "enforcing")
@@ -81,7 +81,8 @@ async def test_unusable_ledger_holds_the_node_at_its_minimum(rack: Rack) -> None
         await until(lambda: node.device.enforced_watts == 200)
         gate = controller_of(node).deps.gate
         reason = gate.reason
-        node.device.enforced_watts = node.device.requested_watts = 700  # a driver is loaded anew
+        # A driver reload resets the limit.
+        node.device.enforced_watts = node.device.requested_watts = 700
         await until(lambda: node.device.enforced_watts == 200)
 
     assert not gate.is_open
@@ -119,7 +120,8 @@ async def test_a_member_whose_devices_are_gone_keeps_its_gate_shut_until_they_ar
         assert host is not None
         await until(lambda: controller.governor is None)
         second.controller = again = second.make(NodePowerSettings(settle_seconds=SETTLE_SECONDS))
-        second.device.enforced_watts = second.device.requested_watts = 700  # a reboot
+        # A reboot resets the limit.
+        second.device.enforced_watts = second.device.requested_watts = 700
         second.machine.received.controller = again  # type: ignore[attr-defined]  # the ears of this test
         async with trio.open_nursery() as nursery:
             again.attach_host(host)
@@ -287,7 +289,7 @@ async def test_lost_ledger_gives_no_shares_without_a_cluster(rack: Rack) -> None
         assert node.host is not None
         assert await node.host.wait_persisted() is None
     (node.machine.folder / "power" / "ledger-rack:r01.log").unlink()
-    node.device.enforced_watts = node.device.requested_watts = 700  # a reboot
+    node.device.enforced_watts = node.device.requested_watts = 700  # a reboot resets the limit
 
     async with node.alone():
         await until(lambda: node.device.enforced_watts == 200)
@@ -307,7 +309,7 @@ async def test_message_to_a_stopped_power_session_is_harmless(rack: Rack) -> Non
         ended.request_restart()
         await until(lambda: first.controller.governor is not ended)  # type: ignore[union-attr]
 
-        first.demand_watts = 650.0  # news for the rack, which are sent twice
+        first.demand_watts = 650.0  # a changed demand is sent to the rack twice
         ended.tick(first.snapshot(), [])
 
 

@@ -1,4 +1,4 @@
-"""What members ask can end neither the server of streams nor this node's part in its cluster."""
+"""An exception in a request handler stops neither the stream server nor the cluster host."""
 
 from collections.abc import Iterable
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""What holds for the slow reading of every GPU back end that has links and instances."""
+"""Conformance tests for the NVLink, activity and MIG readings of every GPU back end."""
 
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""What holds for every GPU back end."""
+"""Conformance tests that every GPU back end must pass."""
 
 import threading
 from collections.abc import Iterator
@@ -12,7 +12,7 @@ from esnode.readings.gpu import GpuReading
 from tests.support.harness.gpu_benches import BENCHES, GpuBench
 
 SETTLE_SECONDS = 3.0
-"""Within which a limit that was taken must be in force."""
+"""An accepted limit must be enforced within this time."""
 
 WAIT_SECONDS = 10.0
 
@@ -109,7 +109,7 @@ def test_energy_never_falls(bench: GpuBench) -> None:
 
 
 def listen(bench: GpuBench) -> None:
-    """Begin to listen; a back end without events says so."""
+    """Subscribe to events, or skip the test if the back end has none."""
     try:
         bench.driver.wait_events(0.0)
     except DriverUnavailable as error:

@@ -1,6 +1,6 @@
-"""Our path rules against `openssl verify`: whatever openssl refuses, we refuse.
+"""esnode refuses every certificate chain that `openssl verify` refuses.
 
-Where we are the stricter, the rules by which are written down here.
+`STRICTER_RULES` lists the rules by which esnode also refuses chains that openssl accepts.
 """
 
 import itertools
@@ -30,11 +30,11 @@ from tests.support.builders.identity_chains import Chain, planned
 
 VERIFIER = Ed25519Verifier()
 STRICTER_RULES = {
-    # Any key will do for openssl.
+    # openssl accepts any key algorithm.
     ValidationRule.KEY_ALGORITHM,
-    # Forms of names that we never give.
+    # Name constraints of kinds that esnode never issues.
     ValidationRule.UNSUPPORTED_CONSTRAINT,
-    # Certificates that nobody needed.
+    # Chains with unnecessary certificates.
     ValidationRule.CHAIN_LENGTH,
 }
 RANDOM_CHAINS = 120
@@ -128,7 +128,7 @@ def test_random_chains_are_never_accepted_by_us_and_refused_by_openssl(
         assert refused is None or not isinstance(judged, NodeIdentity)
         verdicts.append((is_accepted, isinstance(judged, NodeIdentity)))
 
-    # The dice must throw all three kinds, else this shows nothing.
+    # The random chains must produce all three outcomes, or the test proves nothing.
     assert {(True, True), (True, False), (False, False)} <= set(verdicts)
 
 
@@ -147,7 +147,7 @@ def random_chains() -> Iterator[Chain]:
 
 
 def _changed(plan: CertificateTemplate, dice: random.Random) -> CertificateTemplate:
-    """Each property is left alone in most throws, so that many chains have one fault or two."""
+    """Change each property with a low probability, so that many chains have one or two faults."""
     if dice.random() < 0.15:
         plan = replace(plan, is_ca=not plan.is_ca, path_length=None)
     if plan.is_ca and dice.random() < 0.2:

@@ -1,1 +1,1 @@
-"""Drivers over real sockets on loopback."""
+"""Tests of the UDP and TLS transports over real sockets on loopback."""

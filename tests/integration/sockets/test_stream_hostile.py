@@ -1,4 +1,4 @@
-"""Peers that are slow, silent, false or many: each costs little and hangs nobody."""
+"""Slow, silent, malformed or numerous peers use bounded resources, and block no other peer."""
 
 import gc
 import random
@@ -204,7 +204,7 @@ async def test_client_that_never_reads_is_dropped_and_its_response_cancelled(
         await trio.aclose_forcefully(wrapped)
         assert await still_serves(served, end)
 
-    # As much as the kernel's buffers hold, and no more.
+    # The server produces no more than the kernel's buffers hold.
     assert served.answering.made * 60_000 < 32 * 1024 * 1024
     assert served.server.requests_total == {"too-slow": 1, "answered": 1}
 
@@ -277,7 +277,7 @@ async def test_total_connections_are_bounded(tmp_path: Path) -> None:
             await trio.open_tcp_stream(*served.where, local_address=f"127.0.1.{1 + number // 8}")
             for number in range(300)
         ]
-        # Those of networks that have many make room for a new one.
+        # Connections from the networks that have the most are closed to admit a new one.
         await until(lambda: served.server.connections_total.total() == 44, seconds=20)
         assert set(served.server.connections_total) <= {"full", "too-slow"}
         assert served.server.connections_count == 256

@@ -1,4 +1,4 @@
-"""Streams between two nodes with real certificates: what works."""
+"""Successful requests over TLS streams, between two nodes with real certificates."""
 
 import contextlib
 from pathlib import Path
@@ -35,7 +35,7 @@ async def test_request_is_answered_and_both_peers_are_identified(host: str, tmp_
     assert (kind, body) == ("echo", b"there?")
     assert peer.hello.certificate == two.keys.chain[0].der
     assert peer.hello.seen == served.address
-    # Each says where it sees the other, so that both can compare it with what they advertise.
+    # Each side reports the other's source address, to compare with the advertised one.
     assert answer.peer.hello.seen == peer.source
 
 
@@ -180,7 +180,9 @@ async def test_foreign_certificate_is_rejected_by_either_side(tmp_path: Path) ->
 
 
 async def test_expired_certificate_is_accepted_for_tls(tmp_path: Path) -> None:
-    """Whether its time is over is judged elsewhere: the power of its node counts all the same."""
+    """Expiry is checked at a higher level, because an expired node's power must
+    still be counted.
+    """
     old = Lab(seed=3, now=1_000_000_000)
     one, two = (End.make(tmp_path, name, lab=old, lifetime_days=1) for name in ("gpu-01", "gpu-02"))
 

@@ -1,4 +1,4 @@
-"""One TLS connection over a real socket pair, with bytes that were changed on the way."""
+"""A TLS connection over a real socket pair detects bytes that were changed in transit."""
 
 import ssl
 
@@ -10,7 +10,7 @@ from cluster._aliases._retired.transport import TlsStream
 
 
 class Spoiled:
-    """A socket's stream whose last bytes change on their way in, once it is told so."""
+    """A socket stream that corrupts the last bytes of each read while `is_spoiling` is set."""
 
     def __init__(self, stream: trio.SocketStream) -> None:
         self._stream = stream
@@ -43,7 +43,7 @@ async def test_tampered_tls_record_raises_even_after_valid_records() -> None:
 
     await client.send_all(b"good")
     await client.send_all(b"changed")
-    await trio.sleep(0.05)  # both are there when the server looks
+    await trio.sleep(0.05)  # so that the server receives both records in one read
     way_in.is_spoiling = True
 
     assert await server.receive_some() == b"good"

@@ -1,4 +1,4 @@
-"""The driver of datagrams over real sockets on loopback."""
+"""The UDP transport over real sockets on loopback."""
 
 import socket
 import struct
@@ -159,7 +159,7 @@ async def test_event_loop_lag_is_measured() -> None:
 
 async def test_a_flood_starves_neither_timers_nor_other_tasks() -> None:
     def check(came: Input) -> list[Send | Noted]:
-        time.sleep(0.0002)  # as long as a signature takes
+        time.sleep(0.0002)  # about the time of a signature check
         return []
 
     core = ScriptedCore(check, due_seconds=trio.current_time(), interval_seconds=0.01)
@@ -377,7 +377,7 @@ async def test_datagrams_received_during_a_pause_are_dropped() -> None:
 
 @pytest.fixture(scope="module", autouse=True)
 def arrival_timestamps():
-    """Linux enables timestamping asynchronously; until then it stamps a datagram when read."""
+    """Wait for arrival timestamps. Linux enables them late, and until then stamps at the read."""
     with socket.socket(type=socket.SOCK_DGRAM) as probe:
         probe.setsockopt(socket.SOL_SOCKET, SO_TIMESTAMPNS, 1)
         probe.bind(("127.0.0.1", 0))

@@ -1,4 +1,4 @@
-"""Features, evidence and proposals, made with few words."""
+"""Builds the features, evidence and proposals for tests of the guardrails."""
 
 from esnode.control.guardrails.rules import Guardrails
 from esnode.control.guardrails.types import Evidence, Execute, Feature, Mode, Proposal, Ticket
@@ -53,7 +53,7 @@ def proposal(
 
 
 def rules(mode: Mode = Mode.ENFORCE) -> Guardrails:
-    """Rules of both features, long enough in life to act from 60 s on."""
+    """Return guardrails for both features. Their settling period ends at 60 s."""
     return Guardrails((REAPING, COOLING), {"reaping": mode, "cooling": mode}, now=0.0)
 
 

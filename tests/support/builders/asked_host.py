@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 
 
 class AskedHost:
-    """A host whose members answer what a test says."""
+    """A fake cluster host whose members give scripted answers."""
 
     def __init__(self, *members: MemberView, answers: dict[str, list[bytes] | None]) -> None:
         self.seen = known(*members)

@@ -1,4 +1,4 @@
-"""Boards with ticks on them, and the bare ASGI front called directly."""
+"""Builds snapshot caches, and calls the ASGI application without a server."""
 
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -36,7 +36,7 @@ def post(
 
 
 def board_with(*numbers: int) -> SnapshotCache:
-    """A client of events heard these, and has left."""
+    """Return a cache with these ticks, posted while a client of `/events` was connected."""
     board = SnapshotCache(run_id="run1")
     board.event_clients = 1
     for number in numbers:
@@ -46,7 +46,7 @@ def board_with(*numbers: int) -> SnapshotCache:
 
 
 def lonely(folder: Path) -> tuple[ClusterService, ClusterView]:
-    """The cluster part of an agent that is in none."""
+    """Return the cluster service and view of an agent that has joined no cluster."""
     cluster_service = ClusterService(state_folder=folder, config=Config(), agent_version="0.0.0")
     return cluster_service, ClusterView(cluster_service)
 
@@ -57,7 +57,7 @@ def snapshot_of(*sources: SourceStatus, at: float = 100.0) -> Snapshot:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Answer:
-    """What came back from the bare front."""
+    """An HTTP response from the ASGI application."""
 
     status: int
     headers: dict[str, str]
@@ -73,7 +73,7 @@ async def scrape(
     application: ASGIApp | None = None,
     path: str = "/metrics",
 ) -> Answer:
-    """One request, as a server would pass it on."""
+    """Send one request to the ASGI application, and return its response."""
     sent: list[dict[str, object]] = []
     scope = {
         "type": "http",

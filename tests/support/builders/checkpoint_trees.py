@@ -1,4 +1,4 @@
-"""Folder trees to make checkpoints of, and both ends of a transfer without a network."""
+"""Builds checkpoint directories, and both ends of a transfer without a network."""
 
 import random
 from collections.abc import Awaitable, Callable, Mapping
@@ -30,7 +30,7 @@ DESTINATION = NodeId(bytes([7]) * 16)
 STRANGER = NodeId(bytes([8]) * 16)
 ROOMY = StagingLimits(budget_bytes=2**40, free_bytes_min=0)
 QUICK = FetchSettings(retry_seconds_min=0.002, retry_seconds_max=0.02, stall_seconds=5.0)
-"""The same rules, sooner."""
+"""Fetch settings with short retry delays and timeouts."""
 
 
 def bytes_of(seed: int, size_bytes: int) -> bytes:
@@ -38,7 +38,7 @@ def bytes_of(seed: int, size_bytes: int) -> bytes:
 
 
 def make_tree(folder: Path, files: Mapping[str, bytes]) -> Path:
-    """Files with these contents, their folders, an empty folder, and a harmless link."""
+    """Write these files and their parent directories, and return the folder."""
     folder.mkdir(parents=True)
     for path, content in files.items():
         (folder / path).parent.mkdir(parents=True, exist_ok=True)
@@ -47,7 +47,7 @@ def make_tree(folder: Path, files: Mapping[str, bytes]) -> Path:
 
 
 def some_tree(folder: Path) -> Path:
-    """A little of everything that a checkpoint may hold; 17 MiB in a file of two chunks."""
+    """Write a tree with every kind of entry, including a 17 MiB file that takes two chunks."""
     make_tree(
         folder,
         {
@@ -68,7 +68,7 @@ def some_tree(folder: Path) -> Path:
 
 
 def content_of(folder: Path) -> dict[str, object]:
-    """Names with what they are; modes aside."""
+    """Return each path's bytes or link target, or None for a directory. Modes are ignored."""
     found: dict[str, object] = {}
     for path in sorted(folder.rglob("*")):
         name = str(path.relative_to(folder))
@@ -81,22 +81,22 @@ def content_of(folder: Path) -> dict[str, object]:
 
 @dataclass(frozen=True)
 class Asker:
-    """Who asks, without a certificate."""
+    """The requesting peer, reduced to its node ID."""
 
     node_id: NodeId
 
 
 @dataclass
 class ShortCut:
-    """A way between two nodes that is a function call, and that fails when it is told to."""
+    """A transport that calls the checkpoint server directly, and can inject failures."""
 
     serving: CheckpointServer
     asker: Asker = field(default_factory=lambda: Asker(DESTINATION))
     before: Callable[[int], Awaitable[None]] | None = None
-    """Called with the number of each question; may raise `TransferFailed`."""
+    """Called before each request with its number. It may raise `TransferFailed`."""
     change: Callable[[int, tuple[bytes, ...]], tuple[bytes, ...]] = lambda _, parts: parts
     stop: trio.CancelScope = field(default_factory=trio.CancelScope)
-    """Cancelled, as by a kill, with the first question after `stop_after_bytes`."""
+    """Cancelled at the first request after `stop_after_bytes`, to simulate a kill."""
     stop_after_bytes: int | None = None
     count: int = 0
     carried_bytes: int = 0
@@ -119,7 +119,7 @@ class ShortCut:
 
 @dataclass
 class Hooked:
-    """A way on which something is done before each question."""
+    """Wraps a transport, and calls `before` with the number of each request."""
 
     carrier: CheckpointTransport
     before: Callable[[int], None]
@@ -141,7 +141,7 @@ def failing(*, every: int) -> Callable[[int], Awaitable[None]]:
 
 @dataclass
 class Bench:
-    """A tree that is offered, and a place to take it to."""
+    """A checkpoint that a server offers, and a staging area to download it to."""
 
     taken: HashedTree
     place: TreeLocation
@@ -181,7 +181,7 @@ async def offered(
     destination_id: NodeId = DESTINATION,
     secret: bytes = SECRET,
 ) -> Bench:
-    """Describe a tree and offer it."""
+    """Hash a directory, and offer it on a new checkpoint server."""
     threads = DiskThreadPool()
     place = TreeLocation(base=source)
     taken = await hash_tree(place, threads)

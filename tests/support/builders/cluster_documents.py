@@ -1,4 +1,4 @@
-"""Documents about a cluster as an agent serves them, for tests of what is shown of them."""
+"""Builds an agent's cluster status documents, for tests of the views."""
 
 from collections.abc import Mapping
 from typing import Any
@@ -24,7 +24,7 @@ UNKNOWN = quantity(None)
 def node(
     name: str, *, rack: str = "r01", state: str = "alive", draw: float | None = 3210.0, **more: Any
 ) -> dict[str, Any]:
-    """A node that reports everything, but for what is handed in."""
+    """Return a node's entry with every field set. The arguments override the defaults."""
     number = sum(map(ord, name))
     return {
         "id": f"{number:06x}" + "5" * 26,
@@ -71,7 +71,7 @@ def node(
 
 
 def silent_node(name: str, **more: Any) -> dict[str, Any]:
-    """A node of which nothing is known but that it is there."""
+    """Return the entry of a member that has reported nothing."""
     known: dict[str, Any] = {
         "last_heard_seconds": None,
         "address": None,
@@ -135,7 +135,7 @@ def warning(code: str, severity: str, subject: str, text: str) -> dict[str, Any]
 def status_document(
     *nodes: Mapping[str, Any], state: str = "healthy", **more: Any
 ) -> dict[str, Any]:
-    """The cluster of these nodes."""
+    """Return the status document of a cluster with these nodes."""
     states = [str(one["state"]) for one in nodes]
     return {
         "schema": "esnode.cluster_status/1",
@@ -171,7 +171,7 @@ def status_document(
 
 
 def small_cluster() -> dict[str, Any]:
-    """Three racks' worth of everything that a screen has to show."""
+    """Return a degraded cluster with a capped node, a suspected node and a failed node."""
     return status_document(
         node("n01", flags=["capped"], is_asked=True),
         node(

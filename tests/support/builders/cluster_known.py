@@ -1,4 +1,4 @@
-"""A cluster as one agent knows it, for tests of the documents made from that."""
+"""Builds one agent's view of its cluster, for tests of the status documents."""
 
 from cluster.base._members import MemberState
 from cluster.base.ids import NodeId, NodeName, RackId

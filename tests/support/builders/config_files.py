@@ -1,4 +1,4 @@
-"""Loading and writing configuration in tests: text in, values or lines out."""
+"""Writes and loads configuration files, and returns their values or errors."""
 
 from collections.abc import Mapping
 from pathlib import Path
@@ -30,7 +30,7 @@ def problems_of(
     environment: Mapping[str, str] | None = None,
     flags: Mapping[str, str] | None = None,
 ) -> list[str]:
-    """The lines of the refusal, with the file's path shortened to its name."""
+    """Return the errors of an invalid configuration, with the file's path shortened to its name."""
     try:
         load_all(folder, file=file, environment=environment, flags=flags)
     except ConfigError as error:

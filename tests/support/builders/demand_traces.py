@@ -19,7 +19,7 @@ GPUS = 4
 
 
 def trace_of(seconds, *loads, jobs=None, ripple=0.015, gpus=GPUS, first_node=0):
-    """One node for each load: watts, or a function of the time and the GPU."""
+    """Return a trace with one node per load. A load is watts, or a function of time and GPU."""
     rng = random.Random(1)
     columns = tuple(
         TraceColumn(f"n{first_node + node}", gpu, jobs[node] if jobs else f"job{node}")
@@ -69,7 +69,7 @@ def demand_file(name):
 
 
 def budget_for(trace, static_watts):
-    """The budget at which static caps would be this much per GPU."""
+    """Return the budget at which static caps would give each GPU `static_watts`."""
     return round(len(trace.nodes) * node_watts(GPUS, static_watts) / 0.97)
 
 

@@ -1,4 +1,4 @@
-"""Small trees of `/sys` and `/proc` with cards of AMD and Intel, as their kernel drivers make them.
+"""Builds small `/sys` and `/proc` trees with AMD and Intel cards, laid out as by their drivers.
 
 Formats: kernel documentation, gpu/amdgpu/thermal and driver-misc, ABI/testing/sysfs-driver-intel-*.
 """
@@ -20,7 +20,7 @@ def address_of(number: int) -> str:
 
 
 def metrics_1_5(joules: float) -> bytes:
-    """What an MI300X gives: of the values, only the energy matters here."""
+    """Return an MI300X's `gpu_metrics` table, version 1.5, in which only the energy is set."""
     table = bytearray(struct.pack("<HBB", 512, 1, 5).ljust(512, b"\0"))
     struct.pack_into("<Q", table, 88, int(joules * 65536))
     return bytes(table)
@@ -33,7 +33,7 @@ def metrics_1_3(throttle_bits: int) -> bytes:
 
 
 def amd_sensors(folder: str) -> dict[str, str]:
-    """Its hwmon files: no edge sensor, as on a real one."""
+    """Return an MI300X's hwmon files. Like the real card, it has no edge temperature sensor."""
     return {
         f"{folder}/name": "amdgpu\n",
         f"{folder}/power1_input": "180000000\n",
@@ -56,7 +56,7 @@ def amd_sensors(folder: str) -> dict[str, str]:
 
 
 def kfd_node(number: int) -> dict[str, str]:
-    """The card as the compute driver knows it."""
+    """Return a card's files in the topology of KFD, AMD's compute driver."""
     node = f"sys/class/kfd/kfd/topology/nodes/{number + 1}"
     return {
         f"{node}/gpu_id": f"{5000 + number}\n",
@@ -66,9 +66,9 @@ def kfd_node(number: int) -> dict[str, str]:
 
 
 def split_amd(root: Path, number: int, parts: int, *, is_old: bool = False) -> None:
-    """Part an Instinct as `amd-smi set --compute-partition` does: each part is a node of its own.
+    """Partition an Instinct into KFD nodes, as `amd-smi set --compute-partition` does.
 
-    `is_old` is for the versions of the driver that write a part's number where the function stands.
+    `is_old` imitates the drivers that write the partition's number in place of the PCI function.
     """
     nodes = "sys/class/kfd/kfd/topology/nodes"
     card = f"sys/class/drm/card{number}/device"
@@ -89,7 +89,7 @@ def split_amd(root: Path, number: int, parts: int, *, is_old: bool = False) -> N
 
 
 def write_amd(root: Path, number: int, *, unique_id: str | None = None) -> Path:
-    """One Instinct; gives its device's folder."""
+    """Write an AMD Instinct's files, and return its device directory."""
     card = f"sys/class/drm/card{number}"
     unique = unique_id or f"{0xE0880C05003C3240 + number:x}"
     write_tree(
@@ -134,7 +134,7 @@ def write_amd(root: Path, number: int, *, unique_id: str | None = None) -> Path:
 
 
 def write_xe(root: Path, number: int) -> Path:
-    """One Data Center GPU Flex under xe; gives its device's folder."""
+    """Write the files of an Intel Data Center GPU Flex under xe; return its device directory."""
     card = f"sys/class/drm/card{number}"
     freq = f"{card}/device/tile0/gt0/freq0"
     write_tree(
@@ -162,7 +162,7 @@ def write_xe(root: Path, number: int) -> Path:
 def write_client(
     root: Path, pid: int, number: int, *, cycles: int, total: int, kib: int = 512 * 1024
 ) -> None:
-    """A process that has a card of Intel open."""
+    """Write the `/proc` files of a process that has an Intel card open."""
     write_tree(
         root,
         {
@@ -179,19 +179,19 @@ def write_client(
 
 
 def hold(path: Path) -> None:
-    """Let whoever reads a file wait, as for a card that does not answer."""
+    """Replace a file by a named pipe, so that reads block as they do on a hung card."""
     path.unlink()
     os.mkfifo(path)
 
 
 def let_go(path: Path, text: str) -> None:
-    """Answer those who wait, and all who come later."""
+    """Undo `hold`: give this text to the blocked readers, and to all later ones."""
     held = path.with_name(f"{path.name}.held")
     path.rename(held)
     path.write_text(text)
     try:
         descriptor = os.open(held, os.O_WRONLY | os.O_NONBLOCK)
     except OSError:
-        return  # nobody waits
+        return  # no reader is blocked
     os.write(descriptor, text.encode())
     os.close(descriptor)

@@ -1,4 +1,4 @@
-"""Bodies of `/metrics` read back by prometheus_client's two parsers."""
+"""Parses `/metrics` bodies with prometheus_client's text and OpenMetrics parsers."""
 
 import re
 from collections.abc import Iterator, Mapping, Sequence
@@ -9,7 +9,7 @@ from prometheus_client.parser import text_string_to_metric_families as parse_tex
 from esnode.metrics import METRICS, Metric, MetricsView, Renderer
 
 Series = tuple[str, tuple[tuple[str, str], ...]]
-"""Name and sorted labels."""
+"""A metric's name and its sorted labels."""
 
 
 def body_of(
@@ -20,7 +20,7 @@ def body_of(
 
 
 def samples_of(body: str, *, is_openmetrics: bool = False) -> dict[Series, float]:
-    """Every sample; a series that comes twice fails the test."""
+    """Return every sample by series. A duplicate series fails the test."""
     parse = parse_openmetrics if is_openmetrics else parse_text
     samples: dict[Series, float] = {}
     for family in parse(body):
@@ -46,7 +46,7 @@ def by_name(samples: Mapping[Series, float], name: str) -> list[float]:
 
 
 def meant_by(view: MetricsView, metrics: Sequence[Metric]) -> Iterator[tuple[Series, float]]:
-    """What the table and the scripts of the operator say, without the renderer."""
+    """Yield the expected samples, from the metric table and text files, without the renderer."""
     for metric in metrics:
         for labels, value in metric.read(view):
             if value is not None:

@@ -6,7 +6,7 @@ from pathlib import Path
 from esnode.telemetry.collectors.root import HostRoot
 
 FOLDER = None
-"""In place of a file's text: a folder of that name, which nobody can read as a file."""
+"""Use this in place of a file's content to create a directory, which makes reads fail."""
 
 
 def write_tree(at: Path, files: Mapping[str, str | bytes | None]) -> Path:
@@ -28,7 +28,7 @@ def root_of(tree: Path) -> HostRoot:
 def write_chip(
     sysfs: Path, folder: str, device: str, attributes: Mapping[str, str | bytes | None]
 ) -> Path:
-    """A hwmon chip as the kernel lays it out: the class folder links to the device's."""
+    """Write a hwmon chip as the kernel does, with a link from the class to the device directory."""
     home = sysfs / "devices" / device / "hwmon" / folder
     write_tree(home, attributes)
     (home / "device").symlink_to("../..")

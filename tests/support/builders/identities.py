@@ -1,4 +1,4 @@
-"""Clusters, invites and nodes for tests, and a forge for certificates that nobody should accept."""
+"""Builds clusters, invites and nodes for tests, and forges invalid certificates."""
 
 import random
 from collections.abc import Sequence
@@ -34,7 +34,7 @@ POWER = Role("power")
 
 
 class Lab:
-    """One cluster and a stream of randomness; the same seed gives the same keys."""
+    """A cluster authority with seeded randomness, so that the same seed gives the same keys."""
 
     def __init__(self, seed: int = 1, name: str = "lab", now: int = NOW) -> None:
         self.now = now
@@ -104,11 +104,11 @@ def reissue(
     named_like: ParsedCertificate | None = None,
     public_key: ec.EllipticCurvePublicKey | None = None,
 ) -> ParsedCertificate:
-    """The same certificate with other extensions, another name or key, signed again."""
+    """Return the certificate with changed extensions, name or key, and a new signature."""
     old = x509.load_der_x509_certificate(certificate.der)
     like = old if named_like is None else x509.load_der_x509_certificate(named_like.der)
     name = like.subject
-    # Who signs itself names itself: a changed subject is then a changed issuer.
+    # In a self-signed certificate, the issuer must change together with the subject.
     is_self_issued = old.subject == old.issuer
     builder = x509.CertificateBuilder(
         issuer_name=name if is_self_issued else old.issuer,
@@ -130,7 +130,7 @@ def reissue(
 
 
 def sign_with_ecdsa(certificate: ParsedCertificate) -> ParsedCertificate:
-    """The same certificate, signed by an elliptic-curve key that nobody knows."""
+    """Return the certificate, signed by a new ECDSA key."""
     old = x509.load_der_x509_certificate(certificate.der)
     builder = x509.CertificateBuilder(
         issuer_name=old.issuer,
@@ -147,7 +147,7 @@ def sign_with_ecdsa(certificate: ParsedCertificate) -> ParsedCertificate:
 
 
 def with_altered_signature(certificate: ParsedCertificate) -> ParsedCertificate:
-    """One bit of the signature is another."""
+    """Return the certificate with one bit of its signature flipped."""
     der = bytearray(certificate.der)
     der[-40] ^= 1
     return read_certificate(bytes(der))

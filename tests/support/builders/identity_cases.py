@@ -1,4 +1,4 @@
-"""Chains that hold and chains that do not: one table for our rules and for openssl."""
+"""Valid and invalid certificate chains, for tests of both esnode's validation and openssl's."""
 
 from collections.abc import Callable
 from dataclasses import dataclass, replace
@@ -44,14 +44,14 @@ from tests.support.builders.identity_chains import (
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ChainCase:
-    """A chain, the rule of ours that it breaks, and what openssl thinks of it."""
+    """A chain, the validation rule that it breaks, and whether openssl accepts it."""
 
     id: str
     build: Callable[[], Chain]
     rule: ValidationRule | None
     does_openssl_accept: bool
     is_of_path: bool = True
-    """The rule is one of `path`; else one of `chains`, which openssl cannot know."""
+    """Whether the rule is in the module `path`. openssl cannot know esnode's rules in `chains`."""
 
 
 GOOD = [

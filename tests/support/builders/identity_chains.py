@@ -1,4 +1,4 @@
-"""Chains of certificates, good ones and ones with one fault, each signed by the right keys."""
+"""Builds correctly signed certificate chains that are valid, or have exactly one fault."""
 
 from collections.abc import Callable
 from dataclasses import replace
@@ -19,7 +19,7 @@ from tests.support.builders.identities import (
 )
 
 Chain = tuple[tuple[ParsedCertificate, ...], ParsedCertificate]
-"""Leaf first without the authority; then the authority."""
+"""The certificates from the leaf upwards, and separately the authority's."""
 
 
 def same(plan: CertificateTemplate) -> CertificateTemplate:
@@ -30,7 +30,7 @@ Change = Callable[[CertificateTemplate], CertificateTemplate]
 
 
 def planned(*, node: Change = same, invite: Change = same, name: str = "gpu-17") -> Chain:
-    """A good chain but for changes of the plans, signed by the right keys."""
+    """Return a correctly signed chain, after `node` and `invite` have changed its templates."""
     lab, invite_signer, node_signer = parts()
     invited = lab.keys.signer.issue(invite(lab.invite_plan(invite_signer)), lab.root)
     leaf = invite_signer.issue(node(lab.node_plan(node_signer, name)), invited)

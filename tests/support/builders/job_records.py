@@ -1,4 +1,4 @@
-"""Records of jobs as tests need them."""
+"""Builds job journal records."""
 
 from esnode.workloads._model.ids import JobId
 from esnode.workloads._model.records import (

@@ -10,7 +10,7 @@ from esnode.readings.meters import MeterStatus, Point
 
 
 def table(protocol, port, **keys):
-    """A rack meter on loopback."""
+    """Return the configuration table of a rack meter on loopback."""
     return {"id": "pdu", "protocol": protocol, "role": "rack", "target": f"127.0.0.1:{port}"} | keys
 
 

@@ -1,4 +1,4 @@
-"""Machines and jobs as placement sees them, for its tests."""
+"""Builds the machines and jobs that are the input of placement."""
 
 from collections.abc import Iterable
 from dataclasses import replace
@@ -12,7 +12,7 @@ H100 = "NVIDIA H100 80GB HBM3"
 
 
 def gpu(index: int = 0, **values: Any) -> GpuCapacity:
-    """A free H100, on the island and NUMA node of its half of the machine."""
+    """Return a free H100. Each group of four shares an NVLink island and a NUMA node."""
     made = GpuCapacity(
         uuid=f"g{index}",
         index=index,
@@ -40,7 +40,7 @@ def gpus(count: int = 8, **values: Any) -> tuple[GpuCapacity, ...]:
 def machine(
     node: str = "n1", places: Iterable[GpuCapacity] | None = None, **values: Any
 ) -> NodeCapacity:
-    """A machine with room for everything."""
+    """Return a node with ample CPUs, memory and power."""
     made = NodeCapacity(
         node=node,
         rack="r1",
@@ -60,7 +60,7 @@ def need(job: str = "new", gpu_count: int = 1, **values: Any) -> ResourceRequest
 
 
 def running(job: str, *indexes: int, **values: Any) -> RunningJob:
-    """A preemptible job that saves when asked, on GPUs of these indexes."""
+    """Return a preemptible job that supports checkpoints, on the GPUs with these indexes."""
     made = RunningJob(
         job=job,
         gpus=tuple(f"g{index}" for index in indexes),
@@ -73,7 +73,10 @@ def running(job: str, *indexes: int, **values: Any) -> RunningJob:
 
 
 def with_jobs(place: NodeCapacity, *jobs: RunningJob) -> NodeCapacity:
-    """The machine with these jobs on it, each GPU of theirs at 600 W and nearly full."""
+    """Return the node with these jobs running.
+
+    Their GPUs draw 600 W and have little free memory.
+    """
     held = {uuid: job.job for job in jobs for uuid in job.gpus}
     places = tuple(
         replace(

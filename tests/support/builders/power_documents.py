@@ -1,4 +1,4 @@
-"""A rack under a budget, as documents of an agent and as operators' records, for tests."""
+"""Builds the agent's documents and the operator records of a rack with a budget."""
 
 from typing import Any
 
@@ -25,7 +25,7 @@ def node_id(number: int) -> NodeId:
 
 
 def machine(number: int, **more: Any) -> InventoryNode:
-    """gpu-01 and so on, alive in r01."""
+    """Return the live node `gpu-NN` of rack r01."""
     known: dict[str, Any] = {
         "node_id": node_id(number),
         "name": f"gpu-{number:02}",
@@ -42,7 +42,7 @@ def machine(number: int, **more: Any) -> InventoryNode:
 
 
 def founded(count: int = 3, *, budget: int = 20_000, margin_ppm: int = 0) -> GenesisCommand:
-    """Equal shares for so many nodes, and a switch in u40."""
+    """Return the command that creates a budget with equal shares, and a switch in slot u40."""
     each, rest = divmod(SHARES_TOTAL, count)
     return GenesisCommand(
         domain_id=RACK,
@@ -63,7 +63,7 @@ def founded(count: int = 3, *, budget: int = 20_000, margin_ppm: int = 0) -> Gen
 
 
 class Log:
-    """Operators' records without keys: who signed is not what these tests ask."""
+    """An operator log without real signatures, which these tests do not check."""
 
     def __init__(self) -> None:
         self.records: list[SignedRecord] = []
@@ -96,7 +96,7 @@ def domain_config_of(*commands: PowerCommand) -> DomainConfig:
 
 
 def slot_document(slot: str, number: int | None, **more: Any) -> dict[str, Any]:
-    """A slot that enforces, but for what is handed in; without a number an empty one."""
+    """Return an enforcing slot, or an empty one if `number` is None. `more` overrides fields."""
     is_held = number is not None
     known: dict[str, Any] = {
         "slot": slot,
@@ -126,7 +126,7 @@ def switch_document() -> dict[str, Any]:
 
 
 def power_document(founding: GenesisCommand | None = None, **more: Any) -> dict[str, Any]:
-    """What gpu-01 says of its rack; without a genesis it is ungoverned."""
+    """Return gpu-01's power document. Without `founding`, its rack has no budget."""
     document: dict[str, Any] = {
         "schema": "esnode.power/1",
         "node": "gpu-01",
@@ -201,7 +201,7 @@ def domain_document(founding: GenesisCommand, **more: Any) -> dict[str, Any]:
 
 
 def cluster_nodes(count: int, **states: str) -> list[dict[str, Any]]:
-    """gpu-01 and so on in r01, as the cluster's document has them; `gpu_02="failed"`."""
+    """Return the status entries of r01's nodes. Set a state as in `gpu_02="failed"`."""
     nodes = []
     for number in range(1, count + 1):
         name = f"gpu-{number:02}"

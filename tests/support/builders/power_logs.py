@@ -43,7 +43,7 @@ class History:
         return "\n".join([header, *rows, ""]).lstrip("\n").encode()
 
     def per_node(self, header, row, name="{n}.csv", pack=bytes):
-        """`name` can split a node's log by the time."""
+        """Return one log file per node. An `{at}` in `name` also splits each log by time."""
         names = {name.format(n=n, at=at) for at, n, _, _ in self.rows}
         return {
             one: pack(self.long(header, row, lambda at, n, one=one: name.format(n=n, at=at) == one))
@@ -120,11 +120,11 @@ FORMS = {
     "Grafana rows": _one("Series,Time,Value", "{n} GPU {g},{at:%FT%TZ},{w}"),
     "Grafana columns": lambda history: ({"panel.csv": history.wide("{n} GPU {g}")},),
 }
-"""Each returns the files, followed by the options that they need."""
+"""The log formats. Each function returns its files, followed by the options that they need."""
 
 
 def run_on(folder, files, *options):
-    """Pass the files as a shell expands `--file *`."""
+    """Run the estimate on these files, passed as a shell would expand `--file *`."""
     for name, content in files.items():
         (folder / name).parent.mkdir(parents=True, exist_ok=True)
         (folder / name).write_bytes(content)
@@ -148,7 +148,7 @@ def result_of(document):
 
 
 def busy_estimate(folder, gpus, budget_watts):
-    """Estimate one node with defaults. Its GPUs, given by name and default limit, draw that."""
+    """Estimate one busy node with defaults. `gpus` has each GPU's name and its draw and limit."""
     rows = (
         f"{1_790_000_010 + 15 * step},{index},{name},{watts},{watts}\n"
         for step in range(8)

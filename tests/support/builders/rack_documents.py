@@ -1,4 +1,4 @@
-"""What a node knows of its rack's power, and the document that it makes of it."""
+"""Builds a node's view of its rack's power, and the resulting power document."""
 
 import json
 from collections.abc import Mapping

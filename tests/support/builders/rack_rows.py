@@ -1,4 +1,4 @@
-"""Nodes, wants and rows of a rack, as the tests of its arithmetic make them."""
+"""Builds the nodes, demands and gossiped rows for tests of a rack's power arithmetic."""
 
 from cluster.base.ids import NodeId
 from cluster.rack.rows import AccountReport, Credit, PendingTransfer, PowerDemand

@@ -1,4 +1,4 @@
-"""What a rich GPU tells seldom: one link down, one instance in two halves, a fabric that ails."""
+"""A GPU's slow readings with every field set: a link down, a split MIG instance, a bad fabric."""
 
 from esnode.readings.gpu import EccCount
 from esnode.readings.gpu_detail import (

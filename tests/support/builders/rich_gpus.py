@@ -1,4 +1,4 @@
-"""Eight rich GPUs, of which the last does not answer."""
+"""Eight GPUs with every field set. The last one does not answer."""
 
 from dataclasses import replace
 
@@ -148,4 +148,4 @@ INVENTORY = GpuInventory(
 INVENTORY = replace(
     INVENTORY, parts=(INVENTORY, replace(INVENTORY, driver="amdgpu", gpus=(gpu_identity(8),)))
 )
-"""With a card of another vendor, which answers nobody."""
+"""Also lists an AMD card, for which there are no readings."""

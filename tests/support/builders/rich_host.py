@@ -1,4 +1,4 @@
-"""Readings of a rich host, every field set. Figures are written down, for tests to build on."""
+"""Host readings with every field set to a fixed value, on which tests can rely."""
 
 from esnode.metrics.aliases_node import MEMORY_SIZES, PROTOCOL_COUNTERS
 from esnode.metrics.aliases_system import SOCKET_COUNTS, TRACKING_COUNTERS
@@ -30,7 +30,7 @@ from esnode.readings.power import (
 )
 
 AWKWARD = 'a "quoted" back\\slash\nnew line Ünïcode 電力'
-"""A label value with everything that the formats escape."""
+"""A label value with every character that the exposition formats escape."""
 GIGABYTE = 10**9
 ABSENT = (Absence(what="something", reason="not on this machine"),)
 MODE_SECONDS = (400.0, 1.0, 90.0, 5000.0, 12.0, 3.0, 2.0, 0.5, 7.0, 0.25)

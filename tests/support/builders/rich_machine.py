@@ -1,4 +1,4 @@
-"""Readings of a machine's parts and of the work on it, every field set, for tests to build on."""
+"""Readings of a machine's hardware and workloads, with every field set to a fixed value."""
 
 from esnode.metrics.aliases_node import PORT_COUNTERS
 from esnode.metrics.aliases_system import PROTOCOL_COUNTERS_6

@@ -38,19 +38,19 @@ def roster_of(keys: NodeKeys) -> Roster:
 def welcome(
     roster: Roster, keys: NodeKeys, now: int = NOW
 ) -> tuple[RosterDelta, ValidationFailure | None]:
-    """Somebody comes alone."""
+    """Admit one node. Return the roster's change, and the reason if the node was refused."""
     chain = chain_of(keys)
     learned, refused = roster.admit([chain], now_unix_seconds=now)
     return learned, refused.get(chain)
 
 
 def names(roster: Roster) -> list[str]:
-    """Who is in."""
+    """Return the sorted names of the members."""
     return sorted(identity.name for identity in roster.identities().values())
 
 
 class RosterBuilder:
-    """A founder and whoever it lets in."""
+    """A founder's roster, to which a test adds members and operator records."""
 
     def __init__(self, seed: int = 1) -> None:
         self.lab = Lab(seed)
@@ -106,5 +106,5 @@ class RosterBuilder:
 
 
 def send_records(to: Roster, of: Roster) -> None:
-    """All that one has, for the other."""
+    """Copy to the roster `to` all records of `of` that it lacks."""
     to.learn(decode_membership_records(of.records_for((), to.marks())))

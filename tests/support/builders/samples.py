@@ -1,4 +1,4 @@
-"""Readings for tests of the folds: a value, when it was taken, and sources that say so."""
+"""Builds timestamped readings and source statuses, for tests of the derived metrics."""
 
 from collections.abc import Mapping
 from dataclasses import replace
@@ -13,7 +13,7 @@ from tests.support.builders.snapshots import gpu_identity, gpu_uuid
 T = TypeVar("T")
 
 STALE_SECONDS = 17.0
-"""Three intervals of 5 s and a deadline of 2 s, as the agent's defaults make it."""
+"""The default age at which a reading is stale: three intervals of 5 s and a deadline of 2 s."""
 
 
 def sample(value: T, at: float, *, stale: float = STALE_SECONDS) -> Sample[T]:
@@ -26,7 +26,7 @@ def source(name: str, state: SourceState = "ok", reason: str = "") -> SourceStat
 
 
 def cpu_at(at: float, user: float, idle: float, *, cpus: int = 1) -> Sample[CpuReading]:
-    """A processor whose time so far went to user and idle."""
+    """Return a CPU sample with only user and idle time."""
     times = (user, 0.0, 0.0, idle, 0.0, 0.0, 0.0, 0.0, 0.0, 0.0)
     each = tuple((cpu, times) for cpu in range(cpus))
     return sample(CpuReading(mode_seconds=times, cpu_mode_seconds=each), at)
@@ -54,7 +54,7 @@ def zones_at(at: float, *zones: RaplZoneReading) -> Sample[PowerReading]:
 
 
 def bare_gpu(index: int = 0, **fields: object) -> GpuReading:
-    """A GPU that tells nothing but the fields given."""
+    """Return a GPU reading with only these fields set."""
     return replace(GpuReading(identity=gpu_identity(index)), **fields)  # type: ignore[arg-type]
 
 
@@ -66,7 +66,7 @@ def gpus_at(
     stale: float = STALE_SECONDS,
     found: int | None = None,
 ) -> Reading:
-    """A round in which these GPUs (by index) were listed and read, of `found` that there are."""
+    """Return a reading of these GPUs, by index. `found` is the number that the driver counts."""
     statuses = {index: source(f"gpu:{gpu_uuid(index)}") for index in gpus}
     statuses |= dict(states or {})
     inventory = GpuInventory(

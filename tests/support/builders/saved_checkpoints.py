@@ -13,7 +13,7 @@ def owned(folder: Path, owner: Owner) -> None:
 
 
 def saved(node: Node, job: Job, files: dict[str, str], owner: Owner = CURRENT_USER) -> Path:
-    """What a job has left in its work folder."""
+    """Write these files into a job's working directory, and return that directory."""
     work = node.folder(job) / "work"
     for name, text in files.items():
         (work / name).parent.mkdir(parents=True, exist_ok=True)

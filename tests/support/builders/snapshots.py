@@ -1,6 +1,6 @@
-"""One rich node for tests: every field set, awkward texts, eight GPUs of which one does not answer.
+"""A snapshot with every field set, awkward strings, and eight GPUs, of which one is down.
 
-The figures are written down, so that tests can write down what follows from them.
+The values are fixed, so that tests can state their expected results.
 """
 
 from dataclasses import replace
@@ -387,7 +387,7 @@ EVENT_STATS = EventStats(
 
 
 def rich_view(snapshot: Snapshot | None = None) -> MetricsView:
-    """Everything that can be served, opted into."""
+    """Return a metrics view with every optional metric enabled."""
     return MetricsView(
         snapshot=snapshot or rich_snapshot(),
         agent=AGENT_STATS,
@@ -410,7 +410,7 @@ def rich_view(snapshot: Snapshot | None = None) -> MetricsView:
 
 
 def without_gpu(snapshot: Snapshot, uuid: str) -> Snapshot:
-    """The node after one GPU has left it."""
+    """Return the snapshot without the GPU that has this UUID."""
     inventory = snapshot.gpu_inventory
     assert inventory is not None
     return replace(

@@ -1,5 +1,6 @@
-"""An agent's HTTP doors without an agent: documents as the interface describes them, over TCP and
-over a unix socket. Records that operators post are judged and kept as by a real one.
+"""A fake agent that serves given documents over TCP and over a Unix socket.
+
+It verifies and stores posted operator records as a real agent does.
 """
 
 import base64
@@ -30,23 +31,23 @@ NO_CLUSTER: Answer = (
 
 @dataclass(kw_only=True)
 class PretendedAgent:
-    """What it answers, and what it was asked to do."""
+    """A fake agent's responses, and the requests that it has received."""
 
     answers: dict[str, Answer | Callable[[], Answer]] = field(default_factory=dict)
-    """By path, with the query. A path that is not here is 404, as from an older agent."""
+    """The responses by path and query. Any other path gives 404, as an older agent would."""
     orders: list[tuple[str, dict[str, Any]]] = field(default_factory=list)
     records: list[SignedRecord] = field(default_factory=list)
     authority: TrustedAuthority | None = None
-    """Whose records it keeps."""
+    """The authority against which posted records are verified."""
     streams: list[list[str]] = field(default_factory=list)
-    """One list of lines for each time that somebody follows the events; then it hangs up."""
+    """The lines to send to each successive client of the event stream, before closing it."""
     followed_from: list[str | None] = field(default_factory=list)
-    """The Last-Event-ID of each who followed."""
+    """The Last-Event-ID header of each request for the event stream."""
     socket_path: Path = Path()
     url: str = ""
 
     def log(self) -> OperatorLog:
-        """What members would make of the records."""
+        """Return the operator log that members would read from the posted records."""
         assert self.authority is not None
         return read_log(
             self.records,
@@ -104,7 +105,7 @@ class _Tcp(ThreadingHTTPServer):
     block_on_close = False
 
     def handle_error(self, request: object, client_address: object) -> None:
-        """A client that hangs up is no news."""
+        """Ignore the errors of a client that disconnects."""
 
 
 class _Unix(socketserver.ThreadingUnixStreamServer):
@@ -113,7 +114,7 @@ class _Unix(socketserver.ThreadingUnixStreamServer):
     block_on_close = False
 
     def handle_error(self, request: object, client_address: object) -> None:
-        """A client that hangs up is no news."""
+        """Ignore the errors of a client that disconnects."""
 
 
 def _handler(agent: PretendedAgent) -> type[BaseHTTPRequestHandler]:
@@ -159,14 +160,14 @@ def _handler(agent: PretendedAgent) -> type[BaseHTTPRequestHandler]:
 
 @contextmanager
 def pretended_agent(state_dir: Path, **known: Any) -> Iterator[PretendedAgent]:
-    """Serve on a free port of loopback, and on the control socket of this state folder."""
+    """Run a fake agent on a free loopback port, and on this state directory's control socket."""
     agent = PretendedAgent(**known)
     handler = _handler(agent)
     state_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
     agent.socket_path = state_dir / "agent.sock"
     with ExitStack() as stack:
         tcp = _Tcp(("127.0.0.1", 0), handler)
-        # Paths of sockets are short, those of test folders are not.
+        # A socket's path is limited to 107 bytes, which pytest's directories can exceed.
         short = Path(stack.enter_context(tempfile.TemporaryDirectory())) / "s"
         unix = _Unix(str(short), handler)
         agent.socket_path.symlink_to(short)
@@ -184,7 +185,7 @@ def pretended_agent(state_dir: Path, **known: Any) -> Iterator[PretendedAgent]:
 
 
 def of_cluster(keys: AuthorityKeys, document: dict[str, Any]) -> dict[str, Any]:
-    """The document as an agent of this cluster would serve it."""
+    """Return the status document with this cluster's ID and name."""
     cluster = document["cluster"] | {
         "id": str(keys.authority.cluster_id),
         "name": keys.authority.name,
@@ -193,7 +194,7 @@ def of_cluster(keys: AuthorityKeys, document: dict[str, Any]) -> dict[str, Any]:
 
 
 def joined_answer(name: str = "gpu-01") -> Answer:
-    """That it has become this node."""
+    """Return the response to a successful join."""
     return 200, {
         "schema": "esnode.cluster_join/1",
         "cluster": {"id": "7" * 32, "name": "lab"},

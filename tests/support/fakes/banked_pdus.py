@@ -42,7 +42,7 @@ class BankedPdu(SimulatedPdu):
         super().__init__((), sensors)
         self.feed = feed
         self.shown_amperes = {}
-        """By circuit, in steps of 0.1 A."""
+        """The displayed current of each circuit, in steps of 0.1 A."""
         self.tables = {}
         """The `[[drivers]]` table that reads this PDU, by protocol."""
         self._snmpd = None
@@ -166,7 +166,10 @@ class MeteredSite:
             return dict(peaks.highest_amperes)
 
     def highest_minute_amperes(self):
-        """Times before the start or `reset_peaks` count as 0 A, so run for a minute at least."""
+        """Return the highest one-minute mean currents.
+
+        Earlier times count as 0 A, so run a minute first.
+        """
         with self._record() as peaks:
             return dict(peaks.highest_minute_amperes)
 
@@ -199,7 +202,7 @@ class MeteredSite:
             yield self._peaks
 
     def _node_watts(self):
-        """A machine that does not exist yet draws nothing."""
+        """Return each node's draw. A machine that does not exist yet draws nothing."""
         watts = dict.fromkeys(self._stores, 0.0)
         for name, store in self._stores.items():
             with suppress(NoMachine):

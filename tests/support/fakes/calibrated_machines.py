@@ -20,7 +20,7 @@ CPU_WATTS, CPU_WATTS_MIN = 180, 150
 
 @dataclass
 class Machine:
-    """GPUs that report a new limit at once but draw the old power until they settle."""
+    """A machine whose GPUs report a new limit at once, but draw the old power until they settle."""
 
     gpus: int = 2
     lowest: int = 200

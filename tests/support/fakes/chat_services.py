@@ -66,7 +66,7 @@ _ACCEPTED = {"slack": 200, "discord": 204, "discord-slack": 200, "teams": 202, "
 
 
 class ChatServices:
-    """Any other path is an ordinary webhook."""
+    """Stands in for chat services. Any path that is not theirs is an ordinary webhook."""
 
     def __init__(self):
         self.address = ""

@@ -1,4 +1,4 @@
-"""An HTTP server of ours on a port of its own, and clients that behave as they like."""
+"""Runs esnode's HTTP server on a free port, for tests with raw TCP clients."""
 
 import socket
 import struct
@@ -17,7 +17,7 @@ Connect = Callable[..., Awaitable[trio.SocketStream]]
 
 @asynccontextmanager
 async def serving(server: Server) -> AsyncIterator[Connect]:
-    """How to connect to it, from any address of loopback, until the end of the block."""
+    """Run the server, and yield a function that connects to it from a given loopback address."""
     clients: list[trio.SocketStream] = []
 
     async def connect(own_address: str = "127.0.0.1") -> trio.SocketStream:
@@ -36,13 +36,13 @@ async def serving(server: Server) -> AsyncIterator[Connect]:
 
 
 async def all_gone(server: Server) -> None:
-    """Wait until no connection has a place."""
+    """Wait until the server has no open connection."""
     with trio.fail_after(5):
         while server._open:  # noqa: ASYNC110  # nobody is told
             await trio.sleep(0.01)
 
 
 async def all_of(client: trio.SocketStream) -> bytes:
-    """What comes until the other side closes."""
+    """Read until the server closes the connection."""
     with trio.fail_after(5):
         return b"".join([block async for block in client])

@@ -11,11 +11,11 @@ import h2.connection
 import h2.events
 
 Behaviour = Callable[[h2.connection.H2Connection, int], None]
-"""What the kubelet does once a call has been asked whole: (connection, stream id)."""
+"""The kubelet's reaction to a complete request, given the connection and the stream ID."""
 
 
 def field(number: int, content: bytes | str) -> bytes:
-    """One field of a protocol buffer that holds text or a message."""
+    """Encode a protobuf field that holds a string or a message."""
     content = content.encode() if isinstance(content, str) else content
     return varint(number << 3 | 2) + varint(len(content)) + content
 
@@ -33,12 +33,12 @@ def container(name: str, devices: Mapping[str, Sequence[str]], extra: bytes = b"
         field(2, field(1, resource) + b"".join(field(2, one) for one in ids) + field(3, b""))
         for resource, ids in devices.items()
     )
-    # Its exclusive CPUs, packed as numbers, which nobody here asks for.
+    # Field 3 has the container's exclusive CPUs as packed numbers, which esnode must skip.
     return field(1, name) + given + field(3, bytes([1, 2, 3])) + extra
 
 
 def claim(driver: str, device: str) -> bytes:
-    """A device that came by Dynamic Resource Allocation."""
+    """Encode a device that was allocated through Dynamic Resource Allocation."""
     claimed = (
         field(1, field(1, "k8s.x/claim=y")) + field(2, driver) + field(3, "node") + field(4, device)
     )
@@ -52,7 +52,7 @@ def pod(namespace: str, name: str, *containers: bytes) -> bytes:
 
 
 def answering(message: bytes, *, status: str = "0", expected_text: str = "") -> Behaviour:
-    """Answers as a gRPC server does, as fast as the other side's window lets it."""
+    """Return a behaviour that sends a gRPC response, within the client's flow control window."""
 
     def behave(http: h2.connection.H2Connection, stream: int) -> None:
         if status == "0":
@@ -70,12 +70,12 @@ def answering(message: bytes, *, status: str = "0", expected_text: str = "") -> 
 
 
 def silent(http: h2.connection.H2Connection, stream: int) -> None:
-    """Takes the question and never answers."""
+    """Accept the request, and never respond."""
 
 
 @contextmanager
 def kubelet(folder: Path, behave: Behaviour) -> Iterator[str]:
-    """The path of a socket at which one kubelet serves one call after another."""
+    """Run a kubelet that serves one call at a time, and yield the path of its socket."""
     path = str(folder / "kubelet.sock")
     with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as listener:
         listener.bind(path)
@@ -115,5 +115,5 @@ def _talk(client: socket.socket, behave: Behaviour) -> None:
                 if not body:
                     http.send_headers(stream, [("grpc-status", "0")], end_stream=True)
             client.sendall(http.data_to_send())
-    except OSError:  # the other side has gone
+    except OSError:  # the client has disconnected
         return

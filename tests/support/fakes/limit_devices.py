@@ -1,4 +1,4 @@
-"""Limited devices in memory, for tests of whoever sets limits: obedient, late, hung or refusing."""
+"""In-memory devices with power limits, which can obey, lag, hang or refuse."""
 
 import threading
 from dataclasses import dataclass, field
@@ -11,7 +11,7 @@ from esnode.readings.limits import EnforcedLimit, LimitRange
 
 @dataclass
 class MemoryDevice:
-    """One device; a test sets how it behaves."""
+    """A device whose attributes set its behaviour."""
 
     enforced_watts: int = 700
     requested_watts: int = 700
@@ -19,26 +19,26 @@ class MemoryDevice:
     maximum_watts: int = 700
     refuses: bool = False
     is_late: bool = False
-    """It takes a limit and goes on obeying the old one."""
+    """The device accepts a new limit, but keeps enforcing the old one."""
     is_lost: bool = False
     is_gone: bool = False
-    """Lost, and its driver says so when devices are listed."""
+    """The device is lost, and its driver lists it as lost."""
     is_rangeless: bool = False
     gate: threading.Event | None = None
-    """Calls block until it is set."""
+    """If present, calls block until this event is set."""
     default_watts: int | None = None
     bmc_watts: int = 1_000_000
 
 
 @dataclass
 class MemoryDevices:
-    """A back end whose every write is remembered, in order."""
+    """A back end that records every write, in order."""
 
     devices: dict[str, MemoryDevice]
     name: str = "memory"
     writes: list[tuple[str, int]] = field(default_factory=list)
     sums: list[int] = field(default_factory=list)
-    """What all devices obeyed together, after each write."""
+    """The total of the enforced limits after each write."""
 
     def discover(self) -> FoundDevices:
         gone = [name for name, device in self.devices.items() if device.is_gone]

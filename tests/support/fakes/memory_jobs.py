@@ -1,4 +1,4 @@
-"""An adapter whose jobs are entries in memory: they run until they are ended, and never twice."""
+"""A job adapter without processes. Its jobs run until they are stopped, and never twice at once."""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
@@ -19,7 +19,7 @@ class Run:
 
 @dataclass
 class MemoryJobs:
-    """What runs, and all that ever ran."""
+    """Holds the running jobs, and a record of every start."""
 
     runs: dict[JobId, Run] = field(default_factory=dict)
     starts: list[tuple[JobId, tuple[str, ...]]] = field(default_factory=list)

@@ -1,4 +1,4 @@
-"""Small real HTTP servers on loopback, good and bad, for those who scrape."""
+"""Small HTTP servers on loopback, well-behaved and faulty, for tests of scraping."""
 
 import threading
 from collections.abc import Callable, Iterator
@@ -6,7 +6,7 @@ from contextlib import contextmanager
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 Answer = Callable[[BaseHTTPRequestHandler, threading.Event], None]
-"""Answers one request; the event is set when the test is over."""
+"""Handles one request. The event is set when the test ends."""
 
 
 class _Server(ThreadingHTTPServer):
@@ -14,12 +14,12 @@ class _Server(ThreadingHTTPServer):
     block_on_close = False
 
     def handle_error(self, request: object, client_address: object) -> None:
-        """Scrapers hang up on bad servers; that is no news."""
+        """Ignore the errors of a client that disconnects."""
 
 
 @contextmanager
 def serve(answer: Answer) -> Iterator[str]:
-    """Serve on a free port; gives ``http://127.0.0.1:PORT``."""
+    """Serve on a free port, and yield ``http://127.0.0.1:PORT``."""
     is_over = threading.Event()
 
     class Handler(BaseHTTPRequestHandler):
@@ -61,7 +61,7 @@ def send(
 def answer_with(
     body: str | bytes, *, status: int = 200, headers: dict[str, str] | None = None
 ) -> Answer:
-    """Always the same answer."""
+    """Return a handler that always sends this response."""
     raw = body.encode() if isinstance(body, str) else body
     return lambda handler, _: send(handler, raw, status=status, headers=headers)
 
@@ -87,7 +87,7 @@ def drip_headers(handler: BaseHTTPRequestHandler, is_over: threading.Event) -> N
 
 
 def flood(total_bytes: int) -> Answer:
-    """A body that goes on and on, without saying how long it is."""
+    """Return a handler that sends a huge body without a Content-Length."""
 
     def answer(handler: BaseHTTPRequestHandler, is_over: threading.Event) -> None:
         handler.send_response(200)

@@ -1,8 +1,8 @@
-"""A pure-Python NVML, put where NVIDIA's binding keeps the loaded library.
+"""A pure-Python NVML that replaces the library which NVIDIA's binding has loaded.
 
-All of the binding's own wrappers run: they hand over `byref()` objects, and the stand-in writes
-into them as the C library would. Values, return codes, missing symbols, hangs and lost devices
-can be changed while a driver runs. The devices themselves are in `nvml_stand_in_gpu`.
+The binding's own wrappers still run: they pass `byref()` objects, and the stand-in writes into them
+as the C library would. A test can change values, return codes, missing symbols, hangs and lost
+devices while a driver runs. The devices are in `nvml_gpu`.
 """
 
 import ctypes
@@ -28,16 +28,16 @@ from tests.support.fakes.nvml_gpu import (
 
 
 class StandInNvml:
-    """The library: what the binding finds at `pynvml.nvmlLib`."""
+    """The object that replaces `pynvml.nvmlLib`."""
 
     def __init__(self, gpus: list[StandInGpu]) -> None:
         self.gpus = gpus
         self.codes: dict[str, int] = {}
-        """Return codes by function, whatever the device."""
+        """Error codes to return for all devices, by function."""
         self.handle_codes: dict[int, int] = {}
-        """Return codes of opening the device of an index."""
+        """Error codes to return when a device is opened, by its index."""
         self.count_extra = 0
-        """Devices that are counted beyond those of `gpus`."""
+        """The number of devices that the library counts in addition to `gpus`."""
         self.missing: set[str] = set()
         self.calls: Counter[str] = Counter()
         self.sessions = 0
@@ -48,15 +48,16 @@ class StandInNvml:
         }
         self.cuda_version = 13010
         self.event_kinds = 0x1 | 0x2 | 0x8 | 0x100
-        """What every device reports."""
+        """The mask of event types that every device supports."""
         self.event_code: int | None = None
-        """What a wait for events answers instead of waiting."""
-        # A SimpleQueue waits for ever where a short time-out is over before it begins.
+        """If set, a wait for events returns this code at once."""
+        # Not a SimpleQueue, which can block forever if a short timeout expires before the wait
+        # begins.
         self._events: queue.Queue[tuple[int, int, int]] = queue.Queue()
         self.listened: set[int] = set()
         """Handles that are registered in an event set."""
         self.gpm_samples: dict[int, dict[int, float]] = {}
-        """What was measured, by the number of the sample: those that are not freed yet."""
+        """The values of each GPM sample that has not been freed yet, by sample number."""
         self.is_sram_threshold_exceeded = False
         self._symbols: dict[str, _Symbol] = {}
 
@@ -68,7 +69,7 @@ class StandInNvml:
         return self._symbols[name]
 
     def remove_symbols(self, *names: str) -> None:
-        """Be a library that lacks some functions, also for a binding that has found them."""
+        """Remove these functions from the library, and from the binding's cache."""
         self.missing.update(names)
         for name in names:
             pynvml._nvmlGetFunctionPointer_cache.pop(name, None)
@@ -77,12 +78,12 @@ class StandInNvml:
         self.missing.clear()
 
     def close_by_somebody(self) -> None:
-        """Void the session behind the driver's back, as a module reload does."""
+        """Invalidate the session without telling esnode's driver, as a module reload does."""
         self.open_count = 0
         self.listened.clear()
 
     def report(self, index: int, kind: int, data: int = 0) -> None:
-        """Let a device report something; lost where nobody listens."""
+        """Emit a device event. It is dropped unless the device is registered in an event set."""
         handle = self.handlenumber_of(index)
         if handle in self.listened:
             self._events.put((handle, kind, data))
@@ -133,7 +134,7 @@ class StandInNvml:
         return answer(gpu, name, arguments[1:])
 
     def handlenumber_of(self, index: int) -> int:
-        # A handle of an earlier session is void, so that nobody can keep one by mistake.
+        # Handles differ between sessions, so that the use of a stale handle fails.
         return self.sessions * 1000 + index + 1
 
     def find(self, handle: object) -> StandInGpu | None:
@@ -141,7 +142,7 @@ class StandInNvml:
         return self.gpus[index] if 0 <= index < len(self.gpus) else None
 
     def find_mig(self, handle: object) -> MigDevice | None:
-        """MIG devices have handles of their own: 100 and ten for each GPU."""
+        """Return the MIG device of a handle. These handles start at 100, with ten for each GPU."""
         place = pointer_number(handle) - self.sessions * 1000 - 100
         gpu, index = divmod(place, 10)
         if not 0 <= gpu < len(self.gpus) or index >= len(self.gpus[gpu].mig):
@@ -150,7 +151,7 @@ class StandInNvml:
 
 
 class _Symbol:
-    """A function of the library. An object, as the binding sets `restype` on some."""
+    """A function of the library. It is an object, because the binding may set its `restype`."""
 
     restype: object = None
 
@@ -228,7 +229,7 @@ _OPENING_CALLS: dict[str, Callable[..., int]] = {
 
 @contextmanager
 def install(library: StandInNvml | ctypes.CDLL | None) -> Iterator[None]:
-    """Let the binding use this library, or load the real one if it is ``None``."""
+    """Make the binding use this library, or load the real one if `library` is None."""
     before = pynvml.nvmlLib, pynvml._nvmlLib_refcount, dict(pynvml._nvmlGetFunctionPointer_cache)
     pynvml.nvmlLib = library
     pynvml._nvmlLib_refcount = 0

@@ -1,6 +1,6 @@
-"""What the stand-in NVML says of links, traffic, activity, fabric and MIG instances.
+"""The stand-in NVML's answers about NVLinks, traffic, activity, fabric and MIG instances.
 
-Its own file because `nvml_stand_in_gpu` is what a quick reading asks for.
+The values of the regular, fast reading are in `nvml_gpu`.
 """
 
 from collections.abc import Callable
@@ -120,7 +120,7 @@ def _common_ancestor(library: Any, one: object, other: object, reference: object
 
 
 def _fabric(library: Any, handle: object, reference: Any) -> int:
-    info = reference._obj  # a structure that is no reference would crash the real library
+    info = reference._obj  # the real library would crash unless this is passed by reference
     state, mask = library.find(handle).fabric
     info.state, info.healthMask, info.cliqueId, info.status = state, mask, 7, SUCCESS
     for place in range(16):
@@ -159,11 +159,11 @@ LIBRARY_CALLS: dict[str, Callable[..., int]] = {
     "nvmlDeviceGetRowRemapperHistogram": _histogram,
     "nvmlDeviceGetSramEccErrorStatus": _sram_status,
 }
-"""Functions whose first argument is no device, or that need to know other devices."""
+"""Functions whose first argument is not a device, or that involve other devices."""
 
 
 def answer_mig(device: MigDevice, name: str, rest: tuple[Any, ...]) -> int:
-    """What a MIG device's own handle gives."""
+    """Answer an NVML call on a MIG device's handle."""
     match name:
         case "nvmlDeviceGetUUID":
             return give_text(rest[0], device.uuid)

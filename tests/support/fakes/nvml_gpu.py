@@ -1,7 +1,7 @@
-"""One GPU of the stand-in NVML: its values, and how it answers each function.
+"""One GPU of the stand-in NVML in `nvml`: its values, and its answer to each function.
 
-Its own file because `nvml_stand_in` is the library around it. Defaults are those of an idle
-H100 SXM with driver 590. The answers are written into what the binding's `byref()` hands over.
+The defaults are those of an idle H100 SXM with driver 590. Answers are written into the `byref()`
+objects that the binding passes.
 """
 
 import ctypes
@@ -33,7 +33,7 @@ MEMORY_UNKNOWN = 2**64 - 1
 
 
 def _h100_scalars() -> dict[str, int]:
-    """What functions with one result give."""
+    """Return the value of each function that has a single result."""
     return {
         "nvmlDeviceGetMinorNumber": 0,
         "nvmlDeviceGetArchitecture": pynvml.NVML_DEVICE_ARCH_HOPPER,
@@ -59,7 +59,7 @@ def _h100_scalars() -> dict[str, int]:
 
 
 def _h100_tables() -> dict[str, dict[tuple[int, ...], int]]:
-    """What functions with an enum argument (or several) give; a missing key is not supported."""
+    """Return the values of functions with enum arguments. A missing key means "not supported"."""
     clocks = {
         (pynvml.NVML_CLOCK_GRAPHICS,): 345,
         (pynvml.NVML_CLOCK_SM,): 345,
@@ -97,7 +97,7 @@ def _h100_tables() -> dict[str, dict[tuple[int, ...], int]]:
 
 
 def _h100_field_values() -> dict[int, int]:
-    """Field id to value; a missing id is not supported."""
+    """Return the values by field ID. A missing ID means "not supported"."""
     return {
         pynvml.NVML_FI_DEV_POWER_AVERAGE: 69_850,
         pynvml.NVML_FI_DEV_POWER_INSTANT: 69_620,
@@ -116,14 +116,14 @@ def _h100_field_values() -> dict[int, int]:
 
 @dataclass
 class MigDevice:
-    """One compute instance, as its own handle gives it."""
+    """The values of one MIG compute instance."""
 
     uuid: str
     name: str = "NVIDIA H100 80GB HBM3 MIG 1g.10gb"
     gpu_instance: int = 9
     compute_instance: int = 0
     slices: tuple[int, int] = (1, 1)
-    """Of the compute instance and of the GPU instance."""
+    """The slice counts of the compute instance and of its GPU instance."""
     placement: tuple[int, int] = (4, 1)
     multiprocessors: int = 16
     memory_total_bytes: int = 9984 * MIB
@@ -172,14 +172,14 @@ class StandInGpu:
     compute: list[Process] = field(default_factory=list)
     graphics: list[Process] = field(default_factory=list)
     link_values: dict[tuple[int, int], int] = field(default_factory=dict)
-    """(field id, link) to value, for fields that have one for each link."""
+    """The values of per-link fields, by (field ID, link)."""
     gpm: dict[int, float] = field(default_factory=dict)
-    """Metric id to value; empty for a part without GPM."""
+    """The GPM values by metric ID; empty for a model without GPM."""
     mig: list[MigDevice] = field(default_factory=list)
     fabric: tuple[int, int] = (0, 0)
-    """State and health mask."""
+    """The fabric's state and health mask."""
     codes: dict[str, int] = field(default_factory=dict)
-    """Return codes by function, instead of an answer."""
+    """Error codes to return in place of a value, by function."""
     lost_code: int | None = None
     """When set, every call for this device returns it."""
     _hangs: dict[str, threading.Event] = field(default_factory=dict)
@@ -379,7 +379,7 @@ _SPECIAL_CALLS: dict[str, Callable[..., int]] = {
 
 
 def make_gpus(count: int) -> list[StandInGpu]:
-    """Some alike devices with their own identities."""
+    """Return identical GPUs with distinct UUIDs, addresses and serial numbers."""
     gpus = []
     for index in range(count):
         gpu = StandInGpu(

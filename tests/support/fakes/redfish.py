@@ -27,7 +27,7 @@ def legacy_power(*watts):
 
 
 def bmc(**chassis):
-    """Each chassis is its type and its subordinate resources."""
+    """Return a BMC's resources. Each chassis is given as its type and its subordinate resources."""
     tree = {"": {"Chassis": link("Chassis")}} | collection("Chassis", *chassis)
     for name, (kind, resources) in chassis.items():
         path = f"Chassis/{name}"
@@ -37,7 +37,7 @@ def bmc(**chassis):
 
 
 def linked_pdus(first_watts, *mains_watts):
-    """The first PDU has metrics; the second has only its input circuits."""
+    """Return two linked PDUs. The first has metrics, and the second only its input circuits."""
     pdus = "PowerEquipment/RackPDUs"
     return {
         "": {"PowerEquipment": link("PowerEquipment")},

@@ -8,7 +8,7 @@ import pytest
 
 
 class SlowDisk:
-    """Start a process with `environment`. Its disk is fast until `delay` is called."""
+    """Start a process with `environment`, and its disk is fast until `delay` is called."""
 
     def __init__(self, folder):
         compiler = shutil.which("cc") or shutil.which("gcc")

@@ -1,4 +1,4 @@
-"""Collectors that answer, fail, hang and come back when a test says so."""
+"""Fake collectors that succeed, fail, hang and recover on a test's command."""
 
 import threading
 from collections.abc import Callable, Mapping
@@ -13,12 +13,12 @@ from esnode.telemetry.worker import InlineWorkerPool
 
 @dataclass
 class Single:
-    """One read, whose outcome is the next of `answers` (the last one for ever)."""
+    """A collector without targets, whose reads call `answer`."""
 
     name: str
     answer: Callable[[], object] = lambda: "value"
     reads: list[float] = field(default_factory=list)
-    """Times of the reads, where a clock is running."""
+    """The time of each read, by the event loop's clock."""
 
     def read(self) -> object:
         self.reads.append(now())
@@ -27,13 +27,13 @@ class Single:
 
 @dataclass
 class Fan:
-    """A collector whose targets a test adds and takes away."""
+    """A collector whose targets a test adds and removes."""
 
     name: str
     targets: dict[str, Callable[[], object]]
     reads: list[str] = field(default_factory=list)
     look: Callable[[], None] = lambda: None
-    """Called at each discovery: may raise or hang."""
+    """Called at each discovery. It may raise an exception or hang."""
 
     def discover(self) -> Discovery[object, str]:
         self.look()
@@ -45,7 +45,7 @@ class Fan:
 
 
 class Hang:
-    """A call that does not come back until it is let go. Use as a context, so that threads end."""
+    """A call that blocks until it is released. Use it as a context manager, so that threads end."""
 
     def __init__(self, value: object = "late") -> None:
         self._value = value
@@ -73,7 +73,7 @@ class Hang:
 
 
 def now() -> float:
-    """The clock of the event loop; 0 in a worker thread."""
+    """Return the event loop's time, or 0 in a worker thread."""
     try:
         return trio.current_time()
     except RuntimeError:
@@ -100,11 +100,11 @@ def plan_of(
 
 
 def virtual() -> CollectorScheduler:
-    """All sources on the spot, by the clock of the event loop."""
+    """Return a scheduler that runs collectors without threads, on the event loop's clock."""
     return CollectorScheduler(clock=trio.current_time, crew=InlineWorkerPool())
 
 
 async def collect_for(collection: CollectorScheduler, plan: CollectionPlan, seconds: float) -> None:
-    """Ask as a plan wants it, for so long."""
+    """Run a collection plan for `seconds`."""
     with trio.move_on_after(seconds):
         await collection.run(plan)

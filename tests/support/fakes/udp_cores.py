@@ -1,4 +1,4 @@
-"""A state machine for tests of the driver: it writes down what comes and does as it is told."""
+"""A scripted protocol state machine, for tests of the UDP driver."""
 
 import math
 from collections.abc import AsyncIterator, Callable, Sequence
@@ -25,7 +25,7 @@ class Noted:
 
 @dataclass
 class ScriptedCore:
-    """Remembers inputs; answers with whatever `reply` makes of them."""
+    """Records its inputs, and returns the effects that `reply` gives for each."""
 
     reply: Callable[[Input], Sequence[Send | Noted]] = lambda came: ()
     due_seconds: float | None = None
@@ -55,7 +55,7 @@ class ScriptedCore:
 
 
 class Driven:
-    """One core, its socket and its driver."""
+    """A scripted state machine with its socket and its UDP driver."""
 
     def __init__(self, core: ScriptedCore, host: str = "127.0.0.1") -> None:
         self.core = core

@@ -7,14 +7,14 @@ MAXIMUM = 4000
 
 
 def made(*, is_gate_open: bool = False, now: float = 0.0) -> Actuator:
-    """An actuator that has just begun."""
+    """Return a newly created actuator."""
     return Actuator(
         maximum_watts=MAXIMUM, is_gate_open=is_gate_open, now=now, settle_seconds=SETTLE
     )
 
 
 def settled(watts: int, *, now: float = 10.0) -> Actuator:
-    """One whose hardware has kept this cap for long."""
+    """Return an actuator whose hardware has kept this cap for longer than the settling time."""
     actuator = made(is_gate_open=True)
     actuator.handle_poll(watts, now - SETTLE - 1.0)
     poll_until(actuator, watts, now - SETTLE)
@@ -25,7 +25,7 @@ def settled(watts: int, *, now: float = 10.0) -> Actuator:
 
 
 def poll_until(actuator: Actuator, watts: int | None, until: float) -> list[Effect]:
-    """Look at the hardware as often as an agent does, from the last look until then."""
+    """Report this cap every 0.2 s, as an agent polls, up to `until`. Return the effects."""
     effects: list[Effect] = []
     at = actuator._polled_seconds
     while at < until:
@@ -35,5 +35,5 @@ def poll_until(actuator: Actuator, watts: int | None, until: float) -> list[Effe
 
 
 def writes(effects: list[Effect]) -> list[int]:
-    """The caps that are to be written."""
+    """Return the watts of the `WriteCap` effects."""
     return [one.watts for one in effects if isinstance(one, WriteCap)]

@@ -1,7 +1,7 @@
-"""Real agents as processes on loopback, and the requests that tests make of them.
+"""Runs real agents as processes on loopback, and sends requests to them.
 
-Used by the process and peers tiers and by the benchmarks. An agent gets a state folder of its own,
-a free port, and an environment without anything that could configure it.
+The end-to-end tests and the benchmarks use this. Each agent gets its own state directory, a free
+port, and an environment without esnode's variables.
 """
 
 import http.client
@@ -29,12 +29,12 @@ needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="mounting needs root")
 
 
 def private_mounts(script: str) -> tuple[str, ...]:
-    """Run what follows among mounts of its own, after a shell script has made them."""
+    """Return a command prefix that enters a private mount namespace and runs `script` there."""
     return ("unshare", "--mount", "sh", "-c", f'{script} && exec "$@"', "sh")
 
 
 class NotInTime(AssertionError):
-    """Something that should have come about did not."""
+    """A condition did not become true before its timeout."""
 
 
 def slowness() -> float:
@@ -44,7 +44,7 @@ def slowness() -> float:
 
 @forked_commands()
 def wait_until(what: Callable[[], object], *, seconds: float, why: str) -> None:
-    """Wait until a condition holds; it may raise OSError while it does not."""
+    """Wait until a condition holds. An OSError or HTTP error from it counts as "not yet"."""
     began = time.perf_counter()
     while True:
         polled = time.perf_counter()
@@ -78,12 +78,12 @@ def eventually(check: Callable[[], object], *, seconds: float = 60.0) -> None:
 
 
 def clean_environment(folder: Path, **more: str) -> dict[str, str]:
-    """An environment in which nothing configures an agent but what a test gives."""
+    """Return an environment whose only settings for the agent come from the test."""
     return {
         "PATH": os.environ.get("PATH", os.defpath),
         "HOME": str(folder),
         "PYTHONPATH": str(REPOSITORY),
-        "ESNODE_KERNEL_LOG_PATH": os.devnull,  # what this machine has been through is no test's
+        "ESNODE_KERNEL_LOG_PATH": os.devnull,  # keep the host's own faults out
         **more,
     }
 
@@ -99,7 +99,7 @@ def run_esnode(
     within: Sequence[str] = (),
     **environment: str,
 ) -> subprocess.CompletedProcess[str]:
-    """Run one command to its end."""
+    """Run an `esnode` command, and wait until it exits."""
     if not within and can_fork(environment):
         variables = clean_environment(folder, **environment)
         return run_forked(arguments, folder, variables, timeout_seconds * slowness())
@@ -116,7 +116,7 @@ def run_esnode(
 
 @dataclass(frozen=True, kw_only=True)
 class Answer:
-    """One HTTP answer."""
+    """An HTTP response."""
 
     status: int
     headers: Mapping[str, str]
@@ -134,7 +134,7 @@ class Answer:
 
 @dataclass(kw_only=True)
 class AgentProcess:
-    """One running agent."""
+    """A running agent's process, files and address."""
 
     process: subprocess.Popen[bytes] | ForkedAgent
     state_dir: Path
@@ -150,7 +150,7 @@ class AgentProcess:
         return int(self.address.rpartition(":")[2])
 
     def events(self, name: str = "") -> list[LoggedEvent]:
-        """What it has logged so far, of one name or all."""
+        """Return the agent's log events so far: all of them, or those with this name."""
         lines = self.log_path.read_text().splitlines()
         events = [json.loads(line) for line in lines if line.startswith("{")]
         return [event for event in events if not name or event["event"] == name]
@@ -158,15 +158,15 @@ class AgentProcess:
     def get(
         self, path: str = "/metrics", *, timeout_seconds: float = 30.0, **headers: str
     ) -> Answer:
-        """Ask for one page; underscores in header names stand for hyphens."""
+        """Send a GET request. Underscores in header names stand for hyphens."""
         return ask(self.port, path, timeout_seconds=timeout_seconds, **headers)
 
     def samples(self, name: str) -> dict[str, float]:
-        """The series of one metric by their labels, as text."""
+        """Scrape the agent, and return one metric's values by their label string."""
         return samples(self.get("/metrics").text, name)
 
     def value(self, name: str) -> float | None:
-        """The one series of a metric without labels."""
+        """Return the value of a metric that has no labels."""
         return self.samples(name).get("")
 
     def status(self) -> dict[str, object]:
@@ -177,7 +177,7 @@ class AgentProcess:
         return int(statm[1]) * os.sysconf("SC_PAGE_SIZE") / (1 << 20)
 
     def end(self, number: signal.Signals = signal.SIGTERM, *, seconds: float = 30.0) -> float:
-        """Send a signal and wait for the end; gives how long that took."""
+        """Send a signal, wait until the agent exits, and return the seconds that this took."""
         started = time.perf_counter()
         self.process.send_signal(number)
         self.process.wait(seconds * slowness())
@@ -226,14 +226,14 @@ def started_agent(
     may_fork: bool = False,
     **environment: str,
 ) -> Iterator[AgentProcess]:
-    """An agent that was just started; it may not serve yet. It is killed at the end."""
+    """Start an agent without waiting until it serves. It is killed when the block ends."""
     folder.mkdir(parents=True, exist_ok=True)
     state_dir = state_dir or folder / f"{name}-state"
     log_path = folder / f"{name}.log"
     options = (f"--listen-address={listen}", f"--state-dir={state_dir}", "--log-format=json")
     command = [*within, *esnode_command("agent", *options, *flags)]
     variables = clean_environment(folder, **environment)
-    # A restart takes as long as in production, and reads its state under a new hash seed.
+    # A restart is never forked, so it takes its real time and has a new hash seed.
     is_first_start = not state_dir.exists()
     with log_path.open("wb") as log:
         if may_fork and is_first_start and can_fork_agent(command, environment):
@@ -257,7 +257,7 @@ def started_agent(
 
 @contextmanager
 def running_agent(folder: Path, *flags: str, **more: object) -> Iterator[AgentProcess]:
-    """An agent that serves, and has made its first tick. A node's first agent may be a fork."""
+    """Start an agent, and wait for its first tick. A node's first agent may be forked."""
     with started_agent(folder, *flags, may_fork=True, **more) as agent:
         agent.address = _address(agent)
         wait_until(lambda: agent.get("/healthz").status == 200, seconds=60, why="first tick")
@@ -265,7 +265,7 @@ def running_agent(folder: Path, *flags: str, **more: object) -> Iterator[AgentPr
 
 
 def _address(agent: AgentProcess) -> str:
-    """From its state folder, else (where that cannot be written) from its log."""
+    """Return the agent's address from its state directory or, if that is read-only, its log."""
     announced = agent.state_dir / "agent.json"
 
     def is_up() -> bool:

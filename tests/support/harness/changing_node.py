@@ -1,7 +1,7 @@
 """A node whose readings all change, read by the real collectors and telemetry pipeline.
 
-Host trees are files, GPUs are the stand-in NVML. Three readings, ten seconds apart, with figures
-that are easy to work out: what follows from them is written down by the tests that serve it.
+Host trees are files, GPUs are the stand-in NVML. There are three readings, ten seconds apart. Their
+values are round numbers, so that tests can state the expected metrics.
 """
 
 from collections.abc import Mapping
@@ -44,11 +44,11 @@ ENVELOPE_WATTS = 1000.0
 SWITCH = "0000:c0:00.0"
 
 _BUSY = ((0, 200, 700), (0, 400, 1300))
-"""Hundredths of a second in which each CPU worked, at each reading; the rest it was idle."""
+"""Each CPU's busy time at each reading, in hundredths of a second. The rest is idle time."""
 
 
 def host_files(step: int) -> Mapping[str, str | bytes | None]:
-    """`/proc` and `/sys` at one reading."""
+    """Return the files of `/proc` and `/sys` at one reading."""
     more = 1 + step
     busy = [one[step] for one in _BUSY]
     cpus = "".join(
@@ -56,7 +56,8 @@ def host_files(step: int) -> Mapping[str, str | bytes | None]:
     )
     whole = f"cpu  {sum(busy)} 0 0 {2000 * step - sum(busy)} 0 0 0 0 0 0\n"
     rest = f"intr {500 * more} 1\nctxt {600 * more}\nbtime 1700000000\nprocesses 1\n"
-    # Ten seconds of 100 requests: 2 s busy and 1 ms each, then 9 s busy and 100 ms each.
+    # The disk has 100 requests per step: first 2 s busy at 1 ms each, then 9 s busy at 100 ms
+    # each.
     done, busy_ms, spent_ms = 100 * step, (0, 2000, 11_000)[step], (0, 100, 10_100)[step]
     drops = (0, 0, 500)[step]
     segments, again = 1000 * step, (1, 2, 102)[step]
@@ -107,7 +108,10 @@ def host_files(step: int) -> Mapping[str, str | bytes | None]:
 
 
 class ChangingNode:
-    """The node; one for a whole test, since rates need a past."""
+    """The node's files, GPUs and pipeline.
+
+    Use one per test, because rates need earlier readings.
+    """
 
     def __init__(self, folder: Path) -> None:
         self._folder = folder
@@ -123,7 +127,7 @@ class ChangingNode:
             add_links(gpu, 2)
             gpu.tables["nvmlDeviceGetFanSpeed_v2"] = {(0,): 0}
             gpu.scalars["nvmlDeviceGetNumFans"] = 1
-        # The first one is of a generation that retires pages, the second of one that can be split.
+        # The first GPU is a Volta, which retires pages. The second supports MIG.
         self._gpus[0].scalars["nvmlDeviceGetArchitecture"] = pynvml.NVML_DEVICE_ARCH_VOLTA
         self._driver = NvmlDriver(procfs_path=folder / "proc", sysfs_path=folder / "sys")
         self._agent = TelemetryPipeline(
@@ -136,13 +140,15 @@ class ChangingNode:
                 envelope_watts=ENVELOPE_WATTS,
             )
         )
-        self._agent._lasting = LastingFlags({})  # three readings are too few for a cause to last
+        # Three readings are too few for a flag that must last.
+        self._agent._lasting = LastingFlags({})
         self._tally = EventCounters()
 
     def views(self) -> list[MetricsView]:
-        """What there is to serve after each reading."""
+        """Return the metrics view after each reading."""
         with install(StandInNvml(self._gpus)), pytest.MonkeyPatch.context() as patch:
-            # Ten seconds lie between two readings, of which the driver's clock knows nothing.
+            # The driver's cache runs on the real clock, and would miss the ten seconds between
+            # readings.
             patch.setattr(slow_fields, "CACHE_SECONDS", 0.0)
             collector = GpuCollector(self._driver)
             return [self._view(step, collector) for step in range(STEPS)]
@@ -205,7 +211,7 @@ class ChangingNode:
 
 
 def change_gpu(gpu: StandInGpu, step: int, *, is_split: bool) -> None:
-    """One GPU at one reading; the second one is split from the second reading on."""
+    """Set a GPU's values for one reading. The second GPU has MIG from the second reading on."""
     more = 1 + step
     gpu.utilization_percent = (20 * more, 10 * more)
     gpu.encoder_percent, gpu.decoder_percent = 5 * more, 6 * more
@@ -223,7 +229,7 @@ def change_gpu(gpu: StandInGpu, step: int, *, is_split: bool) -> None:
         "nvmlDeviceGetPcieReplayCounter": 3 * more,
         "nvmlDeviceGetCurrPcieLinkWidth": (16, 16, 8)[step],
         "nvmlDeviceGetCurrPcieLinkGeneration": (5, 5, 4)[step],
-        # Nothing, an idle GPU, then power, heat and a sync boost.
+        # The GPU is idle twice, and then throttled by power, heat and sync boost.
         "nvmlDeviceGetCurrentClocksEventReasons": (0x1, 0x1, 0x4 | 0x40 | 0x10)[step],
     }
     gpu.tables["nvmlDeviceGetTemperature"] = {(0,): 50 + step}

@@ -23,19 +23,19 @@ Ask = Callable[[Address, str, bytes], Awaitable[tuple[bytes, ...]]]
 
 
 class StreamCarrier:
-    """Over the cluster's streams."""
+    """A checkpoint transport over the cluster's TLS streams."""
 
     def __init__(self, ask: Ask, address: Callable[[], Address]) -> None:
-        """Ask by `ask` at `address`, which is looked up anew each time: nodes move."""
+        """Send requests with `ask`. `address` is called each time, because a node's may change."""
         self._ask = ask
         self._address = address
 
     async def ask(self, question: bytes) -> tuple[bytes, ...]:
-        """The parts of the answer.
+        """Send a request, and return the parts of the response.
 
         Raises:
-            TransferRefused: the other side says no.
-            TransferFailed: there is none.
+            TransferRefused: the peer refused the request.
+            TransferFailed: no response arrived.
         """
         try:
             return await self._ask(self._address(), CHECKPOINT_RPC, question)
@@ -47,7 +47,7 @@ class StreamCarrier:
 
 @dataclass(kw_only=True)
 class Ends:
-    """A source with an offer, and the node that may take it."""
+    """A source node that offers a checkpoint, and the destination that may download it."""
 
     bench: Bench
     source: ClusterHost
@@ -83,7 +83,7 @@ async def both_ends(
 
 @dataclass
 class BadWay:
-    """Relays connections, and cuts them: each, with one chance in five, once in a while."""
+    """A TCP relay that, after every `every_bytes`, cuts the connection with `chance_ratio`."""
 
     towards: Address
     chance_ratio: float = 0.2

@@ -50,7 +50,7 @@ class Wire:
 
     serving: CheckpointServer | None = None
     preflight: PreflightServer | None = None
-    """None: the destination is older than 0.6.0."""
+    """None imitates a destination older than 0.6.0, which has no preflight checks."""
 
     async def ask(self, node_id: NodeId, kind: str, body: bytes) -> bytes:
         if kind == PREFLIGHT_RPC:
@@ -108,7 +108,7 @@ class Node:
         epoch: int = 1,
         number: int = 1,
     ) -> Job:
-        """A job that is this node's; with a digest, it came with that checkpoint."""
+        """Add a job to this node. With a `digest`, the job has arrived with that checkpoint."""
         submitted = Submitted(
             job=job_id(number),
             epoch=epoch,

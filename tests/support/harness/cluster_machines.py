@@ -11,7 +11,7 @@ from esnode.cli import cli
 
 
 class Machine:
-    """One machine: a home folder, a state folder, and somebody who types."""
+    """A machine's home and state directories, in which a test runs commands."""
 
     def __init__(self, folder: Path) -> None:
         self.home = folder / "home"
@@ -46,7 +46,7 @@ class Machine:
 
 
 def new_machine(folder: Path, monkeypatch: pytest.MonkeyPatch) -> Machine:
-    """A machine on which nothing configures an agent."""
+    """Return a machine with an empty configuration file."""
     (folder / "empty.toml").touch()
     monkeypatch.chdir(folder)
     monkeypatch.setenv("ESNODE_CONFIG", str(folder / "empty.toml"))
@@ -54,14 +54,14 @@ def new_machine(folder: Path, monkeypatch: pytest.MonkeyPatch) -> Machine:
 
 
 def found(machine: Machine) -> Machine:
-    """The same, as the first node of a cluster."""
+    """Create a cluster with this machine as its first node."""
     result = machine.run("init", "lab", "--name", "gpu-01")
     assert result.exit_code == 0, result.output
     return machine
 
 
 def token_of(machine: Machine, *words: str) -> str:
-    """An invite to rack r01."""
+    """Return an invite token for rack r01."""
     result = machine.run("invite", "--rack", "r01", "--seed", "10.0.0.1:7947", *words)
     assert result.exit_code == 0, result.output
     return result.stdout

@@ -47,11 +47,11 @@ RACK = PowerDomainId("rack:r01")
 SETTLE_SECONDS = 0.2
 REST_WATTS = 100
 FLOOR_WATTS = 300
-"""The rest, and one GPU at its lowest."""
+"""A node's floor: its other parts, and one GPU at its lowest limit."""
 
 
 class PowerEffectRouter(list[Effect]):
-    """Tells rack power what a host's peer brings."""
+    """Records a cluster host's effects, and passes them to the power controller."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -65,16 +65,16 @@ class PowerEffectRouter(list[Effect]):
 
 @dataclass
 class Node:
-    """One machine with one GPU, and what its work would draw."""
+    """A machine with one working GPU and its power demand."""
 
     name: str
     machine: HostState
     device: MemoryDevice = field(default_factory=MemoryDevice)
     others: dict[str, MemoryDevice] = field(default_factory=dict)
-    """GPUs beside the first, which have no work."""
+    """Further GPUs, which are idle."""
     demand_watts: float = 80.0
     drawn_watts: float | None = None
-    """What the first GPU draws whatever its limit says."""
+    """If set, the first GPU draws this much, whatever its limit is."""
     has_meter: bool = True
     host: ClusterHost | None = None
     controller: PowerController | None = None
@@ -172,7 +172,7 @@ class Node:
 
     @asynccontextmanager
     async def alone(self) -> AsyncIterator["Node"]:
-        """The same agent while its part of the cluster cannot begin."""
+        """Run the node's power controller without a cluster host."""
         self.controller = self.make(NodePowerSettings(settle_seconds=SETTLE_SECONDS))
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self.controller.run)
@@ -182,7 +182,7 @@ class Node:
 
 
 class Rack:
-    """Two nodes, and their operator."""
+    """Up to two nodes, and the operator who signs their records."""
 
     def __init__(self, folder: Path) -> None:
         self.cluster = Cluster(folder / "cluster")

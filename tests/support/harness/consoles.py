@@ -26,7 +26,9 @@ def on_asyncio(test):
 
 
 class CannedBackend(Backend):
-    """Answers with documents or errors by path, and records commands instead of running them."""
+    """A back end that serves fixed documents or errors, and records commands without
+    running them.
+    """
 
     def __init__(self, documents):
         super().__init__(locate=None, control=socket_endpoint(Path("unused")), read_machine=None)
@@ -63,7 +65,7 @@ class Piloted:
 
     @property
     def text(self):
-        """What Textual has composed, including dialogs."""
+        """Return the text that Textual has rendered, including dialogs."""
         return "\n".join(strip.text for strip in self.app.screen._compositor.render_strips())
 
     def line(self, containing):

@@ -63,7 +63,7 @@ class Engine:
 
 @contextlib.contextmanager
 def container_engine(folder: Path):
-    """`folder` needs a short path: it holds sockets."""
+    """Run the Podman service. `folder` needs a short path, because it holds sockets."""
     missing = [name for name in ("docker", "podman", "crun", "busybox") if not shutil.which(name)]
     if missing or os.geteuid() != 0:
         pytest.skip("needs root, a Docker client, podman, crun and busybox-static")

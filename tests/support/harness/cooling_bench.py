@@ -1,7 +1,8 @@
-"""One machine in virtual time: simulated GPUs in a file, real rules, audit, setter and cooling.
+"""Thermal control on one simulated machine in virtual time, with the agent's real components.
 
-Only the jobs are in memory. Threads run for real, so the clock is moved by hand, a second at a
-time, and everybody has looked before it is moved again.
+The guardrails, audit log, power setter and cooling controller are real; only the jobs are fakes.
+Their threads are real too, so the bench advances the clock a second at a time, and waits for all
+components after each step.
 """
 
 import random
@@ -56,16 +57,16 @@ OWNER = Owner(uid=1000, gid=1000, user="alice")
 QUICK = ThermalSettings(
     reset_seconds=20.0, penalty_min_seconds=10.0, raise_ratio=0.1, raise_seconds=5.0
 )
-"""Patience for tests: full power is back within minutes."""
+"""Thermal settings that restore full power within minutes."""
 
 
 async def drained(job: object) -> None:
-    """An engine without requests."""
+    """Stands in for the drain of a model server that has no requests."""
 
 
 @dataclass
 class Life:
-    """One life of the agent's part in it."""
+    """The components of one run of the agent."""
 
     executor: ActionExecutor
     heat: ThermalMonitor
@@ -76,7 +77,7 @@ class Life:
 
 @dataclass
 class CoolingBench:
-    """The machine, its disk, and the lives of agents on it."""
+    """A simulated machine and its state directory, on which agents run one after another."""
 
     folder: Path
     clock: MockClock
@@ -86,16 +87,16 @@ class CoolingBench:
     settling_seconds: float = 0.0
     thermal_per_hour: int = 60
     power_reason: str = ""
-    """Why no limit may be written."""
+    """If not empty, the reason why the agent cannot set power limits."""
     world: World = field(default_factory=lambda: World(now_seconds=1000.0))
     jobs: MemoryJobs = field(default_factory=MemoryJobs)
     reported: list[str] = field(default_factory=list)
     limits: list[tuple[float, int, int]] = field(default_factory=list)
-    """(when, which GPU, its requested limit), for each that changed."""
+    """Each change of a requested limit, as (time, GPU index, watts)."""
     is_power_known: bool = True
-    """Whether rack power has said from the start that no share bounds this machine."""
+    """Whether the power controller knows from the start that the node has no rack budget."""
     blind: set[int] = field(default_factory=set)
-    """GPUs that are not read."""
+    """The indexes of GPUs that give no readings."""
 
     def __post_init__(self) -> None:
         (self.folder / "power").mkdir(exist_ok=True)
@@ -139,7 +140,7 @@ class CoolingBench:
         return [one for one in found if phase in ("", one.text("phase"))]
 
     def rules_done(self) -> list[str]:
-        """Which rules were carried out, in their order."""
+        """Return the rule of each action in the audit log, in order."""
         return [one.text("rule") for one in self.entries("before")]
 
     def _make(self) -> Life:
@@ -213,7 +214,7 @@ class CoolingBench:
 
     @asynccontextmanager
     async def life(self) -> AsyncIterator[Life]:
-        """An agent that looks after it; it ends without a word, as a killed one does."""
+        """Run an agent on the machine. It ends without any cleanup, as if it were killed."""
         life = self._make()
         self.life_now = life
         async with trio.open_nursery() as nursery:
@@ -227,7 +228,7 @@ class CoolingBench:
             nursery.cancel_scope.cancel()
 
     async def run(self, seconds: float) -> None:
-        """Let so much time pass."""
+        """Advance the clock by `seconds`, with one tick per second."""
         life = self.life_now
         until = self.world.now_seconds + seconds
         while self.world.now_seconds < until:
@@ -242,14 +243,14 @@ class CoolingBench:
             self._note_limits()
 
     async def _rest(self) -> None:
-        """Until nothing goes on at this second: disks take real time, and the clock waits."""
+        """Wait until all tasks and threads are idle. Disk writes take real time."""
         await wait_all_tasks_blocked()
         while active_thread_count():
             await wait_all_threads_completed()
             await wait_all_tasks_blocked()
 
     async def run_until(self, what, seconds: float = 1200.0) -> float:
-        """Until something holds; how long that took."""
+        """Run until a condition holds, and return the virtual seconds that this took."""
         began = self.world.now_seconds
         while not what():
             assert self.world.now_seconds - began < seconds, "it never came to it"
@@ -269,5 +270,5 @@ class CoolingBench:
         return job.id
 
     def on(self, job: JobId) -> int:
-        """On which GPU a job runs."""
+        """Return the index of the GPU on which a job runs."""
         return self.gpus.index(self.jobs.running()[job][0])

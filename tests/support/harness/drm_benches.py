@@ -21,7 +21,7 @@ CARDS = 3
 
 
 class FakeCards:
-    """Cards of one vendor in a folder, and their time."""
+    """The sysfs files of one vendor's cards, and their clock."""
 
     def __init__(self, folder: Path, *, is_amd: bool) -> None:
         self.now_seconds = 100.0
@@ -96,19 +96,19 @@ def bench_of(cards: FakeCards) -> GpuBench:
 
 @contextmanager
 def amd_bench(folder: Path) -> Iterator[GpuBench]:
-    """Instincts under amdgpu."""
+    """A bench of AMD Instinct GPUs under amdgpu."""
     yield bench_of(FakeCards(folder, is_amd=True))
 
 
 @contextmanager
 def intel_bench(folder: Path) -> Iterator[GpuBench]:
-    """Data Center GPUs under xe."""
+    """A bench of Intel Data Center GPUs under xe."""
     yield bench_of(FakeCards(folder, is_amd=False))
 
 
 @contextmanager
 def several(folder: Path, nvidia: GpuBench) -> Iterator[GpuBench]:
-    """A machine with cards of all three."""
+    """A bench with NVIDIA, AMD and Intel cards in one machine."""
     halls = [FakeCards(folder / "amd", is_amd=True), FakeCards(folder / "intel", is_amd=False)]
 
     def whose(uuid: str) -> GpuBench:

@@ -16,7 +16,7 @@ from tests.support.builders.action_cases import COOLING, REAPING
 
 @dataclass
 class Bench:
-    """One node's rules in a folder, over several lives of its agent."""
+    """One node's guardrail state in a directory, which lasts across restarts of its executor."""
 
     folder: Path
     now: float = 0.0
@@ -50,7 +50,7 @@ class Bench:
         executor = self.make(mode)
         async with trio.open_nursery() as nursery:
             await nursery.start(executor.run)
-            self.pass_by(100.0)  # the first minute, in which nothing is done
+            self.pass_by(100.0)  # skip the settling period, in which no action is allowed
             yield executor
             nursery.cancel_scope.cancel()
 

@@ -18,10 +18,10 @@ from contextlib import suppress
 from pathlib import Path
 
 _FORKABLE_MODULES = ("esnode", "tests.support.programs.faulty_agent")
-"""Other wrappers may have to act before the agent's modules are imported."""
+"""The modules that may be forked. Other wrappers may have to act before the agent's imports."""
 
 _idle_forkers: defaultdict[str, list[subprocess.Popen[bytes]]] = defaultdict(list)
-"""By the PYTHONPATH from which they have imported the agent."""
+"""The idle fork servers, by the PYTHONPATH from which they imported the agent."""
 
 
 def can_fork_agent(command: Sequence[str], variables: Mapping[str, str]) -> bool:
@@ -46,7 +46,7 @@ def _start_forker(python_path: str) -> subprocess.Popen[bytes]:
         stdout=subprocess.PIPE,
     )
     atexit.register(process.communicate)
-    atexit.register(process.kill)  # runs first
+    atexit.register(process.kill)  # this cleanup runs first
     return process
 
 

@@ -32,7 +32,7 @@ def forked_commands() -> Iterator[None]:
 
 
 def can_fork(variables: Mapping[str, str]) -> bool:
-    """Variables other than settings, such as PYTHONPATH, may act only when Python starts."""
+    """Whether a fork will do. Variables such as PYTHONPATH take effect only when Python starts."""
     return (
         _is_enabled.get()
         and threading.current_thread() is threading.main_thread()
@@ -51,7 +51,7 @@ def _forker(program: str, **environment: str) -> subprocess.Popen[str]:
         text=True,
     )
     atexit.register(process.communicate)
-    atexit.register(process.kill)  # runs first
+    atexit.register(process.kill)  # this cleanup runs first
     return process
 
 

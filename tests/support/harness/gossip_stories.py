@@ -9,7 +9,7 @@ from simulations.observations import AllSee, changes_to
 
 
 def joined(count: int, *, seed: int = 1, rack_size: int = 10) -> Fleet:
-    """A cluster that came together by a mass join and has come to rest."""
+    """Return a simulated fleet whose nodes have joined at once, and all see each other."""
     fleet = Fleet(count, seed=seed, rack_size=rack_size)
     fleet.start_all()
     fleet.run_for(5.0)
@@ -18,7 +18,7 @@ def joined(count: int, *, seed: int = 1, rack_size: int = 10) -> Fleet:
 
 
 def run_eventful(seed: int) -> str:
-    """Join, loss, a crash, a pause: the digest of all that was sent and decided."""
+    """Run a join, packet loss, a crash and a pause. Return a digest of all messages and effects."""
     fleet = joined(12, seed=seed, rack_size=4)
     fleet.network.change(loss_ratio=0.1, duplicate_ratio=0.1)
     faults.crash(fleet.nodes[3], is_host_up=False)

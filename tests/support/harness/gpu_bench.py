@@ -1,4 +1,4 @@
-"""What a test needs of a GPU back end to make its devices fail."""
+"""The interface through which tests inject faults into any GPU back end."""
 
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -9,7 +9,7 @@ from esnode.drivers.base import GpuDriver
 
 
 def cannot(*_: object) -> None:
-    """For back ends whose cards do not do that."""
+    """Skip the test, because this back end's cards do not support the operation."""
     pytest.skip("these cards cannot do that")
 
 
@@ -19,14 +19,14 @@ class GpuBench:
 
     driver: GpuDriver
     lose: Callable[[str], None]
-    """Let the device of a UUID fall off the bus."""
+    """Make the device with this UUID fall off the bus."""
     hang: Callable[[str], None]
-    """Let calls for a device block."""
+    """Make the calls for a device block."""
     resume: Callable[[str], None]
-    """Let them return."""
+    """Release a device's blocked calls."""
     pass_seconds: Callable[[float], None]
-    """Let time go by, in whatever time the back end lives in."""
+    """Advance the back end's clock, whether it is real or simulated."""
     split: Callable[[str], None] = cannot
-    """Let an idle device have two MIG instances, of a quarter and an eighth of its memory."""
+    """Give an idle device two MIG instances, with a quarter and an eighth of its memory."""
     report_xid: Callable[[str, int], None] = cannot
-    """Let the device of a UUID report an Xid."""
+    """Make the device with this UUID report an Xid."""

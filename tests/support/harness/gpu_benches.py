@@ -1,6 +1,6 @@
-"""Benches: each GPU back end, made ready for tests.
+"""A `GpuBench` for each GPU back end.
 
-A new back end is one more function and one more line in `BENCHES`.
+A new back end needs a function here and a line in `BENCHES`.
 """
 
 from collections.abc import Callable, Iterator, Mapping
@@ -24,7 +24,7 @@ from tests.support.harness.simulated_world import World, happen
 
 @contextmanager
 def nvml_bench(folder: Path) -> Iterator[GpuBench]:
-    """NVML over the stand-in library."""
+    """The NVML back end on the pure-Python stand-in."""
     gpus = {gpu.uuid: gpu for gpu in nvml_gpu.make_gpus(3)}
     energy = "nvmlDeviceGetTotalEnergyConsumption"
     for gpu in gpus.values():
@@ -68,7 +68,7 @@ def nvml_bench(folder: Path) -> Iterator[GpuBench]:
 
 @contextmanager
 def library_bench(folder: Path) -> Iterator[GpuBench]:
-    """NVML over a real shared library, behind the switch that an agent puts before its drivers."""
+    """The NVML back end on the compiled stand-in, behind the agent's switch for releasing GPUs."""
     library = NvmlLibrary(folder, gpu_count=3)
     numbers = {uuid_of(gpu): gpu for gpu in range(3)}
     energy = "total_energy_consumption"
@@ -99,7 +99,7 @@ def library_bench(folder: Path) -> Iterator[GpuBench]:
 
 @contextmanager
 def simulated_bench(folder: Path) -> Iterator[GpuBench]:
-    """The simulated machine."""
+    """The simulated GPU back end."""
     world = World()
     path = folder / "machine"
     store = world.store(path, "h100x2")

@@ -49,7 +49,7 @@ def unix_seconds() -> int:
 
 
 class Cluster:
-    """An authority, and how nodes come to it."""
+    """A cluster authority that invites and enrols nodes."""
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder
@@ -125,7 +125,7 @@ class Cluster:
 
 @dataclass
 class HostState:
-    """One machine's disk and key."""
+    """A node's keys and state directory, from which a test runs its cluster host."""
 
     keys: NodeKeys
     folder: Path
@@ -167,12 +167,12 @@ class HostState:
 
 
 async def until(condition: Callable[[], bool], *, seconds: float = 10.0) -> None:
-    """Wait for something that will come true."""
+    """Poll until a condition holds, or fail after the timeout."""
     with trio.fail_after(seconds * slowness()):
         while not condition():  # noqa: ASYNC110  # what is waited for tells nobody
             await trio.sleep(0.01)
 
 
 def sees(node: ClusterHost) -> dict[str, str]:
-    """Who is what to this node, by name."""
+    """Return the status of each member as this node sees it, by name."""
     return {one.name: str(one.status) for one in node.view().gossip.members}

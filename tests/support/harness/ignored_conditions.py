@@ -1,4 +1,4 @@
-"""Overrules an alarm of a real agent, as its operator would."""
+"""Silences a real agent's false alarm with `ignore_conditions`, as its operator would."""
 
 import re
 import signal
@@ -8,7 +8,7 @@ from tests.support.harness.agents import AgentProcess
 QUIET_HOST = tuple(
     f"--enable-{name}=false" for name in ("memory", "disk", "network", "ipmi", "units")
 )
-"""The test's own host may be overloaded, which would raise warnings."""
+"""Flags that silence the host's own warnings, because the test machine may be overloaded."""
 
 
 def follow_advice(agent: AgentProcess, output: str) -> None:

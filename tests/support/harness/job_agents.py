@@ -12,7 +12,7 @@ ENDED = ("succeeded", "failed", "stopped", "interrupted")
 
 
 def order(agent: AgentProcess, *arguments: str, code: int = 0) -> str:
-    """One `esnode job` command at this agent; what it printed."""
+    """Run an `esnode job` command against this agent, and return all of its output."""
     done = run_esnode(
         agent.state_dir.parent, "--state-dir", str(agent.state_dir), "job", *arguments
     )
@@ -28,7 +28,7 @@ def write_spec(agent: AgentProcess, text: str) -> str:
 
 
 def submit(agent: AgentProcess, script: str, more: str = "") -> str:
-    """Hand in a shell script as a job; its id."""
+    """Submit a shell script as a job, and return the job's ID."""
     text = f"name: work\ncommand: [bash, -c, {json.dumps(script)}]\n{more}"
     printed = order(agent, "submit", "--json", write_spec(agent, text))
     return str(json.loads(printed)["id"])
@@ -54,7 +54,7 @@ def wait_for(agent: AgentProcess, job: str, *states: str, seconds: float = 45.0)
 
 
 def main_pid(agent: AgentProcess, job: str) -> int:
-    """A job can write output before the agent has read its PID, so this waits."""
+    """Wait for a job's PID and return it. The job can write output before the agent knows it."""
     wait_until(lambda: jobs(agent)[job]["main_pid"], seconds=45, why=f"job {job} has a PID")
     pid = jobs(agent)[job]["main_pid"]
     assert isinstance(pid, int)
@@ -83,7 +83,7 @@ def is_alive(pid: int) -> bool:
 
 
 def end_all(agent_state_dir: Path) -> None:
-    """After a test: no supervisor and no job of this folder is left, and none writes there."""
+    """Kill all supervisors and jobs of this state directory, and wait until they have exited."""
     kept = [
         json.loads(path.read_text())["supervisor"]
         for path in (agent_state_dir / "jobs").glob("*/state.json")
@@ -95,6 +95,6 @@ def end_all(agent_state_dir: Path) -> None:
         seconds=15,
         why="the end of all supervisors",
     )
-    # One that was started at the very end may not have written down who it is.
+    # A supervisor that has only just started may not have written its state file yet.
     jobs = {path.name for path in (agent_state_dir / "jobs").glob("*")}
     processes.kill_all((one.pid, one.start_ticks) for one in find_tagged() if one.job in jobs)

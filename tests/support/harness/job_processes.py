@@ -1,4 +1,4 @@
-"""Real supervisors of real jobs without an agent, on every kind of control group."""
+"""Runs real jobs and supervisors without an agent, with each version of cgroups."""
 
 import contextlib
 import json
@@ -31,7 +31,7 @@ MACHINE_GROUPS = Path("/sys/fs/cgroup")
 
 
 def groups_of_kind(kind: str, folder: Path) -> Cgroups:
-    """Real groups of one kind only, seen through a folder that mounts nothing else."""
+    """Return the host's cgroups of one version, through a directory that links only to those."""
     root = folder / f"cgroup-{kind}"
     root.mkdir(exist_ok=True)
     if kind == "v2":
@@ -45,7 +45,7 @@ def groups_of_kind(kind: str, folder: Path) -> Cgroups:
 
 @dataclass
 class Bench:
-    """Jobs in one folder; all of them are ended with the test."""
+    """Runs jobs in one directory. All of them are killed when the test ends."""
 
     folder: Path
     groups: Cgroups
@@ -77,11 +77,11 @@ class Bench:
         return self.start("bash", "-c", script, **more)
 
     def prepare(self, job: Job) -> None:
-        """As before a start: its folder is there, and its fence says its epoch."""
+        """Create the job's directory and write its epoch to the fence file, as before a start."""
         self.adapter._prepare(self.path(job), job)
 
     def supervisor_command(self, job: Job) -> list[str]:
-        """What starts a job's supervisor, whose launch file is written by this."""
+        """Write the job's launch file, and return the command that starts its supervisor."""
         made = (self.groups.kind, self.groups.make(group_of(job.id, job.epoch, self.folder)))
         document = launch_document(job, GIVEN, self.path(job), "/", made)
         path = self.path(job, launch_file(job.epoch))
@@ -131,7 +131,7 @@ class Bench:
         )
 
     def wait_for_output(self, job: Job, text: str, seconds: float = 300.0) -> None:
-        """Fail at once if the job ends without printing the text."""
+        """Wait until the job prints this text. Fail at once if it ends without doing so."""
 
         def is_decided() -> bool:
             return self.state(job)["phase"] == "ended" or text in self.output(job)
@@ -146,7 +146,7 @@ class Bench:
 
 @contextlib.contextmanager
 def bench(folder: Path, kind: str = "any", **more: Any) -> Iterator[Bench]:
-    """A place for jobs; on this machine's own groups, or on one kind of them."""
+    """Yield a job bench that uses the host's default cgroups, or those of one version."""
     folder.mkdir(exist_ok=True)
     groups = cgroups.probe() if kind == "any" else groups_of_kind(kind, folder.parent)
     made = Bench(folder=folder, groups=groups, **more)

@@ -1,7 +1,4 @@
-"""Ledgers on a bench: three members, a disk and a hardware bound that a test moves by hand.
-
-Its own file because every rule of the ledger is told with the same few words.
-"""
+"""Three power ledgers whose disk writes, messages and hardware limits a test steps by hand."""
 
 import random
 from collections.abc import Iterable
@@ -27,7 +24,7 @@ DOMAIN_ID = PowerDomainId("rack:r01")
 CLUSTER = ClusterId(bytes(16))
 FLOOR_WATTS = 100
 BUDGET_WATTS = 1300
-"""1000 W to be shared by three slots of 100 W: a share in a million is a milliwatt."""
+"""Three floors of 100 W leave 1,000 W to share, so a millionth of the shares is 1 mW."""
 NOW = 100.0
 
 _KEYS = KeyedHashKeyring()
@@ -38,13 +35,13 @@ PUBLIC_KEYS = {node_id: signer.public_key for node_id, signer in zip(IDS, SIGNER
 
 
 class OperatorsLog:
-    """Signed operator records in order; `after` begins a branch."""
+    """Signed operator records, in order. Signing with `after` forks the log."""
 
     def __init__(self) -> None:
         self.records: list[SignedRecord] = []
 
     def sign(self, command: PowerCommand, *, after: SignedRecord | None = None) -> SignedRecord:
-        """Append a record, after the last one or after another."""
+        """Append a record that follows the last one, or the record `after`."""
         kind, body = encode_power_command(command)
         before = after or (self.records[-1] if self.records else None)
         record = OperatorRecord(
@@ -71,7 +68,7 @@ class OperatorsLog:
 
 
 def genesis(shares: dict[NodeId, int] | None = None) -> GenesisCommand:
-    """Three nodes, 500, 300 and 200 W."""
+    """Return the command that creates the budget. By default, nodes get 500, 300 and 200 W."""
     held = shares or {A: SHARES_TOTAL // 2, B: SHARES_TOTAL * 3 // 10, C: SHARES_TOTAL // 5}
     return GenesisCommand(
         domain_id=DOMAIN_ID,
@@ -86,7 +83,7 @@ def genesis(shares: dict[NodeId, int] | None = None) -> GenesisCommand:
 
 
 def founded_log() -> OperatorsLog:
-    """An operators' log that begins with the genesis."""
+    """Return an operator log whose first record creates the budget."""
     log = OperatorsLog()
     log.sign(genesis())
     return log
@@ -164,7 +161,7 @@ class BenchNode:
         self.take(self.ledger.receive(sender, message, NOW))
 
     def give(self, to: NodeId, watts: int) -> bool:
-        """Begin a transfer of the shares that have this value in the first budget."""
+        """Begin a transfer of shares that are worth `watts` under the first budget."""
         is_begun, effects = self.ledger.reserve(to, watts * SHARES_TOTAL // 1000, NOW)
         self.take(effects)
         return is_begun
@@ -180,7 +177,7 @@ class BenchNode:
 
     @property
     def own_watts(self) -> int:
-        """The value of the durable shares."""
+        """The watts that this node's persisted shares are worth."""
         return self.ledger.view().own_watts
 
 

@@ -1,4 +1,4 @@
-"""A few real ledgers on a bench: messages and writes wait until a test lets them happen."""
+"""Real ledgers whose messages and disk writes wait until a test releases them."""
 
 import random
 from collections.abc import Callable, Sequence
@@ -46,7 +46,7 @@ class BenchNode:
         self.take(self.ledger.start(self.now))
 
     def take(self, effects: Sequence[Effect]) -> None:
-        """Queue the effects."""
+        """Queue the ledger's writes and messages."""
         for effect in effects:
             match effect:
                 case AppendEntry():
@@ -75,7 +75,7 @@ class BenchNode:
 
     @property
     def written(self) -> list[type[LedgerEntry]]:
-        """Kinds of the entries that wait for the disk."""
+        """Return the kinds of the entries that wait to be persisted."""
         return [type(keep.entry) for keep in self.waiting]
 
     # -- inputs -----------------------------------------------------------------------------------
@@ -109,7 +109,7 @@ class BenchNode:
         """Deliver a message to the ledger."""
         self.take(self.ledger.receive(sender.id, message, self.now))
 
-    # -- what was said ----------------------------------------------------------------------------
+    # -- outputs ----------------------------------------------------------------------------------
 
     def messages(self, kind: Callable[..., _Message]) -> list[_Message]:
         """Return the undelivered messages of this kind."""
@@ -117,7 +117,7 @@ class BenchNode:
 
     @property
     def view(self) -> LedgerView:
-        """The account."""
+        """The ledger's view of its own account."""
         return self.ledger.view()
 
     @property
@@ -127,7 +127,7 @@ class BenchNode:
 
 
 class Bench:
-    """Nodes of one power domain of 3000 W, each with the same shares."""
+    """The nodes of one power domain of 3,000 W, with equal shares."""
 
     def __init__(self, count: int = 3, *, strangers: int = 0, dynamic_watts: int = 3000) -> None:
         self.keys = KeyedHashKeyring()

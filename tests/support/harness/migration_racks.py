@@ -39,13 +39,13 @@ while True:
 
 
 class MovingRack(PowerRack):
-    """Agents that run jobs, each at an address that it keeps."""
+    """Agents that run and migrate jobs. Each keeps its address across restarts."""
 
     def __init__(self, folder: Path, stack: ExitStack, flags: Sequence[str] = ()) -> None:
         super().__init__(folder, stack, NAMES, ("--jobs-from-peers", "all", *flags))
         self._ports = {name: free_port() for name in NAMES}
         self.output = folder / "output"
-        """What the counting jobs write, wherever they run."""
+        """The file to which the counting jobs write, on whichever node they run."""
         (folder / "counter.py").write_text(COUNTER)
         for name in NAMES:
             stack.callback(end_all, self.state_dir(name))
@@ -57,7 +57,7 @@ class MovingRack(PowerRack):
         return super().start(name, **{"within": FAULTY} | more)
 
     def submit(self, name: str, more: str = "") -> str:
-        """A job that counts, and goes on from where it was saved; its id."""
+        """Submit a job that counts, and resumes from its checkpoint. Return its ID."""
         spec = self.folder / "counter.yaml"
         command = [sys.executable, str(self.folder / "counter.py"), str(self.output)]
         spec.write_text(
@@ -68,7 +68,10 @@ class MovingRack(PowerRack):
         return str(json.loads(self.run("job", "submit", "--json", str(spec), on=name))["id"])
 
     def migrate_until_death(self, source: str, destination: str, victim: str) -> None:
-        """Send the job away until an agent dies of it: one that is just back is refused first."""
+        """Request the migration until the agent `victim` dies.
+
+        A restarted agent refuses at first.
+        """
         dead = self.agents[victim]
         output = ""
         ends = time.perf_counter() + 60.0
@@ -82,7 +85,7 @@ class MovingRack(PowerRack):
         assert dead.process.returncode == -signal.SIGKILL
 
     def job(self, name: str, job: str) -> dict[str, Any]:
-        """What a node says of a job; empty where it never had it, or does not answer."""
+        """Return a node's record of a job; empty if it never had the job, or does not answer."""
         try:
             found: Any = self.agents[name].get("/v1/jobs").json()["jobs"]
         except OSError:
@@ -90,7 +93,7 @@ class MovingRack(PowerRack):
         return next((row for row in found if row["id"] == job), {})
 
     def sees_all(self, name: str) -> bool:
-        """Whether a node counts all of them among those that take part."""
+        """Whether this node counts every node of the rack as an active member."""
         return self._members(name) == len(NAMES)
 
     def running_at(self, job: str) -> list[str]:
@@ -98,7 +101,7 @@ class MovingRack(PowerRack):
         return [name for name in up if self.job(name, job).get("state") == "running"]
 
     def wait_for(self, job: str, *names: str, seconds: float = 30.0) -> str:
-        """Where it runs, once it does, at one of these nodes."""
+        """Wait until the job runs on one of these nodes, and return that node's name."""
         wanted = names or NAMES
         running: list[str] = []
 
@@ -115,7 +118,7 @@ class MovingRack(PowerRack):
         return found
 
     def power_off(self, name: str) -> None:
-        """The agent and all that runs for it are gone, and the next boot is another."""
+        """Kill a node's agent and jobs, and make its next start look like a new boot."""
         self.agents[name].end(signal.SIGKILL)
         end_all(self.state_dir(name))
         (self.state_dir(name) / "jobs" / "boot").write_text("an earlier one\n")
@@ -124,7 +127,7 @@ class MovingRack(PowerRack):
         return arm(self.state_dir(name) / "jobs", kind, when)
 
     def gaps_seconds(self) -> list[float]:
-        """How long nothing was written between one run and the next."""
+        """Return the gap in the job's output between each attempt and the next."""
         lines = [line.split() for line in self.output.read_text().splitlines()]
         return [
             float(after[3]) - float(before[3])
@@ -133,11 +136,11 @@ class MovingRack(PowerRack):
         ]
 
     def wait_for_runs(self, count: int, *, seconds: float = 30.0) -> None:
-        """Until so many runs have written: one that has begun takes a while to write."""
+        """Wait until `count` attempts have written output."""
         wait_until(lambda: len(self.judge()) >= count, seconds=seconds, why=f"{count} runs write")
 
     def judge(self) -> list[tuple[int, int]]:
-        """The output: epochs go up, counts go on from what was saved; each run's epoch and end."""
+        """Assert that epochs rise and counts resume. Return each attempt's epoch and last count."""
         runs: dict[tuple[int, int], list[int]] = {}
         order: list[tuple[int, int]] = []
         for line in self.output.read_text().splitlines():

@@ -1,8 +1,7 @@
 """Agents in network namespaces joined by a bridge.
 
-Each place has an address of its own, and its own rules of what it does not hear. An agent in it is
-asked over its control socket, which needs no network. Needs root, `ip` and `nft`; `missing()` says
-what is not there.
+Each namespace has its own address and its own packet filter. Tests reach an agent over its control
+socket, which needs no network. Needs root, `ip` and `nft`; `missing()` names what is unavailable.
 """
 
 import http.client
@@ -34,7 +33,7 @@ _numbers = itertools.count(1)
 
 
 def missing() -> str:
-    """Why there are no namespaces here; empty if there are."""
+    """Return the reason why network namespaces are unavailable here; empty if they work."""
     if os.geteuid() != 0:
         return "network namespaces need root"
     absent = [name for name in ("ip", "nft", "unshare") if shutil.which(name) is None]
@@ -55,7 +54,7 @@ def missing() -> str:
 
 @dataclass
 class Place:
-    """One namespace."""
+    """A network namespace and its IP address."""
 
     namespace: str
     address: str
@@ -66,19 +65,19 @@ class Place:
 
     @property
     def within(self) -> tuple[str, ...]:
-        """In front of a command that shall run here."""
+        """The prefix that runs a command in this namespace."""
         return ("ip", "netns", "exec", self.namespace)
 
     def ip(self, *words: str) -> None:
         _run("ip", "-n", self.namespace, *words)
 
     def connect(self) -> None:
-        """Its network device is there now."""
+        """Assign the address to the namespace's network device, and bring it up."""
         self.ip("addr", "add", f"{self.address}/24", "dev", "e0")
         self.ip("link", "set", "e0", "up")
 
     def deaf_to(self, *addresses: str, loss_percent: int = 100) -> None:
-        """What these send does not arrive here any more, or not all of it."""
+        """Drop all incoming packets from these addresses, or a percentage of them."""
         chance = "" if loss_percent == 100 else f"numgen random mod 100 < {loss_percent} "
         rules = "\n".join(f"ip saddr {one} {chance}drop" for one in addresses)
         self._rules(f"chain input {{ type filter hook input priority 0;\n{rules}\n}}")
@@ -87,7 +86,7 @@ class Place:
         self._rules("")
 
     def move(self, address: str) -> None:
-        """The machine gets another address."""
+        """Replace the namespace's IP address."""
         self.ip("addr", "flush", "dev", "e0")
         words = (f"{address}/64", "nodad") if ":" in address else (f"{address}/24",)
         self.ip("addr", "add", *words, "dev", "e0")
@@ -98,14 +97,14 @@ class Place:
         self.apply(text)
 
     def apply(self, rules: str) -> None:
-        """Hand rules to nftables."""
+        """Load these nftables rules in the namespace."""
         subprocess.run(
             [*self.within, "nft", "-f", "-"], input=rules, text=True, check=True, timeout=10
         )
 
 
 class Network:
-    """A bridge, and the places that hang on it."""
+    """A bridge, and the namespaces that are attached to it."""
 
     def __init__(self, stack: ExitStack) -> None:
         self._stack = stack
@@ -129,7 +128,7 @@ class Network:
     def slow_line(
         self, one: Place, other: Place, program: Path, *words: str
     ) -> "subprocess.Popen[bytes]":
-        """Join two places by a line on which packets take their time."""
+        """Connect two namespaces through a program that delays packets."""
         ends = [f"{place.namespace}:e0" for place in (one, other)]
         line = subprocess.Popen(
             [sys.executable, str(program), *ends, *words],
@@ -148,14 +147,14 @@ class Network:
         return line
 
     def _bare_place(self, address: str) -> Place:
-        """One without a way to the others."""
+        """Create a namespace that is not attached to the bridge."""
         place = Place(namespace=self._namespace(str(len(self.places) + 1)), address=address)
         place.ip("link", "set", "lo", "up")
         self.places.append(place)
         return place
 
     def translated_place(self) -> tuple[Place, Place]:
-        """One behind a router that translates addresses, and forwards the port to it: both."""
+        """Create a namespace behind a NAT router that forwards the gossip port. Return both."""
         router = self.place()
         inner = self._bare_place("192.168.9.2")
         router.ip(
@@ -178,7 +177,7 @@ class Network:
         return router, inner
 
     def cut(self, one_side: Sequence[Place], other_side: Sequence[Place]) -> None:
-        """Neither side hears the other."""
+        """Partition the network between the two sides, in both directions."""
         for here, there in ((one_side, other_side), (other_side, one_side)):
             for place in here:
                 place.deaf_to(*(one.address for one in there))
@@ -196,7 +195,7 @@ class Network:
 
 @dataclass
 class NamespaceHost:
-    """A computer in a place, with a disk, on which an agent may run."""
+    """A machine with a network namespace and a state directory, on which an agent can run."""
 
     name: str
     place: Place
@@ -234,11 +233,11 @@ class NamespaceHost:
         self.agent = None
 
     def get(self, path: str) -> Answer:
-        """Ask the agent over its control socket; through its own eyes, if it has mounts."""
+        """Send a GET request to the control socket, through the agent's private mounts if any."""
         return self._ask("GET", path, None)
 
     def post(self, path: str, order: dict[str, Any]) -> Answer:
-        """Tell the agent to do something."""
+        """Send a POST request to the control socket."""
         return self._ask("POST", path, json.dumps(order))
 
     def _ask(self, method: str, path: str, body: str | None) -> Answer:
@@ -253,7 +252,7 @@ class NamespaceHost:
             connection.close()
 
     def metrics(self) -> str:
-        """As a scraper on the machine itself is answered."""
+        """Scrape `/metrics` from inside the machine's namespace."""
         addresses = self.process.events("agent_started")[0]["addresses"]
         assert isinstance(addresses, list)
         url = addresses[0]
@@ -268,7 +267,7 @@ class NamespaceHost:
         return done.stdout
 
     def cluster(self) -> dict[str, Any]:
-        """The cluster as this agent sees it; empty while it is in none."""
+        """Return this agent's cluster status document; empty if it is in no cluster."""
         answer = self.get("/v1/cluster")
         return answer.json() if answer.status == 200 else {}
 
@@ -282,12 +281,12 @@ class NamespaceHost:
         return {one["code"]: one["text"] for one in self.cluster().get("warnings", ())}
 
     def changes(self, name: str) -> list[str]:
-        """What a member has been to this agent, one after the other."""
+        """Return the successive states in which this agent has seen a member."""
         events: Any = self.get("/v1/cluster/events").json()["events"]
         return [one["after"] for one in events if one["subject"] == name and one["after"]]
 
     def run(self, *words: str) -> str:
-        """One command of the operator on this machine."""
+        """Run an `esnode cluster` command on this machine, and return its standard output."""
         done = run_esnode(
             self.folder, "cluster", *words, "--state-dir", str(self.state), within=self.place.within
         )
@@ -296,9 +295,9 @@ class NamespaceHost:
 
 
 def wait_for(machine: NamespaceHost, **expected: str) -> None:
-    """Until an agent sees these members so; further ones may be anything.
+    """Wait until an agent sees the named members in these states. Others are ignored.
 
-    `here` is alive or, for one that was lately in doubt, degraded.
+    The state `here` means `alive` or, for a recently suspected member, `degraded`.
     """
 
     def is_so() -> bool:
@@ -316,7 +315,7 @@ def wait_for(machine: NamespaceHost, **expected: str) -> None:
 
 
 class Fleet:
-    """Machines of one cluster, each in its place."""
+    """The machines of one cluster, each in its own network namespace."""
 
     def __init__(self, folder: Path, stack: ExitStack) -> None:
         self.folder = folder
@@ -326,7 +325,7 @@ class Fleet:
         self.machines: list[NamespaceHost] = []
 
     def add(self, name: str, *, place: Place | None = None, **more: Any) -> NamespaceHost:
-        """One more node, enrolled and not running."""
+        """Enrol another node, without starting its agent."""
         place = place or self.network.place()
         first = self.machines[0].place.seed if self.machines else None
         self.cluster.enrol(name, seeds=(first,) if first else (), may_found=first is None)
@@ -345,7 +344,7 @@ class Fleet:
 
 @contextmanager
 def fleet_of(count: int, folder: Path) -> Iterator[Fleet]:
-    """A cluster that has come together."""
+    """Yield a running cluster in which every machine sees every other."""
     with ExitStack() as stack:
         fleet = Fleet(folder, stack)
         for number in range(1, count + 1):

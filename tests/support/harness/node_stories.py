@@ -18,13 +18,13 @@ from tests.support.builders.samples import bare_gpu, sample, source, zone
 from tests.support.builders.snapshots import gpu_uuid
 
 RANGE_MICROJOULES = 65_532_610_987
-"""A zone that wraps every two minutes at 500 W."""
+"""The range of a RAPL energy counter. At 500 W, it wraps every two minutes."""
 URL = "http://127.0.0.1:8000/metrics"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Step:
-    """What happens, and what is read of it."""
+    """One step of a history: what the hardware does, and which sources are read."""
 
     seconds: float
     is_cpu_read: bool
@@ -34,7 +34,7 @@ class Step:
     zone_watts: float
     does_zone_jump: bool
     gpu_state: str
-    """``ok``, ``uncounted``, ``stalled`` or ``gone``."""
+    """The GPU's state: ``ok``, ``uncounted``, ``stalled`` or ``gone``."""
     gpu_watts: float | None
     is_driver_reloaded: bool
     is_throttled: bool
@@ -43,7 +43,7 @@ class Step:
     is_server_restarted: bool
     is_priced: bool
     is_plan_changed: bool
-    """Every source is away for one tick."""
+    """The collection plan changes, so that this tick has no readings."""
 
 
 def rarely() -> st.SearchStrategy[bool]:
@@ -73,11 +73,11 @@ STEPS = st.builds(
 
 @dataclass(slots=True)
 class Story:
-    """The truth so far, and the latest sample of each source."""
+    """The true counters so far, and the latest sample of each source."""
 
     now: float = 1000.0
     reset: set[str] = field(default_factory=set)
-    """Sources whose new beginning was read in the last step: ``cpu``, ``gpu``, ``app``."""
+    """The sources whose counter reset was read in the last step: ``cpu``, ``gpu`` or ``app``."""
     _restarted: set[str] = field(default_factory=set)
     zone_joules: float = 0.0
     _zone_raw: float = 12_345_678_901.0
@@ -92,7 +92,7 @@ class Story:
     _app: Sample[AppReading] | None = None
 
     def live(self, step: Step) -> Reading:
-        """One step further, and the reading that the agent gets at its end."""
+        """Apply one step, and return the reading that the agent gets at its end."""
         self.reset.clear()
         self.now += step.seconds
         self._work(step)
@@ -113,7 +113,8 @@ class Story:
         self.zone_joules += joules
         self._zone_raw += joules * 1e6
         if step.does_zone_jump and step.is_zone_read and not step.is_plan_changed:
-            # Further than any zone can have gone since it was last read, as kepler#897 saw.
+            # More energy than any zone can have used since its last read, as reported in
+            # kepler#897.
             jump = 2e6 * ZONE_CEILING_WATTS * (self.now - self._zone_read_at)
             if jump < RANGE_MICROJOULES / 2:
                 self._zone_raw += jump

@@ -14,7 +14,7 @@ QUICK = ("--scrape-interval=200ms", "--collect-deadline=400ms")
 def agent_over(
     library: NvmlLibrary, folder: Path, *flags: str, within: tuple[str, ...] = (), **more: str
 ) -> Iterator[AgentProcess]:
-    """An agent that reads its GPUs several times a second."""
+    """Run an agent on this library, which reads its GPUs several times a second."""
     environment = library.environment | more
     with running_agent(folder, *QUICK, *flags, within=within, **environment) as agent:
         yield agent
@@ -28,18 +28,18 @@ def gpus(agent: AgentProcess) -> dict[str, dict[str, object]]:
 
 
 def ups(agent: AgentProcess) -> dict[str, bool]:
-    """Which GPUs answer, by index."""
+    """Return whether each GPU is up, by index."""
     return {index: bool(gpu["up"]) for index, gpu in gpus(agent).items()}
 
 
 def wait_for_ups(agent: AgentProcess, *expected: bool, seconds: float = 45.0) -> None:
-    """Wait until just these GPUs are there, in the order of their indices, up or down."""
+    """Wait until the agent lists exactly these GPUs. Each argument says whether one is up."""
     wanted = {str(index): is_up for index, is_up in enumerate(expected)}
     wait_until(lambda: ups(agent) == wanted, seconds=seconds, why=f"GPUs {wanted}")
 
 
 def source(agent: AgentProcess, name: str = "gpu") -> dict[str, object]:
-    """What the status document says of one collector as a whole."""
+    """Return a collector's own entry in the status document, not that of one of its targets."""
     listed = agent.status()["sources"]
     assert isinstance(listed, list)
     return next(one for one in listed if one["collector"] == name and not one.get("target"))

@@ -27,7 +27,7 @@ IPMI_NODE = 1
 IDLE_WATTS = 70
 PROCESS_BYTES = 20 << 30
 PROCESS = f"4200001 {PROCESS_BYTES}"
-"""A PID above the kernel's highest, and its GPU memory."""
+"""A GPU process: a PID above the kernel's highest, and its GPU memory."""
 IPMITOOL = """#!/bin/sh
 case "$1 $2" in
 "dcmi power") sleep 1; echo "Instantaneous power reading: $(($(cat {meter}) / 1000000)) Watts"

@@ -13,7 +13,7 @@ FLAGS = (
 
 
 class Rack:
-    """Agents on loopback, and the operator who runs them."""
+    """Starts agents on loopback, and runs an operator's commands against them."""
 
     def __init__(self, folder: Path, stack: ExitStack) -> None:
         self.folder = folder
@@ -23,7 +23,7 @@ class Rack:
         return self._stack.enter_context(running_agent(self.folder, *FLAGS, name=name))
 
     def run(self, agent: AgentProcess | Path, *words: str, code: int = 0, typed: str = "") -> str:
-        """One command of the operator on the machine of an agent; its standard output."""
+        """Run an `esnode cluster` command on an agent's machine; return its standard output."""
         state_dir = agent if isinstance(agent, Path) else agent.state_dir
         if typed:
             token = self.folder / "token"
@@ -35,7 +35,7 @@ class Rack:
         return done.stdout
 
     def states(self, agent: AgentProcess) -> dict[str, str]:
-        """The nodes as this agent sees them."""
+        """Return each node's state as this agent sees it, by name."""
         answer = agent.get("/v1/cluster")
         if answer.status != 200:
             return {}

@@ -28,12 +28,12 @@ def find_program(*names: str) -> str:
 
 
 _PORTS = range(20_000, 32_000)
-"""Below those that Linux gives to whoever asks for any: nobody takes one by chance meanwhile."""
+"""Below Linux's ephemeral port range, so that no other socket takes one by chance."""
 _tried = itertools.count(os.getpid() * 97)
 
 
 def free_port() -> int:
-    """One that is free for TCP and for UDP, and that this process has not had lately."""
+    """Return a port that is free for TCP and UDP, and that this process has not used lately."""
     while True:
         port = _PORTS[next(_tried) % len(_PORTS)]
         try:
@@ -56,7 +56,7 @@ def running(
     ready: str,
     environment: Mapping[str, str] | None = None,
 ) -> Iterator[int]:
-    """A server that answers on its port; gives its process id. It is killed at the end."""
+    """Run a server, wait until it answers, and yield its PID. It is killed when the block ends."""
     variables = {**os.environ, **(environment or {})}
     with log_path.open("wb") as log:
         process = subprocess.Popen(command, stdout=log, stderr=subprocess.STDOUT, env=variables)
@@ -79,7 +79,7 @@ def running(
 
 @contextmanager
 def node_exporter(folder: Path, *flags: str) -> Iterator[tuple[int, int]]:
-    """(port, process id) of a node_exporter with its default collectors."""
+    """Run node_exporter with its default collectors, and yield its port and PID."""
     program = find_program(*NODE_EXPORTER_NAMES)
     port = free_port()
     command = [program, f"--web.listen-address=127.0.0.1:{port}", "--log.level=error", *flags]
@@ -91,7 +91,7 @@ def node_exporter(folder: Path, *flags: str) -> Iterator[tuple[int, int]]:
 def nvitop_exporter(
     folder: Path, environment: Mapping[str, str], interval_seconds: float = 1.0
 ) -> Iterator[tuple[int, int]]:
-    """(port, process id) of nvitop's exporter."""
+    """Run nvitop-exporter, and yield its port and PID."""
     program = find_program("nvitop-exporter")
     port = free_port()
     command = [
@@ -123,7 +123,7 @@ class Prometheus:
         self.port = port
 
     def query(self, expression: str) -> dict[tuple[tuple[str, str], ...], float]:
-        """An instant query: value by labels."""
+        """Run an instant query, and return the values by their labels."""
         path = "/api/v1/query?" + urllib.parse.urlencode({"query": expression})
         document = json.loads(ask(self.port, path).body)
         assert document["status"] == "success", document
@@ -137,7 +137,7 @@ class Prometheus:
         return next(iter(found.values()), None)
 
     def target(self) -> dict[str, object]:
-        """What it says of the one target that it scrapes."""
+        """Return the status of the only scrape target."""
         (target,) = json.loads(ask(self.port, "/api/v1/targets").body)["data"]["activeTargets"]
         assert isinstance(target, dict)
         return target
@@ -145,7 +145,7 @@ class Prometheus:
 
 @contextmanager
 def prometheus(folder: Path, *, agent_port: int) -> Iterator[Prometheus]:
-    """A Prometheus that scrapes one agent every second into a folder of its own."""
+    """Run a Prometheus that scrapes one agent every second, with its database in `folder`."""
     program = find_program("prometheus")
     port = free_port()
     file = folder / "prometheus.yml"

@@ -1,7 +1,7 @@
 """A small cluster in virtual time, in which jobs arrive, start, are preempted and end.
 
-The rules under test decide; this only carries out. What it checks at every step trusts none of
-them: no GPU has two jobs, and no job that is no more important drives another out.
+The placement rules under test decide, and this module applies their decisions. At every step, it
+checks independently that no GPU has two jobs, and that a job preempts only lower priorities.
 """
 
 import random
@@ -25,11 +25,11 @@ SAVE_SECONDS = 600.0
 
 @dataclass(slots=True, kw_only=True)
 class ShiftJob:
-    """One job through its life."""
+    """A job's request and progress."""
 
     need: ResourceRequest
     seconds: float
-    """Of work in all."""
+    """The job's total run time."""
     done_seconds: float = 0.0
     saved_seconds: float = 0.0
     preempted_count: int = 0
@@ -39,7 +39,7 @@ class ShiftJob:
 
 @dataclass(slots=True, kw_only=True)
 class Shift:
-    """The cluster."""
+    """The simulated cluster, with its queue and its running jobs."""
 
     node_count: int
     gpu_count: int
@@ -58,7 +58,7 @@ class Shift:
         self.queued_at[need.job] = self.now
 
     def step(self) -> None:
-        """One minute."""
+        """Advance the cluster by one minute."""
         self.now += STEP_SECONDS
         for job, (_, held) in list(self.running.items()):
             life = self.jobs[job]
@@ -127,7 +127,7 @@ class Shift:
         self.preemptions.append(Preemption(job=victim.job, node=node, at_seconds=self.now))
 
     def most_in_an_hour(self) -> int:
-        """The most preemptions of one node within any hour."""
+        """Return the highest number of preemptions on one node within any hour."""
         return max(
             (
                 sum(
@@ -142,7 +142,7 @@ class Shift:
 
 
 def busy_shift(seed: int, policy: PreemptionPolicy, *, hours: float, job_count: int) -> Shift:
-    """Jobs of all priorities come faster than they can be served, then all run to the end."""
+    """Submit jobs of all priorities faster than they can run, and simulate until all have ended."""
     rng = random.Random(seed)
     shift = Shift(node_count=2, gpu_count=4, policy=policy)
     comes = sorted(rng.uniform(0, hours * 3600) for _ in range(job_count))

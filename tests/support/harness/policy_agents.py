@@ -41,7 +41,7 @@ def limits(agent):
 
 
 def limits_once_read(agent):
-    """The limits of both GPUs. An agent answers before it has read them."""
+    """Wait for both GPUs' limits and return them. An agent answers before it has read them."""
     wait_until(lambda: len(limits(agent)) == 2, seconds=60, why="both GPUs have been read")
     return limits(agent)
 

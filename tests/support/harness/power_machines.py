@@ -1,4 +1,4 @@
-"""An operator's machine and the agent of a rack that has no budget yet, for `esnode power ...`."""
+"""An operator's machine and a fake agent of a rack without a budget, for `esnode power` tests."""
 
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -44,7 +44,7 @@ UNDER_BUDGET = ("--wait", "0s", "--yes")
 
 
 def operators_machine(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Machine:
-    """A machine with an operator's keys, and the file of a rack beside."""
+    """Return a machine with an operator's keys, and write the rack file `r01.toml`."""
     machine = new_machine(tmp_path, monkeypatch)
     assert machine.run("init", "lab", "--keys-only").exit_code == 0
     (tmp_path / "r01.toml").write_text(FILE)
@@ -53,7 +53,7 @@ def operators_machine(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Machin
 
 @contextmanager
 def rack_agent(machine: Machine) -> Iterator[PretendedAgent]:
-    """gpu-01 of four nodes of r01, which have no budget yet."""
+    """Run a fake agent as gpu-01, one of four nodes in r01, which has no budget yet."""
     keys = load_operator(machine.keys).authority_keys
     assert keys is not None
     cluster = of_cluster(keys, status_document(*cluster_nodes(4)))
@@ -67,7 +67,7 @@ def rack_agent(machine: Machine) -> Iterator[PretendedAgent]:
 
 
 def found(machine: Machine, agent: PretendedAgent) -> None:
-    """The rack under its budget, with the agent that says so."""
+    """Create the rack's budget, and make the fake agent report it."""
     result = machine.power("genesis", "--file", "r01.toml", *UNDER_BUDGET)
     assert result.exit_code == 0, result.output
     agent.answers["/v1/power"] = (200, power_document(founded()))

@@ -21,7 +21,7 @@ def dies(pid: int) -> bool:
 
 
 def _is_running(pid: int) -> bool:
-    """Whether a process is there and more than a zombie that nobody has waited for yet."""
+    """Whether a process exists and is not a zombie."""
     try:
         stat = Path(f"/proc/{pid}/stat").read_text()
     except OSError:

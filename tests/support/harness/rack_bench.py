@@ -21,7 +21,7 @@ STEP_SECONDS = 0.25
 
 
 class Server:
-    """It draws its load above the floor, or less under a cap, which overstates it by a reserve."""
+    """A node that draws its load above the floor, up to its cap less an unused reserve."""
 
     def __init__(self, node_id, now):
         self.node_id = node_id
@@ -60,13 +60,13 @@ class RackBench:
         self.draws = []
         """The rack's draw in each second."""
         self.caps = []
-        """The total of its caps, floors included, after each write."""
+        """The total of the rack's caps, floors included, after each write."""
         for server in self.servers.values():
             self.perform(server, server.power.start(NOW))
         self.publish()
 
     def publish(self):
-        """Give the log to the nodes that can be reached."""
+        """Deliver the operator log to the nodes that can be reached."""
         configs = {DOMAIN_ID: self.log.domain_config}
         for server in self._connected():
             self.perform(server, server.power.apply_configs(configs, self.now))

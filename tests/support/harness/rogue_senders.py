@@ -29,7 +29,7 @@ from tests.support.harness.hosts import HostState
 
 
 class RogueSender(AbstractContextManager["RogueSender"]):
-    """Sends what it likes from a port of its own, under the key that it has."""
+    """Sends arbitrary datagrams from its own port, with one member's stolen key."""
 
     def __init__(self, keys: NodeKeys) -> None:
         self.keys = keys
@@ -61,7 +61,7 @@ class RogueSender(AbstractContextManager["RogueSender"]):
         version: Version | None = None,
         sender: NodeId | None = None,
     ) -> bytes:
-        """In its own name or another's; signed by it if a version is given."""
+        """Build a datagram with its own or a forged sender. It is signed if `version` is given."""
         return seal(
             join_messages(encode_message(one) for one in messages),
             cluster_id=self.keys.identity.cluster_id,
@@ -87,7 +87,7 @@ class RogueSender(AbstractContextManager["RogueSender"]):
         addresses: tuple[Address, ...] | None = None,
         rack: str | None = None,
     ) -> Statement:
-        """What a node's record would say; under this thief's signature, whoever it is of."""
+        """Build a member record for itself or the node `of`, always signed with the stolen key."""
         identity = (of or self.keys).identity
         record = MemberRecord(
             name=identity.name,
@@ -105,7 +105,7 @@ class RogueSender(AbstractContextManager["RogueSender"]):
 
 
 def in_the_name_of(real: Statement, node_id: NodeId) -> Statement:
-    """The same bytes, as if somebody else had said it."""
+    """Return the statement with another node's ID as its signer, and the same signature."""
     return Statement(
         kind=real.kind,
         signer=node_id,
@@ -116,7 +116,7 @@ def in_the_name_of(real: Statement, node_id: NodeId) -> Statement:
 
 
 def rejected(machine: HostState, reason: DropReason) -> int:
-    """How often a node has dropped something for this reason."""
+    """Count the messages that a node has dropped for this reason."""
     return sum(isinstance(one, Rejected) and one.reason is reason for one in machine.received)
 
 

@@ -30,7 +30,7 @@ BODIES = {
     "POST /v1/control/gpus/release": {"seconds": -1},
     "POST /v1/control/rules/pause": {"feature": "none"},
 }
-"""Enough to reach the check of a job's owner, and too little to disturb the node."""
+"""Request bodies that are enough to reach the check of a job's owner, but change nothing."""
 QUERIES = {"GET /v1/history": "?metric=up", "GET /v1/demand": "?metric=up"}
 
 

@@ -86,7 +86,7 @@ class FedRack(PowerRack):
         return self.power(NAMES[0])["currencies"][0]["fallback"]
 
     def caps_ratio(self, at_floor=()):
-        """Return the highest current that the GPUs' limits allow on feed B alone, of its rating.
+        """Return the highest current that the GPUs' limits allow on feed B alone, over its rating.
 
         The nodes in `at_floor` count as if their caps were at their floors.
         """

@@ -15,7 +15,7 @@ from tests.support.programs.faulty_agent import arm
 
 PORT = 8000
 LOAD_SECONDS = 2.0
-"""As weights are loaded: it listens, and can't serve yet."""
+"""The time for which a new server listens but is not ready, as while it loads its weights."""
 
 ENGINE = """
 import http.server, os, pathlib, signal, sys, time
@@ -56,14 +56,14 @@ while True:
 
 
 class ServingPair:
-    """Two machines, and a server that may run on both."""
+    """Two machines, and a model server that may run on both at once."""
 
     def __init__(self, folder: Path, stack: ExitStack) -> None:
         self.folder, self._stack = folder, stack
         fleet = Fleet(folder, stack)
         self.machines: dict[str, NamespaceHost] = {}
         for name in ("n1", "n2"):
-            # A place that is kept for a giver that died is free again after two minutes.
+            # Eight GPUs, because a reservation for a source that died lasts for two minutes.
             flags = ("--jobs-from-peers", "all", "--hardware", "simulated:h100x8")
             machine = fleet.add(name, within=FAULTY, flags=flags)
             stack.callback(end_all, machine.state)
@@ -74,7 +74,7 @@ class ServingPair:
         wait_until(self._are_gpus_read, seconds=60, why="both agents have read all their GPUs")
         (folder / "engine.py").write_text(ENGINE)
         self.broken = folder / "broken"
-        """While this file is there, no further copy of the server comes up."""
+        """While this file exists, a new copy of the server fails to start."""
         self._asked = folder / "asked"
 
     def _are_gpus_read(self) -> bool:
@@ -82,7 +82,7 @@ class ServingPair:
         return all(page.count(b"\nesnode_gpu_power_watts{") == 8 for page in pages)
 
     def begin(self) -> str:
-        """Hand in the server at n1, and ask it from then on for ever; its id."""
+        """Submit the server on n1, start polling both nodes, and return the job's ID."""
         command = [sys.executable, str(self.folder / "engine.py"), str(self.broken)]
         engine = {"kind": "vllm", "url": f"http://127.0.0.1:{PORT}", "replicated": True}
         spec = {
@@ -109,11 +109,11 @@ class ServingPair:
         return str(reported["id"])
 
     def rounds(self) -> list[list[str]]:
-        """Who answered, each time that both were asked."""
+        """Return, for each poll of both nodes, those whose server answered."""
         return [line.split()[1:] for line in self._asked.read_text().splitlines()[:-1]]
 
     def answering(self) -> list[str]:
-        """At which nodes a server is ready, by the word of their agents."""
+        """Return the nodes whose agents report a ready server."""
         up = [one for one in self.machines.values() if one.agent is not None]
         return [one.name for one in up if one.get("/v1/jobs/serve/ready").status == 200]
 
@@ -122,7 +122,7 @@ class ServingPair:
         return [one for one in found if one["name"] == "serve"]
 
     def live(self) -> list[tuple[str, str]]:
-        """Copies that a node has, by its journal."""
+        """Return the node and job ID of each copy that has not ended."""
         return [
             (name, one["id"])
             for name in self.machines
@@ -141,7 +141,10 @@ class ServingPair:
     def migrate_until_death(
         self, job: str, donor: str, recipient: str, victim: NamespaceHost
     ) -> None:
-        """Order it until an agent dies of it: one that is just back is refused first."""
+        """Request the migration until the agent `victim` dies.
+
+        A restarted agent refuses at first.
+        """
         dead = victim.process.process
         reported: object = ""
 
@@ -158,7 +161,7 @@ class ServingPair:
             raise NotInTime(f"{late}; it says {reported}") from None
 
     def is_settled(self) -> bool:
-        """Whether one copy is there and answers, and no node is still looking after a second."""
+        """Whether exactly one copy exists and answers, and no replacement is in progress."""
         stages = {one["stage"] for name in self.machines for one in self.replacements(name)}
         return (
             stages <= {"replaced", "given up"}
@@ -185,6 +188,6 @@ class ServingPair:
         return arm(self.machines[name].state / "jobs", kind, when)
 
     def check(self) -> None:
-        """Somebody has answered each time."""
+        """Assert that a server answered in every poll."""
         rounds = self.rounds()
         assert all(rounds), f"nobody answered in {rounds.count([])} of {len(rounds)} rounds"

@@ -21,7 +21,7 @@ DEADLINE_SECONDS = 0.2
 
 
 class SetterBench:
-    """A setter and what it sets."""
+    """A power setter with its in-memory devices and its journal."""
 
     def __init__(
         self,

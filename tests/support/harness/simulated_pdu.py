@@ -17,11 +17,11 @@ _SAMPLE_SECONDS = 0.5
 
 
 class SimulatedPdu:
-    """Late, averaged, noisy and coarse, as `sensors` says. The attributes inject faults."""
+    """A PDU whose readings are late, averaged, noisy and coarse. Its attributes inject faults."""
 
     def __init__(self, machine_paths, sensors):
         self.scale = 1.0
-        """The part of the draw that the PDU shows; 0.5 for one of two feeds."""
+        """The fraction of the draw that the PDU shows; 0.5 for one of two feeds."""
         self.other_watts = 0.0
         """The draw of equipment without an agent."""
         self.is_stuck = False

@@ -1,4 +1,4 @@
-"""A host whose clock and boots a test sets by hand, for simulated machines."""
+"""A clock and a boot ID that a test sets by hand, for simulated machines."""
 
 from dataclasses import dataclass
 from pathlib import Path
@@ -11,7 +11,7 @@ from esnode.drivers.simulated.store import Store
 
 @dataclass
 class World:
-    """The time and boot of one imagined host."""
+    """The time and boot ID of one simulated host."""
 
     now_seconds: float = 100.0
     host_boot_id: str = "boot-a"

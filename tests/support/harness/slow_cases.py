@@ -7,7 +7,7 @@ import pytest
 
 
 def slow_cases(cases: Iterable[object]) -> list[object]:
-    """For `pytest.mark.parametrize`, behind those that every run plays."""
+    """Mark these cases of a `pytest.mark.parametrize` as slow."""
     return [pytest.param(one, marks=pytest.mark.slow) for one in cases]
 
 

@@ -21,7 +21,7 @@ _PASSWORD_HASH = (
     "$6$test$8lRD1aRc18uuFe0akt/XS2IP6DWw5LY/pNb7ZQoC5tYLaqVQeaNnGDdwzMIxv3Y9RE8MdQ7Lx16N4l1pOtYXj/"
 )
 UIDS = {"root": 0, "member": 61001, "outsider": 61002, "sshd": 61003}
-"""`member` is in the group esnode."""
+"""The UID of each account. `member` is in the group esnode."""
 
 needs_sshd = pytest.mark.skipif(
     not (os.path.exists(SSHD) and shutil.which("ssh")) or os.geteuid() != 0,
@@ -47,7 +47,7 @@ class SshServer:
             command = ["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", folder / key]
             subprocess.run(command, check=True)
         self.mounts = private_mounts(" && ".join(self._mount_commands()))
-        """Runs a command on "the node", where the accounts exist."""
+        """The prefix that runs a command on "the node", where the accounts exist."""
         self._write_configuration()
         write_program(folder / "node-bin", f'exec {shlex.join(esnode_command())} "$@"', "esnode")
         # ssh takes the home directory from /etc/passwd, so only -F selects another configuration.

@@ -24,13 +24,13 @@ from tests.support.builders.identities import Lab
 
 LAB = Lab()
 QUICK = StreamLimits(handshake_seconds=1.0, idle_seconds=1.0, answer_seconds=1.0, ask_seconds=2.0)
-"""For tests of what is given up: the same rules, sooner."""
+"""Stream limits with short timeouts."""
 USUAL = StreamLimits()
 
 
 @dataclass(kw_only=True)
 class End:
-    """One node, as far as streams need it."""
+    """A node's keys and address, from which a test makes stream clients and servers."""
 
     keys: NodeKeys
     folder: Path
@@ -60,7 +60,9 @@ class End:
         return client_context(self.folder, self.lab.keys.authority)
 
     def client(self, limits: StreamLimits = USUAL, **more: str) -> StreamClient:
-        """One that keeps no connection, since nobody runs it."""
+        """Return a client that keeps no connection open, because its background task
+        does not run.
+        """
         return StreamClient(
             context=self.client_context(), introduce=self.introduce, limits=limits, **more
         )
@@ -77,7 +79,7 @@ class End:
 
 @dataclass
 class Answering:
-    """Answers by the kind of the question, and remembers who asked."""
+    """A request handler that responds by the request's kind, and records each request."""
 
     asked: list[tuple[PeerHello, str, bytes]] = field(default_factory=list)
     made: int = 0
@@ -121,7 +123,7 @@ class Served:
 async def serving(
     end: End, host: str = "127.0.0.1", limits: StreamLimits = USUAL
 ) -> AsyncIterator[Served]:
-    """A server in the background; cut at the end."""
+    """Run a stream server in the background until the block ends."""
     listener = open_tcp_socket(host, 0)
     answering, notes = Answering(), list[str]()
     server = StreamServer(
@@ -140,7 +142,7 @@ async def serving(
 
 @asynccontextmanager
 async def impostor(answers: Sequence[bytes], end: End) -> AsyncIterator[Address]:
-    """A server with a right certificate that sends these bytes after its handshake, and waits."""
+    """Run a server with a valid certificate that sends these bytes after the handshake."""
     listener = open_tcp_socket("127.0.0.1", 0)
     context = end.server_context()
 
@@ -164,13 +166,13 @@ async def impostor(answers: Sequence[bytes], end: End) -> AsyncIterator[Address]
 
 
 async def tls_to(served: Served, end: End) -> trio.SSLStream[trio.SocketStream]:
-    """A connection of ours whose bytes are written by hand."""
+    """Open a TLS connection to the server, on which a test writes raw bytes."""
     stream = await trio.open_tcp_stream(*served.where)
     return trio.SSLStream(stream, end.client_context(), https_compatible=True)
 
 
 async def is_closed(stream: trio.abc.Stream, seconds: float = 5.0) -> bool:
-    """Whether the other side closes within the time; what it sends before is read away."""
+    """Whether the peer closes the stream within `seconds`. Any data before that is discarded."""
     with trio.move_on_after(seconds):
         try:
             while await stream.receive_some(65_536):
@@ -182,6 +184,6 @@ async def is_closed(stream: trio.abc.Stream, seconds: float = 5.0) -> bool:
 
 
 def silent_listener() -> tuple[socket.socket, Address]:
-    """Takes connections (the kernel does) and never says a word."""
+    """Return a listening socket that never accepts, so that connections get no response."""
     listener = open_tcp_socket("127.0.0.1", 0)
     return listener, read_socket_address(listener.getsockname())

@@ -15,7 +15,7 @@ from esnode.cli import cli
 
 _REPOSITORY = Path(__file__).parents[3]
 FILLED = "{}"
-"""Stands for a value that the program fills in."""
+"""A placeholder for a value that the program fills in."""
 _QUOTED = re.compile(r"`(?:sudo )?esnode ([^`]+)`")
 _FIELD = re.compile(r"\{\{.*?\}\}|\{[^{}]*\}")
 _SHELL_OPERATOR = re.compile(r" [|<>&]+ .*")
@@ -24,7 +24,7 @@ _SHELL_OPERATOR = re.compile(r" [|<>&]+ .*")
 class Suggestion(NamedTuple):
     file: str
     line: str
-    """Without the program's name."""
+    """The command line, without the program's name."""
 
 
 def _texts(node: ast.AST) -> Iterator[str]:

@@ -89,7 +89,7 @@ def systemd_hosts(folder, count):
 
 @contextmanager
 def _private_cgroups():
-    """Without these, the units of several hosts would share their cgroups."""
+    """Give each host its own cgroups, which their systemd units would otherwise share."""
     groups = []
     for line in Path("/proc/self/cgroup").read_text().splitlines():
         _, controllers, own = line.split(":", 2)

@@ -1,8 +1,7 @@
 """Simulated GPUs under the thermal policy, with seeded disturbances.
 
-The physics are the simulated machine's own. What is measured is what a person at the rack would
-see: how long a GPU was held back by its own protection, how often its limit was changed and turned
-around, and what was left of it afterwards.
+The physics are the simulated machine's own. The bench measures how long each GPU was in thermal
+slowdown, how often its limit changed and reversed direction, and its final limit.
 """
 
 import itertools
@@ -28,17 +27,17 @@ from esnode.drivers.simulated.readout import identify, read_out
 from esnode.readings.thermal_severity import ThermalSample, thermal_sample
 
 AISLE_BELOW_HEAT_SINKS_CELSIUS = 5.0
-"""The inlet sensor is in the aisle's air; the simulated inlet is the air at the heat sinks."""
+"""The inlet sensor measures the aisle, which is cooler than the simulated air at the heat sinks."""
 
 
 @dataclass
 class Seen:
-    """What one GPU went through."""
+    """One GPU's history of slowdowns, limits and thermal states."""
 
     held_seconds_max: float = 0.0
     held_seconds_total: float = 0.0
     changes: list[tuple[float, int]] = field(default_factory=list)
-    """(when, the limit set)."""
+    """Each limit that was set, as (time, watts)."""
     words: list[tuple[float, str]] = field(default_factory=list)
     drained: bool = False
     stopped: bool = False
@@ -46,7 +45,7 @@ class Seen:
     _held_seconds: float = 0.0
 
     def turns(self, since_seconds: float = 0.0, until_seconds: float = float("inf")) -> int:
-        """How often the limit stopped going one way and went the other."""
+        """Count how often the limit changed from falling to rising, or the reverse."""
         inside = [watts for at, watts in self.changes if since_seconds <= at < until_seconds]
         signs = [b > a for a, b in itertools.pairwise(inside)]
         return sum(a != b for a, b in itertools.pairwise(signs))
@@ -68,7 +67,7 @@ class Seen:
 
 
 class ThermalBench:
-    """The machine, its care, and the arbiter reduced to thermal care's own claim."""
+    """A simulated machine whose limits are set by the thermal policy alone."""
 
     def __init__(
         self,
@@ -87,7 +86,7 @@ class ThermalBench:
         self.blind: set[str] = set()
         """GPUs whose temperature cannot be read."""
         self.silent: set[str] = set()
-        """GPUs that are not read at all."""
+        """GPUs that give no readings at all."""
         self.latest: dict[str, ThermalDecision] = {}
         self._look_seconds = look_seconds
         self._is_enforcing = is_enforcing
@@ -163,7 +162,7 @@ class ThermalBench:
 
 
 def weather(bench: ThermalBench, rng: random.Random, *, hours: float) -> None:
-    """Hours of heat waves, dying fans and load steps, as the seed will have them; then calm."""
+    """Run hours of seeded heat waves, fan failures and load steps, and then normal conditions."""
     until = bench.now + hours * 3600.0
     bench.load(1.0)
     bench.heat(rng.uniform(46.0, 52.0))

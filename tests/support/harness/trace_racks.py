@@ -21,9 +21,9 @@ from tests.support.harness.power_racks import PowerRack, boottime_seconds
 @dataclass
 class Played:
     limits: list[list[int]]
-    """In force, in the shape of the trace."""
+    """The enforced limits, with one row per row of the trace and one column per GPU."""
     highest_minute_watts: float
-    """Of the machines' own chassis draw."""
+    """The highest one-minute mean of the machines' true total draw."""
 
 
 class TraceRack(PowerRack):

@@ -17,7 +17,7 @@ from esnode.readings.snapshot import GpuJob, GpuJobs, GpuState, Snapshot
 from esnode.workloads._inventory.workloads import list_workloads
 
 START = 1_800_000_000.0
-"""The start of an hour."""
+"""A Unix time at the start of an hour."""
 HOUR = int(START // 3600)
 GPU = "GPU-0"
 
@@ -31,7 +31,7 @@ def pod(name, **more):
 
 
 class UsageNode:
-    """One GPU with an energy counter. Stands in for `UsageSources`."""
+    """A node with one GPU and its energy counter. It stands in for `UsageSources`."""
 
     def __init__(self, folder=None, rates=Rates(currency="USD")):  # noqa: B008
         self.folder, self.configured, self.boot = folder, rates, "first"

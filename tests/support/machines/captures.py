@@ -52,14 +52,14 @@ FUNCTIONS_SINCE = {
 
 @dataclass(kw_only=True)
 class Machine:
-    """The drivers of one host."""
+    """One host's GPUs, as its drivers present them."""
 
     driver_version: str = "580.95.05"
     gpus: list[dict[str, Value]] = field(default_factory=list)
     """NVIDIA's cards, as values of the NVML library."""
     removed_functions: set[str] = field(default_factory=set)
     files: dict[str, str | bytes] = field(default_factory=dict)
-    """Below `sys/` and `proc/`."""
+    """The files below `sys/` and `proc/`."""
 
     @property
     def missing_functions(self) -> set[str]:

@@ -1,4 +1,4 @@
-"""What the agent must show of a card, worked out from the driver's side alone."""
+"""The values that the agent must show for a card, computed from the driver's data alone."""
 
 from collections.abc import Collection, Mapping
 from typing import Any

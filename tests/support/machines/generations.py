@@ -1,4 +1,4 @@
-"""What the driver answers for each generation of NVIDIA's GPUs, as values of the tests' library.
+"""The driver's answers for each NVIDIA GPU generation, as values of the stand-in NVML library.
 
 The limits and the supported flags follow recordings of `nvidia-smi -q`; those of the B200, GB300
 and L40S are in NVIDIA/k8s-test-infra at 3b2b865d. Recordings have no NVLink state, so the links
@@ -82,7 +82,10 @@ GENERATIONS: dict[str, Values] = {
     "RTX": _card("GeForce RTX 4090", 8, 24, 150, 450) | _MARGIN,
 }
 _WITH_LOCAL_SWITCHES = ("A100", "H100", "H200")
-"""The driver of an HGX B200 does not manage its switches, and those of an NVL72 are elsewhere."""
+"""The models whose driver manages the NVSwitches.
+
+An HGX B200's does not, and an NVL72's are external.
+"""
 
 
 def machine_of(generation: str) -> Machine:

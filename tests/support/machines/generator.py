@@ -16,9 +16,9 @@ NVML_ERRORS = sorted(
     {code for name, code in vars(pynvml).items() if name.startswith("NVML_ERROR_")}
     - {pynvml.NVML_ERROR_UNINITIALIZED, pynvml.NVML_ERROR_DRIVER_NOT_LOADED}
 )
-"""Those two end the session, and so are never one device's."""
+"""The errors of a single device. The two excluded ones end the whole session."""
 _GONE = (15, 16, 28)
-"""With these, any function says that the whole device is gone."""
+"""Error codes that mean, from any function, that the whole device is gone."""
 _FILE_ERRORS = (errno.EPERM, errno.EBUSY, errno.EIO, errno.ENODEV, errno.ETIMEDOUT)
 _FUNCTIONS = sorted(
     {f"nvmlDeviceGet{name}" for _, _, names in SHOWN.values() for name in names}
@@ -30,7 +30,7 @@ _FUNCTIONS = sorted(
     }
 )  # fmt: skip
 _REMOVABLE = [name for name in _FUNCTIONS if "FanSpeed" not in name]
-"""A library that can count fans can also read them."""
+"""The functions that a library may lack. One that can count fans can also read their speed."""
 _VALUE_GROUPS = (
     ("utilization_",), ("memory_",), ("temperature",), ("field.82",), ("fan",), ("clock",),
     ("power_usage", "field.18"), ("field.18",), ("power_limit", "enforced_"), ("enforced_",),
@@ -43,14 +43,14 @@ _SENSOR_FILES = ("busy_percent", "_input", "gpu_metrics", "_cap", "_max", "_freq
 
 @dataclass(kw_only=True)
 class Card:
-    """What goes wrong with one card."""
+    """The faults of one card."""
 
     failing: dict[str, int] = field(default_factory=dict)
     """Error codes by NVML function, or by file."""
     device_error: int | None = None
     """The code of every call, or of every sensor's file."""
     device: Path | None = None
-    """The folder of a card of AMD or Intel."""
+    """The sysfs directory of an AMD or Intel card."""
     is_suspended: bool = False
     has_work: bool = False
 
@@ -62,7 +62,7 @@ class Card:
 class GeneratedMachine:
     machine: Machine
     cards: list[Card]
-    """NVIDIA's, AMD's, and then Intel's."""
+    """The cards in order: NVIDIA's, AMD's, and then Intel's."""
     fails_from_start: bool
 
     @property

@@ -35,7 +35,10 @@ TICK_SECONDS = 5.0
 
 
 class InlineAgent:
-    """Create it in a trio task. `folder` has the machine's `sys` and `proc`."""
+    """An in-process agent.
+
+    Create it in a trio task. `folder` has the machine's `sys` and `proc`.
+    """
 
     def __init__(self, folder: Path, patch: pytest.MonkeyPatch, nursery: trio.Nursery) -> None:
         self.file_errors: dict[str, int] = {}
@@ -78,7 +81,7 @@ class InlineAgent:
         return self.writer._setter.ask(request)
 
     async def _skip_boot_records(self, writer: Any) -> None:
-        """They are written in a thread, which a virtual clock does not wait for."""
+        """Skip writing boot records, because a virtual clock does not wait for their thread."""
 
     async def run_for(self, seconds: float) -> None:
         await trio.sleep(0.1)  # never tick at the instant of a collection

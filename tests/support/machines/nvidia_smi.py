@@ -9,7 +9,7 @@ from tests.support.fakes.nvml_library.library import Value
 MIB = 1 << 20
 NO_MEMORY = 2**64 - 1
 FIRST_PID = 4_200_000
-"""Above the kernel's highest, so that no process of the host is taken for a recorded one."""
+"""A PID above the kernel's highest, so that no host process is mistaken for a recorded one."""
 
 Lines = list[tuple[str, str]]
 """Each leaf's path in lower case, with `_` for spaces, and its text."""
@@ -85,7 +85,7 @@ _WORDS = {
 _FABRIC_HEALTH = (
     "bandwidth", "route_recovery_in_progress", "route_unhealthy", "access_timeout_recovery",
 )  # fmt: skip
-"""Two bits each in NVML's health mask."""
+"""The fabric's health fields, which have two bits each in NVML's health mask."""
 _HEALTH_BITS = {"Degraded": 1, "True": 1, "Full": 2, "False": 2}
 _ARCHITECTURES = ("Kepler", "Maxwell", "Pascal", "Volta", "Turing", "Ampere", "Ada", "Hopper")
 

@@ -20,7 +20,7 @@ FAULT = "fault"
 
 
 def arm(jobs_folder: Path, kind: str, when: str) -> Path:
-    """Have an agent die at its next record of that kind; the file that is gone then."""
+    """Make the agent die at its next record of this kind. Return the file that it then deletes."""
     path = jobs_folder / FAULT
     path.with_name(f"{FAULT}.new").write_text(f"{kind} {when}")
     path.with_name(f"{FAULT}.new").rename(path)
@@ -28,10 +28,10 @@ def arm(jobs_folder: Path, kind: str, when: str) -> Path:
 
 
 class DyingJournal(JobJournal):
-    """The real journal, and a death beside it."""
+    """A job journal that kills the agent before or after the chosen record."""
 
     async def add_made(self, make: Callable[[], Sequence[AnyRecord]]) -> None:
-        """Write records, or die."""
+        """Write the records, and kill the agent if the armed fault matches one of them."""
         path = self.folder / FAULT
         kind, _, when = path.read_text().partition(" ") if path.exists() else ("", "", "")
         is_due = False

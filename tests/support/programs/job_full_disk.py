@@ -1,4 +1,4 @@
-"""Run by a test among mounts of its own: a job ends while the disk takes no more."""
+"""Ends a job while its disk is full. A test runs this in a private mount namespace."""
 
 import sys
 from pathlib import Path
@@ -10,7 +10,8 @@ def main(folder: Path) -> None:
     with bench(folder / "jobs", "none") as place:
         job = place.bash("while [ ! -e go ]; do sleep 0.05; done; exit 7")
         supervisor = place.supervisor_pid(job)
-        place.path(job, ".state.exit").unlink()  # as if the disk had no block for it
+        # Remove the reserved file, as if the disk had had no room for it.
+        place.path(job, ".state.exit").unlink()
         filler = folder / "filler"
         with filler.open("wb", buffering=0) as file:
             while True:
@@ -25,7 +26,7 @@ def main(folder: Path) -> None:
         assert not seen.is_ended, "its end cannot be on disk"
         print(seen.error.replace(job.id, "{}"))
         print("alive" if is_alive(supervisor) else "gone")
-        place.adapter.kill(job)  # leaves it, as it only waits for the disk
+        place.adapter.kill(job)  # spares the supervisor, which only waits for disk space
         filler.unlink()
         seen = place.wait_for_end(job)
         print(seen.exit_code, seen.end)

@@ -1,4 +1,7 @@
-"""The main process of a unit in a test: starts a job, or finds the one that it left."""
+"""The main process of a test's systemd unit.
+
+It starts a job, or finds the one from its last run.
+"""
 
 import json
 import os

@@ -1,7 +1,7 @@
-"""A version of the cluster that is not written yet: this one, with a field more in everything.
+"""Builds a future version of the package `cluster`, which adds a field to every message.
 
-The packages are copied and a few lines of the copy are changed, each of which must be there exactly
-once, so an agent of that version is a real process that really sends other bytes.
+The package is copied and patched, and each patched line must occur exactly once. An agent of that
+version is thus a real process that sends different bytes.
 """
 
 import shutil
@@ -72,7 +72,7 @@ CHANGES: dict[str, tuple[tuple[str, str], ...]] = {
 
 
 def write_later_version(folder: Path) -> str:
-    """Put it into a folder; what an agent's PYTHONPATH has to be."""
+    """Write the patched package into a folder, and return the PYTHONPATH that selects it."""
     copy = folder / "cluster"
     shutil.copytree(
         REPOSITORY / "cluster", copy, ignore=shutil.ignore_patterns("__pycache__", "*.pyc")

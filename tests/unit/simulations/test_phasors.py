@@ -68,7 +68,9 @@ def test_delta_lines_carry_the_phasor_sum_of_their_banks(banks, expected):
 
 
 def test_server_technology_example_is_reproduced():
-    """Its "Ask the Engineer" column finds 1,831 W for lines of 4.6, 4.6 and 6.3 A."""
+    """Server Technology's "Ask the Engineer" column finds 1,831 W for lines of 4.6,
+    4.6 and 6.3 A.
+    """
     high_amperes = 6.3 / math.sqrt(3)
     low_amperes = 1831 / 208 - 2 * high_amperes
 

@@ -1,9 +1,8 @@
-"""What nvidia-smi printed on a machine, turned into that machine's driver.
+"""Loads recorded nvidia-smi output into the stand-in NVML library.
 
-A capture is a text with headings such as `# load :: query-gpu` and the output below each. For every
-column that the agent serves too, `COLUMNS` says under which names the library has it, in which
-unit, and which series shows it: so a test can compare what the vendor's tool said with what the
-agent says of the same driver.
+A capture has headings such as `# load :: query-gpu`, each followed by the tool's output. `COLUMNS`
+maps each column to the library's values, their unit, and the agent's metric. A test can therefore
+compare the agent's metrics with what nvidia-smi printed for the same driver.
 """
 
 import csv
@@ -25,15 +24,15 @@ class Column:
 
     name: str
     values: tuple[str, ...]
-    """The library's names for it."""
+    """The names of this column's values in the library."""
     units: int = 1
-    """NVML's units in one of the column's: 1000 milliwatts in a watt."""
+    """The factor from the column's unit to NVML's, such as 1000 for watts to milliwatts."""
     family: str
-    """The series that shows it, less `esnode_gpu_`."""
+    """The metric's name, without the prefix `esnode_gpu_`."""
     label: str = ""
-    """Which of the family's series of a GPU."""
+    """The label that selects the series, if the metric has several for each GPU."""
     base_units: float = 1
-    """Ours in one of the column's: 0.01 for a percent."""
+    """The factor from the column's unit to the metric's, such as 0.01 for a percentage."""
 
 
 def _clock(name: str, number: int, label: str) -> tuple[Column, ...]:
@@ -131,7 +130,7 @@ _TEXTS = {
 
 
 def read_rows(capture: str, heading: str) -> list[dict[str, str]]:
-    """The table below a heading: for each GPU, or process, its columns without their units."""
+    """Return the rows of the table below a heading, by column name without the unit."""
     _, _, rest = capture.partition(f"# {heading}")
     assert rest, f"no {heading} in this capture"
     body = rest.partition("####\n")[2].partition("\n\n")[0]
@@ -141,7 +140,7 @@ def read_rows(capture: str, heading: str) -> list[dict[str, str]]:
 
 
 def number_in(text: str) -> float | None:
-    """What a cell says; None for not available."""
+    """Return the number in a cell, or None if it is not available."""
     if text in _WORDS:
         return _WORDS[text]
     found = re.match(r"P?(-?[\d.]+)", text)
@@ -149,9 +148,9 @@ def number_in(text: str) -> float | None:
 
 
 def install_capture(library: NvmlLibrary, capture: str, moment: str) -> list[dict[str, str]]:
-    """Let the library be the machine of a capture, e.g. under ``load``; its GPUs as the tool says.
+    """Load one moment of a capture, such as ``load``, into the library; return its GPU rows.
 
-    A column that is not available is one that the device does not support.
+    A column that is not available becomes a value that the device does not support.
     """
     rows = read_rows(capture, f"{moment} :: query-gpu")
     processes = read_rows(capture, f"{moment} :: query-compute-apps")
@@ -173,7 +172,7 @@ def install_capture(library: NvmlLibrary, capture: str, moment: str) -> list[dic
 
 
 def expected_series(row: dict[str, str]) -> Iterator[tuple[str, str, float | None]]:
-    """What the agent must serve of a GPU: family, label and value; None for no series at all."""
+    """Yield each metric, label and value that the agent must serve; None if it must be absent."""
     for column in COLUMNS:
         number = number_in(row[column.name])
         value = None if number is None else number * column.base_units

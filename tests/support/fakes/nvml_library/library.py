@@ -1,8 +1,9 @@
-"""Compiles the library, and writes what it answers.
+"""Compiles the stand-in NVML library, and writes the state file from which it answers.
 
-A name is one value of NVML (`gpu.0.power_usage`), or says how a call goes: `code.FUNCTION`,
-`delay.FUNCTION` (seconds) and `hang.FUNCTION`, each also under `gpu.N.`, where N is the GPU's
-number and not its index. What is set holds from the next call on, in every process.
+A name in that file is an NVML value, such as `gpu.0.power_usage`, or controls a call:
+`code.FUNCTION`, `delay.FUNCTION` (in seconds) or `hang.FUNCTION`. The prefix `gpu.N.` limits these
+to one GPU, where N is its fixed number and not its index. A change applies from the next call on,
+in every process.
 """
 
 import _ctypes
@@ -34,28 +35,28 @@ _OF_EACH_LINK = {
     "nvlink_state": 1,
     "nvlink_version": 6,
     "nvlink_remote_type": 2,
-    # Field values whose scope is the link: KiB sent and received (data, then raw), errors by kind,
-    # speed, state and version.
+    # Per-link fields: KiB sent and received (data, then raw), errors by kind, speed, state and
+    # version.
     **dict.fromkeys(("field.138", "field.139", "field.140", "field.141"), 0),
     **dict.fromkeys(("field.161", "field.162", "field.163"), 0),
     "field.164": 26_562,
     "field.165": 1,
     "field.166": 6,
 }
-"""An H100's links into its switches, at rest."""
+"""The values of each idle NVLink between an H100 and its switches."""
 
 Value = int | float | str | None
-"""``None`` takes a name away; what holds for every GPU (`gpu.NAME`) then holds for this one."""
+"""``None`` removes a GPU's own value, so that the default for all GPUs (`gpu.NAME`) applies."""
 
 UNSUPPORTED = "-"
-"""A value that this device does not have, whatever the others have."""
+"""Marks a value as unsupported on one device, whatever the default is."""
 
 
 @functools.cache
 def compile_library(name: str = FILE_NAME) -> bytes:
-    """The library as a file's content: compiled once a process, and left nowhere.
+    """Return the bytes of the compiled library. Each process compiles it only once.
 
-    With another `name` in it, a process that has loaded it does not take it for the vendor's.
+    With another `name` as its soname, a process that loads it does not take it for NVIDIA's.
     """
     compiler = shutil.which("cc") or shutil.which("gcc")
     if compiler is None:
@@ -91,7 +92,7 @@ def uuid_of(gpu: int) -> str:
 
 
 class NvmlLibrary:
-    """A machine's driver: some alike H100s until a test says otherwise."""
+    """A machine's NVML library and its state file. By default, it has identical H100s."""
 
     def __init__(self, folder: Path, *, gpu_count: int = 2) -> None:
         self._path = folder / "nvml-state.txt"
@@ -124,7 +125,7 @@ class NvmlLibrary:
 
     @property
     def environment(self) -> dict[str, str]:
-        """What a process needs to find this library in place of the vendor's."""
+        """The environment variables that make a process load this library in place of NVIDIA's."""
         return {
             "LD_LIBRARY_PATH": str(self._library_folder),
             "NVML_LIBRARY_STATE": str(self._path),
@@ -132,7 +133,7 @@ class NvmlLibrary:
 
     @contextmanager
     def loaded_here(self, *, unloads: bool = False) -> Iterator[None]:
-        """Let this process use it as well, through NVIDIA's binding.
+        """Load the library into this process too, for NVIDIA's binding.
 
         With `unloads`, the library is unloaded afterwards, so no call may still be running.
         """
@@ -151,7 +152,7 @@ class NvmlLibrary:
             del os.environ["NVML_LIBRARY_STATE"]
 
     def change(self, values: Mapping[str, Value], *, gpu: int | None = None) -> None:
-        """Set values by name, all at once; with `gpu`, the names are of that GPU."""
+        """Set values by name, atomically. With `gpu`, they apply only to that GPU."""
         scope = "" if gpu is None else f"gpu.{gpu}."
         lines = [
             f"{scope}{name} = {'' if value is None else value}\n" for name, value in values.items()
@@ -160,7 +161,7 @@ class NvmlLibrary:
             file.write("".join(lines).encode())
 
     def read(self, name: str) -> str | None:
-        """Give the value that holds now, which a process may have set (a power limit)."""
+        """Return a name's current value, which a process may have set, as with a power limit."""
         found = [
             line.partition(" =")[2].strip()
             for line in self._path.read_text().splitlines()
@@ -191,36 +192,38 @@ class NvmlLibrary:
         self.change({"serial_delay.read": read_seconds, "serial_delay.write": write_seconds})
 
     def bind(self, *gpus: int) -> None:
-        """Say which GPUs the driver has: their order is that of their indices."""
+        """Set the GPUs that the driver lists, in the order of their indexes."""
         self.change({"gpus": " ".join(map(str, gpus))})
 
     def hang(self, gpu: int, function: str = "") -> None:
-        """Let every call for a GPU block, or those of one function, until `resume`."""
+        """Make all calls for a GPU block until `resume`, or only those of one function."""
         self.change({f"hang.{function}".rstrip("."): 1}, gpu=gpu)
 
     def resume(self, gpu: int, function: str = "") -> None:
         self.change({f"hang.{function}".rstrip("."): None}, gpu=gpu)
 
     def lose(self, gpu: int, code: int = LOST) -> None:
-        """Let a GPU fall off the bus, until `find`."""
+        """Make a GPU fall off the bus, until `find` is called."""
         self.change({"lost": code}, gpu=gpu)
 
     def find(self, gpu: int) -> None:
         self.change({"lost": None}, gpu=gpu)
 
     def fail(self, function: str, code: int | None, *, gpu: int | None = None) -> None:
-        """Let one function end with a code of NVML; ``None`` lets it answer again."""
+        """Make a function return an NVML error code. ``None`` makes it work again."""
         self.change({f"code.{function}": code}, gpu=gpu)
 
     def install(self, version: str) -> None:
-        """Replace the library's file by one of another version, as a package does."""
+        """Replace the library's file with another version, as a package upgrade does."""
         fresh = self._library_folder / "fresh"
         fresh.write_bytes(_without_functions(compile_library(), self._missing))
         (self._library_folder / "version").write_text(version)
         fresh.replace(self._library_folder / FILE_NAME)
 
     def start_blank(self, version: str, missing: Collection[str]) -> None:
-        """Become a driver of a version that lacks these functions, and has no GPU yet."""
+        """Reset the library to a driver version without GPUs and without the
+        `missing` functions.
+        """
         self._missing = missing
         self._path.write_text(f"driver_version = {version}\n")
         self.install(version)
@@ -231,18 +234,20 @@ class NvmlLibrary:
         self.reload()
 
     def reload(self) -> None:
-        """Load the driver anew: every session and handle of before is void."""
+        """Reload the driver, which invalidates every session and handle."""
         self.change({"driver_generation": int(self.read("driver_generation") or 0) + 1})
 
     def happen(self, gpu: int, event_type: int, data: int) -> None:
-        """Give an event to the sets that wait for its type, e.g. an XID with its number."""
+        """Send an event, such as an Xid with its number, to the event sets that wait
+        for its type.
+        """
         self._event_count += 1
         self.change({f"event.{self._event_count}": f"{gpu} {event_type} {data}"})
 
     def switch_mig_on(self, gpu: int, *slices: int) -> None:
-        """Switch MIG on, with one device (one instance of each kind) for each number of slices.
+        """Enable MIG, with one GPU instance and one compute instance for each slice count.
 
-        Utilisation goes away, as it does on real parts.
+        Utilization becomes unsupported, as on real GPUs.
         """
         values: dict[str, Value] = {
             "mig_mode": 1,

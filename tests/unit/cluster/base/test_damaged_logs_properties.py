@@ -1,4 +1,4 @@
-"""Logs whose records stand each by itself, damaged anywhere."""
+"""Recovery of logs with independent records, after damage at any position."""
 
 import tempfile
 from pathlib import Path
@@ -13,11 +13,11 @@ from tests.support.examples import examples
 
 HEADER = b"esnode test 1\n"
 RECORDS = [b"first", b"x" * 56, b"y" * 56, b"\0" * 40, b"\0\0\0\4of a length", b"last"]
-"""One changed bit makes the second as long as itself and the third."""
+"""One flipped bit in the second record's length makes it span the third record too."""
 
 
 def is_fill(record: bytes) -> bool:
-    """What ones in a row, and zeros behind them, read as, checksum and all: no log holds it."""
+    """Whether a run of 0xFF bytes followed by zeros reads as this record, with a valid checksum."""
     return not record or (record.startswith(b"\xff" * 4) and not record[4:].strip(b"\0"))
 
 
@@ -38,7 +38,7 @@ def test_corrupt_byte_loses_only_its_own_record() -> None:
             damaged = bytearray(whole)
             damaged[at] ^= change
             if damaged.startswith(b"esnode test 0\n"):
-                # Only the file as it was can tell that from one of another version.
+                # This damaged header cannot be told from that of another version.
                 with pytest.raises(StorageError, match="later version"):
                     read(bytes(damaged))
                 continue
@@ -52,7 +52,7 @@ def test_corrupt_byte_loses_only_its_own_record() -> None:
 
 @st.composite
 def damage(draw: st.DrawFn) -> tuple[list[bytes], bytes]:
-    """Records, and a log of them in which stretches are overwritten."""
+    """Generate records, and a log of them in which some byte ranges are overwritten."""
     some = st.binary(min_size=1, max_size=600).filter(lambda one: not is_fill(one))
     records = draw(st.lists(some, min_size=1, max_size=12))
     content = bytearray(frame(records))
@@ -97,5 +97,5 @@ def test_record_search_terminates_on_data_full_of_false_headers(
     found = salvage(frame([b"first"]) + b"damage" + hole, 0)
 
     assert found.records[0] == b"first"
-    # What could not be searched is not taken for a torn write.
+    # Data that is too costly to search must not be mistaken for a torn write.
     assert holds_record(hole, 0) == (fill != b"\0")

@@ -1,4 +1,4 @@
-"""What must outlive the process."""
+"""Durable logs and files survive crashes, corruption and failed writes."""
 
 import errno
 import os
@@ -52,7 +52,7 @@ def test_corruption_before_intact_records_is_not_a_torn_tail(tmp_path: Path, at:
         open_log(path).load(may_lose_records=False)
 
     assert path.read_bytes() == damaged
-    assert read_again(tmp_path)[0] == (b"first", b"third")  # where each stands by itself
+    assert read_again(tmp_path)[0] == (b"first", b"third")  # if records may be lost
 
 
 def test_log_repair_keeps_intact_records_and_saves_the_damaged_file(tmp_path: Path) -> None:
@@ -63,7 +63,7 @@ def test_log_repair_keeps_intact_records_and_saves_the_damaged_file(tmp_path: Pa
 
     log = open_log(path)
     kept = log.load(may_lose_records=True)
-    log.append([b"fourth"])  # before it is mended, or where a full disk does not let it be
+    log.append([b"fourth"])  # before a repair, which a full disk may prevent
     again = open_log(path)
     again.repair(again.load(may_lose_records=True))
     again.append([b"fifth"])
@@ -245,7 +245,7 @@ def test_appends_after_a_replace_with_failed_directory_sync_persist(
     with pytest.raises(StorageError):
         log.replace([b"sum"])
     with pytest.raises(StorageError):
-        log.append([b"later"])  # the name is not on disk yet
+        log.append([b"later"])  # the rename has not been synced yet
     log.append([b"later"])
 
     records, cut_bytes = read_again(tmp_path)
@@ -263,7 +263,7 @@ def test_log_with_no_valid_record_reports_data_loss(tmp_path: Path, left_bytes: 
         open_log(path).load(may_lose_records=False)
 
     assert path.stat().st_size == left_bytes
-    assert read_again(tmp_path)[0] == ()  # where others have them
+    assert read_again(tmp_path)[0] == ()  # unless records may be lost
 
 
 def test_log_is_empty_after_failed_initialization(

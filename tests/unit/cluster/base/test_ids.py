@@ -1,4 +1,4 @@
-"""Names and ids: what is one, how it is written, and the line about what is none."""
+"""The format of node IDs and names, and the errors for invalid ones."""
 
 import pytest
 
@@ -16,7 +16,7 @@ from cluster.base.ids import (
 
 PUBLIC_KEY = bytes(range(32))
 WRITTEN = "630dcd2966c4336691125448bbb25b4f"
-"""Of `printf '\\000\\001...\\037' | sha256sum`, the first half."""
+"""The first half of the output of `printf '\\000\\001...\\037' | sha256sum`."""
 
 
 def test_a_node_id_is_the_first_half_of_the_hash_of_its_key() -> None:

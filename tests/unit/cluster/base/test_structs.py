@@ -1,4 +1,4 @@
-"""What the quick decorator makes behaves as what the standard one makes."""
+"""Classes from the fast struct decorator behave like those from the standard `dataclass`."""
 
 import dataclasses
 from collections.abc import Callable
@@ -12,7 +12,7 @@ KINDS = [pytest.param(structs, id="quick"), pytest.param(dataclasses, id="standa
 
 
 def declare(kind: Any) -> tuple[type[Any], type[Any]]:
-    """The same two classes, by either decorator."""
+    """Declare the same two classes with the given decorator module."""
 
     @getattr(kind, "base_dataclass", kind.dataclass)(frozen=True, slots=True, kw_only=True)
     class Key:

@@ -1,4 +1,4 @@
-"""The bytes of the wire are those of the golden file, and say what `docs/protocol.md` says."""
+"""Encoded datagrams match the golden file and `docs/protocol.md`."""
 
 import hashlib
 
@@ -74,7 +74,7 @@ def test_bit_flip_invalidates_the_signature() -> None:
         damaged = bytearray(SIGNED)
         damaged[at] ^= 1
 
-        with pytest.raises(Exception, match=r"^$"):  # InvalidSignature says nothing
+        with pytest.raises(Exception, match=r"^$"):  # InvalidSignature has no message
             reader.check_signature(
                 SIGNER.public_key, bytes(damaged[-64:]), b"esnode datagram 1\0" + damaged[:-64]
             )

@@ -1,4 +1,4 @@
-"""Whoever lies, repeats, floods or contradicts itself: what it costs, and that nobody else pays."""
+"""A member that forges, replays, floods or equivocates does not harm the others."""
 
 import random
 from collections import Counter

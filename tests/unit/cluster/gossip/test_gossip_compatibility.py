@@ -1,4 +1,4 @@
-"""Agents of this version and of one that has added something understand each other."""
+"""Gossip stays compatible with a later version that appends fields to its messages."""
 
 from collections.abc import Callable
 
@@ -52,16 +52,16 @@ FULL_RACK_STATE = replace(
     stream_cases.GOVERNED_RACK_STATE,
     power=replace(stream_cases.GOVERNED_RACK_STATE.power, peak_watts=40_000.0),
 )
-"""Has its last field set, because the encoding omits trailing defaults."""
+"""A rack state whose last field is set, because the encoding omits trailing defaults."""
 
 
 def extended(encoded: bytes) -> bytes:
-    """The same document with fields behind its end that this version does not know."""
+    """Append fields to a document that this version does not know."""
     return encode_document((*decode_document(encoded), *LATER))
 
 
 def with_longer_items(encoded: bytes, *path: int) -> bytes:
-    """The same, in each item of the array at this place of the document."""
+    """Append unknown fields to each item of the array at this path in the document."""
 
     def extend(value: Value, places: tuple[int, ...]) -> Value:
         assert isinstance(value, tuple)
@@ -223,7 +223,7 @@ def test_unknown_format_version_is_rejected() -> None:
 
 
 def test_member_record_with_extra_fields_is_accepted_and_relayed_intact() -> None:
-    """What a relay does not understand still has its origin's signature when it arrives."""
+    """A relay must forward the fields that it does not know, or the signature would break."""
     fleet = joined(4)
     later, observer = fleet.nodes[1], fleet.nodes[0]
     body = (later.introduction.name, later.introduction.rack, (later.address,), b"", *LATER)

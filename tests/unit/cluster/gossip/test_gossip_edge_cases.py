@@ -1,4 +1,4 @@
-"""Stories in which the first version of the gossip did worse than it does now."""
+"""Gossip edge cases: late joins, mass failures, and two nodes with the same key."""
 
 import pytest
 

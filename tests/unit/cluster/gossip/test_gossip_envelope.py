@@ -1,4 +1,4 @@
-"""Floods of false signatures from where members are: who is still heard, and what it costs."""
+"""A flood of forged signatures from members' addresses does not block their valid datagrams."""
 
 import random
 from collections import Counter
@@ -15,7 +15,7 @@ SECONDS = 10
 
 
 class Street:
-    """A door, and members that each live at an address of their own."""
+    """A datagram authenticator, and members that each send from their own address."""
 
     def __init__(self, count: int) -> None:
         keyring = KeyedHashKeyring()
@@ -38,7 +38,7 @@ class Street:
         )
 
     def knock(self, member: NodeId, now: float, source: Address | None = None) -> None:
-        """A good datagram; from the member's own address if no other is given."""
+        """Deliver a valid datagram, by default from the member's own address."""
         signer: Signer = self.signers[member]
         self.sent[member] += 1
         datagram = seal(
@@ -52,10 +52,10 @@ class Street:
         self.received[member] += isinstance(opened, Envelope)
 
     def flood(self, sources: list[Address], honest: tuple[NodeId, ...]) -> int:
-        """How many false signatures were looked at.
+        """Run a flood of ten seconds, and return how many forged signatures were checked.
 
-        For ten seconds 20 a second come from each source, at any moment, and among them 5 good
-        datagrams a second of each honest member from where it lives.
+        Each source sends 20 forgeries a second. Each honest member sends 5 valid datagrams a second
+        from its own address. They arrive in random order.
         """
         false: list[Address | NodeId] = [*sources] * (20 * SECONDS)
         good: list[Address | NodeId] = [*honest] * (5 * SECONDS)

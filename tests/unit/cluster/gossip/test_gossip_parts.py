@@ -1,4 +1,4 @@
-"""The arithmetic of gossip: doubt, health, news, windows, members."""
+"""The components of gossip: suspicion timers, local health, broadcasts and replay windows."""
 
 import random
 
@@ -268,7 +268,7 @@ def test_high_water_marks_keep_newest_version_and_silent_members() -> None:
 
 
 class Gate:
-    """A door, and one peer whose datagrams knock at it."""
+    """A datagram authenticator, and one peer that sends to it."""
 
     def __init__(self) -> None:
         keyring = KeyedHashKeyring()

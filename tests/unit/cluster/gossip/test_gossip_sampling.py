@@ -1,4 +1,4 @@
-"""Drawing from a roll, taking turns on it, and how often a life may be outlived."""
+"""Random and round-robin selection of peers, and the rate limit on new incarnations."""
 
 import random
 from collections.abc import Callable

@@ -1,4 +1,4 @@
-"""Fifty nodes through joins, crashes, loss, pauses and cuts, in virtual time."""
+"""Fifty nodes through joins, crashes, packet loss, pauses and partitions, in virtual time."""
 
 import os
 import subprocess
@@ -221,7 +221,7 @@ def test_last_node_is_not_isolated_after_graceful_leaves() -> None:
         fleet.ask(one, lambda core, now: core.leave(now))
         fleet.run_for(4.0)
     before = view_of(fleet, lone)
-    fleet.run_for(40.0)  # until that is on disk
+    fleet.run_for(40.0)  # until that view has been persisted
     faults.restart(fleet, lone)
     fleet.run_for(10.0)
 

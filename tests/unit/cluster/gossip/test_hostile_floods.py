@@ -1,4 +1,4 @@
-"""What somebody sends again and again leaves nothing behind, costs little and crowds nobody out."""
+"""Repeated forged or conflicting records use bounded resources, and displace no valid record."""
 
 import random
 
@@ -82,6 +82,6 @@ def test_repeated_equivocation_rebroadcasts_only_the_latest_proof() -> None:
     sizes.clear()
     fleet.run_for(1.0)
 
-    # With a hundred pairs to repeat, each datagram would be full.
+    # If all hundred conflicting pairs were rebroadcast, every datagram would be full.
     assert len(node.effect_log.equivocated) == 100
     assert max(sizes) < 1000

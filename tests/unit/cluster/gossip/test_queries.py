@@ -1,4 +1,4 @@
-"""What is asked for each second costs no walk through a large cluster."""
+"""The frequent membership queries, which avoid a scan of all members, match the full view."""
 
 from cluster.base._members import MemberState
 from simulations import faults

@@ -1,4 +1,4 @@
-"""Who is let in: `--ttl`, `--uses`, `--approve`, and the record that says so."""
+"""Admission records, and an invite's limits: `--ttl`, `--uses` and `--approve`."""
 
 from dataclasses import replace
 

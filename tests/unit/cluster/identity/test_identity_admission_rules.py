@@ -1,4 +1,4 @@
-"""What the admissions of several members amount to, whoever gathers them."""
+"""Admissions signed by different members resolve to the same membership on every node."""
 
 from dataclasses import replace
 

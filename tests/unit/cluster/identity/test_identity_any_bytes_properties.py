@@ -1,4 +1,4 @@
-"""Whatever comes in, out comes a value or our own error."""
+"""Parsing any certificate, key file or token gives a value or a one-line error."""
 
 import base64
 from collections.abc import Callable
@@ -35,7 +35,7 @@ KEY_PEM = NODE.signer.to_pem()
 
 @st.composite
 def mutations(draw: st.DrawFn, original: bytes) -> bytes:
-    """Some bytes changed, some cut out, some put in."""
+    """Generate a copy of `original` with bytes changed, removed or inserted."""
     data = bytearray(original)
     for _ in range(draw(st.integers(1, 4))):
         at = draw(st.integers(0, max(len(data) - 1, 0)))
@@ -50,7 +50,7 @@ def mutations(draw: st.DrawFn, original: bytes) -> bytes:
 
 
 def attempt(parse: Callable[[Any], Any], argument: object) -> tuple[Any, str]:
-    """The value, or nothing and the line that says why. Any other error ends the test."""
+    """Return the parsed value, or None, with a message. Only a `PeerFault` is caught."""
     try:
         return parse(argument), "read"
     except PeerFault as fault:

@@ -1,4 +1,4 @@
-"""By which of several certificates a node is in."""
+"""Which certificate applies when a node has several."""
 
 from dataclasses import replace
 
@@ -21,7 +21,7 @@ INVITE = FIRST.rights.serial
 
 
 def later(identity: NodeIdentity, days: int, *, is_renewal: bool = False) -> NodeIdentity:
-    """Another certificate of the same key."""
+    """Return the identity of a certificate for the same key, issued `days` later."""
     rights = identity.rights
     if is_renewal:
         rights = replace(rights, kind=CertificateKind.ISSUER, serial=ISSUER_SERIAL)

@@ -1,4 +1,4 @@
-"""Every way in which a chain can be wrong is refused by the rule that is meant for it."""
+"""Each kind of invalid certificate chain is rejected by the rule that is meant for it."""
 
 from dataclasses import replace
 
@@ -48,7 +48,7 @@ def validate(case: ChainCase) -> NodeIdentity | ValidationFailure:
     chain, root = case.build()
     authority = validate_authority(root, VERIFIER)
     if isinstance(authority, ValidationFailure):
-        # Authorities that no cluster would trust stand for themselves.
+        # If the authority itself is invalid, its failure is the result unless the path also fails.
         return check_path(chain, root, VERIFIER) or authority
     return validate_node(chain, authority, VERIFIER)
 
@@ -144,7 +144,7 @@ OTHER_FORM = GeneralName(form="uri", value="")
 def test_certificate_with_extra_or_missing_attribute_is_rejected(
     changed: str, change: dict[str, object], rule: ValidationRule
 ) -> None:
-    # What is changed are the facts, so that every signature still holds.
+    # Only the parsed fields are changed, so every signature still verifies.
     (leaf, invite), root = planned()
     authority = validate_authority(root, VERIFIER)
     assert not isinstance(authority, ValidationFailure)

@@ -1,4 +1,4 @@
-"""Signed documents have one encoding, and nothing else is read."""
+"""Signed documents have one canonical encoding, and any other encoding is rejected."""
 
 import msgpack
 import pytest

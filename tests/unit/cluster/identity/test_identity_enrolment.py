@@ -1,4 +1,4 @@
-"""From `cluster init` to a renewed node, and what an invite does not allow."""
+"""Enrolment from `cluster init` to certificate renewal, and the limits of an invite."""
 
 from dataclasses import replace
 

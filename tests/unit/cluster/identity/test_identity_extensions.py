@@ -1,4 +1,4 @@
-"""The private extensions byte by byte, since they outlive every version of the program."""
+"""The exact bytes of esnode's certificate extensions, which every version must read."""
 
 import pytest
 

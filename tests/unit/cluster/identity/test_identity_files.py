@@ -1,4 +1,4 @@
-"""Folders with keys: whole or not there, private or refused, and one line for whatever is wrong."""
+"""Credential directories are written atomically, must be private, and give one-line errors."""
 
 import os
 import shutil
@@ -115,7 +115,7 @@ def test_a_renewal_changes_the_certificate_and_keeps_the_key(folder: Path) -> No
     loaded = load_node(folder)
     assert loaded.identity == renewed.identity
     assert loaded.identity.node_id == NODE.identity.node_id
-    assert loaded.seeds == NODE.seeds  # this invite names none
+    assert loaded.seeds == NODE.seeds  # the renewal's invite has no seeds
     assert mode(folder / "node.crt") == 0o600
     assert not list(folder.glob(".*"))
 
@@ -248,7 +248,7 @@ def test_truncated_foreign_or_exposed_file_gives_one_line_error(
 def test_a_file_of_another_user_is_refused(folder: Path) -> None:
     owner = os.geteuid()
     if owner == 0:
-        # What root owns is good for everybody, so root needs a file that is not root's.
+        # Any user may trust a file that root owns, so a test as root needs another owner.
         os.chown(folder / "node.key", 12_345, 12_345)
     asking = 0 if owner == 0 else owner + 1
 
@@ -298,5 +298,5 @@ def test_missing_optional_file_returns_none(tmp_path: Path) -> None:
 
 
 def test_expired_certificate_still_loads(folder: Path) -> None:
-    # Loading knows no time: an old certificate takes roles away, it does not stop the node.
+    # Loading ignores the time. An expired certificate loses its roles, but the node still starts.
     assert load_node(folder).identity.window.end_unix_seconds < NOW + 9999 * DAY

@@ -1,4 +1,4 @@
-"""An invite is judged once, and what follows is as strict as if it were judged for each node."""
+"""Caching a verified invite saves signature checks, and changes no validation result."""
 
 from dataclasses import replace
 
@@ -65,7 +65,7 @@ def test_issuer_cache_does_not_change_validation_result(case: ChainCase) -> None
     known = IssuerCache(authority)
     (good_leaf, good_invite), good_root = planned()
     if good_root == root:
-        # The case's own invite, where it is a good one, is known by another node.
+        # If the case has a valid invite, cache it first by validating another node.
         validate_node((good_leaf, good_invite), authority, VERIFIER, known=known)
     fresh = validate_node(chain, authority, VERIFIER)
 

@@ -1,4 +1,4 @@
-"""An operators' log says the same to everybody who has the same records."""
+"""Nodes with the same operator records read the same log, in any order of arrival."""
 
 import random
 
@@ -45,7 +45,7 @@ STATEMENTS: tuple[OperatorStatement, ...] = (
 
 @st.composite
 def trees(draw: st.DrawFn) -> list[SignedRecord]:
-    """Records that follow each other in any way, by any signer, often forked."""
+    """Generate records with random parents and signers, so that the log often forks."""
     records: list[SignedRecord] = []
     for number in range(draw(st.integers(0, 8))):
         after = None if not records else records[draw(st.integers(0, len(records) - 1))]
@@ -105,7 +105,7 @@ def test_revocations_persist_as_more_records_arrive(
     everything = read_log(records, AUTHORITY, verifier=verifier, read_certificate=read_certificate)
 
     taken_back = some.revocations.node_ids - everything.revocations.node_ids
-    # Only where the operator who said so turns out to have been revoked.
+    # A revocation is undone only if its signer turns out to have been revoked.
     if taken_back:
         assert ValidationRule.REVOKED_OPERATOR in {
             refused.rule for _, refused in everything.refused

@@ -1,4 +1,4 @@
-"""Whoever has the same records comes to the same verdict, in whatever order they came."""
+"""Merging admissions and operator records is idempotent, and independent of their order."""
 
 from hypothesis import given, settings
 from hypothesis import strategies as st
@@ -63,7 +63,7 @@ def admissions(draw: st.DrawFn) -> SignedAdmission:
         admitted_by=draw(st.sampled_from(NODES)),
         admitted_unix_seconds=draw(st.integers(0, END + 2)),
     )
-    # What a signature says is judged before records are gathered.
+    # Signatures are verified before merging, so any bytes will do here.
     return SignedAdmission(record=record, signature=draw(st.binary(min_size=1, max_size=1)) * 64)
 
 
@@ -99,7 +99,7 @@ def test_accepted_admissions_respect_invite_limits(
         is_approved = (record.node_id, record.invite_serial) in approved
         assert record.admitted_unix_seconds <= END or is_approved
         assert record.admitted_by in standing or is_approved
-    # Every record stands, is flagged, or repeats one that stands.
+    # Every record is accepted, is flagged, or duplicates an accepted one.
     flagged = [one.admission for one in settlement.flagged]
     for admission in merged.records:
         pair = (admission.record.node_id, admission.record.invite_serial)

@@ -1,4 +1,4 @@
-"""The operators' log: chained, verified, forked, and the same for whoever has the same records."""
+"""The operator log: hash chaining, signatures, forks, and independence of arrival order."""
 
 import random
 from dataclasses import replace
@@ -258,7 +258,7 @@ def test_only_the_authority_revokes_an_operator() -> None:
 
 
 def test_a_void_revocation_keeps_its_place_once_its_operator_becomes_known() -> None:
-    """Whoever revoked that serial may not have known yet that it is an operator's."""
+    """The signer may have revoked the serial without knowing that it belongs to an operator."""
     void = say(CertificateRevoked(serial=BOB.operator.serial), FIRST)
     approval = say(NodeApproved(node_id=NODE, invite_serial=5), void)
     introduction = say(OperatorAdded(certificate_der=BOB.certificate.der), approval, BOB.signer)

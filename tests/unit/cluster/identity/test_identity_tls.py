@@ -1,4 +1,4 @@
-"""Nodes of one cluster meet over TLS on loopback; whoever is of another cluster does not."""
+"""Nodes of one cluster complete a TLS handshake on loopback, and other clusters' nodes cannot."""
 
 import ssl
 from functools import partial
@@ -32,7 +32,7 @@ def node_of(peer: trio.SSLStream[trio.SocketStream]) -> NodeId | None:
 async def shake_hands(
     server: ssl.SSLContext, client: ssl.SSLContext
 ) -> tuple[NodeId | None, NodeId | None]:
-    """Who each side saw: the server's peer, the client's peer. Raises what the handshake raises."""
+    """Run a handshake, and return the peer ID that the server saw, and that the client saw."""
     listeners = await trio.open_tcp_listeners(0, host="127.0.0.1")
     seen: list[NodeId | None] = []
     failures: list[BaseException] = []
@@ -55,8 +55,8 @@ async def shake_hands(
         with trio.fail_after(10):
             try:
                 await wrapped.do_handshake()
-                # With TLS 1.3 the client hears of a refusal only when it reads: as an alert, or
-                # (Python 3.11.2) as an end.
+                # With TLS 1.3, the client learns of a refusal only when it reads: as an alert or,
+                # on Python 3.11.2, as the end of the stream.
                 if await wrapped.receive_some(1) == b"!":
                     met = node_of(wrapped)
             except trio.BrokenResourceError as error:
@@ -72,7 +72,7 @@ async def test_tls_handshake_works_without_key_exchange_group_selection(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def refuse(_context: ssl.SSLContext, _name: str) -> None:
-        raise ssl.SSLError("unknown group")  # as that of Debian 12 does
+        raise ssl.SSLError("unknown group")  # as Debian 12's Python does
 
     monkeypatch.setattr(ssl.SSLContext, "set_ecdh_curve", refuse)
     one, two = (LAB.join(LAB.invite(), name) for name in ("n1", "n2"))
@@ -101,7 +101,7 @@ async def test_a_node_of_another_cluster_is_refused(foreigner: str, tmp_path: Pa
     other = Lab(seed=2)
     ours = folder_of(LAB.join(LAB.invite(), "gpu-01"), tmp_path)
     theirs = folder_of(other.join(other.invite(), "gpu-01"), tmp_path)
-    # Whichever side is foreign trusts us, so that only we can refuse.
+    # The foreign side trusts our authority, so that only our side can refuse.
     if foreigner == "server":
         contexts = (
             server_context(theirs, LAB.keys.authority),

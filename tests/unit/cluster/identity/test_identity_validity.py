@@ -1,4 +1,4 @@
-"""Time takes roles away and raises alarms; only an operator's word makes a node a stranger."""
+"""An expired certificate loses its roles. Only an operator's revocation removes the node."""
 
 import pytest
 

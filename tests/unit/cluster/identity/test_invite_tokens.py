@@ -1,4 +1,4 @@
-"""Invite tokens: printed, mailed, mangled, and read again."""
+"""Invite tokens survive line wrapping, and damaged tokens give a clear error."""
 
 import base64
 import hashlib

@@ -1,4 +1,4 @@
-"""Keys, signatures and certificates at the library's one door; the stand-in keeps its promises."""
+"""Keys, signatures and certificates, with the real keyring and with the simulator's stand-in."""
 
 import hashlib
 import random
@@ -79,9 +79,10 @@ def test_signature_purposes_have_distinct_prefixes() -> None:
     wrapped = [purpose.wrap(b"payload") for purpose in Purpose]
 
     assert len(set(wrapped)) == len(wrapped)
-    # A certificate begins with 0x30, what TLS signs with 0x20.
+    # A certificate begins with 0x30 and a TLS transcript with 0x20, so neither can be confused
+    # with these.
     assert {one[0] for one in wrapped} == {ord("e")}
-    # None is the beginning of another, so no payload can turn one into another.
+    # No prefix begins with another, so no payload can change the purpose of a signature.
     heads = [purpose.value for purpose in Purpose]
     assert not any(a != b and b.startswith(a) for a in heads for b in heads)
 
@@ -177,7 +178,7 @@ def test_certificate_matches_its_template() -> None:
 
 def test_mismatched_signature_algorithms_are_detected() -> None:
     der = bytearray(Lab().root.der)
-    # The second of the two places, which is not signed: id-Ed25519 becomes id-X25519.
+    # Change the algorithm's second, unsigned occurrence from id-Ed25519 to id-X25519.
     at = bytes(der).rindex(bytes.fromhex("2b6570"))
     der[at + 2] = 0x6E
 

@@ -1,4 +1,4 @@
-"""What one member that lies may do to the others with its own signature: nothing that lasts."""
+"""A malicious member cannot do lasting harm with admissions that it signs with its own key."""
 
 from dataclasses import replace
 
@@ -15,7 +15,7 @@ from tests.support.builders.rosters import RosterBuilder, roster_of, send_record
 
 
 def word(liar: NodeKeys, about: NodeKeys, **changes: object) -> SignedAdmission:
-    """A countersignature that the liar makes."""
+    """Return an admission of `about` that `liar` has signed, with these fields changed."""
     record = AdmissionRecord(
         cluster_id=liar.authority.cluster_id,
         invite_serial=about.identity.rights.serial,

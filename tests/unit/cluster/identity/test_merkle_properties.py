@@ -1,4 +1,4 @@
-"""One signature for many documents: each leads to the root alone, and nothing else does."""
+"""A Merkle proof yields the signed root for its own document, and for no other."""
 
 from hypothesis import given
 from hypothesis import strategies as st

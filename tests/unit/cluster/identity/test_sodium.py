@@ -1,4 +1,4 @@
-"""The quick library changes no verdict: whatever it accepts, the other one accepts."""
+"""OpenSSL accepts every signature that the faster libsodium accepts."""
 
 import random
 

@@ -1,4 +1,4 @@
-"""Who is answered at once, and who waits for others."""
+"""How long a join request waits for others to share its batch."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""When a node compares what operators have said."""
+"""When a node syncs its operator log with a peer."""
 
 import random
 

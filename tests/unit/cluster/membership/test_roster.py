@@ -1,4 +1,4 @@
-"""Who is in, by the papers that one node has seen."""
+"""The roster derives a cluster's members from the certificates and records that a node has."""
 
 import itertools
 
@@ -204,7 +204,8 @@ def test_record_from_unknown_operator_is_ignored() -> None:
     club = RosterBuilder()
     keys = club.newcomer("n2")
     club.admit(keys)
-    forged = club.say(NodeRevoked(node_id=keys.identity.node_id))  # ada is not introduced
+    # The log has not introduced the operator ada.
+    forged = club.say(NodeRevoked(node_id=keys.identity.node_id))
 
     refused = club.roster.validate_record(forged)
     club.roster.learn([forged])
@@ -215,7 +216,7 @@ def test_record_from_unknown_operator_is_ignored() -> None:
 
 
 def test_new_node_reads_the_log_past_a_void_revocation() -> None:
-    """The log goes on behind it, for those who were there and for who comes later."""
+    """Records after an invalid revocation still apply, for existing members and for new ones."""
     club = RosterBuilder()
     bob = add_operator(
         club.lab.keys,

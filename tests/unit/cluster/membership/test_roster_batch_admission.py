@@ -1,4 +1,4 @@
-"""Who come together are let in together, with one signature."""
+"""A batch of joining nodes is admitted with one signature."""
 
 from dataclasses import replace
 

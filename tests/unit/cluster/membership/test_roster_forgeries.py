@@ -1,4 +1,4 @@
-"""Whoever holds an invite can sign certificates for the keys of others; they change nothing."""
+"""The holder of an invite can sign certificates for other nodes' keys, but they have no effect."""
 
 import random
 
@@ -29,7 +29,7 @@ NOW = 1_750_000_000
 
 
 class Lab:
-    """A founder, a member that came by an invite for many, and another invite that has ended."""
+    """A founder, a member that joined with a multi-use invite, and another, expired invite."""
 
     def __init__(self) -> None:
         self._random_bytes = random.Random(1).randbytes
@@ -55,7 +55,7 @@ class Lab:
         return join(invite, NodeName(name), now_unix_seconds=NOW, random_bytes=self._random_bytes)
 
     def forge(self, invite: OpenedInvite, *, serial: int, begin: int) -> Chain:
-        """A certificate without any role for the victim's key, of which it knows nothing."""
+        """Sign a certificate without roles for the victim's key, without the victim's knowledge."""
         who = self.victim.identity
         plan = node_template(
             who.name,
@@ -128,7 +128,7 @@ def test_misused_invite_does_not_block_valid_nodes(lab: Lab, roster: Roster) -> 
     assert len(roster.marks()) < UNADMITTED_MAX + 10
     roster.learn([chain_of(late)])
     assert roster.identity_of(late.identity.node_id) is None
-    roster.learn(reported)  # also by the same invite, where a member has let it in
+    roster.learn(reported)  # the same invite is accepted once a member has admitted the node
     assert roster.identity_of(late.identity.node_id) == late.identity
 
 

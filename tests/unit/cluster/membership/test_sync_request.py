@@ -1,4 +1,4 @@
-"""What one node shows another beside a question, and what an answer says of everybody."""
+"""The records that a sync request pushes, and those that its response returns."""
 
 from cluster.base.codec import encode_document
 from cluster.gossip.messages import StatementKind

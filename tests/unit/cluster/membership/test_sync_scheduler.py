@@ -1,4 +1,4 @@
-"""Which exchanges of papers are begun, and which are not worth it."""
+"""A membership sync is skipped or delayed if a running one covers it."""
 
 import pytest
 

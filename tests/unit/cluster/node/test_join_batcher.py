@@ -1,4 +1,4 @@
-"""Newcomers wait for each other at one member's door."""
+"""A member collects concurrent join requests, and admits them in batches."""
 
 from collections.abc import Mapping, Sequence
 
@@ -20,7 +20,7 @@ def caller(number: int, record_count: int = 0) -> Caller:
 
 
 class JoinEndpoint:
-    """A member that lets in all but one, and notes whom with whom."""
+    """A member that admits every caller but one, and records each batch."""
 
     def __init__(self) -> None:
         self.crowds: list[list[int]] = []

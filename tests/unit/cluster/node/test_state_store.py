@@ -1,4 +1,4 @@
-"""What a node begins with after a restart."""
+"""The cluster state that a node restores after a restart."""
 
 from dataclasses import replace
 from pathlib import Path
@@ -109,9 +109,7 @@ def test_revocation_after_a_corrupt_record_survives_restart(tmp_path: Path) -> N
     damaged[damaged.index(encode_membership_record(before)) + 50] ^= 0x10
     path.write_bytes(damaged)
 
-    ClusterStateStore(
-        tmp_path
-    ).read_records()  # as an agent does whose port is in use: the next one tells
+    ClusterStateStore(tmp_path).read_records()  # as by an agent that then fails to bind its port
     remembered = ClusterStateStore(tmp_path).begin(OWN)
     roster = roster_of(club.founder)
     roster.learn(remembered.records)

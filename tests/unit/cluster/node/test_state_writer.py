@@ -1,4 +1,4 @@
-"""The task that puts what a node learned on disk, while the disk may refuse."""
+"""The task that persists the cluster state, also when disk writes fail."""
 
 from pathlib import Path
 

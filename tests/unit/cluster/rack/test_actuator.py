@@ -1,4 +1,4 @@
-"""One node's cap on its way into hardware: what bounds the draw at each instant."""
+"""The bound on a node's draw at each instant, while the actuator writes a new cap."""
 
 import pytest
 
@@ -327,7 +327,7 @@ def test_unexpected_cap_read_during_a_write_closes_the_gate(
 
 
 def poll_while_writing(actuator: Actuator, watts: int | None) -> list[Effect]:
-    """From 10.0 to 12.0, as often as an agent does."""
+    """Report this cap every 0.2 s from time 10 to 12, as an agent polls. Return the effects."""
     return [one for tick in range(1, 11) for one in actuator.handle_poll(watts, 10.0 + 0.2 * tick)]
 
 

@@ -1,4 +1,4 @@
-"""A cap that was taken and is not kept: what is drawn in spite of it bounds, too."""
+"""If a node draws more than its accepted cap, that draw counts as its bound."""
 
 from cluster.rack.actuator import (
     NONCOMPLIANCE_SECONDS,

@@ -1,4 +1,4 @@
-"""The gate of one node's power: when work may be started."""
+"""The power gate lets jobs start only while the node's cap is in force."""
 
 import pytest
 

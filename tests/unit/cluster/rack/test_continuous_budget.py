@@ -1,4 +1,4 @@
-"""A budget with a peak: its record, its division and its backstop."""
+"""A budget with a peak: its operator record, its division among nodes, and its safety limit."""
 
 import pytest
 
@@ -18,7 +18,9 @@ A, B = NodeId(b"a" * 16), NodeId(b"b" * 16)
 
 
 def operator(peak_watts=15_000):
-    """Two floors of 2,000 W and a static load of 1,000 W, under 12,000 W."""
+    """Return an operator who has set 12,000 W for two floors of 2,000 W and a 1,000
+    W static load.
+    """
     desk = SimulatedOperator(12_000, {"u1": A, "u2": B}, static_watts=1000)
     desk.set_budget(12_000, peak_watts=peak_watts)
     return desk

@@ -1,4 +1,4 @@
-"""How the nodes of a gang divide their watts."""
+"""How the nodes of a gang, which run one synchronous job, divide their watts."""
 
 import random
 

@@ -19,7 +19,7 @@ TENTH = SHARES_TOTAL // 10
 
 
 class Observer:
-    """Node A, which has confirmed the limit. B and C report, but have missed it."""
+    """The view of node A, which has confirmed the limit. B and C report, but have missed it."""
 
     def __init__(self):
         self.now = 0
@@ -28,7 +28,9 @@ class Observer:
         self.enforcer.set_limits((rack_limit(LIMIT_WATTS, Period(0, 600), 0.0),), 0.0, 0.0)
 
     def is_met(self, tenths, own_level_watts):
-        """Pass a second, in which A, B and C report these tenths of the shares."""
+        """Advance one second, in which A, B and C report their shares in tenths; return the
+        verdict.
+        """
         self.now += 1
         own, *peers = (
             row_of(node_id, shares=count * TENTH, stamp=self.now)

@@ -1,4 +1,4 @@
-"""One node's account of its domain's minute."""
+"""One node's account of its power domain's energy over the last minute."""
 
 import random
 
@@ -10,7 +10,7 @@ MEMBER = Member(allowance_watts=1000, floor_watts=500, cap_watts=1250)
 
 
 class Domain:
-    """Node 0 keeps the account. A draw of `...` is a lost report."""
+    """A domain whose node 0 keeps the account. A draw of `...` stands for a lost report."""
 
     def __init__(self, member=MEMBER, may_be_free=True):
         self.account = MinuteAccount()

@@ -1,4 +1,4 @@
-"""The sum of a rack's accounts: too much is told, and what is on its way is not too much."""
+"""A rack reports an excess of shares, but does not mistake a transfer in progress for one."""
 
 from cluster.rack.conservation import SUSTAINED_SECONDS, ConservationMonitor
 from cluster.rack.rows import AccountReport
@@ -9,7 +9,7 @@ MEMBERS = nodes(3)
 
 
 def report(*rounds: tuple[float, list[AccountReport]]) -> list[int]:
-    """What is too much after each of these, in watts."""
+    """Return the excess in watts after each round of reports."""
     added = ConservationMonitor()
     found: list[int] = []
     for now, rows in rounds:
@@ -47,7 +47,7 @@ def test_continuous_transfers_are_not_excess() -> None:
     rounds = []
     for second in range(60):
         shift = 1000 if second % 2 else 0
-        # The second's row is always a second late.
+        # The second node's report is always one second late.
         late = 0 if second % 2 else 1000
         rounds.append((float(second), [row(1, 5000 - shift), row(2, 3000 + late), row(3, 2000)]))
 

@@ -1,4 +1,4 @@
-"""What a node could use, from its draw and its cap."""
+"""A node's power demand, as estimated from its draw and its cap."""
 
 from dataclasses import replace
 
@@ -16,7 +16,7 @@ from cluster._aliases._retired.demand import (
 IDLE = PowerSample(
     draw_watts=3000.0, cap_watts=6000.0, is_capped=False, floor_watts=2000, maximum_watts=4000
 )
-"""A kilowatt above the floor, and far below its cap."""
+"""A node that draws 1 kW above its floor, and far less than its cap."""
 NEAR_CAP = replace(IDLE, draw_watts=3000.0, cap_watts=3000.0, is_capped=None)
 HELD_BACK = replace(NEAR_CAP, is_capped=True, room_watts=1500.0)
 
@@ -67,7 +67,7 @@ def test_throttled_devices_add_their_potential_draw_to_demand() -> None:
 def test_demand_near_the_cap_grows_in_rate_limited_steps() -> None:
     asked = demands(*((float(second), NEAR_CAP) for second in range(8)))
 
-    # A quarter more each second, until a fifth of the range is less.
+    # The demand rises by a quarter each second, but by no more than a fifth of the range.
     assert asked == [1313, 1641, 2051, 2564, 3205, 4000, 4000, 4000]
 
 

@@ -1,4 +1,4 @@
-"""What is done when the meter says that the rack draws too much."""
+"""The emergency throttle that follows when a meter shows a rack above its budget."""
 
 from random import Random
 
@@ -38,7 +38,7 @@ def message(cut_parts: int, *, stamp: int = 1, witness: int = 2) -> EmergencyMes
 def measure(
     emergency: EmergencyThrottle, watts: float | None, now: float = NOW, *, age_seconds: float = 0.0
 ) -> list[int]:
-    """What is proclaimed."""
+    """Report a measured draw, and return the broadcast cuts in parts per million."""
     effects = emergency.handle_summed_draw(
         watts, age_seconds, BUDGET_TOTAL_WATTS, now, budget_watts=DYNAMIC_WATTS
     )
@@ -239,7 +239,7 @@ def test_repeated_overdraw_extends_the_hold() -> None:
 def speak(
     emergency: EmergencyThrottle, seconds: range, *, witness: int = 2
 ) -> list[UnconfirmedOverload]:
-    """One witness asks for half of everything again and again."""
+    """One witness demands a 50% cut every second. Return the unconfirmed overloads."""
     disputed: list[UnconfirmedOverload] = []
     for second in seconds:
         now = NOW + second

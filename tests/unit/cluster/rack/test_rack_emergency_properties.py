@@ -1,4 +1,4 @@
-"""What holds of emergencies and demands, whatever is measured and heard."""
+"""Invariants of the emergency throttle and of demand, for any measurements and messages."""
 
 from random import Random
 

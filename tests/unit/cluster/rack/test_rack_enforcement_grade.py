@@ -1,4 +1,4 @@
-"""How sure one may be of a rack."""
+"""A rack's enforcement grade follows from the evidence about each of its slots."""
 
 from dataclasses import replace
 

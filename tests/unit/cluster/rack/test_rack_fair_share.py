@@ -1,4 +1,4 @@
-"""The fairest split: who gets what of so many shares."""
+"""Weighted max-min fair division of a rack's shares among its nodes."""
 
 import pytest
 
@@ -65,7 +65,7 @@ def test_a_shortage_is_shared_by_weight() -> None:
         6000, {1: wants(4000, priority=0), 2: wants(4000, priority=1), 3: wants(4000, priority=3)}
     )
 
-    # 8 : 4 : 1; the first needs no more than 3692, and so nobody reaches a bound.
+    # The weights are 8 : 4 : 1. The first node gets 3,692 W, so no node reaches a bound.
     assert aims[1] == pytest.approx(6000 * 8 / 13, abs=0.001)
     assert aims[2] == pytest.approx(6000 * 4 / 13, abs=0.001)
     assert aims[3] == pytest.approx(6000 * 1 / 13, abs=0.001)
@@ -105,7 +105,7 @@ def test_all_ranks_of_a_gang_are_equally_satisfied() -> None:
         },
     )
 
-    # 4000 W for the gang: 2000 above the minima, half of what its ranks lack of their demands.
+    # The gang gets 4,000 W: its minima, and half of the gap between those and its demands.
     assert aims == {1: 1500.0, 2: 2500.0, 3: 1000.0}
 
 
@@ -168,7 +168,7 @@ def test_parked_nodes_watts_go_to_running_nodes() -> None:
         },
     )
 
-    # 4000 for its demand; what not even its hardware could draw is held evenly.
+    # The second node's demand is 4,000 W. The remaining 1,000 W are split evenly.
     assert aims == {1: 500.0, 2: 4500.0}
 
 

@@ -1,4 +1,4 @@
-"""What holds of every split, whoever wants what."""
+"""Invariants of the fair division of shares, for any demands."""
 
 from itertools import pairwise
 from random import Random
@@ -71,7 +71,7 @@ def test_water_fill_is_max_min_fair(total: int, claimed: list[ShareClaim]) -> No
         return
     parts = water_fill(total, claimed)
 
-    # A share of rounding apart, whoever rises above the low bound is at the lowest level there is.
+    # Except for one share of rounding, every claim above its lower bound is at the lowest level.
     hungry = [
         (part + 1) / claim.weight
         for claim, part in zip(claimed, parts, strict=True)
@@ -211,7 +211,7 @@ def test_matching_moves_the_surplus_in_few_transfers(
 
 
 def filled_by_floats(total: float, claimed: list[ShareClaim]) -> list[float]:
-    """Weighted max-min by bisection of the level: another way to the same answer."""
+    """An independent reference: weighted max-min fairness, by bisection of the water level."""
     low, high = 0.0, max(bound / weight for weight, _, bound in claimed) + 1
     for _ in range(200):
         level = (low + high) / 2

@@ -1,4 +1,4 @@
-"""Rows that say what cannot be: what a rebalancer makes of them."""
+"""The rebalancer ignores or clamps impossible values in a peer's report."""
 
 from dataclasses import replace
 

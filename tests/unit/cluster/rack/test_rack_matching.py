@@ -1,4 +1,4 @@
-"""Who gives to whom."""
+"""The pairing of nodes that donate watts with nodes that receive them."""
 
 import pytest
 

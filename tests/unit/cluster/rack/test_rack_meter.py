@@ -1,4 +1,4 @@
-"""What a rack draws: sums that say what is missing, and meters that cannot be right."""
+"""A rack's total draw names the nodes that are missing, and rejects implausible meters."""
 
 import pytest
 

@@ -12,7 +12,7 @@ BUDGET, FLOORS, SHARED = 10_000, 3_700, 6_000
 
 
 class Rack:
-    """Two busy nodes, both witnesses."""
+    """Two busy nodes, which can both declare an emergency."""
 
     def __init__(self, period=2):
         self.nodes = [

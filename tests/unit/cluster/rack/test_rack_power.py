@@ -1,4 +1,4 @@
-"""Budget guarantee: caps never exceed the budget or its peak, nor a minute's mean the budget."""
+"""The caps never exceed the budget or its peak, and no minute's mean exceeds the budget."""
 
 from statistics import fmean
 
@@ -25,7 +25,7 @@ from tests.support.harness.rack_bench import MAXIMUM_WATTS, RackBench, Server
 
 PEAK_WATTS = 1625
 TOLERANCE_RATIO = 1.03
-"""The bench has no margin, which covers the error of feedback in a real rack."""
+"""The bench has no margin. In a real rack, the margin covers this error of the feedback."""
 
 
 def highest_minute_watts(draws):

@@ -1,4 +1,4 @@
-"""One constraint at one node: whose measurements it follows, and what it covers for the silent."""
+"""One node's part in a power domain: which meters it trusts, and how it covers for silent peers."""
 
 import random
 from dataclasses import replace
@@ -26,7 +26,7 @@ FIRST, SECOND, THIRD = sorted((A, B, C))
 
 
 class Bench:
-    """The part of one node, and two members beside it."""
+    """One node's `PowerDomain`, in a rack with two other members."""
 
     def __init__(self, own: NodeId) -> None:
         self.log = founded_log()
@@ -43,7 +43,7 @@ class Bench:
         self.part.rebalancer.record_report(row, now)
 
     def cut_to(self, watts: int, now: float) -> int:
-        """The cover, long after a budget was heard that no other has confirmed."""
+        """Set a budget that no peer confirms, and return the watts of cover a minute later."""
         self.log.sign(budget(watts))
         self.part.apply_config(self.log.domain_config, now)
         self.part.cover(now + 60.0)
@@ -123,7 +123,7 @@ def test_share_excess_alarm_lasts_as_long_as_the_excess() -> None:
 
 
 def test_cover_for_silent_nodes_rises_at_once_and_falls_gradually() -> None:
-    bench = Bench(A)  # it owns a half, and hears nobody
+    bench = Bench(A)  # A owns half of the shares, and no peer reports
 
     covers = [
         bench.cut_to(900, NOW),

@@ -1,4 +1,4 @@
-"""What a node gives by the rows it has heard."""
+"""The transfers that a node proposes, given its peers' reports."""
 
 from collections.abc import Sequence
 from dataclasses import replace
@@ -46,7 +46,7 @@ def gifts(
     members: Sequence[NodeId] = (),
     last_in: dict[int, int] | None = None,
 ) -> dict[int, float]:
-    """To whom how many watts are given."""
+    """Return the watts that the node `own` transfers to each other node."""
     among = members or sorted(one.node_id for one in (own, *others))
     given = rebalancer_with(*others).propose_transfers(
         own,
@@ -326,7 +326,7 @@ def test_no_cover_is_needed_once_all_nodes_confirm_the_budget() -> None:
 
 
 def test_confirmed_nodes_cover_for_an_unconfirmed_node() -> None:
-    # The fourth may draw 2500 instead of 1750; of the 750, a third each.
+    # The fourth node may draw 2,500 W instead of 1,750 W. Each peer covers a third of the 750 W.
     assert covered(current(1, 2500), current(2, 2500), current(3, 2500), row(4, 2500)) == 250
 
 
@@ -387,7 +387,7 @@ def test_cover_is_zero_without_budget_version_or_shares() -> None:
 
 
 def test_cover_rounds_up_to_whole_watts() -> None:
-    # 749.7 over three.
+    # 749.7 W, divided among three nodes.
     rows = (current(2, 2500), current(3, 2501), row(4, 2499))
 
     assert covered(current(1, 2500), *rows) == 250

@@ -1,4 +1,4 @@
-"""What holds of every market, whatever rows are heard."""
+"""Invariants of rebalancing, for any reports from the nodes."""
 
 from hypothesis import given, settings
 from hypothesis import strategies as some
@@ -17,7 +17,7 @@ NOW = 50.0
 
 @some.composite
 def racks(draw: some.DrawFn) -> list[AccountReport]:
-    """Rows of a whole currency: shares that come to the total, and any wants."""
+    """Generate a whole rack's reports, with shares that sum to the total and arbitrary demands."""
     count = draw(some.integers(2, 10))
     cuts = sorted(
         draw(some.lists(some.integers(0, SHARES_TOTAL), min_size=count - 1, max_size=count - 1))
@@ -54,7 +54,7 @@ def racks(draw: some.DrawFn) -> list[AccountReport]:
 
 
 def all_gifts(rows: list[AccountReport], members: list[NodeId]) -> dict[tuple[NodeId, NodeId], int]:
-    """What each begins to give, by its own view of the same rows."""
+    """Return the shares that each node proposes to transfer, by (donor, recipient)."""
     given: dict[tuple[NodeId, NodeId], int] = {}
     for own in rows:
         market = Rebalancer()
@@ -69,7 +69,7 @@ def all_gifts(rows: list[AccountReport], members: list[NodeId]) -> dict[tuple[No
 def settled(
     row: AccountReport, given: dict[tuple[NodeId, NodeId], int], rows: list[AccountReport]
 ) -> AccountReport:
-    """The row once every transfer has arrived."""
+    """Return a node's report as it is once every transfer has arrived."""
     shares = row.shares
     for other in rows:
         shares += sum(one.shares for one in other.promises if one.to == row.node_id)

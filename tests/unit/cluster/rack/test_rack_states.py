@@ -1,4 +1,4 @@
-"""How a node and a rack are, as bytes and as sums."""
+"""The encoding of node states and rack summaries, and how a rack sums its nodes."""
 
 from dataclasses import replace
 

@@ -1,4 +1,4 @@
-"""The split that gets the most work done."""
+"""The division of a rack's watts that maximizes throughput."""
 
 import pytest
 
@@ -29,7 +29,7 @@ def test_equal_nodes_get_equal_parts() -> None:
 
 
 def test_marginal_throughput_is_equal_across_nodes() -> None:
-    # Twice the weight at a root is worth four times the watts.
+    # On a square-root curve, twice the weight earns four times the watts.
     aims = targets_in_watts(
         4000, {1: wants(4000, priority=1), 2: wants(4000, priority=2)}, {1: ROOT, 2: ROOT}
     )

@@ -1,4 +1,4 @@
-"""A new run at the floor, whose peers are silent, trusts only ledgers that its process verified."""
+"""While its peers are silent, a node raises its cap only from a ledger that it has verified."""
 
 import random
 

@@ -1,4 +1,4 @@
-"""One place, one text."""
+"""Each socket address has one canonical text form."""
 
 import socket
 

@@ -1,4 +1,4 @@
-"""A node that takes any free port takes the same one again."""
+"""A node that binds any free port reuses that port after a restart."""
 
 from pathlib import Path
 

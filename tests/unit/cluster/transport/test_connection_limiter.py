@@ -1,4 +1,4 @@
-"""Who gives its place to whom where a node has more callers than places."""
+"""Which connection is closed when a node has more callers than connection slots."""
 
 from collections.abc import Callable
 
@@ -25,7 +25,7 @@ def is_ours(host: str) -> bool:
 
 
 class LimiterBench:
-    """A doorstep with few places, and callers who stay for half a minute if they may."""
+    """A limiter with few slots, and callers that stay for 30 s unless they are evicted."""
 
     def __init__(self, nursery: trio.Nursery, limits: PeerConnectionLimits = SMALL) -> None:
         self.nursery = nursery
@@ -34,12 +34,12 @@ class LimiterBench:
         self.refused: list[str] = []
 
     async def come(self, name: str, node_id: NodeId, busy: float = 0.0) -> None:
-        """Somebody has said who it is, is answered for so long, and then asks nothing more."""
+        """Connect an authenticated member, which is busy for `busy` seconds and then idle."""
         self.nursery.start_soon(self._call, name, node_id, busy)
         await wait_all_tasks_blocked()
 
     async def knock(self, name: str, host: str) -> None:
-        """Somebody connects, and says nothing."""
+        """Connect a caller that never identifies itself."""
         if not self.limiter.admits(host):
             self.refused.append(name)
             return

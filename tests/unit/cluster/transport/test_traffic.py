@@ -1,4 +1,4 @@
-"""Datagrams are counted as what their first message is."""
+"""Traffic statistics classify each datagram by its first message."""
 
 import random
 

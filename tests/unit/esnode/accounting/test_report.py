@@ -99,7 +99,7 @@ async def test_invalid_peer_query_is_refused(body):
 
 @pytest.fixture
 def served(tmp_path, monkeypatch):
-    """A report in which n1 did not answer, and a function that runs a command against it."""
+    """Return a report in which n1 did not answer, and a function that runs a command against it."""
     (tmp_path / "empty.toml").touch()
     monkeypatch.setenv("ESNODE_CONFIG", str(tmp_path / "empty.toml"))
     monkeypatch.setenv("ESNODE_STATE_DIR", str(tmp_path / "state"))

@@ -1,4 +1,4 @@
-"""Which time counts towards the gain over static caps."""
+"""The gain over static caps counts only the time in which the node's cap is in force."""
 
 from types import SimpleNamespace
 

@@ -146,7 +146,7 @@ async def test_corrected_counter_adds_nothing_at_a_restart(node):
         (gpu,) = (snapshot := node.step(1, 500, *node.jobs)).gpus
         reading = replace(gpu.reading, energy_joules_total=node.counter + 20_000)
         running.observe(replace(snapshot, gpus=(replace(gpu, reading=reading),)))
-    node.counter += 20_000  # a jump, which the first agent had taken out
+    node.counter += 20_000  # a counter jump, which the first agent had excluded
     node.step(100, 500)
     await work(node)
     assert await joules(node) == pytest.approx(node.true_joules, rel=1e-4)

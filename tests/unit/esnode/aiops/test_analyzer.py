@@ -1,4 +1,4 @@
-"""Which slowdowns are incidents, and what they are blamed on."""
+"""Which slowdowns count as incidents, and which cause each is given."""
 
 import msgspec
 import pytest
@@ -23,7 +23,7 @@ HOT = replace(
 
 
 def analyse(*phases, step=5):
-    """Run phases of (seconds, changes to a busy GPU) after two normal minutes."""
+    """Analyse two normal minutes, then these phases of (seconds, changes to a busy GPU)."""
     analyzer = Analyzer()
     samples = [
         replace(BUSY, **changes)

@@ -1,4 +1,4 @@
-"""The detector and the score on measured data."""
+"""The anomaly detector and the risk score, on measured data."""
 
 import json
 

@@ -1,4 +1,4 @@
-"""Who is let in with a token."""
+"""Token authentication of HTTP requests."""
 
 import pytest
 

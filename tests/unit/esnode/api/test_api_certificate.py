@@ -17,7 +17,7 @@ LOOK_SECONDS = 0.05
 
 
 class Files:
-    """A chain and its key where they are renewed."""
+    """A certificate chain and its key, in files that a test renews."""
 
     def __init__(self, folder: Path) -> None:
         self.authority = trustme.CA()
@@ -41,7 +41,7 @@ class CountingCertificate(Certificate):
 
 
 async def shown(files: Files, connect: Connect) -> object:
-    """The serial number of the certificate that a new client is shown."""
+    """Return the serial number of the certificate that a new client receives."""
     context = ssl.create_default_context()
     files.authority.configure_trust(context)
     stream = trio.SSLStream(await connect(), context, server_hostname="node")
@@ -92,4 +92,4 @@ async def test_a_bad_new_certificate_leaves_the_old_one_and_warns_once(
 
 
 async def nothing(scope: object, receive: object, send: object) -> None:
-    """Answer nobody."""
+    """An ASGI application that never responds."""

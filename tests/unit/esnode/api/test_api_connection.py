@@ -1,4 +1,4 @@
-"""What clients do to streams and bodies: none of it keeps a place, and none fills the log."""
+"""Clients that abandon streams or request bodies hold no connection slot, and cause no warning."""
 
 import contextlib
 import socket
@@ -57,7 +57,8 @@ async def test_stream_ends_when_its_client_disconnects(path: str, more_bytes: in
         await client.send_all(STREAM.replace(b"stream", path.encode()) + b"\r\n")
         await client.receive_some()
         with trio.move_on_after(1):
-            with contextlib.suppress(trio.BrokenResourceError):  # cut off
+            # The server may close the connection.
+            with contextlib.suppress(trio.BrokenResourceError):
                 await client.send_all(b"x" * more_bytes)
         await client.aclose()
 

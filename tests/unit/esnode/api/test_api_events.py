@@ -1,4 +1,4 @@
-"""The board and its stream of events: ids, resuming, slow readers, the end."""
+"""The `/events` stream: event IDs, resuming, slow readers and shutdown."""
 
 from collections.abc import AsyncIterator
 from contextlib import aclosing

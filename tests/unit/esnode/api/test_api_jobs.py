@@ -1,4 +1,4 @@
-"""What the routes of jobs answer to people who know a job's name, and to mistakes in an order."""
+"""The job routes' responses to lookups by name and to invalid requests."""
 
 from types import SimpleNamespace
 from typing import Any

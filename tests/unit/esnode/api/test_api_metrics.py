@@ -1,4 +1,4 @@
-"""`/metrics`: negotiation, selections, refusals. The bare front is called directly."""
+"""`/metrics`: content negotiation, metric selection and errors, tested without a server."""
 
 import gzip
 import weakref
@@ -19,7 +19,7 @@ PROMETHEUS = (
     "application/openmetrics-text;version=0.0.1;q=0.4,text/plain;version=1.0.0;q=0.3,"
     "text/plain;version=0.0.4;q=0.2,*/*;q=0.1"
 )
-"""What Prometheus 3 sends."""
+"""The Accept header of Prometheus 3."""
 
 
 @pytest.mark.parametrize(

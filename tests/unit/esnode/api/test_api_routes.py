@@ -1,4 +1,4 @@
-"""The routes that answer from the board, asked in-process."""
+"""The routes that answer from the latest snapshot, called without a server."""
 
 import json
 from collections.abc import AsyncIterator

@@ -1,4 +1,4 @@
-"""How long connections live, and who has to go when there are too many."""
+"""The HTTP server's idle timeouts, and which connection it closes when there are too many."""
 
 import socket
 from pathlib import Path
@@ -42,7 +42,7 @@ async def test_disconnected_client_frees_its_connection_slot() -> None:
         client.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, RESET)
         await client.send_all(ASK)
         await asked.wait()
-        await client.aclose()  # without a word of farewell: a reset
+        await client.aclose()  # an abrupt close, which resets the connection
 
         await all_gone(server)
 

@@ -1,4 +1,4 @@
-"""What the state folder refuses when an agent begins is done once it takes it."""
+"""The agent writes its address file as soon as the state directory becomes writable."""
 
 from pathlib import Path
 

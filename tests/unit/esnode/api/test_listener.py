@@ -1,4 +1,4 @@
-"""The listening sockets, and the line that helps when they cannot be had."""
+"""The agent's listening sockets, and the advice when one cannot be bound."""
 
 import errno
 import os

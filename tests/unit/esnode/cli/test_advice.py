@@ -1,4 +1,4 @@
-"""Advice follows from the facts, and a wrong guess at a command leads to the right one."""
+"""Advice fits the situation, and a wrong guess at a command leads to the right one."""
 
 import pytest
 from click.shell_completion import ShellComplete

@@ -1,4 +1,4 @@
-"""What `esnode diagnostics` looks at besides the collectors."""
+"""The checks of `esnode diagnostics` that do not involve collectors."""
 
 import socket
 from pathlib import Path

@@ -24,12 +24,12 @@ from tests.support.builders.snapshots import rich_snapshot
 from tests.support.fakes.metrics_servers import Answer, send, serve
 
 UNREACHABLE = "http://127.0.0.1:9"
-"""The discard port: nobody listens there."""
+"""An address on the discard port, where nothing listens."""
 
 
 @pytest.fixture(autouse=True)
 def _own_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """No file and no variable of the machine that runs the tests is read."""
+    """Isolate the test from the host's configuration file and environment variables."""
     empty = tmp_path / "empty.toml"
     empty.touch()
     monkeypatch.chdir(tmp_path)

@@ -1,4 +1,4 @@
-"""What commands do without: a whole configuration, an agent in the folder that is named."""
+"""Commands work despite an invalid configuration, or a state directory without an agent."""
 
 import json
 from pathlib import Path
@@ -22,7 +22,7 @@ STATUS = describe(
 
 @pytest.fixture(autouse=True)
 def _own_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """No file and no variable of the machine that runs the tests is read."""
+    """Isolate the test from the host's configuration file and environment variables."""
     (tmp_path / "empty.toml").touch()
     monkeypatch.setenv("ESNODE_CONFIG", str(tmp_path / "empty.toml"))
     monkeypatch.delenv("ESNODE_AGENT", raising=False)

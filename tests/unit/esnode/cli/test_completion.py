@@ -1,4 +1,4 @@
-"""What Tab offers: the names of jobs and nodes that the agent which answers knows."""
+"""Shell completion offers the job and node names that the agent knows."""
 
 from pathlib import Path
 from typing import Any
@@ -17,7 +17,7 @@ JOBS = {
 
 
 def offered(words: str, environment: dict[str, str]) -> list[str]:
-    """What bash is told for a line; its last word is the one that is being typed."""
+    """Return bash's completions for the last word of this line."""
     known = {
         "_ESNODE_COMPLETE": "bash_complete",
         "COMP_WORDS": words,

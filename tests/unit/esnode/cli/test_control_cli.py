@@ -1,4 +1,4 @@
-"""`esnode control` and `why`: at an agent's socket, and from the files where no agent answers."""
+"""`esnode control` and `why`, through the agent's socket, or from files if the agent is down."""
 
 import json
 import weakref
@@ -175,7 +175,7 @@ def test_why_keeps_no_more_lines_than_it_prints(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     class Fields(dict[str, object]):
-        """Can be counted."""
+        """A dictionary that allows weak references, so that live instances can be counted."""
 
     alive: weakref.WeakValueDictionary[int, Fields] = weakref.WeakValueDictionary()
     most = 0

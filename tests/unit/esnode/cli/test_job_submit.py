@@ -1,4 +1,4 @@
-"""Handing in a job: afterwards one knows whether it was taken in, or that one does not know."""
+"""A submission reports whether the job was accepted, or that the outcome is unknown."""
 
 import json
 import socket
@@ -18,16 +18,16 @@ from tests.support.fakes.agent_api import pretended_agent
 
 @contextmanager
 def agent_killed_while_it_answers(state_dir: Path) -> Iterator[None]:
-    """Takes one order on the control socket of this folder, and is gone before it says so."""
+    """Accept one request on this directory's control socket, and close it without a response."""
 
     def take() -> None:
         with listener:
-            listener.accept()[0].close()  # a client knocks first
+            listener.accept()[0].close()  # the client first probes the socket
             connection, _ = listener.accept()
             connection.recv(1 << 16)
         connection.close()
 
-    with tempfile.TemporaryDirectory() as short:  # paths of sockets are
+    with tempfile.TemporaryDirectory() as short:  # a socket's path must be short
         listener = socket.create_server(str(Path(short) / "s"), family=socket.AF_UNIX)
         (state_dir / "agent.sock").symlink_to(Path(short) / "s")
         thread = threading.Thread(target=take)

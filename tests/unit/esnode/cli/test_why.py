@@ -1,4 +1,4 @@
-"""`esnode why` and `control plan` take and say the names that people use."""
+"""`esnode why` and `control plan` accept and print the names that users know."""
 
 import json
 from collections.abc import Iterator

@@ -1,4 +1,4 @@
-"""The client of an agent's HTTP interface: one deadline for everything."""
+"""The agent's HTTP client has one deadline for a whole request, and clear errors."""
 
 import os
 import socket
@@ -28,7 +28,7 @@ from tests.support.fakes.agent_api import NO_CLUSTER, pretended_agent
 
 @pytest.fixture
 def dripping_server() -> Iterator[str]:
-    """Answers a byte at a time, for ever, so that no single wait is ever long."""
+    """Run a server that sends a byte at a time forever, so that no single read times out."""
     listener = socket.create_server(("127.0.0.1", 0))
     is_over = threading.Event()
 
@@ -185,7 +185,7 @@ def test_silent_stream_times_out(
             with connection:
                 connection.sendall(b"HTTP/1.1 200 OK\r\n\r\nid: 1\ndata: x\n\n")
                 connection.settimeout(10)
-                while connection.recv(4096):  # until the client has had enough
+                while connection.recv(4096):  # until the client disconnects
                     pass
 
         thread = threading.Thread(target=answer_and_wait)

@@ -1,4 +1,4 @@
-"""Changing keys in a file that belongs to its operator."""
+"""Editing a key keeps the rest of the operator's configuration file as it is."""
 
 import os
 import stat

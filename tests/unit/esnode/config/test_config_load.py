@@ -1,4 +1,4 @@
-"""Where a value comes from, and the spellings of the predecessor."""
+"""The precedence of flags, variables and the file, and esnode-core's spellings of the keys."""
 
 import os
 from pathlib import Path

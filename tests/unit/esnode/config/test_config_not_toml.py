@@ -1,4 +1,4 @@
-"""What people write who know another format: the line is named, and what would be right."""
+"""YAML or other non-TOML syntax in the configuration gives the line and a correction."""
 
 from pathlib import Path
 

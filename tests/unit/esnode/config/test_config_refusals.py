@@ -1,4 +1,4 @@
-"""One line for each mistake: what, where, and what would be right."""
+"""Each configuration error is one line that says what is wrong, where, and how to fix it."""
 
 from pathlib import Path
 
@@ -327,7 +327,7 @@ def test_environment_error_names_the_variable(
     "variable",
     [
         "ESNODE_CONFIG=x", "ESNODE_AGENT=x", "ESNODE_NO_COLOR=x", "ESNODE_JOB_ID=x", "HOME=x",
-        # Kubernetes, beside Services called esnode and esnode-metrics:
+        # Kubernetes sets these for Services named esnode and esnode-metrics:
         "ESNODE_SERVICE_HOST=10.0.0.1", "ESNODE_SERVICE_PORT=9100", "ESNODE_SERVICE_PORT_HTTP=80",
         "ESNODE_PORT=tcp://10.0.0.1:9100", "ESNODE_PORT_9100_TCP=tcp://10.0.0.1:9100",
         "ESNODE_PORT_9100_TCP_ADDR=10.0.0.1", "ESNODE_METRICS_PORT=tcp://10.0.0.1:9100",

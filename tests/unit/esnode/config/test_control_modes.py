@@ -1,4 +1,4 @@
-"""The modes of what the agent may do by itself, and the predecessor's way to say them."""
+"""The modes of the automatic controllers, and esnode-core's settings for them."""
 
 from pathlib import Path
 

@@ -29,7 +29,7 @@ JSON = st.recursive(
 
 
 class SocketChannel(SharedChannel):
-    """On a socket, so that a test can cut the connection."""
+    """A relay channel on a socket, so that a test can cut the connection."""
 
     def __init__(self, connection):
         self._socket = connection

@@ -1,4 +1,4 @@
-"""The rules with their edges: real files, a real signal, clocks set by hand."""
+"""The action executor with real files and a real signal, on clocks that the tests set."""
 
 import os
 import resource
@@ -21,7 +21,7 @@ from tests.support.harness.executor_bench import Bench
 from tests.support.harness.hosts import until
 
 WITHIN_SECONDS = 1.0
-"""What a kill switch is given."""
+"""The time within which a kill switch must take effect."""
 
 
 @pytest.fixture

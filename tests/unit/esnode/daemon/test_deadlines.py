@@ -1,4 +1,4 @@
-"""Upper bounds of the times that the manual promises, on virtual clocks."""
+"""The agent keeps the deadlines that the manual promises, measured on virtual clocks."""
 
 import json
 import pkgutil
@@ -129,7 +129,7 @@ class TimedSupervisor(loop.JobSupervisor):
         return {}
 
     def persist(self):
-        """There is no state file."""
+        """Write no state file."""
 
 
 def test_restart_backoff_doubles_up_to_a_minute(monkeypatch):

@@ -43,7 +43,7 @@ FAULTS = {
     "Fabric Manager failed": ("fabric_not_ready", fabric("completed", name_code(10))),
     "power brake": ("power_brake", gpu(throttle_reasons=("hw_power_brake_slowdown",))),
 }
-"""The kind of condition and the reading, by the words that name the cause."""
+"""The condition's kind and the reading that causes it, by the words that name the cause."""
 HEALTHY = {"alerts": set(), "state": "idle", "healthy": 1, "drain": None, "migrates": False}
 
 

@@ -1,4 +1,4 @@
-"""Hardware that is lastingly worse than earlier in the boot is a condition."""
+"""Hardware that stays worse than it was earlier in this boot raises a condition."""
 
 import re
 

@@ -1,4 +1,4 @@
-"""An ignored condition is a notice, and has no other effect."""
+"""A condition in `ignore_conditions` is shown as a notice, and has no other effect."""
 
 import tomllib
 from dataclasses import replace

@@ -1,4 +1,4 @@
-"""A node that keeps rebooting has a condition."""
+"""A node that keeps rebooting raises a condition."""
 
 import pytest
 import trio

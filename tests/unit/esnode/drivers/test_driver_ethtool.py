@@ -1,4 +1,4 @@
-"""Losses by queue, behind a kernel that writes a driver's statistics to where it is told."""
+"""Packet drops by queue, read through a fake ethtool ioctl."""
 
 import ctypes
 import struct
@@ -75,5 +75,6 @@ def test_queues_of_cards_that_lost_packets_are_read(tmp_path: Path) -> None:
 
     reading = NetworkDetailCollector(root, read_drops=lambda name: drops).read()
 
-    assert reading.queue_drops == (("lo", "1", "rx_drops", 4),)  # the card that is in our namespace
+    # Only interfaces in this network namespace can be read.
+    assert reading.queue_drops == (("lo", "1", "rx_drops", 4),)
     assert "queue_drops:eth7" in {one.what for one in reading.absent}

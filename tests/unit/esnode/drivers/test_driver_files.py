@@ -1,4 +1,4 @@
-"""Writing to kernel files: a refusal is told in the words of the driver behind the file."""
+"""A failed write to a kernel file is explained in the terms of that file's driver."""
 
 import os
 import re
@@ -14,7 +14,7 @@ from tests.support.builders.drm_trees import write_amd
 from tests.support.builders.host_trees import write_tree
 
 FORBIDDEN = "/proc/self/uid_map"
-"""May be opened by its process, and takes nothing once it is set, not even from root (EPERM)."""
+"""A file that its process may open, but on which writes fail with EPERM, even for root."""
 
 
 def point_at_forbidden(path: Path) -> None:

@@ -1,4 +1,4 @@
-"""Intel's cards by their files, and by what processes' open files tell."""
+"""Reading Intel cards from sysfs, and their utilization from processes' `fdinfo`."""
 
 import errno
 from pathlib import Path
@@ -14,7 +14,7 @@ from tests.support.builders.host_trees import write_tree
 
 
 class Bench:
-    """One card and its time."""
+    """A driver for one Intel card, and its clock."""
 
     def __init__(self, root: Path) -> None:
         self.root = root

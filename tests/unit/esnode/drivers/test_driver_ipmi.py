@@ -151,7 +151,7 @@ def test_the_sensor_table_has_unit_and_thresholds_of_its_own() -> None:
     assert [(s.sensor, s.power_watts) for s in table.power_sensors] == [("PSU1 Power In", 480.0)]
     assert [(s.sensor, s.temperature_celsius, s.fan_speed_rpm) for s in table.sensors] == [
         ("CPU0 Temp", 41.0, None),
-        # A fan that stands still is a reading: it is what an operator must see.
+        # A fan at 0 RPM is a valid reading, which an operator must see.
         ("FAN1", None, 0.0),
     ]
     assert [absence.what for absence in table.absent] == ["ipmi:PSU2 Power In"]

@@ -1,4 +1,4 @@
-"""SMART logs of NVMe drives, behind a kernel that passes the command on."""
+"""SMART logs of NVMe drives, read through a fake ioctl."""
 
 import ctypes
 import errno
@@ -18,7 +18,7 @@ WORN = {0: 0b1001, 3: 7, 4: 10, 5: 103, 144: 17, 160: 0x2C, 161: 0x01}
 
 
 def answering(log: dict[int, int], asked: list[int] | None = None) -> Callable[..., int]:
-    """A kernel that copies a log to where the command says."""
+    """Return a fake ioctl that copies this SMART log into the command's buffer."""
 
     def ioctl(descriptor: int, request: int, command: bytearray) -> int:
         assert (request, len(command)) == (ADMIN_COMMAND, 72)

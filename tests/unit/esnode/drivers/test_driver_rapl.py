@@ -21,7 +21,7 @@ def zone(folder: str, name: str, energy: str = "5000000\n") -> dict[str, str | b
 
 
 def refusing(suffix: str, error_number: int) -> ReadFile:
-    """A reader that meets the kernel's refusal on files of one kind, as root never does."""
+    """Return a file reader that fails for this suffix, since root would never be refused."""
 
     def read(path: str) -> str | Unreadable:
         if path.endswith(suffix):
@@ -94,7 +94,7 @@ def test_mmio_duplicate_of_a_package_zone_is_skipped(tmp_path: Path) -> None:
 
     zones, _ = read_zones(str(tmp_path))
 
-    # Its dram is no twin: the other interface has none.
+    # The MMIO interface's DRAM zone is no duplicate, because the other interface lacks one.
     assert [z.path for z in zones] == ["intel-rapl-mmio:0:0", "intel-rapl:0"]
 
 

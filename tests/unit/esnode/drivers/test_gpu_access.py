@@ -1,4 +1,4 @@
-"""The switch before all GPU drivers of a process, and who has device files open."""
+"""Releasing and resuming all GPU drivers, and finding the processes that have GPUs open."""
 
 import math
 from collections.abc import Iterator
@@ -104,7 +104,7 @@ def test_holders_of_device_files_are_found_by_the_process_table(tmp_path: Path) 
         (tmp_path / str(pid) / "comm").write_text(f"{name}\n")
         for number, file in enumerate(files):
             (tmp_path / str(pid) / "fd" / str(number)).symlink_to(file)
-    (tmp_path / "13").mkdir()  # it ends while it is looked at
+    (tmp_path / "13").mkdir()  # a process that exits during the scan
 
     holders = find_holders(9, tmp_path)
 

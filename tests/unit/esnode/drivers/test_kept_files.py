@@ -30,7 +30,7 @@ def test_a_value_is_read_anew_and_no_file_is_opened_again(tmp_path: Path) -> Non
 
 @pytest.fixture
 def few_descriptors() -> Iterator[int]:
-    """A process that may have 400 descriptors, of which all readers together keep 100."""
+    """Limit the process to 400 file descriptors, and yield the 100 that readers may keep open."""
     before = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (400, before[1]))
     yield 100

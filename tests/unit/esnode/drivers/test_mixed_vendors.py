@@ -1,4 +1,4 @@
-"""One machine, cards of several vendors: one list, and each driver's faults are its own."""
+"""Cards of several vendors appear in one list, and a failed driver affects only its own cards."""
 
 from dataclasses import replace
 from pathlib import Path
@@ -27,7 +27,7 @@ def amd(root: Path, count: int = 2) -> DrmDriver:
 
 
 class Broken:
-    """A driver that can be switched off."""
+    """A driver that fails while `is_off` is set."""
 
     name = "nvml"
 

@@ -21,7 +21,7 @@ SERIOUS = [kind for kind, traits in KIND_TRAITS.items() if traits.severity is no
 
 
 def alerts_of(*conditions, status=MemberState.ALIVE, budget_watts=None):
-    """n2 and n3 have the conditions, each for a minute."""
+    """Return the alerts of a cluster in which n2 and n3 have had these conditions for a minute."""
     dated = tuple(replace(one, since_unix_seconds=NOW - 60) for one in conditions)
     state = ReportedNodeState(state=replace(STATE, conditions=dated), age_seconds=0.5)
     snapshot = known(member(2, status), member(3), reported={2: state, 3: state})

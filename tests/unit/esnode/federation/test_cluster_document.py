@@ -1,4 +1,4 @@
-"""The cluster document, made from what one agent knows."""
+"""The cluster status document that an agent builds from its own view."""
 
 from dataclasses import replace
 from types import SimpleNamespace
@@ -44,7 +44,8 @@ def test_healthy_cluster_has_correct_totals_and_no_warnings() -> None:
         "source": "nodes",
         "estimated": False,
     }
-    unknown = dict.fromkeys(("free", "in_use", "reserved", "closed"))  # as of older agents
+    # Older agents do not report these.
+    unknown = dict.fromkeys(("free", "in_use", "reserved", "closed"))
     assert cluster["gpus"] == {"total": 16, "busy": 6, "idle": 10, "unhealthy": 0, **unknown}
     assert document["warnings"] == []
 

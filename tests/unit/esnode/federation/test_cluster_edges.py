@@ -1,4 +1,4 @@
-"""Places, entry, orders' socket and events: the small rooms at the cluster's edge."""
+"""The cluster service's surroundings: addresses, joining, the control socket and events."""
 
 import os
 import socket
@@ -189,7 +189,7 @@ def test_a_renewal_is_for_the_same_rack(tmp_path: Path) -> None:
 def test_failed_marker_write_raises_credentials_error(tmp_path: Path) -> None:
     with pytest.raises(CredentialsError):
         mark_left(tmp_path / "nowhere")
-    unmark_left(tmp_path)  # there is none
+    unmark_left(tmp_path)  # does nothing without a marker
 
 
 def test_the_control_socket_is_for_owner_and_group(tmp_path: Path) -> None:
@@ -210,7 +210,7 @@ def test_the_control_socket_is_for_owner_and_group(tmp_path: Path) -> None:
 
 def test_stale_control_socket_is_replaced(tmp_path: Path) -> None:
     first = open_control_socket(tmp_path)
-    first.close()  # killed: its name stays
+    first.close()  # as after a kill, the socket file stays
 
     close_control_socket(open_control_socket(tmp_path), tmp_path)
 

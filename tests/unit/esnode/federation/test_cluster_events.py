@@ -1,4 +1,4 @@
-"""Cluster events carry their own time, and old news and clean stops are not failures."""
+"""Cluster events have their original time. Old records and clean stops cause no failure event."""
 
 from types import SimpleNamespace
 

@@ -1,4 +1,4 @@
-"""What the cluster document says of jobs, and of watts under a budget."""
+"""The job counts and power totals in the cluster status document."""
 
 from dataclasses import replace
 

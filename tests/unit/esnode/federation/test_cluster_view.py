@@ -1,4 +1,4 @@
-"""Looking at the whole cluster by asking others, who may be slow, silent or lie."""
+"""Building the cluster view by querying peers, which may be slow, silent or wrong."""
 
 from dataclasses import replace
 
@@ -58,7 +58,7 @@ async def test_view_cache_lifetime_grows_with_cluster_size(
     host = AskedHost(member(2), member(3), answers={"10.0.0.2:7947": [], "10.0.0.3:7947": []})
     view = ClusterView(host.cluster_service)
 
-    for _ in range(18):  # three members report on three: nine seconds
+    for _ in range(18):  # each of three members reports on three, so one round takes nine seconds
         await view.document(is_everybody_asked=True)
         await trio.sleep(1.0)
 
@@ -79,7 +79,7 @@ async def test_unqueried_member_is_asked_next_time_and_not_marked_silent(
         *(member(number) for number in numbers),
         answers={place(number): view_of(number) if number != 5 else None for number in numbers},
     )
-    host.answer_seconds = 0.6  # 16 at once, twice within a look
+    host.answer_seconds = 0.6  # 16 members are asked at once, so one view has time for two batches
     view = ClusterView(host.cluster_service)
     seen: list[tuple[int, int, int]] = []
 

@@ -1,4 +1,4 @@
-"""A cluster of 100 racks: who is asked, what summaries prove, and how it is shown."""
+"""In a cluster of 100 racks: which nodes are asked, what summaries prove, and what is shown."""
 
 import json
 from dataclasses import replace

@@ -1,4 +1,4 @@
-"""What a node tells its rack of a snapshot."""
+"""The state that a node gossips to its rack, derived from a snapshot."""
 
 from dataclasses import replace
 
@@ -76,7 +76,7 @@ def test_a_gpu_that_does_not_answer_makes_the_sum_of_draws_unknown() -> None:
 def test_unpolled_gpus_are_not_reported_unhealthy() -> None:
     state = reported_without_a_reading_of_the_first(is_up=None)
 
-    # The number of GPUs as well: a rack adds it up, and takes those that are well from it.
+    # The GPU count is unknown too, or the rack's total would show those GPUs as unhealthy.
     assert (state.gpu_count, state.gpu_healthy_count, state.gpu_busy_count) == (None,) * 3
     assert (state.gpu_draw_watts, state.gpus) == (None, ())
 

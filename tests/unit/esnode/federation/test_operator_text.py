@@ -1,4 +1,4 @@
-"""What operators said, as people read it."""
+"""The text that describes operator records."""
 
 from dataclasses import replace
 

@@ -1,4 +1,4 @@
-"""What becomes of an agent that runs for months: its memory does not grow."""
+"""An agent's memory does not grow over many ticks."""
 
 import gc
 import tracemalloc
@@ -32,5 +32,5 @@ def test_hundreds_of_ticks_leak_no_memory(node: ImaginedNode) -> None:
     finally:
         tracemalloc.stop()
 
-    # One small object a tick would be more than this.
+    # A leak of one small object per tick would exceed this.
     assert after - before < 400 * 100

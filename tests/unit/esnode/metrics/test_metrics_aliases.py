@@ -1,4 +1,4 @@
-"""The predecessor's and DCGM's names: units, factors and labels."""
+"""The metric aliases for esnode-core and DCGM: units, factors and labels."""
 
 from dataclasses import replace
 

@@ -1,4 +1,4 @@
-"""The bodies, read back by prometheus_client's parsers and compared with what was meant."""
+"""The `/metrics` bodies, parsed by prometheus_client, match the metric table."""
 
 import gzip
 import math
@@ -96,7 +96,7 @@ def test_non_utf8_label_value_is_escaped() -> None:
 
     body = body_of(rich_view(odd))
 
-    # Most scrapers refuse a whole body for an escape that the format does not have.
+    # Most scrapers reject the whole body if it has an escape that the format does not define.
     assert r'mountpoint="/mnt/\\udcff"' in body
 
 

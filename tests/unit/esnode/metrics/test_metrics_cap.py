@@ -1,4 +1,4 @@
-"""A family with too many series is cut, always alike, and never silently."""
+"""A metric with too many series is truncated deterministically, and the drop is reported."""
 
 from dataclasses import replace
 

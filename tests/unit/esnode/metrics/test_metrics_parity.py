@@ -1,8 +1,7 @@
-"""Every family of the predecessor is served with a right value, or absent for a written reason.
+"""Every metric of esnode-core is served with the right value, or has a documented reason not to be.
 
-The names and reasons are those of `docs/_tools/predecessor.toml`, from which `docs/metrics.md` is
-made as well. `LIVE` says what each name is worth on a node on which everything changes
-(`changing_node`).
+The names and reasons come from `docs/_tools/predecessor.toml`, as does `docs/metrics.md`. `LIVE`
+has each metric's expected values on the node of `changing_node`.
 """
 
 import tomllib
@@ -22,7 +21,7 @@ Row = tuple[tuple[float | None, ...], dict[str, str]]
 
 
 def row(*values: float | None, **labels: str) -> Row:
-    """What three readings give for the one series that has these labels."""
+    """Return the expected values at three readings, for the series with these labels."""
     return values, labels
 
 
@@ -160,7 +159,10 @@ LIVE: dict[str, Row] = {
     "pue_overhead_watts": row(250, 350, 400),
     "app_tokens_per_sec": row(None, 100, 300),
 }  # fmt: skip
-"""By the name without ``esnode_``. None: not there yet, as it takes two readings or a split."""
+"""The expected values, by name without ``esnode_``.
+
+None means that the series is absent, because it needs two readings or MIG.
+"""
 
 CONSTANT = {
     "gpu_mig_supported": "a GPU can be split or not",

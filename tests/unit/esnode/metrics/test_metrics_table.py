@@ -1,4 +1,4 @@
-"""Naming rules of the families, and that each of them can be served at all."""
+"""Every metric follows the naming rules, and can be served."""
 
 import dataclasses
 import re

@@ -32,7 +32,7 @@ LLAMACPP = "llamacpp:tokens_predicted_total 5"
 
 
 def node(app, *users):
-    """One GPU for each (systemd unit, process name), and an idle one."""
+    """Return a node with one GPU for each (systemd unit, process name), and one idle GPU."""
     gpus, jobs = [], []
     for index, (unit, name) in enumerate((*users, ("", ""))):
         uuid = f"g{index}"

@@ -10,7 +10,7 @@ from esnode.policy.tuner import Tuner
 
 
 class TunedJob:
-    """Full speed down to `knee` watts, then 1% slower for every 20 W."""
+    """A job that runs at full speed down to `knee` watts, and then 1% slower for every 20 W."""
 
     def __init__(self, **changes):
         self.tuner = Tuner(OptimizePower(max_slowdown_ratio=0.05, window_seconds=30))

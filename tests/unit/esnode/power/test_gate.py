@@ -1,4 +1,4 @@
-"""The gate of work, in the agent and in the file that shells read."""
+"""The power gate that lets jobs start, in the agent and in the file that scripts read."""
 
 import json
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""A node counts its own draw as its peers do."""
+"""A node rounds its own draw as gossip does, so that it agrees with its peers."""
 
 from types import SimpleNamespace
 

@@ -40,7 +40,7 @@ class LimitMachine(RuleBasedStateMachine):
         self.now = 0.0
         self.original = 700
         self.files = {}
-        """(limit, original) by source."""
+        """The stored (limit, original limit) of each source."""
         self.damaged = set()
         self.start()
 

@@ -1,4 +1,4 @@
-"""The table of boot states in `docs/power-safety.md`, as facts and modes."""
+"""Each row of the boot state table in `docs/power-safety.md` gives its documented mode."""
 
 import pytest
 

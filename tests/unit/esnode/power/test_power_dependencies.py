@@ -1,4 +1,4 @@
-"""What operators should look at, and for how long."""
+"""Power alarms are reported once, and stay listed for a limited time."""
 
 import random
 from dataclasses import dataclass
@@ -19,7 +19,7 @@ from esnode.power.report.audit import PowerAudit
 
 @dataclass
 class Clock:
-    """A time that a test sets."""
+    """A clock that a test sets."""
 
     now: float = 100.0
 

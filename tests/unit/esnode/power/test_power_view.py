@@ -1,4 +1,4 @@
-"""A node in a word."""
+"""The power state that summarizes a node, such as `parked`."""
 
 import pytest
 

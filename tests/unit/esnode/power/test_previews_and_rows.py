@@ -1,4 +1,4 @@
-"""A rack's part of a row, the advice in previews, and the premises of the capacity table."""
+"""A rack's share of a row, the advice in previews, and the assumptions of the capacity table."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""Logs of any form give one estimate, which does not contradict them."""
+"""GPU power logs in any format give the same estimate, which agrees with their readings."""
 
 import io
 import random
@@ -49,7 +49,7 @@ def test_damaged_log_only_raises_a_recording_error(form, at, length, text):
 
 
 def log(busy_watts, steps=40):
-    """One node of two GPUs beside an idle one."""
+    """Return the log of a busy node and an idle node, with two GPUs each."""
     rows = (
         f"{1_790_000_010 + 15 * step},n{node},{gpu},{70 if node else busy_watts(step)}\n"
         for step in range(steps)

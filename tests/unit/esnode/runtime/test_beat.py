@@ -1,4 +1,4 @@
-"""A resting agent ticks only for news, and its controllers follow the tick."""
+"""A resting agent ticks only when a reading changes, and its controllers run after each tick."""
 
 import pytest
 import trio

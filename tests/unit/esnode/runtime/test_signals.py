@@ -1,4 +1,4 @@
-"""A signal that comes while nobody listens any more neither ends the agent nor complains."""
+"""A signal that arrives while the event loop shuts down causes no traceback."""
 
 import subprocess
 import sys

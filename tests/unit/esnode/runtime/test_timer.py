@@ -1,4 +1,4 @@
-"""Tasks that look at their own pace come to look together."""
+"""Periodic timers that start at different times align their wake-ups."""
 
 import pytest
 import trio

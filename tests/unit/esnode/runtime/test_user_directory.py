@@ -1,4 +1,4 @@
-"""A directory of users that may be silent."""
+"""Looking up user names, in a user directory that may hang."""
 
 import threading
 from functools import partial
@@ -26,7 +26,7 @@ async def test_hung_user_lookup_does_not_block_others() -> None:
                 beats += 1
 
         nursery.start_soon(beat)
-        for _ in range(6):  # more than there are threads for it
+        for _ in range(6):  # more lookups than the pool has threads
             with pytest.raises(UserLookupTimeout):
                 await run_user_lookup(partial(wakes.wait, 30.0), deadline_seconds=0.05)
         nursery.cancel_scope.cancel()

@@ -57,7 +57,7 @@ def operator(server):
 
 
 def report_power(server, *, version, **fields):
-    """Let every node report this version of the budget."""
+    """Make every node report this version of the budget."""
     power = power_document(founded())
     (domain,) = power["currencies"]
     domain |= {"version": version, "layout_support": {node_id(n).hex(): True for n in (1, 2, 3)}}
@@ -72,7 +72,7 @@ def enforce(server, **fields):
 
 
 def lose_next_response(server):
-    """The agent keeps the next record, and closes the connection without an answer."""
+    """Make the agent store the next record, and close the connection without a response."""
 
     def take(path, order):
         del server.take

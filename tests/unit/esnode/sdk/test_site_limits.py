@@ -14,7 +14,7 @@ from tests.support.harness.power_machines import found, operators_machine, rack_
 
 
 class Site:
-    """Beside the agent's rack, r5 to r7 have one node each and an all-clear. r7 has no budget."""
+    """A site whose racks r5 to r7 each have one node and a healthy summary. r7 has no budget."""
 
     def __init__(self, machine, server, session):
         self.machine, self.server, self.session = machine, server, session

@@ -1,4 +1,4 @@
-"""A strict budget states its cost, and both ways out with their conditions."""
+"""A strict budget's preview states its cost, and both remedies with their conditions."""
 
 import pytest
 

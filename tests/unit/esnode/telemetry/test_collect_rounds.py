@@ -1,4 +1,4 @@
-"""When sources are asked: in rounds at fixed times, whatever each of them takes."""
+"""Sources are read in rounds at fixed times, however long each read takes."""
 
 import pytest
 import trio
@@ -54,7 +54,7 @@ async def test_missed_read_is_skipped(autojump_clock: MockClock) -> None:
 
     await collect_for(collection, plan_of(source, interval=1.0), 5.5)
 
-    # The turn of second 1 is made late, the next ones are again on time.
+    # The read that was due at 1 s is late, and the following ones are on time again.
     assert source.reads == pytest.approx([0.0, 2.5, 3.0, 4.0, 5.0])
 
 

@@ -1,4 +1,4 @@
-"""Which flags are raised, at which figure, and what the score counts."""
+"""The thresholds at which degradation flags are raised, and the score that counts them."""
 
 from dataclasses import replace
 

@@ -1,4 +1,4 @@
-"""What one tick makes of a reading, and that each change is told once."""
+"""One tick turns a reading into a snapshot, and reports each change of a source once."""
 
 from dataclasses import replace
 

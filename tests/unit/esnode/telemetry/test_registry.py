@@ -1,4 +1,4 @@
-"""Which collectors a configuration wants, and how often each is asked."""
+"""The collectors that a configuration enables, and their intervals."""
 
 import pytest
 

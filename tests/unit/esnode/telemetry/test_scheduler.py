@@ -1,4 +1,4 @@
-"""All sources together: one that hangs delays nobody, targets come and go."""
+"""The collector scheduler: a hung source delays no other, and targets can come and go."""
 
 import time
 
@@ -93,7 +93,7 @@ async def test_discovery_is_infrequent_until_a_target_fails(
         nursery.start_soon(take_away)
         await collect_for(virtual(), plan_of(fan, interval=1.0), 13.5)
 
-    # It fails at 7, 8 and 9; the list of 9 lacks it, and all is quiet.
+    # The target fails at 7, 8 and 9 s. The discovery at 9 s omits it, which ends the retries.
     assert looks == pytest.approx([0.0, 5.0, 7.0, 8.0, 9.0])
 
 
@@ -284,7 +284,7 @@ async def test_late_discovery_result_is_still_applied() -> None:
     with Hang() as hang:
         fan = Fan("gpu", {"GPU-a": lambda: "fine"}, look=hang)
         async with trio.open_nursery() as nursery:
-            # The next turn is a minute away, and yet the targets are not kept waiting for it.
+            # The next round is a minute away, but the discovered targets are read at once.
             nursery.start_soon(collection.run, plan_of(fan, interval=60.0, deadline=0.05))
             await until(lambda: is_in(collection, "gpu", "stalled"))
             hang.release()

@@ -1,4 +1,4 @@
-"""The calls of one source, and the crew that makes them."""
+"""The worker that reads one source, and the thread pool that runs its calls."""
 
 from collections.abc import Callable
 
@@ -24,7 +24,7 @@ class Bench:
         self.worker = Worker("filesystem", "/mnt", clock=lambda: self.now)
 
     def ask(self, read: Callable[[], object], *, took: float = 0.0) -> None:
-        """A whole call, made on the spot."""
+        """Run a whole call in this thread, and collect its result."""
         call = self.worker.begin(lambda: self._take(took, read), TERMS)
         assert call is not None
         call.run()
@@ -114,7 +114,7 @@ def test_recovery_clears_the_reason(bench: Bench) -> None:
 
 
 def begun(bench: Bench) -> Call:
-    """A call that its thread has begun and that does not come back."""
+    """Return a call that has started and never returns."""
     call = bench.worker.begin(lambda: "late", TERMS)
     assert call is not None
     call.started_at_seconds = bench.now

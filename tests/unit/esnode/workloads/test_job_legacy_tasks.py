@@ -1,4 +1,4 @@
-"""The predecessor's tasks as jobs."""
+"""esnode-core's tasks run as jobs."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""What a node tells the others of its jobs, and the one list that comes of it."""
+"""The job list that a node sends to its peers, and the merged list of the cluster."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""Before any job is started, what runs here without a right is ended."""
+"""At start-up, the agent ends leftover job processes that it does not own before it starts jobs."""
 
 import errno
 import os
@@ -17,7 +17,7 @@ from esnode.workloads.manager import WorkloadManager
 
 
 class Crowded:
-    """A machine on which nothing more can be opened, for a while."""
+    """An adapter whose first three process scans fail, as when file descriptors run out."""
 
     def __init__(self, note: Callable[[], None]) -> None:
         self.refusals = 3

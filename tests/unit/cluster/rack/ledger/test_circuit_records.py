@@ -34,7 +34,10 @@ ALL_CONCURRENT = SimpleNamespace(latest=list)
 
 
 def log_of(*statements, decoy):
-    """Add records that a reader must skip, among them the decoy's body under another kind."""
+    """Return a log of these statements among records that a reader must skip.
+
+    One of those has the decoy's body under another kind.
+    """
     skipped = (
         object(),
         OpaqueCommand(kind="other", body=decoy.body),

@@ -1,4 +1,4 @@
-"""Budgets, joins and lost books, as one node's ledger obeys operators."""
+"""How one node's ledger applies budget changes and joins, and copes with lost state."""
 
 from cluster.rack.ledger.messages import Grant
 from cluster.rack.ledger.state import BudgetTaken, Complied, MemberAdded
@@ -10,7 +10,7 @@ FLOORS = 3 * FLOOR_WATTS
 
 
 def cut(bench: Bench, dynamic_watts: int = 1500) -> BenchNode:
-    """The first node hears of another budget; the bench has begun."""
+    """Set a new budget, and apply it on the first node only. Return that node."""
     bench.desk.set_budget(FLOORS + dynamic_watts)
     node = bench.nodes[0]
     node.apply_commands()

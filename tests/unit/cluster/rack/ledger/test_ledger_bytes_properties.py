@@ -1,4 +1,4 @@
-"""Bytes of the power ledger: what was written is read again, and anything else is refused."""
+"""Ledger entries and messages round-trip, and any other bytes decode or are rejected."""
 
 from collections.abc import Callable
 
@@ -118,7 +118,7 @@ ENTRIES = st.one_of(
 _LEAVES = st.none() | st.booleans() | st.integers(-(2**63), 2**63) | st.text(max_size=9)
 _FLAT = _LEAVES | st.binary(max_size=20) | st.lists(_LEAVES | st.binary(), max_size=4).map(tuple)
 VALUES = _FLAT | st.lists(_FLAT, max_size=14).map(tuple)
-"""No deeper than any document of ours."""
+"""Values that are nested no deeper than esnode's own documents."""
 WORDS = st.sampled_from(
     ["row", "grant", "receipt", "stated", "excess", "opened", "debited", "summed", "switched"]
 )

@@ -1,4 +1,4 @@
-"""How an epoch ends: retirements, last words, and what can go wrong with them."""
+"""Retiring a node ends the ledger's epoch: closing statements, and the faults around them."""
 
 from dataclasses import replace
 
@@ -24,7 +24,7 @@ TENTH = 10**8
 
 
 def retire_third(bench: Bench) -> tuple[BenchNode, BenchNode]:
-    """The third node is off, and the others hear that it is retired."""
+    """Power off and retire the third node. Return the other two, which have the record."""
     first, second, third = bench.nodes
     bench.desk.retire(FIRST_EPOCH, third.id, None)
     del third.ledger

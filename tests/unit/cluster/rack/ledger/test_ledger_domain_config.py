@@ -1,4 +1,4 @@
-"""What operators' records come to: one budget, one list of members, whatever the forks."""
+"""Operator records resolve to one budget and one member list, even if the log has forked."""
 
 from dataclasses import replace
 

@@ -1,4 +1,4 @@
-"""Operators' logs that fork before they agree on a genesis, and slots that two are to stand in."""
+"""Forked operator logs with two genesis records, or with two joins to the same slot."""
 
 from cluster.identity.operator_records import SignedRecord
 from cluster.rack.ledger.commands import BudgetSet, JoinCommand, RetireCommand
@@ -23,7 +23,7 @@ TENTH = 10**8
 
 
 class Fork:
-    """Two branches, each with a genesis of its own."""
+    """An operator log with two branches, each with its own genesis record."""
 
     def __init__(self) -> None:
         self.log = OperatorsLog()
@@ -32,7 +32,7 @@ class Fork:
         self.low = self.log.sign(genesis({A: TENTH, B: 8 * TENTH, C: TENTH}), after=self.root)
 
     def domain_config(self, *records: SignedRecord) -> DomainConfig:
-        """By the root and these."""
+        """Return the configuration that follows from the root record and these records."""
         ordered = sorted((self.root, *records), key=lambda one: (one.record.sequence, one.hash))
         return read_domain_configs(ordered)[DOMAIN_ID]
 

@@ -1,4 +1,4 @@
-"""What a member can say that is not so, and how little comes of it."""
+"""The ledger rejects or bounds a malicious member's messages."""
 
 import random
 from dataclasses import replace
@@ -37,7 +37,7 @@ def row_of(node: BenchNode) -> AccountReport:
 
 
 def word_of(bench: Bench, node: BenchNode, own_shares: int) -> ClosingMessage:
-    """A last word of this node, under its own signature, with whatever it likes to say."""
+    """Return a correctly signed closing statement in which the node claims `own_shares`."""
     record = bench.desk.rack_config.closings_of(FIRST_EPOCH)[-1]
     statement = ClosingStatement(
         node_id=node.id,
@@ -54,7 +54,9 @@ def word_of(bench: Bench, node: BenchNode, own_shares: int) -> ClosingMessage:
 
 
 def switch_of(bench: Bench, node: BenchNode, rank: int) -> SwitchMessage:
-    """A word of this node that it has ended the first epoch by the record of this rank."""
+    """Return a signed message that the node has ended the first epoch with the
+    record of this rank.
+    """
     record = bench.desk.rack_config.closings_of(FIRST_EPOCH)[rank]
     switch = Switch(node_id=node.id, epoch=FIRST_EPOCH, rank=rank, digest=record.digest)
     payload = encode_switch(DOMAIN_ID, switch)

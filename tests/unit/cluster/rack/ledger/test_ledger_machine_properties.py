@@ -1,9 +1,8 @@
-"""Three ledgers on the worst network and disks there can be: the promise holds after every step.
+"""Three ledgers keep the budget after every step, with an unreliable network and crashes.
 
-Messages may arrive at any later time, any number of times, or never; a node may die at every
-durable write, with any first part of what was to be kept on disk; hardware lags behind; operators
-change the budget, and retire a node that is off. The invariants are worked out here from what is on
-the disks and in the hardware, never asked of the ledgers.
+A message may arrive late, repeatedly or never. A node may die at any durable write, with any prefix
+of its pending entries on disk. The hardware lags. Operators change the budget, and retire a node
+that is off. The invariants are computed from the disks and the hardware, never by the ledgers.
 """
 
 from dataclasses import replace
@@ -30,7 +29,7 @@ _NODES = st.sampled_from([A, B, C])
 
 
 class LedgerMachine(RuleBasedStateMachine):
-    """What can happen, and what may never be."""
+    """The possible events as Hypothesis rules, and the invariants that must hold after each."""
 
     @initialize()
     def found(self) -> None:
@@ -42,11 +41,13 @@ class LedgerMachine(RuleBasedStateMachine):
         self.wire: list[tuple[NodeId, NodeId, Message]] = []
         self.off: NodeId | None = None
         self.records_kept = dict.fromkeys(self.nodes, 1)
-        """How much of the operators' log is on each node's disk: a file of its own."""
+        """The number of operator records that each node has persisted, separately
+        from its ledger.
+        """
         self._note()
 
     def _note(self) -> None:
-        """Take over what is said and what has come to the disks."""
+        """Collect the messages that nodes have sent, and the entries that they have persisted."""
         for one, node in self.nodes.items():
             self.wire += [(one, to, message) for to, message in node.drain()]
             for entry in node.disk[self.read[one] :]:
@@ -64,7 +65,7 @@ class LedgerMachine(RuleBasedStateMachine):
 
     @rule(one=_NODES)
     def move_the_hardware(self, one: NodeId) -> None:
-        """To where the ledger allows it: up or down, and then it tells."""
+        """Set the hardware's cap to the ledger's allowance, and report that to the ledger."""
         if self._is_running(one):
             self.caps[one] = self.nodes[one].ledger.allowance_watts
             self.nodes[one].bound(self.caps[one])
@@ -84,20 +85,20 @@ class LedgerMachine(RuleBasedStateMachine):
 
     @rule(donor=_NODES, recipient=_NODES, watts=st.integers(50, 200))
     def give_and_send(self, donor: NodeId, recipient: NodeId, watts: int) -> None:
-        """As it goes when nothing goes wrong: up to the grant."""
+        """Run a transfer without faults, up to the point at which the grant is sent."""
         self.give(donor, recipient, watts)
         self.get_on(donor)
 
     @rule(one=_NODES)
     def get_on(self, one: NodeId) -> None:
-        """The hardware obeys, and the disk keeps all that waits."""
+        """Apply the node's allowance to its hardware, and persist all of its pending entries."""
         self.move_the_hardware(one)
         while self._is_running(one) and self.nodes[one].waiting:
             self.keep(one)
 
     @rule(back=st.integers(0, 3), is_kept=st.booleans())
     def arrive_again(self, back: int, is_kept: bool) -> None:
-        """One of the newest messages comes, and may come again later."""
+        """Deliver one of the latest messages, which may also be delivered again later."""
         if len(self.wire) > back:
             sender, to, message = self.wire[-1 - back]
             if self._is_running(to):
@@ -108,7 +109,10 @@ class LedgerMachine(RuleBasedStateMachine):
 
     @rule(one=_NODES, made_it=st.integers(0, 5))
     def die_and_come_back(self, one: NodeId, made_it: int) -> None:
-        """Of what was to be kept, a first part is on disk; the hardware keeps its cap."""
+        """Restart a node with a prefix of its pending entries on disk.
+
+        The hardware keeps its cap.
+        """
         if not self._is_running(one):
             return
         node = self.nodes[one]
@@ -152,7 +156,7 @@ class LedgerMachine(RuleBasedStateMachine):
 
     @rule(liar=_NODES, to=_NODES, number=st.sampled_from([1, 2, 10**9]), data=st.data())
     def lie(self, liar: NodeId, to: NodeId, number: int, data: st.DataObject) -> None:
-        """A member says of its own account whatever it likes."""
+        """A member reports arbitrary values for its own account."""
         row = self.nodes[liar].ledger.row(NOW)
         if liar == to or row is None or not self._is_running(to):
             return
@@ -168,7 +172,10 @@ class LedgerMachine(RuleBasedStateMachine):
 
     @rule(one=_NODES, chance=st.integers(0, 3))
     def retire(self, one: NodeId, chance: int) -> None:
-        """A machine is powered off, and an operator signs it; later rather than sooner."""
+        """Power off a machine and retire it.
+
+        This is rare, so that it usually happens late in a run.
+        """
         if self.off is None and chance == 0 and any(two.last_in for two in self.accounts.values()):
             self.off = one
             self.caps[one] = 0

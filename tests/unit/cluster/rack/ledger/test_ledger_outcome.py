@@ -1,4 +1,4 @@
-"""What follows from a retirement and all last words: who owns what in the next epoch."""
+"""Each node's shares in the next epoch follow from a retirement and the closing statements."""
 
 from dataclasses import replace
 
@@ -17,7 +17,7 @@ A, B, C, D = (NodeId(bytes([number]) * 16) for number in (1, 2, 3, 4))
 
 
 def retired_of(**changes: object) -> RetireCommand:
-    """C goes, A and B stay."""
+    """Return a command that retires C, and keeps A and B."""
     record = RetireCommand(
         domain_id=DOMAIN_ID, epoch=FIRST_EPOCH, rank=0, members=(A, B, C), retired=(C,)
     )
@@ -31,7 +31,7 @@ def stated(
     outbox: tuple[tuple[int, int, int], ...] = (),
     last_in: tuple[int, ...] = (0, 0, 0),
 ) -> ClosingStatement:
-    """The last word of one."""
+    """Return a node's closing statement."""
     return ClosingStatement(
         node_id=node_id,
         epoch=FIRST_EPOCH,
@@ -66,7 +66,7 @@ def test_uncredited_transfer_returns_to_the_sender() -> None:
     outcome = settle_epoch(retired_of(rank=3), words)
 
     assert outcome.epoch == Epoch(2, 3)
-    assert outcome.own_shares[A] == SHARES_TOTAL - THIRD  # its own again, and what C held
+    assert outcome.own_shares[A] == SHARES_TOTAL - THIRD  # its refunded transfer, and C's shares
     assert outcome.own_shares[B] == THIRD
 
 

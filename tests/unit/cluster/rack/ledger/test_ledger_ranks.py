@@ -1,4 +1,4 @@
-"""Ranks: one epoch never ends in two ways, whatever is lost between two files of one node."""
+"""Competing retirement records are ranked, so that an epoch never ends in two different ways."""
 
 from dataclasses import replace
 
@@ -14,7 +14,7 @@ from tests.support.harness.ledger_benches import Bench, BenchNode
 
 
 def hand_over(sender: BenchNode, to: BenchNode) -> None:
-    """All that was said to one node reaches it; the sender may say it to others as well."""
+    """Deliver the sender's messages for one node, and keep them for other recipients."""
     for node_id, message in list(sender.sent):
         if node_id == to.id:
             to.receive(sender, message)
@@ -48,7 +48,7 @@ def test_a_node_that_lost_the_record_of_a_higher_rank_finishes_no_lower_one() ->
     hand_over(first, newcomer)
     newcomer.persist_all()
 
-    third.start()  # its own log is on disk; the operators' log has the second record not yet
+    third.start()  # it has persisted its ledger, but not yet the second operator record
     third.apply_commands(2)
     third.persist_all()
     received = first.ledger.row(first.now)
@@ -142,7 +142,7 @@ def test_node_follows_peer_that_finished_one_of_two_same_rank_records() -> None:
     for node in (second, third):
         hand_over(node, first)
         node.sent.clear()
-    first.persist_all()  # finishes by the first record
+    first.persist_all()  # ends the epoch with the first record
     bench.desk._sign(replace(record, evidence="another word"))
     for node in (second, third):
         node.apply_commands()

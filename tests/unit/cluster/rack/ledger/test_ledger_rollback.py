@@ -1,4 +1,4 @@
-"""Old copies of a ledger: what peers remember is asked for, and believed within bounds."""
+"""A node detects an old copy of its ledger by asking its peers, whom it trusts only so far."""
 
 from dataclasses import replace
 
@@ -29,7 +29,7 @@ def row_of(node: BenchNode) -> AccountReport:
 
 
 def restart_agent(bench: Bench, node: BenchNode) -> None:
-    """The node's agent starts once more, with what its log says; nobody has answered yet."""
+    """Restart a node from its log, up to the point at which it waits for its peers' responses."""
     node.start()
     node.persist_all()
     node.apply_commands()
@@ -39,7 +39,7 @@ def restart_agent(bench: Bench, node: BenchNode) -> None:
 
 
 def restore_old_disk(bench: Bench, donor: BenchNode, recipient: BenchNode) -> None:
-    """The donor has given, and begins again with the log from before that."""
+    """Let the donor transfer shares, and then restart it with its log from before the transfer."""
     old = list(donor.log)
     assert donor.give(recipient, 2 * TENTH)
     bench.settle()
@@ -393,7 +393,7 @@ def restarted_detector(*, is_frozen: bool) -> tuple[RollbackDetector, AccountRep
     [(FIRST_EPOCH, False, False), (Epoch(2, 0), False, True), (Epoch(2, 0), True, False)],
 )
 def test_disk_from_before_an_epoch_ended_creates_no_shares(epoch, is_frozen, is_old_copy) -> None:
-    """Budget guarantee: a peer in the next epoch had this node's consent, which the disk lacks."""
+    """A peer in the next epoch had this node's consent, so a disk without that consent is old."""
     detector, row = restarted_detector(is_frozen=is_frozen)
 
     detector.handle_response(
@@ -406,7 +406,7 @@ def test_disk_from_before_an_epoch_ended_creates_no_shares(epoch, is_frozen, is_
 
 @pytest.mark.parametrize("is_frozen", [False, True])
 def test_transfers_of_another_epoch_are_not_compared(is_frozen) -> None:
-    """Budget guarantee: only a response about the same epoch can retract or make a claim."""
+    """Only a peer's response about the same epoch can raise or retract a suspected rollback."""
     detector, row = restarted_detector(is_frozen=is_frozen)
     response = RollbackResponse(
         epoch=FIRST_EPOCH, incarnation=2, known_incarnation=3, sequence=0, row=row
@@ -421,7 +421,7 @@ def test_transfers_of_another_epoch_are_not_compared(is_frozen) -> None:
 
 @pytest.mark.parametrize("was_found_frozen", [False, True])
 def test_account_that_was_found_frozen_is_checked_in_the_next_epoch(was_found_frozen) -> None:
-    """Budget guarantee: a lost incarnation may have given shares away after the switch."""
+    """An incarnation that the disk has lost may have given shares away after the epoch changed."""
     detector, _ = restarted_detector(is_frozen=was_found_frozen)
 
     detector.handle_epoch_switched(5.0)

@@ -1,4 +1,4 @@
-"""The rules of the power ledger, one by one: what must have happened before what."""
+"""The power ledger's ordering rules, such as persisting an entry before sending its message."""
 
 from dataclasses import replace
 
@@ -128,7 +128,7 @@ def test_refused_cap_decrease_blocks_the_transfer() -> None:
 def test_only_one_transfer_per_peer_is_open_at_a_time() -> None:
     donor = opened(A, founded_log())
     donor.give(B, 60)
-    assert donor.give(B, 40)  # nothing is written yet: it goes in the same one
+    assert donor.give(B, 40)  # the first is not written yet, so both share one transfer
     donor.bound(400)
     donor.persist_all()
     assert [debt.shares for debt in donor.ledger.state.outbox.values()] == [100_000_000]
@@ -173,7 +173,7 @@ def test_a_grant_that_comes_twice_is_acknowledged_twice_and_credited_once() -> N
     grant = _grant(donor, 1, 200)
 
     recipient.receive(A, grant)
-    recipient.receive(A, grant)  # before the disk has it
+    recipient.receive(A, grant)  # a duplicate, before the credit is persisted
     recipient.persist_all()
     recipient.receive(A, grant)
 

@@ -1,4 +1,4 @@
-"""Giving and taking shares: every rule of the order that makes a transfer safe."""
+"""The order of steps that makes a transfer of shares safe."""
 
 from dataclasses import replace
 
@@ -14,7 +14,7 @@ TENTH = 10**8
 
 
 def given(bench: Bench) -> tuple[BenchNode, BenchNode, Grant]:
-    """A grant that has been sent and not been heard."""
+    """Return the donor, the recipient, and a grant that was sent but not delivered."""
     donor, recipient, *_ = bench.nodes
     assert donor.give(recipient, TENTH)
     donor.is_low()

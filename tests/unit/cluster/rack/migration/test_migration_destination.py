@@ -1,4 +1,4 @@
-"""Who can give a job to this node, and when: nobody but the one whose turn it is."""
+"""A migration's destination accepts a job only from its current owner."""
 
 from dataclasses import dataclass, field, replace
 
@@ -35,7 +35,7 @@ SOURCE_ID, OTHER = (NodeId.of_public_key(one.public_key) for one in SIGNERS)
 
 @dataclass
 class Node:
-    """What its disk and its operators say, and a machine with room for everything."""
+    """A fake destination: its stored ownership, its operator records, and unlimited capacity."""
 
     on_disk: JobOwnership | None = None
     decreed: int = 0
@@ -161,7 +161,7 @@ def test_only_its_own_migration_cancels_a_reservation(source, epoch, is_released
 
 @pytest.mark.parametrize(("source", "epoch"), [(SOURCE_ID, 3), (OTHER, 4)])
 def test_only_its_own_migration_stages_a_checkpoint(source, epoch) -> None:
-    """Identity guarantee: no node supplies the files of another node's job."""
+    """No node may supply the checkpoint of another node's job."""
     stage = Stage(
         job=JOB, epoch=epoch, digest=bytes(32), manifest_bytes=1, data_bytes=1, entries_count=1,
         token=b"",

@@ -1,4 +1,4 @@
-"""The words of a hand-over, the signed right, and what operators say: to bytes and back."""
+"""The encoding of migration messages, ownership tokens and operators' job commands."""
 
 import contextlib
 from dataclasses import replace
@@ -142,7 +142,7 @@ def test_ownership_token_verifies_only_with_the_source_key() -> None:
     assert not read.is_signed_by(other.public_key, verifier)
     forged = sign_ownership_token(RIGHT, other)
     assert not forged.is_signed_by(SOURCE.public_key, verifier)
-    assert not forged.is_signed_by(other.public_key, verifier)  # it names another giver
+    assert not forged.is_signed_by(other.public_key, verifier)  # the token names another source
 
 
 @pytest.mark.parametrize(
@@ -160,7 +160,7 @@ def test_operator_workload_command_round_trips(command: Drain | Reclaim) -> None
     kind, body = encode_workload_command(command)
 
     assert decode_workload_command(kind, body) == command
-    assert OpaqueCommand(kind=kind, body=body)  # fits the operators' log
+    assert OpaqueCommand(kind=kind, body=body)  # fits into an operator record
 
 
 def test_a_reason_of_an_operator_is_one_line_of_bounded_length() -> None:

@@ -1,4 +1,4 @@
-"""Which jobs leave a node, and what keeps the others."""
+"""Which jobs the migration policy moves off a node, and why the others stay."""
 
 from dataclasses import replace
 from typing import Any
@@ -56,7 +56,8 @@ def test_drain_migrates_one_job_at_a_time_cheapest_first() -> None:
     jobs = (
         MigrationCandidate(job="a", gpus=("g0",), work_seconds_lost=500.0),
         MigrationCandidate(job="b", gpus=("g1",), work_seconds_lost=10.0),
-        MigrationCandidate(job="waiting", is_running=False),  # it can look for a place by itself
+        # A queued job is moved by the scheduler instead.
+        MigrationCandidate(job="waiting", is_running=False),
     )
     drained = replace(STEADY, drain_reason="new fans")
 

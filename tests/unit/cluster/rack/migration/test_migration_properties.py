@@ -51,7 +51,7 @@ def test_every_migration_ends_once_faults_stop(choices: list[int]) -> None:
 
 
 def _after_a_calm_round(state: MigrationModelState) -> MigrationModelState:
-    """Everybody is up, every message arrives once more, disks keep what they are given."""
+    """Run one round without faults: restart all nodes, finish all writes, deliver all messages."""
     for what in ("restart", "write", "end", "stage", "arrive"):
         for event in [candidate for candidate in WORLD.events(state) if candidate[0] == what]:
             if event in WORLD.events(state):

@@ -1,4 +1,4 @@
-"""The status document: what it keeps of the predecessor, and that unknown is never zero."""
+"""The status document keeps esnode-core's fields, and never shows an unknown value as zero."""
 
 import json
 from dataclasses import replace

@@ -1,4 +1,4 @@
-"""`esnode cluster init` and `invite`: how a cluster begins, and who is let in."""
+"""`esnode cluster init` creates a cluster, and `invite` issues tokens for new nodes."""
 
 import json
 import re

@@ -1,4 +1,4 @@
-"""`esnode cluster join`, `renew`, `leave` and `show-certificate`: one machine as a node."""
+"""`esnode cluster join`, `renew`, `leave` and `show-certificate`, on one machine."""
 
 import json
 import os
@@ -165,7 +165,8 @@ def test_rejoin_with_a_new_token_renews_the_identity(founded: Machine) -> None:
     assert after.signer.public_key == before.signer.public_key
     assert after.identity.name == "gpu-01"
     assert after.identity.serial != before.identity.serial
-    assert after.seeds == ("10.0.0.1:7947",)  # the members may have moved meanwhile
+    # From the new token, since members' addresses can change.
+    assert after.seeds == ("10.0.0.1:7947",)
     assert not (founded.state / "identity" / "left").exists()
 
 
@@ -272,7 +273,7 @@ def test_a_machine_in_no_cluster_has_no_certificate_to_show(machine: Machine) ->
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root writes as another user")
 def test_root_writes_a_state_folder_as_its_owner(founded: Machine) -> None:
-    # Folders of tests are closed to other users; this one is open.
+    # Other users cannot enter pytest's directories, so this test makes its own.
     with tempfile.TemporaryDirectory() as folder:
         os.chmod(folder, 0o755)
         second = Machine(Path(folder) / "second")

@@ -1,4 +1,4 @@
-"""Operators' orders: what is signed is what members accept, and nothing is done by mistake."""
+"""Operator commands sign records that members accept, and only after confirmation."""
 
 import json
 from collections.abc import Iterator
@@ -50,7 +50,7 @@ def authority_of(machine: Machine) -> AuthorityKeys:
 
 @pytest.fixture
 def agent(machine: Machine) -> Iterator[PretendedAgent]:
-    """One of the machine's cluster, that takes records as a real one does."""
+    """Run a fake agent of the machine's cluster, which verifies records as a real one does."""
     keys = authority_of(machine)
     document = of_cluster(keys, status_document(*NODES))
     with pretended_agent(
@@ -263,7 +263,7 @@ def test_unknown_operator_can_be_revoked_permanently(
 def test_revocation_without_authority_key_prints_a_caveat(
     machine: Machine, agent: PretendedAgent, tmp_path: Path
 ) -> None:
-    """An invite that nobody has used yet may be in a chat: it can be revoked all the same."""
+    """An unused invite may have leaked, so it can be revoked although no node has presented it."""
     machine.run("operator", "add", "ada", "--to", str(tmp_path / "ada"))
 
     result = machine.run(

@@ -360,4 +360,4 @@ def test_follow_resumes_after_an_agent_restart(machine: Machine, agent: Pretende
     assert agent.followed_from == [None, "41", "42"]
     assert "the agent ended the stream; reconnecting" in result.stderr
     assert "reconnected to the agent" in result.stderr
-    assert result.exit_code == 2  # then it was in no cluster any more
+    assert result.exit_code == 2  # the agent was then no longer in a cluster

@@ -1,4 +1,4 @@
-"""What `esnode cluster status` draws: tables that fit, marks that mean something, filters."""
+"""The tables of `esnode cluster status`: widths, markers and filters."""
 
 import copy
 import dataclasses
@@ -369,7 +369,7 @@ def test_members_have_headings_like_all_tables() -> None:
 
 
 def test_empty_filter_result_prints_a_message() -> None:
-    """As `cluster status` hands it over: the rows are chosen before they are drawn."""
+    """`cluster status` applies the filter first, so the renderer gets a document without nodes."""
     document = small_cluster() | {"nodes": [], "warnings": []}
     options = StatusOptions(
         style=TableStyle(), parts=("nodes",), condition=parse_filter("draw>3k", NODE_COLUMNS)

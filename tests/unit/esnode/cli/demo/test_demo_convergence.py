@@ -1,4 +1,4 @@
-"""When the machines of a demo count as met."""
+"""When the demo considers its cluster formed."""
 
 from pathlib import Path
 

@@ -1,4 +1,4 @@
-"""The witness of a demo: what it makes of histories, and whether its figures are the parts'."""
+"""The demo's budget checker reads the machines' histories, and agrees with the simulated GPUs."""
 
 import json
 from collections.abc import Sequence
@@ -17,7 +17,7 @@ Event = tuple[float, str, dict[str, object]]
 
 
 def history(folder: Path, name: str, *events: Event, torn: str = "", open_last: int = 0) -> Path:
-    """A machine with one GPU, `name`, and what happened to it."""
+    """Write the files of a machine with one GPU called `name`, and these events as its history."""
     path = folder / f"{name}.json"
     gpus = [{"uuid": name, "part": "h100"}]
     path.write_text(json.dumps({"state": {"machine": {"gpus": gpus}}}))
@@ -129,7 +129,7 @@ def test_only_instants_since_the_rack_is_protected_count(tmp_path: Path) -> None
 
     verdict = witness([path], allowed_watts=inlet_watts(300)).conclude()
 
-    assert verdict.instants == 3  # the first of them, and a change with its end
+    assert verdict.instants == 3  # the first protected instant, and the start and end of one change
     assert verdict.violation_count == 0
 
 
@@ -152,7 +152,7 @@ def test_partly_written_history_line_is_ignored(tmp_path: Path, torn: str, open_
     second = looking.poll(20.0)
 
     assert first.violation_count == 0
-    assert second.violation_count == 2  # when it rose, and when the limit before it had settled
+    assert second.violation_count == 2  # at the raise, and when the previous limit had settled
     assert second.now_watts == pytest.approx(inlet_watts(700))
 
 

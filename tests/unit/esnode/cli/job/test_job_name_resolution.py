@@ -1,4 +1,4 @@
-"""Which job a word means: people type a name, and the same name runs again and again."""
+"""Resolving a job's name or ID, when several jobs have had the same name."""
 
 from typing import Any
 
@@ -49,7 +49,7 @@ def test_ambiguous_job_name_lists_the_candidate_ids(
 @pytest.fixture
 def cluster(monkeypatch):
     def make(*places, is_older=False):
-        """Each job `train` has a user, a phase and a node. The caller is ada, on n1."""
+        """Return jobs named `train`, each given as "USER PHASE NODE". The caller is ada, on n1."""
         rows = [
             job(f"0{number}", phase, "train")
             | {"user": user, "node": node, "node_name": node, "state": phase}

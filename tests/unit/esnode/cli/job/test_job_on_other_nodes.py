@@ -1,4 +1,4 @@
-"""Commands about a job that was handed in here and has gone on to other nodes since."""
+"""Commands about a job that was submitted on this node and has since migrated."""
 
 import datetime
 import json
@@ -35,7 +35,7 @@ GONE = {
 
 
 def traced(phase: str, result: str | None = None, reason: str = "") -> Answer:
-    """It has gone on from n2, to which this node gave it."""
+    """Return the trace of a job that went from this node to n2, and from there to n3."""
     return 200, {
         "schema": "esnode.job_trace/1",
         "job": JOB,

@@ -1,4 +1,4 @@
-"""What speaks for a place, in figures that people read."""
+"""The text that explains a node's placement score."""
 
 import pytest
 

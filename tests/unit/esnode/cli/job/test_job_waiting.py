@@ -1,4 +1,4 @@
-"""Waiting for the end of a job from outside."""
+"""A command that waits for a job reports an unreachable agent only once."""
 
 import time
 from typing import Any

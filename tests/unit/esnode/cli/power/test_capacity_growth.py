@@ -1,4 +1,4 @@
-"""The first sentence of an estimate presents added nodes as a gain only if they are one."""
+"""An estimate's first sentence calls added nodes a gain only if they beat fixed limits."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""`esnode power genesis` and `budget set`: what is shown, signed and refused."""
+"""The previews, signed records and refusals of `esnode power genesis` and `budget set`."""
 
 import json
 from collections.abc import Iterator
@@ -259,7 +259,7 @@ def test_a_fork_is_settled_by_the_next_budget_and_stays_settled(
         False,
     )
     result = machine.power("budget", "set", "r01", "14kW", *UNDER_BUDGET)
-    machine.run("revoke", "gpu-04", "--yes")  # whatever is said next does not undo it
+    machine.run("revoke", "gpu-04", "--yes")  # a later record does not undo the budget
 
     assert "conflicting budgets; the lowest" in result.stderr
     assert (domain_config_of(agent).budget_watts, domain_config_of(agent).version.is_unanimous) == (

@@ -242,7 +242,7 @@ def test_exit_code_reflects_whether_the_rack_is_protected(
 
 @pytest.fixture
 def other(agent: PretendedAgent) -> PretendedAgent:
-    """An agent of r01 that knows of a rack r02."""
+    """Return a fake agent in r01 whose cluster also has a rack r02."""
     nodes = (node("gpu-01", is_asked=True), node("gpu-09", rack="r02"))
     document = status_document(*nodes, racks=[rack("r01", "alive"), rack("r02", "alive")])
     document["asked"] = {"id": "a" * 32, "name": "gpu-01", "rack": "r01"}
@@ -279,7 +279,7 @@ def test_nonreporting_rack_still_shows_its_totals(
 
     result = machine.power("status", "--rack", "r02")
 
-    assert result.exit_code == (answer[0] == 200)  # a budget without any grade may not hold
+    assert result.exit_code == (answer[0] == 200)  # a budget without a grade may not be enforced
     assert f"RACK r02, as seen from rack r01: totals only; {says}" in result.stdout
     assert " budget    14.0 kW" in result.stdout
 

@@ -1,4 +1,4 @@
-"""What `esnode power status`, `explain` and the wizard say, given documents."""
+"""The text of `esnode power status`, `explain` and the wizard, for given documents."""
 
 from typing import Any
 
@@ -27,7 +27,7 @@ WIDE = TableStyle()
 
 
 def document(**more: Any) -> dict[str, Any]:
-    """gpu-01 to gpu-03 under 20 kW, with another currency document where handed in."""
+    """Return the document of gpu-01 to gpu-03 under 20 kW. `more` overrides the domain's fields."""
     return power_document(founded(), currencies=[domain_document(founded(), **more)])
 
 
@@ -166,7 +166,7 @@ def test_status_shows_faults_and_alarms_as_text() -> None:
     assert "in progress; waiting for acknowledgement from gpu-02" in shown
     assert "CONTESTED: operators set different budgets" in shown
     assert "silent, behind" in shown
-    assert "a3a3a3a3" in shown  # no name is known, so the id
+    assert "a3a3a3a3" in shown  # the ID, because the node's name is unknown
     assert "! rack:r01: operator record 3: a second genesis is ignored" in shown
 
 

@@ -1,4 +1,4 @@
-"""What others wrote cannot steer the terminal of whoever reads it."""
+"""Control characters in untrusted text are escaped, and long text is wrapped or clipped."""
 
 import json
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""What somebody who joins a machine to a rack under a budget is told."""
+"""The hint about power slots that `cluster join` prints in a rack with a budget."""
 
 from pathlib import Path
 from typing import Any

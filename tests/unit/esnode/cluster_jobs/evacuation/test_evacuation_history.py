@@ -18,7 +18,7 @@ def migration(cause, began_unix_seconds, outcome=MigrationStep.RELEASED):
 
 
 async def run_evacuator(path, *migrations, now=NOW):
-    """Run a new evacuator until its first save; return the migration times that it counts."""
+    """Run a new evacuator until its first save, and return the migration times that it counts."""
     started = trio.Event()
     started.set()
     file = StateFile(path, list[float])

@@ -1,4 +1,4 @@
-"""One set of migration limits for every cause and back end."""
+"""The same migration limits apply to every cause and every back end."""
 
 import msgspec
 import pytest

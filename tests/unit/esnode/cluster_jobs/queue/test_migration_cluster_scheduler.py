@@ -25,7 +25,7 @@ from tests.support.harness.hosts import until
 
 
 async def test_unknown_job_gets_no_placement_search() -> None:
-    """It was declined, and an operator asks where it could go."""
+    """An operator may ask where a job could run after this node has declined it."""
     unused: Any = None
     peers: Any = SimpleNamespace(own=object)
     scheduler = ClusterScheduler(
@@ -46,7 +46,7 @@ async def test_unknown_job_gets_no_placement_search() -> None:
 
 @dataclass
 class Bench:
-    """A node with a job that waits, beside one that can be asked."""
+    """A node with a queued job, and a peer that it can ask for capacity."""
 
     spec: JobSpec
     there: NodeCapacity
@@ -57,15 +57,15 @@ class Bench:
     is_silent: bool = False
     is_ready: bool = True
     more: tuple[NodeCapacity, ...] = ()
-    """Of further nodes."""
+    """The capacities of further peers."""
     is_refused_there: bool = False
-    """Rather than not sent at all."""
+    """If set, the peer refuses each migration. Otherwise, it fails before it is sent."""
     sent: list[bool] = field(default_factory=list)
-    """For each time that the job was sent away, whether room was wanted."""
+    """For each migration that began, whether it asked the peer to preempt jobs."""
     sent_to: list[int] = field(default_factory=list)
-    """To which node each time, by its first byte."""
+    """The destination of each migration, as the first byte of its node ID."""
     avoided: dict[int, str] = field(default_factory=dict)
-    """Why a node is not asked, by its first byte."""
+    """The reason for not asking a peer, by the first byte of its node ID."""
 
     async def begin(
         self, _: object, to: NodeId, *, is_room_wanted: bool = False, **__: object
@@ -143,7 +143,7 @@ async def test_waiting_job_gets_a_speed_estimate_for_other_nodes(
 ) -> None:
     bench = Bench(spec=PATIENT, there=there, here=SLOW)
     scheduler = bench.scheduler()
-    assert "checking other nodes" in scheduler.why_held_back()[JOB]  # before anything is known
+    assert "checking other nodes" in scheduler.why_held_back()[JOB]  # before the first search
     async with trio.open_nursery() as nursery:
         nursery.start_soon(scheduler.run)
         await until(lambda: not scheduler.why_held_back())
@@ -187,7 +187,7 @@ async def test_waiting_job_is_not_held_long_by_silent_nodes() -> None:
 
 
 async def test_waiting_job_is_held_until_its_first_search() -> None:
-    """A machine that has started anew first asks what its rights are worth."""
+    """After a reboot, a node must confirm that it still owns its jobs before it can search."""
     bench = Bench(spec=PATIENT, there=FAST, here=SLOW, is_ready=False)
     scheduler = bench.scheduler()
     bench.now += 120.0
@@ -257,14 +257,14 @@ async def test_only_queried_nodes_are_listed_as_silent() -> None:
 
 
 async def test_freed_remote_gpus_trigger_a_search_immediately() -> None:
-    """And not only when its turn comes again, by a clock that stands still here."""
+    """The clock stands still here, so the periodic search cannot be the cause."""
     full = with_jobs(machine("n2"), running("a", *range(8)))
     bench = Bench(spec=replace(SPEC, gpu_count=1), there=full, here=full)
     scheduler = bench.scheduler()
     async with trio.open_nursery() as nursery:
         nursery.start_soon(scheduler.run)
         await until(lambda: scheduler.looked_for(JOB) is not None)
-        assert bench.asked_count == 0  # it tells that it is full
+        assert bench.asked_count == 0  # gossip shows that the peer is full
 
         bench.free_count = 1
         scheduler.wake()
@@ -301,7 +301,7 @@ async def test_unplaced_job_goes_to_a_node_that_can_preempt(
     async with trio.open_nursery() as nursery:
         nursery.start_soon(scheduler.run)
         await until(lambda: scheduler.looked_for(JOB) is not None)
-        assert not bench.sent  # others may have a free place for it
+        assert not bench.sent  # another node may still have a free GPU
         bench.now += 10.0
         scheduler.wake()
         await until(lambda: bench.asked_count == 1)
@@ -315,7 +315,7 @@ async def test_unplaced_job_goes_to_a_node_that_can_preempt(
 async def test_search_error_for_one_job_does_not_stop_the_scheduler(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """As by what another node says of itself."""
+    """A peer's invalid capacity report could cause such an error."""
     bench = Bench(spec=replace(SPEC, gpu_count=1), there=FAST, here=SLOW, free_count=8)
     scheduler = bench.scheduler()
 
@@ -398,7 +398,7 @@ async def test_wait_reason_names_a_skipped_node(is_fine, healthy, reason) -> Non
     ],
 )
 def test_free_gpus_are_counted_only_for_a_job_that_can_use_any(needs, reason) -> None:
-    """Without a reason for the cluster, the job shows the one of its own node."""
+    """If the cluster gives no reason for the wait, the job shows its own node's reason."""
     scheduler = Bench(spec=replace(SPEC, gpu_count=1, **needs), there=FAST, here=SLOW).scheduler()
     scheduler.queue = SimpleNamespace(
         peers={"n2": None},

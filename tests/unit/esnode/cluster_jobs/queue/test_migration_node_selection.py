@@ -15,7 +15,7 @@ OWN = PeerNode(node_id=NodeId(b"\x00" * 16), name="own", rack="r0")
 
 
 def node(number: int, rack: int, free: int | None) -> PeerNode:
-    """Its rack is our own if that is 0."""
+    """Return a peer in the rack with this number. Rack 0 is the local node's."""
     state = NodeState(agent_version="1", gpu_count=8, gpu_busy_count=8 - (free or 0))
     return PeerNode(
         node_id=NodeId(bytes([number, rack]) + bytes(14)),
@@ -27,7 +27,7 @@ def node(number: int, rack: int, free: int | None) -> PeerNode:
 
 
 def cluster(free_racks: tuple[int, ...], racks: int = 9) -> list[PeerNode]:
-    """Ten nodes a rack, of which only some racks have free GPUs; our own has none."""
+    """Return racks of ten nodes, in which only those in `free_racks` have free GPUs."""
     return [
         node(number, rack, 2 if rack in free_racks else 0)
         for rack in range(racks)

@@ -216,7 +216,7 @@ async def test_recovery_is_advised_only_if_a_holder_can_run_the_job(
 async def test_outdated_backup_does_not_hide_a_job_that_was_sent_to_a_dead_node(
     tmp_path, autojump_clock, stored_epoch, epochs
 ):
-    """Job guarantee: the sender's record may be the only trace of the job's last migration."""
+    """The sender's record may be the only trace of the job's last migration."""
     async with cluster(tmp_path) as (owner, sender, dead):
         owner.put(job(epoch=stored_epoch))
         await trio.sleep(10)
@@ -672,7 +672,7 @@ async def test_drained_peer_is_the_last_choice(tmp_path, autojump_clock, drained
 
 
 async def test_job_that_already_runs_on_a_peer_is_not_recovered(tmp_path, autojump_clock):
-    """Job guarantee: the dead node's backup is outdated, and a recovery would run a second copy."""
+    """The dead node's backup is outdated, so a recovery would run a second copy."""
     async with cluster(tmp_path) as (owner, holder, other):
         owner.put(job())
         await trio.sleep(30)

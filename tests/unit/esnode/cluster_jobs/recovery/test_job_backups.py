@@ -45,7 +45,7 @@ def assert_refused_or_stable(data):
     except Malformed:
         return
     assert decode_backup(encode_backup(decoded)) == (decoded, False)
-    assert (decoded.job + decoded.node).isalnum()  # they form a file name
+    assert (decoded.job + decoded.node).isalnum()  # these two form a file name
 
 
 @seed(1)

@@ -1,4 +1,4 @@
-"""Where a dead node's job resumes, and when the target may take it."""
+"""Where a dead node's job resumes, and when the target node may take it over."""
 
 import pytest
 
@@ -80,12 +80,12 @@ def test_job_that_is_not_on_the_dead_node_has_no_plan(holders, known):
     ],
 )
 def test_record_that_shows_no_live_owner_does_not_hide_a_job(known):
-    """Job guarantee: without a plan, the dead node's job would be lost."""
+    """Without a recovery plan, the dead node's job would be lost."""
     assert plan_recovery([held()], {OTHER: known}, None, OFF).to_node == HOLDER
 
 
 def test_completed_reclaim_is_not_used_again():
-    """Job guarantee: its epoch has been used, so the new owner's death needs a new one."""
+    """The reclaim's epoch has been used, so the new owner's death needs a new reclaim."""
     recovered = backup(epoch=RECLAIM.epoch, node=HOLDER.hex())
     holders = [held(stored=recovered), held(OTHER, recovered, resumes_from="checkpoint")]
 

@@ -1,4 +1,4 @@
-"""The chained audit: what is written, what is refused, and what `verify` finds."""
+"""The hash-chained audit log: writing, failed writes, and the damage that `verify` detects."""
 
 import json
 import os
@@ -170,7 +170,7 @@ def test_change_at_the_end_of_a_file_breaks_the_next_files_chain(tmp_path: Path)
 
 @pytest.fixture
 def no_room() -> Callable[[int], None]:
-    """Lets files of this process grow to so many bytes only."""
+    """Yield a function that limits the size of this process's files, to imitate a full disk."""
 
     def limit(size: int) -> None:
         resource.setrlimit(resource.RLIMIT_FSIZE, (size, hard))

@@ -1,4 +1,4 @@
-"""Each check of the self-test holds on a sound machine, and fails on one with that defect."""
+"""Each check of the self-test passes on a sound machine, and fails on one with that defect."""
 
 import dataclasses
 import random
@@ -37,7 +37,7 @@ LINEAR = ((0, 0), (1, 1))
 
 @dataclass
 class Node(Machine):
-    """A machine with a load that follows the test's modes."""
+    """A machine whose load follows the modes that the self-test requests."""
 
     gpus: int = 1
     rest: int = 400

@@ -21,7 +21,7 @@ from tests.support.fakes.limit_devices import MemoryDevice, MemoryDevices
 
 @dataclass
 class Bench:
-    """A GPU of 700 W that was held at 600 W for heat, and the agent that has just begun."""
+    """A 700 W GPU with a thermal limit of 600 W, and an agent that has just restarted."""
 
     backend: MemoryDevices
     power: PowerController
@@ -33,7 +33,7 @@ class Bench:
         return self.power.deps.gate
 
     async def write(self) -> list[int]:
-        """Every limit that was written by now."""
+        """Apply the thermal limits, and return the watts of every write so far."""
         await self.limits.write()
         return [watts for _, watts in self.backend.writes]
 
@@ -60,7 +60,7 @@ async def begin(folder: Path, device: MemoryDevice) -> Bench:
 
 
 def kept_watts(bench: Bench) -> int | None:
-    """The ceiling that the next agent reads."""
+    """Return the thermal ceiling that would be saved for the next agent."""
     kept = SavedGpuThermalState(
         gpu="gpu0",
         level="hot",

@@ -1,4 +1,4 @@
-"""What the agent does about hot GPUs: nothing where it may not, no new work where it may."""
+"""A hot GPU gets no new jobs in enforce mode, and is only reported in observe mode."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""Thermal care, rule by rule, with looks made by hand."""
+"""Each rule of the thermal policy, on scripted temperature readings."""
 
 import pytest
 
@@ -21,14 +21,14 @@ def thermal_sample(at: float, margin: float | None = 20.0, **more: object) -> Th
 
 
 class Life:
-    """One GPU's care under a clock that only goes on."""
+    """The thermal policy for one GPU, and its clock."""
 
     def __init__(self) -> None:
         self.care = ThermalPolicy()
         self.now = 0.0
 
     def feel(self, margin: float | None, seconds: float = 1.0, **more: object) -> ThermalDecision:
-        """A margin, looked at every second for so long; what is said at the end of it."""
+        """Report this thermal margin once a second for `seconds`, and return the last decision."""
         until = self.now + seconds
         while self.now < until:
             self.now += 1.0
@@ -36,7 +36,7 @@ class Life:
         return care
 
     def wait(self, seconds: float) -> ThermalDecision:
-        """Nobody looks."""
+        """Advance the clock without a reading, and return the decision."""
         self.now += seconds
         (care,) = self.care.update([], self.now)
         return care

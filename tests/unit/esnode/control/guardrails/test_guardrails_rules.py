@@ -1,4 +1,4 @@
-"""The rules of every actuator, one by one."""
+"""Each guardrail that applies to the agent's automatic actions."""
 
 import pytest
 

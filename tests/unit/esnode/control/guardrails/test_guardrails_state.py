@@ -1,4 +1,4 @@
-"""What has to outlive a restart: the rules' memory, leases; and what nobody may touch."""
+"""Guardrail state and leases survive a restart, and system processes are protected."""
 
 import json
 from dataclasses import replace
@@ -40,7 +40,7 @@ JOB = ProcessAttributes(
 def again(
     held: Guardrails, *, now: float, elapsed: float, leases: tuple[Lease, ...] = ()
 ) -> Guardrails:
-    """The rules of the next process, `now` on its own clock."""
+    """Save the guardrails, and load them as a new process whose clock reads `now`."""
     document = json.loads(json.dumps(encode_guardrail_state(held.state, leases, 200.0)))
     memory, _ = decode_guardrail_state(document, now=now, elapsed_seconds=elapsed)
     return Guardrails(

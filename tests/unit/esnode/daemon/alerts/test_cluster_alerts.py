@@ -38,7 +38,7 @@ def alert(code="gpu-fault", node="n9", severity="critical", message="GPU 0 fell 
 
 
 class Site:
-    """Nodes 1 to `count`, which all see `alerts`, and one receiver."""
+    """Nodes 1 to `count`, which all see the same `alerts`, and one alert receiver."""
 
     def __init__(self, nursery, count):
         self.nursery, self.count = nursery, count

@@ -1,4 +1,4 @@
-"""Which machines never trade, by their configuration."""
+"""The settings that reach the power components, and those that stop a node from trading watts."""
 
 from dataclasses import replace
 from pathlib import Path

@@ -17,7 +17,7 @@ pytestmark = pytest.mark.skipif(not system.IS_LINUX, reason="jobs need Linux")
 
 
 class Node:
-    """Two running jobs, each with one directory as both its cgroup and its state."""
+    """A node with two running jobs. Each has one directory as both its cgroup and its state."""
 
     def __init__(self, folder, monkeypatch):
         self.folder = folder

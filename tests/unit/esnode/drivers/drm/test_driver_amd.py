@@ -1,4 +1,4 @@
-"""AMD's cards by their files: units, lies, absences, limits, and cards that leave."""
+"""Reading AMD cards from sysfs: units, implausible or missing values, limits and removed cards."""
 
 import errno
 import os

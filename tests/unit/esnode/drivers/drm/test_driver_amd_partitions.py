@@ -1,4 +1,4 @@
-"""An Instinct that is split: every part is told of, and whoever is on any of them."""
+"""A partitioned AMD Instinct reports every partition, and the processes on any of them."""
 
 from pathlib import Path
 
@@ -16,7 +16,7 @@ def driver_of(root: Path) -> DrmDriver:
 
 
 def use(root: Path, pid: int, gpu_id: int, mebibytes: int) -> None:
-    """A process with memory on one part."""
+    """Write the KFD file of a process that has memory on one partition."""
     write_tree(root, {f"sys/class/kfd/kfd/proc/{pid}/vram_{gpu_id}": f"{mebibytes * MIB}\n"})
 
 

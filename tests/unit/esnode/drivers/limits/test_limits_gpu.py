@@ -1,4 +1,4 @@
-"""GPUs as limited devices, over both back ends."""
+"""Power limits of GPUs, through both back ends."""
 
 from collections.abc import Iterator
 from pathlib import Path
@@ -157,7 +157,7 @@ def test_device_without_limit_support_has_no_range(
 
 
 class OddDriver:
-    """A driver that gives one GPU with the given limits, or cannot be opened."""
+    """A driver that lists one GPU with this reading, or is unavailable without one."""
 
     name = "odd"
 

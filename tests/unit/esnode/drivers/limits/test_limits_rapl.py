@@ -278,5 +278,5 @@ def test_a_recorded_package_has_a_range_and_a_limit_above_it(linux_host_tree: Pa
     answer = limits.limit_range(ZONE)
 
     assert answer == LimitRange(device=ZONE, kind="cpu", minimum_watts=48, maximum_watts=380)
-    # As the firmware left it: no limit at all, to all intents and purposes.
+    # The firmware's default, which is effectively no limit.
     assert limits.enforced(ZONE).enforced_watts == 4090

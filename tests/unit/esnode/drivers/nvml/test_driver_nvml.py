@@ -1,4 +1,4 @@
-"""What the NVML back end reads from a device, over the stand-in library."""
+"""The values that the NVML back end reads from a device, on the stand-in library."""
 
 from collections.abc import Iterator
 from dataclasses import fields, replace
@@ -151,7 +151,8 @@ def test_a_read_makes_no_slow_and_no_unused_call(library: StandInNvml) -> None:
     assert "nvmlDeviceGetProcessUtilization" not in library.calls
     assert "nvmlDeviceGetViolationStatus" not in library.calls
     assert library.calls["nvmlDeviceGetPowerUsage"] == 0
-    assert library.calls["nvmlDeviceGetFieldValues"] == 2  # the draw, and counters
+    # One call for the draw, and one for the counters.
+    assert library.calls["nvmlDeviceGetFieldValues"] == 2
 
     library.calls.clear()
     driver.read(gpu)
@@ -373,7 +374,7 @@ def test_persistent_error_is_retried_infrequently(
         read_first(driver)
         now[0] += slow_fields.CACHE_SECONDS
 
-    # After 0, 1, 3, 7 and 15 of them, and then after twelve more each time.
+    # It is retried at readings 0, 1, 3, 7 and 15, and then at every twelfth.
     assert library.calls["nvmlDeviceGetPowerManagementLimitConstraints"] == 8
 
 

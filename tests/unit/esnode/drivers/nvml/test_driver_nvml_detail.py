@@ -1,4 +1,4 @@
-"""The slow reading of the NVML back end, over the stand-in library."""
+"""The NVML back end's infrequent reading of links, activity and MIG, on the stand-in library."""
 
 import threading
 from collections.abc import Iterator
@@ -50,7 +50,7 @@ def test_all_counters_of_all_links_come_in_one_call(library: StandInNvml, gpu: S
     assert detail.links[3].transmit_bytes_total == 1003 * 1024
     assert detail.links[3].receive_bytes_total == 2003 * 1024
     assert dict(detail.links[3].errors) == {"replay": 0, "recovery": 0, "crc": 3}
-    # A part without module power and errors of the port is not asked for them again.
+    # The unsupported fields, module power and port errors, are not requested again.
     assert library.calls["nvmlDeviceGetFieldValues"] == 1
     assert library.calls["nvmlDeviceGetNvLinkState"] == 0
 
@@ -157,7 +157,8 @@ def test_gpm_samples_of_removed_instances_are_freed(library: StandInNvml, gpu: S
     gpu.mig_mode, gpu.mig = 1, [MigDevice(uuid="MIG-a", gpm={1: 50.0})]
     driver = NvmlDriver()
     read(driver, times=3)
-    assert len(library.gpm_samples) == 3  # two, and one of the device, which has no activity
+    # Two for the MIG instance, and one for the GPU, which has no activity.
+    assert len(library.gpm_samples) == 3
 
     gpu.mig = [MigDevice(uuid="MIG-b", gpu_instance=10)]
     read(driver)

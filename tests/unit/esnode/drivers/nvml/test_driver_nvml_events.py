@@ -1,4 +1,4 @@
-"""Listening to NVML: through reloads and lost devices, and in nobody's way."""
+"""NVML events keep arriving through driver reloads and lost devices, and block no reading."""
 
 import threading
 from collections.abc import Iterator

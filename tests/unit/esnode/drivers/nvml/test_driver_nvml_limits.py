@@ -1,4 +1,4 @@
-"""How the NVML back end sets a power limit, and words why it could not."""
+"""How the NVML back end sets a power limit, and reports a failure to do so."""
 
 from collections.abc import Iterator
 

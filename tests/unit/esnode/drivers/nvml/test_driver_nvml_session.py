@@ -30,7 +30,7 @@ def library() -> Iterator[StandInNvml]:
 
 
 class Reader(threading.Thread):
-    """Reads one device in a thread of its own, as the agent does."""
+    """A thread that reads one device, as the agent does."""
 
     def __init__(self, driver: NvmlDriver, gpu: GpuIdentity) -> None:
         super().__init__(daemon=True)
@@ -219,7 +219,7 @@ def test_permanently_lost_device_causes_few_reinitializations(library: StandInNv
 
     while now[0] < 1000.0 + 2 * REOPEN_SECONDS:
         driver.discover()
-        now[0] += 1.0  # as where power is governed
+        now[0] += 1.0  # the interval of discovery under a power budget
 
     assert library.sessions == 3
     assert library.open_count == 1

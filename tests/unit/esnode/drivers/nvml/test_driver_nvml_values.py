@@ -1,4 +1,4 @@
-"""How the NVML back end words single values: units, sanity, and the functions they come from."""
+"""How the NVML back end converts single values: units, plausibility and source functions."""
 
 from collections.abc import Iterator
 from dataclasses import replace

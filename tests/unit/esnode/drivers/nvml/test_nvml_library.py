@@ -1,4 +1,4 @@
-"""The library that stands for the vendor's speaks its binary interface."""
+"""The stand-in NVML library has the binary interface of NVIDIA's."""
 
 import os
 import subprocess

@@ -1,4 +1,4 @@
-"""Checkpoints: manifests from any bytes, transfers cut anywhere, damage anywhere."""
+"""Property tests of checkpoints: arbitrary manifests, interrupted transfers and corrupt files."""
 
 import os
 import random
@@ -63,7 +63,7 @@ paths = st.lists(names, min_size=1, max_size=4).map("/".join)
 
 @st.composite
 def manifests(draw: st.DrawFn) -> Manifest:
-    """Any that keeps the rules."""
+    """Generate a valid manifest."""
     taken: dict[str, FolderEntry | FileEntry | LinkEntry] = {}
     for path in draw(st.lists(paths, max_size=8)):
         parts = path.split("/")
@@ -292,7 +292,7 @@ def test_interrupted_and_corrupted_transfer_yields_the_same_tree(
 
 
 def flip_in(folder: Path, number: int, place: int) -> None:
-    """Change a bit of one of the files of a tree; of none where there is none."""
+    """Flip a bit in one of the tree's files, if it has a file that is not empty."""
     found = sorted(path for path in folder.rglob("tree/**/*") if path.is_file())
     files = [path for path in found if path.stat().st_size]
     if not files:

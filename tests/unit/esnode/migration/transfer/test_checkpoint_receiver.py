@@ -119,11 +119,11 @@ async def test_checkpoint_parent_directories_belong_to_the_job_owner(tmp_path: P
 
 
 class Killed(BaseException):
-    """The agent, before it changes something on its disk."""
+    """Simulates a kill of the agent, just before a change to its disk."""
 
 
 class Death:
-    """Lets so many changes of the disk happen, and none after that."""
+    """Allows `left_count` changes to the disk, and raises `Killed` at any further one."""
 
     def __init__(self, patch: pytest.MonkeyPatch) -> None:
         self.left_count = 10_000
@@ -179,13 +179,13 @@ async def test_staged_checkpoint_is_kept_ten_minutes_after_restore(
     monkeypatch.setattr(receiver_module, "COLLECT_SECONDS", 0.01)
     destination, job = await moved(tmp_path, {}, {"counter": "41"})
     staged = destination.state / "checkpoints" / job.data_digest
-    job = destination.start(job)  # the start is on disk, and the copying takes an hour
+    job = destination.start(job)  # the start is persisted, and the copy takes an hour
 
     async with destination.running():
         destination.ahead_seconds += 3600.0
         await trio.sleep(0.1)
         assert staged.exists()
-        destination.ahead_seconds = 0.0  # files have the machine's own time
+        destination.ahead_seconds = 0.0  # file times come from the real clock
         await destination.receiver.lay_out(job)
         destination.ahead_seconds += 590.0
         await trio.sleep(0.1)
@@ -229,7 +229,7 @@ async def test_abandoned_checkpoint_releases_its_space(
 
     async with destination.running():
         assert "has changed" in await destination.fetch(job, checkpoint)
-        destination.receiver.fetch(fetch_of(job, checkpoint))  # and its trouble is never heard
+        destination.receiver.fetch(fetch_of(job, checkpoint))  # nothing reads this fetch's error
         # Retention starts when the transfer fails. `progress_of` would consume the error.
         await until(lambda: destination.receiver._transfers[checkpoint.digest].error)
         await trio.sleep(0.3)

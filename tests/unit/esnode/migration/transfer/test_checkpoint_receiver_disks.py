@@ -33,7 +33,7 @@ async def test_disk_unresponsive_at_startup_is_retried(
 async def test_timed_out_cleanup_thread_does_not_remove_newer_data(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A disk was silent for longer than anybody waits, and goes on with what it was asked."""
+    """A cleanup that timed out on a hung disk can continue later, when its list is outdated."""
     monkeypatch.setattr(receiver_module, "COLLECT_SECONDS", 0.01)
     source = Node(tmp_path / "giver")
     job = source.start(source.take_in({}))

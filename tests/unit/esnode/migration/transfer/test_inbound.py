@@ -34,7 +34,7 @@ ACCOUNTS = {0: "root", 1000: "ml"}
 
 
 class Destination:
-    """The node n2 with one GPU. Its only peer, n1, sends the requests."""
+    """The destination node n2, with one GPU. Its only peer, n1, sends the requests."""
 
     def __init__(self, folder):
         agent = TickedAgent(folder)
@@ -101,7 +101,7 @@ class Destination:
 
 @pytest.fixture
 def node(tmp_path, mock_clock):
-    """The clock stands still, so that no check times out on a busy machine."""
+    """Yield the destination on a stopped clock, so that no check times out on a busy machine."""
     return Destination(tmp_path)
 
 

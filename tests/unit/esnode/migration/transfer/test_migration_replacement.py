@@ -1,4 +1,4 @@
-"""The second copy of a server takes the place of the first, or the first stays as it was."""
+"""A model server's replacement takes over, or else the original keeps serving."""
 
 import random
 from collections.abc import Callable
@@ -39,7 +39,7 @@ SPEC = spec_of(
 
 @pytest.fixture(autouse=True)
 def _write_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A clock that jumps does not wait for threads: the journal is written without one."""
+    """Write the journal without a thread, because the virtual clock does not wait for threads."""
 
     async def run_here(function: Callable[..., object], *args: object, **_: object) -> object:
         await trio.lowlevel.checkpoint()
@@ -49,7 +49,7 @@ def _write_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 class Pair:
-    """The first copy's node, and what the other node says of the second."""
+    """The original server's node, and a peer's scripted reports about the replacement."""
 
     def __init__(self, folder: Path) -> None:
         journal = JobJournal(folder, lambda: NOW)
@@ -68,9 +68,12 @@ class Pair:
         self.work.error = ""
         self.work.started.set()
         self.says: tuple[str, str] | None = ("running", "status 503")
-        """The phase of the second copy and why it is silent; None for no answer."""
+        """The peer's report: the replacement's phase, and why it is not ready.
+
+        None is no answer.
+        """
         self.heirs: dict[str, str] = {}
-        """Who has taken the place of a second copy, by its id."""
+        """The job that has in turn replaced a replacement, by the latter's ID."""
         self.copies = ReplacementJobs(work=self.work, unix_clock=lambda: NOW)
         self.replacer = Replacer(
             work=self.work,
@@ -102,7 +105,7 @@ class Pair:
         return encode_document((1, *self.says, b""))
 
     async def run_first(self) -> Job:
-        """A first copy that runs here."""
+        """Submit and start the original server on this node."""
         first = await self.work.submit(SPEC, Owner(uid=0, gid=0))
         starting = Starting(job=first.id, epoch=1, attempt=1, boot_id="b", at_unix_seconds=NOW)
         await self.work.deps.journal.add(starting)
@@ -112,7 +115,7 @@ class Pair:
         return first
 
     async def begin(self, *, is_away: bool = True, is_confirmed: bool = True) -> tuple[Job, Job]:
-        """A first copy that runs here, and a second that is at the other node, or still here."""
+        """Return a running original and its replacement, which is on the peer if `is_away`."""
         first = await self.run_first()
         add, about = self.work.deps.journal.add, {"at_unix_seconds": NOW}
         copy = await self.copies.make(first)
@@ -214,7 +217,7 @@ async def test_queued_replacement_is_cancelled_when_the_original_is_stopped(
 
     assert copy.id in pair.copies.why_waiting()
     cleared.set()
-    async with trio.open_nursery() as nursery:  # also by an agent that starts only now
+    async with trio.open_nursery() as nursery:  # also for an agent that starts only now
         nursery.start_soon(pair.replacer.run, cleared)
         await trio.sleep(5)
         nursery.cancel_scope.cancel()
@@ -266,7 +269,7 @@ async def test_replaced_replacement_is_followed_to_its_successor(
         assert (pair.stage(), pair.phase(first)) == (ReplacementStage.STOPPING, Phase.STOPPING)
         nursery.cancel_scope.cancel()
 
-    # Whoever waits for this first copy, as a second of its own, is told where to look.
+    # A node that waits for this job as its own replacement is referred to the new copy.
     await pair.end(first, Result.STOPPED)
     answer = await pair.replacer.answer(encode_document((1, first.id)))
     assert decode_document(answer) == (1, "ended", "", OTHER, copy.id)

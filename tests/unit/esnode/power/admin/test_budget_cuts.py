@@ -17,7 +17,10 @@ HELM = OperatorId(b"h" * 16)
 
 
 def allowed(log, watts, peak=None, *, own=(), role=OperatorRole.OPERATOR):
-    """`own` has the budgets that the automation's key signed."""
+    """Return the budget that automation may set.
+
+    `own` has the indexes of the records that it signed.
+    """
     signer = SimpleNamespace(name="helm", permissions=Permissions(role=role))
     records = [
         replace(signed, record=replace(signed.record, signed_by=HELM)) if index in own else signed

@@ -1,4 +1,4 @@
-"""The evidence that lifts a fallback, and the fallback's input and record."""
+"""The evidence that lifts a lost-feed fallback, and the fallback's settings and record."""
 
 from contextlib import suppress
 
@@ -136,7 +136,7 @@ def test_any_input_is_refused_or_survives_its_record(watts, feeds):
     ],
 )
 def test_tolerance_holds_for_any_absent_agents(sixths, empty_count, expected):
-    """The fallback keeps two fifths of the shared watts."""
+    """In these cases, the fallback keeps two fifths of the watts above the floors."""
     portions = {node_id(1 + index): Portion.of(count, 6) for index, count in enumerate(sixths)}
     slots = tuple(
         Slot(name=f"s{index}", floor_watts=100, node_id=node)

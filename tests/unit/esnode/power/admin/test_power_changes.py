@@ -1,4 +1,4 @@
-"""Budgets, joins and retirements, by real charters: what is shown, what is signed, what is not."""
+"""The previews, records and refusals of budget changes, joins and retirements."""
 
 from dataclasses import replace
 from typing import Any
@@ -93,7 +93,7 @@ def test_budget_plan_parks_the_lowest_priority_first() -> None:
         domain_config_of(founded()), 6500, domain=known(*slots), machines=MACHINES, settles=()
     )
 
-    assert plan.new_shared_watts == 2000  # and each of the three needs 1000 above its floor
+    assert plan.new_shared_watts == 2000  # each of the three nodes needs 1,000 W above its floor
     assert plan.parked == ("u02",)
 
 

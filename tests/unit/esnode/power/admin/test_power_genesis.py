@@ -1,4 +1,4 @@
-"""A genesis: what a file may say, what becomes of it, and what is refused."""
+"""The rack file that creates a budget: its syntax, the resulting command, and its errors."""
 
 import tomllib
 from collections.abc import Sequence

@@ -56,7 +56,7 @@ def token_of(tokens, config=BEGUN, *, quarantine="lost", bound_watts=0):
 
 @pytest.fixture
 def completed():
-    """Each member's tokens, and the configuration after the second record."""
+    """Return each member's tokens, and the configuration after the reset's second record."""
     tokens = {member: ResetTokens(random.Random(member)) for member in MEMBERS}
     second = plan_reopening(FIRST, {member: token_of(one) for member, one in tokens.items()})
     return tokens, replace(CONFIG, retired=(FIRST, second))

@@ -19,7 +19,7 @@ from tests.support.builders.cluster_known import node_id
 
 RACK = layout(node_id(1), node_id(2))
 PEAKED = Setting(RACK, 2500, 3000)
-"""Tuned caps are 400 W, and equal limits within the peak are 600 W."""
+"""A budget with a peak. Tuned caps are 400 W, and equal limits within the peak are 600 W."""
 
 
 def rack(*draws):
@@ -34,7 +34,7 @@ def rack(*draws):
 
 
 def beside_a_burst(readings_count):
-    """A busy node, beside one that draws 100 W except for so many readings in a row."""
+    """Return a busy node, and one that draws 100 W except for a burst of this many readings."""
     return rack([700] * 240, [100] * 101 + [700] * readings_count + [100] * (139 - readings_count))
 
 

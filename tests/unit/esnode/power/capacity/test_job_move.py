@@ -24,7 +24,7 @@ def speed(limit_watts):
 
 
 def rack(*gpus, **circuits):
-    """Two nodes of one GPU, each with a step and its present limit. They share 400 W."""
+    """Return two nodes that share 400 W. Each has one GPU, given as its demand and its limit."""
     demands = {
         key: replace(node(0), gpus=(replace(node(0).gpus[0], steps=[step], ceiling_watts=limit),))
         for key, (step, limit) in zip((FIRST, SECOND), gpus, strict=True)

@@ -1,4 +1,4 @@
-"""The forecast lets nodes burst together where the agents' account of the minute does."""
+"""The forecast lets nodes burst together whenever the agents' one-minute account would."""
 
 from statistics import fmean
 

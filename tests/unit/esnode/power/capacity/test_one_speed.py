@@ -1,4 +1,4 @@
-"""Predictions and the speed of running jobs are one estimate."""
+"""Capacity predictions and the reported speed of running jobs come from the same estimate."""
 
 import pytest
 

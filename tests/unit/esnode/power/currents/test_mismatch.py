@@ -1,4 +1,4 @@
-"""The alert for a contradicted wiring, on the phasor checker's currents and imperfect sensors."""
+"""The alert for currents that contradict the stated wiring, read through imperfect sensors."""
 
 import random
 import re
@@ -42,7 +42,7 @@ WYE_32 = "breaker = { amps = 32, volts = 415, phases = 3 }"
 
 
 def site_of(pdus, volts, connections, cords_of):
-    """The voltage is 5% low, and the nodes' power factors differ."""
+    """Return a site whose voltage is 5% low, and whose nodes have different power factors."""
     busway = Busway(name="row", volts=0.95 * volts)
     banks = tuple(Bank(connection=one, rating_amperes=20) for one in connections)
     feeds = tuple(
@@ -107,7 +107,7 @@ class Rack:
         self._config = config_of(slots)
 
     def run(self, seconds):
-        """Return the alerts of that time."""
+        """Run for `seconds`, and return the alerts that were raised."""
         alerts = []
         for _ in range(seconds):
             self.now += 1

@@ -1,4 +1,4 @@
-"""The stated breakers and phases against a PDU's own."""
+"""The stated breakers and phases are compared with those that the PDU itself reports."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""Currents that ignore the nodes' draw are stuck, unless their PDU feeds only hot spares."""
+"""Currents that ignore the nodes' draw count as stuck, unless their PDU feeds only hot spares."""
 
 from types import SimpleNamespace
 

@@ -1,4 +1,4 @@
-"""A budget only lowers a limit and leaves nothing behind: the real store, writer and setter."""
+"""A budget only lowers a GPU's original limit, and its removal restores that limit."""
 
 import json
 import math
@@ -32,7 +32,7 @@ AMPLE = 5000
 
 
 class CappedNode:
-    """One node without losses. `cap` takes the sum of its limits."""
+    """A node without conversion losses, so that `cap` takes the sum of its device limits."""
 
     def __init__(self, folder):
         self.folder, self.now, self.boot_id = folder, 0.0, "first"
@@ -334,7 +334,7 @@ def test_tail_of_an_averaging_sensor_is_not_the_lowest_draw(
         monitor.record_limit("gpu", 100 if is_low else 350, second, 100)
         assert monitor.record_draws({"gpu": (watts, 0.0)}, second) == ()
 
-    # A short step cannot tell a floor from a tail.
+    # A short period at a low limit cannot tell the lowest draw from one that is still falling.
     expected = counted_watts if low_seconds == 20 else None
     assert monitor.lowest_draw_watts("gpu") == pytest.approx(expected, abs=3)
 

@@ -1,4 +1,4 @@
-"""From a cap to the devices and back."""
+"""The cap writer turns a node's cap into device limits, and reads them back."""
 
 from pathlib import Path
 
@@ -30,7 +30,7 @@ def test_lower_cap_supersedes_an_unapplied_write() -> None:
         actuator.set_target(lower, at)
         is_overtaken = actuator.is_lower_wanted(lower + 100)
         at += 0.1
-        effects += actuator.handle_write_result(2000, at)  # nobody waited until it was obeyed
+        effects += actuator.handle_write_result(2000, at)  # the write was not awaited
         assert is_overtaken
     effects += actuator.handle_write_result(1100, at + 0.1)
     poll_until(actuator, 1100, at + SETTLE)
@@ -233,7 +233,7 @@ async def test_setter_error_is_one_alarm_and_its_end_is_none() -> None:
 
 
 async def test_poll_itself_undoes_another_programs_raise(tmp_path: Path) -> None:
-    """Budget guarantee: nothing else writes a limit while the cap is unchanged."""
+    """Nothing else writes a limit while the cap is unchanged."""
     now = [0.0]
     device = MemoryDevice()
     setter = PowerSetter([MemoryDevices({"gpu": device})], Journal(tmp_path))

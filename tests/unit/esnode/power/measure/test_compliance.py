@@ -1,4 +1,4 @@
-"""Whether devices keep their limits, by what they draw, also while limits move."""
+"""Whether devices obey their limits, judged by their draw, also while the limits change."""
 
 import random
 
@@ -14,7 +14,10 @@ def play(
     draws: list[tuple[float, float]],
     until: float,
 ) -> tuple[ComplianceMonitor, list[str]]:
-    """A GPU at 700 W takes these limits, and draws so much, each at its time."""
+    """Apply these (time, watts) limits and draws to a 700 W GPU.
+
+    Return the monitor and its lines.
+    """
     monitor, lines = ComplianceMonitor(SETTLE_SECONDS), []
     monitor.record_limit("gpu0", 700, -100.0)
     events = sorted([(at, 0, watts) for at, watts in limits] + [(at, 1, w) for at, w in draws])
@@ -60,7 +63,7 @@ def test_reading_before_a_small_limit_change_still_counts():
 
 def test_device_following_falling_limits_is_compliant():
     limits = [(0.5 * step, 700 - 20 * step) for step in range(1, 16)]
-    draws = [(at + 1.9, float(watts)) for at, watts in limits]  # slow, and in time
+    draws = [(at + 1.9, float(watts)) for at, watts in limits]  # late, but within the settling time
 
     for until in (at for at, _ in draws):
         monitor, lines = play(limits, draws, until)

@@ -43,7 +43,7 @@ def test_unusable_reading_is_unknown(watts, devices_watts, options, problem):
 
 
 def fast_meter(check, devices_watts):
-    """Show the check a meter without delay for 20 s, and end at this draw of the devices."""
+    """Feed the check an undelayed meter for 20 s, ending at this draw of the devices."""
     rng = random.Random(1)
     for now in range(20):
         watts = devices_watts + (rng.randrange(1500) if now < 19 else 0)

@@ -1,4 +1,4 @@
-"""What devices draw: the newest that is known, short pauses left out, and when it is news."""
+"""The devices' draw: the newest reading counts, dips are ignored, and changes are signalled."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""Draws of one moment: what teaches the rest of a machine, and what the whole machine draws."""
+"""A node's total draw, and the readings from which its uncapped load is learned."""
 
 from dataclasses import replace
 from types import SimpleNamespace

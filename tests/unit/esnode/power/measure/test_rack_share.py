@@ -1,4 +1,4 @@
-"""The slope that a node behind a late PDU reports for previews."""
+"""The slope of node draw against GPU draw that a node learns from a delayed PDU, for previews."""
 
 import random
 

@@ -1,4 +1,4 @@
-"""What lowerings show of the time in which hardware settles."""
+"""The hardware's settling time, as observed after limits are lowered."""
 
 import pytest
 
@@ -6,7 +6,7 @@ from esnode.power.measure.settling import WATCH_SECONDS, ObservedSettleTime, Set
 
 
 def after(draws: list[tuple[float, float]]) -> ObservedSettleTime | None:
-    """A GPU is lowered to 400 W at 100 s; it then draws so much at these times."""
+    """Lower a GPU to 400 W at 100 s, report these (time, watts) draws, and return the estimate."""
     settling = SettleTimeTracker()
     settling.record_limit("gpu0", 400, is_lowering=True, now=100.0)
     for at, watts in draws:

@@ -26,7 +26,7 @@ def test_observed_peak_applies_at_once_with_margin() -> None:
 
     record_reading(rest, 0.0, draw=5000.0, devices=1999.0)
 
-    # 5000 W at the inlet are at most 4000 W of load, the next watt of load being the bound
+    # 5,000 W at the inlet mean less than 4,001 W of load, of which the devices draw 1,999 W.
     assert rest.watts == 2103  # 2002 * 1.05, rounded up
 
 
@@ -38,7 +38,7 @@ def test_learned_peak_decays_slowly() -> None:
     for second in range(1, 61):
         record_reading(rest, float(second), draw=3750.0, devices=2000.0)
 
-    # After one of ten minutes a tenth of the 1000 W is forgotten, with their margin.
+    # After one minute of the ten, a tenth of the 1,000 W and of their margin has decayed.
     assert worst - rest.watts == pytest.approx(100, abs=6)
 
 

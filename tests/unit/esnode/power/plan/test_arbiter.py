@@ -1,4 +1,4 @@
-"""Of all that hold a device down the lowest wins, and a claim never raises."""
+"""The lowest of all limits that are claimed for a device applies, and no claim raises one."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""What a freeze, older peers and serving reserves change in a node's plan and demand."""
+"""How a freeze, older peers and serving reserves change a node's plan and demand."""
 
 import pytest
 
@@ -8,7 +8,7 @@ from tests.support.harness.demand_racks import rack_of
 
 @pytest.fixture
 def bursty(tmp_path):
-    """A node with one busy GPU and an idle one, beside a busy node."""
+    """Return a node with one busy GPU and an idle one, beside a busy node."""
     return rack_of(tmp_path, lambda at: [700, 70, 700, 700])
 
 

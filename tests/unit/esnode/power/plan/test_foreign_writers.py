@@ -19,7 +19,7 @@ def writers(ours: int = 400) -> ExternalWriters:
 
 
 def raise_repeatedly(foreign: ExternalWriters, now: float) -> float:
-    """Let somebody raise the device and ourselves lower it, until the device is given up."""
+    """Undo another program's raises until the agent gives the device up. Return the time."""
     for _ in range(3):
         (finding,) = foreign.detect(found(700, 700), now)
         assert isinstance(finding, ExternallyRaised)

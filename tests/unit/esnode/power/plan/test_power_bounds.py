@@ -1,4 +1,4 @@
-"""What bounds a machine stays a bound: idle meters, ceilings that are let go, draws, lost GPUs."""
+"""A node's power bound stays valid despite idle meters, lifted ceilings and lost GPUs."""
 
 from pathlib import Path
 
@@ -44,7 +44,7 @@ def test_idle_meter_reading_does_not_lower_the_draw_bound(
 
 
 def hold_below(machine: Machine, device: str, watts: int, now: float) -> None:
-    """The hardware itself holds a device there, whatever is asked of it."""
+    """Report a device's enforced limit as at most `watts`, as under a ceiling in the hardware."""
     requested = machine.in_force
     machine.devices.record_poll(
         (
@@ -74,7 +74,7 @@ def test_watts_freed_by_a_ceiling_move_after_own_limit_is_lowered() -> None:
     assert first == {"gpu0": 301}
     assert early == {}
     assert late == {"gpu1": 599}
-    assert sum(machine.in_force.values()) <= 900  # as it is once the ceiling is let go
+    assert sum(machine.in_force.values()) <= 900  # this holds even if the ceiling is lifted
 
 
 def test_lifted_ceiling_is_detected_by_a_one_watt_margin() -> None:
@@ -102,7 +102,7 @@ def test_ceiling_below_minimum_limit_still_allows_a_write() -> None:
 
 
 def lower(machine: Machine) -> None:
-    """Both devices are taken from 700 to 450 W at 10 s."""
+    """Lower both devices from 700 W to 450 W, at 10 s."""
     machine.devices.cap_watts = 1000
     machine.write(10.0)
 
@@ -218,7 +218,7 @@ def test_cap_raise_blocked_by_journal_failure_is_withdrawn(tmp_path: Path) -> No
     estimator = NodeDemandEstimator()
     held_back = snapshot(300, 400, reasons=("sw_power_cap",))
     bench.journal.path.unlink(missing_ok=True)
-    bench.journal.path.mkdir()  # nothing can be written there
+    bench.journal.path.mkdir()  # a directory in place of the file makes writes fail
     devices.cap_watts = 700
     wanted: list[int] = []
 
@@ -236,4 +236,4 @@ def test_cap_raise_blocked_by_journal_failure_is_withdrawn(tmp_path: Path) -> No
 
     assert bench.devices.devices["gpu"].enforced_watts == 300
     assert wanted[0] == 500
-    assert wanted[-1] == 101  # what it has, and the watt with which it is tried again
+    assert wanted[-1] == 101  # its present limit, and one more watt for a retry

@@ -1,4 +1,4 @@
-"""A cap that is said to be in force bounds all devices together, also while limits move."""
+"""A cap that is reported as in force bounds the devices' total, also while limits change."""
 
 import pytest
 
@@ -135,7 +135,8 @@ def test_repeatedly_raised_device_counts_at_its_observed_limit() -> None:
 
     machine.devices.cap_watts = 1500
     machine.write(70.0)
-    assert machine.in_force == {"gpu0": 650, "gpu1": 700}  # no higher than it is counted
+    # Not above the limit at which it is counted.
+    assert machine.in_force == {"gpu0": 650, "gpu1": 700}
 
 
 def test_driver_reloads_do_not_count_as_external_writes() -> None:
@@ -178,7 +179,7 @@ def test_every_external_raise_is_reverted_by_the_next_write() -> None:
     assert machine.devices.floor_parts["floor_watts"] == 500
     assert {limit.watts for limit in machine.devices.restored_limits()} == {700}
 
-    for second in range(301, 1000):  # whoever it was has stopped
+    for second in range(301, 1000):  # the other program has stopped
         machine.see(float(second))
         machine.write(float(second))
 
@@ -269,7 +270,7 @@ def test_unknown_limit_has_unknown_source() -> None:
 
 
 class Stubborn(Machine):
-    """Its first device takes no raise."""
+    """A machine whose first device refuses every raise."""
 
     def write(self, now: float) -> dict[str, int]:
         plan = self.devices.plan(now)
@@ -315,7 +316,7 @@ def test_refusing_device_is_probed_by_one_watt_then_restored() -> None:
         machine.write(float(second))
 
     tried = [machine.write(float(second)) for second in range(20, 50)]
-    machine.__class__ = Machine  # it takes raises now
+    machine.__class__ = Machine  # the device now accepts raises
     later = [machine.write(float(second)) for second in range(50, 120)]
 
     assert [one for one in tried if one] == [{"gpu0": 201}] * 3
@@ -331,7 +332,7 @@ def test_refusing_device_is_retried_when_far_above_its_minimum() -> None:
     machine.devices.cap_watts = 1200
     for second in range(10, 20):
         machine.write(float(second))
-    machine.__class__ = Machine  # it takes raises now
+    machine.__class__ = Machine  # the device now accepts raises
     machine.devices.cap_watts = 1201
 
     for second in range(20, 60):

@@ -1,4 +1,4 @@
-"""Under one cap, what all devices may draw together stays below it, whatever their drivers do."""
+"""The devices' total limit stays within the cap, however their drivers delay or fail."""
 
 import random
 from dataclasses import dataclass, field
@@ -27,7 +27,7 @@ STEP_SECONDS = 0.05
 
 @dataclass
 class Gpu:
-    """One device: what it obeyed since when, and an order that its driver still has."""
+    """A device's history of enforced limits, and a write that its driver has yet to apply."""
 
     limits: list[tuple[float, int]] = field(default_factory=lambda: [(-10.0, LOWEST_WATTS)])
     coming: tuple[float, int] | None = None
@@ -38,14 +38,14 @@ class Gpu:
             self.coming = None
 
     def may_draw_watts(self, now: float) -> int:
-        """The highest limit that it had within the settle time."""
+        """Return the device's highest limit within the settling time."""
         ends = [at for at, _ in self.limits[1:]] + [now + 1.0]
         showing = zip(self.limits, ends, strict=True)
         return max(watts for (_, watts), end in showing if end > now - SETTLE_SECONDS)
 
 
 class Machine:
-    """Devices whose drivers are slow, hang, or do not say what is in force."""
+    """Devices whose drivers are slow, hang, or do not report the enforced limit."""
 
     def __init__(self, rng: random.Random) -> None:
         self.rng, self.now = rng, 0.0
@@ -123,7 +123,7 @@ def test_cap_holds_while_device_limits_are_redistributed(seed: int) -> None:
 
 
 def test_raise_leaves_room_for_a_device_that_cannot_be_limited() -> None:
-    """Budget guarantee: such a device counts at its maximum while a reduction settles."""
+    """Such a device counts at its maximum while another device's reduction settles."""
     devices = PowerDevices(
         settle_seconds=SETTLE_SECONDS,
         rest_watts=REST_WATTS,

@@ -1,4 +1,4 @@
-"""Limits that a device takes late, or without anybody hearing of it: whose they are, since when."""
+"""Limits that a device applies late or without a reply: who set them, and since when they hold."""
 
 import pytest
 
@@ -31,7 +31,7 @@ def test_slow_decrease_settles_from_the_drivers_reply() -> None:
     (lowering,) = machine.devices.plan(20.0)
     machine.devices.record_request([lowering], 20.0)
     taken = LimitWritten(device="gpu1", asked_watts=200, before_watts=450, enforced_watts=200)
-    machine.devices.record_outcomes([taken], 23.0)  # it may have been taken just now
+    machine.devices.record_outcomes([taken], 23.0)  # the limit may have been applied only now
 
     assert machine.devices.plan(24.9) == ()
     assert machine.devices.plan(25.1) == (Limit(device="gpu0", watts=700),)
@@ -39,7 +39,7 @@ def test_slow_decrease_settles_from_the_drivers_reply() -> None:
 
 @pytest.mark.parametrize("is_refusal_received", [False, True])
 def test_unacknowledged_write_is_recognized_as_own(is_refusal_received: bool) -> None:
-    """The driver hung for longer than anybody waits, or whoever waited was cancelled."""
+    """A write can still apply after its caller has timed out or was cancelled."""
     machine = Machine()
     machine.devices.cap_watts = 1300
     machine.write(10.0)
@@ -57,7 +57,7 @@ def test_unacknowledged_write_is_recognized_as_own(is_refusal_received: bool) ->
     machine.in_force |= {one.device: one.watts for one in lowerings}
 
     assert machine.see(30.0) == ()
-    assert machine.devices.lowered_seconds == 30.0  # it settles from then on
+    assert machine.devices.lowered_seconds == 30.0  # the settling time starts at that reading
     machine.devices.cap_watts = 1300
 
     assert machine.write(40.0) == {"gpu0": 600, "gpu1": 600}
@@ -82,7 +82,9 @@ def test_refused_limit_later_set_externally_is_external() -> None:
 
 
 def test_unreadable_device_is_not_raised_before_others_settle() -> None:
-    """It may have had its most, so a raise adds nothing to that: but the others may show theirs."""
+    """The device counts at its maximum anyway, but the others may still draw up to their old
+    limits.
+    """
     machine = Machine()
     machine.devices.cap_watts = 1000
     machine.write(0.0)
@@ -109,7 +111,7 @@ def test_unreadable_device_is_not_raised_after_a_reduction_that_timed_out() -> N
 
 
 def test_unreadable_device_is_set_no_higher_than_its_own_last_limit() -> None:
-    """Whatever it has: more for it has to wait until the other has come down, as ever."""
+    """Its limit is unknown, so a raise must wait until the other device's reduction has settled."""
     machine = Machine()
     machine.devices.cap_watts = 1000
     machine.write(0.0)

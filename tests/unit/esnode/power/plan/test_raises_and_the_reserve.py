@@ -1,4 +1,4 @@
-"""The draw during another program's raise must not slow the GPUs afterwards."""
+"""The draw during another program's raise must not inflate the reserve and slow the GPUs later."""
 
 import random
 
@@ -42,7 +42,10 @@ def snapshot_of(second, meter_watts, draw_watts, limit_watts):
 
 
 def highest_reserve_watts(*, polled=(), drawn=(), limited=(), metered=(), extra_watts=3000):
-    """The collections are the seconds in which the poll, the GPUs and the meter show more."""
+    """Return the highest reserve that the node uses.
+
+    Each collection lists the seconds in which one source shows the raise.
+    """
     devices = PowerDevices(settle_seconds=2.0, rest_watts=REST_WATTS)
     devices.record_discovery(
         LimitRange(device=name, kind="gpu", minimum_watts=200, maximum_watts=700) for name in NAMES

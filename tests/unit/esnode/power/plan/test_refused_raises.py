@@ -1,4 +1,4 @@
-"""A refusal is a word about one write; only its repetition is one about the device."""
+"""A device counts as refusing only after it has refused several raises."""
 
 import pytest
 
@@ -55,6 +55,6 @@ def test_postponed_raise_is_retried_without_backoff() -> None:
     for at in range(100):
         raises.record_rejection("gpu0", float(at), is_postponed=True)
 
-    assert raises.is_refusing("gpu0")  # what it cannot have is for others meanwhile
+    assert raises.is_refusing("gpu0")  # meanwhile, other devices get its watts
     assert raises.is_backing_off("gpu0", 99.0 + POSTPONED_PROBE_SECONDS / 2)
     assert not raises.is_backing_off("gpu0", 99.0 + POSTPONED_PROBE_SECONDS)

@@ -1,4 +1,4 @@
-"""What holds for every split, whatever the machine, the demand and the cap."""
+"""Invariants of splitting a node's cap among its devices, for any machine, demand and cap."""
 
 from collections.abc import Iterable
 from dataclasses import replace

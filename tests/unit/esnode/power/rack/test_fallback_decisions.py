@@ -36,13 +36,13 @@ def config_of(fallback, limit_watts=16_000):
 
 
 def holding(percent, promised_to=None):
-    """Return the only reacting node's report. A promise is of a further 10%."""
+    """Return a report in which the reacting node holds `percent`, and may promise another 10%."""
     promises = [SimpleNamespace(to=promised_to, shares=SHARES_TOTAL // 10)] if promised_to else []
     return {b"1": SimpleNamespace(shares=SHARES_TOTAL * percent // 100, promises=promises)}
 
 
 class Rack:
-    """A rack, and a bank that follows it."""
+    """The fallbacks of a rack, and of a bank that follows the rack's."""
 
     def __init__(self, *settings):
         self.state = Fallbacks()

@@ -1,4 +1,4 @@
-"""Ledgers on disk: what a start finds, what a disk may do, and that nothing is taken back."""
+"""The ledger store: loading at a start, disk faults, and the durability of written entries."""
 
 from pathlib import Path
 
@@ -26,7 +26,7 @@ OPENED = Opened(
 
 
 class Disk:
-    """A state folder, and what was said about it."""
+    """A ledger store in a state directory, with its reported errors and completed writes."""
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder
@@ -63,7 +63,7 @@ def disk(tmp_path: Path) -> Disk:
 async def test_abandoned_load_does_not_take_the_ledger_from_the_next_load(
     disk: Disk,
 ) -> None:
-    """Whose turn it is then is nobody's choice: the late one must not read after the next has."""
+    """Threads get the lock in any order, but an abandoned load must not run after a newer one."""
     found: dict[str, LoadedLedgers | LedgerUnusable] = {}
 
     def begin(name: str) -> None:
@@ -73,7 +73,7 @@ async def test_abandoned_load_does_not_take_the_ledger_from_the_next_load(
             found[name] = unusable
 
     async with trio.open_nursery() as nursery:
-        with disk.logs._lock:  # as a write that hangs
+        with disk.logs._lock:  # as during a hung write
             for name in ("late", "next"):
                 nursery.start_soon(trio.to_thread.run_sync, begin, name)
                 await trio.sleep(0.05)
@@ -160,7 +160,8 @@ async def test_a_lost_ledger_of_a_feed_that_the_node_joined_is_noticed(disk: Dis
 async def test_abandoned_write_does_not_reach_the_next_incarnation(disk: Disk) -> None:
     disk.begin()
     await disk.write(Started(incarnation=1), OPENED)
-    late, life_number = disk.logs._write, disk.logs._generation  # as a thread that hangs has them
+    # As a hung thread would still hold them.
+    late, life_number = disk.logs._write, disk.logs._generation
 
     again = disk.begin()
     before = disk.path.read_bytes()
@@ -176,7 +177,7 @@ def test_the_ledger_of_another_key_is_set_aside(disk: Disk) -> None:
 
     ledgers = disk.begin(OWN)
 
-    assert ledgers.is_lost  # the key bears the mark, and its own ledger is not there
+    assert ledgers.is_lost  # the key is marked as having a ledger, which is missing
     assert disk.path.with_name(f"{disk.path.name}.{OTHER.short}").exists()
     assert "belongs to another key" in ledgers.notes[0]
 
@@ -272,14 +273,14 @@ async def test_failed_write_is_retried_and_reported_once(disk: Disk) -> None:
     disk.begin()
     aside = disk.path.with_name("aside")
     disk.path.rename(aside)
-    disk.path.mkdir()  # nothing can be written there
+    disk.path.mkdir()  # a directory in place of the file makes writes fail
 
     async with trio.open_nursery() as nursery:
         nursery.start_soon(disk.logs.run, OWN, disk.note)
         disk.logs.enqueue(RACK, 1, Started(incarnation=1))
         await until(lambda: disk.logs.error is not None)
         disk.logs.enqueue(RACK, 2, OPENED)
-        await trio.sleep(0.7)  # one more try
+        await trio.sleep(0.7)  # long enough for one retry
         assert disk.kept == []
         disk.path.rmdir()
         aside.rename(disk.path)

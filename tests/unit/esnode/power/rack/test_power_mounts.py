@@ -1,4 +1,4 @@
-"""Whether a state folder outlives a reboot, by what is mounted."""
+"""Whether a state directory survives a reboot, judged by the file system that it is on."""
 
 from pathlib import Path
 

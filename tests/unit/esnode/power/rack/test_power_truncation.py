@@ -1,4 +1,4 @@
-"""What is told of rack power fits into what carries it."""
+"""Gossiped power state is truncated to fit its datagram, and keeps the most important parts."""
 
 from cluster.base.ids import NodeId
 from cluster.base.structs import replace

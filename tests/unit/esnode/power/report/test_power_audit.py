@@ -1,4 +1,4 @@
-"""The audit of rack power, and the gate's file: neither holds anything up."""
+"""The power audit log and the gate file are written in the background, and block nothing."""
 
 import json
 from pathlib import Path
@@ -103,7 +103,7 @@ async def test_the_gate_file_follows_the_gate(tmp_path: Path) -> None:
 async def test_failed_gate_file_write_is_retried(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Nothing else would ever write it: the gate may stay as it is for months."""
+    """Without a retry, the file would stay stale, because the gate may not change for months."""
     monkeypatch.setattr(audit_module, "GATE_RETRY_SECONDS", 0.01)
     gate = PowerGate("shut")
     gate.open(is_governed=True)

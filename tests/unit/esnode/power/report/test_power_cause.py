@@ -1,4 +1,4 @@
-"""The cause of a slowdown that views name is the one that an operator can repair."""
+"""The views blame a slowdown on the cause that an operator can repair."""
 
 import pytest
 

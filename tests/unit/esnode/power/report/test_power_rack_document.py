@@ -1,4 +1,4 @@
-"""The document of rack power: what is claimed of a rack, and that unknown is never 0."""
+"""A rack's power document claims only what is known, and never shows an unknown value as 0."""
 
 from dataclasses import replace
 

@@ -1,4 +1,4 @@
-"""The power of another rack: what its nodes told, and nothing where they told nothing."""
+"""Another rack's power status has only what its own nodes have reported."""
 
 from collections.abc import Mapping
 from dataclasses import replace

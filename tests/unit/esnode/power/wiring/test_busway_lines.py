@@ -14,7 +14,7 @@ NODE = Load(rack="r0", name="n1", names=("n1",), floor_watts=100)
 
 
 def breaker(amps, phases=3, **changes):
-    """Each ampere is 200 W on each phase."""
+    """Return a breaker on which each ampere is 200 W per phase."""
     plain = Breaker(
         amps=Decimal(amps),
         volts=Decimal(200),

@@ -1,4 +1,4 @@
-"""A lasting hazard of a wiring is in the status, and not only in a preview."""
+"""A lasting wiring hazard appears in the status, and not only in a preview."""
 
 from types import SimpleNamespace
 

@@ -47,7 +47,7 @@ def rack(text):
         ("peak = 27000", CONTINUOUS, 27_000, RESTORING),
         ("budget = 21615\nfallback = 19000", FULL, None, RESTORING._replace(peak_watts=19_000)),
         ("budget = 21615\nfallback = 15000", FULL, None, STRICT._replace(peak_watts=15_000)),
-        # Released forms
+        # Forms that earlier releases accept.
         ("fallback = 15000", CONTINUOUS, FULL, STRICT),
         ("budget = 17000\nfallback = 15000", 17_000, FULL, STRICT),
     ],

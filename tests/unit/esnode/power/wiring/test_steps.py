@@ -1,4 +1,4 @@
-"""The steps from a circuit's present domain to the wanted one, in an order that is always safe."""
+"""The steps that change a circuit's power domain come in an order that is always safe."""
 
 from types import SimpleNamespace
 
@@ -30,7 +30,7 @@ SPARE = load("spare")
 
 
 def plan(loads, configs=None, *, is_shadow=False, **changes):
-    """`loads` is a list for a listed circuit, and has each load's portion for a derived one."""
+    """Plan the steps. `loads` is a list for a listed circuit, or portions for a derived one."""
     is_derived = isinstance(loads, dict)
     wanted = WantedDomain(
         circuit=L1,

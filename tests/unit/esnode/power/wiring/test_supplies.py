@@ -1,4 +1,4 @@
-"""Failed power supplies, as BMCs list them, against the number that a wiring allows."""
+"""The failed power supplies that BMCs list are compared with the number that the wiring allows."""
 
 from types import SimpleNamespace
 

@@ -179,7 +179,8 @@ SINGLE_PHASE = st.fixed_dictionaries(
 OWN_RATING = st.fixed_dictionaries(
     {"nodes": NAMES, "breaker": SINGLE_PHASE},
     optional={"budget": st.integers(1, 800), "peak": st.sampled_from(["none", 1000])},
-).filter(lambda table: table.get("peak") != 1000 or "budget" in table)  # else it may be too low
+    # The default budget could be too low for that peak.
+).filter(lambda table: table.get("peak") != 1000 or "budget" in table)
 PHASES = st.sampled_from([("L1", "L2", "L3"), ("XY", "YZ", "ZX")]).flatmap(
     lambda keys: st.dictionaries(st.sampled_from(keys), NAMES | OWN_RATING, min_size=1)
 )

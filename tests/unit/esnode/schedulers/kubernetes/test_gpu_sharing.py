@@ -1,4 +1,4 @@
-"""Who is listed, charged and limited when helper pods are allocated a GPU."""
+"""Which pod is listed, charged and limited when helper pods are allocated a GPU too."""
 
 from types import SimpleNamespace
 

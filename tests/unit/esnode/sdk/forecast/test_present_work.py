@@ -51,7 +51,10 @@ def test_unlabelled_work_ends_when_the_gpu_is_unused():
 
 
 def previewed_line(draws, delay, window):
-    """The agent reads the GPUs every second, and a late meter every fifth."""
+    """Return the meter's fitted line.
+
+    The agent reads GPUs every second, and a late meter every 5 s.
+    """
     estimator = DrawEstimator()
     for now in range(100, len(draws) + 1):
         if now % 5 == 0:

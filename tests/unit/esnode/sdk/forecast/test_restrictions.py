@@ -1,4 +1,4 @@
-"""A forecast warns of what it leaves out, and only while that applies."""
+"""A forecast warns of the restrictions that it ignores, and only while they apply."""
 
 from esnode.sdk._forecast.restrictions import restriction_warnings
 

@@ -1,4 +1,4 @@
-"""A recovery's report is true for stopped jobs, which job counts and long lists leave out."""
+"""A recovery's report is correct for stopped jobs, which job counts and long lists omit."""
 
 from types import SimpleNamespace
 

@@ -1,4 +1,4 @@
-"""Who has which GPU, asked of a kubelet and read from a scheduler's files."""
+"""GPU allocations, as queried from a kubelet and read from a scheduler's files."""
 
 import ctypes
 import os
@@ -113,7 +113,7 @@ def test_a_damaged_answer_is_refused_whole(answer: bytes) -> None:
         parse_pod_resources(answer)
 
 
-# -- files -------------------------------------------------------------------------------------
+# -- a scheduler's files -----------------------------------------------------------------------
 
 
 def test_dcgm_exporters_job_folder_is_taken_as_it_is(tmp_path: Path) -> None:

@@ -1,4 +1,4 @@
-"""What each inference server calls its tokens and its queues."""
+"""Each inference server's metric names for tokens and queues are recognized."""
 
 import math
 

@@ -1,4 +1,4 @@
-"""Whatever a server sends, a scrape ends in a reading or in one line."""
+"""Any response from an inference server gives a reading or a one-line error."""
 
 from hypothesis import given
 from hypothesis import strategies as st
@@ -17,7 +17,7 @@ FRAGMENTS = st.one_of(
 
 
 def scrape(body: bytes) -> AppReading | str:
-    """The reading, or the one line of the failure."""
+    """Return the reading, or the message of the failure."""
     try:
         return read_samples("here", parse_exposition("here", body))
     except CollectFailed as error:

@@ -1,4 +1,4 @@
-"""The clock's discipline as the kernel tells it, and steps noticed by comparing clocks."""
+"""The kernel's clock synchronization status, and the detection of wall clock steps."""
 
 from collections.abc import Callable, Iterator
 

@@ -1,4 +1,4 @@
-"""Whatever bytes lie in a file, a collector gives a reading or fails in one line."""
+"""Any bytes in a file give a collector's reading or a one-line error."""
 
 from collections.abc import Callable
 from pathlib import Path
@@ -123,11 +123,11 @@ READERS: dict[str, tuple[str, Callable[[HostRoot], Reading]]] = {
     "work": ("cgroup proc/812", lambda root: CgroupCollector(root, has_processes=True).read()),
     "power": ("powercap hwmon", lambda root: PowerCollector(root).read()),
 }
-"""Subject to the words in the names of its files, and how it is read."""
+"""By subject: the words in the names of its files, and the function that reads them."""
 
 
 def damaged_contents(content: bytes) -> st.SearchStrategy[bytes]:
-    """What a file may hold instead of its content: cut, spliced, or anything at all."""
+    """Generate a file's content, truncated or with arbitrary bytes inserted."""
     inserted = st.one_of(
         st.binary(max_size=40),
         st.sampled_from(
@@ -185,7 +185,7 @@ def test_arbitrary_mount_list_gives_readings_or_one_line_errors(tmp_path: Path) 
         (tree / name).write_bytes(content)
         collector = FilesystemCollector(root_of(tree))
         for target in collector.discover().targets.values():
-            target.mountpoint.encode()  # a label must be text that can be sent
+            target.mountpoint.encode()  # a label must be valid UTF-8
             reason = ""
             try:
                 collector.read(target)
@@ -230,7 +230,7 @@ def test_arbitrary_kubelet_response_gives_pods_or_one_line_error(answer: bytes) 
     reason = ""
     try:
         for allocation in parse_pod_resources(answer):
-            allocation.pod.encode()  # a label must be text that can be sent
+            allocation.pod.encode()  # a label must be valid UTF-8
     except KubeletError as error:
         reason = str(error)
     assert "\n" not in reason

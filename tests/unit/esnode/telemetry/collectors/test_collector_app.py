@@ -1,4 +1,4 @@
-"""Scraping real servers on loopback: good ones, and every bad one that we know of."""
+"""Scraping well-behaved and faulty inference servers on loopback."""
 
 import gzip
 import subprocess
@@ -38,7 +38,7 @@ vllm:num_requests_waiting{engine="0",model_name="llama"} 7.0
 """
 
 LATEST_SECONDS = 1.5
-"""A scrape with a deadline of 0.3 s must be over by then, also on a busy machine."""
+"""A scrape with a deadline of 0.3 s must end within this time, even on a busy machine."""
 
 
 @contextmanager

@@ -1,4 +1,4 @@
-"""Units of work by their control groups, and processes where they are wanted."""
+"""Resource usage by cgroup, and by process where that is enabled."""
 
 import os
 import shutil
@@ -14,7 +14,7 @@ CONTAINER = "4f1c2d3e4a5b" * 5 + "4f1c"
 
 
 def groups(*paths: str, base: str = "sys/fs/cgroup") -> dict[str, str | bytes | None]:
-    """Each group used one second more than the one before it, and 4096 bytes."""
+    """Return the files of cgroups that use 4,096 bytes each, and 1, 2, 3... CPU seconds."""
     files: dict[str, str | bytes | None] = {f"{base}/cgroup.controllers": "cpu memory\n"}
     for number, path in enumerate(("", *paths)):
         files[f"{base}{path}/cpu.stat"] = f"usage_usec {number}000000\nuser_usec 5\n"

@@ -107,7 +107,7 @@ def test_the_recorded_host_gives_its_whole_devices(linux_host_tree: Path) -> Non
     root = HostRoot(procfs=linux_host_tree / "proc", sysfs=linux_host_tree / "none")
     by_name = {device.device for device in DiskCollector(root).read().devices}
 
-    # The recorded sysfs knows other disks than the recorded diskstats, but for these two.
+    # The recorded sysfs and the recorded diskstats have only these two disks in common.
     assert list(by_sysfs) == ["sda", "dm-5"]
     assert by_sysfs["dm-5"].written_bytes_total == 1151688 * 512
     dm = {f"dm-{number}" for number in range(6)}

@@ -88,7 +88,7 @@ def test_the_recorded_host_has_only_real_filesystems(linux_host_tree: Path) -> N
 
 
 def test_live_host_root_filesystem_has_consistent_sizes(tmp_path: Path) -> None:
-    # A root on an overlay, as in a container, is left out: then there may be nothing to read.
+    # An overlay root, as in a container, is excluded, so there may be no mount to read.
     collector = FilesystemCollector(HostRoot())
 
     for mount in collector.discover().targets.values():

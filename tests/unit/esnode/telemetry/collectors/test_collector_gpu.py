@@ -1,4 +1,4 @@
-"""Which GPUs are watched, and what becomes of a driver's failures."""
+"""Which GPUs are monitored, and how a driver's failures are reported."""
 
 from collections.abc import Callable
 from dataclasses import dataclass, field
@@ -35,7 +35,7 @@ def make_process(pid: int, memory_used_bytes: int | None) -> GpuProcess:
 
 @dataclass
 class ScriptedDriver:
-    """A driver of `GPUS` that answers as the test says."""
+    """A driver that lists `GPUS`, and whose failures a test scripts."""
 
     name: str = "scripted"
     lost: tuple[Absence, ...] = ()

@@ -33,7 +33,7 @@ END
 
 
 def program(folder: Path, dcmi: str, sensors: str, supplies: str = SUPPLIES) -> str:
-    """An ipmitool that answers our three questions and refuses any other."""
+    """Write a fake ipmitool that answers the collector's three commands, and fails on others."""
     return write_program(
         folder,
         f"""echo "$*" >> {folder}/asked

@@ -1,4 +1,4 @@
-"""Links, bonds, neighbours, file servers and tables of connections, by the kernel's files."""
+"""Links, bonds, neighbours, NFS mounts and connection tables, read from the kernel's files."""
 
 from pathlib import Path
 

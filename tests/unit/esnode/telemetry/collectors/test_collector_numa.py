@@ -67,7 +67,7 @@ def test_a_memory_only_node_has_no_cpus_and_is_no_fault(tmp_path: Path) -> None:
 
     assert reading.nodes[1].cpus == ()
     assert reading.nodes[1].memory_total_bytes == 1024000
-    # The kernel writes a line end for an empty list.
+    # The kernel writes only a newline for an empty list.
     assert reading.absent == ()
 
 

@@ -1,4 +1,4 @@
-"""The operating system by its files: RAID, CPUs, identities; what is not there is not claimed."""
+"""RAID arrays, CPUs and the system's identity, read from files. Missing data stays absent."""
 
 from pathlib import Path
 

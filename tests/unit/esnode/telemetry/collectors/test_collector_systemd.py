@@ -1,4 +1,4 @@
-"""What systemctl prints, and what it means when it prints nothing."""
+"""Parsing systemctl's output, and telling a missing systemd from one that hangs."""
 
 import re
 from collections.abc import Sequence

@@ -1,4 +1,4 @@
-"""Metrics that scripts write into files: served as they are, or the file is refused in one line."""
+"""Textfile metrics are served unchanged, or their file is rejected with a one-line error."""
 
 import os
 from contextlib import suppress
@@ -130,7 +130,7 @@ def test_files_may_share_a_name_but_no_series(tmp_path: Path) -> None:
 
 
 def test_nonregular_or_vanished_file_does_not_hide_others(tmp_path: Path) -> None:
-    os.mkfifo(tmp_path / "a.prom")  # nobody writes into it: whoever opens it waits for ever
+    os.mkfifo(tmp_path / "a.prom")  # without a writer, opening it would block forever
     (tmp_path / "b.prom").symlink_to("/dev/zero")
     (tmp_path / "c.prom").mkdir()
     (tmp_path / "d.prom").symlink_to("nowhere")

@@ -1,4 +1,4 @@
-"""With `enable_gpu_amd` off, nothing of AMD's cards is read but whose they are."""
+"""With `enable_gpu_amd` off, only the vendor of an AMD card is read."""
 
 import os
 import sys
@@ -18,12 +18,12 @@ WHOSE_IT_IS = {"uevent", "name"}
 
 
 class Opened:
-    """The files that are opened below one folder while it listens."""
+    """Records the files that are opened below one directory."""
 
     def __init__(self) -> None:
         self.below = ""
         self.names: set[str] = set()
-        sys.addaudithook(self._receive)  # for ever: there is no way to take one back
+        sys.addaudithook(self._receive)  # an audit hook cannot be removed
 
     def _receive(self, event: str, arguments: tuple[object, ...]) -> None:
         if self.below and event == "open" and isinstance(arguments[0], str):
@@ -44,7 +44,7 @@ OPENED = Opened()
 
 
 def write_machine(root: Path) -> Path:
-    """A card of AMD's, whose sensors are in the list of all, beside one of Intel's."""
+    """Write an Intel card, and an AMD card whose sensors are also in the hwmon class."""
     device = write_amd(root, 0)
     write_xe(root, 1)
     chips = root / "sys/class/hwmon"
@@ -54,7 +54,7 @@ def write_machine(root: Path) -> Path:
 
 
 def read_all(root: Path, *, enable_gpu_amd: bool) -> list[str]:
-    """Ask everything that asks GPUs or sensors; gives the drivers whose GPUs were found."""
+    """Run every collector that reads GPUs or sensors. Return the drivers whose GPUs were found."""
     config = Config(
         procfs_path=str(root / "proc"),
         sysfs_path=str(root / "sys"),

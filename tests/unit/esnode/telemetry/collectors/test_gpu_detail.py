@@ -1,4 +1,4 @@
-"""What becomes of the slow reading: who is asked, what follows from it, how it is served."""
+"""The infrequent GPU reading: which GPUs are read, and which metrics follow from it."""
 
 from collections.abc import Mapping
 from dataclasses import replace
@@ -30,7 +30,7 @@ UUID = gpu_uuid(0)
 
 
 def reported_at(seconds: float, **fields: Any) -> Reading:
-    """A GPU that is read now, and told these fields at the same time."""
+    """Return a reading of one GPU at this time, with these fields in its detailed reading."""
     detail = GpuDetail(uuid=UUID, **fields)
     reading = gpus_at(seconds, {0: bare_gpu(0)})
     return replace(reading, gpu_details={UUID: sample(detail, seconds)})
@@ -50,7 +50,7 @@ def links(*byte_counts: int) -> tuple[GpuLink, ...]:
     )
 
 
-# -- who is asked ---------------------------------------------------------------------------------
+# -- which GPUs are read --------------------------------------------------------------------------
 
 
 def collectors(tmp_path: Path, **more: Any) -> tuple[World, GpuCollector, GpuDetailCollector]:
@@ -110,7 +110,7 @@ def test_a_device_that_does_not_answer_fails_alone(tmp_path: Path) -> None:
     assert details.read(second).uuid == second.uuid
 
 
-# -- what follows from it -------------------------------------------------------------------------
+# -- derived values -------------------------------------------------------------------------------
 
 
 def test_bytes_over_pcie_are_the_rate_over_time_without_the_gaps() -> None:
@@ -177,7 +177,7 @@ def test_down_gpu_has_no_detail() -> None:
     assert fold((0.0, reading)).detail is None
 
 
-# -- how it is served -----------------------------------------------------------------------------
+# -- served metrics -------------------------------------------------------------------------------
 
 
 @pytest.fixture(scope="module")

@@ -16,7 +16,7 @@ IDLE = {
     "packets": 600, "dropped": 0, "missed": 0, "segments": 400, "retransmitted": 0,
     "requests": 0, "waited_ms": 0, "busy_ms": 0, "swapped_in": 0, "swapped_out": 0,
 }  # fmt: skip
-"""Counts per second."""
+"""The event rates of an idle host, per second."""
 
 
 def kernel_files(total):

@@ -16,7 +16,7 @@ DCMI = "Instantaneous power reading: {} Watts\nPower reading state is: activated
 
 
 class Bmc:
-    """Shows 3,000 W plus the time, so that a reading tells when it was taken."""
+    """A BMC that shows 3,000 W plus the current time, so that a reading reveals its age."""
 
     def __init__(self, *, poll_seconds=0.1, has_dcmi=True, sensor="Pwr Consumption"):
         self.now, self.poll_seconds, self.has_dcmi = 0.0, poll_seconds, has_dcmi

@@ -1,4 +1,4 @@
-"""Whose a process is, by the control groups that public schedulers make."""
+"""A process's owner is read from the cgroups that common schedulers create."""
 
 import os
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""From devices' many names and several sources to who has which GPU."""
+"""Attributing GPUs to workloads, from several sources and each device's several names."""
 
 from dataclasses import replace
 

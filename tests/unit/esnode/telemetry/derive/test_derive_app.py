@@ -1,4 +1,4 @@
-"""Tokens a second and per joule over one window."""
+"""An inference server's tokens per second and per joule, over a window of time."""
 
 import pytest
 

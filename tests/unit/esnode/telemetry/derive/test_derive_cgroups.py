@@ -1,4 +1,4 @@
-"""Who is shown, and what share of the processors' energy is theirs."""
+"""Which cgroups are listed, and each one's share of the CPUs' energy."""
 
 import pytest
 
@@ -18,7 +18,7 @@ def group(name: str, cpu_seconds: float, memory_bytes: int = 0) -> GroupReading:
 
 
 def power(joules: float) -> PowerState:
-    """Two packages, their memory, and zones that the packages contain."""
+    """Return RAPL zones for two packages, with a core zone and a DRAM zone in the first."""
     zones = {"intel-rapl:0": ("package", 0.5), "intel-rapl:1": ("package", 0.25),
              "intel-rapl:0:0": ("core", 0.4), "intel-rapl:0:1": ("dram", 0.25)}  # fmt: skip
     return PowerState(
@@ -32,7 +32,7 @@ def power(joules: float) -> PowerState:
 
 
 class Machine:
-    """Four processors, read every ten seconds."""
+    """A host with four CPUs, whose cgroups are read every ten seconds."""
 
     def __init__(self, *, count_max: int = 10) -> None:
         self.fold = CgroupDeriver()
@@ -87,7 +87,7 @@ def test_only_the_largest_are_shown_and_all_are_counted() -> None:
     second = machine.read(group("a", 10), group("b", 25), used=35, joules=200)
 
     assert (list(shown(first)), first.unlisted_count) == (["a"], 1)
-    # Of 37.5 J and 50 J of active energy: what b used while it was not shown is in its total.
+    # The active energy was 37.5 J and 50 J. The total includes b's share while it was unlisted.
     assert shown(second) == {"b": pytest.approx(12.5 + 50)}
 
 

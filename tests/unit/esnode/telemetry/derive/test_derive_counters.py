@@ -1,4 +1,4 @@
-"""What may be concluded from counters that reset, wrap or step back."""
+"""Rates and totals from counters that reset, wrap or step back."""
 
 import pytest
 
@@ -13,7 +13,7 @@ from esnode.telemetry.derive.counters import (
 from tests.support.builders.samples import sample
 
 RANGE = 262_143_328_850
-"""Of a common package zone, in microjoules."""
+"""The range of a typical RAPL package counter, in microjoules."""
 
 
 def energy(*readings: tuple[float, int], span: int | None = RANGE) -> WrappingEnergy:

@@ -1,4 +1,4 @@
-"""What is counted of each GPU, and what of it survives absence and faults."""
+"""Each GPU's derived counters, and how they last through gaps and faults."""
 
 from dataclasses import replace
 

@@ -1,4 +1,4 @@
-"""Rates of the host: what two samples say, and when they say nothing."""
+"""The host's rates from two samples, and the cases in which a rate is unknown."""
 
 from dataclasses import replace
 

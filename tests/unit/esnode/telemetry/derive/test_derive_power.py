@@ -1,4 +1,4 @@
-"""Which meter speaks for the node, and the joules, money and carbon that follow."""
+"""The choice of a node's power meter, and the energy, cost and carbon derived from it."""
 
 from dataclasses import replace
 
@@ -253,7 +253,7 @@ def test_an_envelope_is_exceeded_only_when_both_are_known(
 
 
 def test_model_gives_no_estimate_from_a_stale_cpu_reading() -> None:
-    """Unknown guarantee: an estimate without the CPUs would pass for the node's draw."""
+    """An estimate without the CPUs would be mistaken for the node's whole draw."""
     reading = Reading(cpu=cpu_at(0.0, 0.0, 0.0))
 
     assert fold_once(PowerDeriver(), reading, 0.0, cpu_ratio=0.5, gpu_watts=300.0).node

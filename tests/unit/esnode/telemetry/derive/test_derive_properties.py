@@ -1,4 +1,4 @@
-"""What holds of the folds whatever the meters do."""
+"""Invariants of the derived metrics, for any behaviour of the sensors."""
 
 from dataclasses import replace
 
@@ -26,7 +26,7 @@ SOURCE_OF = {
     "esnode_gpu_energy_joules_total": "gpu",
     "esnode_app_tokens_total": "app",
 }
-"""Counters that are a source's own and start anew with it; all others are the agent's."""
+"""The counters that reset together with their source. The agent keeps all others itself."""
 
 BEGINS_WITHIN = {
     "esnode_cpu_rapl_energy_joules_total": 0.0,
@@ -35,8 +35,10 @@ BEGINS_WITHIN = {
     "esnode_carbon_grams_total": 8.0 / 3600 * 400,
     "esnode_gpu_throttle_seconds_total": 1.0,
 }
-"""What a counter of the agent's own may hold when first seen, for each second of the story: nothing
-of the time before the agent. 8 kW is the most that a story's chassis draws."""
+"""The most that one of the agent's own counters may hold when first seen, per second of history.
+
+Nothing from before the agent's start may count. A generated node draws at most 8 kW.
+"""
 
 
 @settings(max_examples=examples(80), deadline=None)

@@ -23,7 +23,7 @@ COUNTERS = {
     "wraps": lambda joules: joules % 65_536 - START_JOULES,
     "alternates with zero": lambda joules: joules if joules // 3000 % 2 else -START_JOULES,
 }
-"""The counter's change since a fault, from the true energy since then."""
+"""By fault: the counter's change since the fault, as a function of the true energy."""
 
 
 def states(counter, step_seconds, seconds, **fields):

@@ -1,4 +1,4 @@
-"""The sources of events as tasks: what a failure costs, and how a hang is told."""
+"""The tasks that read events leak no file on a failure, and report a hang."""
 
 import os
 from pathlib import Path
@@ -21,7 +21,7 @@ from esnode.telemetry.event_watch.sources import (
 
 
 class Clock:
-    """Goes only when told."""
+    """A clock that a test sets."""
 
     seconds = 0.0
 
@@ -30,7 +30,7 @@ class Clock:
 
 
 def opened_count(path: Path) -> int:
-    """How many descriptors of this process are that file."""
+    """Count this process's open descriptors for a file."""
     targets = [os.path.realpath(f"/proc/self/fd/{one}") for one in os.listdir("/proc/self/fd")]
     return targets.count(str(path))
 
@@ -93,7 +93,7 @@ async def test_a_healthy_driver_on_a_slow_machine_is_not_called_stalled() -> Non
     states = []
 
     class Slow:
-        """Waits four times as long as it is asked to."""
+        """A driver whose waits take four times their timeout."""
 
         def wait_events(self, seconds: float) -> tuple[GpuEvent, ...]:
             clock.seconds += 4 * seconds

@@ -1,4 +1,4 @@
-"""What the watch keeps on disk, and what it does when the disk will not have it."""
+"""The event watcher's stored state, and its behaviour when that cannot be read or written."""
 
 import contextlib
 import json

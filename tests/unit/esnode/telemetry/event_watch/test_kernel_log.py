@@ -1,4 +1,4 @@
-"""The log read from where it was left: numbers, gaps, rotation, and what cannot be read."""
+"""Reading the kernel log from a saved position: sequence numbers, gaps, rotation and errors."""
 
 import errno
 import os
@@ -27,7 +27,9 @@ def record(sequence: int, text: str, seconds: float = 400.0) -> bytes:
 
 
 def device(*answers: bytes | int, position: KernelLogPosition | None = None) -> DeviceLog:
-    """A log that gives these records, or fails with these errors, and then has no more."""
+    """Return a fake `/dev/kmsg` whose reads give these records or errno values, and
+    then nothing.
+    """
     left: Iterator[bytes | int] = iter((*answers, errno.EAGAIN))
 
     def read(handle: int, size: int) -> bytes:
@@ -176,7 +178,7 @@ def test_another_file_in_the_place_of_one_that_was_read_is_read_from_its_beginni
     position = log.position
     log.close()
 
-    # The same inode, as a new file has it that was made when the old one was deleted.
+    # The inode stays the same, as when a new file reuses that of a deleted one.
     path.write_text("".join(f"[    2.0] {XID.format(code=code)}\n" for code in (48, 62, 63)))
     again = open_log(str(path), "", position, CLOCKS)
     batch = again.read()

@@ -1,4 +1,4 @@
-"""The catalogue: what numbers mean, and what they ask for."""
+"""The catalogue of Xid and other error codes, with their meanings and remedies."""
 
 import pytest
 

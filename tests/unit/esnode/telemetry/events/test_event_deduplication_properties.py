@@ -1,4 +1,4 @@
-"""Two sources tell of the same faults, in any order: each fault is counted once."""
+"""A fault that both the driver and the kernel log report is counted once, in any order."""
 
 from itertools import permutations
 
@@ -21,7 +21,7 @@ FAULTS = st.lists(
     ),
     max_size=30,
 )
-"""(when, what, how late the driver tells of it, how late the log does)."""
+"""Faults as (time, Xid, delay of the driver's report, delay of the log's report)."""
 
 
 def message(source: str, code: int, at: float, *, is_echo: bool = False) -> EventReport:

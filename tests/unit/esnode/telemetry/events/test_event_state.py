@@ -1,4 +1,4 @@
-"""The list of events, what is still to be done, and what is kept over a restart."""
+"""The event history, the faults that still need action, and what survives a restart."""
 
 from dataclasses import replace
 
@@ -83,7 +83,7 @@ def test_gpu_reset_before_agent_start_has_no_fault() -> None:
     month_seconds = 30 * 86400.0
     tracker.apply([xid(95, 0.0), xid(95, 0.0, device="GPU-2")], month_seconds)
 
-    tracker.read_energy(GPU, 70.0 * 3600, month_seconds)  # an hour's
+    tracker.read_energy(GPU, 70.0 * 3600, month_seconds)  # only an hour's energy, so it was reset
     tracker.read_energy("GPU-2", 70.0 * month_seconds, month_seconds)
 
     assert [error.gpu for error in tracker.faults()] == ["GPU-2"]

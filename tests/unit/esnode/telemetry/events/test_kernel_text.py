@@ -1,4 +1,4 @@
-"""What is found in the kernel's log, line by line and in whole logs of real machines."""
+"""Parsing GPU faults from the kernel log, in single lines and in logs of real machines."""
 
 from collections import Counter
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""Work of others on the GPUs is seen and counted, with whoever looks after it, and never owned."""
+"""GPU workloads that esnode did not start are listed and accounted, but never managed."""
 
 import json
 from dataclasses import replace

@@ -1,4 +1,4 @@
-"""The journal of jobs under damage and refusing disks."""
+"""The job journal under corruption and failed writes."""
 
 import os
 

@@ -1,4 +1,4 @@
-"""An ended job is kept for a week that this node has seen pass, whatever its clock says."""
+"""An ended job is kept for a week of this node's running time, whatever the wall clock does."""
 
 import json
 
@@ -18,7 +18,7 @@ HOUR, DAY = 3600.0, 86_400.0
 
 
 def looked(seen, days, *, now=None):
-    """A node that has looked once an hour for so many days, from `now` on."""
+    """Advance the retention clock hourly for `days`, starting at `now`."""
     begun = seen.last_unix_seconds if now is None else now
     for hour in range(int(days * 24) + 1):
         seen = seen.at(begun + hour * HOUR, [JOB])
@@ -32,7 +32,7 @@ def forgets(seen, ended_at=NOW):
 
 @pytest.fixture
 def first():
-    """The look at which the job is first seen to be over."""
+    """The retention clock at the moment when the job is first seen to have ended."""
     return RetentionClock(last_unix_seconds=NOW).at(NOW, [JOB])
 
 
@@ -46,7 +46,7 @@ def test_ended_job_is_forgotten_after_a_week(first):
     [pytest.param(30 * 365 * DAY, id="ahead"), pytest.param(-30 * 365 * DAY, id="back")],
 )
 def test_clock_jump_does_not_affect_retention(first, jump):
-    """As after a boot without a battery: 1970 until somebody tells the time."""
+    """A machine without a clock battery boots in 1970, and jumps once it gets the time."""
     after = first.at(NOW + jump, [JOB])
 
     assert not forgets(looked(after, 6.9))

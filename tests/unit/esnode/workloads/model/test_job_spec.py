@@ -1,4 +1,4 @@
-"""What a submitter may write, and what each mistake is called."""
+"""The job spec's accepted forms, and the error for each mistake."""
 
 import pytest
 

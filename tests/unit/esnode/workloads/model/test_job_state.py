@@ -1,4 +1,4 @@
-"""What may happen to a job at one node, and what may not: two copies, a right passed twice."""
+"""A job's state transitions on one node. Those that would duplicate or lose it are rejected."""
 
 from dataclasses import replace
 
@@ -161,7 +161,9 @@ def test_newer_record_is_decoded_ignoring_unknown_fields():
 
 
 def test_job_compacted_by_a_newer_version_is_readable():
-    """Who goes back to the version before finds the jobs, and not a journal that contradicts."""
+    """After a rollback, the older agent must read its jobs despite the fields that it does not
+    know.
+    """
     job_table = JobTable([submitted(), starting(), stop_asked()])
     (summed,) = job_table.snapshot_records(NOW)
     later = summed.state.replace('"uid"', '"colour":"red","uid"').replace('"by"', '"why":1,"by"')
@@ -171,7 +173,7 @@ def test_job_compacted_by_a_newer_version_is_readable():
 
 
 def test_stopped_job_that_was_recovered_elsewhere_cannot_be_resumed_here():
-    """Job guarantee: a resume here would start a second copy."""
+    """A resume on this node would start a second copy."""
     table = JobTable([submitted(), starting(), ended(result=Result.INTERRUPTED)])
     assert table.get(JOB).is_resumable
 
@@ -182,7 +184,7 @@ def test_stopped_job_that_was_recovered_elsewhere_cannot_be_resumed_here():
 
 
 def test_unreadable_job_is_an_error_and_not_an_absent_job():
-    """Job guarantee: a replay must not drop a job, or its spec, without a word."""
+    """Replaying the journal must not drop a job or its spec silently."""
     (snapshot,) = JobTable([submitted()]).snapshot_records(NOW)
 
     for record in (replace(snapshot, state="{}"), replace(submitted(), spec="{")):

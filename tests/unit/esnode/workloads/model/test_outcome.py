@@ -1,4 +1,4 @@
-"""What the end of an attempt means for its job: the result, the reason and any lost progress."""
+"""How the end of an attempt sets the job's result, its reason and any lost progress."""
 
 import pytest
 
@@ -49,7 +49,7 @@ def record_of(job: Job, end: AttemptEnd):
 
 
 def result_of(job: Job, end: AttemptEnd) -> Result | None:
-    """None if the job is requeued."""
+    """Return the job's result, or None if the job is requeued."""
     record = record_of(job, end)
     assert is_requeued(job, end) is not isinstance(record, Ended)
     return record.result if isinstance(record, Ended) else None
@@ -218,7 +218,7 @@ def test_hook_decides_the_loss_only_if_it_counts_steps(training, loss):
     [(REBOOTED, None, 1), (REBOOTED, StopPurpose.REQUEUE, 0), (TERMINATED, None, 0)],
 )
 def test_only_a_crash_in_ordinary_work_counts_against_a_job(end, purpose, crashes):
-    """Job guarantee: a job that is being moved is not given up for its node's faults."""
+    """A job that is being migrated must not fail for its node's faults."""
     job = running(purpose, restart_policy="on-failure")
 
     assert record_of(job, end).crashes == crashes

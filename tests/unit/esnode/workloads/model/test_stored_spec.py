@@ -1,4 +1,4 @@
-"""The journal stores newer fields as variables. One that cannot be parsed back would be reset."""
+"""The journal stores newer spec fields as variables. Each must parse back, or it would be reset."""
 
 import pytest
 

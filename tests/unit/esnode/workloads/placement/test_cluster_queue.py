@@ -1,4 +1,4 @@
-"""The local scheduler as one node of the cluster's order."""
+"""The local scheduler follows the cluster's queue order."""
 
 import json
 from dataclasses import replace

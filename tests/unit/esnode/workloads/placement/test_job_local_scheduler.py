@@ -1,4 +1,4 @@
-"""What placement is told of a machine and its jobs, and what is done with its answer."""
+"""The local scheduler's input about its node and jobs, and how it applies the decisions."""
 
 from dataclasses import replace
 
@@ -199,11 +199,11 @@ def test_job_waits_for_a_much_faster_node_until_its_patience_ends():
         made.decide(job_table(patient), machine(gpu(0)), NOW + 599)
     )
     assert (starts(NOW + 599), starts(NOW + 600)) == ([], [JOB])
-    assert starts(NOW - 3600) == [JOB]  # a clock that was ahead makes nobody wait longer
+    assert starts(NOW - 3600) == [JOB]  # a clock that has stepped back does not extend the wait
 
 
 def test_only_a_job_with_a_reservation_skips_the_local_queue():
-    """One that was promised that others make room is subject to the rules, which may refuse."""
+    """A job that was only promised a preemption must queue like any other, and may be refused."""
     made = make_scheduler(why_no_preemption=lambda: "", policy=PreemptionPolicy())
     coming = replace(JobTable([submitted()]).get(JOB), phase=Phase.RUNNING)
     started = starting(OTHER, gpus=("GPU-0",), at=NOW - 5000)
@@ -248,14 +248,14 @@ def test_node_advertises_the_priority_needed_to_preempt():
             one.yields_above for one in made.machine_with_yields(aged, machine(gpu(0)), at).gpus
         ]
 
-    assert report(NOW) == [6]  # it was started as that, for its age
+    assert report(NOW) == [6]  # its priority at the start, raised by its wait
     made.preemptions.append(Preemption(job=OTHER, node="ab", at_seconds=NOW))
     assert report(NOW + 60) == [None]
     assert report(NOW + 3600) == [6]
 
 
 def test_a_job_gets_gpus_that_are_linked_to_each_other():
-    """Bridged in pairs: 0 with 3, and 1 with 2; all of them are on one NUMA node."""
+    """NVLink bridges connect GPU 0 with 3, and 1 with 2. All four are on one NUMA node."""
 
     def linked(number):
         ways = tuple(

@@ -1,4 +1,4 @@
-"""Which GPUs are near each other, from what each says of its way to the others."""
+"""Grouping GPUs into islands, from each one's topology path to the others."""
 
 from collections.abc import Callable, Mapping
 
@@ -26,7 +26,7 @@ def machine(
 
 
 def parts(groups: Mapping[str, int]) -> list[str]:
-    """As text: who is together."""
+    """Return each group as a string of its GPUs' numbers."""
     found: dict[int, str] = {}
     for uuid, number in groups.items():
         found[number] = found.get(number, "") + uuid.removeprefix("g")
@@ -34,7 +34,7 @@ def parts(groups: Mapping[str, int]) -> list[str]:
 
 
 def cube(one: int, other: int) -> bool:
-    """Eight GPUs with four links each, as in the DGX-1: two squares, joined at their corners."""
+    """Whether two of eight GPUs are linked in a DGX-1: two groups of four, joined pairwise."""
     return one // 4 == other // 4 or one % 4 == other % 4
 
 

@@ -1,4 +1,4 @@
-"""Which GPUs a job can get, and how its runtime is told."""
+"""Which GPUs a job can get, and the variables that tell its runtime about them."""
 
 from dataclasses import replace
 
@@ -23,7 +23,7 @@ from tests.support.harness.amd_drivers import driver_of
 
 
 def all_variables(snapshot, spec=SPEC, prefers_uuids=False, **options):
-    """The variables of a job on the last GPU."""
+    """Return all environment variables of a job on the last GPU."""
     uuids = (snapshot.gpus[-1].uuid,)
     given = JobAllocation(
         gpus=uuids,

@@ -1,7 +1,7 @@
-"""A process that hangs so that it cannot be looked at keeps no job waiting.
+"""A process whose `/proc` files hang does not keep any job waiting.
 
-Its environment is a pipe without a writer here: whoever opens that is stuck, as with a process
-whose memory is locked by a page fault that does not end.
+Its `environ` is a named pipe without a writer here. Opening that blocks, as reading the real file
+does while an endless page fault locks the process's memory.
 """
 
 import _thread
@@ -26,7 +26,7 @@ RUNS = JobEpochs(job=JOB, highest=2)
 
 @pytest.fixture
 def proc(tmp_path, monkeypatch):
-    """Processes 7, 8 and 9 of a job, of which 8 hangs."""
+    """Yield a fake `/proc` with a job's processes 7, 8 and 9, of which 8 hangs."""
     monkeypatch.setattr(by_supervisor, "SILENT_SECONDS", 0.05)
     folder = tmp_path / "proc"
     for pid in (7, 8, 9):
@@ -39,7 +39,7 @@ def proc(tmp_path, monkeypatch):
             path.write_text(f"ESNODE_JOB_ID={JOB}\0")
     yield folder
     with os.fdopen(os.open(folder / "8" / "environ", os.O_RDWR | os.O_NONBLOCK), "wb") as end:
-        end.write(b"A=b\0")  # whoever still waits for it may go
+        end.write(b"A=b\0")  # release any reader that is still blocked
         end.flush()
         time.sleep(0.05)
 
@@ -53,7 +53,7 @@ def silent(proc, environments):
 
 
 def answers_late(proc):
-    """Process 8 tells whose it is."""
+    """Unblock the read of process 8's environment, which names the job."""
     with (proc / "8" / "environ").open("w") as end:
         end.write(f"ESNODE_JOB_ID={JOB}\0")
 
@@ -114,7 +114,7 @@ def test_scan_reads_inline_when_no_thread_can_start(proc, monkeypatch):
 
 
 def only_who_hangs(proc, monkeypatch):
-    """Of all processes of this machine 8 is the only one that lives."""
+    """Turn processes 7 and 9 into zombies, so that only the hung process 8 is alive."""
     for pid in (7, 9):
         (proc / str(pid) / "environ").write_text("")
         (proc / str(pid) / "stat").write_text(STAT.replace(" S ", " Z "))
@@ -156,7 +156,7 @@ def test_unrelated_hung_process_does_not_block_a_job(
 
 
 def test_process_answering_after_the_scan_is_still_uncertain(proc, tmp_path, monkeypatch):
-    """It was not found, so nothing says that it is not of the job."""
+    """The scan could not read the process, so it may still belong to the job."""
     only_who_hangs(proc, monkeypatch)
     keep_state(tmp_path / "jobs" / JOB, 400)
     read = EnvironmentReader.read
@@ -224,7 +224,7 @@ def test_concurrent_scans_share_one_read(proc):
 
 def test_unread_process_is_not_marked_hung(proc, monkeypatch):
     class Late:
-        """Threads that begin long after they were asked for, as on a machine that is too full."""
+        """A `_thread` module whose threads start late, as on an overloaded machine."""
 
         allocate_lock = staticmethod(_thread.allocate_lock)
 

@@ -1,4 +1,4 @@
-"""What an attempt takes from the user's shell on a node that differs from the user's."""
+"""The directory and limits that a job inherits from its user's shell, on a different node."""
 
 import os
 import resource

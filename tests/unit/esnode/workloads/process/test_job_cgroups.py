@@ -1,4 +1,4 @@
-"""Where control groups of jobs can be made, on the layouts that machines have."""
+"""Where jobs' cgroups are created, on cgroup v1, v2 and hybrid hosts."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""Whether a job has saved is seen by the file that it names, which the agent never touches."""
+"""A job signals a finished checkpoint through a marker file, which the agent never changes."""
 
 import os
 from dataclasses import replace

@@ -1,4 +1,4 @@
-"""Output that an old copy of a job can no longer write."""
+"""Fencing stops an old copy of a job from writing output."""
 
 import io
 import resource

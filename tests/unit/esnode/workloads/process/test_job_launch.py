@@ -1,4 +1,4 @@
-"""What a supervisor is told, and what it keeps: two documents between two versions."""
+"""The supervisor's launch file and state file, which must work across versions."""
 
 import json
 from dataclasses import replace

@@ -1,4 +1,4 @@
-"""Nothing is taken for gone that cannot be looked at, and nothing of others is taken for ours."""
+"""A job counts as dead only on evidence, and other programs' cgroups never count as its own."""
 
 import fcntl
 import json
@@ -50,7 +50,7 @@ def test_unreadable_cgroup_does_not_prove_a_job_dead(tmp_path):
 
 
 def test_cleanup_skips_cgroups_that_cannot_be_listed(tmp_path):
-    """It is the last thing that is done for a run, and nothing depends on it."""
+    """Cleanup is an attempt's last step and nothing depends on it, so it must not raise."""
     parent = tmp_path / "groups"
     parent.write_text("in the way")
 
@@ -61,7 +61,8 @@ def test_empty_cgroups_prove_a_job_dead_and_are_removed(tmp_path):
     parent = tmp_path / "groups"
     for epoch in (1, 2, 3):
         group(parent, epoch=epoch)
-        (parent / f"{JOB}-{epoch}" / "cgroup.procs").unlink()  # a real group's cannot be in the way
+        # Unlike a real cgroup's files, this would block rmdir.
+        (parent / f"{JOB}-{epoch}" / "cgroup.procs").unlink()
     group(parent, OTHER)
     remains = LeftoverProcesses(tmp_path / "jobs", Cgroups(kind="v2", parents=(parent,)))
 

@@ -1,4 +1,4 @@
-"""Reading on in the output of a job while its files go round."""
+"""Following a job's output while its log files rotate."""
 
 from pathlib import Path
 
@@ -9,7 +9,7 @@ from esnode.workloads._process.output import NAME, read_output
 
 
 def turn(folder: Path, text: str) -> None:
-    """As a supervisor whose file is full."""
+    """Rotate the log files as a supervisor does, and start a new one with this text."""
     for number in (2, 1, 0):
         path = folder / (f"{NAME}.{number}" if number else NAME)
         if path.exists():
@@ -39,7 +39,7 @@ def test_log_rotation_loses_and_repeats_no_output(
 def test_output_rotated_away_unread_is_reported_as_a_gap(tmp_path: Path) -> None:
     turn(tmp_path, "one\n")
     cursor = read_output(tmp_path).cursor
-    (tmp_path / NAME).rename(tmp_path / "other")  # a freed inode number could be given again
+    (tmp_path / NAME).rename(tmp_path / "other")  # not deleted, or its inode number could be reused
     turn(tmp_path, "three\n")
 
     piece = read_output(tmp_path, cursor)

@@ -1,4 +1,4 @@
-"""Whether a job that runs here would find its files elsewhere."""
+"""Whether another node has the program and the files that a job needs."""
 
 from pathlib import Path
 

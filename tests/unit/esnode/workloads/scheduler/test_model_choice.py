@@ -24,7 +24,7 @@ SHEETS = {sheet.name.removeprefix("GeForce RTX "): sheet for sheet in (*LISTED, 
 
 
 def node_with(*models, name="n1"):
-    """The node as a peer sees it."""
+    """Return the node's capacity as a peer sees it."""
     gpus = tuple(
         GpuState(uuid=f"g{index}", is_up=True, reading=SHEETS[model].reading())
         for index, model in enumerate(models)

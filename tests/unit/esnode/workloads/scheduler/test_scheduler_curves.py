@@ -1,4 +1,4 @@
-"""The figures that placement goes by are those of the simulated machine and of the data sheets."""
+"""Placement's performance curves match the simulated GPUs and the data sheets."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""One pass: who starts where, who waits and why, and who makes room."""
+"""One scheduling pass: which jobs start where, which wait and why, and which are preempted."""
 
 from dataclasses import replace
 from typing import Any
@@ -101,7 +101,7 @@ def test_job_waits_with_a_reason_when_there_are_no_nodes() -> None:
 
 
 def half_full(**values: Any) -> NodeCapacity:
-    """Four of eight GPUs are held, by one job that is expected to end in 1000 s."""
+    """Return a node on which a job that cannot be preempted holds four of the eight GPUs."""
     job = running("long", 0, 1, 2, 3, is_preemptible=False, **values)
     return with_jobs(machine(), job)
 

@@ -1,4 +1,4 @@
-"""The hard rules: who may be started where, and what is said to who may not."""
+"""The filters that exclude a node or a GPU for a job, and the reason that each gives."""
 
 from dataclasses import replace
 from typing import Any

@@ -1,4 +1,4 @@
-"""The predecessor's choice of a device."""
+"""esnode-core's algorithm for assigning a task to a device."""
 
 from dataclasses import replace
 from typing import Any

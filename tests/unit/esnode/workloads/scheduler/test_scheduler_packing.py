@@ -1,4 +1,4 @@
-"""Which GPUs of a machine go together."""
+"""The choice of well-connected GPUs within a machine."""
 
 from collections.abc import Sequence
 

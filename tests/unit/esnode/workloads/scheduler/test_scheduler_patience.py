@@ -1,4 +1,4 @@
-"""A job waits for much faster GPUs where it says for how long, and no longer."""
+"""A job with `patience` waits for much faster GPUs, but no longer than it has stated."""
 
 from dataclasses import replace
 

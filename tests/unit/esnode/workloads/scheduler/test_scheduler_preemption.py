@@ -1,4 +1,4 @@
-"""Who makes room, how, and for whom nobody does."""
+"""Which jobs are preempted, in which order, and when preemption is not allowed."""
 
 from dataclasses import replace
 from typing import Any
@@ -21,7 +21,7 @@ POLICY = PreemptionPolicy()
 
 
 def full(*jobs: RunningJob, **values: Any) -> NodeCapacity:
-    """Four GPUs, all of which these jobs and others have that nobody may drive out."""
+    """Return a node with four GPUs, held by these jobs and by jobs that are not preemptible."""
     taken = [uuid for job in jobs for uuid in job.gpus]
     rest = [index for index in range(4) if f"g{index}" not in taken]
     others = [running(f"other{index}", index, is_preemptible=False) for index in rest]

@@ -1,4 +1,4 @@
-"""In which order jobs wait, and who may go before whom."""
+"""The order of the queue: priority, ageing and reservations."""
 
 from typing import Any
 

@@ -1,4 +1,4 @@
-"""What holds for every placement, whatever the machines, the jobs and their order."""
+"""Invariants of placement, for any machines, jobs and input order."""
 
 from dataclasses import replace
 
@@ -34,7 +34,7 @@ small = st.none() | st.integers(0, 2)
 
 @st.composite
 def gpu_places(draw: st.DrawFn, *, is_linked: bool = False) -> tuple[GpuCapacity, ...]:
-    """GPUs of some topology; linked ones differ in nothing else."""
+    """Generate GPUs with a random topology or, with `is_linked`, identical linked GPUs."""
     count = draw(st.integers(0, 8))
     if is_linked:
         return tuple(gpu(index) for index in range(count))
@@ -58,7 +58,7 @@ def gpu_places(draw: st.DrawFn, *, is_linked: bool = False) -> tuple[GpuCapacity
 
 @st.composite
 def machines(draw: st.DrawFn, number: int = 0) -> NodeCapacity:
-    """A machine with some jobs on it, of which each has its GPUs for itself."""
+    """Generate a node with running jobs, none of which share a GPU."""
     places = list(draw(gpu_places()))
     jobs: list[RunningJob] = []
     free = [one.uuid for one in places]

@@ -1,4 +1,4 @@
-"""Which machine a job goes to, and how that is explained."""
+"""The scores that choose a job's node, and their explanation."""
 
 from dataclasses import replace
 from typing import Any

@@ -1,4 +1,4 @@
-"""Processes are told apart by their start, and found by the name of their job."""
+"""Processes are identified by PID and start time, and found by their job's ID."""
 
 import contextlib
 import os
@@ -16,7 +16,7 @@ from esnode.workloads.supervisor.processes import EnvironmentReader
 from tests.support.harness.agents import wait_until
 
 pytestmark = pytest.mark.xdist_group("named processes")
-"""They see each other's: all processes of this machine are looked at."""
+"""These tests scan all processes of the machine, so they must not run in parallel."""
 
 JOB = "01jd0000000000000000000000"
 FIRST_THREAD_ENDS = """
@@ -25,7 +25,7 @@ threading.Thread(target=time.sleep, args=(600,)).start()
 print("begun", flush=True)
 ctypes.CDLL(None).syscall(60, 0)
 """
-"""60 is exit(2) on x86-64: of the calling thread alone."""
+"""System call 60 is exit(2) on x86-64, which ends only the calling thread."""
 
 
 @pytest.fixture
@@ -85,7 +85,7 @@ def test_reused_pid_is_not_signalled(sleeper):
     assert ticks is not None
 
     assert not processes.send(sleeper.pid, ticks - 1, signal.SIGKILL)
-    assert not processes.send(10**30, ticks, signal.SIGKILL)  # by a damaged file
+    assert not processes.send(10**30, ticks, signal.SIGKILL)  # a PID from a corrupt file
     seen_by_supervisor.signal_each({sleeper.pid: ticks - 1}, signal.SIGKILL)
 
     assert not processes.is_alive(sleeper.pid, ticks - 1)
@@ -157,7 +157,7 @@ def test_start_time_is_parsed_for_any_process_name(tmp_path, state, threads, tic
 def test_processes_are_found_by_job_id_in_their_environment(tmp_path, environment, found):
     make_process(tmp_path, 7, environment=environment.encode(errors="surrogateescape"))
     (tmp_path / "self").mkdir()
-    (tmp_path / "9").mkdir()  # went away between two looks
+    (tmp_path / "9").mkdir()  # a process that exited during the scan
 
     named = find_tagged(tmp_path)
 
@@ -183,7 +183,7 @@ def test_repeatedly_execing_process_is_found_in_every_scan(tmp_path):
 
 
 def test_environment_read_is_retried_during_exec(tmp_path, monkeypatch):
-    # The kernel tells it as empty, at an address that is not 0, until all of it is there.
+    # During exec, the kernel reports an empty environment at a nonzero address.
     fields = [b"0"] * 50
     fields[0], fields[47], fields[48] = b"R", b"4096", b"4096"
     folder = tmp_path / "7"
@@ -201,7 +201,7 @@ def test_environment_read_is_retried_during_exec(tmp_path, monkeypatch):
 
 @pytest.mark.parametrize("bytes_before", [100, 1 << 16, 900_000])
 def test_job_id_is_found_in_a_very_large_environment(bytes_before: int) -> None:
-    # A single variable may have 128 KiB.
+    # A single variable is limited to 128 KiB.
     rest = {
         f"V{at}": "x" * min(100_000, bytes_before - at) for at in range(0, bytes_before, 100_000)
     }

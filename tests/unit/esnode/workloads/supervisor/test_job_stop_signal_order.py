@@ -1,4 +1,4 @@
-"""Whoever hangs takes nobody's time to end well."""
+"""A slow scan of hung processes does not shorten a job's grace period."""
 
 from typing import Any
 
@@ -27,13 +27,13 @@ def test_job_is_signalled_before_the_process_scan_and_gets_its_full_grace(
     done: list[tuple[str, list[int]]] = []
 
     def named(*arguments: Any) -> dict[int, int]:
-        clock[0] += 20.0  # some of them hang
+        clock[0] += 20.0  # the scan meets hung processes
         done.append(("asked", list(arguments[-1])))
         return {8: 1, 9: 2}
 
     monkeypatch.setattr(loop, "monotonic_seconds", lambda: clock[0])
     monkeypatch.setattr(loop, "descendants", lambda: {7: 1})
-    # The first signal makes a trap start process 9, which must get none.
+    # The first signal makes a trap start process 9, which must not be signalled.
     monkeypatch.setattr(loop, "_all_pids", lambda: {7, 8, 9} if done else {7, 8})
     monkeypatch.setattr(loop, "tagged_processes", named)
     monkeypatch.setattr(

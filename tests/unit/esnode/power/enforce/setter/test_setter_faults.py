@@ -1,4 +1,4 @@
-"""The power setter when devices or the journal fail, and what the journal says."""
+"""The power setter's results and journal entries when devices or the journal fail."""
 
 import threading
 from pathlib import Path

@@ -13,7 +13,7 @@ from esnode.power.enforce.setter.helper import HelperClient, serve_helper
 
 
 class Helper:
-    """Records writes and closes. The write "slow raise" waits for `resume`."""
+    """A fake helper that records writes and closes. The write "slow raise" waits for `resume`."""
 
     def __init__(self, path):
         self.path, self.resume, self.events = str(path), threading.Event(), queue.Queue()

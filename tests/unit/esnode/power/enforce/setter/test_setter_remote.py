@@ -1,4 +1,4 @@
-"""The setter behind a stream: in a thread, and in a process of its own."""
+"""The power setter over a socket, served by a thread or by a separate process."""
 
 import contextlib
 import socket
@@ -40,7 +40,7 @@ WAIT_SECONDS = 20.0
 
 @contextmanager
 def served(setter: Setter) -> Iterator[socket.socket]:
-    """The agent's end of a stream whose other end a thread serves."""
+    """Serve the setter in a thread, and yield the agent's end of the socket."""
     ours, theirs = socket.socketpair()
 
     def serve() -> None:

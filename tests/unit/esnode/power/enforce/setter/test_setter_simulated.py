@@ -1,4 +1,4 @@
-"""The power setter over a simulated machine, with the machine's own file as the witness."""
+"""The power setter on a simulated machine, checked against that machine's own file."""
 
 from pathlib import Path
 
@@ -38,7 +38,7 @@ DEADLINE_SECONDS = 10.0
 
 
 class Machine:
-    """A simulated machine with a setter, and its truth."""
+    """A simulated machine with a power setter, and access to its true state."""
 
     def __init__(self, folder: Path, spec: str, *, deadline_seconds: float = DEADLINE_SECONDS):
         self.world = World()
@@ -75,7 +75,7 @@ class Machine:
         return [caps[uuid] for uuid in self.uuids]
 
     def sums_until_now(self) -> list[int]:
-        """What all caps came to at every instant at which one may have changed."""
+        """Return the total of the caps at every instant at which one of them may have changed."""
         truth = self.truth()
         return [
             sum((truth.caps_in_force_watts(instant) or {}).values())
@@ -114,7 +114,7 @@ def test_a_raise_waits_for_the_lowering_in_the_hardware_itself(tmp_path: Path) -
     assert "still enforces 700 W, not 400 W" in replies[0].outcomes[0].reason
     assert isinstance(replies[-1].outcomes[0], LimitWritten)
     assert machine.caps() == [600, 400]
-    # 1400 W as the machine came up, 1000 W since the first order; never 1300 W on the way.
+    # The total is 1,400 W at boot, and 1,000 W after the first request. It is never 1,300 W.
     assert max(sum_ for sum_ in machine.sums_until_now() if sum_ != 1400) == 1000
 
 
@@ -242,5 +242,5 @@ def test_a_split_cap_bounds_what_the_machine_draws_at_its_inlet(tmp_path: Path, 
     assert bound is not None
     assert truth is not None
     assert truth.chassis_power_watts <= bound <= cap
-    # Boards differ by up to 3 % in what the same work draws, which only matters uncapped.
+    # Boards differ by up to 3% in their draw for the same work, which matters only without a cap.
     assert truth.chassis_power_watts >= 0.95 * min(cap, bound)

@@ -1,4 +1,4 @@
-"""A slow or failed journal costs no more than static caps."""
+"""A slow or failed journal never leaves the GPUs with lower limits than static caps."""
 
 import gzip
 import json

@@ -13,7 +13,7 @@ from esnode.power.plan.split import split
 from esnode.readings.limits import EnforcedLimit, LimitRange
 
 IDLE, DECODE, PREFILL = (120, False, None), (270, True, 1820), (270, True, 970)
-"""(draw, is throttled, SM clock) at a limit of 270 W."""
+"""GPU readings as (draw, is throttled, SM clock), at a limit of 270 W."""
 
 
 class Node:

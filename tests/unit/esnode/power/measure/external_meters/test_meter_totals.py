@@ -92,7 +92,10 @@ def test_a_dead_readers_meter_can_be_disabled_or_retired():
 
 
 def states(*phases):
-    """The state at the end of each phase of (seconds, metered watts, node's draw)."""
+    """Yield the state at the end of each phase.
+
+    A phase is (seconds, metered watts, node's draw).
+    """
     tracker, now = RackTotalTracker(), 0
     for seconds, watts, draw in phases:
         for _ in range(seconds):
@@ -208,7 +211,7 @@ def test_low_first_reading_is_a_fault_only_after_the_lag():
 
 
 def draws(*phases):
-    """The throttle's input for each second of the phases (seconds, A, B, the node's draw)."""
+    """Return the throttle's input for each second. A phase is (seconds, A, B, node's draw)."""
     tracker = RackTotalTracker()
     results = []
     for seconds, first, second, draw in phases:

@@ -31,7 +31,7 @@ METERS = (
 
 
 class Node:
-    """One device that stands for eight H100s, with 1,500 W of other load."""
+    """A node with one device that stands for eight H100s, and 1,500 W of other load."""
 
     def __init__(self, sensors, *, has_unread_cpu=False):
         self.meter = SimulatedMeter(parse_sensors(sensors), random.Random(1))
@@ -88,7 +88,10 @@ class Node:
 
 
 def snapshot(gpu_watts, meter_watts, limit_watts=5600):
-    """As telemetry does, replace a meter that shows less than the GPUs by a model."""
+    """Return a snapshot.
+
+    As in telemetry, a model replaces a meter that shows less than the GPUs.
+    """
     reading = GpuReading(
         identity=GpuIdentity(uuid="gpu", index=0, name="H100", vendor="nvidia"),
         power_instant_watts=gpu_watts,
