@@ -25,7 +25,7 @@ HOST_INTERVAL_TICKS = 5
 DETAIL_INTERVAL_TICKS = 10
 
 
-class ImaginedNode:
+class VirtualTimeNode:
     """A node whose clock advances only with `tick`."""
 
     def __init__(self, folder: Path, spec: str) -> None:

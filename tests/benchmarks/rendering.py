@@ -12,7 +12,7 @@ from prometheus_client.openmetrics.parser import text_string_to_metric_families 
 from prometheus_client.parser import text_string_to_metric_families as parse_text
 
 from esnode.metrics import Metric, MetricsView, Renderer, served_metrics
-from tests.benchmarks.imagined import ImaginedNode
+from tests.benchmarks.imagined import VirtualTimeNode
 from tests.benchmarks.measuring import Row, count_samples, median, memory_mib, seconds_per_call
 
 SPEC = "h100x16"
@@ -40,7 +40,7 @@ class _Ready:
 
 
 def _render(folder: Path, *, calls: int) -> Iterator[Row]:
-    node = ImaginedNode(folder, SPEC)
+    node = VirtualTimeNode(folder, SPEC)
     table = served_metrics(ALIASES, is_kubernetes=True)
     views = [node.tick(1.0) for _ in range(10)]
     renderer = Renderer(table)
@@ -100,7 +100,7 @@ def _samples(families: Iterable[Family]) -> Samples:
 
 
 def _soak(folder: Path, *, ticks: int) -> Iterator[Row]:
-    node = ImaginedNode(folder, "h100x8")
+    node = VirtualTimeNode(folder, "h100x8")
     renderer = Renderer(served_metrics((), is_kubernetes=False))
     marks = {}
     spent = []

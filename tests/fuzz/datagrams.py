@@ -15,7 +15,7 @@ CALM_SECONDS_MAX = 600.0
 """The longest wait until members that were falsely accused are no longer `degraded`."""
 
 
-class Siege:
+class FloodedCluster:
     """The target node, four honest peers, and one malicious member."""
 
     def __init__(self, seed: int) -> None:
@@ -30,7 +30,7 @@ class Siege:
             addresses=list(self.peers.nodes),
             chance=random.Random(f"hostile {seed}"),
         )
-        self.peers.overheard = self.hostile.overhear
+        self.peers.overheard = self.hostile.record_traffic
         self._by_id = {node.keys.identity.node_id: node for node in honest}
         self._states_seconds = 0.0
         self.live(10.0)
@@ -76,7 +76,7 @@ class Siege:
             found.append(f"members were {self.before} and are {after}")
         return found
 
-    def calm_down(self) -> float:
+    def wait_for_recovery(self) -> float:
         """Run without attacks until the target's view is restored; return how long that took."""
         begin = self.peers.now
         while self.seen_by(self.target) != self.before:
@@ -98,7 +98,7 @@ def run(count: int, seed: int, progress: Progress) -> Outcome:
     """Send `count` hostile datagrams, and return the outcome."""
     outcome = Outcome(kind="datagrams", seed=seed)
     started = time.perf_counter()
-    siege = Siege(seed)
+    siege = FloodedCluster(seed)
     warm_bytes = resident_bytes()
     checks_before = siege.target.peer.view(siege.peers.now).gossip.checks_total
     begin_seconds = siege.peers.now
@@ -112,7 +112,7 @@ def run(count: int, seed: int, progress: Progress) -> Outcome:
     growth_bytes = resident_bytes() - warm_bytes
     flood_seconds = siege.peers.now - begin_seconds
     checks = siege.target.peer.view(siege.peers.now).gossip.checks_total - checks_before
-    calm_seconds = siege.calm_down()
+    calm_seconds = siege.wait_for_recovery()
     outcome.violations += siege.violations()
     if growth_bytes > GROWTH_BYTES_MAX:
         outcome.violations.append(f"memory grew by {growth_bytes} bytes after the warm-up")

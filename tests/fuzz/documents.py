@@ -34,7 +34,7 @@ Step = Callable[[], str]
 def frames(seed: int) -> Step:
     """Fuzz the frame decoder with valid, corrupted and spliced frames, split at any byte."""
     chance = random.Random(f"frames {seed}")
-    spoil = Mutator(chance)
+    mutator = Mutator(chance)
     good = [case.encoded for case in stream_cases() if case.name.startswith("frame-")]
     inner = [case.encoded for case in stream_cases() if not case.name.startswith("frame-")]
     readers: tuple[Callable[[bytes], object], ...] = (
@@ -47,7 +47,7 @@ def frames(seed: int) -> Step:
 
     def read_stream() -> str:
         stream = b"".join(
-            spoil.spoil(one) if chance.random() < 0.5 else one
+            mutator.corrupt(one) if chance.random() < 0.5 else one
             for one in chance.choices(good, k=chance.randint(1, 4))
         )
         reader = FrameReader()
@@ -60,7 +60,7 @@ def frames(seed: int) -> Step:
         return "cut" if reader.is_within_frame else "read"
 
     def read_inner() -> str:
-        data = spoil.spoil(chance.choice(inner))
+        data = mutator.corrupt(chance.choice(inner))
         chance.choice(readers)(data)
         return "read"
 
@@ -76,7 +76,7 @@ def frames(seed: int) -> Step:
 def records(seed: int) -> Step:
     """Fuzz a member's roster with corrupted certificates, admissions and operator records."""
     chance = random.Random(f"papers {seed}")
-    spoil = Mutator(chance)
+    mutator = Mutator(chance)
     club = RosterBuilder(seed)
     for number in range(3):
         club.admit(club.newcomer(f"m{number}"))
@@ -90,9 +90,9 @@ def records(seed: int) -> Step:
 
     def step() -> str:
         pick = chance.random()
-        data = spoil.join(*chance.choices(good, k=2)) if pick < 0.2 else chance.choice(good)
+        data = mutator.join(*chance.choices(good, k=2)) if pick < 0.2 else chance.choice(good)
         learned = club.roster.learn(
-            decode_membership_records([spoil.spoil(data) if pick < 0.9 else data])
+            decode_membership_records([mutator.corrupt(data) if pick < 0.9 else data])
         )
         after = (club.roster.identities(), club.roster.withdrawals(), club.roster.log)
         if after != before:
@@ -105,7 +105,7 @@ def records(seed: int) -> Step:
 def tokens(seed: int) -> Step:
     """Fuzz the parser of invite tokens with the damage that mail, chat and clipboards cause."""
     chance = random.Random(f"tokens {seed}")
-    spoil = Mutator(chance)
+    mutator = Mutator(chance)
     lab = Lab(seed)
     options = InviteOptions(rack=R01, ttl_seconds=DAY)
     token = issue_invite(
@@ -118,7 +118,7 @@ def tokens(seed: int) -> Step:
     printed = format_token(token)
 
     def step() -> str:
-        text = spoil.spoil(printed.encode()).decode("utf-8", "replace")
+        text = mutator.corrupt(printed.encode()).decode("utf-8", "replace")
         try:
             opened = open_invite(parse_token(text))
         except (Malformed, PeerFault):

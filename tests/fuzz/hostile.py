@@ -35,7 +35,7 @@ class Hostile:
         chance: random.Random,
     ) -> None:
         self._chance = chance
-        self._spoil = Mutator(chance)
+        self._mutator = Mutator(chance)
         self._rogue_id = rogue.identity.node_id
         self._rogue_address = rogue_address
         self._signer: Signer = rogue.signer
@@ -49,18 +49,18 @@ class Hostile:
         self._asked: deque[Envelope] = deque(maxlen=_KEPT)
         self.made: Counter[str] = Counter()
         self._ways: tuple[tuple[str, int, Callable[[], bytes]], ...] = (
-            ("spoiled", 30, lambda: self._spoil.spoil(self._real())),
-            ("joined", 8, lambda: self._spoil.join(self._real(), self._real())),
+            ("spoiled", 30, lambda: self._mutator.corrupt(self._real())),
+            ("joined", 8, lambda: self._mutator.join(self._real(), self._real())),
             ("replayed", 10, self._real),
             ("other-head", 12, self._with_other_head),
             ("false-signature", 10, lambda: self._real()[:-64] + chance.randbytes(64)),
-            ("noise", 5, lambda: self._spoil.noise(1500)),
+            ("noise", 5, lambda: self._mutator.noise(1500)),
             ("odd-statements", 10, self._bare_statements),
             ("signed-odd", 15, self._signed_odd),
         )
         self._weights = [weight for _, weight, _ in self._ways]
 
-    def overhear(self, data: bytes, to: Address) -> None:
+    def record_traffic(self, data: bytes, to: Address) -> None:
         """Record a real datagram to corrupt or replay, or to answer if it is for the malicious
         member.
         """
@@ -140,7 +140,7 @@ class Hostile:
         payload = bytes((1, len(parts))) + b"".join(
             len(part).to_bytes(2, "big") + part for part in parts
         )
-        return self._spoil.spoil(payload) if self._chance.random() < 0.2 else payload
+        return self._mutator.corrupt(payload) if self._chance.random() < 0.2 else payload
 
     def _odd_message(self) -> bytes:
         pick = self._chance.random()
@@ -165,7 +165,7 @@ class Hostile:
             case 3:
                 return (3, number(), id_(), self._address())
             case 5:
-                return (5, self._spoil.spoil(self._real())[:1000])
+                return (5, self._mutator.corrupt(self._real())[:1000])
             case 6:
                 size = self._chance.choice((512, 512, 511, 8))
                 return (6, self._chance.randbytes(size))
@@ -174,9 +174,9 @@ class Hostile:
             case 8:
                 return (8, self._entries())
             case 9:
-                return (9, self._spoil.noise(300))
+                return (9, self._mutator.noise(300))
             case 10:
-                return (10, number(), number(), self._spoil.noise(300))
+                return (10, number(), number(), self._mutator.noise(300))
             case _:
                 return (tag, number())
 
@@ -204,10 +204,10 @@ class Hostile:
                 kind, version, self._body(kind), cluster_id=self._cluster, signer=self._signer
             ).encoded
         except Misuse:
-            return self._spoil.noise(200)
+            return self._mutator.noise(200)
         pick = self._chance.random()
         if pick < 0.1:
-            return self._spoil.spoil(made)
+            return self._mutator.corrupt(made)
         if pick < 0.2:
             return made[:1] + self._id() + made[17:]  # forge another node's ID
         return made
@@ -226,9 +226,9 @@ class Hostile:
                 version = self._chance.choice(((1, 1), (1, 2), (1, 3), (self._number(), 1)))
                 return (self._id(), *version, self._chance.choice((0, 1, 2)))
             case StatementKind.SUMMARY:
-                return ("r01", self._spoil.noise(200))
+                return ("r01", self._mutator.noise(200))
             case StatementKind.STATE:
-                return (self._spoil.noise(400),)
+                return (self._mutator.noise(400),)
             case _:
                 return ()
 
@@ -252,7 +252,7 @@ class Hostile:
             case 1:
                 return -self._chance.getrandbits(60)
             case 2:
-                return self._spoil.noise(40)
+                return self._mutator.noise(40)
             case 3:
                 return "text\n\x00\u202e"[: self._chance.randint(0, 7)]
             case 4:

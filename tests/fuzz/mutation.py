@@ -19,7 +19,7 @@ class Mutator:
             self._lengthen,
         )
 
-    def spoil(self, data: bytes) -> bytes:
+    def corrupt(self, data: bytes) -> bytes:
         """Return the data with one to three random changes."""
         for _ in range(self._chance.choice((1, 1, 1, 2, 3))):
             data = self._chance.choice(self._ways)(data)

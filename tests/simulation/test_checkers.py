@@ -15,7 +15,7 @@ from simulations.forgery import datagram, forged, member_record, statement
 from simulations.node import Node
 
 
-class Trusting:
+class AcceptAllVerifier:
     """A verifier that accepts every signature, which breaks the node that uses it."""
 
     def verify(self, *, public_key: bytes, signature: bytes, message: bytes) -> bool:
@@ -25,7 +25,7 @@ class Trusting:
 def watched(count: int = 6, *, is_trusting: bool = False) -> tuple[Fleet, MembershipChecker]:
     fleet = Fleet(count, rack_size=3)
     if is_trusting:
-        fleet.verifier = Trusting()
+        fleet.verifier = AcceptAllVerifier()
     checkers = MembershipChecker(fleet)
     fleet.begin_old()
     fleet.run_for(2.0)

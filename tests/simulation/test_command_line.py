@@ -16,7 +16,7 @@ def fail(stage: ScenarioContext) -> None:
     stage.measure(skies=0)
 
 
-def stumble(stage: ScenarioContext) -> None:
+def raise_unexpected_error(stage: ScenarioContext) -> None:
     """A scenario that raises an unexpected exception."""
     stage.settle()
     raise KeyError("no such thing")
@@ -24,7 +24,7 @@ def stumble(stage: ScenarioContext) -> None:
 
 BROKEN = {
     "fail": Scenario(name="fail", script=fail),
-    "stumble": Scenario(name="stumble", script=stumble),
+    "stumble": Scenario(name="stumble", script=raise_unexpected_error),
 }
 
 

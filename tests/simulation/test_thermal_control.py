@@ -7,7 +7,7 @@ import pytest
 
 from esnode.control.cooling.policy import ThermalSettings
 from esnode.drivers.simulated.machine import FaultInjected
-from tests.support.harness.thermal_bench import ThermalBench, weather
+from tests.support.harness.thermal_bench import ThermalBench, run_disturbances
 
 HELD_SECONDS_MAX = 20.0
 """The longest time for which a GPU may be in its own thermal slowdown.
@@ -17,7 +17,7 @@ A heat sink has a time constant of 20 to 30 s, and three readings that are 5 s a
 
 CHANGES_PER_HOUR_MAX = 100
 TURNS_PER_HOUR_MAX = 8
-WORDS_PER_HOUR_MAX = 16
+STATE_CHANGES_PER_HOUR_MAX = 16
 """The most changes of a GPU's thermal state in an hour."""
 
 CALM_SECONDS = 2 * 3600.0
@@ -44,7 +44,7 @@ def problems(bench: ThermalBench, hours: float) -> list[str]:
             found.append(f"{uuid}: {seen.most_changes_in_an_hour()} changes in an hour")
         if seen.turns() > TURNS_PER_HOUR_MAX * hours:
             found.append(f"{uuid}: turned around {seen.turns()} times")
-        if len(seen.words) > WORDS_PER_HOUR_MAX * hours:
+        if len(seen.words) > STATE_CHANGES_PER_HOUR_MAX * hours:
             found.append(f"{uuid}: another state {len(seen.words)} times")
     return found
 
@@ -70,7 +70,7 @@ def test_gpus_survive_a_heat_event_and_return_to_full_power(
 ) -> None:
     bench = ThermalBench(spec, seed=str(seed), look_seconds=look_seconds)
 
-    weather(bench, random.Random(seed), hours=4)
+    run_disturbances(bench, random.Random(seed), hours=4)
     bench.run(CALM_SECONDS)
 
     assert problems(bench, hours=4) == []

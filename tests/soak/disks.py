@@ -16,7 +16,7 @@ OPTIONS = ("-q", "-m", "0", "-b", "1024", "-O", "^has_journal")
 """Options for mkfs.ext4: no blocks reserved for root, small blocks, and no journal."""
 
 
-def why_none(folder: Path) -> str:
+def why_unavailable(folder: Path) -> str:
     """Return the reason why loop mounts are unavailable here; empty if they work."""
     if os.geteuid() != 0:
         return "mounting needs root"

@@ -58,7 +58,7 @@ class Faults:
         return Counter(fault.kind for fault in (*self.done, *self._open))
 
     def take_backup(self, name: str) -> None:
-        """Copy a node's ledger, so that `restore_backup` can roll the node back later."""
+        """Copy a node's ledger, so that `set_back` can roll the node back later."""
         self._backup = self._rack.ledger_path(name).read_bytes()
         self.quarantined = name
 

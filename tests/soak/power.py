@@ -225,7 +225,7 @@ def main() -> None:
     folder.mkdir(parents=True, exist_ok=True)
     try:
         if MOUNTED not in os.environ and NO_DISKS not in os.environ:
-            why = disks.why_none(folder)
+            why = disks.why_unavailable(folder)
             _again(folder, {NO_DISKS: why} if why else {MOUNTED: "1"})
         report = run(options, folder)
     finally:

@@ -21,7 +21,7 @@ from cluster.transport.stream import StreamServer
 from esnode.migration.checkpoints.blocking import DiskThreadPool
 from esnode.migration.checkpoints.client import CheckpointDownload, DownloadTicket
 from esnode.migration.checkpoints.staging import StagingArea
-from tests.support.builders.checkpoint_trees import DESTINATION, ROOMY, Asker, offered
+from tests.support.builders.checkpoint_trees import DESTINATION, ROOMY, RequestingPeer, offered
 from tests.support.harness.checkpoint_ends import StreamCarrier
 from tests.support.harness.stream_ends import End
 
@@ -34,7 +34,7 @@ async def give(source: Path, state: Path) -> None:
     listener = open_tcp_socket("127.0.0.1", 0)
 
     async def answer(_peer: PeerHello, _kind: str, body: bytes) -> object:
-        return await bench.serving.answer(Asker(DESTINATION), body)
+        return await bench.serving.answer(RequestingPeer(DESTINATION), body)
 
     server = StreamServer(
         context=end.server_context(),

@@ -21,10 +21,10 @@ from tests.benchmarks.measuring import machine_line
 RACK_SIZE = 10
 HELD_SECONDS = 1.5
 """The pause between the start of the last process and the measurement, so that all are idle."""
-Deed = Callable[[Fleet, random.Random], Figures]
+Scenario = Callable[[Fleet, random.Random], Figures]
 
 
-def deeds(window_seconds: float, loss_seconds: float) -> dict[str, Deed]:
+def rack_scenarios(window_seconds: float, loss_seconds: float) -> dict[str, Scenario]:
     """Return the scenarios for racks of ten, in which esnode's nodes publish their states."""
     return {
         "idle": lambda fleet, _: scenarios.idle(fleet, seconds=window_seconds),
@@ -38,7 +38,7 @@ def deeds(window_seconds: float, loss_seconds: float) -> dict[str, Deed]:
     }
 
 
-def one_rack_deeds(window_seconds: float) -> dict[str, Deed]:
+def one_rack_scenarios(window_seconds: float) -> dict[str, Scenario]:
     """Return the scenarios for one large rack, in which every state must reach every node."""
     return {
         "cost": lambda fleet, _: scenarios.publishing_cost(fleet, seconds=window_seconds),
@@ -70,7 +70,7 @@ class Bench:
         if self.options.peer == "serf":
             yield lambda: SerfFleet(count, folder)
 
-    def run(self, count: int, rack_size: int, wanted: dict[str, Deed]) -> None:
+    def run(self, count: int, rack_size: int, wanted: dict[str, Scenario]) -> None:
         """Run the scenarios once on each fleet."""
         with tempfile.TemporaryDirectory() as name:
             for make in self.fleets(count, rack_size, Path(name)):
@@ -80,7 +80,7 @@ class Bench:
                 finally:
                     fleet.close()
 
-    def _run(self, fleet: Fleet, wanted: dict[str, Deed]) -> None:
+    def _run(self, fleet: Fleet, wanted: dict[str, Scenario]) -> None:
         note = partial(self.note, count=fleet.count, side=fleet.name)
         fleet.start()
         time.sleep(HELD_SECONDS)
@@ -98,7 +98,7 @@ class Bench:
 
 def parse() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="python -m tests.benchmarks.gossip")
-    known = ["join", *deeds(0, 0), *one_rack_deeds(0)]
+    known = ["join", *rack_scenarios(0, 0), *one_rack_scenarios(0)]
     parser.add_argument("--n", default="10,50", help="numbers of nodes, in racks of ten")
     parser.add_argument("--one-rack", default="16,50", help="the same, all in one rack")
     parser.add_argument("--scenarios", default=",".join(known), help="some of " + ", ".join(known))
@@ -127,8 +127,8 @@ def main() -> None:
     namespace.enter()
     print(machine_line())
     bench = Bench(options)
-    spread = deeds(options.window, options.loss_window)
-    in_one = one_rack_deeds(options.window)
+    spread = rack_scenarios(options.window, options.loss_window)
+    in_one = one_rack_scenarios(options.window)
     wanted = {name: deed for name, deed in spread.items() if name in options.scenarios}
     wanted_in_one = {name: deed for name, deed in in_one.items() if name in options.scenarios}
     for count in options.n:

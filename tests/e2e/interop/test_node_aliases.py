@@ -43,7 +43,7 @@ LEFT_OUT = re.compile(
 Some do not come from the trees, and some are newer than Debian's node_exporter. Two have files that
 were recorded on different machines or hold control characters.
 """
-OUR_OWN_WAY = ("ieee80211_phy0", "platform_asus_nb_wmi")
+DEVICES_WITH_TWO_CHIPS = ("ieee80211_phy0", "platform_asus_nb_wmi")
 """Devices with two hwmon chips. node_exporter gives both chips one name, and drops one of them."""
 _LINE = re.compile(r"(\w+)(?:\{(.*)\})? (\S+)")
 _LABEL = re.compile(r'(\w+)="((?:[^"\\]|\\.)*)"')
@@ -108,7 +108,8 @@ def test_alias_values_match_node_exporter(ours: Series, theirs: Series) -> None:
     different = {
         key: (value, theirs.get(key))
         for key, value in ours.items()
-        if theirs.get(key) != pytest.approx(value, rel=1e-6) and not is_our_own_way(key[1])
+        if theirs.get(key) != pytest.approx(value, rel=1e-6)
+        and not is_of_device_with_two_chips(key[1])
     }
 
     # node_exporter omits a chip whose `name` file is in the `device` folder, as with old drivers.
@@ -136,7 +137,7 @@ def test_a_family_has_every_series_that_node_exporter_has(
     missing = {key for key in theirs if key[0] == f"node_{name}"} - ours.keys()
 
     assert theirs.keys() - missing
-    assert [key for key in missing if not is_our_own_way(key[1])] == []
+    assert [key for key in missing if not is_of_device_with_two_chips(key[1])] == []
 
 
 def test_deprecated_name_points_to_a_family_with_the_same_values(view: MetricsView) -> None:
@@ -154,8 +155,8 @@ def test_deprecated_name_points_to_a_family_with_the_same_values(view: MetricsVi
     assert {old for old, (theirs, same) in compared.items() if not theirs <= same} == set()
 
 
-def is_our_own_way(labels: frozenset[tuple[str, str]]) -> bool:
-    return dict(labels).get("chip", "").startswith(OUR_OWN_WAY)
+def is_of_device_with_two_chips(labels: frozenset[tuple[str, str]]) -> bool:
+    return dict(labels).get("chip", "").startswith(DEVICES_WITH_TWO_CHIPS)
 
 
 def families_of(text: str) -> set[str]:

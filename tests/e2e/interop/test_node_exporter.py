@@ -11,7 +11,7 @@ from tests.support.harness.peer_processes import node_exporter
 pytestmark = pytest.mark.peers
 
 
-class Both:
+class PairedScrapes:
     """One scrape of the agent, between two scrapes of node_exporter."""
 
     def __init__(self, ours: str, theirs: str, theirs_later: str) -> None:
@@ -32,14 +32,14 @@ class Both:
 
 
 @pytest.fixture(scope="module")
-def both(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Both]:
+def both(tmp_path_factory: pytest.TempPathFactory) -> Iterator[PairedScrapes]:
     folder = tmp_path_factory.mktemp("both")
     with (
         node_exporter(folder) as (port, _),
         running_agent(folder, "--scrape-interval=200ms", "--enable-gpu=false") as agent,
     ):
         wait_until(lambda: agent.samples("esnode_filesystem_size_bytes"), seconds=30, why="a read")
-        yield Both(*_scrape(agent, port))
+        yield PairedScrapes(*_scrape(agent, port))
 
 
 def _scrape(agent: AgentProcess, port: int) -> tuple[str, str, str]:
@@ -80,7 +80,7 @@ def by(series: Mapping[str, float], name: str) -> dict[str, float]:
         ("esnode_boot_time_seconds", "node_boot_time_seconds"),
     ],
 )
-def test_static_values_equal_node_exporter(both: Both, ours: str, theirs: str) -> None:
+def test_static_values_equal_node_exporter(both: PairedScrapes, ours: str, theirs: str) -> None:
     assert both.ours(ours)[""] == both.theirs(theirs)[""]
 
 
@@ -93,7 +93,7 @@ def test_static_values_equal_node_exporter(both: Both, ours: str, theirs: str) -
     ],
 )
 def test_slowly_changing_values_are_close_to_node_exporter(
-    both: Both, ours: str, theirs: str, tolerance_ratio: float
+    both: PairedScrapes, ours: str, theirs: str, tolerance_ratio: float
 ) -> None:
     assert both.ours(ours)[""] == pytest.approx(
         both.theirs(theirs)[""], rel=tolerance_ratio, abs=0.1
@@ -111,11 +111,11 @@ def test_slowly_changing_values_are_close_to_node_exporter(
         ("esnode_tcp_sent_segments_total", "node_netstat_Tcp_OutSegs"),
     ],
 )
-def test_counters_agree_with_node_exporter(both: Both, ours: str, theirs: str) -> None:
+def test_counters_agree_with_node_exporter(both: PairedScrapes, ours: str, theirs: str) -> None:
     both.assert_counts(ours, theirs)
 
 
-def test_cpu_seconds_agree_by_mode(both: Both) -> None:
+def test_cpu_seconds_agree_by_mode(both: PairedScrapes) -> None:
     ours = by(both.ours("esnode_cpu_seconds_total"), "mode")
     theirs = by(both.theirs("node_cpu_seconds_total"), "mode")
 
@@ -125,7 +125,7 @@ def test_cpu_seconds_agree_by_mode(both: Both) -> None:
     assert both.ours("esnode_cpus")[""] == len(by(both.theirs("node_cpu_seconds_total"), "cpu"))
 
 
-def test_filesystems_have_the_same_sizes(both: Both) -> None:
+def test_filesystems_have_the_same_sizes(both: PairedScrapes) -> None:
     ours = by(both.ours("esnode_filesystem_size_bytes"), "mountpoint")
     theirs = by(both.theirs("node_filesystem_size_bytes"), "mountpoint")
 
@@ -134,7 +134,7 @@ def test_filesystems_have_the_same_sizes(both: Both) -> None:
     assert {point: ours[point] for point in shared} == {point: theirs[point] for point in shared}
 
 
-def test_disks_and_interfaces_agree(both: Both) -> None:
+def test_disks_and_interfaces_agree(both: PairedScrapes) -> None:
     for ours, theirs, name, slack in (
         ("esnode_network_rx_bytes_total", "node_network_receive_bytes_total", "iface", 2e6),
         ("esnode_network_tx_bytes_total", "node_network_transmit_bytes_total", "iface", 2e6),
@@ -154,7 +154,7 @@ def test_disks_and_interfaces_agree(both: Both) -> None:
             assert mine[key] == pytest.approx(value, rel=0.03, abs=slack), (ours, key)
 
 
-def test_pressure_agrees(both: Both) -> None:
+def test_pressure_agrees(both: PairedScrapes) -> None:
     stalled = both.theirs("node_pressure_cpu_waiting_seconds_total")
     if stalled:
         ours = both.ours("esnode_pressure_stalled_seconds_total")

@@ -40,7 +40,7 @@ def connect(agent: AgentProcess) -> socket.socket:
     return client
 
 
-def all_of(client: socket.socket) -> bytes:
+def read_until_closed(client: socket.socket) -> bytes:
     """Read until the server closes the connection, resets it, or sends nothing for 3 s."""
     got = b""
     try:
@@ -120,7 +120,7 @@ def test_malformed_request_is_rejected_or_dropped(
         except OSError:
             pass  # the agent may close the connection before the request is complete
         client.settimeout(1.5)
-        answer = all_of(client)
+        answer = read_until_closed(client)
 
     assert not answer.startswith(b"HTTP/1.1 500")
     assert_well(agent)
@@ -131,7 +131,7 @@ def test_half_closed_client_is_handled_cleanly(agent: AgentProcess) -> None:
         client.sendall(b"GET /metrics HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n")
         client.shutdown(socket.SHUT_WR)
 
-        answer = all_of(client)
+        answer = read_until_closed(client)
 
     assert_well(agent)
     assert answer == b"" or b"esnode_agent_build_info" in answer
@@ -157,14 +157,14 @@ def test_absolute_form_request_target_is_accepted(
     with connect(agent) as client:
         request = f"GET {host}{path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n"
         client.sendall(request.encode())
-        assert all_of(client).startswith(b"HTTP/1.1 200 ")
+        assert read_until_closed(client).startswith(b"HTTP/1.1 200 ")
 
 
 def test_pipelined_requests_are_answered_in_order(agent: AgentProcess) -> None:
     with connect(agent) as client:
         client.sendall(SCRAPE + b"GET /healthz HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n")
 
-        answer = all_of(client)
+        answer = read_until_closed(client)
 
     first, second = answer.index(b"esnode_agent_build_info"), answer.index(b"tick_age_seconds")
     assert first < second

@@ -78,7 +78,7 @@ def test_a_gpu_off_the_bus_is_counted_and_found_again(
     wait_until(lambda: agent.value("esnode_gpus_lost") == 0, seconds=30, why="none is lost")
 
 
-def test_a_reloaded_driver_is_opened_anew(agent: AgentProcess, library: NvmlLibrary) -> None:
+def test_a_reloaded_driver_is_reopened(agent: AgentProcess, library: NvmlLibrary) -> None:
     library.reload()
     library.change({"temperature.0": 33}, gpu=0)
 

@@ -67,7 +67,7 @@ def test_broken_link_causes_no_lasting_suspicion(fleet: Fleet) -> None:
     first, *_, last = fleet.machines
     before = {one.name: len(one.changes("n1")) for one in fleet.machines}
 
-    last.place.deaf_to(first.place.address)
+    last.place.drop_packets_from(first.place.address)
     time.sleep(8.0)
 
     for machine in fleet.machines[1:]:
@@ -78,7 +78,7 @@ def test_broken_link_causes_no_lasting_suspicion(fleet: Fleet) -> None:
 def test_node_receiving_nothing_is_suspected_and_reports_isolation(fleet: Fleet) -> None:
     *others, last = fleet.machines
 
-    last.place.deaf_to(*(one.place.address for one in others))
+    last.place.drop_packets_from(*(one.place.address for one in others))
 
     wait_for(others[0], n1="here", n2="here", n3="here", n4="here", n5="suspect")
     wait_until(lambda: last.cluster()["cluster"]["state"] == "isolated", seconds=30, why="it knows")
@@ -192,7 +192,7 @@ def on_a_small_disk(machine: NamespaceHost) -> None:
     )
 
 
-def introduced(cluster: Cluster) -> dict[str, str]:
+def signed_operator_record(cluster: Cluster) -> dict[str, str]:
     """Return the request body of a signed operator record, which every member must persist."""
     cluster_id = cluster.authority.authority.cluster_id
     record = OperatorRecord(
@@ -224,7 +224,7 @@ def test_agent_reports_a_full_disk_and_recovers(tmp_path: Path) -> None:
             while True:
                 fill.write(bytes(4096))
 
-        spoken = first.post("/v1/control/cluster/records", introduced(fleet.cluster))
+        spoken = first.post("/v1/control/cluster/records", signed_operator_record(fleet.cluster))
         line = "operator.log: No space left on device"  # a write to another file may fail first
         wait_until(
             lambda: line in second.warnings().get("not-kept", ""), seconds=30, why="it says so"
@@ -239,7 +239,7 @@ def test_agent_reports_a_full_disk_and_recovers(tmp_path: Path) -> None:
         assert "Traceback" not in second.process.log_path.read_text()
 
 
-def hog(machine: NamespaceHost, stack: ExitStack) -> "subprocess.Popen[bytes]":
+def occupy_port(machine: NamespaceHost, stack: ExitStack) -> "subprocess.Popen[bytes]":
     """Start another program that occupies the gossip port."""
     script = (
         "import socket,time; s=socket.socket(socket.AF_INET, socket.SOCK_DGRAM);"
@@ -264,7 +264,7 @@ def test_agent_with_occupied_cluster_port_serves_and_joins_later(
         fleet = Fleet(tmp_path, stack)
         first, second = fleet.add("n1"), fleet.add("n2")
         first.start()
-        taken = hog(second, stack)
+        taken = occupy_port(second, stack)
         second.start()
 
         wait_until(
@@ -289,7 +289,7 @@ def test_node_behind_nat_is_warned_of_its_observed_address(tmp_path: Path) -> No
         fleet = Fleet(tmp_path, stack)
         first = fleet.add("n1")
         first.start()
-        router, inner = fleet.network.translated_place()
+        router, inner = fleet.network.namespace_behind_nat()
         behind = fleet.add("n2", place=inner)
         behind.start()
         wait_until(lambda: "address-differs" in behind.warnings(), seconds=30, why="it knows")
@@ -340,7 +340,7 @@ def test_ten_percent_packet_loss_marks_no_node_failed(fleet: Fleet) -> None:
     }
     addresses = [one.place.address for one in fleet.machines]
     for machine in fleet.machines:
-        machine.place.deaf_to(*addresses, loss_percent=10)
+        machine.place.drop_packets_from(*addresses, loss_percent=10)
 
     time.sleep(8.0)
 

@@ -298,7 +298,7 @@ def test_short_job_uses_held_gpus_and_cannot_be_extended_beyond_the_holders_star
 
 
 @pytest.mark.slow
-def test_log_file_gets_the_last_words_of_a_job(rack):
+def test_log_file_gets_the_final_output_of_a_job(rack):
     script = "trap 'sleep 1; echo saved >&2; exit' TERM; sleep 600 & echo started; wait"
     log = f"--log={rack.folder}/%x.log"
     said = run(rack, "job", "submit", "--name=kept", log, "--", "sh", "-c", script)

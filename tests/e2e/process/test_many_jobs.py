@@ -14,7 +14,7 @@ pytestmark = pytest.mark.process
 
 HARDWARE = "--hardware=simulated:h100x4"
 COUNT = 100
-NOW_AND_THEN = ("succeeded", "interrupted")
+ACCEPTED_STATES = ("succeeded", "interrupted")
 """The accepted final states.
 
 A kill within a few milliseconds of a start can leave it unknown whether the job began. That job is
@@ -37,7 +37,7 @@ def submit_all(agent: AgentProcess, place: Path) -> list[str]:
 
 
 def ended_count(agent: AgentProcess) -> int:
-    return sum(one["state"] in NOW_AND_THEN for one in jobs(agent).values())
+    return sum(one["state"] in ACCEPTED_STATES for one in jobs(agent).values())
 
 
 @pytest.mark.slow

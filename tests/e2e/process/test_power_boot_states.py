@@ -113,7 +113,7 @@ def test_read_only_state_fails_closed_tells_peers_and_recovers(rack: PowerRack) 
 def test_full_disk_fails_closed_tells_peers_and_recovers(rack: PowerRack) -> None:
     from tests.soak import disks
 
-    if reason := disks.why_none(rack.folder):
+    if reason := disks.why_unavailable(rack.folder):
         pytest.skip(reason)
     state, image, copy = rack.state_dir(NODE), rack.folder / "disk.img", rack.folder / "copy"
     disks.make_image(image)

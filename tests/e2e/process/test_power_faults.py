@@ -47,7 +47,7 @@ def found(rack: PowerRack) -> int:
     return rack.cap(WORKER)
 
 
-def let_watts_come(rack: PowerRack, even: int) -> None:
+def shift_watts_to_worker(rack: PowerRack, even: int) -> None:
     """Load one node, and wait until it has received watts from the idle nodes."""
     rack.load(WORKER, 1.0)
     wait_until(
@@ -78,7 +78,7 @@ def alarms(agent: AgentProcess, words: str) -> list[str]:
 @pytest.mark.slow
 def test_torn_ledger_tail_is_truncated_and_reported_without_loss(rack: PowerRack) -> None:
     even = found(rack)
-    let_watts_come(rack, even)
+    shift_watts_to_worker(rack, even)
     kill(rack, FIRST)
     whole = rack.ledger_path(FIRST).read_bytes()
     rack.ledger_path(FIRST).write_bytes(whole + TORN_RECORD)
@@ -166,7 +166,7 @@ def test_paused_node_keeps_its_cap_and_rebalances_after_resume(
 def test_agent_survives_a_full_disk_and_catches_up_afterwards(
     rack: PowerRack, tmp_path: Path
 ) -> None:
-    if why := disks.why_none(tmp_path):
+    if why := disks.why_unavailable(tmp_path):
         pytest.skip(why)
     image, at = tmp_path / "disk.img", rack.state_dir(WORKER)
     disks.make_image(image)
@@ -206,7 +206,7 @@ def test_agent_survives_a_full_disk_and_catches_up_afterwards(
 def test_node_keeps_trading_after_a_job_has_filled_its_disk(
     rack: PowerRack, tmp_path: Path
 ) -> None:
-    if why := disks.why_none(tmp_path):
+    if why := disks.why_unavailable(tmp_path):
         pytest.skip(why)
     image, at = tmp_path / "disk.img", rack.state_dir(WORKER)
     disks.make_image(image)
@@ -234,7 +234,7 @@ def test_node_keeps_trading_after_a_job_has_filled_its_disk(
         assert run_esnode(tmp_path, state, *submit).returncode == 0
         wait_until(lambda: not os.statvfs(inside).f_bavail, seconds=60, why="the disk is full")
 
-        let_watts_come(rack, even)
+        shift_watts_to_worker(rack, even)
 
         assert run_esnode(tmp_path, state, "power", "gate", "--timeout=5s").returncode == 0
         assert "No space left" not in run_esnode(tmp_path, state, "cluster", "alerts").stdout

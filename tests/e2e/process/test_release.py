@@ -65,14 +65,16 @@ def open_files(agent: AgentProcess) -> set[str]:
     return {name for name in names if name.startswith("nvidia")}
 
 
-def among(agent: AgentProcess, *command: str) -> list[str]:
+def in_agent_mounts(agent: AgentProcess, *command: str) -> list[str]:
     """Return a command line that runs `command` in the agent's mount namespace."""
     return ["nsenter", f"--target={agent.pid}", "--mount", *command]
 
 
 def release(agent: AgentProcess, *arguments: str) -> subprocess.CompletedProcess[str]:
     return subprocess.run(
-        among(agent, *esnode_command("release", f"--state-dir={agent.state_dir}", *arguments)),
+        in_agent_mounts(
+            agent, *esnode_command("release", f"--state-dir={agent.state_dir}", *arguments)
+        ),
         cwd=agent.state_dir,
         env=clean_environment(agent.state_dir),
         capture_output=True,
@@ -178,7 +180,7 @@ def test_release_reports_a_gpu_held_open_by_a_hung_call(
 
 
 def test_release_lists_other_processes_with_gpus_open(agent: AgentProcess) -> None:
-    holder = subprocess.Popen(among(agent, "sh", "-c", "exec sleep 60 9</dev/nvidia0"))
+    holder = subprocess.Popen(in_agent_mounts(agent, "sh", "-c", "exec sleep 60 9</dev/nvidia0"))
     try:
         wait_until(
             lambda: b"sleep" in Path(f"/proc/{holder.pid}/comm").read_bytes(),

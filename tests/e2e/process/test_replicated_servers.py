@@ -16,7 +16,7 @@ pytestmark = [pytest.mark.process, pytest.mark.skipif(bool(missing()), reason=mi
 DONOR = [("submitted", "after"), ("handed", "before"), ("handed", "after"), ("released", "after"),
          ("stop", "before"), ("stop", "after"), ("ended", "before")]  # fmt: skip
 RECIPIENT = [("submitted", "before"), ("submitted", "after"), ("starting", "after")]
-TELLING = [("handed", "after"), ("starting", "after")]
+UNCERTAIN_KILL_POINTS = [("handed", "after"), ("starting", "after")]
 """Kill points at which the second copy is being handed over, or has started unnoticed."""
 
 
@@ -66,7 +66,7 @@ def test_original_server_stays_if_its_replacement_fails(pair: ServingPair) -> No
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    "records", [TELLING, *slow_cases([(*DONOR, *RECIPIENT)])], ids=("some", "all")
+    "records", [UNCERTAIN_KILL_POINTS, *slow_cases([(*DONOR, *RECIPIENT)])], ids=("some", "all")
 )
 def test_killing_either_agent_at_any_record_leaves_a_server_that_answers(
     pair: ServingPair, records: Sequence[tuple[str, str]]

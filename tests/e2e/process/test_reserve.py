@@ -148,7 +148,7 @@ def test_records_are_written_beside_a_writer_that_takes_all_freed_space(
     disk.mkdir()
     script = f"mount -t tmpfs -o size=16m,nr_inodes=1500 none '{disk}'"
     if file_system == "ext4":
-        if why := disks.why_none(tmp_path):
+        if why := disks.why_unavailable(tmp_path):
             pytest.skip(why)
         disks.make_image(tmp_path / "image")
         script = f"mount -o loop '{tmp_path}/image' '{disk}' && chmod 1777 '{disk}'"

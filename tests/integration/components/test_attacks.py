@@ -27,9 +27,9 @@ from cluster.transport.binding import BindError, open_both_sockets
 from tests.support.harness.hosts import Cluster, HostState, sees, unix_seconds, until
 from tests.support.harness.rogue_senders import (
     RogueSender,
-    in_the_name_of,
     rejected,
     until_rejected,
+    with_forged_signer,
 )
 
 MAX = Version(epoch=2**64 - 1, sequence=2**64 - 1)
@@ -37,7 +37,7 @@ NOBODY_GONE = (MemberState.FAILED, MemberState.LEFT, MemberState.REMOVED)
 
 
 @dataclass
-class Ring:
+class ConnectedNodes:
     """Connected nodes. If a test needs a stolen key, it takes the last node's."""
 
     cluster: Cluster
@@ -49,7 +49,7 @@ class Ring:
         assert found is not None
         return found.version
 
-    def given_up(self, *but: int) -> list[str]:
+    def declared_gone(self, *but: int) -> list[str]:
         """Describe each member that was ever declared gone, by any node except those in `but`."""
         aside = {self.hosts[one].keys.identity.node_id for one in but}
         return [
@@ -64,10 +64,12 @@ class Ring:
 
 
 @asynccontextmanager
-async def ring(folder: Path, count: int, *, last_rack: str = "r01") -> AsyncIterator[Ring]:
+async def ring(
+    folder: Path, count: int, *, last_rack: str = "r01"
+) -> AsyncIterator[ConnectedNodes]:
     cluster = Cluster(folder)
     async with AsyncExitStack() as stack:
-        made = Ring(cluster, [], [])
+        made = ConnectedNodes(cluster, [], [])
         for number in range(count):
             seeds = tuple(host.address for host in made.hosts[:1])
             rack = last_rack if number == count - 1 else "r01"
@@ -92,7 +94,7 @@ async def test_message_forged_for_another_node_is_rejected(tmp_path: Path) -> No
         with RogueSender(nodes.machines[3].keys) as thief:
             ping = Ping(nonce=1, target=target.keys.identity.node_id, view_digest=0)
             record = thief.member_record(MAX, of=victim.keys)
-            left = in_the_name_of(thief.statement(StatementKind.LEFT, MAX, ()), victim_id)
+            left = with_forged_signer(thief.statement(StatementKind.LEFT, MAX, ()), victim_id)
 
             thief.send(thief.datagram(ping, version=MAX, sender=victim_id), target)
             thief.send(thief.datagram(record, sender=victim_id), target)
@@ -106,7 +108,7 @@ async def test_message_forged_for_another_node_is_rejected(tmp_path: Path) -> No
             victim.address,
             MemberState.ALIVE,
         )
-        assert nodes.given_up() == []
+        assert nodes.declared_gone() == []
 
 
 async def test_only_a_node_itself_can_raise_its_version(tmp_path: Path) -> None:
@@ -144,7 +146,7 @@ async def test_replayed_datagram_costs_no_signature_check(tmp_path: Path) -> Non
         assert target.view().gossip.checks_total == checks
 
 
-def is_in_life(observer: ClusterHost, subject: HostState, epoch: int) -> bool:
+def is_in_incarnation(observer: ClusterHost, subject: HostState, epoch: int) -> bool:
     seen = observer.view().gossip.get(subject.keys.identity.node_id)
     return seen is not None and seen.is_live and seen.version.epoch == epoch
 
@@ -157,7 +159,7 @@ async def test_restarted_node_rejects_replayed_datagrams(tmp_path: Path) -> None
         second = cluster.enrol("n1", seeds=(observer.address,))
         for life in (1, 2):
             async with second.running():
-                await until(partial(is_in_life, observer, second, life))
+                await until(partial(is_in_incarnation, observer, second, life))
         await trio.sleep(0.6)
 
     first.received.clear()
@@ -291,7 +293,7 @@ async def test_node_accusing_all_peers_marks_none_failed(tmp_path: Path) -> None
                     thief.send(thief.datagram(lie), *honest)
                 await trio.sleep(0.5)
 
-        assert nodes.given_up(5) == []
+        assert nodes.declared_gone(5) == []
         here = {"alive", "degraded", "suspect"}
         assert all(set(sees(one).values()) <= here for one in honest)
 
@@ -319,7 +321,7 @@ async def test_equivocation_is_reported_to_all_nodes(tmp_path: Path) -> None:
             if isinstance(effect, Equivocated)
         ]
         assert {len(proof) for proof in proofs} == {2}
-        assert nodes.given_up(3) == []
+        assert nodes.declared_gone(3) == []
 
 
 async def test_junk_flood_costs_few_signature_checks_and_loses_no_member(tmp_path: Path) -> None:
@@ -339,7 +341,7 @@ async def test_junk_flood_costs_few_signature_checks_and_loses_no_member(tmp_pat
 
         assert rejected(nodes.machines[0], DropReason.SIGNATURE) <= 20 + 20 * seconds
         await trio.sleep(2.0)
-        assert nodes.given_up() == []
+        assert nodes.declared_gone() == []
         assert sees(target) == {"n1": "alive", "n2": "alive", "n3": "alive"}
 
 
@@ -372,4 +374,4 @@ async def test_forged_operator_records_are_rate_limited_and_not_persisted(
         assert judged <= 64 + 20 * seconds + 64
         assert log.stat().st_size == size
         assert target.view().operator_records_count == 1
-        assert nodes.given_up() == []
+        assert nodes.declared_gone() == []

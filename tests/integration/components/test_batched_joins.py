@@ -26,7 +26,7 @@ from cluster.transport.tls import client_context
 from tests.support.harness.hosts import Cluster, HostState, boottime_seconds, until
 
 
-def slowly() -> float:
+def slow_clock() -> float:
     """A clock at a tenth of real speed, so that a batch stays open even on a busy machine."""
     return boottime_seconds() / 10
 
@@ -72,7 +72,7 @@ async def test_batched_nodes_learn_each_other_in_the_first_response(tmp_path: Pa
         answers[name] = {one for one in records if isinstance(one, Chain)}
         signatures[name] = {one.signature for one in records if isinstance(one, SignedAdmission)}
 
-    async with first.running(clock=slowly) as founder:
+    async with first.running(clock=slow_clock) as founder:
         await ask(alone, founder)
         async with trio.open_nursery() as nursery:
             for machine in crowd:
@@ -93,7 +93,7 @@ async def test_node_revoked_while_waiting_receives_only_the_revocation(tmp_path:
     async def ask(founder: ClusterHost) -> None:
         answers.extend(await ask_for_all(victim, founder.address))
 
-    async with first.running(clock=slowly) as founder:
+    async with first.running(clock=slow_clock) as founder:
         await ask_for_all(alone, founder.address)
         async with trio.open_nursery() as nursery:
             nursery.start_soon(ask, founder)
@@ -124,7 +124,7 @@ async def test_node_revoked_at_admission_receives_only_the_revocation(tmp_path: 
                 assert [founder.submit_operator_record(one) for one in said] == [None, None]
 
     first.received = Operator()
-    async with first.running(clock=slowly) as founder:
+    async with first.running(clock=slow_clock) as founder:
         answers = await ask_for_all(victim, founder.address)
 
     assert set(answers) == set(said)

@@ -25,20 +25,20 @@ from esnode.migration.checkpoints.server import NO_SUCH_OFFER
 from esnode.migration.checkpoints.transport import TransferRefused
 from tests.support.builders.checkpoint_trees import (
     MIB,
-    Hooked,
+    HookedTransport,
     bytes_of,
     content_of,
     make_tree,
-    some_tree,
+    varied_tree,
 )
-from tests.support.harness.checkpoint_ends import BadWay, Ends, StreamCarrier, both_ends
+from tests.support.harness.checkpoint_ends import Ends, FlakyRelay, StreamCarrier, both_ends
 from tests.support.harness.hosts import until
 
 PATIENT = FetchSettings(retry_seconds_min=0.01, retry_seconds_max=0.1, stall_seconds=20.0)
 
 
 async def test_checkpoint_transfers_completely_over_cluster_streams(tmp_path: Path) -> None:
-    source = some_tree(tmp_path / "source")
+    source = varied_tree(tmp_path / "source")
 
     async with both_ends(tmp_path, source) as ends:
         staged = await ends.bench.pull(ends.carrier(), PATIENT).run()
@@ -51,7 +51,7 @@ async def test_transfer_completes_when_one_in_five_connections_drops(tmp_path: P
     source = make_tree(tmp_path / "source", files)
 
     async with both_ends(tmp_path, source) as ends:
-        way = BadWay(ends.source.address)
+        way = FlakyRelay(ends.source.address)
         async with way.running() as address:
             staged = await ends.bench.pull(ends.carrier(address), PATIENT).run()
 
@@ -61,7 +61,7 @@ async def test_transfer_completes_when_one_in_five_connections_drops(tmp_path: P
 
 
 async def test_a_member_without_the_right_token_gets_nothing(tmp_path: Path) -> None:
-    source = some_tree(tmp_path / "source")
+    source = varied_tree(tmp_path / "source")
 
     async with both_ends(tmp_path, source) as ends:
         passage, token = ends.bench.ticket.passage, bytearray(ends.bench.ticket.token)
@@ -183,6 +183,6 @@ async def test_file_changed_during_transfer_is_named_in_the_error(tmp_path: Path
 
     async with both_ends(tmp_path, source) as ends:
         with pytest.raises(DownloadFailed) as caught:
-            await ends.bench.pull(Hooked(ends.carrier(), change), PATIENT).run()
+            await ends.bench.pull(HookedTransport(ends.carrier(), change), PATIENT).run()
 
     assert "/big: has changed since the checkpoint was taken; take it again" in str(caught.value)

@@ -62,7 +62,7 @@ async def nobody(*_: object) -> str:
     return ""
 
 
-def tender(
+def job_runner_for(
     journal: JobJournal,
     adapter: Any,
     lay_out: Any = nothing,
@@ -91,12 +91,12 @@ async def test_job_transferred_during_restore_is_not_started_here(
 
     jobs = MemoryJobs()
     with trio.fail_after(10):
-        await tender(journal, jobs, lay_out).run(GIVEN)
+        await job_runner_for(journal, jobs, lay_out).run(GIVEN)
 
     assert jobs.starts == []
 
 
-class Overtaking(MemoryJobs):
+class TransferringAdapter(MemoryJobs):
     """An adapter that transfers the job to another node at the moment of its start."""
 
     def __init__(self, journal: JobJournal) -> None:
@@ -111,9 +111,9 @@ class Overtaking(MemoryJobs):
 async def test_job_transferred_during_start_is_ended_here(
     journal: JobJournal,
 ) -> None:
-    jobs = Overtaking(journal)
+    jobs = TransferringAdapter(journal)
     with trio.fail_after(10):
-        await tender(journal, jobs).run(GIVEN)
+        await job_runner_for(journal, jobs).run(GIVEN)
 
     assert jobs.starts
     assert not jobs.running()
@@ -127,7 +127,7 @@ async def test_job_cancelled_during_restore_is_not_started(
 
     jobs = MemoryJobs()
     with trio.fail_after(10):
-        await tender(journal, jobs, lay_out).run(GIVEN)
+        await job_runner_for(journal, jobs, lay_out).run(GIVEN)
 
     assert jobs.starts == []
     job = journal.table.get(JOB)
@@ -148,7 +148,7 @@ async def test_cancel_on_a_full_disk_stops_the_job_and_is_persisted_later(
 
     monkeypatch.setattr(journal, "add", refuse)
     jobs = MemoryJobs()
-    run = tender(journal, jobs)
+    run = job_runner_for(journal, jobs)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(run.run, GIVEN)
         with trio.fail_after(10):
@@ -168,7 +168,7 @@ async def test_cancel_on_a_full_disk_stops_the_job_and_is_persisted_later(
 async def test_requeue_is_not_executed_before_it_is_persisted(
     journal: JobJournal,
 ) -> None:
-    assert not tender(journal, MemoryJobs()).stop_without_record(
+    assert not job_runner_for(journal, MemoryJobs()).stop_without_record(
         stop_asked(purpose=StopPurpose.REQUEUE), "full"
     )
 
@@ -183,7 +183,7 @@ async def test_job_is_not_started_if_the_cap_was_lost_during_restore(
 
     jobs = MemoryJobs()
     with trio.fail_after(10):
-        await tender(journal, jobs, lay_out, gate).run(GIVEN)
+        await job_runner_for(journal, jobs, lay_out, gate).run(GIVEN)
 
     assert jobs.starts == []
     job = journal.table.get(JOB)
@@ -196,7 +196,7 @@ async def test_start_prevented_by_agent_shutdown_leaves_the_job_queued(
 ) -> None:
     """The job is not restartable, but it never ran, so it may still start later."""
     with trio.fail_after(10):
-        await tender(journal, LocalProcesses(journal.folder)).run(None)
+        await job_runner_for(journal, LocalProcesses(journal.folder)).run(None)
 
     job = journal.table.get(JOB)
     assert job is not None
@@ -212,7 +212,7 @@ async def test_job_handed_to_its_supervisor_counts_as_possibly_started(
         made.prepare(job)
         made.supervisor_command(job)  # writes the launch file; the command is never run
         with trio.fail_after(10):
-            await tender(journal, made.adapter).run(None)
+            await job_runner_for(journal, made.adapter).run(None)
 
     job = journal.table.get(JOB)
     assert job is not None
@@ -282,7 +282,7 @@ async def test_supervisor_start_timeout_is_retried_without_penalty(
     monkeypatch.setattr(local, "SUPERVISOR", slow)
     monkeypatch.setattr(local, "START_SECONDS", 0.2)
     with bench(journal.folder, "none") as made, trio.fail_after(20):
-        await tender(journal, made.adapter).run(GIVEN)
+        await job_runner_for(journal, made.adapter).run(GIVEN)
 
     job = journal.table.get(JOB)
     assert job is not None
@@ -295,7 +295,7 @@ async def test_self_initiated_checkpoints_are_tracked(journal: JobJournal) -> No
     spec = replace(SPEC, checkpoint="app")
     await journal.add(submitted(OTHER, spec=spec))
     await journal.add(starting(OTHER))
-    one = tender(journal, jobs, job=OTHER)
+    one = job_runner_for(journal, jobs, job=OTHER)
 
     with trio.fail_after(10):
         async with trio.open_nursery() as nursery:
@@ -319,7 +319,7 @@ async def test_exception_in_a_job_runner_ends_neither_agent_nor_runner(
     jobs = Faulty()
     with trio.fail_after(10), capture_logs():  # rendering a traceback takes seconds
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(tender(journal, jobs).run, GIVEN)
+            nursery.start_soon(job_runner_for(journal, jobs).run, GIVEN)
             await until(lambda: not faults)
             jobs.runs[JOB].end = "exited"
 
@@ -344,7 +344,7 @@ async def test_a_fault_after_a_job_was_queued_again_does_not_end_it(
     jobs = Faulty()
     with trio.fail_after(10), capture_logs():  # rendering a traceback takes seconds
         async with trio.open_nursery() as nursery:
-            one = tender(journal, jobs)
+            one = job_runner_for(journal, jobs)
             nursery.start_soon(one.run, GIVEN)
             await until(lambda: jobs.starts)
             await journal.add(stop_asked(purpose=StopPurpose.REQUEUE))
@@ -399,7 +399,7 @@ async def test_exit_of_a_job_is_noticed_before_the_next_poll(
     monkeypatch.setattr(runner, "FAST_POLL_SECONDS", 3600)
     with trio.fail_after(60):
         jobs = Supervised(supervisor)
-        job_runner = tender(journal, jobs)
+        job_runner = job_runner_for(journal, jobs)
         async with trio.open_nursery() as nursery:
             nursery.start_soon(job_runner.run, GIVEN)
             await until(lambda: job_runner.seen and job_runner.seen.supervisor_pid)

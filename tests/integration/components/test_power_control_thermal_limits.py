@@ -13,7 +13,7 @@ from tests.support.harness.hosts import until
 
 
 @dataclass
-class RememberingDevice(MemoryDevice):
+class RecordingDevice(MemoryDevice):
     """A device that records every requested limit."""
 
     asked_watts: list[int] = field(default_factory=list)
@@ -32,7 +32,7 @@ def rack(tmp_path: Path) -> Rack:
 async def test_resumed_thermal_limit_never_exceeds_the_power_share(
     rack: Rack,
 ) -> None:
-    device = rack.first.device = RememberingDevice()
+    device = rack.first.device = RecordingDevice()
     async with rack.first.running() as node:
         rack.sign(rack.genesis(150, node))
         await until(lambda: node.state == "enforcing")

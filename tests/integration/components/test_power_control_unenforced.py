@@ -103,7 +103,7 @@ async def test_possible_share_holder_without_identity_is_held_at_its_minimum(
         assert not controller_of(node).deps.gate.is_open
 
 
-async def test_a_member_whose_devices_are_gone_keeps_its_gate_shut_until_they_are_found(
+async def test_gate_stays_closed_until_a_members_missing_devices_are_found(
     rack: Rack,
 ) -> None:
     async with AsyncExitStack() as stack:

@@ -9,19 +9,19 @@ import trustme
 from cluster._aliases._retired.transport import TlsStream
 
 
-class Spoiled:
-    """A socket stream that corrupts the last bytes of each read while `is_spoiling` is set."""
+class CorruptingStream:
+    """A socket stream that corrupts the last bytes of each read while `is_corrupting` is set."""
 
     def __init__(self, stream: trio.SocketStream) -> None:
         self._stream = stream
-        self.is_spoiling = False
+        self.is_corrupting = False
 
     async def send_all(self, data: bytes) -> None:
         await self._stream.send_all(data)
 
     async def receive_some(self, count: int | None = None) -> bytes:
         data = await self._stream.receive_some(count)
-        return data[:-1] + bytes([data[-1] ^ 1]) if self.is_spoiling else bytes(data)
+        return data[:-1] + bytes([data[-1] ^ 1]) if self.is_corrupting else bytes(data)
 
 
 async def test_tampered_tls_record_raises_even_after_valid_records() -> None:
@@ -34,7 +34,7 @@ async def test_tampered_tls_record_raises_even_after_valid_records() -> None:
     authority.configure_trust(calling)
     calling.check_hostname = False
     one, two = trio.socket.socketpair()
-    way_in = Spoiled(trio.SocketStream(one))
+    way_in = CorruptingStream(trio.SocketStream(one))
     server = TlsStream(way_in, serving, server_side=True)  # type: ignore[arg-type]  # as a stream
     client = TlsStream(trio.SocketStream(two), calling, server_side=False)
     async with trio.open_nursery() as nursery:
@@ -44,7 +44,7 @@ async def test_tampered_tls_record_raises_even_after_valid_records() -> None:
     await client.send_all(b"good")
     await client.send_all(b"changed")
     await trio.sleep(0.05)  # so that the server receives both records in one read
-    way_in.is_spoiling = True
+    way_in.is_corrupting = True
 
     assert await server.receive_some() == b"good"
     for _ in range(2):

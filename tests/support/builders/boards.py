@@ -45,7 +45,7 @@ def board_with(*numbers: int) -> SnapshotCache:
     return board
 
 
-def lonely(folder: Path) -> tuple[ClusterService, ClusterView]:
+def standalone_cluster_parts(folder: Path) -> tuple[ClusterService, ClusterView]:
     """Return the cluster service and view of an agent that has joined no cluster."""
     cluster_service = ClusterService(state_folder=folder, config=Config(), agent_version="0.0.0")
     return cluster_service, ClusterView(cluster_service)

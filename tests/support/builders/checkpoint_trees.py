@@ -46,7 +46,7 @@ def make_tree(folder: Path, files: Mapping[str, bytes]) -> Path:
     return folder
 
 
-def some_tree(folder: Path) -> Path:
+def varied_tree(folder: Path) -> Path:
     """Write a tree with every kind of entry, including a 17 MiB file that takes two chunks."""
     make_tree(
         folder,
@@ -80,18 +80,18 @@ def content_of(folder: Path) -> dict[str, object]:
 
 
 @dataclass(frozen=True)
-class Asker:
+class RequestingPeer:
     """The requesting peer, reduced to its node ID."""
 
     node_id: NodeId
 
 
 @dataclass
-class ShortCut:
+class DirectTransport:
     """A transport that calls the checkpoint server directly, and can inject failures."""
 
     serving: CheckpointServer
-    asker: Asker = field(default_factory=lambda: Asker(DESTINATION))
+    asker: RequestingPeer = field(default_factory=lambda: RequestingPeer(DESTINATION))
     before: Callable[[int], Awaitable[None]] | None = None
     """Called before each request with its number. It may raise `TransferFailed`."""
     change: Callable[[int, tuple[bytes, ...]], tuple[bytes, ...]] = lambda _, parts: parts
@@ -118,7 +118,7 @@ class ShortCut:
 
 
 @dataclass
-class Hooked:
+class HookedTransport:
     """Wraps a transport, and calls `before` with the number of each request."""
 
     carrier: CheckpointTransport
@@ -155,7 +155,7 @@ class Bench:
     ) -> CheckpointDownload:
         return CheckpointDownload(
             self.ticket,
-            carrier=carrier or ShortCut(self.serving),
+            carrier=carrier or DirectTransport(self.serving),
             staging=self.staging,
             threads=self.threads,
             clock=trio.current_time,

@@ -45,7 +45,9 @@ def by_name(samples: Mapping[Series, float], name: str) -> list[float]:
     return [value for (found, _), value in samples.items() if found == name]
 
 
-def meant_by(view: MetricsView, metrics: Sequence[Metric]) -> Iterator[tuple[Series, float]]:
+def expected_samples(
+    view: MetricsView, metrics: Sequence[Metric]
+) -> Iterator[tuple[Series, float]]:
     """Yield the expected samples, from the metric table and text files, without the renderer."""
     for metric in metrics:
         for labels, value in metric.read(view):

@@ -30,7 +30,7 @@ NO_CLUSTER: Answer = (
 
 
 @dataclass(kw_only=True)
-class PretendedAgent:
+class FakeAgent:
     """A fake agent's responses, and the requests that it has received."""
 
     answers: dict[str, Answer | Callable[[], Answer]] = field(default_factory=dict)
@@ -117,7 +117,7 @@ class _Unix(socketserver.ThreadingUnixStreamServer):
         """Ignore the errors of a client that disconnects."""
 
 
-def _handler(agent: PretendedAgent) -> type[BaseHTTPRequestHandler]:
+def _handler(agent: FakeAgent) -> type[BaseHTTPRequestHandler]:
     class Handler(BaseHTTPRequestHandler):
         protocol_version = "HTTP/1.1"
 
@@ -159,9 +159,9 @@ def _handler(agent: PretendedAgent) -> type[BaseHTTPRequestHandler]:
 
 
 @contextmanager
-def pretended_agent(state_dir: Path, **known: Any) -> Iterator[PretendedAgent]:
+def fake_agent(state_dir: Path, **known: Any) -> Iterator[FakeAgent]:
     """Run a fake agent on a free loopback port, and on this state directory's control socket."""
-    agent = PretendedAgent(**known)
+    agent = FakeAgent(**known)
     handler = _handler(agent)
     state_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
     agent.socket_path = state_dir / "agent.sock"

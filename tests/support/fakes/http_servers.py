@@ -35,7 +35,7 @@ async def serving(server: Server) -> AsyncIterator[Connect]:
         nursery.cancel_scope.cancel()
 
 
-async def all_gone(server: Server) -> None:
+async def wait_for_no_connections(server: Server) -> None:
     """Wait until the server has no open connection."""
     with trio.fail_after(5):
         while server._open:  # noqa: ASYNC110  # nobody is told

@@ -77,14 +77,14 @@ class StandInNvml:
     def restore_symbols(self) -> None:
         self.missing.clear()
 
-    def close_by_somebody(self) -> None:
+    def invalidate_session(self) -> None:
         """Invalidate the session without telling esnode's driver, as a module reload does."""
         self.open_count = 0
         self.listened.clear()
 
     def report(self, index: int, kind: int, data: int = 0) -> None:
         """Emit a device event. It is dropped unless the device is registered in an event set."""
-        handle = self.handlenumber_of(index)
+        handle = self.handle_number_of(index)
         if handle in self.listened:
             self._events.put((handle, kind, data))
 
@@ -125,7 +125,7 @@ class StandInNvml:
         if gpu.lost_code is not None:
             return gpu.lost_code
         if name == "nvmlDeviceRegisterEvents":
-            self.listened.add(self.handlenumber_of(self.gpus.index(gpu)))
+            self.listened.add(self.handle_number_of(self.gpus.index(gpu)))
             return SUCCESS
         if name == "nvmlDeviceGetSupportedEventTypes":
             return give(arguments[1], self.event_kinds)
@@ -133,7 +133,7 @@ class StandInNvml:
             return gpu.codes[name]
         return answer(gpu, name, arguments[1:])
 
-    def handlenumber_of(self, index: int) -> int:
+    def handle_number_of(self, index: int) -> int:
         # Handles differ between sessions, so that the use of a stale handle fails.
         return self.sessions * 1000 + index + 1
 
@@ -190,7 +190,7 @@ def _open_by_index(library: StandInNvml, index: object, reference: object) -> in
     if number >= len(library.gpus):
         return INVALID_ARGUMENT
     library.gpus[number].wait_if_hanging("nvmlDeviceGetHandleByIndex_v2")
-    return give_handle(reference, library.handlenumber_of(number))
+    return give_handle(reference, library.handle_number_of(number))
 
 
 def _open_by_uuid(library: StandInNvml, uuid: object, reference: object) -> int:
@@ -199,7 +199,7 @@ def _open_by_uuid(library: StandInNvml, uuid: object, reference: object) -> int:
         if gpu.uuid == wanted:
             if gpu.lost_code is not None:
                 return gpu.lost_code
-            return give_handle(reference, library.handlenumber_of(index))
+            return give_handle(reference, library.handle_number_of(index))
     return pynvml.NVML_ERROR_NOT_FOUND
 
 

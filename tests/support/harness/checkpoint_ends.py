@@ -82,7 +82,7 @@ async def both_ends(
 
 
 @dataclass
-class BadWay:
+class FlakyRelay:
     """A TCP relay that, after every `every_bytes`, cuts the connection with `chance_ratio`."""
 
     towards: Address

@@ -32,7 +32,13 @@ from esnode.workloads._model.spec import JobSpec
 from esnode.workloads._model.spec_parser import spec_of
 from esnode.workloads._model.state import encode_stored_spec
 from esnode.workloads.manager import WorkloadManager
-from tests.support.builders.checkpoint_trees import DESTINATION, QUICK, ROOMY, SECRET, Asker
+from tests.support.builders.checkpoint_trees import (
+    DESTINATION,
+    QUICK,
+    ROOMY,
+    SECRET,
+    RequestingPeer,
+)
 from tests.support.harness.hosts import until
 
 SOURCE = NodeId(bytes([6]) * 16)
@@ -56,10 +62,10 @@ class Wire:
         if kind == PREFLIGHT_RPC:
             if self.preflight is None:
                 raise PeerRequestFailed("unknown request", is_refused=True)
-            return b"".join(await self.preflight.answer(Asker(SOURCE), body))
+            return b"".join(await self.preflight.answer(RequestingPeer(SOURCE), body))
         assert self.serving is not None
         try:
-            return b"".join(await self.serving.answer(Asker(DESTINATION), body))
+            return b"".join(await self.serving.answer(RequestingPeer(DESTINATION), body))
         except PeerFault as fault:
             raise PeerRequestFailed(str(fault), is_refused=True) from None
 

@@ -76,7 +76,7 @@ class Place:
         self.ip("addr", "add", f"{self.address}/24", "dev", "e0")
         self.ip("link", "set", "e0", "up")
 
-    def deaf_to(self, *addresses: str, loss_percent: int = 100) -> None:
+    def drop_packets_from(self, *addresses: str, loss_percent: int = 100) -> None:
         """Drop all incoming packets from these addresses, or a percentage of them."""
         chance = "" if loss_percent == 100 else f"numgen random mod 100 < {loss_percent} "
         rules = "\n".join(f"ip saddr {one} {chance}drop" for one in addresses)
@@ -153,7 +153,7 @@ class Network:
         self.places.append(place)
         return place
 
-    def translated_place(self) -> tuple[Place, Place]:
+    def namespace_behind_nat(self) -> tuple[Place, Place]:
         """Create a namespace behind a NAT router that forwards the gossip port. Return both."""
         router = self.place()
         inner = self._bare_place("192.168.9.2")
@@ -180,7 +180,7 @@ class Network:
         """Partition the network between the two sides, in both directions."""
         for here, there in ((one_side, other_side), (other_side, one_side)):
             for place in here:
-                place.deaf_to(*(one.address for one in there))
+                place.drop_packets_from(*(one.address for one in there))
 
     def heal(self) -> None:
         for place in self.places:

@@ -12,7 +12,7 @@ from cluster.rack.ledger.commands import decode_power_command
 from cluster.rack.ledger.domain_config import DomainConfig, read_domain_configs
 from tests.support.builders.cluster_documents import status_document
 from tests.support.builders.power_documents import RACK, cluster_nodes, founded, power_document
-from tests.support.fakes.agent_api import PretendedAgent, of_cluster, pretended_agent
+from tests.support.fakes.agent_api import FakeAgent, fake_agent, of_cluster
 from tests.support.harness.cluster_machines import Machine, new_machine
 
 FILE = """
@@ -52,12 +52,12 @@ def operators_machine(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Machin
 
 
 @contextmanager
-def rack_agent(machine: Machine) -> Iterator[PretendedAgent]:
+def rack_agent(machine: Machine) -> Iterator[FakeAgent]:
     """Run a fake agent as gpu-01, one of four nodes in r01, which has no budget yet."""
     keys = load_operator(machine.keys).authority_keys
     assert keys is not None
     cluster = of_cluster(keys, status_document(*cluster_nodes(4)))
-    with pretended_agent(
+    with fake_agent(
         machine.state,
         answers={"/v1/cluster": (200, cluster), "/v1/power": (200, power_document())},
         authority=keys.authority,
@@ -66,26 +66,26 @@ def rack_agent(machine: Machine) -> Iterator[PretendedAgent]:
         yield agent
 
 
-def found(machine: Machine, agent: PretendedAgent) -> None:
+def found(machine: Machine, agent: FakeAgent) -> None:
     """Create the rack's budget, and make the fake agent report it."""
     result = machine.power("genesis", "--file", "r01.toml", *UNDER_BUDGET)
     assert result.exit_code == 0, result.output
     agent.answers["/v1/power"] = (200, power_document(founded()))
 
 
-def change_nodes(agent: PretendedAgent, **states: str) -> None:
+def change_nodes(agent: FakeAgent, **states: str) -> None:
     answer = agent.answers["/v1/cluster"]
     assert not callable(answer)
     agent.answers["/v1/cluster"] = (200, answer[1] | {"nodes": cluster_nodes(4, **states)})
 
 
-def last_command(agent: PretendedAgent) -> object:
+def last_command(agent: FakeAgent) -> object:
     statement = agent.log().records[-1].record.statement
     assert isinstance(statement, OpaqueCommand)
     return decode_power_command(statement.kind, statement.body)
 
 
-def domain_config_of(agent: PretendedAgent) -> DomainConfig:
+def domain_config_of(agent: FakeAgent) -> DomainConfig:
     return read_domain_configs(agent.log().records)[RACK]
 
 

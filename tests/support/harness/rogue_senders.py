@@ -95,7 +95,7 @@ class RogueSender(AbstractContextManager["RogueSender"]):
             addresses=(self.address,) if addresses is None else addresses,
         )
         made = self.statement(StatementKind.MEMBER, version, member_body(record))
-        return made if of is None else in_the_name_of(made, identity.node_id)
+        return made if of is None else with_forged_signer(made, identity.node_id)
 
     def claim(
         self, kind: StatementKind, about: ClusterHost, version: Version, sequence: int
@@ -104,7 +104,7 @@ class RogueSender(AbstractContextManager["RogueSender"]):
         return self.statement(kind, Version(epoch=1, sequence=sequence), claim_body(claim))
 
 
-def in_the_name_of(real: Statement, node_id: NodeId) -> Statement:
+def with_forged_signer(real: Statement, node_id: NodeId) -> Statement:
     """Return the statement with another node's ID as its signer, and the same signature."""
     return Statement(
         kind=real.kind,

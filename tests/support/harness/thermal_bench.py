@@ -31,7 +31,7 @@ AISLE_BELOW_HEAT_SINKS_CELSIUS = 5.0
 
 
 @dataclass
-class Seen:
+class GpuHistory:
     """One GPU's history of slowdowns, limits and thermal states."""
 
     held_seconds_max: float = 0.0
@@ -82,7 +82,7 @@ class ThermalBench:
             Created(spec=spec, seed=seed, host_boot_id="boot", inlet_celsius=30.0), 0.0
         )
         self.care = ThermalPolicy(settings)
-        self.seen = {gpu.uuid: Seen() for gpu in self.machine.gpus}
+        self.seen = {gpu.uuid: GpuHistory() for gpu in self.machine.gpus}
         self.blind: set[str] = set()
         """GPUs whose temperature cannot be read."""
         self.silent: set[str] = set()
@@ -161,7 +161,7 @@ class ThermalBench:
             seen.changes.append((self.now, watts))
 
 
-def weather(bench: ThermalBench, rng: random.Random, *, hours: float) -> None:
+def run_disturbances(bench: ThermalBench, rng: random.Random, *, hours: float) -> None:
     """Run hours of seeded heat waves, fan failures and load steps, and then normal conditions."""
     until = bench.now + hours * 3600.0
     bench.load(1.0)

@@ -15,13 +15,13 @@ from esnode.migration.checkpoints.disks import free_bytes
 from esnode.migration.checkpoints.errors import CheckpointRefused
 from esnode.migration.checkpoints.fetch_state import FetchSettings
 from esnode.migration.checkpoints.staging import StagingArea
-from tests.support.builders.checkpoint_trees import ROOMY, ShortCut, offered
+from tests.support.builders.checkpoint_trees import ROOMY, DirectTransport, offered
 
 
 async def main(source: Path, state: Path, rate: int, free: int) -> None:
     bench = await offered(source, state)
     bench.staging = StagingArea(state, ROOMY, free=lambda at: free or free_bytes(at))
-    way = ShortCut(bench.serving)
+    way = DirectTransport(bench.serving)
     print("begun", flush=True)
     try:
         await bench.pull(way, FetchSettings(rate_bytes_per_second_max=rate)).run()

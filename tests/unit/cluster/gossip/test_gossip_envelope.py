@@ -14,7 +14,7 @@ SETTINGS = GossipSettings()
 SECONDS = 10
 
 
-class Street:
+class AuthenticatorBench:
     """A datagram authenticator, and members that each send from their own address."""
 
     def __init__(self, count: int) -> None:
@@ -37,7 +37,7 @@ class Street:
             public_key_of=lambda one: self.signers[one].public_key,
         )
 
-    def knock(self, member: NodeId, now: float, source: Address | None = None) -> None:
+    def send_valid(self, member: NodeId, now: float, source: Address | None = None) -> None:
         """Deliver a valid datagram, by default from the member's own address."""
         signer: Signer = self.signers[member]
         self.sent[member] += 1
@@ -66,7 +66,7 @@ class Street:
         for number, one in enumerate(coming):
             now = 100.0 + SECONDS * number / len(coming)
             if isinstance(one, bytes):
-                self.knock(one, now)
+                self.send_valid(one, now)
             else:
                 looked_at += (
                     self.authenticator.verify(lambda: False, one, now) is DropReason.SIGNATURE
@@ -75,13 +75,13 @@ class Street:
 
 
 def test_flood_from_many_ports_does_not_block_other_members() -> None:
-    street = Street(10)
+    street = AuthenticatorBench(10)
     thief, *honest = street.members
     ports = [Address(f"10.9.9.9:{port}") for port in range(1000, 1100)]
     for one in honest:
-        street.knock(one, 0.0)
+        street.send_valid(one, 0.0)
     for port in ports:
-        street.knock(thief, 0.0, port)
+        street.send_valid(thief, 0.0, port)
 
     street.flood(ports, tuple(honest))
 
@@ -89,9 +89,9 @@ def test_flood_from_many_ports_does_not_block_other_members() -> None:
 
 
 def test_members_are_still_received_when_all_addresses_are_spoofed() -> None:
-    street = Street(100)
+    street = AuthenticatorBench(100)
     for one in street.members:
-        street.knock(one, 0.0)
+        street.send_valid(one, 0.0)
 
     looked_at = street.flood(list(street.homes.values()), street.members)
 
@@ -102,11 +102,11 @@ def test_members_are_still_received_when_all_addresses_are_spoofed() -> None:
 
 
 def test_relayed_datagram_does_not_untrust_its_signers_address() -> None:
-    street = Street(10)
+    street = AuthenticatorBench(10)
     victim = street.members[1]
-    street.knock(victim, 0.0)
+    street.send_valid(victim, 0.0)
     for port in range(100):
-        street.knock(victim, 0.0, Address(f"10.9.9.9:{port}"))
+        street.send_valid(victim, 0.0, Address(f"10.9.9.9:{port}"))
 
     street.flood([Address(f"10.8.8.8:{port}") for port in range(1000, 1100)], (victim,))
 
@@ -114,12 +114,14 @@ def test_relayed_datagram_does_not_untrust_its_signers_address() -> None:
 
 
 def test_member_spoofing_its_address_does_not_block_others() -> None:
-    street = Street(10)
+    street = AuthenticatorBench(10)
     thief, victim = street.members[:2]
     for one in street.members:
-        street.knock(one, 0.0)
+        street.send_valid(one, 0.0)
     for number in range(100):
-        street.knock(thief, 0.0, street.homes[victim] if number < 50 else Address(f"x:{number}"))
+        street.send_valid(
+            thief, 0.0, street.homes[victim] if number < 50 else Address(f"x:{number}")
+        )
 
     street.flood([Address(f"10.8.8.8:{port}") for port in range(1000, 1100)], (victim,))
 

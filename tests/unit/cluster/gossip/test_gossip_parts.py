@@ -267,7 +267,7 @@ def test_high_water_marks_keep_newest_version_and_silent_members() -> None:
     )
 
 
-class Gate:
+class AuthenticatorBench:
     """A datagram authenticator, and one peer that sends to it."""
 
     def __init__(self) -> None:
@@ -282,7 +282,7 @@ class Gate:
             public_key_of=lambda _: self.signer.public_key,
         )
 
-    def knock(self, sequence: int, epoch: int = 1) -> DropReason | None:
+    def deliver(self, sequence: int, epoch: int = 1) -> DropReason | None:
         datagram = seal(
             b"payload",
             cluster_id=CLUSTER,
@@ -295,41 +295,41 @@ class Gate:
 
 
 def test_replay_window_accepts_reordering_and_rejects_duplicate_or_old() -> None:
-    gate = Gate()
+    gate = AuthenticatorBench()
 
-    answers = [gate.knock(sequence) for sequence in (5, 3, 4, 3, 100, 37, 36, 100)]
+    answers = [gate.deliver(sequence) for sequence in (5, 3, 4, 3, 100, 37, 36, 100)]
 
     late = DropReason.REPLAYED
     assert answers == [None, None, None, late, None, None, late, late]
 
 
 def test_replay_window_resets_on_newer_epoch_and_rejects_older() -> None:
-    gate = Gate()
+    gate = AuthenticatorBench()
 
-    answers = [gate.knock(9, epoch=2), gate.knock(1, epoch=3), gate.knock(10, epoch=2)]
+    answers = [gate.deliver(9, epoch=2), gate.deliver(1, epoch=3), gate.deliver(10, epoch=2)]
 
     assert answers == [None, None, DropReason.REPLAYED]
 
 
 def test_datagram_older_than_senders_first_reply_is_rejected() -> None:
-    gate = Gate()
-    gate.knock(10)
+    gate = AuthenticatorBench()
+    gate.deliver(10)
 
     gate.authenticator.anchor(gate.sender)
 
     assert gate.authenticator.is_anchored(gate.sender)
-    assert [gate.knock(9), gate.knock(11)] == [DropReason.REPLAYED, None]
+    assert [gate.deliver(9), gate.deliver(11)] == [DropReason.REPLAYED, None]
 
 
 def test_flood_does_not_block_previously_verified_senders() -> None:
-    gate = Gate()
+    gate = AuthenticatorBench()
     stranger = [Address(f"10.{number // 250}.{number % 250}.9:7") for number in range(300)]
-    assert gate.knock(1) is None
+    assert gate.deliver(1) is None
 
     refusals = [gate.authenticator.verify(lambda: False, one, 0.0) for one in stranger]
 
     assert refusals == [DropReason.SIGNATURE] * 200 + [DropReason.BUDGET] * 100
-    assert gate.knock(2) is None
+    assert gate.deliver(2) is None
 
 
 def test_signature_is_invalid_in_another_cluster() -> None:

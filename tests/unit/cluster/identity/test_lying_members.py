@@ -14,7 +14,7 @@ from tests.support.builders.identities import NOW, R01, R02
 from tests.support.builders.rosters import RosterBuilder, roster_of, send_records
 
 
-def word(liar: NodeKeys, about: NodeKeys, **changes: object) -> SignedAdmission:
+def forged_admission(liar: NodeKeys, about: NodeKeys, **changes: object) -> SignedAdmission:
     """Return an admission of `about` that `liar` has signed, with these fields changed."""
     record = AdmissionRecord(
         cluster_id=liar.authority.cluster_id,
@@ -50,7 +50,7 @@ def test_fake_admissions_do_not_consume_invite_uses(club: RosterBuilder, liar: N
     honest = club.newcomer("n2", uses=2)
     club.admit(honest, now=NOW + 60)
 
-    club.roster.learn([word(liar, honest, **invented(number)) for number in range(9)])
+    club.roster.learn([forged_admission(liar, honest, **invented(number)) for number in range(9)])
 
     assert club.roster.identity_of(honest.identity.node_id) is not None
     assert club.roster.active_alarms() == ()
@@ -60,7 +60,9 @@ def test_fake_admissions_are_not_stored(club: RosterBuilder, liar: NodeKeys) -> 
     marks = club.roster.marks()
 
     for batch in range(30):
-        lies = [word(liar, liar, **invented(batch * 100 + number)) for number in range(100)]
+        lies = [
+            forged_admission(liar, liar, **invented(batch * 100 + number)) for number in range(100)
+        ]
         assert club.roster.learn(lies).membership_records == ()
 
     assert club.roster.marks() == marks
@@ -72,7 +74,7 @@ def test_admissions_per_member_and_node_are_bounded(club: RosterBuilder, liar: N
     before = len(club.roster.marks())
 
     for later in range(50):
-        club.roster.learn([word(liar, honest, admitted_unix_seconds=NOW + 100 - later)])
+        club.roster.learn([forged_admission(liar, honest, admitted_unix_seconds=NOW + 100 - later)])
 
     assert len(club.roster.marks()) == before + admission_store.SAME_MAX
 
@@ -81,7 +83,7 @@ def test_pending_admission_flood_does_not_block_a_valid_node(
     club: RosterBuilder, liar: NodeKeys
 ) -> None:
     other = roster_of(liar)
-    other.learn([word(liar, liar, **invented(number)) for number in range(3000)])
+    other.learn([forged_admission(liar, liar, **invented(number)) for number in range(3000)])
 
     send_records(other, club.roster)
 
@@ -101,7 +103,7 @@ def test_member_cannot_change_another_members_name_or_rack(
     renamed = replace(honest, identity=replace(honest.identity, name=NodeName(name)))
     made = renew(renamed, invite, now_unix_seconds=NOW + 60, random_bytes=club.lab.random_bytes)
 
-    club.roster.learn([chain_of(made), word(liar, made)])
+    club.roster.learn([chain_of(made), forged_admission(liar, made)])
 
     held = club.roster.identity_of(honest.identity.node_id)
     assert held is not None

@@ -236,7 +236,7 @@ def test_repeated_overdraw_extends_the_hold() -> None:
     assert cut(emergency, NOW + 50) == 100_000
 
 
-def speak(
+def demand_cuts(
     emergency: EmergencyThrottle, seconds: range, *, witness: int = 2
 ) -> list[UnconfirmedOverload]:
     """One witness demands a 50% cut every second. Return the unconfirmed overloads."""
@@ -257,7 +257,7 @@ def speak(
 def test_single_observer_throttle_eventually_decays(every_seconds: int) -> None:
     emergency = new()
 
-    disputed = speak(emergency, range(0, 1000, every_seconds))
+    disputed = demand_cuts(emergency, range(0, 1000, every_seconds))
 
     assert len(disputed) == 1
     assert "unconfirmed reports" in disputed[0].line
@@ -268,8 +268,8 @@ def test_two_observers_sustain_the_throttle_while_overdraw_lasts() -> None:
     emergency = new()
     disputed: list[UnconfirmedOverload] = []
     for second in range(2 * int(ALONE_SECONDS_MAX)):
-        disputed += speak(emergency, range(second, second + 1), witness=2)
-        disputed += speak(emergency, range(second, second + 1), witness=3)
+        disputed += demand_cuts(emergency, range(second, second + 1), witness=2)
+        disputed += demand_cuts(emergency, range(second, second + 1), witness=3)
 
     assert disputed == []
     assert cut(emergency) == 500_000
@@ -277,9 +277,9 @@ def test_two_observers_sustain_the_throttle_while_overdraw_lasts() -> None:
 
 def test_distrusted_observer_is_trusted_again_after_a_pause() -> None:
     emergency = new()
-    speak(emergency, range(500))
+    demand_cuts(emergency, range(500))
 
-    speak(emergency, range(2000, 2001))
+    demand_cuts(emergency, range(2000, 2001))
     alone = cut(emergency)
 
     assert alone == 500_000

@@ -40,7 +40,7 @@ def rebalancer_with(*rows: AccountReport) -> Rebalancer:
     return received
 
 
-def gifts(
+def transfers_in_watts(
     own: AccountReport,
     *others: AccountReport,
     members: Sequence[NodeId] = (),
@@ -59,7 +59,7 @@ def gifts(
 
 
 def test_surplus_goes_to_the_node_with_a_deficit() -> None:
-    assert gifts(row(1, 3000, 1000), row(2, 1000, 3000)) == {2: 2000.0}
+    assert transfers_in_watts(row(1, 3000, 1000), row(2, 1000, 3000)) == {2: 2000.0}
 
 
 @pytest.mark.parametrize(("count", "watts"), [(8, 300), (40, 250)])
@@ -67,7 +67,7 @@ def test_newly_busy_node_gets_its_part_although_each_surplus_is_within_the_deadb
     rows = [*(row(n, watts, 3000) for n in range(1, count + 1)), row(count + 1, 0, 3000)]
     target = count * watts / (count + 1)
 
-    given = [gifts(own, *(one for one in rows if one is not own)) for own in rows]
+    given = [transfers_in_watts(own, *(one for one in rows if one is not own)) for own in rows]
 
     assert {to for one in given for to in one} == {count + 1}
     parts = [one.get(count + 1, 0) for one in given[:count]]
@@ -79,19 +79,19 @@ def test_small_surpluses_never_take_a_donor_below_its_minimum() -> None:
     at_minimum = wants(3000, minimum_watts=195)
     rows = [replace(row(n, 200, 3000), demand=at_minimum) for n in range(1, 41)]
 
-    given = gifts(rows[0], *rows[1:], row(41, 0, 3000))
+    given = transfers_in_watts(rows[0], *rows[1:], row(41, 0, 3000))
 
     assert 200 - sum(given.values()) >= 195
 
 
 def test_node_with_a_deficit_transfers_nothing() -> None:
-    assert gifts(row(2, 1000, 3000), row(1, 3000, 1000)) == {}
+    assert transfers_in_watts(row(2, 1000, 3000), row(1, 3000, 1000)) == {}
 
 
 def test_each_donor_transfers_its_own_part() -> None:
     rows = [row(1, 1500, 500), row(2, 1500, 500), row(3, 0, 1500), row(4, 0, 500)]
 
-    given = [gifts(rows[i], *rows[:i], *rows[i + 1 :]) for i in range(4)]
+    given = [transfers_in_watts(rows[i], *rows[:i], *rows[i + 1 :]) for i in range(4)]
 
     assert given == [{3: 1000.0}, {3: 500.0, 4: 500.0}, {}, {}]
 
@@ -105,7 +105,7 @@ def test_each_donor_transfers_its_own_part() -> None:
     ],
 )
 def test_no_transfer_is_planned_with_an_ineligible_node(other: AccountReport) -> None:
-    assert gifts(row(1, 3000, 1000), other) == {}
+    assert transfers_in_watts(row(1, 3000, 1000), other) == {}
 
 
 def test_no_transfer_is_planned_with_a_silent_node() -> None:
@@ -155,16 +155,18 @@ def test_a_forgotten_node_is_unknown() -> None:
 def test_nonmember_receives_no_transfer() -> None:
     own, other = row(1, 3000, 1000), row(2, 1000, 3000)
 
-    assert gifts(own, other, members=(node(1),)) == {}
-    assert gifts(own, other, members=(node(2), node(3))) == {}
+    assert transfers_in_watts(own, other, members=(node(1),)) == {}
+    assert transfers_in_watts(own, other, members=(node(2), node(3))) == {}
 
 
 def test_frozen_node_starts_no_transfer() -> None:
-    assert gifts(row(1, 3000, 1000, is_frozen=True), row(2, 1000, 3000)) == {}
+    assert transfers_in_watts(row(1, 3000, 1000, is_frozen=True), row(2, 1000, 3000)) == {}
 
 
 def test_refusing_node_still_plans_transfers() -> None:
-    assert gifts(row(1, 3000, 1000, is_refusing=True), row(2, 1000, 3000)) == {2: 2000.0}
+    assert transfers_in_watts(row(1, 3000, 1000, is_refusing=True), row(2, 1000, 3000)) == {
+        2: 2000.0
+    }
 
 
 def test_without_a_budget_nothing_moves() -> None:
@@ -179,8 +181,8 @@ def test_deficit_covered_by_a_promise_is_not_filled_twice() -> None:
     own = row(1, 1100, 1000)
     donor = row(2, 1000, 1000, promises=(promise(3, 1000),))
 
-    assert gifts(own, donor, row(3, 1000, 2000)) == {}
-    assert gifts(own, replace(donor, promises=()), row(3, 1000, 2000)) == {3: 100.0}
+    assert transfers_in_watts(own, donor, row(3, 1000, 2000)) == {}
+    assert transfers_in_watts(own, replace(donor, promises=()), row(3, 1000, 2000)) == {3: 100.0}
 
 
 def test_a_promise_that_arrived_is_counted_once() -> None:
@@ -188,7 +190,7 @@ def test_a_promise_that_arrived_is_counted_once() -> None:
     donor = row(2, 1000, 1000, promises=(promise(3, 1000, sequence=4),))
     recipient = row(3, 2000, 3000, credits=(credit(2, sequence=4),))
 
-    assert gifts(own, donor, recipient) == {3: 1000.0}
+    assert transfers_in_watts(own, donor, recipient) == {3: 1000.0}
 
 
 def test_an_older_credit_does_not_hide_a_promise() -> None:
@@ -196,7 +198,7 @@ def test_an_older_credit_does_not_hide_a_promise() -> None:
     donor = row(2, 1000, 1000, promises=(promise(3, 1000, sequence=4),))
     recipient = row(3, 2000, 3000, credits=(credit(2, sequence=3), credit(1, sequence=9)))
 
-    assert gifts(own, donor, recipient) == {}
+    assert transfers_in_watts(own, donor, recipient) == {}
 
 
 @pytest.mark.parametrize(
@@ -212,20 +214,20 @@ def test_node_gives_only_after_incoming_transfers_are_credited(
     own = row(1, 2000, 1000)
     donor = row(2, 1000, 1000, promises=(promise(1, 1000),))
 
-    assert gifts(own, donor, row(3, 1000, 2000), last_in=last_in) == expected
+    assert transfers_in_watts(own, donor, row(3, 1000, 2000), last_in=last_in) == expected
 
 
 def test_transfers_do_not_cross() -> None:
     own = row(1, 300, 0)
     donor = row(2, 1000, 1000, promises=(promise(1, 1000),))
 
-    assert gifts(own, donor, row(3, 1000, 2000)) == {}
+    assert transfers_in_watts(own, donor, row(3, 1000, 2000)) == {}
 
 
 def test_pending_transfer_blocks_a_second_to_the_same_peer() -> None:
     own = row(1, 3000, 1000, promises=(promise(2, 100),))
 
-    assert gifts(own, row(2, 1000, 2000), row(3, 1000, 2000)) == {3: 1000.0}
+    assert transfers_in_watts(own, row(2, 1000, 2000), row(3, 1000, 2000)) == {3: 1000.0}
 
 
 @pytest.mark.parametrize(
@@ -242,7 +244,7 @@ def test_differences_within_the_deadband_cause_no_transfer(
 ) -> None:
     recipients = [row(n, 1000, 1000 + lacks) for n, lacks in enumerate(lacking, 2)]
 
-    assert gifts(row(1, 1000 + spare, 1000), *recipients) == expected
+    assert transfers_in_watts(row(1, 1000 + spare, 1000), *recipients) == expected
 
 
 @pytest.mark.parametrize(
@@ -270,7 +272,9 @@ def test_deadband_scales_with_the_power_range(maximum_watts: int, need: int, bur
 def test_burst_headroom_moves_only_beyond_its_deadband(
     too_much: int, expected: dict[int, float]
 ) -> None:
-    assert gifts(row(1, 2000 + too_much, 500), row(2, 2000 - too_much, 500)) == expected
+    assert (
+        transfers_in_watts(row(1, 2000 + too_much, 500), row(2, 2000 - too_much, 500)) == expected
+    )
 
 
 @pytest.mark.parametrize(
@@ -283,7 +287,7 @@ def test_burst_headroom_moves_only_beyond_its_deadband(
 def test_transfers_below_fifteen_watts_are_skipped(spare: int, expected: dict[int, float]) -> None:
     own, second = row(1, 1000 + spare, 1000), row(2, 1200 - spare, 1000)
 
-    assert gifts(own, second, row(3, 1000, 1100), row(4, 1000, 1100)) == expected
+    assert transfers_in_watts(own, second, row(3, 1000, 1100), row(4, 1000, 1100)) == expected
 
 
 def test_shortage_lists_every_node_below_its_demand() -> None:

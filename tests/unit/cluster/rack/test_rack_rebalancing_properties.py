@@ -53,7 +53,9 @@ def racks(draw: some.DrawFn) -> list[AccountReport]:
     return rows
 
 
-def all_gifts(rows: list[AccountReport], members: list[NodeId]) -> dict[tuple[NodeId, NodeId], int]:
+def all_transfers(
+    rows: list[AccountReport], members: list[NodeId]
+) -> dict[tuple[NodeId, NodeId], int]:
     """Return the shares that each node proposes to transfer, by (donor, recipient)."""
     given: dict[tuple[NodeId, NodeId], int] = {}
     for own in rows:
@@ -87,7 +89,7 @@ def settled(
 
 @given(racks())
 def test_node_never_transfers_to_itself_or_more_than_it_holds(rows: list[AccountReport]) -> None:
-    given = all_gifts(rows, [row.node_id for row in rows])
+    given = all_transfers(rows, [row.node_id for row in rows])
 
     for row in rows:
         own = [amount for (donor, _), amount in given.items() if donor == row.node_id]
@@ -100,7 +102,7 @@ def test_node_never_transfers_to_itself_or_more_than_it_holds(rows: list[Account
 def test_consistent_rows_give_few_transfers_and_no_node_does_both_sides(
     rows: list[AccountReport],
 ) -> None:
-    given = all_gifts(rows, [row.node_id for row in rows])
+    given = all_transfers(rows, [row.node_id for row in rows])
 
     donors = {donor for donor, _ in given}
     recipients = {to for _, to in given}
@@ -112,7 +114,7 @@ def test_consistent_rows_give_few_transfers_and_no_node_does_both_sides(
 def test_rebalancing_is_independent_of_member_order(rows: list[AccountReport]) -> None:
     members = [row.node_id for row in rows]
 
-    assert all_gifts(rows, members) == all_gifts(rows, members[::-1])
+    assert all_transfers(rows, members) == all_transfers(rows, members[::-1])
 
 
 @settings(max_examples=examples(60))
@@ -122,14 +124,14 @@ def test_rebalancing_converges(rows: list[AccountReport]) -> None:
     total = sum(settled(row, {}, rows).shares for row in rows)
 
     for _ in range(8):
-        given = all_gifts(rows, members)
+        given = all_transfers(rows, members)
         is_moving = bool(given) or any(row.promises for row in rows)
         rows = [settled(row, given, rows) for row in rows]
         assert sum(row.shares for row in rows) == total
         if not is_moving:
             break
 
-    assert all_gifts(rows, members) == {}
+    assert all_transfers(rows, members) == {}
 
 
 @given(racks(), some.integers(0, 12_000), some.integers(0, 10))

@@ -33,12 +33,12 @@ class LimiterBench:
         self.gone: list[str] = []
         self.refused: list[str] = []
 
-    async def come(self, name: str, node_id: NodeId, busy: float = 0.0) -> None:
+    async def connect_member(self, name: str, node_id: NodeId, busy: float = 0.0) -> None:
         """Connect an authenticated member, which is busy for `busy` seconds and then idle."""
         self.nursery.start_soon(self._call, name, node_id, busy)
         await wait_all_tasks_blocked()
 
-    async def knock(self, name: str, host: str) -> None:
+    async def connect_stranger(self, name: str, host: str) -> None:
         """Connect a caller that never identifies itself."""
         if not self.limiter.admits(host):
             self.refused.append(name)
@@ -70,10 +70,10 @@ async def test_per_node_limit_evicts_the_longest_idle_connection(
 ) -> None:
     async with trio.open_nursery() as nursery:
         bench = LimiterBench(nursery)
-        await bench.come("other", OTHER)
-        await bench.come("busy", ONE, busy=5.0)
+        await bench.connect_member("other", OTHER)
+        await bench.connect_member("busy", ONE, busy=5.0)
         for number in range(4):
-            await bench.come(str(number), ONE)
+            await bench.connect_member(str(number), ONE)
 
         assert (bench.gone, bench.refused) == (["0", "1"], [])
         nursery.cancel_scope.cancel()
@@ -83,9 +83,9 @@ async def test_node_with_all_connections_busy_is_refused_another(autojump_clock:
     async with trio.open_nursery() as nursery:
         bench = LimiterBench(nursery)
         for name in "xyz":
-            await bench.come(name, ONE, busy=5.0)
-        await bench.come("late", ONE)
-        await bench.come("other", OTHER)
+            await bench.connect_member(name, ONE, busy=5.0)
+        await bench.connect_member("late", ONE)
+        await bench.connect_member("other", OTHER)
 
         assert (bench.gone, bench.refused) == ([], ["late"])
         nursery.cancel_scope.cancel()
@@ -97,10 +97,10 @@ async def test_idle_member_connection_is_evicted_first(
     async with trio.open_nursery() as nursery:
         bench = LimiterBench(nursery)
         for name, node_id in (("a", ONE), ("b", ONE), ("c", OTHER), ("d", OTHER)):
-            await bench.come(name, node_id)
-        await bench.come("early", THIRD)
+            await bench.connect_member(name, node_id)
+        await bench.connect_member("early", THIRD)
         await trio.sleep(1.0)
-        await bench.come("late", THIRD)
+        await bench.connect_member("late", THIRD)
 
         assert (bench.gone, bench.refused) == (["a"], ["early"])
         nursery.cancel_scope.cancel()
@@ -112,15 +112,15 @@ async def test_unknown_peers_cannot_evict_member_connections(
     async with trio.open_nursery() as nursery:
         bench = LimiterBench(nursery)
         for name, node_id in (("a", ONE), ("b", ONE), ("c", OTHER), ("d", OTHER)):
-            await bench.come(name, node_id)
-        await bench.knock("member", "10.0.0.1")
+            await bench.connect_member(name, node_id)
+        await bench.connect_stranger("member", "10.0.0.1")
         for number in range(20):
             await trio.sleep(1.0)
-            await bench.knock(f"stranger {number}", f"192.0.2.{number}")
+            await bench.connect_stranger(f"stranger {number}", f"192.0.2.{number}")
 
         assert len(bench.gone) == 16
         assert all(name.startswith("stranger") for name in bench.gone)
-        await bench.knock("another member", "10.0.0.2")
+        await bench.connect_stranger("another member", "10.0.0.2")
         assert bench.refused == []
         nursery.cancel_scope.cancel()
 
@@ -131,12 +131,12 @@ async def test_one_network_filling_the_queue_does_not_block_others(
     async with trio.open_nursery() as nursery:
         bench = LimiterBench(nursery)
         for name in "abcde":
-            await bench.knock(name, "192.0.2.1")
+            await bench.connect_stranger(name, "192.0.2.1")
         assert (bench.gone, bench.refused) == ([], ["e"])
 
-        await bench.knock("elsewhere", "192.0.2.2")
-        await bench.knock("elsewhere too", "192.0.2.2")
-        await bench.knock("more from there", "192.0.2.2")
+        await bench.connect_stranger("elsewhere", "192.0.2.2")
+        await bench.connect_stranger("elsewhere too", "192.0.2.2")
+        await bench.connect_stranger("more from there", "192.0.2.2")
 
         assert (bench.gone, bench.refused) == (["a", "b"], ["e", "more from there"])
         nursery.cancel_scope.cancel()

@@ -14,7 +14,7 @@ from esnode.accounting.store import PAGE_ROWS
 from esnode.accounting.usage import UsageQuery
 from esnode.api.report import ReportApi
 from esnode.cli import cli
-from tests.support.fakes.agent_api import pretended_agent
+from tests.support.fakes.agent_api import fake_agent
 from tests.support.harness.html_pages import read_page
 from tests.support.harness.usage import START, UsagePeers, slurm, stored_node
 
@@ -105,7 +105,7 @@ def served(tmp_path, monkeypatch):
     monkeypatch.setenv("ESNODE_STATE_DIR", str(tmp_path / "state"))
     report = trio.run(ask, stored_node(tmp_path / "n0", 1), {"n1": None})
     answers = {"/v1/report?by=job&job=&since=0.0": (200, report)}
-    with pretended_agent(tmp_path / "state", answers=answers) as agent:
+    with fake_agent(tmp_path / "state", answers=answers) as agent:
         command = ["--agent", agent.url, "report", "--since=1970-01-01"]
         yield report, lambda *words: CliRunner().invoke(cli, [*command, *words])
 

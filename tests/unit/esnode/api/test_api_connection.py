@@ -12,7 +12,7 @@ from esnode.api.auth import AuthMiddleware, AuthPolicy
 from esnode.api.request_body import json_body
 from esnode.api.server import Server
 from esnode.api.web import App, Request, Response, event_stream
-from tests.support.fakes.http_servers import RESET, all_gone, all_of, serving
+from tests.support.fakes.http_servers import RESET, all_of, serving, wait_for_no_connections
 
 STREAM = b"GET /stream HTTP/1.1\r\nHost: x\r\n"
 ORDER = b"POST /order HTTP/1.1\r\nHost: x\r\n"
@@ -62,7 +62,7 @@ async def test_stream_ends_when_its_client_disconnects(path: str, more_bytes: in
                 await client.send_all(b"x" * more_bytes)
         await client.aclose()
 
-        await all_gone(server)
+        await wait_for_no_connections(server)
 
 
 async def test_connection_stays_usable_after_head_on_a_stream() -> None:
@@ -91,7 +91,7 @@ async def test_truncated_request_body_logs_no_warning(head: bytes, is_reset: boo
                 answer = await all_of(client)
                 assert head is STREAM or answer.startswith(b"HTTP/1.1 400")
             await client.aclose()
-            await all_gone(server)
+            await wait_for_no_connections(server)
 
     assert [line for line in lines if line["log_level"] != "debug"] == []
 

@@ -13,12 +13,14 @@ from trio.testing import MockClock
 from esnode.api.node import INDEX, make_app
 from esnode.api.snapshot_cache import SnapshotCache
 from esnode.readings.sample import SourceStatus
-from tests.support.builders.boards import board_with, lonely, post, snapshot_of
+from tests.support.builders.boards import board_with, post, snapshot_of, standalone_cluster_parts
 
 
 @asynccontextmanager
 async def client_of(board: SnapshotCache) -> AsyncIterator[httpx.AsyncClient]:
-    transport = httpx.ASGITransport(app=make_app(board, *lonely(Path("/nowhere"))))
+    transport = httpx.ASGITransport(
+        app=make_app(board, *standalone_cluster_parts(Path("/nowhere")))
+    )
     async with httpx.AsyncClient(transport=transport, base_url="http://node") as client:
         yield client
 

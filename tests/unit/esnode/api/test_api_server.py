@@ -12,8 +12,8 @@ from esnode.api.metrics import Receive, Scope, Send, with_metrics
 from esnode.api.node import make_app
 from esnode.api.server import Server, _client_key
 from esnode.api.snapshot_cache import SnapshotCache
-from tests.support.builders.boards import lonely
-from tests.support.fakes.http_servers import RESET, all_gone, all_of, serving
+from tests.support.builders.boards import standalone_cluster_parts
+from tests.support.fakes.http_servers import RESET, all_of, serving, wait_for_no_connections
 
 ASK = b"GET / HTTP/1.1\r\nHost: x\r\n\r\n"
 
@@ -21,7 +21,7 @@ ASK = b"GET / HTTP/1.1\r\nHost: x\r\n\r\n"
 @pytest.mark.parametrize("path", ["/healthz", "/nowhere"])
 async def test_a_connection_that_was_answered_and_is_idle_is_closed(path: str) -> None:
     board = SnapshotCache(run_id="test")
-    app = make_app(board, *lonely(Path("/nowhere")))
+    app = make_app(board, *standalone_cluster_parts(Path("/nowhere")))
     async with serving(Server(with_metrics(board, app), keep_alive_seconds=0.2)) as connect:
         client = await connect()
         await client.send_all(f"GET {path} HTTP/1.1\r\nHost: x\r\n\r\n".encode())
@@ -44,7 +44,7 @@ async def test_disconnected_client_frees_its_connection_slot() -> None:
         await asked.wait()
         await client.aclose()  # an abrupt close, which resets the connection
 
-        await all_gone(server)
+        await wait_for_no_connections(server)
 
 
 async def answer(scope: Scope, receive: Receive, send: Send) -> None:

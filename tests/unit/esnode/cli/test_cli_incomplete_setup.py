@@ -10,7 +10,7 @@ from esnode.api.status import describe
 from esnode.cli import cli
 from esnode.readings.snapshot import Snapshot
 from esnode.telemetry.scheduler import CollectorScheduler
-from tests.support.fakes.agent_api import pretended_agent
+from tests.support.fakes.agent_api import fake_agent
 
 STATUS = describe(
     Snapshot(taken_at_seconds=1.0, sequence=1),
@@ -46,7 +46,7 @@ def test_config_error_does_not_block_commands_to_a_running_agent(
     file = tmp_path / "wrong.toml"
     file.write_text(f"{text}\n")
 
-    with pretended_agent(tmp_path / "state", answers={"/status": (200, dict(STATUS))}) as agent:
+    with fake_agent(tmp_path / "state", answers={"/status": (200, dict(STATUS))}) as agent:
         at = {"ESNODE_LISTEN_ADDRESS": agent.url.removeprefix("http://")}
         asked = run("status", "--config", str(file), **at)
         begun = run("agent", "--config", str(file), **at)
@@ -61,7 +61,7 @@ def test_config_error_does_not_block_commands_to_a_running_agent(
 def test_valid_config_keys_apply_despite_an_invalid_one(tmp_path: Path) -> None:
     file = tmp_path / "wrong.toml"
 
-    with pretended_agent(tmp_path / "state", answers={"/status": (200, dict(STATUS))}) as agent:
+    with fake_agent(tmp_path / "state", answers={"/status": (200, dict(STATUS))}) as agent:
         address = agent.url.removeprefix("http://")
         file.write_text(f"listen_address = '{address}'\nlisten = 3\n")
         asked = run("status", "--config", str(file))

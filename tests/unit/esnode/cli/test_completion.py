@@ -8,7 +8,7 @@ from click.testing import CliRunner
 
 from esnode.cli import cli
 from tests.support.builders.cluster_documents import node, status_document
-from tests.support.fakes.agent_api import pretended_agent
+from tests.support.fakes.agent_api import fake_agent
 
 JOBS = {
     "schema": "esnode.jobs/1",
@@ -57,7 +57,7 @@ def test_completion_offers_job_and_node_names(
         "/v1/jobs": (200, JOBS),
         "/v1/cluster": (200, status_document(node("n02"), node("n01"))),
     }
-    with pretended_agent(Path(place["ESNODE_STATE_DIR"]), answers=answers) as agent:
+    with fake_agent(Path(place["ESNODE_STATE_DIR"]), answers=answers) as agent:
         assert offered(words, place | {"ESNODE_AGENT": agent.url}) == names
 
 

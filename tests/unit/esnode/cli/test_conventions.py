@@ -18,7 +18,7 @@ from esnode.control.audit.entries import entry_note
 from esnode.display.cluster_text import utc_time
 from esnode.federation import status_warnings
 from esnode.runtime.clock import unix_seconds
-from tests.support.fakes.agent_api import pretended_agent
+from tests.support.fakes.agent_api import fake_agent
 
 JOB = {
     "schema": "esnode.job/1", "id": "01jd0000000000000000000000", "name": "train",
@@ -42,7 +42,7 @@ def agent(tmp_path):
         f"/v1/jobs/{JOB['id']}": (200, JOB),
         f"/v1/jobs/{JOB['id']}/stop": (200, JOB),
     }
-    with pretended_agent(tmp_path / "state", answers=answers) as agent:
+    with fake_agent(tmp_path / "state", answers=answers) as agent:
         yield agent
 
 

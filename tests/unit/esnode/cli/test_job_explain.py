@@ -8,7 +8,7 @@ import pytest
 from click.testing import CliRunner
 
 from esnode.cli import cli
-from tests.support.fakes.agent_api import PretendedAgent, pretended_agent
+from tests.support.fakes.agent_api import FakeAgent, fake_agent
 
 JOB = "01jd0000000000000000000000"
 GPUS = ["GPU-a6a1f2b0-1111-2222-3333-444455556666", "GPU-00000000-1111-2222-3333-444455556666"]
@@ -42,7 +42,7 @@ def explained(*margins: float, **more: Any) -> dict[str, Any]:
 
 
 @pytest.fixture
-def agent(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[PretendedAgent]:
+def agent(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[FakeAgent]:
     (tmp_path / "empty.toml").touch()
     monkeypatch.setenv("ESNODE_CONFIG", str(tmp_path / "empty.toml"))
     monkeypatch.setenv("ESNODE_STATE_DIR", str(tmp_path / "state"))
@@ -55,11 +55,11 @@ def agent(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Pretended
             {"schema": "esnode.control/1", "decisions": [HOT], "gpu_indices": indices},
         ),
     }
-    with pretended_agent(tmp_path / "state", answers=answers) as agent:
+    with fake_agent(tmp_path / "state", answers=answers) as agent:
         yield agent
 
 
-def explain(agent: PretendedAgent, found: dict[str, Any], why: dict[str, Any]) -> list[str]:
+def explain(agent: FakeAgent, found: dict[str, Any], why: dict[str, Any]) -> list[str]:
     agent.answers[f"/v1/jobs/{JOB}"] = (200, found)
     agent.answers[f"/v1/jobs/{JOB}/explain"] = (200, why)
     done = CliRunner().invoke(cli, ["job", "explain", "train"])
@@ -67,7 +67,7 @@ def explain(agent: PretendedAgent, found: dict[str, Any], why: dict[str, Any]) -
     return done.stdout.splitlines()
 
 
-def test_score_of_a_running_job_names_its_gpus(agent: PretendedAgent) -> None:
+def test_score_of_a_running_job_names_its_gpus(agent: FakeAgent) -> None:
     elsewhere = explain(agent, job(), explained(36.0, 53.0, terms=[TERM], gpus_now=[GPUS[1]]))
     same = explain(agent, job(), explained(36.0, 53.0, terms=[TERM], gpus_now=[GPUS[0]]))
 
@@ -76,7 +76,7 @@ def test_score_of_a_running_job_names_its_gpus(agent: PretendedAgent) -> None:
     assert f"{head}:" in same
 
 
-def test_running_job_on_a_hot_gpu_is_not_shown_as_needing_one(agent: PretendedAgent) -> None:
+def test_running_job_on_a_hot_gpu_is_not_shown_as_needing_one(agent: FakeAgent) -> None:
     refused = [{"rule": "gpu", "line": "needs 1 GPU, and 0 of 2 are free"}]
 
     assert explain(agent, job(), explained(-2.0, 5.0, filters=refused)) == [
@@ -90,7 +90,7 @@ def test_running_job_on_a_hot_gpu_is_not_shown_as_needing_one(agent: PretendedAg
 
 
 def test_ended_job_shows_no_hypothetical_actions(
-    agent: PretendedAgent,
+    agent: FakeAgent,
 ) -> None:
     over = job(phase="ended", state="succeeded", reason="ended with code 0")
 
@@ -100,7 +100,7 @@ def test_ended_job_shows_no_hypothetical_actions(
     ]
 
 
-def test_job_for_another_node_lists_no_local_gpus(agent: PretendedAgent) -> None:
+def test_job_for_another_node_lists_no_local_gpus(agent: FakeAgent) -> None:
     line = "n3 is not in placement.nodes: n1"
     queued = job(phase="queued", state="queued", waits=[line])
     local = explained(36.0, 53.0, terms=[TERM], filters=[{"rule": "node", "line": line}])
@@ -111,7 +111,7 @@ def test_job_for_another_node_lists_no_local_gpus(agent: PretendedAgent) -> None
     assert not any("is free" in line or "scores" in line for line in lines)
 
 
-def test_model_lines_separate_the_rated_speed_from_the_assumed_draw(agent: PretendedAgent) -> None:
+def test_model_lines_separate_the_rated_speed_from_the_assumed_draw(agent: FakeAgent) -> None:
     models = [
         {"model": "A", "unit": None, "h100_ratio": 0.2, "source": "data sheet", "draw_watts": 450},
         {"model": "B", "unit": "steps", "units_per_second": 2, "units_per_joule": 0.004},

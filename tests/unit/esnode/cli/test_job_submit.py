@@ -13,7 +13,7 @@ from click.testing import CliRunner, Result
 
 from esnode.cli import cli
 from esnode.client import AgentUnreachable, request_document, socket_endpoint
-from tests.support.fakes.agent_api import pretended_agent
+from tests.support.fakes.agent_api import fake_agent
 
 
 @contextmanager
@@ -74,7 +74,7 @@ def test_dropped_connection_warns_that_the_request_may_take_effect(tmp_path: Pat
 
 def test_submit_prints_lint_warnings(tmp_path: Path) -> None:
     taken = {"schema": "esnode.job/1", "id": "01jd", "name": "j", "state": "waiting"}
-    with pretended_agent(tmp_path, answers={"/v1/jobs": (200, taken)}):
+    with fake_agent(tmp_path, answers={"/v1/jobs": (200, taken)}):
         result = submit(tmp_path, workdir="runs/a")
 
     # Further notes depend on the variables of whoever runs the test.

@@ -12,7 +12,7 @@ from esnode.cli import cli, watch
 from esnode.cli.shared import since
 from esnode.display.events import cause_text, what_and_why
 from tests.support.builders.cluster_documents import node, status_document
-from tests.support.fakes.agent_api import pretended_agent
+from tests.support.fakes.agent_api import fake_agent
 from tests.support.harness.cluster_machines import new_machine
 
 
@@ -37,7 +37,7 @@ def agent(tmp_path, monkeypatch):
         ),
         "/v1/cluster": (200, status_document(node("n01"), node("n02", rack="r02"))),
     }
-    with pretended_agent(new_machine(tmp_path, monkeypatch).state, answers=answers) as agent:
+    with fake_agent(new_machine(tmp_path, monkeypatch).state, answers=answers) as agent:
         monkeypatch.setenv("ESNODE_AGENT", agent.url)
         yield agent
 

@@ -24,7 +24,7 @@ from tests.support.builders.power_documents import (
     power_document,
     slot_document,
 )
-from tests.support.fakes.agent_api import PretendedAgent, pretended_agent
+from tests.support.fakes.agent_api import FakeAgent, fake_agent
 
 JOB = "01jd0000000000000000000000"
 HOT = "GPU-a6a1f2b0-1111-2222-3333-444455556666"
@@ -53,7 +53,7 @@ def less_power(watts: int) -> Proposal:
 
 
 @pytest.fixture
-def agent(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[PretendedAgent]:
+def agent(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[FakeAgent]:
     (tmp_path / "empty.toml").touch()
     monkeypatch.setenv("ESNODE_CONFIG", str(tmp_path / "empty.toml"))
     monkeypatch.setenv("ESNODE_STATE_DIR", str(tmp_path / "state"))
@@ -63,7 +63,7 @@ def agent(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Pretended
     document = describe_control(judged, (), error="", now=102.0) | {"gpu_indices": {HOT: 0}}
     jobs = {"schema": "esnode.jobs/1", "jobs": [{"id": JOB, "name": "counter", "phase": "ended"}]}
     answers = {"/v1/control/rules": (200, document), "/v1/jobs": (200, jobs)}
-    with pretended_agent(tmp_path / "state", answers=answers) as agent:
+    with fake_agent(tmp_path / "state", answers=answers) as agent:
         yield agent
 
 
@@ -72,9 +72,7 @@ def run(*words: str) -> Result:
 
 
 @pytest.mark.parametrize("what", ["counter", JOB[-8:], "GPU-a6a", "GPU 0", "0"])
-def test_why_lists_each_action_and_gpu_once(
-    agent: PretendedAgent, tmp_path: Path, what: str
-) -> None:
+def test_why_lists_each_action_and_gpu_once(agent: FakeAgent, tmp_path: Path, what: str) -> None:
     audit = AuditJournal(tmp_path / "state" / "control", lambda: 1_800_000_000.0)
     audit.add(entry_dry_run(less_power(493), DryRun(line="would lower its power limit to 493 W")))
 
@@ -110,7 +108,7 @@ def test_why_answers_a_user_who_may_not_read_the_audit_log(agent, monkeypatch):
     assert ("stop it" in own.stdout, own.stderr) == (True, "")
 
 
-def test_why_gives_the_reasons_of_a_repeated_rule_once(agent: PretendedAgent, tmp_path: Path):
+def test_why_gives_the_reasons_of_a_repeated_rule_once(agent: FakeAgent, tmp_path: Path):
     audit = AuditJournal(tmp_path / "state" / "control", lambda: 1_800_000_000.0)
     for watts in (493, 400, 300):
         audit.add(entry_dry_run(less_power(watts), DryRun(line="")))
@@ -124,7 +122,7 @@ def test_why_gives_the_reasons_of_a_repeated_rule_once(agent: PretendedAgent, tm
     ]
 
 
-def test_why_prints_json(agent: PretendedAgent, tmp_path: Path) -> None:
+def test_why_prints_json(agent: FakeAgent, tmp_path: Path) -> None:
     audit = AuditJournal(tmp_path / "state" / "control", lambda: 1_800_000_000.0)
     audit.add(entry_dry_run(less_power(493), DryRun(line="would lower its power limit to 493 W")))
 
@@ -135,7 +133,7 @@ def test_why_prints_json(agent: PretendedAgent, tmp_path: Path) -> None:
 
 
 def test_why_without_decisions_points_to_job_explain(
-    agent: PretendedAgent,
+    agent: FakeAgent,
 ) -> None:
     quiet = {"id": JOB[:-1] + "9", "name": "quiet", "phase": "ended"}
     agent.answers["/v1/jobs"] = (200, {"schema": "esnode.jobs/1", "jobs": [quiet]})
@@ -146,7 +144,7 @@ def test_why_without_decisions_points_to_job_explain(
     assert output.stderr.endswith("; `esnode job explain quiet` explains its placement\n")
 
 
-def test_why_gives_the_reason_for_an_interruption(agent: PretendedAgent) -> None:
+def test_why_gives_the_reason_for_an_interruption(agent: FakeAgent) -> None:
     row = {
         "id": JOB,
         "name": "counter",
@@ -161,7 +159,7 @@ def test_why_gives_the_reason_for_an_interruption(agent: PretendedAgent) -> None
     assert "counter was interrupted on n2: the node rebooted\n" in run("why", JOB).stdout
 
 
-def test_plan_shows_only_the_latest_value(agent: PretendedAgent) -> None:
+def test_plan_shows_only_the_latest_value(agent: FakeAgent) -> None:
     planned = run("control", "plan")
 
     assert planned.exit_code == 1
@@ -193,7 +191,7 @@ def test_slurm_job_id_does_not_match_gpus_or_longer_ids(agent, tmp_path, job):
     assert run("why", job).stdout == f"Slurm job {job} on n2: running, power priority 3\n"
 
 
-def test_why_shows_the_slowdown_and_one_ongoing_incident_first(agent: PretendedAgent) -> None:
+def test_why_shows_the_slowdown_and_one_ongoing_incident_first(agent: FakeAgent) -> None:
     cause = {"cause": "PowerThrottling", "confidence": 1.0, "evidence": "cap", "next_step": "-"}
     incident = {
         "node": "n1", "gpus": [HOT], "gpu_indices": [0], "jobs": ["counter", JOB], "ended_ms": None,
@@ -217,7 +215,7 @@ def test_why_shows_the_slowdown_and_one_ongoing_incident_first(agent: PretendedA
     ]
 
 
-def test_why_omits_the_incidents_of_an_earlier_job_with_that_name(agent: PretendedAgent) -> None:
+def test_why_omits_the_incidents_of_an_earlier_job_with_that_name(agent: FakeAgent) -> None:
     cause = {"cause": "PowerThrottling", "confidence": 1.0, "evidence": "cap", "next_step": "-"}
     incident = {
         "node": "n1", "gpus": [HOT], "gpu_indices": [0], "symptom": "slow", "causes": [cause],
@@ -236,19 +234,19 @@ def test_why_omits_the_incidents_of_an_earlier_job_with_that_name(agent: Pretend
     ]
 
 
-def list_job(agent: PretendedAgent, **fields: object) -> None:
+def list_job(agent: FakeAgent, **fields: object) -> None:
     row = {"id": JOB, "name": "counter", "phase": "running", "state": "running", **fields}
     listing = {"schema": "esnode.cluster_jobs/1", "jobs": [row], "nodes": [{"name": "n1"}]}
     agent.answers["/v1/cluster/jobs?standalone=1&all=1"] = 200, listing
 
 
-def test_why_gives_the_reason_of_a_failed_job(agent: PretendedAgent) -> None:
+def test_why_gives_the_reason_of_a_failed_job(agent: FakeAgent) -> None:
     list_job(agent, phase="ended", state="failed", node_name="n1", why="exit code 3")
 
     assert run("why", "counter").stdout.startswith("counter failed on n1: exit code 3; see `esnode")
 
 
-def test_why_names_only_missing_nodes_that_had_the_job(agent: PretendedAgent) -> None:
+def test_why_names_only_missing_nodes_that_had_the_job(agent: FakeAgent) -> None:
     row = {"name": "counter", "slowdown_ratio": 0.0, "present_slowdown_ratio": 0.0}
     missing = {"unreachable": {"n3": "timed out", "n4": "removed"}, "removed": {"n4": "2027"}}
     for job in (JOB, "1234"):
@@ -264,14 +262,14 @@ def test_why_names_only_missing_nodes_that_had_the_job(agent: PretendedAgent) ->
     ]
 
 
-def test_why_gives_a_queued_jobs_cluster_wide_reason(agent: PretendedAgent) -> None:
+def test_why_gives_a_queued_jobs_cluster_wide_reason(agent: FakeAgent) -> None:
     reason = "no node can start the job now: n1: draining"
     list_job(agent, phase="queued", state="queued", why=reason)
 
     assert run("why", "counter").stdout.startswith(f"counter is queued: {reason}\n")
 
 
-def test_why_gives_the_speed_under_the_jobs_own_limit(agent: PretendedAgent) -> None:
+def test_why_gives_the_speed_under_the_jobs_own_limit(agent: FakeAgent) -> None:
     list_job(agent, why="own power limit 250 W per GPU", speed_ratio=0.46)
     row = {"name": "counter", "slowdown_ratio": 0.0, "present_slowdown_ratio": 0.0}
     report = {"schema": "esnode.report/1", "rows": [row], "unreachable": {}}
@@ -283,7 +281,7 @@ def test_why_gives_the_speed_under_the_jobs_own_limit(agent: PretendedAgent) -> 
     ]
 
 
-def test_why_names_the_emergency_throttle_instead_of_the_budget(agent: PretendedAgent) -> None:
+def test_why_names_the_emergency_throttle_instead_of_the_budget(agent: FakeAgent) -> None:
     cause = {
         "cause": "PowerThrottling", "confidence": 1.0, "next_step": "raise the budget",
         "evidence": "lowered by the rack's power budget",
@@ -304,7 +302,7 @@ def test_why_names_the_emergency_throttle_instead_of_the_budget(agent: Pretended
     assert "raise the budget" not in output
 
 
-def test_why_names_a_temporary_limit_beside_a_small_throttle(agent: PretendedAgent) -> None:
+def test_why_names_a_temporary_limit_beside_a_small_throttle(agent: FakeAgent) -> None:
     cap = {
         "demand_watts": 2000, "cap_watts": 1500, "missing_watts": 500, "throttle_watts": 1,
         "limit": "temporary limit 3f",
@@ -317,7 +315,7 @@ def test_why_names_a_temporary_limit_beside_a_small_throttle(agent: PretendedAge
     assert "The other 499 W are withheld by temporary limit 3f." in output
 
 
-def serve_rack(agent: PretendedAgent) -> None:
+def serve_rack(agent: FakeAgent) -> None:
     """Rack r01 of n1 and n2, in which an empty slot holds 1,310 W."""
     empty = slot_document("u04", None, state="empty", floor_watts=1310, draw_watts=None)
     headroom = dict.fromkeys(("usable_watts", "stranded_watts", "unreported_watts"), 0)
@@ -327,7 +325,7 @@ def serve_rack(agent: PretendedAgent) -> None:
     agent.answers["/v1/cluster"] = 200, describe_cluster(known(member(2)))
 
 
-def test_why_explains_a_node_and_a_rack(agent: PretendedAgent) -> None:
+def test_why_explains_a_node_and_a_rack(agent: FakeAgent) -> None:
     serve_rack(agent)
 
     of_node, of_rack = run("why", "n1"), run("why", "r01")
@@ -338,7 +336,7 @@ def test_why_explains_a_node_and_a_rack(agent: PretendedAgent) -> None:
     assert of_rack.stdout.startswith("Rack r01: at least 800 W, no budget.")
 
 
-def test_small_slowdown_is_not_shown_as_zero(agent: PretendedAgent) -> None:
+def test_small_slowdown_is_not_shown_as_zero(agent: FakeAgent) -> None:
     row = {
         "name": "counter", "slowdown_ratio": 0.0, "present_slowdown_ratio": 0.004,
         "capped_gpu_hours": 1.0, "gpu_hours": 2.0,
@@ -349,13 +347,13 @@ def test_small_slowdown_is_not_shown_as_zero(agent: PretendedAgent) -> None:
     assert "under 1% slower now, and under 1% slower over" in run("why", "counter").stdout
 
 
-def test_why_does_not_call_the_jobs_own_limit_its_full_speed(agent: PretendedAgent) -> None:
+def test_why_does_not_call_the_jobs_own_limit_its_full_speed(agent: FakeAgent) -> None:
     list_job(agent, why="own power limit 250 W per GPU", speed_ratio=1.0, has_own_limit=True)
 
     assert "100% of the speed that it asked for" in run("why", "counter").stdout
 
 
-def test_why_says_that_steps_have_stopped_on_busy_gpus(agent: PretendedAgent) -> None:
+def test_why_says_that_steps_have_stopped_on_busy_gpus(agent: FakeAgent) -> None:
     training = Training(step=412, steps_per_second=0.0, stalled_seconds=200, is_busy=True)
     list_job(agent, why="", node_name="n1", training=training._asdict())
 
@@ -365,7 +363,7 @@ def test_why_says_that_steps_have_stopped_on_busy_gpus(agent: PretendedAgent) ->
     assert "esnode does not stop a job for this" in printed
 
 
-def test_why_gives_the_age_of_an_overdue_step(agent: PretendedAgent) -> None:
+def test_why_gives_the_age_of_an_overdue_step(agent: FakeAgent) -> None:
     training = Training(step=412, steps_per_second=0.999, last_step_age_seconds=46)
     list_job(agent, why="", node_name="n1", training=training._asdict())
 
@@ -374,7 +372,7 @@ def test_why_gives_the_age_of_an_overdue_step(agent: PretendedAgent) -> None:
 
 @pytest.mark.parametrize("cause", [{}, {"throttle_watts": 90}, {"limit": "temporary limit 3f"}])
 def test_why_names_the_largest_reserve_only_if_the_budget_caps_the_job(
-    agent: PretendedAgent, cause: dict[str, object]
+    agent: FakeAgent, cause: dict[str, object]
 ) -> None:
     cap = {"demand_watts": 2000, "cap_watts": 1500, "missing_watts": 500, **cause}
     audit = {"schema": "esnode.job_audit/1", "entries": [], "power_cap": cap}
@@ -389,7 +387,7 @@ def test_why_names_the_largest_reserve_only_if_the_budget_caps_the_job(
     assert "model server" not in printed
 
 
-def test_why_answers_for_a_job_that_succeeded_without_any_decision(agent: PretendedAgent) -> None:
+def test_why_answers_for_a_job_that_succeeded_without_any_decision(agent: FakeAgent) -> None:
     quiet = {"id": JOB[:-1] + "9", "name": "quiet", "phase": "ended"}
     agent.answers["/v1/jobs"] = (200, {"schema": "esnode.jobs/1", "jobs": [quiet]})
     list_job(agent, **quiet, state="succeeded", node_name="n1", why="")

@@ -23,7 +23,7 @@ from esnode.client import (
     url_endpoint,
 )
 from esnode.runtime.clock import monotonic_seconds
-from tests.support.fakes.agent_api import NO_CLUSTER, pretended_agent
+from tests.support.fakes.agent_api import NO_CLUSTER, fake_agent
 
 
 @pytest.fixture
@@ -74,7 +74,7 @@ LEFT = (200, {"schema": "esnode.cluster_leave/1", "informed": 1})
 
 
 def test_request_is_sent_over_the_control_socket(tmp_path: Path) -> None:
-    with pretended_agent(tmp_path, answers={"/order": LEFT}) as agent:
+    with fake_agent(tmp_path, answers={"/order": LEFT}) as agent:
         answer = request_document(
             socket_endpoint(agent.socket_path), "/order", schema=SCHEMA, order={"a": 1}
         )
@@ -101,7 +101,7 @@ def test_too_long_socket_path_gives_a_clear_error() -> None:
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can become another user")
 def test_socket_permission_error_says_who_has_access(tmp_path: Path) -> None:
-    with pretended_agent(tmp_path, answers={"/order": LEFT}) as agent:
+    with fake_agent(tmp_path, answers={"/order": LEFT}) as agent:
         os.seteuid(65534)
         try:
             with pytest.raises(AgentForbids, match="and the group esnode"):
@@ -141,7 +141,7 @@ def test_refusal_carries_the_agents_message(
     code: str,
 ) -> None:
     with (
-        pretended_agent(tmp_path, answers={"/order": answer}) as agent,
+        fake_agent(tmp_path, answers={"/order": answer}) as agent,
         pytest.raises(kind, match=line) as caught,
     ):
         request_document(url_endpoint(agent.url), "/order", schema=SCHEMA)
@@ -162,7 +162,7 @@ def test_a_stream_gives_its_events_and_ends(tmp_path: Path) -> None:
         "",
         "data: d",
     ]
-    with pretended_agent(tmp_path, streams=[lines]) as agent:
+    with fake_agent(tmp_path, streams=[lines]) as agent:
         events = list(
             follow(url_endpoint(agent.url), "/v1/cluster/events?follow=1", last_event_id="6")
         )

@@ -15,7 +15,7 @@ def open_files() -> int:
     return len(os.listdir("/proc/self/fd"))
 
 
-def test_a_value_is_read_anew_and_no_file_is_opened_again(tmp_path: Path) -> None:
+def test_a_value_is_reread_without_reopening_its_file(tmp_path: Path) -> None:
     path = tmp_path / "value"
     path.write_text("1\n")
     read = DescriptorCache()

@@ -59,7 +59,7 @@ def test_nvidia_gpus_come_first_and_indexes_are_unique(tmp_path: Path) -> None:
     assert [part.driver_version for part in inventory.parts] == ["590.48.01", "6.12.0"]
 
 
-def test_each_card_is_told_with_its_own_drivers_version(tmp_path: Path) -> None:
+def test_each_card_is_reported_with_its_own_drivers_version(tmp_path: Path) -> None:
     with install(StandInNvml(make_gpus(1))):
         driver = CompositeGpuDriver((NvmlDriver(procfs_path=tmp_path), amd(tmp_path, 1)))
         inventory = driver.discover()

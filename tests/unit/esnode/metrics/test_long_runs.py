@@ -7,16 +7,16 @@ from pathlib import Path
 import pytest
 
 from esnode.metrics import METRICS, Renderer
-from tests.benchmarks.imagined import ImaginedNode
+from tests.benchmarks.imagined import VirtualTimeNode
 
 
 @pytest.fixture
-def node(tmp_path: Path) -> ImaginedNode:
-    return ImaginedNode(tmp_path, "h100x2")
+def node(tmp_path: Path) -> VirtualTimeNode:
+    return VirtualTimeNode(tmp_path, "h100x2")
 
 
 @pytest.mark.slow
-def test_hundreds_of_ticks_leak_no_memory(node: ImaginedNode) -> None:
+def test_hundreds_of_ticks_leak_no_memory(node: VirtualTimeNode) -> None:
     renderer = Renderer(METRICS)
 
     def kept_bytes_after(ticks: int) -> int:

@@ -22,7 +22,7 @@ from esnode.readings.snapshot import Snapshot
 from tests.support.builders.expositions import (
     body_of,
     by_name,
-    meant_by,
+    expected_samples,
     samples_of,
     series,
     served,
@@ -54,7 +54,7 @@ def test_parsed_body_matches_the_metric_table(
 
     body = body_of(view, metrics=metrics, is_openmetrics=is_openmetrics)
 
-    assert samples_of(body, is_openmetrics=is_openmetrics) == dict(meant_by(view, metrics))
+    assert samples_of(body, is_openmetrics=is_openmetrics) == dict(expected_samples(view, metrics))
     assert body.endswith("# EOF\n") == is_openmetrics
 
 

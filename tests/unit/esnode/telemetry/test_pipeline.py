@@ -83,7 +83,7 @@ def test_source_state_change_is_reported_once() -> None:
     ]
 
 
-def test_the_reason_comes_with_the_change() -> None:
+def test_a_source_state_change_includes_its_reason() -> None:
     reading = Reading(sources=(source("cpu", "failed", "no /proc/stat"),))
 
     (change,) = TelemetryPipeline(SETTINGS).tick(reading, now=0.0).changes

@@ -209,7 +209,7 @@ async def test_an_empty_round_is_over_at_once() -> None:
         await WorkerPool().run([])
 
 
-async def test_a_call_that_hangs_keeps_its_thread_and_the_round_goes_on() -> None:
+async def test_a_hung_call_keeps_its_thread_and_the_round_continues() -> None:
     with Hang() as first, Hang() as second:
         calls = calls_of(lambda: "a", first, lambda: "b", second, lambda: "c")
 

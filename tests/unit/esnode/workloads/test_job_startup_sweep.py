@@ -16,7 +16,7 @@ from esnode.workloads._model.journal import JobJournal
 from esnode.workloads.manager import WorkloadManager
 
 
-class Crowded:
+class FailingScanAdapter:
     """An adapter whose first three process scans fail, as when file descriptors run out."""
 
     def __init__(self, note: Callable[[], None]) -> None:
@@ -39,7 +39,7 @@ async def test_failed_process_scan_delays_jobs_and_kills_nothing(
 ) -> None:
     monkeypatch.setattr(manager, "READ_AGAIN_SECONDS", 0.01)
     faults = []
-    adapter = Crowded(lambda: faults.append(work.error))
+    adapter = FailingScanAdapter(lambda: faults.append(work.error))
     dependencies: Any = SimpleNamespace(
         journal=JobJournal(tmp_path, trio.current_time),
         adapter=adapter,

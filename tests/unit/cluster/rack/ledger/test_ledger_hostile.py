@@ -36,7 +36,7 @@ def row_of(node: BenchNode) -> AccountReport:
     return row
 
 
-def word_of(bench: Bench, node: BenchNode, own_shares: int) -> ClosingMessage:
+def closing_message_of(bench: Bench, node: BenchNode, own_shares: int) -> ClosingMessage:
     """Return a correctly signed closing statement in which the node claims `own_shares`."""
     record = bench.desk.rack_config.closings_of(FIRST_EPOCH)[-1]
     statement = ClosingStatement(
@@ -129,8 +129,8 @@ def test_conflicting_closing_statements_halt_all_receivers() -> None:
     quarter = SHARES_TOTAL // 4
 
     for node, stated in ((first, 0), (second, quarter)):
-        node.receive(hostile, word_of(bench, hostile, stated))
-        node.receive(hostile, word_of(bench, hostile, quarter - stated))
+        node.receive(hostile, closing_message_of(bench, hostile, stated))
+        node.receive(hostile, closing_message_of(bench, hostile, quarter - stated))
     bench.settle()
 
     assert first.ledger_state.epoch == second.ledger_state.epoch == FIRST_EPOCH
@@ -149,7 +149,7 @@ def test_conflicting_closing_statement_is_relayed() -> None:
     first.sent.clear()
 
     for shares in (0, 1, 2):
-        first.receive(hostile, word_of(bench, hostile, shares))
+        first.receive(hostile, closing_message_of(bench, hostile, shares))
 
     relayed = [one.signed.statement.own_shares for one in first.messages(ClosingMessage)]
     assert sorted(dict.fromkeys(relayed)) == [0, 1]
@@ -160,7 +160,7 @@ def test_unknown_own_closing_statement_proves_a_rollback() -> None:
     first, second, _, fourth = bench.begin()
     bench.desk.retire(FIRST_EPOCH, fourth.id, None)
     first.apply_commands()
-    first.receive(second, word_of(bench, first, 7))
+    first.receive(second, closing_message_of(bench, first, 7))
 
     first.persist_all()
 
@@ -210,7 +210,7 @@ def test_statements_for_unknown_records_use_bounded_memory() -> None:
     node.apply_commands()
     node.persist_all()
     chance = random.Random(1)
-    known = word_of(bench, hostile, 5)
+    known = closing_message_of(bench, hostile, 5)
     for _ in range(200):
         statement = replace(known.signed.statement, digest=chance.randbytes(16))
         payload = encode_statement(DOMAIN_ID, statement)
@@ -233,7 +233,7 @@ def test_closing_statements_from_nonsigners_are_ignored() -> None:
     node.sent.clear()
 
     for one in (stranger, third):
-        node.receive(one, word_of(bench, one, 0))
+        node.receive(one, closing_message_of(bench, one, 0))
 
     assert node.sent == []
 

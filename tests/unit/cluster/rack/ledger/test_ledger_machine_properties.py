@@ -64,7 +64,7 @@ class LedgerMachine(RuleBasedStateMachine):
             self._note()
 
     @rule(one=_NODES)
-    def move_the_hardware(self, one: NodeId) -> None:
+    def apply_allowance(self, one: NodeId) -> None:
         """Set the hardware's cap to the ledger's allowance, and report that to the ledger."""
         if self._is_running(one):
             self.caps[one] = self.nodes[one].ledger.allowance_watts
@@ -87,17 +87,17 @@ class LedgerMachine(RuleBasedStateMachine):
     def give_and_send(self, donor: NodeId, recipient: NodeId, watts: int) -> None:
         """Run a transfer without faults, up to the point at which the grant is sent."""
         self.give(donor, recipient, watts)
-        self.get_on(donor)
+        self.apply_and_persist(donor)
 
     @rule(one=_NODES)
-    def get_on(self, one: NodeId) -> None:
+    def apply_and_persist(self, one: NodeId) -> None:
         """Apply the node's allowance to its hardware, and persist all of its pending entries."""
-        self.move_the_hardware(one)
+        self.apply_allowance(one)
         while self._is_running(one) and self.nodes[one].waiting:
             self.keep(one)
 
     @rule(back=st.integers(0, 3), is_kept=st.booleans())
-    def arrive_again(self, back: int, is_kept: bool) -> None:
+    def redeliver(self, back: int, is_kept: bool) -> None:
         """Deliver one of the latest messages, which may also be delivered again later."""
         if len(self.wire) > back:
             sender, to, message = self.wire[-1 - back]
@@ -105,10 +105,10 @@ class LedgerMachine(RuleBasedStateMachine):
                 self.nodes[to].receive(sender, message)
                 self._note()
                 if is_kept:
-                    self.get_on(to)
+                    self.apply_and_persist(to)
 
     @rule(one=_NODES, made_it=st.integers(0, 5))
-    def die_and_come_back(self, one: NodeId, made_it: int) -> None:
+    def crash_and_restart(self, one: NodeId, made_it: int) -> None:
         """Restart a node with a prefix of its pending entries on disk.
 
         The hardware keeps its cap.
@@ -152,7 +152,7 @@ class LedgerMachine(RuleBasedStateMachine):
             self.nodes[one].apply_log(self.log, is_kept=is_kept)
             self._note()
             if is_kept:
-                self.get_on(one)
+                self.apply_and_persist(one)
 
     @rule(liar=_NODES, to=_NODES, number=st.sampled_from([1, 2, 10**9]), data=st.data())
     def lie(self, liar: NodeId, to: NodeId, number: int, data: st.DataObject) -> None:
@@ -222,7 +222,7 @@ class LedgerMachine(RuleBasedStateMachine):
                 assert one == self.off or cap <= self.accounts[one].worth_watts
 
     @invariant()
-    def the_caps_never_exceed_a_budget_that_somebody_may_be_on(self) -> None:
+    def caps_never_exceed_a_budget_that_a_node_may_follow(self) -> None:
         if hasattr(self, "nodes"):
             behind = min(
                 account.complied_sequence

@@ -24,7 +24,7 @@ def retired_of(**changes: object) -> RetireCommand:
     return replace(record, **changes)  # type: ignore[arg-type]  # by the tests
 
 
-def stated(
+def closing_statement(
     node_id: NodeId,
     own: int,
     *,
@@ -44,7 +44,9 @@ def stated(
 
 
 def test_retired_shares_go_to_the_first_survivor() -> None:
-    outcome = settle_epoch(retired_of(), {A: stated(A, THIRD), B: stated(B, THIRD)})
+    outcome = settle_epoch(
+        retired_of(), {A: closing_statement(A, THIRD), B: closing_statement(B, THIRD)}
+    )
 
     assert outcome.epoch == Epoch(2, 0)
     assert dict(outcome.own_shares) == {A: SHARES_TOTAL - THIRD, B: THIRD}
@@ -52,7 +54,11 @@ def test_retired_shares_go_to_the_first_survivor() -> None:
 
 def test_retired_shares_are_split_equally_among_new_members() -> None:
     record = retired_of(added=((D, "u3"),))
-    words = {A: stated(A, THIRD), B: stated(B, THIRD), D: stated(D, 0)}
+    words = {
+        A: closing_statement(A, THIRD),
+        B: closing_statement(B, THIRD),
+        D: closing_statement(D, 0),
+    }
 
     outcome = settle_epoch(record, words)
 
@@ -61,7 +67,10 @@ def test_retired_shares_are_split_equally_among_new_members() -> None:
 
 
 def test_uncredited_transfer_returns_to_the_sender() -> None:
-    words = {A: stated(A, THIRD - 100, outbox=((1, 4, 100),)), B: stated(B, THIRD)}
+    words = {
+        A: closing_statement(A, THIRD - 100, outbox=((1, 4, 100),)),
+        B: closing_statement(B, THIRD),
+    }
 
     outcome = settle_epoch(retired_of(rank=3), words)
 
@@ -72,8 +81,8 @@ def test_uncredited_transfer_returns_to_the_sender() -> None:
 
 def test_credited_transfer_stays_with_the_receiver() -> None:
     words = {
-        A: stated(A, THIRD - 100, outbox=((1, 4, 100),)),
-        B: stated(B, THIRD + 100, last_in=(4, 0, 0)),
+        A: closing_statement(A, THIRD - 100, outbox=((1, 4, 100),)),
+        B: closing_statement(B, THIRD + 100, last_in=(4, 0, 0)),
     }
 
     outcome = settle_epoch(retired_of(), words)
@@ -82,7 +91,10 @@ def test_credited_transfer_stays_with_the_receiver() -> None:
 
 
 def test_transfer_to_a_retired_node_is_never_refunded() -> None:
-    words = {B: stated(B, THIRD - 100, outbox=((2, 1, 100),)), A: stated(A, THIRD)}
+    words = {
+        B: closing_statement(B, THIRD - 100, outbox=((2, 1, 100),)),
+        A: closing_statement(A, THIRD),
+    }
 
     outcome = settle_epoch(retired_of(), words)
 
@@ -90,7 +102,7 @@ def test_transfer_to_a_retired_node_is_never_refunded() -> None:
 
 
 def test_closing_statements_exceeding_total_shares_are_rejected() -> None:
-    words = {A: stated(A, SHARES_TOTAL), B: stated(B, 1)}
+    words = {A: closing_statement(A, SHARES_TOTAL), B: closing_statement(B, 1)}
 
     with pytest.raises(Malformed, match="exceed the total by 1 shares"):
         settle_epoch(retired_of(), words)

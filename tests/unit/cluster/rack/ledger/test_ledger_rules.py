@@ -167,7 +167,7 @@ def test_credit_counts_and_is_acknowledged_only_once_persisted() -> None:
     assert [(to, type(message)) for to, message in recipient.sent] == [(A, Receipt)]
 
 
-def test_a_grant_that_comes_twice_is_acknowledged_twice_and_credited_once() -> None:
+def test_a_duplicate_grant_is_acknowledged_twice_and_credited_once() -> None:
     log = founded_log()
     donor, recipient = opened(A, log), opened(B, log)
     grant = _grant(donor, 1, 200)

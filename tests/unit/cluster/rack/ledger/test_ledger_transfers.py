@@ -24,7 +24,7 @@ def given(bench: Bench) -> tuple[BenchNode, BenchNode, Grant]:
     return donor, recipient, grant
 
 
-def test_a_grant_that_comes_again_before_the_credit_is_on_disk_is_not_credited_twice() -> None:
+def test_a_grant_repeated_before_its_credit_is_persisted_is_credited_once() -> None:
     bench = Bench()
     bench.begin()
     donor, recipient, grant = given(bench)

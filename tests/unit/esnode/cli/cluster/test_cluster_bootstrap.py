@@ -13,7 +13,7 @@ from cluster.identity.enrolment import open_invite
 from cluster.identity.tokens import parse_token
 from esnode.config.load import load
 from tests.support.builders.cluster_documents import node, status_document
-from tests.support.fakes.agent_api import joined_answer, of_cluster, pretended_agent
+from tests.support.fakes.agent_api import fake_agent, joined_answer, of_cluster
 from tests.support.harness.cluster_machines import Machine, found, new_machine
 
 
@@ -118,7 +118,7 @@ def test_an_init_whose_node_cannot_be_written_leaves_no_keys(machine: Machine) -
 
 def test_init_refused_by_the_agent_leaves_no_keys(machine: Machine) -> None:
     refusal = (409, {"error": "this agent is a node already", "code": "is-node"})
-    with pretended_agent(machine.state, answers={"/v1/control/cluster/join": refusal}):
+    with fake_agent(machine.state, answers={"/v1/control/cluster/join": refusal}):
         result = machine.run("init", "lab", "--name", "gpu-01")
 
     assert (result.exit_code, result.output) == (1, "esnode: this agent is a node already\n")
@@ -127,7 +127,7 @@ def test_init_refused_by_the_agent_leaves_no_keys(machine: Machine) -> None:
 
 def test_init_with_unknown_outcome_keeps_the_keys(machine: Machine) -> None:
     broken = (500, {"error": "the disk is full", "code": "failed"})
-    with pretended_agent(machine.state, answers={"/v1/control/cluster/join": broken}):
+    with fake_agent(machine.state, answers={"/v1/control/cluster/join": broken}):
         result = machine.run("init", "lab", "--name", "gpu-01")
 
     assert result.exit_code == 1
@@ -137,7 +137,7 @@ def test_init_with_unknown_outcome_keeps_the_keys(machine: Machine) -> None:
 
 def test_init_sends_a_founding_invite_to_a_running_agent(machine: Machine) -> None:
     answers = {"/v1/control/cluster/join": joined_answer()}
-    with pretended_agent(machine.state, answers=answers) as agent:
+    with fake_agent(machine.state, answers=answers) as agent:
         result = machine.run("init", "lab", "--name", "gpu-01")
 
     assert result.exit_code == 0, result.output
@@ -236,7 +236,7 @@ def test_invite_seeds_list_the_local_node_first(founded: Machine) -> None:
             node("a", address="10.0.0.1:7947"),
         ),
     )
-    with pretended_agent(founded.state, answers={"/v1/cluster": (200, document)}) as agent:
+    with fake_agent(founded.state, answers={"/v1/cluster": (200, document)}) as agent:
         result = founded.run("invite", "--rack", "r01", ESNODE_AGENT=agent.url)
 
     assert parse_token(result.stdout).seeds == ("10.0.0.4:7947", "10.0.0.1:7947", "10.0.0.2:7947")
@@ -256,7 +256,7 @@ def test_invite_without_known_members_suggests_seed_option(
     keys = load_operator(founded.keys).authority_keys
     assert keys is not None
     served = of_cluster(keys, document) if is_ours else document
-    with pretended_agent(founded.state, answers={"/v1/cluster": (200, served)}) as agent:
+    with fake_agent(founded.state, answers={"/v1/cluster": (200, served)}) as agent:
         result = founded.run("invite", "--rack", "r01", ESNODE_AGENT=agent.url)
 
     assert (result.exit_code, result.stdout) == (2, "")

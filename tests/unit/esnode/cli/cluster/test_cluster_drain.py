@@ -8,7 +8,7 @@ import pytest
 from cluster.identity.credentials import load_operator
 from esnode.cli.cluster import drain
 from tests.support.builders.cluster_documents import node, status_document
-from tests.support.fakes.agent_api import Answer, of_cluster, pretended_agent
+from tests.support.fakes.agent_api import Answer, fake_agent, of_cluster
 from tests.support.harness.cluster_machines import new_machine
 
 ID = "bbbbbb00" + "3" * 24
@@ -37,7 +37,7 @@ def test_drain_prints_each_blocking_reason_promptly_and_once(
         f"/v1/migrations/held/{ID}": (200, held),
         f"/v1/control/nodes/{ID}?path=/v1/jobs": (200, {"schema": "esnode.jobs/1", "jobs": []}),
     }
-    with pretended_agent(machine.state, answers=answers, authority=keys.authority):
+    with fake_agent(machine.state, answers=answers, authority=keys.authority):
         result = machine.run("drain", "n3")
 
     assert result.exit_code == 0, result.output
@@ -65,7 +65,7 @@ def test_a_node_whose_gpu_is_still_in_use_is_not_called_drained(
         f"/v1/cluster/drain-plan/{ID}": (200, {"schema": "esnode.drain_plan/1", "jobs": [step]}),
         f"/v1/control/nodes/{ID}?path=/v1/jobs": (200, {"schema": "esnode.jobs/1", "jobs": []}),
     }
-    with pretended_agent(machine.state, answers=answers, authority=keys.authority):
+    with fake_agent(machine.state, answers=answers, authority=keys.authority):
         result = machine.run("drain", "n3")
 
     printed = " ".join(result.stderr.split())

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from esnode.runtime.state_dir import StateDirectory
-from tests.support.fakes.agent_api import PretendedAgent, joined_answer, pretended_agent
+from tests.support.fakes.agent_api import FakeAgent, fake_agent, joined_answer
 from tests.support.harness.cluster_machines import Machine, found, new_machine, token_of
 
 
@@ -65,7 +65,7 @@ def test_join_is_delegated_to_a_running_agent(founded: Machine, tmp_path: Path) 
     token = token_of(founded)
     second = Machine(tmp_path / "second")
     answers = {"/v1/control/cluster/join": joined_answer("gpu-02")}
-    with pretended_agent(second.state, answers=answers) as agent:
+    with fake_agent(second.state, answers=answers) as agent:
         result = second.run("join", "--name", "gpu-02", typed=token)
 
     assert result.exit_code == 0, result.output
@@ -90,7 +90,7 @@ def test_rejected_join_exits_1_with_advice(
     answers: dict[str, Any] = {
         f"/v1/control/cluster/{order}": (status, waits) for order in ("join", "rejoin")
     }
-    with pretended_agent(second.state, answers=answers):
+    with fake_agent(second.state, answers=answers):
         result = second.run("join", "--name", "gpu-02", typed=token)
         as_json = second.run("join", "--name", "gpu-02", "--json", typed=token)
 
@@ -199,7 +199,7 @@ def test_an_invite_of_another_cluster_renews_nothing(founded: Machine, tmp_path:
     assert "this node belongs to lab" in result.output
 
 
-def leaving(agent: PretendedAgent) -> None:
+def leaving(agent: FakeAgent) -> None:
     agent.answers["/v1/control/cluster/leave"] = (
         200,
         {"schema": "esnode.cluster_leave/1", "informed": 3},
@@ -207,7 +207,7 @@ def leaving(agent: PretendedAgent) -> None:
 
 
 def test_leave_reports_how_many_members_confirmed(founded: Machine) -> None:
-    with pretended_agent(founded.state) as agent:
+    with fake_agent(founded.state) as agent:
         leaving(agent)
         result = founded.run("leave", "--yes")
 
@@ -216,7 +216,7 @@ def test_leave_reports_how_many_members_confirmed(founded: Machine) -> None:
 
 
 def test_leave_needs_a_terminal_or_yes_flag(founded: Machine) -> None:
-    with pretended_agent(founded.state) as agent:
+    with fake_agent(founded.state) as agent:
         leaving(agent)
         result = founded.run("leave")
 

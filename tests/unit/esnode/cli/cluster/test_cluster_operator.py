@@ -21,7 +21,7 @@ from cluster.identity.operator_records import (
     sign_record,
 )
 from tests.support.builders.cluster_documents import node, status_document
-from tests.support.fakes.agent_api import PretendedAgent, of_cluster, pretended_agent
+from tests.support.fakes.agent_api import FakeAgent, fake_agent, of_cluster
 from tests.support.harness.cluster_machines import Machine, new_machine
 
 OLD, NEW = "aaaaaa00" + "1" * 24, "aaaaaa99" + "2" * 24
@@ -49,11 +49,11 @@ def authority_of(machine: Machine) -> AuthorityKeys:
 
 
 @pytest.fixture
-def agent(machine: Machine) -> Iterator[PretendedAgent]:
+def agent(machine: Machine) -> Iterator[FakeAgent]:
     """Run a fake agent of the machine's cluster, which verifies records as a real one does."""
     keys = authority_of(machine)
     document = of_cluster(keys, status_document(*NODES))
-    with pretended_agent(
+    with fake_agent(
         machine.state, answers={"/v1/cluster": (200, document)}, authority=keys.authority
     ) as agent:
         machine.agent_url = agent.url
@@ -96,7 +96,7 @@ ORDERS = [
 
 @pytest.mark.parametrize(("words", "statement"), ORDERS)
 def test_signed_command_is_accepted_by_the_operator_log(
-    machine: Machine, agent: PretendedAgent, words: tuple[str, ...], statement: object
+    machine: Machine, agent: FakeAgent, words: tuple[str, ...], statement: object
 ) -> None:
     result = machine.run(*words, *(() if words[0] == "approve" else ("--yes",)))
 
@@ -108,7 +108,7 @@ def test_signed_command_is_accepted_by_the_operator_log(
 
 
 def test_operator_is_introduced_once_and_commands_are_chained(
-    machine: Machine, agent: PretendedAgent
+    machine: Machine, agent: FakeAgent
 ) -> None:
     machine.run("revoke", "gpu-09", "--yes")
     machine.run("forget", "gpu-05", "--yes")
@@ -121,7 +121,7 @@ def test_operator_is_introduced_once_and_commands_are_chained(
     assert {one.record.signed_by for one in records} == {own.operator.operator_id}
 
 
-def test_command_is_not_sent_without_confirmation(machine: Machine, agent: PretendedAgent) -> None:
+def test_command_is_not_sent_without_confirmation(machine: Machine, agent: FakeAgent) -> None:
     result = machine.run("revoke", "gpu-09")
 
     assert result.exit_code == 2
@@ -130,7 +130,7 @@ def test_command_is_not_sent_without_confirmation(machine: Machine, agent: Prete
     assert agent.orders == []
 
 
-def test_removing_a_live_node_warns_first(machine: Machine, agent: PretendedAgent) -> None:
+def test_removing_a_live_node_warns_first(machine: Machine, agent: FakeAgent) -> None:
     result = machine.run("remove", "gpu-01")
 
     assert "gpu-01 (cccccc00, rack r01) is alive (prefer `esnode cluster leave`" in result.output
@@ -158,7 +158,7 @@ def test_removing_a_live_node_warns_first(machine: Machine, agent: PretendedAgen
     ],
 )
 def test_ambiguous_arguments_give_one_line_error(
-    machine: Machine, agent: PretendedAgent, words: tuple[str, ...], lines: tuple[str, ...]
+    machine: Machine, agent: FakeAgent, words: tuple[str, ...], lines: tuple[str, ...]
 ) -> None:
     result = machine.run(*words, *(() if words[0] == "approve" else ("--yes",)))
 
@@ -169,9 +169,7 @@ def test_ambiguous_arguments_give_one_line_error(
     assert agent.orders == []
 
 
-def test_approve_looks_up_the_invite_from_the_agent(
-    machine: Machine, agent: PretendedAgent
-) -> None:
+def test_approve_looks_up_the_invite_from_the_agent(machine: Machine, agent: FakeAgent) -> None:
     waiting = node("gpu-20", certificate={"serial": "1", "invite": "beef"})
     document = of_cluster(authority_of(machine), status_document(waiting))
     agent.answers["/v1/cluster"] = (200, document)
@@ -183,7 +181,7 @@ def test_approve_looks_up_the_invite_from_the_agent(
 
 
 def test_command_is_not_sent_to_an_agent_of_another_cluster(
-    machine: Machine, agent: PretendedAgent
+    machine: Machine, agent: FakeAgent
 ) -> None:
     agent.answers["/v1/cluster"] = (200, status_document(*NODES))
 
@@ -202,7 +200,7 @@ def test_command_fails_without_an_agent(machine: Machine) -> None:
 
 
 def test_a_caller_whom_the_agent_does_not_allow_gets_exit_code_4(
-    machine: Machine, agent: PretendedAgent
+    machine: Machine, agent: FakeAgent
 ) -> None:
     agent.authority = None
     agent.answers["/v1/cluster/operator-log"] = (
@@ -221,7 +219,7 @@ def test_a_caller_whom_the_agent_does_not_allow_gets_exit_code_4(
 
 
 def test_operator_without_authority_key_cannot_revoke_operators(
-    machine: Machine, agent: PretendedAgent, tmp_path: Path
+    machine: Machine, agent: FakeAgent, tmp_path: Path
 ) -> None:
     added = machine.run("operator", "add", "ada", "--to", str(tmp_path / "ada"))
     ada = ("--operator-dir", str(tmp_path / "ada"), "--yes")
@@ -242,7 +240,7 @@ def test_operator_without_authority_key_cannot_revoke_operators(
 
 
 def test_unknown_operator_can_be_revoked_permanently(
-    machine: Machine, agent: PretendedAgent, tmp_path: Path
+    machine: Machine, agent: FakeAgent, tmp_path: Path
 ) -> None:
     nobody = str(tmp_path / "no-agent")
     machine.run("operator", "add", "ada", "--to", str(tmp_path / "ada"), ESNODE_STATE_DIR=nobody)
@@ -261,7 +259,7 @@ def test_unknown_operator_can_be_revoked_permanently(
 
 
 def test_revocation_without_authority_key_prints_a_caveat(
-    machine: Machine, agent: PretendedAgent, tmp_path: Path
+    machine: Machine, agent: FakeAgent, tmp_path: Path
 ) -> None:
     """An unused invite may have leaked, so it can be revoked although no node has presented it."""
     machine.run("operator", "add", "ada", "--to", str(tmp_path / "ada"))
@@ -276,7 +274,7 @@ def test_revocation_without_authority_key_prints_a_caveat(
 
 
 def test_removed_operators_commands_are_refused_before_sending(
-    machine: Machine, agent: PretendedAgent, tmp_path: Path
+    machine: Machine, agent: FakeAgent, tmp_path: Path
 ) -> None:
     machine.run("operator", "add", "ada", "--to", str(tmp_path / "ada"))
     removed = machine.run("operator", "remove", "ada", "--yes")
@@ -305,7 +303,7 @@ def test_an_operator_made_while_no_agent_runs_is_introduced_later(
     "name", [pytest.param("ada", id="in-the-log"), pytest.param("first", id="our-own")]
 )
 def test_duplicate_operator_name_is_rejected(
-    machine: Machine, agent: PretendedAgent, tmp_path: Path, name: str
+    machine: Machine, agent: FakeAgent, tmp_path: Path, name: str
 ) -> None:
     machine.run("operator", "add", "ada", "--to", str(tmp_path / "ada"))
     count = len(agent.orders)
@@ -320,7 +318,7 @@ def test_duplicate_operator_name_is_rejected(
 
 
 def test_the_name_of_a_removed_operator_is_free_again(
-    machine: Machine, agent: PretendedAgent, tmp_path: Path
+    machine: Machine, agent: FakeAgent, tmp_path: Path
 ) -> None:
     machine.run("operator", "add", "ada", "--to", str(tmp_path / "ada"))
     machine.run("operator", "remove", "ada", "--yes")
@@ -331,7 +329,7 @@ def test_the_name_of_a_removed_operator_is_free_again(
 
 
 def test_operator_list_shows_valid_operators(
-    machine: Machine, agent: PretendedAgent, tmp_path: Path
+    machine: Machine, agent: FakeAgent, tmp_path: Path
 ) -> None:
     machine.run("operator", "add", "ada", "--to", str(tmp_path / "ada"))
     machine.run("revoke", "gpu-09", "--yes")
@@ -348,9 +346,7 @@ def test_operator_list_shows_valid_operators(
     assert text.splitlines()[2].endswith("you")
 
 
-def test_log_command_reports_a_fork_with_exit_code_1(
-    machine: Machine, agent: PretendedAgent
-) -> None:
+def test_log_command_reports_a_fork_with_exit_code_1(machine: Machine, agent: FakeAgent) -> None:
     machine.run("revoke", "gpu-09", "--yes")
     calm = machine.run("log")
     authority = authority_of(machine)
@@ -374,9 +370,7 @@ def test_log_command_reports_a_fork_with_exit_code_1(
     assert "note: operator log forks at record 1" in next_order.stderr
 
 
-def test_unreadable_operator_log_gives_one_line_error(
-    machine: Machine, agent: PretendedAgent
-) -> None:
+def test_unreadable_operator_log_gives_one_line_error(machine: Machine, agent: FakeAgent) -> None:
     agent.authority = None
     agent.answers["/v1/cluster/operator-log"] = (
         200,

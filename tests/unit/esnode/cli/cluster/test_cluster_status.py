@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.builders.cluster_documents import node, rack, small_cluster, status_document
-from tests.support.fakes.agent_api import NO_CLUSTER, PretendedAgent, pretended_agent
+from tests.support.fakes.agent_api import NO_CLUSTER, FakeAgent, fake_agent
 from tests.support.harness.cluster_machines import Machine, new_machine
 
 HEALTHY = status_document(node("n01"), node("n02", rack="r02"))
@@ -19,8 +19,8 @@ def machine(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Machine:
 
 
 @pytest.fixture
-def agent(machine: Machine) -> Iterator[PretendedAgent]:
-    with pretended_agent(machine.state, answers={"/v1/cluster": (200, HEALTHY)}) as agent:
+def agent(machine: Machine) -> Iterator[FakeAgent]:
+    with fake_agent(machine.state, answers={"/v1/cluster": (200, HEALTHY)}) as agent:
         machine.agent_url = agent.url
         yield agent
 
@@ -34,7 +34,7 @@ def agent(machine: Machine) -> Iterator[PretendedAgent]:
     ],
 )
 def test_exit_code_reflects_cluster_health(
-    machine: Machine, agent: PretendedAgent, state: str, code: int
+    machine: Machine, agent: FakeAgent, state: str, code: int
 ) -> None:
     agent.answers["/v1/cluster"] = (200, status_document(node("n01"), state=state))
 
@@ -43,7 +43,7 @@ def test_exit_code_reflects_cluster_health(
     assert machine.run("members").exit_code == code
 
 
-def test_piped_status_is_complete_and_uncolored(machine: Machine, agent: PretendedAgent) -> None:
+def test_piped_status_is_complete_and_uncolored(machine: Machine, agent: FakeAgent) -> None:
     agent.answers["/v1/cluster"] = (200, small_cluster())
 
     result = machine.run("status")
@@ -57,7 +57,7 @@ def test_piped_status_is_complete_and_uncolored(machine: Machine, agent: Pretend
 
 @pytest.mark.parametrize(("is_binding", "has_table"), [(True, True), (False, False)])
 def test_table_of_domains_appears_only_with_a_notable_phase(
-    machine: Machine, agent: PretendedAgent, is_binding: bool, has_table: bool
+    machine: Machine, agent: FakeAgent, is_binding: bool, has_table: bool
 ) -> None:
     phase = {"id": "phase:r01.l1", "racks": [], "grade": "A", "is_binding": is_binding}
     phase |= {"budget_watts": 2000, "peak_watts": None, "limit_watts": None}
@@ -69,7 +69,7 @@ def test_table_of_domains_appears_only_with_a_notable_phase(
     assert (result.exit_code, "DOMAIN" in result.stdout) == (0, has_table), result.output
 
 
-def test_the_json_is_the_agents_document(machine: Machine, agent: PretendedAgent) -> None:
+def test_the_json_is_the_agents_document(machine: Machine, agent: FakeAgent) -> None:
     assert json.loads(machine.run("status", "--json").stdout) == HEALTHY
 
 
@@ -81,16 +81,14 @@ def test_the_json_is_the_agents_document(machine: Machine, agent: PretendedAgent
     ],
 )
 def test_filter_and_sort_apply_to_json(
-    machine: Machine, agent: PretendedAgent, words: tuple[str, ...], names: list[str]
+    machine: Machine, agent: FakeAgent, words: tuple[str, ...], names: list[str]
 ) -> None:
     document = json.loads(machine.run("status", "--json", *words).stdout)
 
     assert [one["name"] for one in document["nodes"]] == names
 
 
-def test_options_select_columns_sections_and_headers(
-    machine: Machine, agent: PretendedAgent
-) -> None:
+def test_options_select_columns_sections_and_headers(machine: Machine, agent: FakeAgent) -> None:
     agent.answers["/v1/cluster"] = (200, small_cluster() | {"warnings": []})
 
     nodes = machine.run("status", "--nodes", "--columns", "node,draw,id", "--no-header")
@@ -105,7 +103,7 @@ def test_options_select_columns_sections_and_headers(
 
 
 def test_one_node_is_shown_by_name_or_by_the_beginning_of_its_id(
-    machine: Machine, agent: PretendedAgent
+    machine: Machine, agent: FakeAgent
 ) -> None:
     by_name = machine.run("status", "--node", "n02")
     by_id = machine.run("status", "--node", HEALTHY["nodes"][1]["id"][:8])
@@ -116,7 +114,7 @@ def test_one_node_is_shown_by_name_or_by_the_beginning_of_its_id(
     assert (nobody.exit_code, nobody.stdout) == (2, "")
 
 
-def test_views_option_queries_every_member(machine: Machine, agent: PretendedAgent) -> None:
+def test_views_option_queries_every_member(machine: Machine, agent: FakeAgent) -> None:
     view = {"id": "1", "name": "n02", "answered": False, "digest": None, "sees": {}}
     agent.answers["/v1/cluster?view=all"] = (200, HEALTHY | {"views": [view]})
 
@@ -138,7 +136,7 @@ def test_views_option_queries_every_member(machine: Machine, agent: PretendedAge
     ],
 )
 def test_usage_error_is_one_line_with_exit_code_2(
-    machine: Machine, agent: PretendedAgent, words: tuple[str, ...], line: str
+    machine: Machine, agent: FakeAgent, words: tuple[str, ...], line: str
 ) -> None:
     result = machine.run(*words)
 
@@ -152,7 +150,7 @@ EVERY_READER = [("status",), ("members",), ("rack", "r01"), ("events",), ("log",
 
 @pytest.mark.parametrize("words", EVERY_READER, ids=lambda words: words[0])
 def test_agent_without_a_cluster_gives_exit_code_2_and_its_message(
-    machine: Machine, agent: PretendedAgent, words: tuple[str, ...]
+    machine: Machine, agent: FakeAgent, words: tuple[str, ...]
 ) -> None:
     for path in ("cluster", "racks/r01", "cluster/events", "cluster/operator-log"):
         agent.answers[f"/v1/{path}"] = NO_CLUSTER
@@ -165,7 +163,7 @@ def test_agent_without_a_cluster_gives_exit_code_2_and_its_message(
 
 @pytest.mark.parametrize("words", EVERY_READER, ids=lambda words: words[0])
 def test_older_agent_gives_exit_code_3_and_upgrade_advice(
-    machine: Machine, agent: PretendedAgent, words: tuple[str, ...]
+    machine: Machine, agent: FakeAgent, words: tuple[str, ...]
 ) -> None:
     agent.answers.clear()
 
@@ -197,7 +195,7 @@ def test_without_an_agent_readers_end_with_exit_code_3(
     ],
 )
 def test_invalid_document_gives_one_line_error(
-    machine: Machine, agent: PretendedAgent, document: dict[str, object]
+    machine: Machine, agent: FakeAgent, document: dict[str, object]
 ) -> None:
     agent.answers["/v1/cluster"] = (200, document)
 
@@ -218,7 +216,7 @@ def test_invalid_document_gives_one_line_error(
     ],
 )
 def test_incomplete_response_gives_one_line_error(
-    machine: Machine, agent: PretendedAgent, words: tuple[str, ...], path: str, schema: str
+    machine: Machine, agent: FakeAgent, words: tuple[str, ...], path: str, schema: str
 ) -> None:
     agent.answers[f"/v1/{path}"] = (200, {"schema": f"esnode.{schema}/1"})
 
@@ -229,7 +227,7 @@ def test_incomplete_response_gives_one_line_error(
     assert len(result.output.splitlines()) == 1
 
 
-def test_members_are_sorted_by_rack_and_name(machine: Machine, agent: PretendedAgent) -> None:
+def test_members_are_sorted_by_rack_and_name(machine: Machine, agent: FakeAgent) -> None:
     document = status_document(node("b", rack="r02"), node("c"), node("a", rack="r02"))
     agent.answers["/v1/cluster"] = (200, document)
 
@@ -241,7 +239,7 @@ def test_members_are_sorted_by_rack_and_name(machine: Machine, agent: PretendedA
     assert [line.split()[0] for line in text.splitlines()] == ["NODE", "c", "a", "b"]
 
 
-def test_a_rack_is_shown_with_its_nodes(machine: Machine, agent: PretendedAgent) -> None:
+def test_a_rack_is_shown_with_its_nodes(machine: Machine, agent: FakeAgent) -> None:
     document = {
         "schema": "esnode.rack_status/1",
         "rack": rack("r02", "alive", "failed", state="degraded"),
@@ -289,7 +287,7 @@ def events_document() -> tuple[int, dict[str, object]]:
     return 200, {"schema": "esnode.cluster_events/1", "events": EVENTS}
 
 
-def test_events_show_time_node_event_and_reason(machine: Machine, agent: PretendedAgent) -> None:
+def test_events_show_time_node_event_and_reason(machine: Machine, agent: FakeAgent) -> None:
     agent.answers["/v1/cluster/events"] = events_document()
 
     result = machine.run("events")
@@ -301,7 +299,7 @@ def test_events_show_time_node_event_and_reason(machine: Machine, agent: Pretend
     ]
 
 
-def test_job_events_name_the_job_and_node(machine: Machine, agent: PretendedAgent) -> None:
+def test_job_events_name_the_job_and_node(machine: Machine, agent: FakeAgent) -> None:
     ended = {
         "id": 43, "at": "2026-11-30T12:04:35Z", "kind": "job", "subject": "a-job-with-a-long-name",
         "node": "gpu-node-01", "before": None, "after": None, "reason": "ended: with code 0",
@@ -327,7 +325,7 @@ def test_unknown_event_type_is_a_usage_error(machine: Machine) -> None:
     assert "unknown event type bogus; the types are: alarm, " in result.stderr
 
 
-def test_member_type_includes_the_own_start(machine: Machine, agent: PretendedAgent) -> None:
+def test_member_type_includes_the_own_start(machine: Machine, agent: FakeAgent) -> None:
     started = EVENTS[0] | {"kind": "self", "before": None, "after": "alive", "reason": "started"}
     agent.answers["/v1/cluster/events"] = (200, events_document()[1] | {"events": [started]})
 
@@ -337,7 +335,7 @@ def test_member_type_includes_the_own_start(machine: Machine, agent: PretendedAg
     assert (absent.exit_code, absent.stderr) == (0, "no events of type job; there are: member\n")
 
 
-def test_events_since_an_id_are_those_after_it(machine: Machine, agent: PretendedAgent) -> None:
+def test_events_since_an_id_are_those_after_it(machine: Machine, agent: FakeAgent) -> None:
     agent.answers["/v1/cluster/events"] = events_document()
 
     shown = json.loads(machine.run("events", "--since", "41", "--json").stdout)
@@ -347,7 +345,7 @@ def test_events_since_an_id_are_those_after_it(machine: Machine, agent: Pretende
     assert (nothing.exit_code, nothing.stdout) == (0, "")
 
 
-def test_follow_resumes_after_an_agent_restart(machine: Machine, agent: PretendedAgent) -> None:
+def test_follow_resumes_after_an_agent_restart(machine: Machine, agent: FakeAgent) -> None:
     first, second = (
         ["retry: 2000", "", f"id: {event['id']}", f"data: {json.dumps(event)}", "", ": still here"]
         for event in EVENTS

@@ -16,7 +16,7 @@ import pytest
 from esnode.runtime.clock import monotonic_seconds
 from esnode.runtime.state_dir import StateDirectory
 from tests.support.builders.cluster_documents import node, status_document
-from tests.support.fakes.agent_api import NO_CLUSTER, PretendedAgent, pretended_agent
+from tests.support.fakes.agent_api import NO_CLUSTER, FakeAgent, fake_agent
 from tests.support.harness.agents import REPOSITORY, clean_environment
 from tests.support.harness.cluster_machines import Machine, new_machine
 
@@ -29,8 +29,8 @@ def machine(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Machine:
 
 
 @pytest.fixture
-def agent(machine: Machine) -> Iterator[PretendedAgent]:
-    with pretended_agent(machine.state, answers={"/v1/cluster": (200, HEALTHY)}) as agent:
+def agent(machine: Machine) -> Iterator[FakeAgent]:
+    with fake_agent(machine.state, answers={"/v1/cluster": (200, HEALTHY)}) as agent:
         machine.agent_url = agent.url
         yield agent
 
@@ -46,7 +46,7 @@ def started(machine: Machine, *words: str, **options: object) -> "subprocess.Pop
 
 
 def test_watch_prints_json_lines_and_exits_cleanly_on_interrupt(
-    machine: Machine, agent: PretendedAgent
+    machine: Machine, agent: FakeAgent
 ) -> None:
     watching = started(
         machine, "status", "--watch", "0.2", "--json", stdout=subprocess.PIPE, stderr=None
@@ -61,8 +61,8 @@ def test_watch_prints_json_lines_and_exits_cleanly_on_interrupt(
     assert watching.returncode == 0
 
 
-def test_watching_goes_on_while_the_agent_restarts(machine: Machine, tmp_path: Path) -> None:
-    with pretended_agent(tmp_path / "a", answers={"/v1/cluster": (200, HEALTHY)}) as agent:
+def test_watch_continues_while_the_agent_restarts(machine: Machine, tmp_path: Path) -> None:
+    with fake_agent(tmp_path / "a", answers={"/v1/cluster": (200, HEALTHY)}) as agent:
         machine.agent_url = agent.url
         watching = started(
             machine, "status", "--watch", "0.2", stdout=subprocess.PIPE, stderr=subprocess.PIPE
@@ -83,12 +83,12 @@ def test_watch_follows_an_agent_restarted_on_another_port(machine: Machine, tmp_
     folder = StateDirectory(machine.state)
     words = ("status", "--watch", "0.2", "--json", "--state-dir", str(machine.state))
     machine.agent_url = ""
-    with pretended_agent(tmp_path / "a", answers={"/v1/cluster": (200, HEALTHY)}) as agent:
+    with fake_agent(tmp_path / "a", answers={"/v1/cluster": (200, HEALTHY)}) as agent:
         folder.announce([agent.url], "0.1.0")
         watching = started(machine, *words, stdout=subprocess.PIPE)
         assert watching.stdout is not None
         watching.stdout.readline()
-    with pretended_agent(tmp_path / "b", answers={"/v1/cluster": (200, HEALTHY)}) as agent:
+    with fake_agent(tmp_path / "b", answers={"/v1/cluster": (200, HEALTHY)}) as agent:
         folder.announce([agent.url], "0.1.0")
         schemas = [json.loads(watching.stdout.readline())["schema"] for _ in range(12)]
     watching.send_signal(signal.SIGINT)
@@ -99,7 +99,7 @@ def test_watch_follows_an_agent_restarted_on_another_port(machine: Machine, tmp_
 
 
 def test_watching_an_agent_without_a_cluster_ends_at_once(
-    machine: Machine, agent: PretendedAgent
+    machine: Machine, agent: FakeAgent
 ) -> None:
     agent.answers["/v1/cluster"] = NO_CLUSTER
 
@@ -107,7 +107,7 @@ def test_watching_an_agent_without_a_cluster_ends_at_once(
 
 
 def test_on_a_terminal_the_screen_is_drawn_in_place_and_clipped_to_it(
-    machine: Machine, agent: PretendedAgent
+    machine: Machine, agent: FakeAgent
 ) -> None:
     agent.answers["/v1/cluster"] = (
         200,

@@ -12,7 +12,7 @@ from click.testing import CliRunner
 from esnode.cli import cli
 from esnode.cli.job import cluster_jobs
 from esnode.cli.job.views import _state_with_reason
-from tests.support.fakes.agent_api import PretendedAgent, pretended_agent
+from tests.support.fakes.agent_api import FakeAgent, fake_agent
 from tests.support.harness.cluster_machines import Machine, new_machine
 
 
@@ -34,8 +34,8 @@ def machine(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Machine:
 
 
 @pytest.fixture
-def agent(machine: Machine) -> Iterator[PretendedAgent]:
-    with pretended_agent(machine.state) as agent:
+def agent(machine: Machine) -> Iterator[FakeAgent]:
+    with fake_agent(machine.state) as agent:
         machine.agent_url = agent.url
         yield agent
 
@@ -45,7 +45,7 @@ def answer(jobs: list[dict[str, Any]], *nodes: dict[str, Any]) -> tuple[int, dic
 
 
 def test_jobs_list_shows_nodes_and_names_unreachable_ones(
-    machine: Machine, agent: PretendedAgent
+    machine: Machine, agent: FakeAgent
 ) -> None:
     jobs = [job("train", "n1", "needs 2 GPUs"), job("serve", "gpu-02")]
     silent = message("n3", "no answer within 2 s", None)
@@ -67,7 +67,7 @@ def test_jobs_list_shows_nodes_and_names_unreachable_ones(
     assert done.exit_code == 0
 
 
-def test_the_json_is_the_agents_document(machine: Machine, agent: PretendedAgent) -> None:
+def test_the_json_is_the_agents_document(machine: Machine, agent: FakeAgent) -> None:
     agent.answers["/v1/cluster/jobs?all=1"] = answer([job("train", "n1")], message("n1"))
 
     done = machine.run("jobs", "--all", "--json")

@@ -19,7 +19,7 @@ from esnode.client import AgentEndpoint
 from esnode.federation.cluster_peers import RPC_TIMEOUT_SECONDS
 from esnode.runtime.clock import unix_seconds
 from esnode.workloads._model import ids
-from tests.support.fakes.agent_api import Answer, PretendedAgent, pretended_agent
+from tests.support.fakes.agent_api import Answer, FakeAgent, fake_agent
 
 JOB = "01jd0000000000000000000000"
 GONE = {
@@ -50,7 +50,7 @@ def traced(phase: str, result: str | None = None, reason: str = "") -> Answer:
 
 
 @pytest.fixture
-def agent(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[PretendedAgent]:
+def agent(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[FakeAgent]:
     (tmp_path / "empty.toml").touch()
     monkeypatch.setenv("ESNODE_CONFIG", str(tmp_path / "empty.toml"))
     monkeypatch.setenv("ESNODE_STATE_DIR", str(tmp_path / "state"))
@@ -62,7 +62,7 @@ def agent(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Pretended
         f"/v1/jobs/{JOB}/move": refused,
         f"/v1/jobs/{JOB}/stop": refused,
     }
-    with pretended_agent(tmp_path / "state", answers=answers) as agent:
+    with fake_agent(tmp_path / "state", answers=answers) as agent:
         yield agent
 
 
@@ -85,7 +85,7 @@ def run(*words: str) -> Result:
     ],
 )
 def test_submit_wait_follows_a_job_to_other_nodes(
-    agent: PretendedAgent,
+    agent: FakeAgent,
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,
     end: tuple[str, str | None, str],
@@ -126,7 +126,7 @@ def test_submit_wait_follows_a_job_to_other_nodes(
     ],
 )
 def test_command_on_a_migrated_job_names_its_node_and_a_hint(
-    agent: PretendedAgent, order: str, hint: str
+    agent: FakeAgent, order: str, hint: str
 ) -> None:
     done = run(*order.split())
 
@@ -134,13 +134,13 @@ def test_command_on_a_migrated_job_names_its_node_and_a_hint(
     assert done.stderr == f"esnode: job {JOB} (counter) is running on n3{hint}\n"
 
 
-def test_stop_of_a_job_ended_elsewhere_names_the_node(agent: PretendedAgent) -> None:
+def test_stop_of_a_job_ended_elsewhere_names_the_node(agent: FakeAgent) -> None:
     agent.answers[f"/v1/jobs/{JOB}/trace"] = traced("ended", "succeeded")
 
     assert run("job", "stop", "counter").stderr.endswith("(counter) ended on n3\n")
 
 
-def test_logs_name_the_node_where_it_is_now(agent: PretendedAgent) -> None:
+def test_logs_name_the_node_where_it_is_now(agent: FakeAgent) -> None:
     piece = {"text": "1\n", "cursor": "", "is_more": False, "has_gap": False, "is_live": False}
     logs = {"schema": "esnode.job_logs/1", **piece, "phase": "gone", "to_node": "n2"}
     agent.answers[f"/v1/jobs/{JOB}/logs?tail=65536"] = (200, logs)
@@ -154,7 +154,7 @@ def test_logs_name_the_node_where_it_is_now(agent: PretendedAgent) -> None:
     )
 
 
-def test_failed_submit_is_not_a_usage_error(agent: PretendedAgent, tmp_path: Path) -> None:
+def test_failed_submit_is_not_a_usage_error(agent: FakeAgent, tmp_path: Path) -> None:
     refused = {"error": "not taken in: No space left on device", "code": REFUSED}
     agent.answers["/v1/jobs"] = (409, refused)
 
@@ -174,7 +174,7 @@ def test_failed_submit_is_not_a_usage_error(agent: PretendedAgent, tmp_path: Pat
     ],
 )
 def test_client_timeout_exceeds_the_agents_fan_out_timeout(
-    agent: PretendedAgent,
+    agent: FakeAgent,
     monkeypatch: pytest.MonkeyPatch,
     order: tuple[str, ...],
     path: str,
@@ -202,7 +202,7 @@ def trip(**more: Any) -> dict[str, Any]:
     }  # fmt: skip
 
 
-def test_show_reports_an_unknown_state_if_the_trace_fails(agent: PretendedAgent) -> None:
+def test_show_reports_an_unknown_state_if_the_trace_fails(agent: FakeAgent) -> None:
     times = "submitted_at", "started_at", "ended_at"
     usage = "cpu_seconds", "memory_bytes", "power_watts", "energy_joules", "tokens", "output_bytes"
     process = "priority", "main_pid", "restarts", "exit_code", "exit_signal"
@@ -224,7 +224,7 @@ def moves(*trips: dict[str, Any]) -> Answer:
     return 200, {**schema, "migrations": list(trips), "places": [], "held": []}
 
 
-def test_stuck_migration_shows_its_start_time_and_error(agent: PretendedAgent) -> None:
+def test_stuck_migration_shows_its_start_time_and_error(agent: FakeAgent) -> None:
     agent.answers["/v1/migrations"] = moves(trip(detail="Connection refused"))
 
     done = run("migrations")
@@ -234,7 +234,7 @@ def test_stuck_migration_shows_its_start_time_and_error(agent: PretendedAgent) -
 
 
 def test_following_a_migration_prints_the_blocking_reason(
-    agent: PretendedAgent, monkeypatch: pytest.MonkeyPatch
+    agent: FakeAgent, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(migrate, "POLL_SECONDS", 0.01)
     steps = iter([trip(detail="Connection refused"), trip(outcome="aborted", detail="gone")])
@@ -264,7 +264,7 @@ def test_following_a_migration_prints_the_blocking_reason(
     ],
 )  # fmt: skip
 def test_interrupted_wait_reports_what_continues(
-    agent: PretendedAgent,
+    agent: FakeAgent,
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,
     order: tuple[str, ...],
@@ -296,7 +296,7 @@ def interrupt(_: float) -> None:
     ],
 )
 def test_interrupted_follow_exits_zero(
-    agent: PretendedAgent, monkeypatch: pytest.MonkeyPatch, order: tuple[str, ...]
+    agent: FakeAgent, monkeypatch: pytest.MonkeyPatch, order: tuple[str, ...]
 ) -> None:
     monkeypatch.setattr(time, "sleep", interrupt)
     monkeypatch.setattr(views, "fetch_jobs", lambda _: interrupt(0))
@@ -313,7 +313,7 @@ def test_interrupted_follow_exits_zero(
 
 
 def test_wait_outlasts_a_restart_of_the_agent(
-    agent: PretendedAgent, monkeypatch: pytest.MonkeyPatch
+    agent: FakeAgent, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(_wait, "WATCH_ELSEWHERE_SECONDS", 0.01)
     starting = 503, {"error": "the agent is starting", "code": "starting"}

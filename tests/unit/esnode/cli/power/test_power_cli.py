@@ -9,7 +9,7 @@ import pytest
 from cluster.identity.operator_records import OpaqueCommand, OperatorAdded
 from cluster.rack.ledger.commands import BudgetSet, GenesisCommand
 from tests.support.builders.power_documents import RACK, domain_document, founded, power_document
-from tests.support.fakes.agent_api import PretendedAgent
+from tests.support.fakes.agent_api import FakeAgent
 from tests.support.harness.cluster_machines import Machine
 from tests.support.harness.power_machines import (
     FILE,
@@ -28,7 +28,7 @@ def machine(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Machine:
 
 
 @pytest.fixture
-def agent(machine: Machine) -> Iterator[PretendedAgent]:
+def agent(machine: Machine) -> Iterator[FakeAgent]:
     with rack_agent(machine) as agent:
         yield agent
 
@@ -36,9 +36,7 @@ def agent(machine: Machine) -> Iterator[PretendedAgent]:
 # -- genesis --------------------------------------------------------------------------------------
 
 
-def test_genesis_is_previewed_then_appended_to_the_log(
-    machine: Machine, agent: PretendedAgent
-) -> None:
+def test_genesis_is_previewed_then_appended_to_the_log(machine: Machine, agent: FakeAgent) -> None:
     result = machine.power("genesis", "--file", "r01.toml", *UNDER_BUDGET)
 
     assert result.exit_code == 0, result.output
@@ -53,14 +51,14 @@ def test_genesis_is_previewed_then_appended_to_the_log(
     assert domain_config_of(agent).genesis == founded()
 
 
-def test_a_dry_run_signs_nothing(machine: Machine, agent: PretendedAgent) -> None:
+def test_a_dry_run_signs_nothing(machine: Machine, agent: FakeAgent) -> None:
     result = machine.power("genesis", "--file", "r01.toml", "--dry-run")
 
     assert (result.exit_code, agent.orders) == (0, [])
     assert "FIRST CAP" in result.stdout
 
 
-def test_nothing_is_signed_without_confirmation(machine: Machine, agent: PretendedAgent) -> None:
+def test_nothing_is_signed_without_confirmation(machine: Machine, agent: FakeAgent) -> None:
     result = machine.power("genesis", "--file", "r01.toml")
 
     assert (result.exit_code, agent.orders) == (2, [])
@@ -80,7 +78,7 @@ def test_nothing_is_signed_without_confirmation(machine: Machine, agent: Pretend
     ],
 )  # fmt: skip
 def test_genesis_accepts_other_file_formats(
-    machine: Machine, agent: PretendedAgent, name: str, text: str
+    machine: Machine, agent: FakeAgent, name: str, text: str
 ) -> None:
     if name.endswith("yaml"):
         pytest.importorskip("yaml", reason="YAML files need its library")
@@ -108,7 +106,7 @@ def test_genesis_accepts_other_file_formats(
     ],
 )
 def test_a_file_that_cannot_be_read_is_wrong_usage(
-    machine: Machine, agent: PretendedAgent, name: str, text: str | None, says: str
+    machine: Machine, agent: FakeAgent, name: str, text: str | None, says: str
 ) -> None:
     if text is not None:
         Path(name).write_bytes(text.encode("utf-8", "surrogateescape"))
@@ -137,7 +135,7 @@ def test_a_file_that_cannot_be_read_is_wrong_usage(
     ],
 )
 def test_inconsistent_genesis_is_not_signed(
-    machine: Machine, agent: PretendedAgent, old: str, new: str, code: int, says: str
+    machine: Machine, agent: FakeAgent, old: str, new: str, code: int, says: str
 ) -> None:
     Path("r01.toml").write_text(FILE.replace(old, new, 1))
 
@@ -147,7 +145,7 @@ def test_inconsistent_genesis_is_not_signed(
     assert says in result.stderr
 
 
-def test_a_second_genesis_is_refused(machine: Machine, agent: PretendedAgent) -> None:
+def test_a_second_genesis_is_refused(machine: Machine, agent: FakeAgent) -> None:
     found(machine, agent)
 
     result = machine.power("genesis", "--file", "r01.toml", "--yes")
@@ -157,7 +155,7 @@ def test_a_second_genesis_is_refused(machine: Machine, agent: PretendedAgent) ->
     assert len(agent.log().records) == 2
 
 
-def test_proposed_file_is_accepted_unchanged(machine: Machine, agent: PretendedAgent) -> None:
+def test_proposed_file_is_accepted_unchanged(machine: Machine, agent: FakeAgent) -> None:
     proposal = machine.power("genesis", "--propose", "--budget", "25kW")
     Path("proposed.toml").write_text(proposal.stdout)
 
@@ -181,7 +179,7 @@ def test_proposed_file_is_accepted_unchanged(machine: Machine, agent: PretendedA
     ],
 )
 def test_genesis_without_a_source_is_a_usage_error(
-    machine: Machine, agent: PretendedAgent, words: tuple[str, ...]
+    machine: Machine, agent: FakeAgent, words: tuple[str, ...]
 ) -> None:
     assert machine.power("genesis", *words).exit_code == 2
 
@@ -189,7 +187,7 @@ def test_genesis_without_a_source_is_a_usage_error(
 # -- budget ---------------------------------------------------------------------------------------
 
 
-def test_a_budget_is_shown_and_set(machine: Machine, agent: PretendedAgent) -> None:
+def test_a_budget_is_shown_and_set(machine: Machine, agent: FakeAgent) -> None:
     found(machine, agent)
 
     result = machine.power("budget", "set", "r01", "12.5kW", *UNDER_BUDGET)
@@ -210,7 +208,7 @@ def test_a_budget_is_shown_and_set(machine: Machine, agent: PretendedAgent) -> N
     ],
 )
 def test_invalid_budget_is_not_signed(
-    machine: Machine, agent: PretendedAgent, words: tuple[str, ...], code: int, says: str
+    machine: Machine, agent: FakeAgent, words: tuple[str, ...], code: int, says: str
 ) -> None:
     found(machine, agent)
 
@@ -222,7 +220,7 @@ def test_invalid_budget_is_not_signed(
 
 
 def test_budget_preview_lists_nodes_that_would_be_parked(
-    machine: Machine, agent: PretendedAgent
+    machine: Machine, agent: FakeAgent
 ) -> None:
     found(machine, agent)
 
@@ -244,7 +242,7 @@ def test_budget_preview_fits_the_terminal(machine, agent, monkeypatch):
 
 
 def test_a_fork_is_settled_by_the_next_budget_and_stays_settled(
-    machine: Machine, agent: PretendedAgent
+    machine: Machine, agent: FakeAgent
 ) -> None:
     found(machine, agent)
     before = list(agent.records)
@@ -287,9 +285,7 @@ def test_budget_set_previews_and_creates_the_first_budget(machine, agent):
     assert "! 200,000 W is" in machine.power("budget", "set", "r01", "200kW", "--dry-run").stdout
 
 
-def test_budget_set_waits_until_all_nodes_enforce_it(
-    machine: Machine, agent: PretendedAgent
-) -> None:
+def test_budget_set_waits_until_all_nodes_enforce_it(machine: Machine, agent: FakeAgent) -> None:
     found(machine, agent)
     obeyed = domain_document(founded(), version=3)
     obeyed["slots"] = [

@@ -22,7 +22,7 @@ from tests.support.builders.power_documents import (
     node_id,
     power_document,
 )
-from tests.support.fakes.agent_api import NO_CLUSTER, PretendedAgent
+from tests.support.fakes.agent_api import NO_CLUSTER, FakeAgent
 from tests.support.harness.cluster_machines import Machine
 from tests.support.harness.power_machines import (
     UNDER_BUDGET,
@@ -41,7 +41,7 @@ def machine(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Machine:
 
 
 @pytest.fixture
-def agent(machine: Machine) -> Iterator[PretendedAgent]:
+def agent(machine: Machine) -> Iterator[FakeAgent]:
     with rack_agent(machine) as agent:
         yield agent
 
@@ -49,7 +49,7 @@ def agent(machine: Machine) -> Iterator[PretendedAgent]:
 # -- join and retire ------------------------------------------------------------------------------
 
 
-def test_a_node_joins_a_slot(machine: Machine, agent: PretendedAgent) -> None:
+def test_a_node_joins_a_slot(machine: Machine, agent: FakeAgent) -> None:
     found(machine, agent)
 
     result = machine.power("join", "gpu-04", "--slot", "u41", *UNDER_BUDGET)
@@ -60,7 +60,7 @@ def test_a_node_joins_a_slot(machine: Machine, agent: PretendedAgent) -> None:
     )
 
 
-def test_without_a_slot_a_node_joins_an_empty_one(machine: Machine, agent: PretendedAgent) -> None:
+def test_without_a_slot_a_node_joins_an_empty_one(machine: Machine, agent: FakeAgent) -> None:
     found(machine, agent)
 
     result = machine.power("join", "gpu-04", *UNDER_BUDGET)
@@ -71,9 +71,7 @@ def test_without_a_slot_a_node_joins_an_empty_one(machine: Machine, agent: Prete
     )
 
 
-def test_a_machine_that_is_off_is_retired_and_replaced(
-    machine: Machine, agent: PretendedAgent
-) -> None:
+def test_a_machine_that_is_off_is_retired_and_replaced(machine: Machine, agent: FakeAgent) -> None:
     found(machine, agent)
     change_nodes(agent, gpu_03="failed")
 
@@ -112,7 +110,7 @@ RETIREMENTS = [
 
 @pytest.mark.parametrize(("words", "code", "says"), RETIREMENTS)
 def test_unsafe_retirement_is_refused(
-    machine: Machine, agent: PretendedAgent, words: tuple[str, ...], code: int, says: str
+    machine: Machine, agent: FakeAgent, words: tuple[str, ...], code: int, says: str
 ) -> None:
     found(machine, agent)
     change_nodes(agent, gpu_03="failed", **({} if "gpu-04" not in words else {"gpu_04": "failed"}))
@@ -124,9 +122,7 @@ def test_unsafe_retirement_is_refused(
     assert len(agent.log().records) == 2
 
 
-def test_absent_signer_blocks_retirement_unless_forced(
-    machine: Machine, agent: PretendedAgent
-) -> None:
+def test_absent_signer_blocks_retirement_unless_forced(machine: Machine, agent: FakeAgent) -> None:
     found(machine, agent)
     change_nodes(agent, gpu_02="failed", gpu_03="failed")
 
@@ -142,7 +138,7 @@ def test_absent_signer_blocks_retirement_unless_forced(
 
 
 def test_a_key_of_another_cluster_signs_nothing(
-    machine: Machine, agent: PretendedAgent, tmp_path: Path
+    machine: Machine, agent: FakeAgent, tmp_path: Path
 ) -> None:
     found(machine, agent)
     other = tmp_path / "other"
@@ -157,7 +153,7 @@ def test_a_key_of_another_cluster_signs_nothing(
 
 
 def test_without_an_operators_key_nothing_is_signed(
-    machine: Machine, agent: PretendedAgent, tmp_path: Path
+    machine: Machine, agent: FakeAgent, tmp_path: Path
 ) -> None:
     result = machine.power("budget", "set", "r01", "9kW", "--yes", XDG_CONFIG_HOME=str(tmp_path))
 
@@ -178,7 +174,7 @@ def test_without_an_operators_key_nothing_is_signed(
     ],
 )
 def test_agent_error_gives_one_line(
-    machine: Machine, agent: PretendedAgent, answer: Any, code: int, says: str
+    machine: Machine, agent: FakeAgent, answer: Any, code: int, says: str
 ) -> None:
     agent.answers["/v1/power"] = answer
 
@@ -194,7 +190,7 @@ def test_power_commands_exit_3_without_an_agent(machine: Machine) -> None:
 
 
 def test_command_is_not_signed_if_the_log_changed_after_preview(
-    machine: Machine, agent: PretendedAgent, capsys: pytest.CaptureFixture[str]
+    machine: Machine, agent: FakeAgent, capsys: pytest.CaptureFixture[str]
 ) -> None:
     found(machine, agent)
     speaks = OperatorSession(
@@ -232,7 +228,7 @@ def test_command_is_not_signed_if_the_log_changed_after_preview(
     ],
 )  # fmt: skip
 def test_exit_code_reflects_whether_the_rack_is_protected(
-    machine: Machine, agent: PretendedAgent, more: dict[str, Any], code: int
+    machine: Machine, agent: FakeAgent, more: dict[str, Any], code: int
 ) -> None:
     agent.answers["/v1/power"] = (200, power_document(founded(), **more))
 
@@ -241,7 +237,7 @@ def test_exit_code_reflects_whether_the_rack_is_protected(
 
 
 @pytest.fixture
-def other(agent: PretendedAgent) -> PretendedAgent:
+def other(agent: FakeAgent) -> FakeAgent:
     """Return a fake agent in r01 whose cluster also has a rack r02."""
     nodes = (node("gpu-01", is_asked=True), node("gpu-09", rack="r02"))
     document = status_document(*nodes, racks=[rack("r01", "alive"), rack("r02", "alive")])
@@ -273,7 +269,7 @@ def rack_power(**more: Any) -> dict[str, Any]:
     ],
 )
 def test_nonreporting_rack_still_shows_its_totals(
-    machine: Machine, other: PretendedAgent, answer: tuple[int, dict[str, Any]], says: str
+    machine: Machine, other: FakeAgent, answer: tuple[int, dict[str, Any]], says: str
 ) -> None:
     other.answers["/v1/racks/r02/power"] = answer
 
@@ -284,7 +280,7 @@ def test_nonreporting_rack_still_shows_its_totals(
     assert " budget    14.0 kW" in result.stdout
 
 
-def test_another_rack_is_shown_by_its_slots(machine: Machine, other: PretendedAgent) -> None:
+def test_another_rack_is_shown_by_its_slots(machine: Machine, other: FakeAgent) -> None:
     other.answers["/v1/racks/r02/power"] = (
         200,
         rack_power(currencies=[domain_document(founded(), grade="C", missing_slots=["u02"])]),
@@ -301,7 +297,7 @@ def test_another_rack_is_shown_by_its_slots(machine: Machine, other: PretendedAg
 
 
 def test_rack_without_budget_is_reported_and_unknown_rack_is_refused(
-    machine: Machine, other: PretendedAgent
+    machine: Machine, other: FakeAgent
 ) -> None:
     other.answers["/v1/racks/r02/power"] = (200, rack_power(is_governed=False))
 
@@ -312,7 +308,7 @@ def test_rack_without_budget_is_reported_and_unknown_rack_is_refused(
     assert (unknown.exit_code, "known racks: r01, r02" in unknown.stderr) == (2, True)
 
 
-def test_explain_prints_text_and_json(machine: Machine, agent: PretendedAgent) -> None:
+def test_explain_prints_text_and_json(machine: Machine, agent: FakeAgent) -> None:
     agent.answers["/v1/power"] = (200, power_document(founded()))
 
     text = machine.power("explain", "gpu-01").stdout
@@ -339,7 +335,7 @@ GATES = [
 
 @pytest.mark.parametrize(("document", "code", "says"), GATES)
 def test_gate_exits_zero_only_when_certainly_open(
-    machine: Machine, agent: PretendedAgent, document: dict[str, Any], code: int, says: str
+    machine: Machine, agent: FakeAgent, document: dict[str, Any], code: int, says: str
 ) -> None:
     agent.answers["/v1/power"] = (200, document)
 
@@ -349,7 +345,7 @@ def test_gate_exits_zero_only_when_certainly_open(
     assert says in result.output
 
 
-def test_the_gate_waits_until_it_opens(machine: Machine, agent: PretendedAgent) -> None:
+def test_the_gate_waits_until_it_opens(machine: Machine, agent: FakeAgent) -> None:
     closed = power_document(founded(), gate={"is_open": False, "reason": "settling"})
     answers = [closed, closed, power_document(founded())]
     agent.answers["/v1/power"] = lambda: (200, answers.pop(0) if len(answers) > 1 else answers[0])

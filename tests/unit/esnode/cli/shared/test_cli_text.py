@@ -11,7 +11,7 @@ from esnode.cli import cli
 from esnode.cli.live import at_size
 from esnode.cli.shared.text import echo_colored, printable, table, wrapped
 from esnode.readings.snapshot import Snapshot
-from tests.support.fakes.agent_api import pretended_agent
+from tests.support.fakes.agent_api import fake_agent
 
 
 @pytest.mark.parametrize(
@@ -73,7 +73,7 @@ def test_control_characters_in_tags_are_escaped(tmp_path: Path) -> None:
         uptime_seconds=1.0,
     )
     document["tags"] = {"a": STEERING}
-    with pretended_agent(tmp_path, answers={"/status": (200, document)}) as agent:
+    with fake_agent(tmp_path, answers={"/status": (200, document)}) as agent:
         result = CliRunner().invoke(cli, ["status", "--agent", agent.url], color=True)
 
     assert result.output.splitlines()[1] == "a=x?[31mred?]0;title??next"

@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from esnode.cli.shared.slot_advice import slot_hint
-from tests.support.fakes.agent_api import joined_answer, pretended_agent
+from tests.support.fakes.agent_api import fake_agent, joined_answer
 from tests.support.harness.cluster_machines import Machine, found, new_machine, token_of
 
 FULL = [
@@ -69,7 +69,7 @@ def test_cluster_join_prints_the_slot_hint(tmp_path: Path, monkeypatch: pytest.M
         "/v1/control/cluster/join": joined_answer("gpu-04"),
         "/v1/power": (200, power()),
     }
-    with pretended_agent(second.state, answers=answers):
+    with fake_agent(second.state, answers=answers):
         result = second.run("join", "--name", "gpu-04", typed=token)
 
     assert result.exit_code == 0, result.output

@@ -20,14 +20,16 @@ def thermal_sample(at: float, margin: float | None = 20.0, **more: object) -> Th
     return ThermalSample(gpu=GPU, at_seconds=at, **values)  # type: ignore[arg-type]  # by name
 
 
-class Life:
+class PolicyBench:
     """The thermal policy for one GPU, and its clock."""
 
     def __init__(self) -> None:
         self.care = ThermalPolicy()
         self.now = 0.0
 
-    def feel(self, margin: float | None, seconds: float = 1.0, **more: object) -> ThermalDecision:
+    def report_margin(
+        self, margin: float | None, seconds: float = 1.0, **more: object
+    ) -> ThermalDecision:
         """Report this thermal margin once a second for `seconds`, and return the last decision."""
         until = self.now + seconds
         while self.now < until:
@@ -90,10 +92,10 @@ def test_worst_sensor_sets_the_thermal_level(seen: ThermalSample, level: Thermal
 
 
 def test_single_hot_reading_changes_nothing() -> None:
-    life = Life()
-    life.feel(20.0, 5.0)
+    life = PolicyBench()
+    life.report_margin(20.0, 5.0)
 
-    care = life.feel(1.0)
+    care = life.report_margin(1.0)
 
     assert care.state_name == "ok"
     assert care.ceiling_watts is None
@@ -101,12 +103,12 @@ def test_single_hot_reading_changes_nothing() -> None:
 
 
 def test_three_of_four_hot_readings_trigger_the_level() -> None:
-    life = Life()
-    life.feel(20.0, 5.0)
-    life.feel(7.0, 2.0)
-    life.feel(9.0)
+    life = PolicyBench()
+    life.report_margin(20.0, 5.0)
+    life.report_margin(7.0, 2.0)
+    life.report_margin(9.0)
 
-    care = life.feel(7.0)
+    care = life.report_margin(7.0)
 
     assert care.state_name == "warm"
     assert not care.accepts_jobs
@@ -131,11 +133,11 @@ def test_repeated_sample_does_not_count_twice() -> None:
 
 
 def test_hot_gpu_is_stepped_down_from_its_draw_to_the_minimum_limit() -> None:
-    life = Life()
+    life = PolicyBench()
 
-    first = life.feel(3.0, 3.0, draw_watts=600.0)
-    second = life.feel(3.0, 10.0, draw_watts=565.0)
-    last = life.feel(3.0, 300.0, draw_watts=200.0)
+    first = life.report_margin(3.0, 3.0, draw_watts=600.0)
+    second = life.report_margin(3.0, 10.0, draw_watts=565.0)
+    last = life.report_margin(3.0, 300.0, draw_watts=200.0)
 
     assert first.ceiling_watts == 600 - 35
     assert second.ceiling_watts == 565 - 35
@@ -144,9 +146,9 @@ def test_hot_gpu_is_stepped_down_from_its_draw_to_the_minimum_limit() -> None:
 
 
 def test_severe_cuts_a_fifth_at_once_and_drains() -> None:
-    life = Life()
+    life = PolicyBench()
 
-    care = life.feel(1.0, 3.0)
+    care = life.report_margin(1.0, 3.0)
 
     assert care.state_name == "hot"
     assert care.ceiling_watts == 700 - 140
@@ -155,10 +157,10 @@ def test_severe_cuts_a_fifth_at_once_and_drains() -> None:
 
 
 def test_critical_level_stops_preemptible_jobs_only_while_critical() -> None:
-    life = Life()
+    life = PolicyBench()
 
-    at_worst = life.feel(-1.0, 3.0)
-    cooler = life.feel(10.0)
+    at_worst = life.report_margin(-1.0, 3.0)
+    cooler = life.report_margin(10.0)
 
     assert at_worst.state_name == "critical"
     assert at_worst.must_stop
@@ -167,21 +169,21 @@ def test_critical_level_stops_preemptible_jobs_only_while_critical() -> None:
 
 
 def test_hardware_throttling_cuts_power_at_once_and_marks_degraded() -> None:
-    life = Life()
-    life.feel(20.0, 5.0)
+    life = PolicyBench()
+    life.report_margin(20.0, 5.0)
 
-    care = life.feel(20.0, is_slowed_by_heat=True)
+    care = life.report_margin(20.0, is_slowed_by_heat=True)
 
     assert care.ceiling_watts == 560
     assert care.must_drain
     assert care.is_degraded
-    assert not life.feel(20.0, 130.0).is_degraded
+    assert not life.report_margin(20.0, 130.0).is_degraded
 
 
 def test_hardware_throttling_counts_without_a_temperature() -> None:
-    life = Life()
+    life = PolicyBench()
 
-    care = life.feel(None, is_slowed_by_heat=True)
+    care = life.report_margin(None, is_slowed_by_heat=True)
 
     assert care.state_name == "unknown"
     assert care.ceiling_watts == 560
@@ -189,29 +191,29 @@ def test_hardware_throttling_counts_without_a_temperature() -> None:
 
 
 def test_level_clears_after_two_minutes_five_degrees_below_threshold() -> None:
-    life = Life()
-    life.feel(7.0, 3.0)
+    life = PolicyBench()
+    life.report_margin(7.0, 3.0)
 
-    near = life.feel(12.0, 300.0)
-    not_yet = life.feel(13.5, 119.0)
-    after = life.feel(13.5, 3.0)
+    near = life.report_margin(12.0, 300.0)
+    not_yet = life.report_margin(13.5, 119.0)
+    after = life.report_margin(13.5, 3.0)
 
     assert near.state_name == "warm"
     assert not_yet.state_name == "warm"
     assert after.state_name == "ok"
     assert not after.accepts_jobs, "on trial"
-    assert life.feel(13.5, 60.0).accepts_jobs
+    assert life.report_margin(13.5, 60.0).accepts_jobs
 
 
 def test_power_limit_recovers_two_percent_each_half_minute() -> None:
-    life = Life()
-    low = life.feel(3.0, 3.0, draw_watts=600.0).ceiling_watts
+    life = PolicyBench()
+    low = life.report_margin(3.0, 3.0, draw_watts=600.0).ceiling_watts
     assert low == 565
 
-    held = life.feel(20.0, 120.0)
-    first = life.feel(20.0, 62.0)
-    later = life.feel(20.0, 30.0)
-    last = life.feel(20.0, 600.0)
+    held = life.report_margin(20.0, 120.0)
+    first = life.report_margin(20.0, 62.0)
+    later = life.report_margin(20.0, 30.0)
+    last = life.report_margin(20.0, 600.0)
 
     assert held.ceiling_watts == 565
     assert first.ceiling_watts == 565 + 14
@@ -220,28 +222,28 @@ def test_power_limit_recovers_two_percent_each_half_minute() -> None:
 
 
 def test_flap_penalty_doubles_up_to_half_an_hour_then_resets() -> None:
-    life = Life()
+    life = PolicyBench()
     waits = []
     for _ in range(7):
-        life.feel(7.0, 3.0)
-        life.feel(20.0, 121.0)
+        life.report_margin(7.0, 3.0)
+        life.report_margin(20.0, 121.0)
         began = life.now
-        while not life.feel(20.0).accepts_jobs:
+        while not life.report_margin(20.0).accepts_jobs:
             pass
         waits.append(round((life.now - began) / 10) * 10)
 
-    life.feel(20.0, 7200.0)
-    life.feel(7.0, 3.0)
-    life.feel(20.0, 125.0)
-    is_taking_after_a_minute = life.feel(20.0, 60.0).accepts_jobs
+    life.report_margin(20.0, 7200.0)
+    life.report_margin(7.0, 3.0)
+    life.report_margin(20.0, 125.0)
+    is_taking_after_a_minute = life.report_margin(20.0, 60.0).accepts_jobs
 
     assert waits == [60, 120, 240, 480, 960, 1800, 1800]
     assert is_taking_after_a_minute
 
 
 def test_stale_readings_freeze_the_thermal_state() -> None:
-    life = Life()
-    held = life.feel(3.0, 3.0)
+    life = PolicyBench()
+    held = life.report_margin(3.0, 3.0)
 
     care = life.wait(3600.0)
 
@@ -252,20 +254,20 @@ def test_stale_readings_freeze_the_thermal_state() -> None:
 
 
 def test_unobserved_time_does_not_count_as_cool() -> None:
-    life = Life()
-    life.feel(7.0, 3.0)
-    life.feel(20.0, 1.0)
+    life = PolicyBench()
+    life.report_margin(7.0, 3.0)
+    life.report_margin(20.0, 1.0)
     life.wait(600.0)
 
-    care = life.feel(20.0, 2.0)
+    care = life.report_margin(20.0, 2.0)
 
     assert care.state_name == "warm"
 
 
 def test_gpu_without_temperature_is_unknown_and_not_limited() -> None:
-    life = Life()
+    life = PolicyBench()
 
-    care = life.feel(None, 30.0)
+    care = life.report_margin(None, 30.0)
 
     assert care.state_name == "unknown"
     assert care.accepts_jobs
@@ -273,9 +275,9 @@ def test_gpu_without_temperature_is_unknown_and_not_limited() -> None:
 
 
 def test_gpu_without_settable_limit_is_drained_with_a_reason() -> None:
-    life = Life()
+    life = PolicyBench()
 
-    care = life.feel(1.0, 3.0, minimum_watts=None, maximum_watts=None)
+    care = life.report_margin(1.0, 3.0, minimum_watts=None, maximum_watts=None)
 
     assert care.ceiling_watts is None
     assert care.must_drain
@@ -283,45 +285,45 @@ def test_gpu_without_settable_limit_is_drained_with_a_reason() -> None:
 
 
 def test_thermal_state_resumes_after_restart() -> None:
-    before = Life()
-    held = before.feel(1.0, 3.0)
+    before = PolicyBench()
+    held = before.report_margin(1.0, 3.0)
     kept = before.care.saved_states(before.now)
 
-    after = Life()
+    after = PolicyBench()
     after.care.restore(kept, 0.0)
 
     assert after.wait(0.0).ceiling_watts == held.ceiling_watts
-    assert not after.feel(20.0, 3.0).accepts_jobs
-    assert after.feel(20.0, 110.0).ceiling_watts == held.ceiling_watts
-    assert after.feel(20.0, 2000.0).ceiling_watts is None
+    assert not after.report_margin(20.0, 3.0).accepts_jobs
+    assert after.report_margin(20.0, 110.0).ceiling_watts == held.ceiling_watts
+    assert after.report_margin(20.0, 2000.0).ceiling_watts is None
 
 
 def test_idle_gpu_keeps_its_limit_while_cooling() -> None:
-    life = Life()
-    life.feel(20.0, 5.0, draw_watts=69.0)
+    life = PolicyBench()
+    life.report_margin(20.0, 5.0, draw_watts=69.0)
 
-    idle = life.feel(2.0, 120.0, draw_watts=69.0)
+    idle = life.report_margin(2.0, 120.0, draw_watts=69.0)
 
     assert (idle.state_name, idle.ceiling_watts) == ("hot", None)
 
 
 def test_hot_job_drawing_below_the_minimum_limit_must_migrate() -> None:
-    life = Life()
-    first = life.feel(1.0, 5.0, draw_watts=300.0)
+    life = PolicyBench()
+    first = life.report_margin(1.0, 5.0, draw_watts=300.0)
     assert first.ceiling_watts is not None
     assert first.ceiling_watts > 150
 
-    last = life.feel(1.0, 70.0, draw_watts=150.0)
+    last = life.report_margin(1.0, 70.0, draw_watts=150.0)
 
     assert last.must_evict
     assert (first.is_limiting_exhausted, last.is_limiting_exhausted) == (False, True)
 
 
 def test_excluded_gpu_has_a_short_reason() -> None:
-    life = Life()
+    life = PolicyBench()
 
     said = [
-        life.feel(margin, seconds).exclusion_reason
+        life.report_margin(margin, seconds).exclusion_reason
         for margin, seconds in ((20.0, 5.0), (0.0, 5.0), (20.0, 5.0), (20.0, 125.0))
     ]
 

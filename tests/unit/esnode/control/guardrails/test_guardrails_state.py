@@ -37,7 +37,7 @@ JOB = ProcessAttributes(
 )
 
 
-def again(
+def after_restart(
     held: Guardrails, *, now: float, elapsed: float, leases: tuple[Lease, ...] = ()
 ) -> Guardrails:
     """Save the guardrails, and load them as a new process whose clock reads `now`."""
@@ -56,7 +56,7 @@ def test_pauses_fallbacks_and_abandoned_targets_survive_restart() -> None:
     held.pause(EVERYTHING, Pause(reason="r", by="alice", at_unix_seconds=5.0))
     held.state.tripped["reaping"] = "why"
 
-    after = again(held, now=7.0, elapsed=10.0)
+    after = after_restart(held, now=7.0, elapsed=10.0)
 
     assert after.pause_of("cooling") == Pause(reason="r", by="alice", at_unix_seconds=5.0)
     assert after.mode("reaping") is Mode.OBSERVE
@@ -66,8 +66,8 @@ def test_budgets_and_ownership_expire_during_downtime() -> None:
     held = rules()
     held.evaluate(proposal(owner="alice"), 100.0)
 
-    soon = again(held, now=1000.0, elapsed=60.0)
-    late = again(held, now=1000.0, elapsed=3600.0)
+    soon = after_restart(held, now=1000.0, elapsed=60.0)
+    late = after_restart(held, now=1000.0, elapsed=3600.0)
 
     assert soon.remaining_count("cooling", 1000.0) == COOLING.per_hour_count - 1
     assert soon.state.owner_at_seconds == 1000.0 - 60.0 - 100.0
@@ -79,7 +79,7 @@ def test_interrupted_action_is_unknown_and_can_be_retried() -> None:
     held = rules()
     ticket = ticket_of(held.evaluate(proposal(), 100.0))
 
-    after = again(held, now=0.0, elapsed=5.0)
+    after = after_restart(held, now=0.0, elapsed=5.0)
 
     assert after.interrupted == ((ticket.id, "gpu GPU-a"),)
     assert isinstance(after.evaluate(proposal(), 59.0), Skip)

@@ -52,7 +52,7 @@ def test_each_kind_of_event_has_its_name_and_an_xid_its_number(
 def test_a_driver_that_was_reloaded_is_listened_to_again(
     driver: NvmlDriver, library: StandInNvml
 ) -> None:
-    library.close_by_somebody()
+    library.invalidate_session()
     with pytest.raises(DeviceFault):
         driver.wait_events(0.0)
     with pytest.raises(DriverUnavailable, match="not open"):

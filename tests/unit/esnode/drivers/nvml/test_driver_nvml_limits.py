@@ -65,7 +65,7 @@ def test_unanswered_limit_write_is_a_device_fault(
     assert caught.value.is_lost is is_lost
 
 
-def test_a_limit_that_is_taken_shows_in_the_next_reading(library: StandInNvml) -> None:
+def test_an_accepted_limit_shows_in_the_next_reading(library: StandInNvml) -> None:
     driver = NvmlDriver()
     gpu = driver.discover().gpus[0]
 

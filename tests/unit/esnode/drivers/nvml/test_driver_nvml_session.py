@@ -228,7 +228,7 @@ def test_permanently_lost_device_causes_few_reinitializations(library: StandInNv
 def test_externally_closed_session_is_reopened(library: StandInNvml) -> None:
     driver = NvmlDriver()
     first = driver.discover().gpus[0]
-    library.close_by_somebody()
+    library.invalidate_session()
 
     with pytest.raises(DeviceFault) as caught:
         driver.read(first)
@@ -244,7 +244,7 @@ def test_externally_closed_session_is_reopened(library: StandInNvml) -> None:
 def test_discovery_detects_an_invalid_session(library: StandInNvml) -> None:
     driver = NvmlDriver()
     driver.discover()
-    library.close_by_somebody()
+    library.invalidate_session()
 
     inventory = driver.discover()
 

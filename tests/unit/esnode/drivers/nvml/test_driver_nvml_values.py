@@ -171,7 +171,7 @@ def test_power_usage_is_the_fallback_when_field_values_fail(gpu: StandInGpu) -> 
     assert reading.violation_seconds_total == ()
 
 
-def test_a_part_without_architecture_name_is_taken_for_an_old_one() -> None:
+def test_a_gpu_without_an_architecture_name_counts_as_old() -> None:
     identity = GpuIdentity(uuid="GPU-1", index=0, name="Tesla K80", vendor="nvidia")
 
     assert not is_power_usage_averaged(identity)

@@ -342,7 +342,7 @@ def test_the_meter_may_be_read_before_the_gpus_are_discovered(world: World, path
     assert ChassisCollector(world.gpus(path)).read().power_watts > 0
 
 
-def test_a_machine_removed_under_a_running_driver_is_built_anew(world: World, path: Path) -> None:
+def test_a_machine_removed_under_a_running_driver_is_recreated(world: World, path: Path) -> None:
     driver = world.gpus(path)
     old = driver.discover().gpus[0]
     for name in ("machine.json", "machine.json.history"):

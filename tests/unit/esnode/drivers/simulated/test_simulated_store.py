@@ -368,7 +368,7 @@ def test_stuck_lock_times_out(tmp_path: Path) -> None:
         os.close(held)
 
 
-def test_an_append_cuts_what_follows_the_complete_lines(tmp_path: Path) -> None:
+def test_an_append_truncates_an_incomplete_last_line(tmp_path: Path) -> None:
     (tmp_path / "history").write_bytes(b"one\ntw")
 
     append_durably(tmp_path / "history", b"two\n", at=4)

@@ -18,19 +18,19 @@ from esnode.migration.checkpoints.transport import TransferFailed
 from tests.support.builders.checkpoint_trees import (
     MIB,
     STRANGER,
-    Asker,
-    ShortCut,
+    DirectTransport,
+    RequestingPeer,
     bytes_of,
     content_of,
     failing,
     make_tree,
     offered,
-    some_tree,
+    varied_tree,
 )
 
 
 async def test_tree_is_transferred_completely_with_private_permissions(tmp_path: Path) -> None:
-    source = some_tree(tmp_path / "source")
+    source = varied_tree(tmp_path / "source")
     bench = await offered(source, tmp_path / "state")
     download = bench.pull()
 
@@ -51,7 +51,7 @@ async def test_tree_is_transferred_completely_with_private_permissions(tmp_path:
 async def test_small_files_are_batched_in_few_requests(tmp_path: Path) -> None:
     files = {f"d/{number}": bytes_of(number, 100) for number in range(300)}
     bench = await offered(make_tree(tmp_path / "source", files), tmp_path / "state")
-    way = ShortCut(bench.serving)
+    way = DirectTransport(bench.serving)
 
     await bench.pull(way).run()
 
@@ -59,9 +59,9 @@ async def test_small_files_are_batched_in_few_requests(tmp_path: Path) -> None:
 
 
 async def test_staged_data_is_not_requested_again(tmp_path: Path) -> None:
-    bench = await offered(some_tree(tmp_path / "source"), tmp_path / "state")
+    bench = await offered(varied_tree(tmp_path / "source"), tmp_path / "state")
     await bench.pull().run()
-    way = ShortCut(bench.serving)
+    way = DirectTransport(bench.serving)
 
     staged = await bench.pull(way).run()
 
@@ -70,10 +70,10 @@ async def test_staged_data_is_not_requested_again(tmp_path: Path) -> None:
 
 
 async def test_transfer_completes_despite_intermittent_failures(tmp_path: Path) -> None:
-    source = some_tree(tmp_path / "source")
+    source = varied_tree(tmp_path / "source")
     bench = await offered(source, tmp_path / "state")
 
-    staged = await bench.pull(ShortCut(bench.serving, before=failing(every=3))).run()
+    staged = await bench.pull(DirectTransport(bench.serving, before=failing(every=3))).run()
 
     assert content_of(staged.folder / "tree") == content_of(source)
 
@@ -82,13 +82,13 @@ async def test_retry_resumes_from_the_first_invalid_chunk(tmp_path: Path) -> Non
     source = make_tree(tmp_path / "source", {"big": bytes_of(1, 40 * MIB)})
     bench = await offered(source, tmp_path / "state")
 
-    first = ShortCut(bench.serving, stop_after_bytes=25 * MIB)
+    first = DirectTransport(bench.serving, stop_after_bytes=25 * MIB)
     with first.stop:
         await bench.pull(first).run()
     (part,) = (tmp_path / "state/checkpoints").iterdir()
     assert part.suffix == ".part"
     assert (part / "tree/big").stat().st_size > CHUNK_BYTES
-    way = ShortCut(bench.serving)
+    way = DirectTransport(bench.serving)
     staged = await bench.pull(way).run()
 
     assert content_of(staged.folder / "tree") == content_of(source)
@@ -101,7 +101,7 @@ async def test_chunk_corrupted_between_attempts_is_fetched_again(
     source = make_tree(tmp_path / "source", {"big": bytes_of(1, 40 * MIB)})
     bench = await offered(source, tmp_path / "state")
 
-    first = ShortCut(bench.serving, stop_after_bytes=18 * MIB)
+    first = DirectTransport(bench.serving, stop_after_bytes=18 * MIB)
     with first.stop:
         await bench.pull(first).run()
     (part,) = (tmp_path / "state/checkpoints").iterdir()
@@ -121,7 +121,7 @@ async def test_response_corrupted_in_transit_is_refetched(tmp_path: Path) -> Non
     def flip(number: int, parts: tuple[bytes, ...]) -> tuple[bytes, ...]:
         return (bytes(5000),) if number == 2 else parts
 
-    way = ShortCut(bench.serving, change=flip)
+    way = DirectTransport(bench.serving, change=flip)
     staged = await bench.pull(way).run()
 
     assert content_of(staged.folder / "tree") == content_of(source)
@@ -135,7 +135,7 @@ async def test_persistent_checksum_failure_aborts_the_transfer(tmp_path: Path) -
         return (b"x" * 5000,) if number > 1 else parts
 
     with pytest.raises(DownloadFailed) as caught:
-        await bench.pull(ShortCut(bench.serving, change=flip)).run()
+        await bench.pull(DirectTransport(bench.serving, change=flip)).run()
 
     assert str(caught.value) == (
         "one: chunk 0 failed its checksum 3 times; the file has changed, or its disk is faulty"
@@ -151,14 +151,14 @@ async def test_response_of_wrong_length_is_rejected(length: int, tmp_path: Path)
 
     settings = FetchSettings(retry_seconds_min=0.01, retry_seconds_max=0.02, stall_seconds=0.3)
     with pytest.raises(DownloadFailed) as caught:
-        await bench.pull(ShortCut(bench.serving, change=cut), settings).run()
+        await bench.pull(DirectTransport(bench.serving, change=cut), settings).run()
 
     assert f"received {length} bytes, expected 5000" in str(caught.value)
 
 
 async def test_only_the_destination_can_download(tmp_path: Path) -> None:
-    bench = await offered(some_tree(tmp_path / "source"), tmp_path / "state")
-    way = ShortCut(bench.serving, asker=Asker(STRANGER))
+    bench = await offered(varied_tree(tmp_path / "source"), tmp_path / "state")
+    way = DirectTransport(bench.serving, asker=RequestingPeer(STRANGER))
 
     with pytest.raises(DownloadFailed) as caught:
         await bench.pull(way).run()
@@ -168,7 +168,7 @@ async def test_only_the_destination_can_download(tmp_path: Path) -> None:
 
 
 async def test_withdrawn_checkpoint_is_not_served(tmp_path: Path) -> None:
-    bench = await offered(some_tree(tmp_path / "source"), tmp_path / "state")
+    bench = await offered(varied_tree(tmp_path / "source"), tmp_path / "state")
     bench.serving.withdraw(bench.ticket.passage)
 
     with pytest.raises(DownloadFailed):
@@ -189,7 +189,7 @@ async def test_changed_file_fails_the_transfer_and_is_named(
                 file.write(b"changed")
 
     with pytest.raises(DownloadFailed) as caught:
-        await bench.pull(ShortCut(bench.serving, before=change)).run()
+        await bench.pull(DirectTransport(bench.serving, before=change)).run()
 
     assert str(caught.value) == (
         f"there: {source}/big: has changed since the checkpoint was taken; take it again"
@@ -209,7 +209,7 @@ async def test_undetected_file_change_fails_the_checksum(tmp_path: Path) -> None
 
 
 async def test_unresponsive_source_times_out(tmp_path: Path) -> None:
-    bench = await offered(some_tree(tmp_path / "source"), tmp_path / "state")
+    bench = await offered(varied_tree(tmp_path / "source"), tmp_path / "state")
 
     async def fail(number: int) -> None:
         if number > 3:
@@ -217,15 +217,15 @@ async def test_unresponsive_source_times_out(tmp_path: Path) -> None:
 
     settings = FetchSettings(retry_seconds_min=0.01, retry_seconds_max=0.05, stall_seconds=0.3)
     with pytest.raises(DownloadFailed) as caught:
-        await bench.pull(ShortCut(bench.serving, before=fail), settings).run()
+        await bench.pull(DirectTransport(bench.serving, before=fail), settings).run()
 
     assert str(caught.value) == "no byte was verified for 0.3 s: there: no answer within 10 s"
 
 
 async def test_insufficient_space_fails_before_any_request(tmp_path: Path) -> None:
     limits = StagingLimits(budget_bytes=MIB, free_bytes_min=0)
-    bench = await offered(some_tree(tmp_path / "source"), tmp_path / "state", limits=limits)
-    way = ShortCut(bench.serving)
+    bench = await offered(varied_tree(tmp_path / "source"), tmp_path / "state", limits=limits)
+    way = DirectTransport(bench.serving)
 
     with pytest.raises(CheckpointRefused, match="quota has 1048576 of 1048576 left"):
         await bench.pull(way).run()
@@ -247,9 +247,9 @@ async def test_transfer_obeys_the_rate_limit(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("change", [{"manifest_bytes": 2**40}, {"entries_count": -(2**40)}])
 async def test_oversized_manifest_is_not_requested(change: dict[str, int], tmp_path: Path) -> None:
-    bench = await offered(some_tree(tmp_path / "source"), tmp_path / "state")
+    bench = await offered(varied_tree(tmp_path / "source"), tmp_path / "state")
     bench.ticket = replace(bench.ticket, claim=replace(bench.ticket.claim, **change))
-    way = ShortCut(bench.serving)
+    way = DirectTransport(bench.serving)
 
     with pytest.raises(CheckpointRefused, match="the limit is"):
         await bench.pull(way).manifest()

@@ -22,8 +22,8 @@ from tests.support.builders.checkpoint_trees import (
     DESTINATION,
     SECRET,
     STRANGER,
-    Asker,
     Bench,
+    RequestingPeer,
     bytes_of,
     make_tree,
     offered,
@@ -49,14 +49,14 @@ async def ask(
     wanted: ManifestRange | Pieces,
     *,
     passage: TransferId | None = None,
-    asker: Asker | None = None,
+    asker: RequestingPeer | None = None,
 ) -> bytes:
     ticket = bench.ticket
     question = CheckpointRequest(
         passage=passage or ticket.passage, token=ticket.token, wanted=wanted
     )
     parts = await bench.serving.answer(
-        asker or Asker(DESTINATION), encode_checkpoint_request(question)
+        asker or RequestingPeer(DESTINATION), encode_checkpoint_request(question)
     )
     return b"".join(parts)
 
@@ -116,7 +116,7 @@ async def test_token_is_bound_to_node_job_epoch_and_checkpoint(bench: Bench) -> 
         with pytest.raises(PeerFault, match=NO_SUCH_OFFER):
             await ask(bench, piece(), passage=other)
     with pytest.raises(PeerFault, match=NO_SUCH_OFFER):
-        await ask(bench, piece(), asker=Asker(STRANGER))
+        await ask(bench, piece(), asker=RequestingPeer(STRANGER))
     assert bench.serving.refused_total == 4
 
 
@@ -135,10 +135,10 @@ async def test_unconsumed_responses_are_counted_until_dropped(bench: Bench) -> N
     question = encode_checkpoint_request(
         CheckpointRequest(passage=ticket.passage, token=ticket.token, wanted=piece())
     )
-    held = [await bench.serving.answer(Asker(DESTINATION), question) for _ in range(4)]
+    held = [await bench.serving.answer(RequestingPeer(DESTINATION), question) for _ in range(4)]
 
     with pytest.raises(PeerFault, match="too many pending responses"):
-        await bench.serving.answer(Asker(DESTINATION), question)
+        await bench.serving.answer(RequestingPeer(DESTINATION), question)
     held.pop()
 
     assert await ask(bench, piece()) == CONTENT[10:90_010]

@@ -13,7 +13,7 @@ from esnode.migration.checkpoints.restore import FileOwner, restore_checkpoint
 from esnode.migration.checkpoints.safe_open import TreeLocation
 from esnode.migration.checkpoints.shared_storage import sample, sync_checkpoint, verify_shared
 from esnode.migration.checkpoints.tree import hash_tree
-from tests.support.builders.checkpoint_trees import content_of, offered, some_tree
+from tests.support.builders.checkpoint_trees import content_of, offered, varied_tree
 from tests.support.harness.agents import needs_root
 
 DIGEST = Digest(bytes(32))
@@ -21,7 +21,7 @@ DIGEST = Digest(bytes(32))
 
 async def test_shared_files_are_verified_by_reading_them(tmp_path: Path) -> None:
     threads = DiskThreadPool()
-    place = TreeLocation(base=some_tree(tmp_path / "shared"))
+    place = TreeLocation(base=varied_tree(tmp_path / "shared"))
     await sync_checkpoint(place, threads)
     taken = await hash_tree(place, threads)
 
@@ -48,8 +48,8 @@ async def test_shared_file_mismatch_names_the_file(
     change: Callable[[Path], object], line: str, tmp_path: Path
 ) -> None:
     threads = DiskThreadPool()
-    taken = await hash_tree(TreeLocation(base=some_tree(tmp_path / "giver")), threads)
-    place = TreeLocation(base=some_tree(tmp_path / "taker"))
+    taken = await hash_tree(TreeLocation(base=varied_tree(tmp_path / "giver")), threads)
+    place = TreeLocation(base=varied_tree(tmp_path / "taker"))
     change(place.base)
 
     with pytest.raises(ManifestMismatch) as caught:
@@ -79,7 +79,7 @@ def test_large_checkpoint_is_sampled_by_digest() -> None:
     "owner", [None, pytest.param(FileOwner(user_id=12345, group_id=23456), marks=needs_root)]
 )
 async def test_restore_preserves_modes_and_owner(tmp_path: Path, owner: FileOwner | None) -> None:
-    source = some_tree(tmp_path / "source")
+    source = varied_tree(tmp_path / "source")
     bench = await offered(source, tmp_path / "state")
     staged = await bench.pull().run()
 
@@ -95,7 +95,7 @@ async def test_restore_preserves_modes_and_owner(tmp_path: Path, owner: FileOwne
 
 
 async def test_job_writes_do_not_alter_staged_files(tmp_path: Path) -> None:
-    bench = await offered(some_tree(tmp_path / "source"), tmp_path / "state")
+    bench = await offered(varied_tree(tmp_path / "source"), tmp_path / "state")
     staged = await bench.pull().run()
     await restore_checkpoint(staged, tmp_path / "work", None, bench.threads)
     (tmp_path / "work/run.sh").write_bytes(b"changed")
@@ -106,7 +106,7 @@ async def test_job_writes_do_not_alter_staged_files(tmp_path: Path) -> None:
 
 
 async def test_interrupted_restore_starts_over(tmp_path: Path) -> None:
-    bench = await offered(some_tree(tmp_path / "source"), tmp_path / "state")
+    bench = await offered(varied_tree(tmp_path / "source"), tmp_path / "state")
     staged = await bench.pull().run()
     (tmp_path / ".work.new/model").mkdir(parents=True)
     (tmp_path / ".work.new/left").touch()
@@ -119,7 +119,7 @@ async def test_interrupted_restore_starts_over(tmp_path: Path) -> None:
 
 
 async def test_corrupt_manifest_is_rejected(tmp_path: Path) -> None:
-    bench = await offered(some_tree(tmp_path / "source"), tmp_path / "state")
+    bench = await offered(varied_tree(tmp_path / "source"), tmp_path / "state")
     staged = await bench.pull().run()
     (staged.folder / "manifest").write_bytes(b"damaged")
 

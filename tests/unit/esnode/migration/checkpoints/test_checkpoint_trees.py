@@ -21,7 +21,7 @@ from esnode.migration.checkpoints.manifest import (
 )
 from esnode.migration.checkpoints.safe_open import TreeLocation
 from esnode.migration.checkpoints.tree import HashedTree, hash_tree, scan_tree
-from tests.support.builders.checkpoint_trees import MIB, bytes_of, make_tree, some_tree
+from tests.support.builders.checkpoint_trees import MIB, bytes_of, make_tree, varied_tree
 
 
 async def taken(folder: Path) -> HashedTree:
@@ -29,7 +29,7 @@ async def taken(folder: Path) -> HashedTree:
 
 
 async def test_manifest_has_modes_links_and_hashes(tmp_path: Path) -> None:
-    found = await taken(some_tree(tmp_path / "source"))
+    found = await taken(varied_tree(tmp_path / "source"))
 
     by_path = {entry.path: entry for entry in found.manifest.entries}
     assert by_path["logs"] == FolderEntry(path="logs", mode=0o750)
@@ -48,8 +48,8 @@ async def test_manifest_has_modes_links_and_hashes(tmp_path: Path) -> None:
 
 
 async def test_tree_digest_is_independent_of_location(tmp_path: Path) -> None:
-    first = await taken(some_tree(tmp_path / "one"))
-    second = await taken(some_tree(tmp_path / "two"))
+    first = await taken(varied_tree(tmp_path / "one"))
+    second = await taken(varied_tree(tmp_path / "two"))
 
     assert first.digest == second.digest
 
@@ -67,8 +67,8 @@ async def test_tree_digest_is_independent_of_location(tmp_path: Path) -> None:
 async def test_any_tree_change_alters_the_digest(
     change: Callable[[Path], object], tmp_path: Path
 ) -> None:
-    first = await taken(some_tree(tmp_path / "one"))
-    two_folder = some_tree(tmp_path / "two")
+    first = await taken(varied_tree(tmp_path / "one"))
+    two_folder = varied_tree(tmp_path / "two")
     change(two_folder)
 
     assert (await taken(two_folder)).digest != first.digest

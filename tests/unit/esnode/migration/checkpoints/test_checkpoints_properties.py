@@ -49,7 +49,7 @@ from esnode.migration.checkpoints.restore import restore_checkpoint
 from tests.support.builders.checkpoint_trees import (
     MIB,
     Bench,
-    ShortCut,
+    DirectTransport,
     bytes_of,
     content_of,
     make_tree,
@@ -264,7 +264,7 @@ def source(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 async def pulled_until(bench: Bench, carried_bytes: int) -> None:
-    way = ShortCut(bench.serving, stop_after_bytes=carried_bytes)
+    way = DirectTransport(bench.serving, stop_after_bytes=carried_bytes)
     with way.stop:
         await bench.pull(way).run()
 

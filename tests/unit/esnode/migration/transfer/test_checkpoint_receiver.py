@@ -122,7 +122,7 @@ class Killed(BaseException):
     """Simulates a kill of the agent, just before a change to its disk."""
 
 
-class Death:
+class KillAfterChanges:
     """Allows `left_count` changes to the disk, and raises `Killed` at any further one."""
 
     def __init__(self, patch: pytest.MonkeyPatch) -> None:
@@ -145,7 +145,7 @@ async def test_restore_resumes_after_a_crash_at_any_step_without_data_loss(
 ) -> None:
     destination, job = await moved(tmp_path, BELOW, {"a/b/counter": "41"})
     folder = destination.folder(job)
-    death = Death(monkeypatch)
+    death = KillAfterChanges(monkeypatch)
     steps_count = 0
     is_over = False
 

@@ -18,7 +18,7 @@ from esnode.migration._transfer.preflight import PreflightServer
 from esnode.workloads._model.spec import newest_field
 from esnode.workloads._model.spec_values import parse_checkpoint_path
 from esnode.workloads._model.state import encode_stored_spec
-from tests.support.builders.checkpoint_trees import DESTINATION, Asker, make_tree
+from tests.support.builders.checkpoint_trees import DESTINATION, RequestingPeer, make_tree
 from tests.support.harness.agents import needs_root
 from tests.support.harness.checkpoint_nodes import CURRENT_USER, NOBODY, Node, Wire, read
 
@@ -153,7 +153,7 @@ async def test_refused_user_gets_no_probe_on_the_destination(destination):
     destination.refusal = "rejects remote jobs"
     body = json.dumps({"work": "not decoded", "marker": "0" * 32}).encode()
 
-    (answer,) = await destination.server.answer(Asker(DESTINATION), body)
+    (answer,) = await destination.server.answer(RequestingPeer(DESTINATION), body)
 
     assert json.loads(answer)["refusal"] == "rejects remote jobs"
 
@@ -161,7 +161,7 @@ async def test_refused_user_gets_no_probe_on_the_destination(destination):
 @pytest.mark.parametrize("body", [b"", b"[]", b'{"work":"\xff"}', b'{"work":"","marker":"../x"}'])
 async def test_malformed_request_is_rejected(destination, body):
     with pytest.raises(Malformed):
-        await destination.server.answer(Asker(DESTINATION), body)
+        await destination.server.answer(RequestingPeer(DESTINATION), body)
 
 
 @needs_root

@@ -269,7 +269,7 @@ def test_unknown_limit_has_unknown_source() -> None:
     assert [one.set_by for one in machine.devices.views()] == ["unknown", "default"]
 
 
-class Stubborn(Machine):
+class RefusingMachine(Machine):
     """A machine whose first device refuses every raise."""
 
     def write(self, now: float) -> dict[str, int]:
@@ -295,7 +295,7 @@ class Stubborn(Machine):
 
 
 def test_watts_refused_by_one_device_go_to_the_others() -> None:
-    machine = Stubborn()
+    machine = RefusingMachine()
     machine.devices.cap_watts = 500
     machine.write(1.0)
     machine.devices.cap_watts = 900
@@ -308,7 +308,7 @@ def test_watts_refused_by_one_device_go_to_the_others() -> None:
 
 
 def test_refusing_device_is_probed_by_one_watt_then_restored() -> None:
-    machine = Stubborn()
+    machine = RefusingMachine()
     machine.devices.cap_watts = 500
     machine.write(1.0)
     machine.devices.cap_watts = 900
@@ -326,7 +326,7 @@ def test_refusing_device_is_probed_by_one_watt_then_restored() -> None:
 
 
 def test_refusing_device_is_retried_when_far_above_its_minimum() -> None:
-    machine = Stubborn()
+    machine = RefusingMachine()
     machine.devices.cap_watts = 1000
     machine.write(1.0)
     machine.devices.cap_watts = 1200

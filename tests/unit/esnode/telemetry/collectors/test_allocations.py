@@ -62,7 +62,7 @@ def test_a_gpu_that_came_by_a_resource_claim_is_found() -> None:
     assert found == (given("gpu-3", "p"),)
 
 
-def test_an_answer_of_more_than_4_mib_is_taken(tmp_path: Path) -> None:
+def test_a_response_above_4_mib_is_accepted(tmp_path: Path) -> None:
     devices = [f"0000:{number:08x}:00.0" for number in range(300_000)]
     answer = pod("x", "many", container("a", {"x.com/vf": devices}))
     answer += pod("team-a", "llama-0", container("main", {"nvidia.com/gpu": ["GPU-1"]}))

@@ -143,7 +143,7 @@ def test_the_deadline_holds_whatever_the_server_does(answer: Answer) -> None:
     assert time.perf_counter() - started < LATEST_SECONDS
 
 
-def test_a_body_of_100_megabytes_is_not_taken() -> None:
+def test_a_body_of_100_megabytes_is_rejected() -> None:
     line = fail_to_read(flood(100 * 1024 * 1024))
 
     assert line == "the response is larger than 8388608 bytes"

@@ -62,7 +62,7 @@ def test_saturated_32_bit_counter_yields_to_the_64_bit_one(tmp_path: Path) -> No
     assert only_port(read(write_tree(tmp_path, files))).receive_bytes_total == 4 * 2**33
 
 
-def test_values_are_read_anew_through_files_that_stay_open(tmp_path: Path) -> None:
+def test_values_are_reread_through_files_that_stay_open(tmp_path: Path) -> None:
     collector = RdmaCollector(root_of(write_tree(tmp_path, FILES)))
     collector.read()
 

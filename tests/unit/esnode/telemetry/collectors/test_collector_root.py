@@ -44,7 +44,7 @@ def test_a_whole_number_may_be_negative(text: str, number: int | None) -> None:
     assert parse_whole(text) == number
 
 
-def test_a_file_longer_than_one_read_comes_whole(tmp_path: Path) -> None:
+def test_a_file_longer_than_one_read_is_read_completely(tmp_path: Path) -> None:
     long = tmp_path / "long"
     long.write_text("line\n" * 50_000)
 

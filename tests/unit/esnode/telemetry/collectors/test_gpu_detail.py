@@ -124,7 +124,7 @@ def test_bytes_over_pcie_are_the_rate_over_time_without_the_gaps() -> None:
     assert state.pcie_receive_bytes_total is None
 
 
-def test_a_part_without_rates_of_its_links_gets_them_from_its_counters() -> None:
+def test_link_rates_come_from_counters_if_the_gpu_reports_none() -> None:
     state = fold(
         (0.0, reported_at(0.0, links=links(0, 100))),
         (10.0, reported_at(10.0, links=links(50, 150))),

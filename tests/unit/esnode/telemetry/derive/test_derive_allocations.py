@@ -64,7 +64,7 @@ def pods(*given: tuple[str, str], at: float = 0.0) -> Reading:
     return Reading(gpu=INVENTORY, kubelet=sample(reading, at))
 
 
-def who(jobs: GpuJobs) -> list[tuple[str, str, str]]:
+def holders_of(jobs: GpuJobs) -> list[tuple[str, str, str]]:
     return [(one.uuid[-1], one.kind, one.pod or one.job_id) for one in jobs.jobs]
 
 
@@ -73,7 +73,7 @@ def test_all_pods_that_share_a_device_are_listed() -> None:
 
     found = derive_gpu_jobs(reading, (), now=1.0)
 
-    assert who(found) == [
+    assert holders_of(found) == [
         ("0", "kubernetes", "a"),
         ("0", "kubernetes", "b"),
         ("1", "kubernetes", "c"),
@@ -98,7 +98,7 @@ def test_process_table_attributes_gpus_that_no_scheduler_reports() -> None:
     )
 
     # The kubelet has a better name for the pod on GPU 0, and says nothing of GPU 1.
-    assert who(found) == [
+    assert holders_of(found) == [
         ("0", "kubernetes", "a"),
         ("1", "kubernetes", "3f2a9c1e-7b1d"),
         ("1", "systemd", "vllm.service"),
@@ -122,7 +122,7 @@ def test_a_slurm_job_that_is_known_twice_is_shown_once_with_its_user() -> None:
 
     found = derive_gpu_jobs(reading, (on_gpu(0, ProcessOwner(kind="slurm", name="4711")),), now=1.0)
 
-    assert who(found) == [("0", "slurm", "4711"), ("1", "hpc", "4711")]
+    assert holders_of(found) == [("0", "slurm", "4711"), ("1", "hpc", "4711")]
     assert found.jobs[0].user == "1000"
 
 

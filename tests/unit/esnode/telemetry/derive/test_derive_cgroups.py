@@ -114,7 +114,7 @@ def test_reappearing_unit_gets_no_energy_for_earlier_usage() -> None:
     assert shown(later)["b"] == pytest.approx(500)
 
 
-def test_a_unit_that_has_ended_is_forgotten_and_begins_anew() -> None:
+def test_an_ended_unit_is_forgotten_and_restarts_from_zero() -> None:
     machine = Machine()
     machine.read(group("a", 0), used=0, joules=0)
     machine.read(group("a", 20), used=20, joules=100)

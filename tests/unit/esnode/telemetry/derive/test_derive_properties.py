@@ -11,7 +11,7 @@ from esnode.telemetry.derive.counters import Integral, WrappingEnergy, suppress_
 from esnode.telemetry.derive.host import busy_ratio
 from esnode.telemetry.derive.power import EnergyPrice
 from esnode.telemetry.pipeline import PipelineSettings, TelemetryPipeline
-from tests.support.builders.expositions import Series, meant_by
+from tests.support.builders.expositions import Series, expected_samples
 from tests.support.examples import examples
 from tests.support.harness.node_stories import STEPS, Step, Story
 
@@ -57,7 +57,7 @@ def test_derived_counters_are_monotonic_and_start_near_zero(
             del last[series]
         snapshot = agent.tick(reading, now=story.now).snapshot
 
-        for series, value in meant_by(MetricsView(snapshot=snapshot), COUNTERS):
+        for series, value in expected_samples(MetricsView(snapshot=snapshot), COUNTERS):
             if series in last:
                 assert value >= last[series], series
             elif series[0] in BEGINS_WITHIN:

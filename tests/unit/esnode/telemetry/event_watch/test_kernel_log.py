@@ -168,7 +168,7 @@ def test_multiline_message_is_one_report(tmp_path: Path) -> None:
     assert [(one.code, one.device) for one in reports_of(path)] == [(79, "0000:b3:00")]
 
 
-def test_another_file_in_the_place_of_one_that_was_read_is_read_from_its_beginning(
+def test_a_replaced_log_file_is_read_from_its_beginning(
     tmp_path: Path,
 ) -> None:
     path = tmp_path / "kern.log"

@@ -17,7 +17,7 @@ from tests.support.builders.job_records import JOB, NOW, SPEC, ended, submitted
 HOUR, DAY = 3600.0, 86_400.0
 
 
-def looked(seen, days, *, now=None):
+def after_hourly_checks(seen, days, *, now=None):
     """Advance the retention clock hourly for `days`, starting at `now`."""
     begun = seen.last_unix_seconds if now is None else now
     for hour in range(int(days * 24) + 1):
@@ -37,8 +37,8 @@ def first():
 
 
 def test_ended_job_is_forgotten_after_a_week(first):
-    assert not forgets(looked(first, 6.9))
-    assert forgets(looked(first, 7.1))
+    assert not forgets(after_hourly_checks(first, 6.9))
+    assert forgets(after_hourly_checks(first, 7.1))
 
 
 @pytest.mark.parametrize(
@@ -49,20 +49,20 @@ def test_clock_jump_does_not_affect_retention(first, jump):
     """A machine without a clock battery boots in 1970, and jumps once it gets the time."""
     after = first.at(NOW + jump, [JOB])
 
-    assert not forgets(looked(after, 6.9))
-    assert forgets(looked(after, 7.1))
+    assert not forgets(after_hourly_checks(after, 6.9))
+    assert forgets(after_hourly_checks(after, 7.1))
 
 
 def test_retention_accumulates_across_downtime(first):
-    one_week = looked(first, 4.5)
-    second = looked(one_week, 2.4, now=NOW + 7 * DAY)
+    one_week = after_hourly_checks(first, 4.5)
+    second = after_hourly_checks(one_week, 2.4, now=NOW + 7 * DAY)
 
     assert not forgets(second)
-    assert forgets(looked(second, 0.3))
+    assert forgets(after_hourly_checks(second, 0.3))
 
 
 def test_downtime_does_not_count_toward_retention(first):
-    assert not forgets(looked(first, 1).at(NOW + 31 * DAY, [JOB]))
+    assert not forgets(after_hourly_checks(first, 1).at(NOW + 31 * DAY, [JOB]))
 
 
 @pytest.mark.parametrize(
@@ -141,7 +141,7 @@ def test_job_that_waits_for_a_resume_never_expires(first, monkeypatch, result, c
     spec = replace(SPEC, checkpoint=checkpoint)
     table = JobTable([submitted(spec=spec), ended(result=result)])
 
-    assert bool(expiry_records(table, looked(first, 30))) is not is_kept
+    assert bool(expiry_records(table, after_hourly_checks(first, 30))) is not is_kept
 
 
 @pytest.mark.parametrize("result", [Result.STOPPED, Result.INTERRUPTED, Result.FAILED])
@@ -155,4 +155,4 @@ def test_cancelling_a_kept_job_starts_its_retention(first, result):
     assert json.loads(stored)["kind"] == "settled", "a kind that 0.8.0 reads"
     assert JobTable(table.snapshot_records(NOW)).get(JOB).is_cancelled
     assert not expiry_records(table, first)
-    assert expiry_records(table, looked(first, 30))
+    assert expiry_records(table, after_hourly_checks(first, 30))

@@ -113,7 +113,7 @@ def test_scan_reads_inline_when_no_thread_can_start(proc, monkeypatch):
     assert (list(answers), left_out) == ([7, 9], {})
 
 
-def only_who_hangs(proc, monkeypatch):
+def leave_only_the_hung_process(proc, monkeypatch):
     """Turn processes 7 and 9 into zombies, so that only the hung process 8 is alive."""
     for pid in (7, 9):
         (proc / str(pid) / "environ").write_text("")
@@ -143,7 +143,7 @@ def keep_state(folder, begun_at_ticks):
 def test_unrelated_hung_process_does_not_block_a_job(
     proc, tmp_path, monkeypatch, kind, begun_at_ticks, is_uncertain
 ):
-    only_who_hangs(proc, monkeypatch)
+    leave_only_the_hung_process(proc, monkeypatch)
     keep_state(tmp_path / "jobs" / JOB, begun_at_ticks)
     parents = (tmp_path / "groups",) if kind == "v2" else ()
 
@@ -157,7 +157,7 @@ def test_unrelated_hung_process_does_not_block_a_job(
 
 def test_process_answering_after_the_scan_is_still_uncertain(proc, tmp_path, monkeypatch):
     """The scan could not read the process, so it may still belong to the job."""
-    only_who_hangs(proc, monkeypatch)
+    leave_only_the_hung_process(proc, monkeypatch)
     keep_state(tmp_path / "jobs" / JOB, 400)
     read = EnvironmentReader.read
 
@@ -223,7 +223,7 @@ def test_concurrent_scans_share_one_read(proc):
 
 
 def test_unread_process_is_not_marked_hung(proc, monkeypatch):
-    class Late:
+    class LateThreads:
         """A `_thread` module whose threads start late, as on an overloaded machine."""
 
         allocate_lock = staticmethod(_thread.allocate_lock)
@@ -232,6 +232,6 @@ def test_unread_process_is_not_marked_hung(proc, monkeypatch):
         def start_new_thread(call, args):
             threading.Timer(0.2, call, args).start()
 
-    monkeypatch.setattr(by_supervisor, "_thread", Late)
+    monkeypatch.setattr(by_supervisor, "_thread", LateThreads)
 
     assert found(proc, EnvironmentReader()) == [7, 9]

@@ -8,7 +8,7 @@ from esnode.workloads._process import output as output_module
 from esnode.workloads._process.output import NAME, read_output
 
 
-def turn(folder: Path, text: str) -> None:
+def rotate(folder: Path, text: str) -> None:
     """Rotate the log files as a supervisor does, and start a new one with this text."""
     for number in (2, 1, 0):
         path = folder / (f"{NAME}.{number}" if number else NAME)
@@ -20,14 +20,14 @@ def turn(folder: Path, text: str) -> None:
 def test_log_rotation_loses_and_repeats_no_output(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    turn(tmp_path, "one\n")
+    rotate(tmp_path, "one\n")
     cursor = read_output(tmp_path).cursor
-    turn(tmp_path, "two\n")
+    rotate(tmp_path, "two\n")
     list_files = output_module._files
 
     def list_and_turn(folder: Path) -> list[Path]:
         found = list_files(folder)
-        turn(folder, "three\n")
+        rotate(folder, "three\n")
         return found
 
     monkeypatch.setattr(output_module, "_files", list_and_turn)
@@ -37,10 +37,10 @@ def test_log_rotation_loses_and_repeats_no_output(
 
 
 def test_output_rotated_away_unread_is_reported_as_a_gap(tmp_path: Path) -> None:
-    turn(tmp_path, "one\n")
+    rotate(tmp_path, "one\n")
     cursor = read_output(tmp_path).cursor
     (tmp_path / NAME).rename(tmp_path / "other")  # not deleted, or its inode number could be reused
-    turn(tmp_path, "three\n")
+    rotate(tmp_path, "three\n")
 
     piece = read_output(tmp_path, cursor)
 
@@ -49,7 +49,7 @@ def test_output_rotated_away_unread_is_reported_as_a_gap(tmp_path: Path) -> None
 
 @pytest.mark.parametrize("cursor", ["x", "1:", f"{'9' * 5000}:1", "²:1"])
 def test_invalid_cursor_reads_available_output_with_a_gap(tmp_path: Path, cursor: str) -> None:
-    turn(tmp_path, "one\n")
+    rotate(tmp_path, "one\n")
 
     piece = read_output(tmp_path, cursor)
 
@@ -60,8 +60,8 @@ def test_long_output_is_paged_on_character_boundaries(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(output_module, "PIECE_BYTES_MAX", 10)
-    turn(tmp_path, "lost " + "€" * 7)
-    turn(tmp_path, "é" * 9)
+    rotate(tmp_path, "lost " + "€" * 7)
+    rotate(tmp_path, "é" * 9)
 
     pieces = [read_output(tmp_path, tail_bytes=39)]
     while pieces[-1].is_more:
