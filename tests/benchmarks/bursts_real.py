@@ -32,7 +32,9 @@ BEHIND_POINTS_MAX = 1.0
 
 
 def meter_line(samples):
-    """Fit the servers' true draw to their GPUs'. They draw more than the replay's nodes."""
+    """Fit a line from the GPUs' draw to the servers' true draw, which exceeds that
+    of replay nodes.
+    """
     machines = [machine for by_name in samples.values() for machine in by_name.values()]
     gpu_watts = [
         sum(operate(gpu, machine.inlet_celsius).draw_watts for gpu in machine.gpus)

@@ -13,8 +13,6 @@ from pathlib import Path
 
 @dataclass(frozen=True, kw_only=True)
 class Row:
-    """One line of the table."""
-
     what: str
     unit: str
     ours: float

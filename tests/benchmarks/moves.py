@@ -20,7 +20,7 @@ ONE, TWO = NAMES[:2]
 
 
 def measure(folder: Path, moves: int) -> dict[str, list[float]]:
-    """Seconds of each part, by move."""
+    """Return the seconds of each phase of a migration, for every move."""
     seconds: dict[str, list[float]] = {}
     with ExitStack() as stack:
         rack = MovingRack(folder, stack)

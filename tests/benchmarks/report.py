@@ -23,7 +23,7 @@ from tests.support.harness.usage import UsagePeers, stored_node
 SCALING_MAX, IDLE_MAX = 12, 1.05
 PAIRS = 3
 SIZES = {"nodes": ((20, 100), (200, 100)), "jobs": ((2, 1000), (2, 10_000))}
-"""(nodes, jobs per node), small and ten times as large."""
+"""A small cluster and one ten times as large, as (nodes, jobs per node)."""
 
 
 def cluster(folder, nodes, jobs):

@@ -41,7 +41,7 @@ class Row(Unchecked, NestedSite):
 
 
 class PeakRow(Row):
-    """Every budget has a peak, and every node pools its allowance."""
+    """A row in which every budget has a peak, and every node pools its allowance."""
 
     def _make_operator(self, *arguments):
         operator = super()._make_operator(*arguments)

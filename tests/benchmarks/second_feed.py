@@ -25,7 +25,7 @@ from tests.benchmarks.more_nodes import USABLE_RATIO
 from tests.benchmarks.scoring import scores
 
 FORMS = {"ordinary": "unused", "within-rating": "within the rating", "overload": "brief overload"}
-"""By option, the use of the second feed as the table names it."""
+"""The table's name for each way of using the second feed, by command-line value."""
 NOTICE_SECONDS = 3.0
 """The delay from a feed's loss until agents apply the fallback: a poll, gossip and a tick."""
 SETTLED_SECONDS = 10.0

@@ -51,7 +51,7 @@ def busy_rack(names, **environment):
 
 @contextmanager
 def browsers(port, pages):
-    """One client for each page, evenly spread over the refresh interval."""
+    """Run one client for each page, spread evenly over the refresh interval."""
     is_over = threading.Event()
 
     def refresh(page, delay_seconds):

@@ -102,7 +102,7 @@ def read_job_variables(version):
 
 @contextmanager
 def job_environments(folder, *flags, release=None):
-    """The jobs of a release, or of the working tree."""
+    """Yield the job environments of a release, or of the working tree."""
     environment = release.environment if release else {}
     with running_agent(folder, "--hardware=simulated:h100x2", *flags, **environment) as agent:
         try:

@@ -115,7 +115,7 @@ class Documents:
 
 @contextmanager
 def documents(folder, release=None):
-    """The documents of a release, or of the working tree."""
+    """Yield the JSON documents of a release, or of the working tree."""
     with ExitStack() as stack:
         yield Documents(
             UpgradingRack(folder, stack, release), release.path if release else REPOSITORY

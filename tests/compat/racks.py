@@ -14,13 +14,13 @@ JOB_FIELDS = ("name", "epoch", "state", "result", "exit_code", "main_pid", "gpus
 
 
 class UpgradingRack(MovingRack):
-    """Each node runs the released agent and CLI until it is upgraded."""
+    """A rack in which each node runs the released agent and CLI until it is upgraded."""
 
     def __init__(self, folder, stack, release):
         self.has_policies = release is None or release.version != "0.1.0"
-        """Policies, history and the timeline came with 0.2.0."""
+        """Whether the release has policies, history and the timeline, which came with 0.2.0."""
         self.has_limits = release is None or release.version not in ("0.1.0", "0.2.0")
-        """Temporary limits, usage accounting and job backups came with 0.3.0."""
+        """Whether the release has temporary limits, accounting and job backups, from 0.3.0."""
         self.limit = None
         super().__init__(folder, stack, (*FLAGS, f"--enable-local-tsdb={self.has_policies}"))
         self.environments = dict.fromkeys(NAMES, release.environment if release else {})

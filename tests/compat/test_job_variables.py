@@ -33,7 +33,7 @@ with_each_setting = pytest.mark.parametrize(
 
 
 def check_against_releases(found, versions):
-    """`found` has the working tree's variables, by kind of job."""
+    """Assert that `found`, the working tree's variables by kind of job, has every release's."""
     expected = [
         (version, kind, name, value)
         for version in versions

@@ -171,7 +171,9 @@ def test_scheduler_stores_survive_an_upgrade_and_a_rollback(tmp_path, tmp_path_f
 
 @pytest.mark.slow
 def test_upgrade_neither_parks_nor_throttles_a_b200_node(tmp_path, tmp_path_factory):
-    """The floor was signed with the smaller reserve of 0.3.0, whose cap is no site limit."""
+    """The floor was signed with 0.3.0's smaller reserve, and its cap must not pass for a site
+    limit.
+    """
     release = install(tmp_path_factory.mktemp("release"), "0.3.0")
     flags = ("--hardware=simulated:b200x2", "--cluster-bind=127.0.0.1:0")
 

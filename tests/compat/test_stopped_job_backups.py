@@ -23,7 +23,9 @@ print(stored.is_closed, stored.work, recovery_records(None, stored, 1001, "", 0.
 
 @pytest.mark.parametrize("version", ["0.3.0", "0.6.0"])
 def test_older_agent_reads_a_stopped_backup_as_the_end_of_the_job(tmp_path, version):
-    """The bytes are those of the request, and of the file that an agent finds after a rollback."""
+    """These bytes are both the backup request, and the file that an agent finds
+    after a rollback.
+    """
     data = encode_backup(backup(stopped()))
 
     assert install(tmp_path, version).python("-c", READ_BACKUP, data.hex()) == "True b'' []\n"

@@ -1,4 +1,4 @@
-"""What release 0.8.0 added survives an upgrade: cords, intents, limits, minutes and crashes."""
+"""State from 0.8.0 survives an upgrade: cords, pending changes, limits, history and crashes."""
 
 import contextlib
 import json
@@ -41,7 +41,7 @@ cords = "2+1"
 plugs."gpu-[01-02]" = "in turn"
 peak = "none"
 """
-"""Each node has three banks of its own, of which two must carry it."""
+"""A site file in which each node has three banks of its own, and any two must carry it."""
 INTERRUPTED_COMMAND = """
 import os
 from esnode.cli import cli
@@ -51,7 +51,7 @@ sign = site.sign_intent
 site.sign_intent = lambda *given, is_open: sign(*given, is_open=True) if is_open else os._exit(0)
 cli()
 """
-"""The released command, which dies before it signs the end of its change."""
+"""A script that runs the released command, and dies before it signs the end of its change."""
 
 
 @pytest.fixture(scope="module")

@@ -15,7 +15,7 @@ from tests.support.machines.inline_agent import InlineAgent
 SAMPLE_COUNT, MACHINE_COUNT = 20, 200
 NOTICE_SECONDS = 20
 RECOVERY_SECONDS = 150
-"""NVML is reopened every two minutes while a device is lost."""
+"""The time allowed for recovery. NVML is reopened every two minutes while a device is lost."""
 
 
 def set_errors(generated, library, agent, *, is_on):

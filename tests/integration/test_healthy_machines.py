@@ -35,7 +35,7 @@ class Case:
     fans: str = "FAN1 | 41h | ok | 29.1 | 9000 RPM"
     fabric_manager: str = RUNNING
     boot: list[tuple[int, str, dict[str, Value]]] = field(default_factory=list)
-    """The seconds, the unit's state and the GPUs' values of each stage before the steady state."""
+    """The stages before the steady state, as (seconds, systemd unit's state, GPU values)."""
 
 
 def changed(generation, values=(), files=(), **fields):

@@ -15,7 +15,7 @@ from tests.mutation.runner import MutationRun
 
 
 def sample(seed: int, per_area: int, areas: list[str]) -> list[Mutant]:
-    """The same source, seed, size and areas give the same mutants in the same order."""
+    """Return a sample of mutants. The same source, seed, size and areas give the same sample."""
     chosen = []
     for area in areas:
         candidates = [mutant for module in AREAS[area].modules for mutant in mutants_of(module)]

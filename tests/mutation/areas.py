@@ -12,7 +12,7 @@ class Area(NamedTuple):
         "esnode/power",
         "esnode/workloads",
     )
-    """Files and folders in `tests/unit`."""
+    """The area's tests, as files and folders in `tests/unit`."""
 
 
 AREAS = {

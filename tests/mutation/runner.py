@@ -17,9 +17,9 @@ from tests.mutation.mutants import Mutant, install, install_probes
 TEST_BUDGET_S = 8.0
 """CPU time of the tests that one mutant gets, as measured without the mutant."""
 TIMEOUT_S = 30
-"""CPU time after which a mutant counts as caught: it has made a test loop."""
+"""The CPU time after which a mutant counts as caught, because it has made a test loop."""
 BLOCKED_TIMEOUT_S = 120
-"""The same in wall time, for a mutant that has made a test wait forever."""
+"""The wall time after which a mutant counts as caught, because it has made a test hang."""
 MAX_MEMORY_BYTES = 4 << 30
 
 

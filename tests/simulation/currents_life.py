@@ -197,7 +197,7 @@ def one_bank(folder):
 
 
 def delta_line(folder):
-    """A line's current throttles the nodes of both its pairs, and not those of the third."""
+    """An overloaded delta line throttles the nodes on both of its phases, but not on the third."""
     stated = (
         "breaker = { amps = 10, volts = 208, phases = 3 }",
         'phases = { L1-L2 = "n1", L2-L3 = "n2", L3-L1 = "n3" }',

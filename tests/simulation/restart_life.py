@@ -129,7 +129,9 @@ def dead_reader(folder):
 
 
 def overloaded_bank(folder):
-    """A lost meter's last current keeps throttling that bank, and no other."""
+    """A lost meter's last reading of an overloaded bank keeps throttling that bank,
+    and no other.
+    """
     racks = MeteredRacks(folder, one_node_per_bank(), THREE_BANKS)
     racks.load(1.0, "n1", "n2")
     racks.wait(10)

@@ -210,7 +210,10 @@ class BusyRack(CordedRacks):
 
 
 def _time_out_hung_calls():
-    """The sandbox has no threads, so a call to a hung GPU fails as it does after its deadline."""
+    """Make calls to a hung GPU fail at once, as after their deadline.
+
+    The sandbox has no threads.
+    """
 
     def answering(driver, identity):
         gpu, _ = driver._advance_gpu(identity.uuid)

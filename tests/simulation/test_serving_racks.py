@@ -38,7 +38,10 @@ class ServerGpus(TraceGpus):
 
 
 class ServerRack(TraceRack):
-    """The first `servers` nodes serve. `delays(message)` gives the delay of each delivered copy."""
+    """A rack whose first `servers` nodes serve models.
+
+    `delays(message)` lists each copy's delay.
+    """
 
     def __init__(self, trace, budget, servers, delays=lambda message: (0,), **options):
         self._servers, self._delays = list(trace.nodes)[:servers], delays

@@ -31,7 +31,7 @@ PDU_MODELS = (*PDUS.values(), _SINGLE_PHASE_230)
 class Load:
     name: str
     kind: str
-    """``node``, ``static``, or ``reserved`` for a server that draws its floor before it joins."""
+    """The load's kind: ``node``, ``static``, or ``reserved`` for a server that has yet to join."""
     floor_watts: int
     outlets: tuple[tuple[str, int], ...]
     """The PDU of each cord, and the index of its place in `Rack.places`."""
@@ -53,10 +53,10 @@ class Rack:
     has_wye_outlets: bool = False
     """Without banks, a 208 V PDU with a neutral can have outlets of 120 V."""
     cords: tuple[int, int] | None = None
-    """The count and the spare count that the key `cords` states."""
+    """The numbers of cords and of spare cords that the site file's key `cords` states."""
     loads: tuple[Load, ...] = ()
     omitted: frozenset[str] = frozenset()
-    """What the site file leaves out: ``banks``, ``cords`` or ``lines``."""
+    """The keys that the site file omits: ``banks``, ``cords`` or ``lines``."""
 
     @property
     def places(self):
@@ -233,7 +233,7 @@ def _any_outlets(rng, rack, count):
 
 
 def _spread_outlets(rng, rack, count):
-    """Use as many PDUs as possible, then phases, then banks, beginning anywhere."""
+    """Return outlets that use as many PDUs as possible, then phases, then banks."""
 
     def spread_places():
         by_phase = {}

@@ -7,7 +7,7 @@ from tests.benchmarks.measuring import median
 
 Values = list[float | None]
 Results = dict[tuple[str, int], dict[str, dict[str, Values]]]
-"""By scenario and number of nodes, then by side (`ours`, `serf`), then by figure."""
+"""The figures by (scenario, number of nodes), then by side (`ours` or `serf`), then by name."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -23,7 +23,7 @@ class Line:
     most_ratio: float | None = None
     """The highest allowed ratio of esnode's median to serf's."""
     is_worst: bool = False
-    """The target holds for every run, not for the median."""
+    """Whether the target must hold for every run, and not only for the median."""
 
     def target(self) -> tuple[float | None, str]:
         most = self.most

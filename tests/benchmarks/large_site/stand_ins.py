@@ -322,7 +322,7 @@ class StandIns:
         return AllClear(is_quiet=is_quiet, is_frozen=bool(state.flags), domains=tuple(domains))
 
     def gossip_summaries(self, due):
-        """Send what one node sends, which on average is what it receives."""
+        """Gossip as many rack summaries as one node sends, which on average is what it receives."""
         for rack in due:
             speaker = min(rack, key=lambda one: one.id)
             if not speaker.summary:

@@ -29,7 +29,7 @@ RAISED_WATTS = 697
 
 
 class RecordedRack(ConfiguredRack):
-    """`draws_watts` has the rack's true draw at each step, or None during a raise."""
+    """A rack whose `draws_watts` has its true draw at each step, or None during a raise."""
 
     def __init__(self, *arguments):
         self.draws_watts = []
@@ -44,7 +44,9 @@ class RecordedRack(ConfiguredRack):
         return limits, watts
 
     def report(self, label, budget_watts):
-        """Print the highest draw since the last report, and return its part of the budget."""
+        """Print the highest draw since the last report, and return it as a fraction
+        of the budget.
+        """
         draws, self.draws_watts = self.draws_watts, []
         judged = [watts for watts in draws if watts is not None]
         reserves = [self.power(name)["cap"]["floor_parts"]["reserve_watts"] for name in self.names]

@@ -18,7 +18,7 @@ PANELS = {
 
 
 def draw(results, path):
-    """A line is the mean of the workloads, and a band their range."""
+    """Draw the chart. A line is the mean of the workloads, and a band is their range."""
     with mpl.rc_context(STYLE):
         figure = Figure(figsize=(8.4, 3.6), layout="constrained")
         panels = figure.subplots(1, len(PANELS))

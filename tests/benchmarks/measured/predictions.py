@@ -1,4 +1,4 @@
-"""What `esnode power capacity` says about a case, from uncapped readings that are 5 s apart."""
+"""The predictions of `esnode power capacity` for a case, from uncapped readings 5 s apart."""
 
 from typing import NamedTuple
 

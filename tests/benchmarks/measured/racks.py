@@ -43,7 +43,7 @@ _CLIENT_RUNS = (
 class Workload(NamedTuple):
     recordings: Sequence[Recording]
     places: Sequence[int] = ()
-    """The GPUs of each place. Without places, one job has all GPUs in use, and never ends."""
+    """The GPU count of each job slot. If empty, one job has all GPUs in use, and never ends."""
 
 
 class _Job(NamedTuple):

@@ -54,7 +54,7 @@ class Backfill(NamedTuple):
     node: str
     holder: str
     promised_at: float
-    """When time limits would have let the holder start without this job."""
+    """The time at which the waiting job was due to start without this backfill."""
 
 
 def _key(job: Submission) -> str:

@@ -17,7 +17,7 @@ _SWEEP_RATIO = 0.3
 _LOAD_RATIO = 0.9
 _RUN_SECONDS_MAX = 12 * 3600
 _FIRST_SECONDS = 10_000_000
-"""The trace has hardly a job before this."""
+"""The start of the replayed period. The trace has hardly any job before this."""
 
 
 class Submission(NamedTuple):
@@ -69,7 +69,7 @@ def submissions(pods: list[tuple[int, int, int]], node_count: int, seed: int) ->
 
 
 def with_time_limits(jobs: list[Submission], ratio: float, seed: int) -> list[Submission]:
-    """Give this part of the jobs a limit of twice their run time."""
+    """Give this fraction of the jobs a time limit of twice their run time."""
     rng = random.Random(f"limits {seed}")
     return [
         job._replace(limit_seconds=2.0 * job.run_seconds) if rng.random() < ratio else job

@@ -142,7 +142,9 @@ class Rack:
 
 
 def install(rack):
-    """Steps 3 to 6 of the manual, and a GPU pod on every node that ignores all taints."""
+    """Follow steps 3 to 6 of the manual, and run a GPU pod that tolerates all taints
+    on each node.
+    """
     for node in NODES[:2]:
         rack.label(node, "esnode/rack=r01", "gpu=true")
     rack.esnode("cluster", "init", "lab", "--keys-only")
@@ -172,7 +174,7 @@ def install(rack):
 
 
 def add_node(rack):
-    """The node first has no rack label, then an expired invite."""
+    """Add a node that first lacks its rack label, and then has an expired invite."""
     rack.store_secrets("--ttl=1s")
     rack.cluster.script("node", "add", 3)
     rack.cluster.kubectl("taint", "node", "gpu-03", f"{TAINT}:NoSchedule")

@@ -325,7 +325,7 @@ def test_rules_of_mimir_google_and_azure_are_met(folder, url):
 
 
 def through(folder, url, rewrite, *words):
-    """Estimate behind a proxy that changes each request's parameters; None rejects it."""
+    """Estimate through a proxy that rewrites each request's parameters, or rejects it on None."""
 
     def respond(headers, query, forward):
         request = forward().request

@@ -126,7 +126,7 @@ def snmp(port, preset, **keys):
 
 
 def described(status):
-    """Each circuit as `PDU.INLET NAME AMPERES/RATING LINES`."""
+    """Return each circuit as the string `PDU.INLET NAME AMPERES/RATING LINES`."""
     return [
         f"{one.pdu}.{one.inlet} {one.circuit} {one.amperes}/{one.rating_amperes} "
         f"{'-'.join(one.lines)}".replace("None", "?").strip()

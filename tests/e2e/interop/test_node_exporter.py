@@ -47,7 +47,10 @@ def _scrape(agent: AgentProcess, port: int) -> tuple[str, str, str]:
     scraped_at = unix_seconds()
 
     def are_ours_newer() -> bool:
-        """The next tick is not enough: it publishes readings that were taken before it."""
+        """Whether the agent's readings are newer than the scrape.
+
+        One more tick would not prove it.
+        """
         status = agent.status()
         ages = {one["collector"]: one["age_seconds"] for one in status["sources"]}
         elapsed = status["last_scrape_unix_ms"] / 1000 - scraped_at

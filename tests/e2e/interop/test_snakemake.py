@@ -188,7 +188,7 @@ rule train:
 
 @pytest.mark.parametrize("is_checking_status", [False, True])
 def test_ctrl_c_frees_every_gpu(rack, workflow, is_checking_status):
-    """During a status check, Snakemake does not give its cancel command the checked jobs."""
+    """During a status check, Snakemake omits the jobs being checked from its cancel command."""
     folder = workflow.folder
     (folder / "bin").mkdir()
     (folder / "bin/esnode").write_text(

@@ -19,7 +19,7 @@ pytestmark = pytest.mark.process
 
 SCRAPE = b"GET /metrics HTTP/1.1\r\nHost: x\r\n\r\n"
 RESET = struct.pack("ii", 1, 0)
-"""SO_LINGER of zero seconds: closing sends a reset."""
+"""The SO_LINGER value with which closing a socket sends a TCP reset."""
 
 STREAMS = 200
 

@@ -33,7 +33,9 @@ def machine(tmp_path_factory):
 
 @pytest.fixture(scope="module")
 def deepspeed(tmp_path_factory):
-    """The real launcher, beside the training environment, where it would change Trainer."""
+    """Install DeepSpeed's launcher apart from the training environment, where it would affect
+    Trainer.
+    """
     python = training_environment().program("python")
     folder = tmp_path_factory.mktemp("deepspeed")
     subprocess.run([python, "-m", "venv", folder], check=True)

@@ -1,4 +1,4 @@
-"""What a user sees of memory limits, interrupted jobs and jobs that exit with 0 on a signal."""
+"""The results that a user sees for memory limits, interruptions, and exit 0 after a signal."""
 
 import os
 import signal

@@ -1,4 +1,4 @@
-"""What real supervisors do about a job's changed files, and about tmux and screen."""
+"""Real supervisors detect a job's changed files, and handle jobs that use tmux or screen."""
 
 import os
 import shutil

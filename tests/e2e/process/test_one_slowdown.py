@@ -16,7 +16,7 @@ from tests.support.harness.power_racks import NAMES, PowerRack
 pytestmark = pytest.mark.process
 ONE, TWO, _ = NAMES
 LOADS = {ONE: "mixed", TWO: "compute"}
-"""Each node runs one job on both its GPUs, which is named after its load."""
+"""Each node's workload type. The node runs one job of that name on both of its GPUs."""
 BUDGET = "3200W"
 SITE_WATTS = 500
 
@@ -61,7 +61,10 @@ def assert_within_a_point(figures):
 
 
 def assert_agreement(rack_slowdowns, job_slowdowns):
-    """Both jobs demand the same, so the rack's slowdown is their mean."""
+    """Assert that the views agree.
+
+    Both jobs demand the same, so the rack's slowdown is their mean.
+    """
     for views in job_slowdowns.values():
         assert max(views.values()) - min(views.values()) <= 1.001, job_slowdowns
     mean = fmean(views["report"] for views in job_slowdowns.values())

@@ -51,7 +51,9 @@ class User:
         self.path = ":".join([str(home / "bin"), "/usr/bin", "/bin", *training])
 
     def run(self, case, *, as_job):
-        """Return what can be observed of the command, and the notes of its submission."""
+        """Return the command's results, output and files, and the notes that its submission
+        printed.
+        """
         for folder in "project", "meeting":
             shutil.rmtree(self._home / folder, ignore_errors=True)
             (self._home / folder).mkdir()

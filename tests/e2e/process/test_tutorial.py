@@ -62,7 +62,7 @@ MIGRATION = (
 
 
 def with_retries(blocks, results):
-    """Wrap the lines that `results` describe. None of their commands may run unwrapped."""
+    """Wrap each command that `results` describes in a retry. None of them may run unwrapped."""
     commands, pending = tuple(f"esnode {command}" for command, _, _ in results), list(results)
     for line in "".join(blocks).splitlines():
         if line.startswith(commands):

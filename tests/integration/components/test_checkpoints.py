@@ -89,7 +89,7 @@ async def test_transfer_aborts_on_source_loss_and_resumes_on_retry(
     pending_count = 0
 
     def instant(operation):
-        """Stop the clock during this I/O, unless it hangs. Between I/O, skip to the next timer."""
+        """Wrap an I/O operation so that the virtual clock stops during it, unless it hangs."""
 
         async def run(*arguments, **options):
             nonlocal pending_count

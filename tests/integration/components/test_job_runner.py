@@ -374,7 +374,7 @@ async def test_a_job_is_not_forgotten_while_its_run_is_still_cleaned_up(
 
 
 class Supervised(MemoryJobs):
-    """The job's supervisor is a real process, which exits when its input is closed."""
+    """An adapter whose supervisor is a real process, which exits when its input is closed."""
 
     def __init__(self, supervisor: subprocess.Popen) -> None:
         super().__init__()

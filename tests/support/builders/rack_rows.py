@@ -5,7 +5,7 @@ from cluster.rack.rows import AccountReport, Credit, PendingTransfer, PowerDeman
 from cluster.rack.units import FIRST_EPOCH, SHARES_TOTAL, BudgetVersion, Epoch
 
 BUDGET = BudgetVersion(sequence=1, watts=10_000)
-"""One watt is 100 000 shares."""
+"""A budget in which one watt is 100,000 shares."""
 SHARES_PER_WATT = SHARES_TOTAL // BUDGET.watts
 
 

@@ -24,4 +24,4 @@ vllm:inter_token_latency_seconds_count{engine="0",model_name="Qwen3.8_NVFP"} 314
 vllm:inter_token_latency_seconds_sum{engine="0",model_name="Qwen3.8_NVFP"} 8031.58660459629
 vllm:e2e_request_latency_seconds_count{engine="0",model_name="Qwen3.8_NVFP"} 91.0
 """
-"""Values of a published vLLM scrape. The first line is derived: 98 began, and 91 ended."""
+"""Values of a published vLLM scrape. The first line is derived: 98 requests began, and 91 ended."""

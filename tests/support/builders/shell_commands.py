@@ -10,7 +10,9 @@ from typing import NamedTuple
 class Case(NamedTuple):
     line: str
     note: str = ""
-    """Part of the note that explains why the job differs; empty if it must not differ."""
+    """Part of the note that must explain why the job differs from the shell; empty
+    if it must not.
+    """
     needs: str = ""
     """A real program that must be on PATH."""
     is_twice: bool = False

@@ -174,7 +174,7 @@ class MeteredSite:
             return dict(peaks.highest_minute_amperes)
 
     def reset_peaks(self):
-        """Forget the past, such as the time before a budget was set."""
+        """Discard the recorded peaks, such as those from before a budget was set."""
         with self._lock:
             self._peaks = BreakerPeaks()
         self.sample()

@@ -77,7 +77,7 @@ class ChatServices:
         self.refusals = []
         """The status and headers of the next answers. None accepts a request."""
         self.bytes_max = 1_000_000
-        """The limit of a proxy in front of the service."""
+        """The largest request body that a proxy in front of the service accepts."""
 
     def url(self, service):
         return self.address + PATHS.get(service, "/hunter2")

@@ -10,7 +10,7 @@ import trio
 from esnode.api.server import Server
 
 RESET = struct.pack("ii", 1, 0)
-"""SO_LINGER of zero seconds: closing sends a reset."""
+"""The SO_LINGER value with which closing a socket sends a TCP reset."""
 
 Connect = Callable[..., Awaitable[trio.SocketStream]]
 

@@ -129,7 +129,7 @@ class MigDevice:
     memory_total_bytes: int = 9984 * MIB
     memory_used_bytes: int = 9 * MIB
     bar1: tuple[int, int] | None = None
-    """Total and used bytes."""
+    """The total and used bytes of BAR1 memory."""
     uncorrected_errors: int = 0
     gpm: dict[int, float] = field(default_factory=dict)
 

@@ -32,7 +32,7 @@ _ARGUMENTS = (
 
 
 class Browser:
-    """One tab."""
+    """A browser session with one tab."""
 
     def __init__(self, client: httpx.Client, session: str) -> None:
         self._client = client

@@ -15,7 +15,7 @@ def cannot(*_: object) -> None:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class GpuBench:
-    """One back end with at least two healthy devices."""
+    """A GPU back end with at least two healthy devices, and the functions that inject faults."""
 
     driver: GpuDriver
     lose: Callable[[str], None]

@@ -54,7 +54,7 @@ class Kubelets:
         wait_until(lambda: condition() or time.sleep(2), seconds=420, why=why)
 
     def describe(self):
-        """Return what explains a failure."""
+        """Return the cluster's state and logs, to explain a failed test."""
         logs = ("logs", "-n", "esnode", "--prefix", "--tail=25", "-l", "app.kubernetes.io/name")
         commands = (("get", "pods", "-A", "-o", "wide"), ("get", "events", "-A"), logs)
         return "\n".join(self.kubectl(*words, code=None) for words in commands)

@@ -18,7 +18,9 @@ MUTATING_POLICIES = (
     "--feature-gates MutatingAdmissionPolicy=true "
     "--runtime-config admissionregistration.k8s.io/v1beta1=true"
 )
-"""In Kubernetes 1.34 the API is beta, and off by default."""
+"""The API server's flags for MutatingAdmissionPolicy, which is off by default in
+Kubernetes 1.34.
+"""
 
 
 def with_mutating_policies(script, folder):

@@ -153,7 +153,7 @@ class BenchNode:
         self.take(self.ledger.apply_config(config, NOW, is_kept=is_kept))
 
     def bound(self, watts: int | None) -> None:
-        """Report the most that the hardware may allow."""
+        """Report to the ledger the highest cap that the hardware may have."""
         self.take(self.ledger.set_bound(watts, NOW))
 
     def receive(self, sender: NodeId, message: Message) -> None:

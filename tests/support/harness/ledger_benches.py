@@ -87,7 +87,7 @@ class BenchNode:
         self.take(self.ledger.apply_config(config, self.now))
 
     def bounded(self, watts: int | None) -> None:
-        """Report the most that the hardware may allow."""
+        """Report to the ledger the highest cap that the hardware may have."""
         self.take(self.ledger.set_bound(watts, self.now))
 
     def is_low(self) -> None:

@@ -42,7 +42,9 @@ def gpu_at(limit, model="H100", reasons=None):
 
 
 class PacedNode:
-    """The job compiles for 60 s, has 3% noise, and evaluates for 20 steps after every 100."""
+    """A node whose job compiles for 60 s, has 3% noise, and evaluates for 20 steps
+    after every 100.
+    """
 
     def __init__(self, step_seconds=0.5):
         self.step_seconds = step_seconds

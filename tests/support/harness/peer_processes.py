@@ -117,8 +117,6 @@ scrape_configs:
 
 
 class Prometheus:
-    """A running Prometheus and its query interface."""
-
     def __init__(self, port: int) -> None:
         self.port = port
 

@@ -90,4 +90,4 @@ def domain_config_of(agent: FakeAgent) -> DomainConfig:
 
 
 charter = domain_config_of
-"""The name under which the unedited tests in `tests/compat` call it."""
+"""An alias of `domain_config_of`, which the unedited tests in `tests/compat` call."""

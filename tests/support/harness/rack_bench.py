@@ -51,7 +51,7 @@ class Server:
 
 
 class RackBench:
-    """The budget is 1,300 W at first, of which each floor takes 100 W."""
+    """A rack whose budget starts at 1,300 W, of which each node's floor takes 100 W."""
 
     def __init__(self):
         self.now = NOW

@@ -13,7 +13,7 @@ FLAGS = (
 
 
 class SlurmRack(PowerRack):
-    """Agent gpu-0N runs on Slurm's node sN."""
+    """A rack in which agent gpu-0N runs on Slurm's node sN."""
 
     def __init__(self, slurm, folder, stack, *flags, names=NAMES):
         super().__init__(folder, stack, names, (*FLAGS, "--scheduler=slurm", *flags))

@@ -15,10 +15,10 @@ from tests.support.harness.power_racks import NAMES, PowerRack, boottime_seconds
 
 CONTINUOUS_RATIO = 0.8
 METER_SECONDS = SENSORS.period_seconds + SENSORS.mean_seconds + SENSORS.lag_seconds
-"""The PDUs' own delay, which the preview tells the site to add."""
+"""The PDUs' own delay, which the preview tells the operator to add to the reaction time."""
 SETTLE_SECONDS = 10
 FLOOR_LIMIT_WATTS = H100.limit_min_watts + 2
-"""A floor is rounded up, so a GPU can stay just above its lowest limit."""
+"""A GPU's limit at the node's floor. Floors are rounded up, so it is just above the lowest."""
 SITE_FILE = """
 [racks.r01]
 breaker = { amps = 20, volts = 208, phases = 3 }

@@ -89,7 +89,10 @@ def _closed_folders() -> list[Path]:
 
 @contextlib.contextmanager
 def shared_machine(admin: str, *others: str, hardware: str) -> Iterator[SharedMachine]:
-    """Only `admin` may use sudo. All of the machine's processes end with it."""
+    """Yield a shared machine on which only `admin` may use sudo.
+
+    All of its processes end with it.
+    """
     script = _SET_UP.format(
         folders=shlex.join(["/etc", "/home", "/var/log", *map(str, _closed_folders())]),
         python=shlex.quote(sys.executable),

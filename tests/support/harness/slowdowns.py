@@ -36,7 +36,7 @@ FAULTS = {name: cause for name, (cause, *_) in CONDITIONS.items()} | {
 
 
 class FaultyNode:
-    """Two GPUs that run one pod."""
+    """A simulated node whose two GPUs run one pod."""
 
     def __init__(self, seed=0):
         self.rng = random.Random(seed)

@@ -141,7 +141,7 @@ class SshServer:
 
 @contextmanager
 def running_sshd(folder: Path):
-    """`folder` must be readable by all users."""
+    """Run an SSH server in `folder`, which must be readable by all users."""
     with socket.create_server(("127.0.0.1", 0)) as listener:
         server = SshServer(folder, listener)
         thread = threading.Thread(target=server.accept)

@@ -60,7 +60,9 @@ class TraceRack(PowerRack):
         self.budget_watts, self.since_seconds = peak_watts or watts, boottime_seconds()
 
     def inject_faults(self):
-        """A third into the trace, lose one meter, and kill another agent for a fifth of it."""
+        """A third into the trace, lose one meter, and kill another agent for a fifth
+        of the trace.
+        """
         time.sleep(self.trace.seconds[-1] / 3)
         self.run("simulated", "fault", "all", "meter-lost", on=self.names[1])
         self.agents[self.names[0]].end(signal.SIGKILL)

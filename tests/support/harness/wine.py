@@ -112,7 +112,9 @@ def windows_with(archive, folder):
 
 
 def _work_around_wine(python):
-    """Wine 8 crashes in WMI queries, and lacks ProcessPrng and one socket ioctl."""
+    """Work around Wine 8, which crashes in WMI queries, and lacks ProcessPrng and a
+    socket ioctl.
+    """
     (python / "DLLs/_wmi.pyd").unlink()
     exports = python / "prng.def"
     exports.write_text(

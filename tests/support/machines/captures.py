@@ -20,7 +20,7 @@ RECORDED = sorted(
     if folder
     for path in Path(folder).glob("*.gz")
 )
-"""`MACHINES` names further folders with bundles or gzipped captures."""
+"""The recorded machines. The variable `MACHINES` names more folders with bundles or captures."""
 
 FUNCTIONS_SINCE = {
     418: ("SystemGetCudaDriverVersion_v2", "DeviceGetFanSpeed_v2"),
@@ -47,7 +47,7 @@ FUNCTIONS_SINCE = {
     580: ("DeviceGetRepairStatus",),
     590: ("DeviceGetUnrepairableMemoryFlag_v1",),
 }  # fmt: skip
-"""The driver branch that brought each function."""
+"""The driver branch that introduced each NVML function."""
 
 
 @dataclass(kw_only=True)

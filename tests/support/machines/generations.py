@@ -14,7 +14,7 @@ _GIB = 1 << 30
 _SWITCH = 2
 _UNTIL_HOPPER = (161, 162, 163)
 _FROM_BLACKWELL = (*range(206, 216), 219, 221)
-"""The field IDs of NVLink's error counters."""
+"""The field IDs of the NVLink error counters that exist from Blackwell on."""
 
 _SENSORS: Values = {
     "utilization_gpu": 0, "utilization_memory": 0, "temperature.0": 35, "power_usage": 60_000,

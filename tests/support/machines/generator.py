@@ -37,7 +37,7 @@ _VALUE_GROUPS = (
     ("power_limit_m",), ("power_limit_default",), ("performance_state",), ("ecc",),
     ("persistence",),
 )  # fmt: skip
-"""A card lacks all values of a group or none."""
+"""Groups of related values. A card lacks either all values of a group or none."""
 _SENSOR_FILES = ("busy_percent", "_input", "gpu_metrics", "_cap", "_max", "_freq")
 
 
@@ -48,7 +48,7 @@ class Card:
     failing: dict[str, int] = field(default_factory=dict)
     """Error codes by NVML function, or by file."""
     device_error: int | None = None
-    """The code of every call, or of every sensor's file."""
+    """An error code that every call, or every sensor's file, returns."""
     device: Path | None = None
     """The sysfs directory of an AMD or Intel card."""
     is_suspended: bool = False

@@ -20,8 +20,6 @@ _WORDS = {"Enabled": 1, "Disabled": 0, "Yes": 1, "No": 0, "Active": 1, "Not Acti
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Column:
-    """One column of `nvidia-smi --query-gpu`."""
-
     name: str
     values: tuple[str, ...]
     """The names of this column's values in the library."""

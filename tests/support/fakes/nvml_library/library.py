@@ -26,7 +26,7 @@ SOURCES = Path(__file__).parent
 FILE_NAME = "libnvidia-ml.so.1"
 OWN_NAME = "libnvidia-ml-of-tests.so"
 LOST = 15
-"""NVML_ERROR_GPU_IS_LOST."""
+"""The error code NVML_ERROR_GPU_IS_LOST."""
 
 XID_EVENT = 0x8
 
@@ -229,7 +229,6 @@ class NvmlLibrary:
         self.install(version)
 
     def load_module(self, version: str) -> None:
-        """Load the kernel module of a version."""
         self.change({"driver_version": version})
         self.reload()
 

@@ -20,7 +20,7 @@ def rank(need_watts, model="beef"):
 
 
 def target_watts(*demands):
-    """Exchange reports twice, and divide 3,000 W."""
+    """Exchange the nodes' reports twice, and return their shares of 3,000 W."""
     reports = {}
     for node, demand in 2 * list(zip(NODES, demands, strict=True)):
         reports[node] = balanced_demand(demand, node, reports) if demand.gpu_model else demand

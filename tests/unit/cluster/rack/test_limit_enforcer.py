@@ -1,4 +1,4 @@
-"""What the peers' reports prove about a temporary limit."""
+"""A temporary limit counts as met only if the peers' reports prove it."""
 
 import pytest
 

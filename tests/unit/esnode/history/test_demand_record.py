@@ -1,4 +1,4 @@
-"""What the demand record stores, and the rack's draw over time that is read from it."""
+"""The demand record's samples, and the rack's draw over time that is read from them."""
 
 from contextlib import closing
 from types import SimpleNamespace

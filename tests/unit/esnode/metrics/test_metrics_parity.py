@@ -174,7 +174,7 @@ CONSTANT = {
 
 @pytest.fixture(scope="module")
 def bodies(tmp_path_factory: pytest.TempPathFactory) -> list[dict[Series, float]]:
-    """What scrapers get after each of three readings."""
+    """The `/metrics` body after each of three readings."""
     folder = tmp_path_factory.mktemp("node")
     renderer = Renderer(TABLE)
     return [

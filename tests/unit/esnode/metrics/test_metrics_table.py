@@ -18,7 +18,7 @@ WRONG_UNITS = re.compile(
     r"_(ms|us|ns|milliseconds|minutes|hours|kb|mb|gb|kib|mib|gib|percent|mhz|khz|mw|kw|mj|uj|"
     r"fahrenheit|kelvin|bits)(_|$)"
 )
-"""Not base units (prometheus.io, practices/naming)."""
+"""Unit suffixes that are not base units (prometheus.io, practices/naming)."""
 
 
 def for_each(metrics):

@@ -1,4 +1,4 @@
-"""`esnode cluster drain` says at once how many jobs are there, and what keeps them."""
+"""`esnode cluster drain` says at once how many jobs are on the node, and why they remain."""
 
 from pathlib import Path
 from typing import Any

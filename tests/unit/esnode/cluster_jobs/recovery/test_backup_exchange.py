@@ -29,7 +29,7 @@ from tests.support.builders.job_backups import HOLDER, JOB, OTHER, OWNER, SPEC, 
 
 @pytest.fixture(autouse=True)
 def threads_run_inline(monkeypatch):
-    """Virtual time would pass while a thread works."""
+    """Run thread calls inline, because virtual time would pass while a real thread works."""
 
     async def run_sync(function, *arguments, **_):
         await trio.lowlevel.checkpoint()
@@ -98,10 +98,10 @@ class Node:
         return await server.store.answer(self.peer.node_id, body)
 
     async def resolve_user(self, uid):
-        """Every user is known."""
+        """Accept every user."""
 
     async def check_files(self, work):
-        """Every path exists."""
+        """Treat every path as existing."""
 
     def why_not_as(self, owner):
         return self.refusal

@@ -49,7 +49,7 @@ def migration_only():
 
 
 def run(watch, seconds, margin):
-    """GPU 0 has the given margin; GPU 1 is warm, which is no reason to evacuate it."""
+    """Tick for `seconds`, with this thermal margin on GPU 0. GPU 1 is warm, but needs no action."""
     gpus = gpu(0, temperature_margin_celsius=margin), gpu(1, temperature_margin_celsius=6.0)
     for _ in range(seconds):
         watch.tick(machine(*gpus), (watch.now or 0.0) + 1)

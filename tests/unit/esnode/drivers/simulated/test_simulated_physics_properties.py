@@ -1,4 +1,4 @@
-"""What holds for every simulated GPU, whatever happens to it."""
+"""Invariants of a simulated GPU, for any sequence of events."""
 
 import itertools
 
@@ -47,7 +47,7 @@ stories = st.lists(st.tuples(st.floats(0.0, 120.0), events), max_size=8)
 
 
 def notify(story: list[tuple[float, Event]]) -> list[Machine]:
-    """The machine after each event, each some seconds after the one before it."""
+    """Return the machine's state after each event. Each event comes with its delay in seconds."""
     machines = [MACHINE]
     for wait_seconds, event in story:
         machines.append(apply_event(machines[-1], event, machines[-1].at_seconds + wait_seconds))

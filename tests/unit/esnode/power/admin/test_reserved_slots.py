@@ -22,7 +22,7 @@ from esnode.power.admin.reserved_slots import next_slot_command, plan_first_budg
 from tests.support.builders.power_documents import RACK, Log, founded, machine, node_id
 
 DECLARED = DeclaredRack(rack="r01", budget_watts=20_000, nodes=4)
-"""`founded()` has three nodes, a static load and the free slot u41."""
+"""A rack of four nodes. `founded()` has three nodes, a static load and the free slot u41."""
 
 
 def nodes(*numbers, **more):
@@ -38,7 +38,10 @@ def report_of(config, older=()):
 
 
 def reconcile(machines, declared=DECLARED, *, older=(), silent=()):
-    """Sign until nothing is left; return the rack, the commands and the reason for waiting."""
+    """Sign commands until none is left.
+
+    Return the rack, the commands and the reason for waiting.
+    """
     log, commands = Log(), []
     log.say(founded())
     for _ in range(20):

@@ -1,4 +1,4 @@
-"""What a job's departure or arrival does to the other work in its rack."""
+"""How a job's departure or arrival changes the speed of the other jobs in its rack."""
 
 import pytest
 from hypothesis import given

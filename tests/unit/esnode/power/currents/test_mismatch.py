@@ -140,7 +140,7 @@ def config_of(slots):
 
 
 def changing_demand(now):
-    """Each node is busy and idle in turn, with a period of its own."""
+    """Return each node's demand, which alternates between busy and idle with its own period."""
     return {name: (7800, 2100)[now // (7 + 16 * index) % 2] for index, name in enumerate(NAMES)}
 
 
@@ -164,7 +164,7 @@ WITHIN_ALLOWANCE = {
     "no spares": ["llm-serving"],
     "plugs": ["changing", "llm-serving", "short-runs"],
 }
-"""Under these demands, a wrong cord shows only once its node is loaded alone."""
+"""The demands under which a wrong cord shows only once its node is loaded alone, by rack."""
 RECORDED = [
     pytest.param(partial(recorded_demand, name), id=name, marks=pytest.mark.slow) for name in TRACES
 ]

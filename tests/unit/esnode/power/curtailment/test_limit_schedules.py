@@ -279,7 +279,10 @@ def test_daily_limit_between_two_zones_is_skipped_while_its_end_precedes_its_sta
 
 @pytest.mark.parametrize("has_host_zones", [True, False])
 def test_zone_names_work_on_a_python_without_its_own_zones(monkeypatch, tmp_path, has_host_zones):
-    """The bundled Python searches only its own prefix. The host's Berlin here is Tokyo's file."""
+    """The bundled Python searches only its own prefix for time zones.
+
+    The host's file for Berlin has Tokyo's data here, which shows whether it was used.
+    """
     host = tmp_path / "zoneinfo"
     if has_host_zones:
         (host / "Europe").mkdir(parents=True)

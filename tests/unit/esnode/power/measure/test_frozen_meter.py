@@ -1,4 +1,4 @@
-"""A meter that stops wavering is distrusted, and one that rightly repeats its value is not."""
+"""A meter whose noise stops is distrusted, but one that rightly repeats its value is not."""
 
 import pytest
 

@@ -366,7 +366,7 @@ def test_every_external_raise_above_a_claim_is_reverted_without_a_cap() -> None:
 
 
 def refuse_reduction(machine: Machine, device: str, now: float) -> None:
-    """Write the plan, of which this device rejects its part."""
+    """Apply the planned limits, except that this device refuses its own."""
     plan = machine.devices.plan(now)
     machine.devices.record_request(plan, now)
     outcomes = []

@@ -21,7 +21,7 @@ from tests.support.examples import examples
 
 
 def with_limits(parts: Iterable[NodePart], limits: Iterable[Limit]) -> tuple[NodePart, ...]:
-    """The parts as they are once these limits are in force."""
+    """Return the node's parts as they are once these limits are in force."""
     watts = {limit.device: limit.watts for limit in limits}
     return tuple(
         replace(part, enforced_watts=watts.get(part.range.device, part.enforced_watts))

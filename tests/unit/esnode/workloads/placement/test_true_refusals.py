@@ -25,7 +25,7 @@ CARDS = [
     ("NVIDIA A100 80GB PCIe", 81920, 299.6),
     ("NVIDIA GeForce RTX 5090", 32607, 600.0),
 ]
-"""The model, its memory in MiB and its highest power limit."""
+"""GPU models, as (name, memory in MiB, highest power limit)."""
 _NEEDS = re.compile(
     r"needs (?P<count>\d+) GPUs?(?: of model (?P<models>\w+(?: or \w+)*))?"
     r"(?: with (?P<gib>[\d.]+) GiB)?(?: (?:with|and) (?P<watts>\d+) W)?, but (?P<found>.*)"

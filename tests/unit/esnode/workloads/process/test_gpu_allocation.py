@@ -35,7 +35,7 @@ def all_variables(snapshot, spec=SPEC, prefers_uuids=False, **options):
 
 
 def variables(snapshot, **options):
-    """The variables that a runtime reads. With every vendor and option, the UUID comes too."""
+    """Return the variables that a GPU runtime reads, and assert that the job also gets the UUID."""
     found = all_variables(snapshot, **options)
     assert found.pop("ESNODE_JOB_GPU_UUIDS") == snapshot.gpus[-1].uuid
     return {name: value for name, value in found.items() if "ENV_" not in name}

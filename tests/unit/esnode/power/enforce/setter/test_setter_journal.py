@@ -93,7 +93,7 @@ def test_journal_refuses_a_path_that_is_no_regular_file(tmp_path: Path, kind: st
 
 @contextmanager
 def files_of_at_most(size_bytes: int) -> Iterator[None]:
-    """Let the kernel refuse to make files longer, as a full disk does in the middle of a line."""
+    """Limit the size of files, so that a write fails in mid-line as on a full disk."""
     soft, hard = resource.getrlimit(resource.RLIMIT_FSIZE)
     resource.setrlimit(resource.RLIMIT_FSIZE, (size_bytes, hard))
     try:
