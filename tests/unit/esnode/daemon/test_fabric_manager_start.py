@@ -3,23 +3,50 @@
 import pytest
 
 from esnode.telemetry.collectors.systemd import UnitsCollector
-from tests.unit.esnode.daemon.test_fabric_manager import QUEUED, RUNNING, STARTING, systemctl, tick
+from tests.unit.esnode.daemon.test_fabric_manager import (
+    FAILED,
+    QUEUED,
+    RUNNING,
+    STARTING,
+    systemctl,
+    tick,
+)
 from tests.unit.esnode.daemon.test_gpu_fault_effects import effects, fabric, make_agent
 
 STOPPED = "loaded inactive dead"
 
 
+def observe(agent, columns, seconds):
+    """Show an unregistered GPU, in steps that are too short for the list of units to go stale."""
+    for _ in range(seconds // 10):
+        tick(agent, columns, seconds=10, has_nvswitches=False, **fabric("in_progress"))
+        assert agent.snapshot.units is not None
+
+
 @pytest.mark.parametrize("before", [RUNNING, STOPPED])
 def test_restart_does_not_end_the_alarm_of_an_overdue_gpu(tmp_path, before):
     agent = make_agent(tmp_path)
-    tick(agent, before, **fabric("in_progress"))
 
     for columns in (before, STARTING, STARTING, RUNNING):
-        tick(agent, columns, seconds=100, **fabric("in_progress"))
+        observe(agent, columns, 100)
         assert effects(agent)["alerts"] == {"fabric_not_ready"}
 
     tick(agent, RUNNING, **fabric("completed", "success"))
     assert not effects(agent)["alerts"]
+
+
+@pytest.mark.parametrize(
+    "states", [(RUNNING, RUNNING), (FAILED, STARTING)], ids=["runs", "crashes"]
+)
+def test_grace_period_ends_after_a_slow_start(tmp_path, states):
+    agent = make_agent(tmp_path)
+    observe(agent, STARTING, 300)
+    assert not effects(agent)["alerts"]
+
+    for columns in states:
+        observe(agent, columns, 50)
+
+    assert effects(agent)["alerts"] == {"fabric_not_ready"}
 
 
 @pytest.mark.parametrize(

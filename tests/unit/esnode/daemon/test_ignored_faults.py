@@ -6,6 +6,7 @@ from dataclasses import replace
 import pytest
 
 from cluster.rack.conditions import Severity
+from esnode._cluster_jobs.queries.gpu_listing import _unidentified_count
 from esnode.api.status import is_healthy
 from esnode.readings.events import GpuFault
 from esnode.readings.gpu import GpuInventory
@@ -170,6 +171,16 @@ def test_lost_gpu_that_awaits_its_spare_leaves_the_node_healthy_but_gets_no_job(
     assert warnings(agent) == []
     assert effects(agent, "gpu-fault")["drain"] is None
     assert "does not answer" in agent.pending_reason()
+
+
+@pytest.mark.parametrize(("entry", "count"), [("failed_source:1", 0), ("failed_source:2", 1)])
+def test_gpu_lost_before_the_start_fails_the_listing_unless_it_is_ignored(tmp_path, entry, count):
+    agent = make_agent(tmp_path)
+    ignore(agent, entry)
+
+    agent.tick(inventory=GpuInventory(driver="nvml", lost=(Absence(what="gpu:1", reason="lost"),)))
+
+    assert _unidentified_count(agent.snapshot) == count
 
 
 def test_ignored_collector_does_not_hide_another_one(tmp_path):
