@@ -42,7 +42,9 @@ def _healthy(life: Cluster, node: str) -> Server:
     gate = server.agent.power.deps.gate
     hardware = server.hardware
     has_fault = hardware.defects.active or any(gpu.faults for gpu in hardware.gpus)
-    if has_fault or server.is_observing or not (gate.is_open and gate.is_governed):
+    if has_fault or server.is_observing or not gate.is_governed:
+        raise Skip
+    if not life.wait_for(lambda: gate.is_open, seconds=_ORDERS_SECONDS):
         raise Skip
     return server
 

@@ -54,6 +54,7 @@ feature keep their lives."""
 _OPENING = (
     "add-key",
     "budget",
+    "low-reserve",
     "apply-site",
     "wire",
     "cable",
