@@ -33,7 +33,7 @@ from tests.support.harness.peer_processes import find_program, node_exporter, nv
 
 SCRAPE_SECONDS = 5
 WARM_UP_SECONDS = 70
-"""An agent reads more often for a minute after its start, or after any change."""
+"""The wait before a measurement. An agent reads more often for a minute after a change."""
 RACK_NODES = ("gpu-01", "gpu-02", "gpu-03", "gpu-04")
 COMMAND_RUNS = 11
 

@@ -52,10 +52,10 @@ class FloodedCluster:
     def attack(self) -> None:
         """Deliver one hostile datagram, and advance the clock to the next."""
         data, source = self.hostile.next()
-        self.peers.hand_in(self.target, Datagram(source=source, data=data))
+        self.peers.deliver(self.target, Datagram(source=source, data=data))
         for asker, answer in list(self.hostile.answers()):
             if (node := self._by_id.get(asker)) is not None:
-                self.peers.hand_in(node, Datagram(source=self.rogue.address, data=answer))
+                self.peers.deliver(node, Datagram(source=self.rogue.address, data=answer))
         self.live(GAP_SECONDS)
 
     def seen_by(self, node: Node) -> dict[str, tuple[str, ...]]:

@@ -81,7 +81,7 @@ class Peers:
             if self._due and self._due[0][0] <= min(due, end):
                 self.now = max(self.now, self._due[0][0])
                 _, _, to, datagram = heapq.heappop(self._due)
-                self.hand_in(self.nodes[to], datagram)
+                self.deliver(self.nodes[to], datagram)
             elif due <= end:
                 self.now = max(self.now, due)
                 self._obey(node, node.peer.advance(self.now))
@@ -89,7 +89,7 @@ class Peers:
                 self.now = end
                 return
 
-    def hand_in(self, node: Node, datagram: Datagram) -> None:
+    def deliver(self, node: Node, datagram: Datagram) -> None:
         """Deliver a datagram to a node, and carry out the effects."""
         self._obey(node, node.peer.receive(datagram, self.now))
 

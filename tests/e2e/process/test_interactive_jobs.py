@@ -18,7 +18,7 @@ from tests.support.harness.terminals import Terminal
 pytestmark = [pytest.mark.process, pytest.mark.xdist_group("interactive")]
 
 HERE, THERE = NAMES[:2]
-SECRET = "hf_" + "never-stored" * 800  # so long that it needs more than one read
+SECRET = "hf_" + "never-stored" * 800  # too long for one exchange with the supervisor
 
 
 @pytest.fixture(scope="module")

@@ -187,9 +187,7 @@ def test_job_above_its_memory_limit_is_oom_killed(place):
 
 @pytest.mark.slow
 def test_instantly_exiting_job_does_not_kill_its_launcher(place):
-    """The launcher has the job's ID in its environment, so a cleanup could mistake
-    it for the job.
-    """
+    """The process that starts a supervisor carries the job's ID too, until it has exited."""
     jobs = [place.start("true") for _ in range(30)]
 
     assert [place.wait_for_end(job).exit_code for job in jobs] == [0] * 30

@@ -184,7 +184,7 @@ def hold(path: Path) -> None:
     os.mkfifo(path)
 
 
-def let_go(path: Path, text: str) -> None:
+def unblock_readers(path: Path, text: str) -> None:
     """Undo `hold`: give this text to the blocked readers, and to all later ones."""
     held = path.with_name(f"{path.name}.held")
     path.rename(held)

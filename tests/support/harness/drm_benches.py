@@ -9,8 +9,8 @@ from esnode.drivers.drm import Amd, DrmDriver, Intel
 from tests.support.builders.drm_trees import (
     address_of,
     hold,
-    let_go,
     metrics_1_5,
+    unblock_readers,
     write_amd,
     write_client,
     write_xe,
@@ -68,7 +68,7 @@ class FakeCards:
         hold(self._slow_file(uuid))
 
     def resume(self, uuid: str) -> None:
-        let_go(self._slow_file(uuid), "0\n")
+        unblock_readers(self._slow_file(uuid), "0\n")
 
     def pass_seconds(self, seconds: float) -> None:
         self.now_seconds += seconds
