@@ -24,7 +24,7 @@ MODES = [(has_gangs, has_peak) for has_peak in (False, True) for has_gangs in (T
 
 
 def gains(run):
-    """Return each job's gain over static caps, tuned ones under a peak, and the highest minute."""
+    """Return each job's gain over static caps (tuned ones under a peak), and the highest minute."""
     case, budget, seed, has_gangs, has_peak = run
     peak = round(PEAK_RATIO * budget) if has_peak else None
     result, _ = evaluate(case, budget, peak, seed, sensors=REALISTIC, has_gangs=has_gangs)

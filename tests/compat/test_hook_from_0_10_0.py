@@ -1,4 +1,4 @@
-"""Every file that the training hook of 0.10.0 stores passes between it and the present hook."""
+"""The present training hook and that of 0.10.0 can each read all files that the other stores."""
 
 import contextlib
 import json

@@ -1,4 +1,4 @@
-"""Checkpoints and changed state pass between the training hook of 0.8.0 and the present one."""
+"""The present training hook and that of 0.8.0 read each other's checkpoints and changed state."""
 
 import contextlib
 

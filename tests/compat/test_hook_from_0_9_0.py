@@ -1,4 +1,4 @@
-"""Checkpoints and resume records pass between the training hook of 0.9.0 and the present one."""
+"""The present training hook and that of 0.9.0 read each other's checkpoints and resume records."""
 
 import contextlib
 

@@ -1,4 +1,4 @@
-"""A training that is never stopped ends the same with the hook as without it."""
+"""A training run that is never stopped ends the same with the hook as without it."""
 
 import contextlib
 

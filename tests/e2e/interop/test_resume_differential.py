@@ -59,11 +59,12 @@ def test_generated_program(job, seed):
 
 @slow
 def test_generated_programs_fail_without_the_evidence_check(server, tmp_path):
-    for seed in range(10 * PROGRAMS_COUNT):  # it stops at the first that shows the fault
+    # The loop ends at the first script that shows the fault.
+    for seed in range(10 * PROGRAMS_COUNT):
         script = generate(seed)
         first, last = script.plans[0], script.plans[-1]
         if first == last or len(first) > 1 or first[0]["width"] != last[0]["width"]:
-            continue  # another width would fail loudly
+            continue  # a model of another width would fail to load
         (folder := tmp_path / str(seed)).mkdir()
         with contextlib.closing(HookedJob(server, folder)) as job:
             job.first_arguments = []

@@ -1,4 +1,6 @@
-"""Habits of real programs cost no trained weights, falsify no path, and raise no false alarm."""
+"""Common patterns of real programs lose no trained weights, and cause no wrong path
+or false alarm.
+"""
 
 import contextlib
 import json
@@ -177,7 +179,9 @@ def test_caveats_share_one_line_that_is_no_warning(job):
 
 
 def test_python_tokenizer_s_cache_is_restored(job):
-    """The data set also refers to the module `transformers`, which is no state of the training."""
+    """The data set also refers to the module `transformers`, which must not count as training
+    state.
+    """
     found = run_stopped(job, ["step 1"], TRAINER, "tokenizer")
 
     found.assert_identical()
@@ -190,7 +194,9 @@ def test_class_from_the_sanity_check_costs_no_step_outputs(job):
 
 
 def test_verdict_foresees_that_a_resume_skips_the_sanity_check(job):
-    """The resumed model lacks its helper, so its other attributes are not restored either."""
+    """A resume skips the check that creates the model's helper, so its attributes
+    are not restored.
+    """
     found = run_stopped(job, ["step 4"], LIGHTNING, "lazy-object")
 
     assert found.attempts[0].verdict == "approximate", found.log

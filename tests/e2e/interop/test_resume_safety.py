@@ -1,4 +1,6 @@
-"""No job succeeds without its training, and no error from a restore repeats at every attempt."""
+"""A job never succeeds without its training, and a failed restore is not repeated at
+every attempt.
+"""
 
 import contextlib
 import json
@@ -16,7 +18,7 @@ COLLECTOR = PROGRAMS / "lightning_collector.py"
 FAILURES = PROGRAMS / "trainer_failures.py"
 FALLBACK = "loads only the framework's checkpoint"
 MEAN = 7.5
-"""Of all of the collector's rows."""
+"""The mean of all rows that `lightning_collector.py` collects."""
 
 
 @pytest.fixture(scope="module")

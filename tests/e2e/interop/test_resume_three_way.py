@@ -1,4 +1,4 @@
-"""The hook's resume is never worse than the framework's own, and `exact` is true."""
+"""The hook's resume is never worse than the framework's own, and the verdict `exact` is true."""
 
 import contextlib
 

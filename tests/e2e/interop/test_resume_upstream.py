@@ -26,7 +26,7 @@ LIGHTNING = "pytorch-lightning/examples/pytorch"
 TEMPLATE = "lightning-hydra-template/src/train.py paths.log_dir=out extras.print_config=false"
 TENSION = f"{SENTENCES}/../unsupervised_learning/CT/train_ct_from_file.py sentences.txt"
 UNVERIFIED = "position could not be verified"
-"""A stream under Lightning may or may not repeat its rows."""
+"""The warning for a streamed data set under Lightning, which may repeat rows after a resume."""
 
 # The command, the models that it loads, and the reason if its resume is not exact.
 CASES = {

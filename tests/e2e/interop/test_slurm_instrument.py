@@ -39,13 +39,13 @@ def slurm():
 
 @pytest.fixture
 def folder():
-    """DataLoader workers bind sockets in TMPDIR, for which pytest's paths can be too long."""
+    """Yield a short temporary directory, because DataLoader workers bind sockets in TMPDIR."""
     with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as name:
         yield Path(name)
 
 
 class BatchJob:
-    """The manual's batch script with another command. It waits after each of `steps`."""
+    """Runs the manual's batch script with another command, which pauses after each of `steps`."""
 
     def __init__(self, slurm, folder, command, *options, variables=None, steps=(5,)):
         self._slurm = slurm
@@ -126,7 +126,7 @@ def test_job_that_saves_nothing_runs_on_after_the_warning_and_is_not_requeued(sl
 
 @slow
 def test_only_a_job_that_resumes_outlasts_its_time_limit(slurm, folder):
-    """The test moves the limit instead of waiting for it, so no job races Slurm's clock."""
+    """The test moves the time limit instead of waiting for it, so no job races Slurm's clock."""
     far_minutes, warning_minutes = 600, 60
     options = (f"--time={far_minutes}", f"--signal=USR1@{60 * warning_minutes}")
     steps = (5, 10, 15)

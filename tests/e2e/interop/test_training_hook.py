@@ -24,9 +24,9 @@ both_frameworks = pytest.mark.parametrize(
 )
 
 ALL_STEPS = list(range(1, 21))
-"""On one rank, an epoch has 12 steps."""
+"""The steps of a whole run. On one rank, an epoch has 12 steps."""
 LONGER = "--steps=32"
-"""Several ranks answer a request within 20 steps."""
+"""A longer run, because several ranks take up to 20 steps to answer a save request."""
 
 
 @pytest.fixture(scope="module")

@@ -74,7 +74,7 @@ def test_alert_on_a_peer_gives_the_line_and_the_cluster_is_healthy_again(tmp_pat
         assert "Ignored (gpu_fault:" in alerts(0)
         rack.run("cluster", "status", on=asked)
 
-        # A GPU that awaits its spare stays down, but fails no command.
+        # A GPU that waits for its replacement stays down, but makes no command fail.
         rack.run(machine, "simulated", "fault", "0", "xid", "79", on=faulty)
         eventually(lambda: rack.run("gpus", on=asked, code=1))
         eventually(lambda: alerts(1))

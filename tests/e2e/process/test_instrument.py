@@ -56,7 +56,9 @@ class Runs:
         return attempt
 
     def stopped(self, command, number=signal.SIGTERM, *, targets=slice(1)):
-        """Signal some of the attempt's processes, parents first, after its fifth step."""
+        """After the attempt's fifth step, signal the `targets` among its processes,
+        parents first.
+        """
         attempt = self.start(command, "step 5")
         attempt.wait_for("step 5")
         for pid in process_tree(attempt.pid)[targets]:
@@ -67,7 +69,7 @@ class Runs:
         return attempt.finish(143)
 
     def evicted(self, command, line):
-        """Run a pod that gets SIGTERM when it has printed a line, and does not save on request."""
+        """Run a command as a pod, and send it SIGTERM once it has printed `line`."""
         self.variables |= POD
         attempt = self.start(command, line)
         attempt.wait_for(line)

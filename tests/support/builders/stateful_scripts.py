@@ -93,7 +93,7 @@ FEATURES = {
     "frozen": Feature("pass", "if step == 2: model.student.bias.requires_grad_(False)"),
 }
 MOMENTS = ("init", "start", "first_use")
-"""When a callback creates its state."""
+"""The moments at which a callback can create its state."""
 
 _HEAD = """
 import json, os, pathlib, time, torch, {framework}
@@ -177,7 +177,7 @@ _FRAMEWORKS = {
 @dataclass(frozen=True)
 class StatefulScript:
     moments: dict[str, str]
-    """By the name of each feature."""
+    """The moment at which each feature creates its state, by the feature's name."""
     framework: str = "transformers"
     stop: int = 4
 

@@ -5,7 +5,7 @@ import random
 from simulations.replay._training.case import GPUS, Case, JobSpec
 
 NODE_BUDGET_WATTS = 6240
-"""70 % of a node's maximum draw."""
+"""A node's budget, which is 70% of its maximum draw."""
 
 
 def training_job(name, *nodes, **fields):

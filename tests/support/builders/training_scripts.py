@@ -113,15 +113,15 @@ _LOOPS = {
 class Script:
     source: str
     plans: list[list[dict]]
-    """The calls of each attempt."""
+    """For each attempt, the training calls that the script makes."""
     stops: list[int]
-    """After how many of its steps each attempt but the last is stopped."""
+    """For each attempt but the last, the number of steps after which it is stopped."""
     is_killed: bool
-    """The attempts get no chance to save."""
+    """Whether the attempts are killed without a chance to save."""
     is_exact: bool
-    """The manual promises an exact resume, so no warning may excuse a difference."""
+    """Whether the manual promises an exact resume, so that no warning may excuse a difference."""
     has_fixed_files: bool
-    """The names of the output files do not depend on the time, or on the order of the calls."""
+    """Whether the output files' names are independent of the time and of the order of the calls."""
 
     @property
     def repeats_no_step(self) -> bool:
@@ -138,7 +138,7 @@ def generate(seed: int) -> Script:
     behaviour = rng.choice(behaviours)
     is_skipping = calls_count > 1 and rng.random() < 0.6
     is_killed = rng.random() < 0.15
-    # An unseeded training that starts over is another draw, which no reference could predict.
+    # An unseeded run that starts over gets other random numbers, which no reference could predict.
     is_seeded = calls_count > 1 or behaviour == "change" or is_killed or rng.random() < 0.5
     folder = rng.choice(list(_FOLDERS))
     data = rng.choice(("list", "list", "list", "stream", "augmented"))

@@ -1,4 +1,4 @@
-"""Compares what a user takes from a stopped and resumed job with an undisturbed run's."""
+"""Compares a stopped and resumed job's results and files with those of an undisturbed run."""
 
 import json
 import re
@@ -16,7 +16,7 @@ STARTED_OVER = "a training started over"
 @dataclass(frozen=True)
 class Products:
     results: dict[str, object]
-    """What the program recorded: weights, the chosen model, metrics."""
+    """The results that the program recorded: weights, the chosen model and metrics."""
     files: dict[str, str]
     """The names in the output folder, with the content of tables."""
 
@@ -37,7 +37,7 @@ class Comparison:
     undisturbed: Products
     attempts: list[Attempt]
     warnings: tuple[str, ...]
-    """As `job show` has them."""
+    """The job's warnings, as `job show` prints them."""
 
     @property
     def steps_count(self) -> int:
@@ -87,7 +87,7 @@ def run_generated(job: HookedJob, script: Script, *, preamble: str = "") -> Comp
 
 
 def check_generated(script: Script, found: Comparison) -> None:
-    """A difference needs a warning, and a script that can resume exactly gets none."""
+    """Assert that any difference has a warning, and that an exactly resumable script gets none."""
     if script.plans[0] == script.plans[-1]:
         found.assert_verdict_holds()
     if found.has_warning(INEXACT):

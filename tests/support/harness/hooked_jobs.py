@@ -42,7 +42,7 @@ class Attempt:
         self.poll = lambda: None
         self.exit_code: int | None = None
         self.verdict: str | None = None
-        """That of the hook when the attempt was stopped."""
+        """The hook's resume verdict when the attempt was stopped."""
         self.output_file = folder / "output"
         self._pauses = folder / "pauses"
         self._pauses.mkdir(parents=True)
@@ -87,7 +87,7 @@ class Attempt:
 
     def wait_for(self, line: str, count: int = 1) -> None:
         def is_printed() -> bool:
-            # Not the hook's "resumed at step N".
+            # Do not match the hook's own line "resumed at step N".
             return len(re.findall(f"(?<!at ){re.escape(line)}\n", self.output)) >= count
 
         wait_until(lambda: is_printed() or self.has_ended(), seconds=TIMEOUT_SECONDS, why=line)
@@ -103,7 +103,7 @@ class Attempt:
         return self
 
     def kill(self) -> None:
-        """Kill the program, with the process groups that its launcher has started."""
+        """Kill the program, and the process groups that its launcher has started."""
         if self.pid and not self.has_ended():
             for process in process_tree(self.pid):
                 with contextlib.suppress(ProcessLookupError):
@@ -171,7 +171,7 @@ class ForkServer:
 
 
 class FreshInterpreters:
-    """Replaces a fork server, whose scripts share one hash seed and the same imports."""
+    """Runs each script in a new Python, where a fork server would share a hash seed and imports."""
 
     def __init__(self, server: ForkServer) -> None:
         self.training, self.hook_folder = server.training, server.hook_folder

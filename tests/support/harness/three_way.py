@@ -15,14 +15,14 @@ from tests.support.harness.training_programs import PROGRAMS, training_environme
 
 RUNNER = PROGRAMS / "three_way_runner.py"
 SAME, DIFFERENT, CRASHED = OUTCOMES = ("same", "different", "crashed")
-"""Compared with the undisturbed run, from best to worst."""
+"""The outcomes of a resume, compared with the undisturbed run, from best to worst."""
 
 
 @dataclass(frozen=True)
 class Resume:
     outcome: str
     verdict: str | None
-    """At the stop."""
+    """The hook's resume verdict when the script was stopped."""
     log: str
 
 
@@ -66,7 +66,7 @@ class Trial:
 
 
 def broken_promises(resume: Resume, others: dict[str, str]) -> list[str]:
-    """`others` has the outcomes of other ways to resume, by name."""
+    """List the ways in which the hook did worse than promised, or than the outcomes in `others`."""
     rank = OUTCOMES.index(resume.outcome)
     found = [f"worse than {name}" for name in others if OUTCOMES.index(others[name]) < rank]
     found += ["stood aside"] * ("stands aside" in resume.log)

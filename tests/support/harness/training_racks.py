@@ -16,12 +16,12 @@ SLOW_FSYNC_SECONDS = 1.2
 
 
 class SlurmTrainingRack(NvmlRack):
-    """Agent nN runs on Slurm's node sN. The plant runs in real time once `start_job` returns."""
+    """Agent nN runs on Slurm's node sN. The training model runs in real time after `start_job`."""
 
     def __init__(self, slurm, folder, stack, case):
         self._slurm, self._case, self._plant = slurm, case, None
         self.limits = []
-        """Of each step of the plant."""
+        """The GPUs' limits at each step of the training model."""
         file = folder / "layout.csv"
         write_demand_trace(file, layout_of(case, 2), [[IDLE_WATTS] * len(case.draw_ratios)] * 2)
         super().__init__(folder, stack, file)

@@ -1,4 +1,4 @@
-"""The models and data of the generated programs, and the record of what a call has produced."""
+"""The models and data of the generated programs, and the record of each call's results."""
 
 import hashlib
 import json
@@ -14,7 +14,7 @@ BATCH = 4
 
 
 def tick():
-    """Count the steps of this attempt, over all its calls, where the hook does not see them."""
+    """Count this attempt's steps over all its calls, in a place that the hook does not inspect."""
     torch.ticks = getattr(torch, "ticks", 0) + 1
     common.report(f"step {torch.ticks}")
 
@@ -37,7 +37,7 @@ class Augmented(torch.utils.data.Dataset):
 
 
 class OwnNoise(Augmented):
-    """Draws from a generator of its own."""
+    """A data set that draws noise from its own random number generator."""
 
     def __init__(self, items):
         super().__init__(items)

@@ -18,7 +18,7 @@ from torch.nn.utils import parametrizations, prune
 
 
 class Applied(nn.Module):
-    """Gives a layer an input of its own shape, made from four features."""
+    """Wraps a layer, and builds an input of the layer's shape from four features."""
 
     def __init__(self, layer: nn.Module, call: Callable[[Any, torch.Tensor], torch.Tensor]) -> None:
         super().__init__()

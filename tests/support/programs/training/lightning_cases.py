@@ -21,7 +21,7 @@ class Noisy(parts.Augmented):
 
 
 class Average(lightning.Callback):
-    """Keeps a moving average of the weights, without `state_dict()`."""
+    """A callback that keeps a moving average of the weights, without `state_dict()`."""
 
     average = 0.0
 
@@ -30,7 +30,7 @@ class Average(lightning.Callback):
 
 
 class AverageModel(lightning.Callback):
-    """Keeps the average in a copy of the layers."""
+    """A callback that keeps the average in a copy of the layers."""
 
     def on_fit_start(self, trainer, model):
         self.layers = copy.deepcopy(model.layers).requires_grad_(False)
@@ -47,7 +47,7 @@ class Freeze(lightning.Callback):
 
 
 class Schedule(lightning.Callback):
-    """Keeps its position in a generator, which nothing can copy."""
+    """A callback that keeps its position in a generator, which cannot be copied."""
 
     def __init__(self):
         self.rates = (0.1 / step for step in range(1, 100))

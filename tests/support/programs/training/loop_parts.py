@@ -11,7 +11,7 @@ import torch.distributed as dist
 
 
 class Training:
-    """Loads its checkpoint, if there is one."""
+    """The state of a training run. It loads its checkpoint, if there is one."""
 
     def __init__(self, options):
         self.options = options

@@ -31,7 +31,7 @@ class Progress(transformers.TrainerCallback):
 
 
 class Once(torch.utils.data.IterableDataset):
-    """A stream that cannot be read twice."""
+    """A streamed data set that cannot be read twice."""
 
     def __init__(self):
         self.rows = iter(parts.rows(1, 100))

@@ -18,7 +18,7 @@ class Progress(transformers.TrainerCallback):
 
 
 class Trainer(transformers.Trainer):
-    """Takes longer to save, like the trainer of a large model."""
+    """A Trainer that takes longer to save, like that of a large model."""
 
     save_seconds = 0.0
 

@@ -1,4 +1,4 @@
-"""What the hook does to a Python that starts with it."""
+"""The hook's effects on a Python process that starts with it."""
 
 import subprocess
 import sys

@@ -1,4 +1,4 @@
-"""Which jobs can be resumed, and what an ended job reveals."""
+"""Which jobs can be resumed, and which details an ended job exposes."""
 
 from dataclasses import replace
 

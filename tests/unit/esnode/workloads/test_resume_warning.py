@@ -1,4 +1,4 @@
-"""A job is warned that it cannot resume only once it had time to show otherwise."""
+"""A job gets a warning that it cannot resume only after it has had time to show that it can."""
 
 from dataclasses import replace
 

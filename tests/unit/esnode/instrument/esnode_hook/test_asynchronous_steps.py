@@ -1,4 +1,6 @@
-"""A host that runs ahead of its GPU neither inflates the speed nor misleads the optimizer."""
+"""A CPU that runs ahead of its GPU neither inflates the measured speed nor misleads
+the optimizer.
+"""
 
 import sys
 from types import SimpleNamespace
@@ -19,7 +21,7 @@ OPTIMIZER = SimpleNamespace(
 
 
 class Gpu:
-    """A queue of work with the calls of `torch.cuda`. The host waits for it every few steps."""
+    """A fake `torch.cuda` with a queue of work. The CPU waits for it every `lead` steps."""
 
     def __init__(self, lead):
         self.lead = lead
@@ -70,7 +72,7 @@ def test_steps_are_timed_by_the_gpu(monkeypatch, lead):
 
 
 def slowdown(watts):
-    """Of a compute-bound job: 4% at 630 W, and 335% at 210 W."""
+    """Return a compute-bound job's slowdown: 4% at 630 W, and 335% at 210 W."""
     return 0.04 * (700 - watts) / 70 if watts >= 630 else 0.04 + 3.31 * ((630 - watts) / 420) ** 1.5
 
 

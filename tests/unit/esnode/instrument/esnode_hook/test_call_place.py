@@ -1,4 +1,4 @@
-"""Only a loop around a call makes it one of a series."""
+"""A training call counts as one of a series only if a loop encloses it."""
 
 import runpy
 

@@ -1,4 +1,4 @@
-"""State that training has changed is restored, or else named, whoever wrote its class."""
+"""State that training has changed is restored or reported as lost, whoever defined its class."""
 
 import array
 import collections
@@ -190,7 +190,10 @@ def test_state_that_the_walk_skips_is_named(value):
 
 
 def callback_class(folder, body):
-    """A class of the job's own code. `os.getpid()` serves as a call that the hook does not know."""
+    """Return a callback class in the job's own code.
+
+    `os.getpid()` is a call unknown to the hook.
+    """
     path = folder / "script.py"
     path.write_text(
         "import gc, os\n"

@@ -1,4 +1,4 @@
-"""Evidence tells trainings apart, ignores what differs between attempts, and changes nothing."""
+"""The hook's digests tell training runs apart, ignore restarts, and have no side effects."""
 
 import copy
 import random
@@ -13,7 +13,7 @@ from esnode._instrument.esnode_hook.digest import Digester
 from esnode._instrument.esnode_hook.volatile import Volatile
 
 BEGAN = 1_800_000_000.0
-"""2027-01-15."""
+"""A Unix time on 2027-01-15."""
 VALUES = st.recursive(
     st.none() | st.booleans() | st.integers(-1000, 1000) | st.text("abc", max_size=3),
     lambda values: (

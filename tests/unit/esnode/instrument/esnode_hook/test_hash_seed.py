@@ -1,4 +1,6 @@
-"""The hook sets `PYTHONHASHSEED`, unless that overrides a default or changes a saved job."""
+"""The hook sets `PYTHONHASHSEED`, unless a script has its own default or a saved job
+would change.
+"""
 
 import json
 import os

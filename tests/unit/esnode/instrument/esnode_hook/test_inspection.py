@@ -17,7 +17,7 @@ from esnode._instrument.esnode_hook.volatile import Volatile
 
 
 def called(name):
-    """Note the call where the hook does not look."""
+    """Record a call on the module `pytest`, which the hook does not inspect."""
     vars(pytest).setdefault("calls_by_hook", []).append(name)
 
 

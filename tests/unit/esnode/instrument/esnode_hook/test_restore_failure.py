@@ -1,4 +1,4 @@
-"""Errors of the machine are told from those that a restored state can cause."""
+"""The hook tells errors of the machine from errors that a restored state can cause."""
 
 import errno
 

@@ -1,4 +1,6 @@
-"""A running job's files are beside the checkpoint folder, and a stopped job's inside it."""
+"""The hook's files are beside the checkpoint folder while a job runs, and inside it
+once stopped.
+"""
 
 from esnode._instrument import state_folder
 
