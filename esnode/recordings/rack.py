@@ -22,6 +22,7 @@ from typing import Literal, NamedTuple
 from cluster.base.structs import dataclass, replace
 from esnode.inputs.errors import shortened_list
 from esnode.power.admin.proposal import LOWEST_LIMIT_RATIO
+from esnode.power.capacity._calibration import OtherDraw, other_draw
 from esnode.power.capacity._track import NodeTracks, RackDraw, rack_draw
 from esnode.power.capacity.demand import BUSY_RATIO, GpuSample, _fit_settled_meter, typical_meter
 from esnode.power.capacity.model import GpuDemand, MeterLine, NodeDemand
@@ -110,14 +111,15 @@ class RecordedRack:
                 "report their draw in watts, and record them under load"
             )
         self._gpus = [gpu for node in self._nodes.values() for gpu in node.gpus.values()]
-        self._interval_ms = series.interval_ms
+        self.interval_ms = series.interval_ms
 
         # `choose_instants` expects each node's series by name. Here each GPU stands alone.
         draws = ({"": gpu.draws} for gpu in self._gpus)
-        self._instants = choose_instants(draws, self._interval_ms)
+        self._instants = choose_instants(draws, self.interval_ms)
         self._ranges = {model: self._range_of(model) for model in {gpu.model for gpu in self._gpus}}
         self._efficiency_ratio = options.efficiency_ratio or EFFICIENCY.points[0][1]
-        self._meters = {name: self._fit_meter(node) for name, node in self._nodes.items()}
+        self._metered = {name: self._metered_pairs(node) for name, node in self._nodes.items()}
+        self._meters = {name: self._fit_meter(name) for name in self._nodes}
         self.nodes = {name: self._history(name, node) for name, node in self._nodes.items()}
         self.flat_tops = {
             name: watts for name, node in self._nodes.items() if (watts := self._flat_top(node))
@@ -167,6 +169,10 @@ class RecordedRack:
         """Whether a node's whole draw was recorded."""
         return self._meters[name] is not None
 
+    def other_draw(self, name: str) -> OtherDraw | None:
+        """Return the non-GPU draw that a node's meter has recorded."""
+        return other_draw(self._metered[name], sum(self._highest_watts(self._nodes[name])))
+
     def draw(self) -> RackDraw | None:
         """Return the rack's draw over the whole period."""
         tracks = {
@@ -177,7 +183,7 @@ class RecordedRack:
             )
             for name, node in self._nodes.items()
         }
-        return rack_draw(tracks, self._interval_ms)
+        return rack_draw(tracks, self.interval_ms)
 
     def _meter_line(self, name: str) -> MeterLine:
         """Return the fitted line, or else a typical one that stays within the node's reserve."""
@@ -225,11 +231,9 @@ class RecordedRack:
             require_within_limit(self._series.origin, gpu.draws.values(), round(highest), source)
         return _Range(round(lowest), round(highest), basis)
 
-    def _fit_meter(self, node: RecordedNode) -> MeterLine | None:
-        """Fit the node's metered draw to the sum of its GPUs' draws; None without a
-        usable meter.
-        """
-        reach_ms = max(self._interval_ms, 5000)
+    def _metered_pairs(self, node: RecordedNode) -> dict[int, tuple[float, float]]:
+        """Return the draw of all GPUs and of the node, by time; empty without a usable meter."""
+        reach_ms = max(self.interval_ms, 5000)
         totals = dict.fromkeys(node.metered, 0.0)
         for gpu in node.gpus.values():
             times = sorted(gpu.draws)
@@ -241,9 +245,14 @@ class RecordedRack:
                 if abs(gpu_at - at) <= reach_ms
             }
         pairs = {at: (total, node.metered[at]) for at, total in totals.items()}
-        meter = _fit_settled_meter(pairs, sum(self._highest_watts(node))) if pairs else None
         # A meter below its GPUs' draw measures something else, such as one of two supplies.
-        return meter if sum(metered - total for total, metered in pairs.values()) > 0 else None
+        return pairs if sum(metered - total for total, metered in pairs.values()) > 0 else {}
+
+    def _fit_meter(self, name: str) -> MeterLine | None:
+        """Fit the node's metered draw to the sum of its GPUs' draws."""
+        if not (pairs := self._metered[name]):
+            return None
+        return _fit_settled_meter(pairs, sum(self._highest_watts(self._nodes[name])))
 
     def _highest_watts(self, node: RecordedNode) -> list[int]:
         return [self._ranges[gpu.model].highest_watts for gpu in node.gpus.values()]
@@ -305,10 +314,10 @@ class RecordedRack:
         for gpu in node.gpus.values():
             lowest, highest, _ = self._ranges[gpu.model]
             samples = resample(
-                self._samples(name, gpu, highest, limit_watts), self._instants, self._interval_ms
+                self._samples(name, gpu, highest, limit_watts), self._instants, self.interval_ms
             )
             capped += sum(sample.is_capped(highest) for sample in samples)
-            steps = demand_steps(samples, self._instants, highest, interval_ms=self._interval_ms)
+            steps = demand_steps(samples, self._instants, highest, interval_ms=self.interval_ms)
             gpus.append(GpuDemand(lowest_watts=lowest, highest_watts=highest, steps=steps))
         lowest_watts = self._inlet_watts(name, sum(gpu.lowest_watts for gpu in gpus))
         highest_watts = self._inlet_watts(name, sum(gpu.highest_watts for gpu in gpus))
@@ -421,8 +430,8 @@ class RecordedRack:
                 f"{_span(list(self.flat_tops.values()))} W, so a cap is assumed there. If the GPUs "
                 f"were not capped, pass --recorded-limit {highest}."
             )
-        if self._interval_ms > _SLOW_INTERVAL_MS:
-            yield f"Samples are {self._interval_ms / 1000:.0f} s apart, which hides bursts."
+        if self.interval_ms > _SLOW_INTERVAL_MS:
+            yield f"Samples are {self.interval_ms / 1000:.0f} s apart, which hides bursts."
         if len(self._instants) < _INSTANTS_MIN:
             yield (
                 f"The estimate uses only {len(self._instants)} reading(s) of each GPU; "

@@ -231,6 +231,8 @@ def _describe(
             is_meter_assumed=not recorded.has_meter(name),
             limited=recorded.limited(name),
             is_limit_guessed=name in recorded.flat_tops,
+            interval_ms=recorded.interval_ms,
+            other_draw=recorded.other_draw(name),
             **node._asdict(),
         )
     layout = Layout(margin_ppm=margin_ppm, slots=tuple(slots))

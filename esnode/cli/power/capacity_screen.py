@@ -16,7 +16,6 @@ from esnode.cli.shared.since import parse_since
 from esnode.cli.shared.text import UNKNOWN, fitted, labelled, table
 from esnode.display._bars import ratio_bars
 from esnode.display._gain import estimated_demand_warning
-from esnode.power.capacity._outlook import SPEED_ERROR_POINTS
 from esnode.readings.schemas._capacity import CapacityRow, DrawPoint, Method, RackCapacity, speed_of
 
 if TYPE_CHECKING:
@@ -230,11 +229,8 @@ def _speed_heading(document: RackCapacity) -> str:
     count = document["outlook"]["rows"][0]["nodes"]
     nodes = "1 node" if count == 1 else f"{count:,} nodes"
     heading = f"Speed of {nodes}, relative to no caps"
-    # The error is measured only for uncapped records. With a guessed demand, it can be far larger.
-    is_demand_measured = all(
-        node["source"] == "history" and not node["estimated_ratio"] for node in document["demand"]
-    )
-    return f"{heading} (±{SPEED_ERROR_POINTS} points)" if is_demand_measured else heading
+    points = document.get("speed_error_points")
+    return f"{heading} (±{points} points)" if points else heading
 
 
 def _with_outlook(document: RackCapacity) -> RackCapacity:

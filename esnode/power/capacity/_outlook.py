@@ -11,14 +11,16 @@ A capacity report predicts the speed of a rack's recorded work under five *metho
 A node's *reserve* is the power set aside for its parts that cannot be capped, such as fans.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from functools import partial
 from math import inf
 
+from cluster.base.ids import NodeId
 from cluster.base.structs import replace
 from cluster.rack.ledger.commands import SLOTS_MAX
 from cluster.rack.ledger.layout import Layout
 from esnode.power.capacity._assumptions import SUPPLY_EFFICIENCY_RATIO
+from esnode.power.capacity._calibration import MARGIN_RATIO
 from esnode.power.capacity._forecast import Gain, gain_over
 from esnode.power.capacity._prediction_cache import PredictionCache
 from esnode.power.capacity.comparison import Comparison, Method, _count_until
@@ -35,8 +37,6 @@ _PEAK_RATIOS = (1.05, 1.1, 1.15, 1.2, 1.25)
 """A North American breaker is rated for 1.25 times its continuous load."""
 _ENOUGH_RATIO = 0.003
 """A lower peak is proposed if it costs at most this much speed."""
-_CALIBRATION_MARGIN_RATIO = 0.05
-"""The default of `esnode power calibrate --margin`."""
 
 
 class Outlook(Comparison):
@@ -137,7 +137,7 @@ def _propose_peak(budget_watts: int, predict: Callable[[int], Prediction]) -> in
 
 
 def unused_reserve_watts(node: NodeDemand) -> int:
-    """Return how far calibration would lower a node's floor, according to its meter."""
+    """Return how far calibration would lower a node's floor, if its meter's line holds."""
     if node.meter is None or not node.gpus:
         return 0
     base, slope = node.meter
@@ -146,18 +146,26 @@ def unused_reserve_watts(node: NodeDemand) -> int:
     unused = min(at_lowest, at_highest)
     # A calibration adds a margin to the reserve that it measures.
     gpus_watts = sum(gpu.lowest_watts for gpu in node.gpus) / SUPPLY_EFFICIENCY_RATIO
-    unused -= _CALIBRATION_MARGIN_RATIO * max(0.0, node.lowest_watts - gpus_watts - unused)
+    unused -= MARGIN_RATIO * max(0.0, node.lowest_watts - gpus_watts - unused)
     return int(unused) if unused > 0.01 * node.highest_watts else 0
 
 
 def calibrated(layout: Layout, demands: Demands, uncalibrated: Demands) -> tuple[Layout, Demands]:
     """Return the rack after its `uncalibrated` nodes have given up their unused reserve."""
+    freed_watts = {key: unused_reserve_watts(demands[key]) for key in uncalibrated}
+    return with_lower_reserves(layout, demands, freed_watts)
+
+
+def with_lower_reserves(
+    layout: Layout, demands: Demands, freed_watts: Mapping[NodeId, int]
+) -> tuple[Layout, Demands]:
+    """Return the rack after these nodes' reserves have fallen by these inlet watts."""
     nodes = dict(demands)
     slots = list(layout.slots)
     for index, slot in enumerate(slots):
-        if slot.node_id is not None and slot.node_id in uncalibrated:
+        if slot.node_id is not None and slot.node_id in freed_watts:
             node = nodes[slot.node_id]
-            watts = unused_reserve_watts(node)
+            watts = freed_watts[slot.node_id]
             slots[index] = replace(slot, floor_watts=slot.floor_watts - watts)
             nodes[slot.node_id] = replace(
                 node,

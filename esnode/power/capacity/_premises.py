@@ -16,6 +16,11 @@ def lifted(demands: Demands) -> Demands:
     }
 
 
+def is_held_by_site_limits(node: NodeDemand) -> bool:
+    """Whether a GPU would draw more than the limit that the site has set on it outside esnode."""
+    return any(step.watts > gpu.ceiling_watts for gpu in node.gpus for step in gpu.steps)
+
+
 def without_bursts(demands: Demands) -> Demands:
     """Return the same nodes under a budget that does not let them burst together."""
     return {node_id: replace(node, may_burst=False) for node_id, node in demands.items()}

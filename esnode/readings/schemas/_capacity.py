@@ -193,6 +193,8 @@ class RackCapacity(RackSizes):
     enforcement_problem: str | None
     demand: list[DemandSource]
     fit_speed_ratio: float
+    speed_error_points: NotRequired[int | None]
+    """The error of a speed, either way. Null unless it was measured on this kind of record."""
     outlook: CapacityOutlook
     fallback: FallbackCapacity | None
     strict_budget_advice: NotRequired[list[str]]

@@ -24,14 +24,14 @@ from esnode.power.capacity._domain_part import Setting, burst_peak_for
 from esnode.power.capacity._forecast import forecast
 from esnode.power.capacity._outlook import (
     GROWTH_SPEED_RATIO,
+    SPEED_ERROR_POINTS,
     Outlook,
     calibrated,
 )
 from esnode.power.capacity._prediction_cache import PredictionCache
-from esnode.power.capacity._premises import lifted, with_meters
+from esnode.power.capacity._premises import is_held_by_site_limits, lifted, with_meters
 from esnode.power.capacity._track import RackDraw
 from esnode.power.capacity.comparison import FULL_SPEED_RATIO, Comparison
-from esnode.power.capacity.model import NodeDemand
 from esnode.power.capacity.rack import (
     Demands,
     at_full_load,
@@ -164,6 +164,7 @@ def describe_capacity(
         )
     method: Method = "peak" if expected.has_peak else "strict"
     sizes = _describe_sizes(layout, budget_watts, expected, busy, added, method)
+    is_error_known = not is_idle and all(reading.is_error_known for reading in nodes)
     document: RackCapacity = {
         "schema": "esnode.power_capacity/1",
         "rack": rack,
@@ -178,6 +179,7 @@ def describe_capacity(
         "rows": sizes["rows"],
         "nodes_that_fit": sizes["nodes_that_fit"],
         "fit_speed_ratio": FULL_SPEED_RATIO,
+        "speed_error_points": SPEED_ERROR_POINTS if is_error_known else None,
         "outlook": outlook,
         "fallback": fallback,
         "recording": _describe_recording(draw, layout, budget_watts, nodes) if draw else None,
@@ -317,7 +319,7 @@ def _describe_outlook(
         )
     elif can_calibrate:
         alternatives["calibrated"] = outlook(lifted(demands), best.peak_watts, is_calibrated=True)
-    if any(map(_is_held_by_site_limits, demands.values())):
+    if any(is_held_by_site_limits(node) for node in demands.values()):
         alternatives["limits_kept"] = outlook(demands, best.peak_watts)
     if any(reading.is_limit_guessed for reading in readings.values()):
         alternatives["never_capped"] = outlook(prepare(as_recorded), best.peak_watts)
@@ -414,11 +416,6 @@ def _describe_outlook(
             for case, other in alternatives.items()
         ],
     }
-
-
-def _is_held_by_site_limits(node: NodeDemand) -> bool:
-    """Whether a GPU would draw more than the limit that the site has set on it outside esnode."""
-    return any(step.watts > gpu.ceiling_watts for gpu in node.gpus for step in gpu.steps)
 
 
 def _added_nodes(outlook: Outlook, fallback_watts: int) -> dict[Method, int]:

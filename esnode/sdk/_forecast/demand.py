@@ -12,7 +12,9 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import field
+from itertools import pairwise
 from math import inf
+from statistics import median_low
 from typing import Any, NamedTuple
 from urllib.parse import quote
 
@@ -20,6 +22,8 @@ from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass, replace
 from esnode.client import AgentEndpoint, AgentRefused, AgentUnreachable, request_document
 from esnode.power.admin.inventory import InventoryNode
+from esnode.power.capacity._calibration import OtherDraw, other_draw
+from esnode.power.capacity._premises import is_held_by_site_limits
 from esnode.power.capacity._track import (
     NodeTracks,
     RackDraw,
@@ -78,6 +82,8 @@ _THREADS = 8
 _RECENT_NODES_MAX = 64
 _DRAW_STEPS_MAX = 45_000
 _QUERY_STEPS_MAX = 5000
+_MEASURED_INTERVAL_MS_MAX = 5500
+"""The forecast's error is measured on readings 5 s apart. Sparser ones miss or stretch bursts."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -112,6 +118,20 @@ class NodeReading:
     follows_rack_meter: bool = False
     is_meter_assumed: bool = False
     """A recording lacks the node's draw, so its demand has a typical meter."""
+    interval_ms: int = 0
+    """The usual time between a GPU's recorded readings."""
+    other_draw: OtherDraw | None = None
+    """The non-GPU draw that the node's own meter has recorded."""
+
+    @property
+    def is_error_known(self) -> bool:
+        """Whether the forecast's error was measured on such a record: uncapped, and dense."""
+        return (
+            self.source == "history"
+            and not self.capped_ratio
+            and not (self.limited and is_held_by_site_limits(self.limited))
+            and self.interval_ms <= _MEASURED_INTERVAL_MS_MAX
+        )
 
 
 class _Gpu(NamedTuple):
@@ -164,6 +184,26 @@ class _Node:
     @property
     def has_unknown_draw(self) -> bool:
         return any(gpu.status["draw_watts"] is None for gpu in self.gpus)
+
+    @property
+    def highest_gpu_watts(self) -> int:
+        return sum(gpu.status["maximum_watts"] for gpu in self.gpus)
+
+    @property
+    def metered_pairs(self) -> dict[int, tuple[float, float]]:
+        """The recorded draw of all GPUs and of the whole node, by time."""
+        gpus = self.recording.values()
+        return {
+            time_ms: (sum(samples[time_ms].draw_watts for samples in gpus), watts)
+            for time_ms, watts in self.metered.items()
+            if all(time_ms in samples for samples in gpus)
+        }
+
+    @property
+    def interval_ms(self) -> int:
+        """The usual time between a GPU's recorded readings; 0 without any."""
+        times = sorted(max(self.recording.values(), key=len, default={}))
+        return median_low([later - earlier for earlier, later in pairwise(times)] or [0])
 
 
 def read_demand(
@@ -461,7 +501,7 @@ def _meter_line(node: _Node) -> MeterLine | None:
     if meter and (slope := meter.get("rack_meter_slope")):
         # The node never counts more than its devices' draw plus the whole reserve.
         room_watts = node.highest_watts - present_watts
-        if (rise_watts := sum(gpu.status["maximum_watts"] for gpu in node.gpus) - gpu_watts) > 0:
+        if (rise_watts := node.highest_gpu_watts - gpu_watts) > 0:
             slope = max(1.0, min(slope, room_watts / rise_watts))
         return MeterLine(present_watts - slope * gpu_watts, slope)
 
@@ -473,13 +513,8 @@ def _meter_line(node: _Node) -> MeterLine | None:
         return fit_meter([gpu_watts], [present_watts])
 
     # An estimate of a long period fits the recorded (GPU draw, node draw) pairs.
-    gpus = node.recording.values()
-    pairs = {
-        time_ms: (sum(samples[time_ms].draw_watts for samples in gpus), watts)
-        for time_ms, watts in node.metered.items()
-        if all(time_ms in samples for samples in gpus)
-    } or {0: (gpu_watts, present_watts)}
-    return _fit_settled_meter(pairs, sum(gpu.status["maximum_watts"] for gpu in node.gpus))
+    pairs = node.metered_pairs or {0: (gpu_watts, present_watts)}
+    return _fit_settled_meter(pairs, node.highest_gpu_watts)
 
 
 def _gpu_demand(
@@ -571,4 +606,6 @@ def _reading(node: _Node, instants: Sequence[int]) -> NodeReading:
         capped_ratio=capped_count / (len(instants) * len(gpus)) if gpus else None,
         period_ms=(min(times), max(times)) if times else None,
         instants_ms=instants if times else (),
+        interval_ms=node.interval_ms,
+        other_draw=other_draw(node.metered_pairs, node.highest_gpu_watts),
     )

@@ -16,9 +16,10 @@ from typing import NamedTuple
 
 from cluster.base.ids import NodeId
 from cluster.rack._feeds import BREAKER_RATIO
+from esnode.power.capacity._calibration import freed_watts_max
 from esnode.power.capacity._domain_part import Setting
 from esnode.power.capacity._forecast import Forecast, forecast, gain_over
-from esnode.power.capacity._outlook import calibrated
+from esnode.power.capacity._outlook import with_lower_reserves
 from esnode.power.capacity._prediction_cache import PredictionCache
 from esnode.power.capacity.model import _work_watts
 from esnode.power.capacity.rack import Demands, is_metered, node_slots, thinned
@@ -35,18 +36,21 @@ _LEAST_RECOVERED_RATIO = 0.5
 
 
 class StatedGain(NamedTuple):
-    """A gain for the recorded load and its range, in whole points."""
+    """A gain for the recorded load, in whole points. A figure is None if it is not known.
 
-    points: int
-    low_points: int
-    high_points: int
+    Without `points`, the gain is only an upper bound. Without `high_points`, its error is unknown.
+    """
+
+    points: int | None
+    low_points: int | None
+    high_points: int | None
 
     def __str__(self) -> str:
-        plural = "" if self.points == 1 else "s"
-        return (
-            f"The recorded load would gain about {self.points} point{plural} of speed "
-            f"({self.low_points} to {self.high_points})."
-        )
+        count = self.high_points if self.points is None else self.points
+        bound = "at most" if self.points is None else "about"
+        plural = "" if count == 1 else "s"
+        spread = "" if self.low_points is None else f" ({self.low_points} to {self.high_points})"
+        return f"The recorded load would gain {bound} {count} point{plural} of speed{spread}."
 
 
 class StrictCost(NamedTuple):
@@ -81,12 +85,11 @@ def strict_cost(
         return None
     has_work = _work_seconds(demands) >= _WORK_SECONDS_MIN
 
-    uncalibrated = {key: demands[key] for key in demands if not readings[key].is_calibrated}
+    is_error_known = all(reading.is_error_known for reading in readings.values())
+    uncalibrated = {key: readings[key] for key in demands if not readings[key].is_calibrated}
     calibration_gain = None
-    if has_work and uncalibrated and all(_has_node_meter(readings[key]) for key in uncalibrated):
-        layout, nodes = calibrated(setting.layout, demands, uncalibrated)
-        after = forecast(setting._replace(layout=layout), nodes, cache=cache)
-        calibration_gain = _stated_gain(after, strict, _LEAST_RECOVERED_RATIO)
+    if has_work and uncalibrated:
+        calibration_gain = _calibration_gain(strict, uncalibrated, is_error_known=is_error_known)
 
     peak_watts = rating_watts or round(BREAKER_RATIO * setting.budget_watts)
     # Beside a fallback, a peak would rely on the agents' reaction to a lost feed.
@@ -95,6 +98,8 @@ def strict_cost(
     if has_work and has_room:
         after = forecast(setting._replace(peak_watts=peak_watts), demands, cache=cache)
         peak_gain = _stated_gain(after, strict)
+        if peak_gain and not is_error_known:
+            peak_gain = peak_gain._replace(low_points=None, high_points=None)
     return StrictCost(
         full_load_slowdown_ratio=slowdown_ratio,
         has_work=has_work,
@@ -174,6 +179,29 @@ def may_exceed_budget(setting: Setting, readings: Mapping[NodeId, NodeReading]) 
         watts += reading.demand.highest_watts if reading and reading.demand else inf
         watts -= slot.floor_watts
     return watts > setting.budget_watts
+
+
+def _calibration_gain(
+    strict: Forecast, uncalibrated: Mapping[NodeId, NodeReading], *, is_error_known: bool
+) -> StatedGain | None:
+    """Return only an upper bound, unless the meters have shown every node's draw at full load."""
+    freed_watts = {}
+    for key, reading in uncalibrated.items():
+        if reading.other_draw is None or not _has_node_meter(reading):
+            return None
+        freed_watts[key] = freed_watts_max(strict.demands[key], reading.other_draw)
+    layout, demands = with_lower_reserves(strict.setting.layout, strict.demands, freed_watts)
+    after = forecast(strict.setting._replace(layout=layout), demands, cache=strict.cache)
+    gain = _stated_gain(after, strict, _LEAST_RECOVERED_RATIO)
+    if gain is None or (is_error_known and all(map(_shows_full_reserve, uncalibrated.values()))):
+        return gain
+    return gain._replace(points=None, low_points=None)
+
+
+def _shows_full_reserve(reading: NodeReading) -> bool:
+    """Whether the meter saw full load. A capped CPU's share of the draw is not recorded."""
+    has_capped_cpu = bool(reading.floor_parts and reading.floor_parts["cpus_watts"])
+    return bool(reading.other_draw and reading.other_draw.is_at_full_load and not has_capped_cpu)
 
 
 def _calibration_step(

@@ -15,6 +15,7 @@ The demand is recorded. These are assumed:
 import argparse
 import sys
 from functools import partial
+from math import inf
 from pathlib import Path
 from statistics import fmean
 from typing import NamedTuple
@@ -135,7 +136,8 @@ def check_predictions(results):
         for set_up, stated in result.predicted.gains.items():
             gains_count += 1
             points = slowdowns["strict"] - slowdowns[set_up]
-            if not stated.low_points <= points <= stated.high_points:
+            low_points = -inf if stated.low_points is None else stated.low_points
+            if not low_points <= points <= stated.high_points:
                 misses.append(f"{name}, {set_up}: gains {points:.1f}, not {tuple(stated)}")
     print(
         f"{len(errors)} predicted speeds are {-min(errors):.1f} points too slow to "

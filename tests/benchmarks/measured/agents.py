@@ -21,6 +21,7 @@ from pathlib import Path
 from cluster.base.structs import replace
 from esnode.drivers.simulated.demand_traces import write_demand_trace
 from esnode.drivers.simulated.parts import H100
+from esnode.power.capacity._outlook import SPEED_ERROR_POINTS
 from simulations.replay.demand_score import tuned_static_limits
 from tests.benchmarks.measured.cases import build_cases
 from tests.benchmarks.scoring import scores
@@ -37,7 +38,7 @@ UNDO_SECONDS_MAX = 1.5
 and a write.
 """
 BEHIND_POINTS_MAX = 1.0
-_GAIN = r"gain about (\d+) points? of speed \((-?\d+) to (\d+)\)"
+_GAIN = r"gain ((at most|about) (\d+) points? of speed(?: \((-?\d+) to (\d+)\))?)"
 
 
 class ConfiguredRack(NvmlRack):
@@ -160,10 +161,14 @@ def calibrate(rack, advice):
 
 
 def is_as_stated(points, advice, way_out):
-    """Whether a measured gain is within the range that the advice states for this remedy."""
-    stated, low, high = map(int, re.search(f"{way_out}.*?{_GAIN}", advice).groups())
-    print(f"{way_out}: gained {points:.1f} points; stated: {stated} ({low} to {high})", flush=True)
-    return low <= points <= high
+    """Whether a measured gain agrees with the bound, range or figure that the advice states."""
+    text, wording, stated, low, high = re.search(f"{way_out}.*?{_GAIN}", advice).groups()
+    print(f"{way_out}: gained {points:.1f} points; stated: {text}", flush=True)
+    if wording == "at most":
+        return points <= int(stated)
+    if low:
+        return int(low) <= points <= int(high)
+    return abs(points - int(stated)) <= SPEED_ERROR_POINTS
 
 
 def follow_advice(rack, budget_watts):

@@ -3,11 +3,13 @@
 from typing import NamedTuple
 
 from esnode.drivers.simulated.parts import H100
+from esnode.power.capacity._calibration import other_draw
 from esnode.power.capacity._domain_part import Setting
 from esnode.power.capacity._forecast import forecast
 from esnode.power.capacity._prediction_cache import PredictionCache
 from esnode.sdk._forecast.demand import NodeReading
 from esnode.sdk._forecast.strict_budget import StatedGain, strict_cost
+from simulations.power.trace_node import inlet_watts
 from tests.benchmarks.capacity import recorded_demand
 from tests.benchmarks.fixed_limits import layout_of
 
@@ -18,6 +20,16 @@ class Predicted(NamedTuple):
     slowdowns: dict[str, float]
     gains: dict[str, StatedGain]
     """The gains over a strict budget with the default reserve."""
+
+
+def _metered_other_draw(node):
+    rows = zip(*(gpu.steps for gpu in node.gpus), strict=True)
+    totals = (sum(step.watts for step in row) for row in rows)
+    readings = {
+        5000 * index: (watts, inlet_watts(watts, len(node.gpus)))
+        for index, watts in enumerate(totals)
+    }
+    return other_draw(readings, sum(gpu.highest_watts for gpu in node.gpus))
 
 
 def predict(case) -> Predicted:
@@ -33,9 +45,15 @@ def predict(case) -> Predicted:
         for set_up, setting in settings.items()
     }
     readings = {
-        name: NodeReading(name=name, demand=node, is_calibrated=False)
+        name: NodeReading(
+            name=name,
+            demand=node,
+            source="history",
+            is_calibrated=False,
+            other_draw=_metered_other_draw(node),
+        )
         for name, node in nodes.items()
     }
-    cost = strict_cost(strict, readings, cache=cache)
+    cost = strict_cost(strict, readings, case.peak_watts, cache)
     gains = {"calibrated": cost.calibration_gain, "peak": cost.peak_gain} if cost else {}
     return Predicted(slowdowns, {set_up: gain for set_up, gain in gains.items() if gain})

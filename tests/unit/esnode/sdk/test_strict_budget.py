@@ -4,6 +4,7 @@ import pytest
 
 from cluster.base.structs import replace
 from esnode.cli.power.capacity_screen import _render_summary, render_capacity
+from esnode.power.capacity._calibration import OtherDraw
 from esnode.power.capacity._domain_part import Setting
 from esnode.power.capacity._outlook import unused_reserve_watts
 from esnode.power.capacity.demand import _fit_settled_meter
@@ -29,7 +30,7 @@ def readings(watts=650, seconds=300, meter=METER, **more):
     (gpu,) = demand.gpus
     gpu = replace(gpu, steps=[step._replace(seconds=5.0) for step in gpu.steps])
     demand = replace(demand, gpus=(gpu,), meter=meter)
-    more = {"is_calibrated": False} | more
+    more = {"is_calibrated": False, "other_draw": OtherDraw(700)} | more
     return {one: NodeReading(name="n", demand=demand, **more) for one in IDS}
 
 
@@ -49,7 +50,8 @@ def test_busy_metered_rack_is_told_the_cost_and_both_gains():
     assert "the budget stays strict" in calibration
     assert "rated for 3,375 W and no contract or PDU alarm forbids seconds above 2,700 W" in peak
     assert "`esnode power budget set r01 2700W --peak 3375W`" in peak
-    assert all("would gain about" in line for line in (calibration, peak))
+    assert "would gain at most" in calibration
+    assert "would gain about" in peak
 
 
 @pytest.mark.parametrize("nodes", [readings(watts=70), readings(seconds=60)], ids=["idle", "new"])

@@ -1,0 +1,168 @@
+"""The printed gains of a calibration and of a peak against the real ones, in virtual time.
+
+The simulated servers differ from the forecast's straight line: their non-GPU draw is constant, or
+grows with the cube of the fans' speed. Whole agents record a load, and two commands print their
+advice, first without a budget and then under it. The run then follows each piece of advice.
+
+Run as a program, because the sandbox cannot be undone:
+`python -m tests.simulation.calibration_gain_life MODEL LOAD`. The last line is the result.
+"""
+
+import json
+import os
+import re
+import sys
+import tempfile
+import traceback
+from itertools import cycle, islice
+from pathlib import Path
+
+from cluster.base.structs import replace
+from esnode.drivers.simulated.machine import Created
+from esnode.drivers.simulated.parts import PARTS, SUPPLY_EFFICIENCY_RATIO
+from esnode.drivers.simulated.physics import operate
+from esnode.power.capacity._assumptions import IDLE_RATIO
+from esnode.power.capacity._calibration import MARGIN_RATIO
+from esnode.power.measure.uncapped_bound import EFFICIENCY
+from esnode.readings._speed_curves import DEFAULT
+from esnode.readings.interpolation import interpolate
+from simulations.life.cluster import Cluster
+from simulations.life.sandbox import patch
+from tests.simulation.operator_life import BusySite
+from tests.simulation.row_life import SEED
+
+SERVERS = {key: part for key, part in PARTS.items() if not part.is_workstation_card}
+"""A workstation has no meter, so no gain of a calibration is printed for it."""
+LOADS = {"steady": (0.8,), "full": (1.0,), "varied": (0.9, 0.9, 0.3, 0.7)}
+"""The GPUs' load in each phase. The second node is one phase ahead of the first."""
+NAMES = ("n1", "n2")
+_PHASE_SECONDS = 30
+_RECORD_PHASES = 12
+_SCORED_PHASES = 4
+_LIMIT_RATIO = 0.6
+"""The strict budget leaves each GPU about this part of its maximum."""
+_GAIN = r"(?:(?!- Allow).)*?gain (at most|about) (\d+) points? of speed(?: \((-?\d+) to (\d+)\))?"
+
+
+class ModelRack(BusySite):
+    """Two uncalibrated servers of one model, which record their history."""
+
+    def __init__(self, model, load):
+        self.part = SERVERS[model]
+        self.gpus_count = 4 if self.part.module_watts else 8
+        self.phases = LOADS[load]
+        self.rest_watts = None
+        self.bounds, self._observing = {}, ()
+        self.life = Cluster(SEED, Path.cwd(), lambda line: print(line, file=sys.__stdout__))
+        self.life.on_join = self._watch
+        self.life._sensors = "realistic"
+        self.spec = f"{model}x{self.gpus_count}"
+        patch(
+            "simulations.life.hardware:Created",
+            lambda **fields: Created(**fields | {"spec": self.spec}),
+        )
+        for name in NAMES:
+            self.life.add(name, "r01")
+
+    def _watch(self, server):
+        super()._watch(server)
+        server.hardware.spec = self.spec
+        settings = server.settings() | {
+            "enable_local_tsdb": "true",
+            "local_tsdb_path": str(server.folder / "tsdb"),
+        }
+        del settings["power_rest_watts"]
+        server.settings = lambda: (
+            settings | ({"power_rest_watts": str(self.rest_watts)} if self.rest_watts else {})
+        )
+
+    def play(self, phases_count):
+        """Run the load, and return its speed in percent, on the forecast's curve."""
+        done = possible = 0.0
+        for phase in range(phases_count):
+            for ahead, name in enumerate(NAMES):
+                self.load(next(islice(cycle(self.phases), phase + ahead, None)), name)
+            for _ in range(_PHASE_SECONDS // 2):
+                self.wait(2)
+                servers = self.life.servers.values()
+                for gpu in (gpu for server in servers for gpu in server.hardware.gpus):
+                    uncapped = replace(gpu, limit_in_force_watts=self.part.limit_max_watts)
+                    demand_watts = operate(uncapped, 25.0).draw_watts
+                    work = max(0.0, demand_watts - IDLE_RATIO * self.part.limit_max_watts)
+                    served = min(1.0, gpu.limit_in_force_watts / demand_watts)
+                    done += work * interpolate(DEFAULT, served)
+                    possible += work
+        return 100 * done / possible
+
+    def settled_speed(self):
+        self.play(_SCORED_PHASES)
+        return self.play(_SCORED_PHASES)
+
+    def strict_budget_watts(self):
+        caps = [self.run(name, "power status --json").document["cap"] for name in NAMES]
+        unused_watts = (1 - _LIMIT_RATIO) * self.part.limit_max_watts * self.gpus_count
+        return round(
+            sum(
+                (cap.get("highest_without_modules_watts") or cap["highest_watts"]) - unused_watts
+                for cap in caps
+            )
+        )
+
+    def printed_gains(self, budget_watts):
+        """Return what each command prints for each remedy: its wording, figure and range."""
+        outputs = {
+            "capacity": self.run("n1", f"power capacity r01 --budget {budget_watts}W --wide"),
+            "preview": self.keyed("n1", f"power budget set r01 {budget_watts + 1}W --dry-run"),
+        }
+        return [
+            {"command": command, "remedy": remedy, "wording": found[1]}
+            | {"figures": [int(figure) for figure in found.groups()[1:] if figure]}
+            for command, outcome in outputs.items()
+            for remedy in ("Calibrate", "Allow a peak")
+            if (found := re.search(f"- {remedy}{_GAIN}", " ".join(outcome.output.split())))
+        ]
+
+    def calibrate(self):
+        """Set the reserve that a calibration measures at full load."""
+        gpu_watts = self.gpus_count * self.part.limit_max_watts
+        other_watts = self.gpus_count * self.part.chassis_share_watts
+        inlet_watts = (gpu_watts + other_watts) / SUPPLY_EFFICIENCY_RATIO
+        rest_watts = inlet_watts / EFFICIENCY.wall_watts(1) - gpu_watts
+        self.rest_watts = round((1 + MARGIN_RATIO) * rest_watts)
+        for name in NAMES:
+            self.restart_as(name, "")
+
+
+def measure(model, load):
+    """Return the printed gains, and the real gain of each remedy in points."""
+    rack = ModelRack(model, load)
+    rack.play(_RECORD_PHASES)
+    budget_watts = rack.strict_budget_watts()
+    printed = [gain | {"record": "uncapped"} for gain in rack.printed_gains(budget_watts)]
+    rack.sign("n1", f"power budget set r01 {budget_watts}W")
+    rack.play(_SCORED_PHASES)
+    strict = rack.settled_speed()
+    printed += [gain | {"record": "capped"} for gain in rack.printed_gains(budget_watts)]
+    rack.sign("n1", f"power budget set r01 {budget_watts}W --peak {round(1.25 * budget_watts)}W")
+    real = {"Allow a peak": rack.settled_speed() - strict}
+    rack.sign("n1", f"power budget set r01 {budget_watts}W")
+    rack.calibrate()
+    real["Calibrate"] = rack.settled_speed() - strict
+    return {"printed": printed, "real": real}
+
+
+def main(*arguments):
+    with tempfile.TemporaryDirectory() as folder:
+        os.chdir(folder)
+        Path("esnode.toml").touch()
+        try:
+            result = measure(*arguments)
+        except Exception:
+            traceback.print_exc(file=sys.__stderr__)
+            return 1
+    print(json.dumps(result), file=sys.__stdout__, flush=True)
+    return 0
+
+
+if __name__ == "__main__":
+    os._exit(main(*sys.argv[1:]))

@@ -1,0 +1,29 @@
+"""Printed gains and bounds hold on every simulated server, under steady and varied load."""
+
+import json
+
+import pytest
+
+from esnode.power.capacity._outlook import SPEED_ERROR_POINTS
+from tests.simulation.calibration_gain_life import LOADS, SERVERS
+from tests.support.harness.forked_commands import run_life
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("load", LOADS)
+@pytest.mark.parametrize("model", SERVERS)
+def test_printed_gains_hold(model, load):
+    done = run_life("tests.simulation.calibration_gain_life", model, load)
+    assert done.returncode == 0, done.stderr
+    result = json.loads(done.stdout.splitlines()[-1])
+
+    assert len(result["printed"]) == 8  # two remedies, by two commands, for two records
+    for gain in result["printed"]:
+        real_points = result["real"][gain["remedy"]]
+        points, *stated_range = gain["figures"]
+        if gain["wording"] == "at most":
+            assert real_points <= points, gain
+        else:
+            assert gain["remedy"] != "Calibrate" or load == "full", gain
+            low, high = stated_range or (points - SPEED_ERROR_POINTS, points + SPEED_ERROR_POINTS)
+            assert low <= real_points <= high, gain
