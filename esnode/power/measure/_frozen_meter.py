@@ -4,8 +4,8 @@ An unchanged value alone proves nothing: a meter with coarse steps rightly repea
 minutes. A repeat is suspicious only if this meter's own past makes it very unlikely, which is the
 case in two situations:
 
-- The meter is *noisy*: its value has moved up and down by more than a step, and the devices did not
-  explain that.
+- The meter is *noisy*: its value has moved up and straight down again, or the reverse, by more
+  than a step, while the devices were steady. Fans that follow a load move it only one way.
 - The meter followed bursty devices up and down, and they still burst as much.
 
 A meter that has never wavered cannot be checked in this way.
@@ -13,7 +13,7 @@ A meter that has never wavered cannot be checked in this way.
 
 from collections import deque
 from itertools import pairwise
-from math import inf, log, sqrt
+from math import copysign, inf, log, sqrt
 from statistics import fmean
 from typing import NamedTuple
 
@@ -24,7 +24,11 @@ from esnode.readings.power import METER_AGE_SECONDS_MAX
 _CHANGES_MAX = 32
 _RECENT_CHANGES = 12
 _TURNS_MIN = 3
-"""A drift or a change of load moves the value one way. Wavering reverses it again and again."""
+"""A drift or a change of load moves the value one way. Bursts reverse it again and again."""
+_WAVERS_MIN = 2
+"""How often noise must reverse the value between two readings. One spike of a CPU does so once."""
+_STEADY_RATIO = 0.05
+"""The devices are steady between two readings if they move by less than this part of the value."""
 _STEPS_MIN = 1.5
 """A steady draw at the edge of a step makes a coarse meter alternate by one step."""
 _NOISE_RATIO_MIN = 0.002
@@ -48,7 +52,7 @@ class _Change(NamedTuple):
     after_seconds: float
     """How long the previous value lasted."""
     noise_watts: float
-    """The part of the change that the devices do not explain; 0 if it is not significant."""
+    """The part of the change that only noise explains."""
 
 
 class FreezeDetector:
@@ -59,6 +63,8 @@ class FreezeDetector:
         self._changes: deque[_Change] = deque(maxlen=_CHANGES_MAX)
         self._step_watts = inf
         """The smallest change so far, which bounds the meter's resolution."""
+        self._wavered_watts: deque[float] = deque(maxlen=_WAVERS_MIN)
+        """The latest readings at which noise reversed the value."""
         self._noisy_watts = inf
         """The lowest reading at which the meter has been noisy."""
         self._patience_seconds = inf
@@ -92,21 +98,21 @@ class FreezeDetector:
         seconds = min(point.at_seconds - before.at_seconds, self._patience_seconds)
         self._patience_seconds = inf
         self._changes.append(_Change(point, seconds, self._noise_watts(before, point)))
-        similar = (
-            change
-            for change in self._changes
-            if _QUIETER_RATIO * change.point.meter_watts <= point.meter_watts
-        )
-        noises = [change.noise_watts for change in similar if change.noise_watts]
-        if _turns_count(noises) >= _TURNS_MIN:
-            self._noisy_watts = min(self._noisy_watts, point.meter_watts)
+        previous, latest = self._changes[-2].noise_watts, self._changes[-1].noise_watts
+        is_large = max(abs(previous), abs(latest)) > _STEPS_MIN * self._step_watts
+        if previous * latest < 0 and is_large:
+            self._wavered_watts.append(point.meter_watts)
+            if len(self._wavered_watts) == _WAVERS_MIN:
+                self._noisy_watts = min(self._noisy_watts, max(self._wavered_watts))
 
     def _noise_watts(self, before: MeterPoint, point: MeterPoint) -> float:
-        ratio, variance = self._estimator.fit.unexplained_change(before, point)
+        """Return the part of a change that neither steady devices nor the fit's error explain."""
         watts = (before.meter_watts + point.meter_watts) / 2
-        explained_ratio = _NOISE_RATIO_MIN + _DEVIATIONS * sqrt(max(0.0, variance))
-        is_noise = (abs(ratio) - explained_ratio) * watts > _STEPS_MIN * self._step_watts
-        return ratio * watts if is_noise else 0.0
+        if abs(point.devices.watts - before.devices.watts) > _STEADY_RATIO * watts:
+            return 0.0
+        ratio, variance = self._estimator.fit.unexplained_change(before, point)
+        error_ratio = _NOISE_RATIO_MIN + _DEVIATIONS * sqrt(max(0.0, variance))
+        return copysign(max(0.0, abs(ratio) - error_ratio) * watts, ratio)
 
     def _misses_bursts(self) -> bool:
         """Whether the devices still burst as they did while the meter followed them."""

@@ -2,7 +2,7 @@
 
 import random
 
-from esnode.drivers.simulated.sensors import SimulatedMeter, parse_sensors
+from esnode.drivers.simulated.sensors import Fans, SimulatedMeter, parse_sensors
 from esnode.power.measure.snapshot_loads import device_loads
 from esnode.power.plan.device_limits import PowerDevices
 from esnode.power.plan.draw_feedback import NodeDrawTracker
@@ -22,6 +22,7 @@ class MeteredServer:
 
     def __init__(self, sensors="realistic", *, rest_watts=CONFIGURED_WATTS, fans_ratio=0.0, seed=1):
         self.meter = SimulatedMeter(parse_sensors(sensors), random.Random(seed))
+        self._fans = Fans(parse_sensors(sensors))
         self.other_watts, self.fans_ratio, self.now = TRUE_WATTS, fans_ratio, 0
         self.is_frozen, self.lost, self._shown_watts = False, (), 0.0
         self.devices = PowerDevices(settle_seconds=2.0, rest_watts=rest_watts)
@@ -57,6 +58,7 @@ class MeteredServer:
             self.poll()
             working = [name for name in NAMES if name not in self.lost]
             fans_watts = self.other_watts - self.fans_ratio * 4 * (LIMIT_WATTS - gpu_watts)
+            fans_watts = self._fans.draw_watts(fans_watts, self.now)
             true_watts = (len(working) * gpu_watts + fans_watts) / 0.92
             reading_watts = self.meter.read(true_watts, self.now)
             if not self.is_frozen:

@@ -76,3 +76,15 @@ def test_noisy_meter_may_be_steady_on_an_idle_node():
     server.run(400, IDLE_WATTS)
 
     assert server.tracker.meter.problem == ""
+
+
+def test_fans_that_follow_the_load_late_are_not_taken_for_noise():
+    sensors = "period=10,mean=10,lag=2,step=14,fans=20"
+    server = MeteredServer(sensors, rest_watts=RIGHT_WATTS, fans_ratio=0.3)
+    for _ in range(4):
+        server.run(35, IDLE_WATTS)
+        server.run(45)
+
+    server.run(400)
+
+    assert set(server.sources[50:]) == {"node_meter"}
