@@ -19,6 +19,7 @@ from esnode.recordings.metrics import Labels, Quantity
 
 LEGEND = "{{Hostname}}{{hostname}} GPU {{gpu}}"
 RECORD_COMMAND = "`nvidia-smi --query-gpu=timestamp,index,name,power.draw --format=csv -l 5`"
+SEVERAL_GPUS_ADVICE = "for several GPUs in a row, name the columns gpu0_power, gpu1_power and so on"
 QUANTITIES = {
     "power": Quantity.DRAW,
     "limit": Quantity.LIMIT,
@@ -28,19 +29,23 @@ QUANTITIES = {
 }
 METRICS = {name.lower(): quantity for name, quantity in metrics.GPU_METRICS.items()}
 _ROLES = {
-    "time": (r"(time_?stamp|date_?time)(_\w+)?", r"(time|ts|epoch|unix(_?time)?)(_(utc|m?s))?"),
+    "time": (
+        r"(time_?stamp|date_?time)(_\w+)?",
+        r"(time|ts|epoch|unix(_?time)?)(_(utc|m?s))?",
+        "_timestamp",
+    ),
     "date": ("date",),
     "power": (
         "power_draw",
         "power_draw_average",
         r"((average|avg|current|graphics|package|socket|board|chip)_)*(power|pwr|draw|watts)"
-        r"(_?(draw|usage|used|consumption|instant|avg))*",
+        r"(_?(draw|usage|used|consumption|instant|avg|watts))*",
         "|".join(metrics.DRAW_METRICS).lower(),
         "value",
         "[mk]w",
     ),
     "limit": ("(power_)?limit|power_cap",),
-    "enforced_limit": ("enforced_power_limit",),
+    "enforced_limit": ("enforced_power_limit|enforcedpowerlimitwatts",),
     "min_limit": ("(power_)?min_limit",),
     "max_limit": ("(power_)?max_limit",),
     "gpu": (
@@ -64,6 +69,8 @@ _SCALES = {"mw": 0.001, "kw": 1000.0}
 _ELAPSED = re.compile(
     r"(?:(?:elapsed|time|timestamp|t)(?:[ _]|\b))*[\[(]?(ms|s|secs?|seconds)[\])]?"
 )
+_WANDB_ELAPSED = re.compile(r"relative time \((process|wall)\)")
+"""The horizontal axis of a Weights & Biases chart, in seconds."""
 # A legend with an optional node and a GPU's index: `3`, `node1 GPU 0`, `node1:gpu0 power [W]`.
 _LEGEND = re.compile(
     r"(?:power[ _.])?(?:(?P<node>\S+?)(?:\s*[:/|,]\s*|\s+-?\s*|[-_.](?=gpu)))?(?:gpu[ #_]?)?"
@@ -76,10 +83,7 @@ def column_names(header: Sequence[str], renames: Sequence[tuple[str, str]] = ())
     """Return each column's role, or else its name. `renames` pairs roles with columns."""
     # A cell may start with pdsh's `NODE: ` prefix, or with the `#` of dmon's header.
     cells = [cell.rpartition(": ")[2].lstrip("# ").lower() for cell in header]
-    names = [
-        "gpu_power" if _GPU_WATTS.fullmatch(cell) else re.sub(r"[ .-]+", "_", _UNIT.sub("", cell))
-        for cell in cells
-    ]
+    names = list(map(_plain_name, cells))
     # The user's choices come first. Each remaining role takes its best free column.
     roles = {
         position: role
@@ -102,6 +106,15 @@ def column_names(header: Sequence[str], renames: Sequence[tuple[str, str]] = ())
     ]
 
 
+def _plain_name(cell: str) -> str:
+    """Return a lower-case header cell in the form that `_ROLES` matches."""
+    if _GPU_WATTS.fullmatch(cell):
+        return "gpu_power"
+    if _WANDB_ELAPSED.fullmatch(cell):
+        return "time_s"
+    return re.sub(r"[ .-]+", "_", _UNIT.sub("", cell))
+
+
 def scale_of(header_cell: str) -> float:
     """Return the watts in the unit that a column's header names."""
     unit = _UNIT.search(header_cell.lower())
@@ -110,6 +123,8 @@ def scale_of(header_cell: str) -> float:
 
 def elapsed_unit_ms(header_cell: str) -> int | None:
     """Return the unit of a column such as `elapsed_s` or `Time (ms)`; None for other names."""
+    if _WANDB_ELAPSED.fullmatch(header_cell.lower()):
+        return 1000
     if not (found := _ELAPSED.fullmatch(header_cell.lower())):
         return None
     return 1 if found[1] == "ms" else 1000
@@ -138,6 +153,8 @@ def parse_columns(text: str) -> tuple[list[str], list[tuple[str, str]]]:
     """Parse `--columns` into the names of all columns, or else into pairs of role and column."""
     items = [item.strip() for item in text.split(",")] if text else []
     if "=" not in text:
+        if sum(item.lower() == "power" for item in items) > 1:
+            raise BadValue(f"names power more than once; {SEVERAL_GPUS_ADVICE}")
         return items, []
     pairs = []
     for item in items:

@@ -30,6 +30,7 @@ from esnode.inputs.errors import BadDocument, BadValue, shortened, shortened_lis
 from esnode.recordings import RecordingError, metrics
 from esnode.recordings import _log_columns as columns
 from esnode.recordings._labels import normalized
+from esnode.recordings._left_out import is_twin, unread_columns_warning
 from esnode.recordings._line_index import IsWanted, LineIndex
 from esnode.recordings._log_files import LogFile
 from esnode.recordings._plausibility import names_gpu, names_other_load, other_loads_error
@@ -60,9 +61,13 @@ _CLOCK_LENGTH = len("hh:mm")
 _DATE_FORMATS = ("%d/%m/%Y", "%m/%d/%Y", "%d-%m-%Y", "%m-%d-%Y", "%d/%m/%y", "%m/%d/%y", "%d %b %Y")
 _CLOCK_FORMATS = ("%H:%M:%S", "%H:%M:%S.%f", "%H:%M", "%I:%M:%S %p", "%I:%M %p")
 _POWER_WORD = re.compile(r"power|pwr|watt|draw|[\W_][mk]?w\W?$", re.IGNORECASE)
+_OTHER_QUANTITY = re.compile(r"mem|util|temp|clock|clk|fan|percent|%", re.IGNORECASE)
+_STATISTIC = re.compile(r"__(MIN|MAX)$")
+"""Weights & Biases repeats each series with these endings."""
 _PREFIX = re.compile(r"\S+: ")
 """pdsh and clush put the node's name before each line."""
 _LABELS = {"model", "series", "__name__", *(name.lower() for name in metrics.KNOWN_LABELS)}
+_LIMIT_ROLES = {*columns.QUANTITIES} - {"power"}
 _GPU_ROLES = {"gpu", "uuid", "series"}
 """A column with one of these roles says which GPU a row is about."""
 
@@ -98,6 +103,8 @@ class LogTable:
         self.warnings: dict[str, None] = {}
         self.round_sizes: dict[str, int] = {}
         """The GPUs of each node, if only the order of the rows tells them apart."""
+        self.series_with_blanks: set[SeriesKey] = set()
+        """The draws that have an empty cell. Some may have no reading at all."""
         self._line = 1
         """The line that an error refers to."""
         # A longer pause between two rows of one node starts a new round.
@@ -123,6 +130,7 @@ class LogTable:
             node_columns = (names.index(role) for role in ("node", "instance") if role in names)
             self._node = next(node_columns, None)
             self._wide = self._wide_columns()
+            self._warn_of_unread_draws()
             if self._wide:  # such as a row number, which names no GPU
                 self._labels = [
                     column for column in self._labels if names[column] not in ("gpu", "uuid")
@@ -233,7 +241,7 @@ class LogTable:
         if "power" in self._names and self._names.index("power") not in draws:
             is_chosen = any(role == "power" for role, _ in renames)
             if is_chosen or not draws or _GPU_ROLES & {*self._names}:
-                self._check_draw_column(is_chosen=is_chosen)
+                self._check_draw_column()
                 return []
 
         # No column is named like `gpu0_power_w`, so try Grafana's series names.
@@ -261,24 +269,36 @@ class LogTable:
         draw = self._header[self._names.index("power")] if "power" in self._names else ""
         return bool({"gpu", "uuid"} & {*self._names} or (draw and not names_other_load(draw)))
 
-    def _check_draw_column(self, *, is_chosen: bool) -> None:
-        """Check the only draw of a long log, unless each row says which GPU it is about."""
-        if _GPU_ROLES & {*self._names}:
-            return
-        name = self._header[self._names.index("power")]
-        if names_other_load(name):
-            raise other_loads_error([name])
+    def _check_draw_column(self) -> None:
+        """Refuse a long log with several draws in a row, or whose draw is not a GPU's."""
+        names = [name for at, name in enumerate(self._header) if self._names[at] == "power"]
+        if len(names) > 1:
+            raise BadDocument(
+                f"--columns selects {len(names)} columns as power; {columns.SEVERAL_GPUS_ADVICE}"
+            )
+        if names_other_load(names[0]) and not _GPU_ROLES & {*self._names}:
+            raise other_loads_error(names)
+
+    def _warn_of_unread_draws(self) -> None:
+        """Warn of the columns that are not read, but may be the draws of further GPUs."""
+        _, renames = columns.parse_columns(self._options.columns)
+        read = [self._header[at] for at in self._draws]
+        used = {*self._times, *self._labels, *self._draws, *(at for at, _ in self._wide)}
+        # If the user had to pick a single GPU's column, the others' names follow no known pattern.
+        is_one_chosen = (
+            any(role == "power" for role, _ in renames)
+            and len(read) == 1
+            and bool(self._wide or not _GPU_ROLES & {*self._names})
+        )
         unread = [
-            cell
-            for cell, role in zip(self._header, self._names, strict=True)
-            if role not in columns.QUANTITIES and _POWER_WORD.search(cell)
+            name
+            for at, name in enumerate(self._header)
+            if at not in used and self._names[at] not in _LIMIT_ROLES
+            if not _STATISTIC.search(name)
+            if is_twin(name, read) or (is_one_chosen and _POWER_WORD.search(name))
         ]
-        if is_chosen and unread:
-            self.warnings[
-                f"Only {shortened(name, 30)} was read, and not "
-                f"{shortened_list([shortened(cell, 30) for cell in unread])}. If those are more "
-                "GPUs, this estimate is too low: name the columns gpu0_power, gpu1_power and so on."
-            ] = None
+        if unread:
+            self.warnings[unread_columns_warning(read, unread)] = None
 
     def _legend_columns(self, rows: Sequence[list[str]], taken: set[int]) -> list[WideColumn]:
         """Read the columns that are not `taken` as Grafana's series names, or raise why not."""
@@ -290,7 +310,7 @@ class LogTable:
         )
 
         # A column that could not be interpreted is worth mentioning only if it holds numbers.
-        ignored = [at for at in errors if any(_is_number(row[at]) for row in rows if len(row) > at)]
+        ignored = [at for at in errors if _holds_numbers(rows, at)]
         # `PSU 1` and `node 2` have the form of `HOST GPU`, but a host's name has a number.
         other_loads = [
             column.at
@@ -299,17 +319,25 @@ class LogTable:
         ]
         found = [column for column in found if column.at not in other_loads]
         ignored = sorted((*ignored, *other_loads))
-        # One draw among other quantities is one GPU's. Several may be one for each GPU.
-        if not found and len(self._possible_draws(ignored)) == 1:
-            raise self._missing_draw()
-        if not found and (other_loads or any(names_other_load(self._header[at]) for at in ignored)):
-            raise other_loads_error([self._header[at] for at in ignored])
         if not found:
-            raise errors[ignored[0]] if ignored else self._missing_draw()
+            raise self._no_gpu_error(ignored, errors)
         if ignored:
             names = shortened_list([shortened(self._header[at], 30) for at in ignored])
             self.warnings[f"Columns that name no GPU's draw were ignored: {names}."] = None
         return found
+
+    def _no_gpu_error(self, ignored: Sequence[int], errors: dict[int, BadDocument]) -> BadDocument:
+        """Explain why none of these columns of numbers is a GPU's draw."""
+        draws = [at for at in ignored if not _OTHER_QUANTITY.search(self._header[at])]
+        # One draw among other quantities is one GPU's. Several may be one for each GPU.
+        if len(self._possible_draws(draws)) == 1:
+            return self._missing_draw()
+        loads = [self._header[at] for at in draws if names_other_load(self._header[at])]
+        # Beside other quantities, a bare `cpu` is more likely a utilization than a draw.
+        if loads and (draws == ignored or any(map(_POWER_WORD.search, loads))):
+            return other_loads_error(loads)
+        unnamed = [at for at in draws if not names_other_load(self._header[at])]
+        return errors[unnamed[0]] if unnamed else self._missing_draw()
 
     def _possible_draws(self, positions: Iterable[int]) -> list[str]:
         """Return the names among these columns that could be a GPU's draw."""
@@ -326,12 +354,16 @@ class LogTable:
     @cached_property
     def names_gpus(self) -> bool:
         """Whether the columns say that the draws are those of GPUs."""
-        draws = [at for at, (quantity, _) in self._wide if quantity is Quantity.DRAW]
-        if not self._wide:
-            if _GPU_ROLES & {*self._names}:
-                return True
-            draws = [at for at, name in enumerate(self._names) if name == "power"]
-        return any(names_gpu(self._header[at]) for at in draws)
+        if not self._wide and _GPU_ROLES & {*self._names}:
+            return True
+        return any(names_gpu(self._header[at]) for at in self._draws)
+
+    @cached_property
+    def _draws(self) -> list[int]:
+        """The columns that are read as draws."""
+        if self._wide:
+            return [at for at, (quantity, _) in self._wide if quantity is Quantity.DRAW]
+        return [at for at, name in enumerate(self._names) if name == "power"]
 
     @property
     def skipped_warning(self) -> str:
@@ -452,6 +484,24 @@ class LogTable:
         # A short log stays below `_TORN_COUNT_MAX` even if much of it is unreadable.
         if self._torn and 2 * len(self._torn) > row_count:
             self._refuse()
+        if self._messages and not row_count:
+            self._line = min(self._messages)
+            raise self._unreadable_line_error()
+
+    def _unreadable_line_error(self) -> BadDocument:
+        """Explain the current line of a log in which no line is a row."""
+        line = next(islice(self._file.lines(), self._line - 1, None))
+        if self._delimiter not in (_JSON, _SPACES) and line.count('"') % 2:
+            at = len(next(_split([f'{line.rstrip()}"'], self._delimiter, None))) - 1
+            column = shortened(self._header[min(at, len(self._header) - 1)], 30)
+            return BadDocument(
+                f"the cell in the column {column} has a line break or an unclosed quote; write "
+                "each row on one line"
+            )
+        return BadDocument(
+            f"{shortened(line.strip())!r} is not a row of {len(self._header)} cells, and the log "
+            "has no readings"
+        )
 
     def _time(self, text: str, latest_ms: int | None) -> int:
         """Parse a row's time. `latest_ms` is that of the node's previous row."""
@@ -522,6 +572,8 @@ class LogTable:
                         try:
                             if cells[column]:
                                 yield key, at_ms, _watts(cells[column], self._scales[column])
+                            elif only_draws:
+                                self.series_with_blanks.add(key)
                         except BadDocument as error:
                             self._skip(error)
 
@@ -621,6 +673,10 @@ def _is_number(cell: str) -> bool:
         return not math.isnan(parse_cell_watts(cell))
     except BadValue:
         return False
+
+
+def _holds_numbers(rows: Iterable[Sequence[str]], at: int) -> bool:
+    return any(_is_number(row[at]) for row in rows if len(row) > at)
 
 
 def _is_elapsed_time(text: str) -> bool:

@@ -161,6 +161,10 @@ class LogSource:
                 labels := self._labels(table, (Quantity.DRAW, frozenset()))
             ):
                 series.add(Quantity.DRAW, {**labels, "gpu": "0"}, ())  # reported as left out
+            for key in table.series_with_blanks - scan.keys():
+                labels = self._labels(table, key)
+                if is_selected(labels) and (metrics.uuid_of(labels) or metrics.index_of(labels)):
+                    series.add(Quantity.DRAW, labels, ())  # reported as left out
             for key, scanned in scan.items():
                 if is_selected(labels := self._labels(table, key)):
                     scanned.check.require_plausible(

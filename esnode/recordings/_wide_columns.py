@@ -17,8 +17,10 @@ from esnode.recordings.metrics import Labels, Quantity
 # Both patterns split a name into the text before the GPU's index, the index, and the text after it.
 # `_MARKED` needs `gpu` or `card` before the index (`n1_gpu3_power`); `_NUMBERED` takes the first
 # number of one or two digits (`power_3`).
-_MARKED = re.compile(r"(.*)(?:gpu|card)[ #_]?([0-9]{1,2})(?![0-9])(.*)", re.IGNORECASE)
+_MARKED = re.compile(r"(.*)(?:gpu|card)[ #_.]?([0-9]{1,2})(?![0-9])(.*)", re.IGNORECASE)
 _NUMBERED = re.compile(r"(.*?\D)([0-9]{1,2})((?:\D.*)?)")
+_WANDB_SECTION = re.compile(r"(^| - )system$")
+"""Weights & Biases names a column `RUN - system/gpu.0.powerWatts`. Each run counts as a node."""
 _SEPARATORS = " _.-:/|,"
 
 
@@ -104,6 +106,8 @@ def _split(cell: str, renames: Sequence[tuple[str, str]] = ()) -> _Name | None:
 
     # The pattern's groups are the text before the index, the index, and the text after it.
     before = found[1].strip(_SEPARATORS)
+    if marked:
+        before = _WANDB_SECTION.sub("", before)
     after = found[3].strip(_SEPARATORS)
     gpu = str(int(found[2]))
 

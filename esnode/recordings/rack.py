@@ -34,6 +34,7 @@ from esnode.power.report._held_demand import demand_steps
 from esnode.readings._gpu_models import GPUS_PER_MODULE, find_model, is_workstation_card
 from esnode.readings.limits import LimitRange
 from esnode.recordings import RecordingError
+from esnode.recordings._left_out import missing_gpu_warnings
 from esnode.recordings._plausibility import require_within_limit
 from esnode.recordings.series import GPU_WATTS_MAX, RecordedGpu, RecordedNode, SeriesSet
 
@@ -442,6 +443,8 @@ class RecordedRack:
                 f"Left out, for lack of a usable reading: {shortened_list(unread)}. Nodes that "
                 "share the budget but are not counted make this estimate too high."
             )
+        read = {name: node.gpus for name, node in self._nodes.items()}
+        yield from missing_gpu_warnings(read, self._series.unread_gpus())
         if count := self._series.dropped_count:
             yield f"{count:,} missing or implausible GPU reading(s) were ignored."
         if (highest_reading := self._series.highest_watts) > GPU_WATTS_MAX:

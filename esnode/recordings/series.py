@@ -203,12 +203,26 @@ class SeriesSet:
         read = {names[origin] for (origin, _), source in self._sources.items() if source.gpu.draws}
         return sorted({*names.values()} - read)
 
+    def unread_gpus(self) -> dict[str, list[str]]:
+        """Return the positions without a usable draw, in each node that has other readings."""
+        names = self._names()
+        indexes = self._indexes()
+        nodes = self.nodes()
+        unread: defaultdict[str, set[str]] = defaultdict(set)
+        for (origin, key), source in self._sources.items():
+            node = nodes.get(names[origin])
+            if source.check and node and indexes.get(key, key) not in node.gpus:
+                unread[names[origin]].add(indexes.get(key, key))
+        return {name: sorted(positions) for name, positions in sorted(unread.items())}
+
+    def _indexes(self) -> dict[str, str]:
+        """A GPU's position in its node is its index if any series gives one, or else its key."""
+        return {key: source.index for (_, key), source in self._sources.items() if source.index}
+
     def nodes(self) -> dict[str, RecordedNode]:
         """Return the nodes that have a recorded GPU draw, by name."""
         names = self._names()
-
-        # A GPU's position in its node is its index if any series gives one, and otherwise its key.
-        indexes = {key: source.index for (_, key), source in self._sources.items() if source.index}
+        indexes = self._indexes()
         owners = {
             (short_name, names[origin])
             for (origin, _), source in self._sources.items()

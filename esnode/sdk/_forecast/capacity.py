@@ -192,7 +192,7 @@ def read_capacity(
             f"The prediction includes the present budgets of {shortened_list(sorted(inner))}, "
             "which added nodes would share"
         )
-    warnings = [f"{line}." for line in notes]
+    warnings = [f"{line}." for line in (*notes, *parts.take_unread_notes())]
     warnings += restriction_warnings(power_documents(readings).values())
     return {**document, "is_part_assumed": bool(note), "warnings": warnings}
 
@@ -303,7 +303,8 @@ class DomainParts:
         self._endpoint = endpoint
         self._socket = socket
         self._period_ms = period_ms
-        self._status = cache(self._read_status)
+        self._read_once = cache(self._read_status)
+        self._unread: set[str] = set()
         self._demands: dict[str, Demands] = {}
 
     def of_rack(
@@ -402,12 +403,28 @@ class DomainParts:
         domain = self._status(name)
         return status_setting(domain) if domain else None
 
-    def _read_status(self, name: str) -> DomainStatus | None:
-        try:
-            domain, _ = read_domain(self._endpoint, name, is_own=False)
-        except (AgentRefused, AgentUnreachable):
-            return None
+    def take_unread_notes(self) -> list[str]:
+        """Name the budgets that were needed since the last call, but could not be read."""
+        names, self._unread = sorted(self._unread), set()
+        if not names:
+            return []
+        return [
+            f"The budget of {shortened_list(names)} cannot be read, so the prediction may miss "
+            "that limit or its fallback, and be too high. See `esnode cluster status`"
+        ]
+
+    def _status(self, name: str) -> DomainStatus | None:
+        domain, has_budget = self._read_once(name)
+        if has_budget and domain is None:
+            self._unread.add(name)
         return domain
+
+    def _read_status(self, name: str) -> tuple[DomainStatus | None, bool]:
+        """Like `read_domain`. A domain that does not answer may have a budget."""
+        try:
+            return read_domain(self._endpoint, name, is_own=False)
+        except (AgentRefused, AgentUnreachable):
+            return None, True
 
 
 def status_setting(domain: DomainStatus) -> Setting:

@@ -76,7 +76,8 @@ def predict_observed_racks(
         if domain:
             part, note = parts.of_rack(rack, status_setting(domain), cluster)
             full_load_part, _ = parts.of_rack(rack, status_setting(domain), cluster, is_full=True)
-            for line in filter(None, (note, circuits_note(rack, cluster.get("domains", ())))):
+            circuits = circuits_note(rack, cluster.get("domains", ()))
+            for line in filter(None, (note, circuits, *parts.take_unread_notes())):
                 on_note(line)
             if names := [
                 slot["node"] or slot["slot"]
@@ -120,13 +121,15 @@ def predict_present(
     full_load_part, _ = parts.of_rack(rack, setting, cluster, is_full=True)
     expected = forecast(part, thinned(known_demands(readings)), fixed_setting=full_load_part)
     caps = expected.caps()
+    effect = describe_effect(expected, readings)
+    effect["warnings"] += (f"{note}." for note in parts.take_unread_notes())
     return {
         **domain,
         "slots": [
             {**slot, "predicted_cap_watts": caps.get(slot["slot"])} for slot in domain["slots"]
         ],
         "prediction": {
-            **describe_effect(expected, readings),
+            **effect,
             "assumed_nodes": _assumed_nodes(domain, layout, expected.demands),
         },
     }
