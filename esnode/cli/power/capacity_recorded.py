@@ -215,9 +215,9 @@ def _describe(
     from cluster.rack.ledger.commands import Slot
     from cluster.rack.ledger.layout import Layout
     from esnode.recordings.rack import Assumption
-    from esnode.sdk._forecast.capacity import planned_rating
     from esnode.sdk._forecast.capacity_document import describe_capacity
     from esnode.sdk._forecast.demand import NodeReading
+    from esnode.sdk._forecast.lost_feed import LostFeed
 
     slots = []
     readings = {}
@@ -245,8 +245,13 @@ def _describe(
         added,
         on_progress=on_progress,
         draw=recorded.draw(),
-        fallback_watts=fallback_watts,
-        feed_rating=planned_rating(budget_watts, peak_watts) if with_second_feed else None,
+        lost_feed=LostFeed.of(
+            None,
+            budget_watts,
+            peak_watts,
+            planned_watts=fallback_watts,
+            with_second_feed=with_second_feed,
+        ),
     )
     _add_rollout_steps(document["outlook"])
     margin_text = f"{margin_ppm / 10_000:g}% of the budget, and no other load on it"

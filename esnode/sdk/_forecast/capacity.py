@@ -13,7 +13,6 @@ from functools import cache
 
 from cluster.base.ids import NodeId
 from cluster.base.structs import replace
-from cluster.rack._feeds import BREAKER_RATIO
 from cluster.rack.domain_ids import domain_id_of
 from cluster.rack.ledger._portions import Portion, Portions
 from cluster.rack.ledger.commands import MILLION, Slot
@@ -28,7 +27,6 @@ from esnode.power._wiring.ids import (
     rack_tag,
     rack_tag_in,
 )
-from esnode.power._wiring.ratings import Rating
 from esnode.power.admin.inventory import InventoryNode, number_of, read_machines
 from esnode.power.admin.proposal import propose, read_local_bounds
 from esnode.power.capacity._domain_part import Setting, burst_peak_for, rack_part
@@ -46,7 +44,6 @@ from esnode.readings.schemas.cluster import ClusterStatus, DomainSummary
 from esnode.readings.schemas.power import DomainStatus
 from esnode.sdk._base.errors import InvalidRequest, Rejected, parsing_response
 from esnode.sdk._forecast.capacity_document import describe_capacity
-from esnode.sdk._forecast.capacity_feeds import RatedCircuit, under_fallback
 from esnode.sdk._forecast.demand import (
     NodeReading,
     known_demands,
@@ -55,6 +52,7 @@ from esnode.sdk._forecast.demand import (
     read_draw,
     read_present_load,
 )
+from esnode.sdk._forecast.lost_feed import LostFeed, RatedCircuit, planned_rating, under_fallback
 from esnode.sdk._forecast.restrictions import restriction_warnings
 
 
@@ -67,11 +65,6 @@ def check_bounds(budget_watts: int, peak_watts: int | None, fallback_watts: int 
             "--fallback must be above 0 and below the budget or its peak "
             f"({peak_watts or budget_watts:,} W); pass the planned budget with --budget"
         )
-
-
-def planned_rating(budget_watts: int, peak_watts: int | None) -> Rating:
-    """Take a budget and its peak as the two ratings of one feed."""
-    return Rating(budget_watts, peak_watts or int(BREAKER_RATIO * budget_watts))
 
 
 def read_capacity(
@@ -125,19 +118,19 @@ def read_capacity(
             _, watts, peak_watts, _ = part
             may_burst = part.may_burst
         check_bounds(watts, peak_watts, fallback_watts)
+        lost_feed = LostFeed.of(
+            domain,
+            watts,
+            peak_watts,
+            planned_watts=fallback_watts,
+            with_second_feed=with_second_feed,
+            is_budget_planned=budget_watts is not None,
+        )
         fallback = domain.get("fallback") if domain else None
-        present_fallback_watts = fallback["watts"] if fallback else None
-        feed_rating = planned_rating(watts, peak_watts) if with_second_feed else None
-        is_planned = with_second_feed and budget_watts is not None
-        full_watts = fallback.get("peak_watts") if fallback else None
-        if fallback and full_watts and not is_planned:
-            feed_rating = None if fallback_watts else Rating(fallback["watts"], full_watts)
-        fallback_watts = fallback_watts or present_fallback_watts
-        feeds = fallback["feeds"] if fallback else []
         is_present = (
             domain is not None
             and (watts, peak_watts) == (domain["budget_watts"], domain.get("peak_watts"))
-            and fallback_watts == present_fallback_watts
+            and lost_feed.watts == (fallback["watts"] if fallback else None)
         )
         slot_node_ids = {slot.node_id for slot in node_slots(layout)}
         members = [node for node in machines if node.node_id in slot_node_ids]
@@ -148,9 +141,11 @@ def read_capacity(
         readings = _with_budgets(readings, inner, may_burst=may_burst)
         others = [name for name in _other_budgets(rack, domains) if name not in inner]
         covering = [*inner, *others]
-        if with_second_feed and fallback and not full_watts:  # stated watts outlast a new budget
-            covering.append(rack)
-        fallbacks = parts.fallbacks(covering) if fallback_watts or feed_rating else None
+        if with_second_feed and fallback and not fallback.get("peak_watts"):
+            covering.append(rack)  # stated watts outlast a new budget
+        if lost_feed.watts or lost_feed.rating:
+            circuits = parts.rated_circuits(rack, inner) if lost_feed.rating else {}
+            lost_feed = replace(lost_feed, circuits=circuits, fallbacks=parts.fallbacks(covering))
         draw = read_draw(endpoint, socket, members, readings)
     if not any(reading.demand and reading.demand.gpus for reading in readings.values()):
         reasons = (
@@ -169,13 +164,9 @@ def read_capacity(
         problem,
         on_progress=on_progress,
         draw=draw,
-        fallback_watts=fallback_watts,
-        feeds=feeds,
+        lost_feed=lost_feed,
         is_present=is_present,
-        feed_rating=feed_rating,
-        circuits=parts.rated_circuits(rack, inner) if feed_rating else None,
         present=domain,
-        fallbacks=fallbacks,
     )
     recommendation = document["outlook"]["recommendation"]
 

@@ -10,17 +10,14 @@ set-up, and lists alternatives to it.
 
 import math
 import shlex
-from collections.abc import Callable, Mapping, Sequence
-from itertools import takewhile
+from collections.abc import Callable, Mapping
 from typing import get_args
 
 from cluster.base.ids import NodeId
 from cluster.base.structs import replace
 from cluster.rack._feeds import BREAKER_RATIO
-from cluster.rack.ledger.commands import SLOTS_MAX
 from cluster.rack.ledger.layout import Layout
-from esnode.power._wiring.ratings import Rating
-from esnode.power.capacity._domain_part import Setting, burst_peak_for
+from esnode.power.capacity._domain_part import Setting
 from esnode.power.capacity._forecast import forecast
 from esnode.power.capacity._outlook import (
     GROWTH_SPEED_RATIO,
@@ -57,17 +54,14 @@ from esnode.readings.schemas._capacity import (
 )
 from esnode.readings.schemas.power import DomainStatus
 from esnode.runtime.times import utc_text
-from esnode.sdk._forecast.capacity_feeds import (
-    RatedCircuit,
-    compare_forms,
-    under_budgets,
-    under_fallback,
-)
+from esnode.sdk._forecast.capacity_feeds import compare_forms
 from esnode.sdk._forecast.demand import NodeReading, known_demands
+from esnode.sdk._forecast.lost_feed import LostFeed, fitting_counts, under_budgets
 from esnode.sdk._forecast.strict_budget import peak_command, strict_advice
 
 _ROWS_MAX = 17
 _DRAWS_MAX = 400
+_NO_FALLBACK = LostFeed()
 _CALIBRATION = (
     "`esnode power calibrate --self-test --apply` on one drained node of each kind, and give the "
     'printed settings to the others. That node needs `power_control = "enforce"`, no GPU caps, and '
@@ -93,21 +87,16 @@ def describe_capacity(
     *,
     on_progress: Callable[[str], None] = lambda line: None,
     draw: RackDraw | None = None,
-    fallback_watts: int | None = None,
-    feeds: Sequence[str] = (),
+    lost_feed: LostFeed = _NO_FALLBACK,
     is_present: bool = False,
-    feed_rating: Rating | None = None,
-    circuits: Mapping[str, RatedCircuit] | None = None,
     present: DomainStatus | None = None,
-    fallbacks: Mapping[str, Setting] | None = None,
 ) -> RackCapacity:
     """Predict each number of nodes, up to `added` more or the first that does not fit.
 
-    `is_present` says that the rack has this budget, peak and fallback now. `feed_rating` is what
-    its breakers carry with a feed lost, and adds the forms of using all feeds, in which its
-    `circuits` rise with it. `fallbacks` are the budgets of its nodes that a lost feed lowers.
-    `present` is the rack's status, if it has a budget now.
+    `is_present` says that the rack has this budget, peak and fallback now. `present` is the rack's
+    status, if it has a budget now.
     """
+    setting = lost_feed.before(layout, budget_watts, peak_watts)
     demands = {node_id: reading.demand for node_id, reading in readings.items() if reading.demand}
     instants_ms = max((reading.instants_ms for reading in readings.values()), key=len)
     draws = list(zip(instants_ms, uncapped_watts(layout, demands), strict=False))
@@ -133,35 +122,26 @@ def describe_capacity(
         demands,
         lambda count: on_progress(f"predicting {count} nodes"),
         cache,
-        burst_peak_watts=burst_peak_for(fallback_watts),
+        burst_peak_watts=setting.burst_peak_watts,
     )
     busy = Comparison(layout, budget_watts, peak_watts, at_full_load(demands))
-
-    is_rated = feed_rating is not None and feed_rating.continuous_watts == fallback_watts
-    fallback_peak_watts = feed_rating.full_watts if feed_rating and is_rated else None
 
     # Predict the best set-up that the site could reach.
     best, outlook = _describe_outlook(
         rack,
-        Setting(layout, budget_watts, peak_watts, burst_peak_for(fallback_watts)),
+        setting,
         readings,
         added=added,
         is_idle=is_idle,
         on_progress=on_progress,
-        fallback_watts=fallback_watts,
-        feeds=feeds,
+        lost_feed=lost_feed,
         is_present=is_present,
-        fallback_peak_watts=fallback_peak_watts,
         cache=cache,
     )
     fallback = None
-    if fallback_watts:
-        all_feeds = Setting(best.layout, budget_watts, peak_watts)
-        fallback = _describe_fallback(
-            under_fallback(all_feeds, fallback_watts, fallback_peak_watts),
-            under_budgets(best.demands, fallbacks or {}),
-            added or 0,
-        )
+    if lost_feed.watts:
+        all_feeds = setting._replace(layout=best.layout)
+        fallback = _describe_fallback(lost_feed, all_feeds, best.demands, added or 0)
     method: Method = "peak" if expected.has_peak else "strict"
     sizes = _describe_sizes(layout, budget_watts, expected, busy, added, method)
     is_error_known = not is_idle and all(reading.is_error_known for reading in nodes)
@@ -172,7 +152,7 @@ def describe_capacity(
         "peak_watts": peak_watts,
         "is_peak_usable": None if peak_watts is None else True,
         "has_meters": is_metered(demands),
-        "added_nodes_max": max(_fitting(layout, budget_watts), default=None),
+        "added_nodes_max": max(fitting_counts(layout, budget_watts), default=None),
         "is_full_load_assumed": is_idle,
         "enforcement_problem": enforcement_problem,
         "demand": [_describe_node(reading, draw) for reading in nodes],
@@ -192,32 +172,34 @@ def describe_capacity(
     rating_watts = present.get("rating_watts") if present else None
     document["strict_budget_advice"] = strict_advice(
         name,
-        Setting(layout, budget_watts, peak_watts, burst_peak_for(fallback_watts)),
+        setting,
         readings,
         rating_watts=rating_watts or best.peak_watts,  # one document proposes one peak
         peak_step=peak_command(name, budget_watts, has_breaker=bool(rating_watts)),
         is_in_force=present is not None,
         cache=cache,
     )
-    if feed_rating is not None:
+    if lost_feed.rating is not None:
         document["second_feed"] = compare_forms(
             best.layout,
-            feed_rating,
+            lost_feed,
             best.demands,
             lambda count: on_progress(f"predicting {count} nodes"),
-            circuits or {},
-            fallbacks or {},
         )
     return document
 
 
-def _describe_fallback(setting: Setting, demands: Demands, added: int) -> FallbackCapacity:
+def _describe_fallback(
+    lost_feed: LostFeed, all_feeds: Setting, demands: Demands, added: int
+) -> FallbackCapacity:
     """Predict the speed with a feed lost."""
+    setting = lost_feed.after(all_feeds)
+    demands = under_budgets(demands, lost_feed.fallbacks)
     layout, watts, *_ = setting
-    fitting = _fitting(layout, watts)
+    room = lost_feed.added_nodes_max(layout, watts)
 
     def speed(nodes: Demands, count: int) -> float | None:
-        if count not in fitting:
+        if room is None or count > room:
             return None
         return _rounded(forecast(setting, nodes, added=count).planned.speed_ratio)
 
@@ -226,20 +208,10 @@ def _describe_fallback(setting: Setting, demands: Demands, added: int) -> Fallba
         "lowest_watts": layout.lowest_budget_watts,
         "speed_ratio": speed(demands, 0),
         "full_load_speed_ratio": speed(at_full_load(demands), 0),
-        "added_nodes_max": max(fitting, default=None),
+        "added_nodes_max": room,
         "added_nodes": added,
         "added_speed_ratio": speed(demands, added) if added else None,
     }
-
-
-def _fitting(layout: Layout, budget_watts: int) -> list[int]:
-    """Return the numbers of added nodes whose floors fit a budget."""
-
-    def fits(count: int) -> bool:
-        grown = with_room_for(layout, count)
-        return len(grown.slots) <= SLOTS_MAX and grown.lowest_budget_watts <= budget_watts
-
-    return list(takewhile(fits, range(SLOTS_MAX)))
 
 
 def _describe_sizes(
@@ -250,7 +222,7 @@ def _describe_sizes(
     added: int | None,
     method: Method,
 ) -> RackSizes:
-    fitting = _fitting(layout, budget_watts)
+    fitting = fitting_counts(layout, budget_watts)
     counts = range((len(fitting) if added is None else added) + 1)
     shown = {*spread(counts, _ROWS_MAX), *(count for count in fitting[-1:] if count in counts)}
     return {
@@ -269,10 +241,8 @@ def _describe_outlook(
     added: int | None,
     is_idle: bool,
     on_progress: Callable[[str], None],
-    fallback_watts: int | None,
-    feeds: Sequence[str],
+    lost_feed: LostFeed,
     is_present: bool,
-    fallback_peak_watts: int | None,
     cache: PredictionCache,
 ) -> tuple[Outlook, CapacityOutlook]:
     """Predict the rack with the site's limits lifted, and then under other premises.
@@ -345,10 +315,11 @@ def _describe_outlook(
     # `limit_watts` is the most that the caps may total: the peak if one is chosen, or else the
     # budget.
     limit_watts = (chosen_method == "peak" and best.peak_watts) or budget_watts
-    lost_watts = min(fallback_watts or limit_watts, limit_watts)  # allowed with a feed lost
+    lost_watts = lost_feed.caps_watts(limit_watts)
     has_fallback = lost_watts < limit_watts
-    if has_fallback and fallback_peak_watts is None:  # a new budget keeps the breakers' ratings
-        fallback = f" --fallback {lost_watts}W --feeds {shlex.quote(','.join(feeds) or 'A,B')}"
+    if has_fallback and lost_feed.peak_watts is None:  # a new budget keeps the breakers' ratings
+        feeds = shlex.quote(",".join(lost_feed.feeds) or "A,B")
+        fallback = f" --fallback {lost_watts}W --feeds {feeds}"
         command += fallback
         breaker_command += fallback
     is_feasible = chosen_method and lost_watts >= best.layout.lowest_budget_watts
@@ -366,14 +337,14 @@ def _describe_outlook(
             "Unless every node has a power meter, configure the rack's PDU as a meter with "
             '`role = "rack"`. The prediction assumes one or the other.'
         )
-    if has_fallback and not feeds:
+    if has_fallback and not lost_feed.feeds:
         steps.append("Configure a meter for each feed, and use their IDs for A,B below.")
-    if limit_watts > (fallback_peak_watts or BREAKER_RATIO * lost_watts):
+    if limit_watts > (lost_feed.peak_watts or BREAKER_RATIO * lost_watts):
         steps.append(
             f"Check that the breakers and UPSs can carry {limit_watts:,} W with a feed lost, until "
             "the fallback applies."
         )
-    if chosen_method == "peak" and not is_set and fallback_peak_watts is None:
+    if chosen_method == "peak" and not is_set and lost_feed.peak_watts is None:
         steps.append(
             f"Run `{breaker_command}`, with the figures of the circuit. The prediction needs a "
             f"rating of {best.peak_watts:,} W or more; `--peak {best.peak_watts}W` in place of "
@@ -396,7 +367,7 @@ def _describe_outlook(
         "method": shown_method,
         **_describe_sizes(best.layout, budget_watts, best, busy, added, shown_method),
         "growth_speed_ratio": GROWTH_SPEED_RATIO,
-        "added_nodes": _added_nodes(best, lost_watts),
+        "added_nodes": _added_nodes(best, lost_feed, limit_watts),
         "gains": [gain for pair in _PAIRS if (gain := _describe_gain(best, *pair))],
         "recommendation": {
             "method": chosen_method,
@@ -411,16 +382,16 @@ def _describe_outlook(
                 "case": case,
                 "missing_watts": max(0, other.layout.lowest_budget_watts - budget_watts),
                 **_speeds(other, 0),
-                "added_nodes": _added_nodes(other, lost_watts),
+                "added_nodes": _added_nodes(other, lost_feed, limit_watts),
             }
             for case, other in alternatives.items()
         ],
     }
 
 
-def _added_nodes(outlook: Outlook, fallback_watts: int) -> dict[Method, int]:
+def _added_nodes(outlook: Outlook, lost_feed: LostFeed, limit_watts: int) -> dict[Method, int]:
     """Count the nodes that each method can add. Their floors must also fit a fallback."""
-    room = max(_fitting(outlook.layout, fallback_watts), default=0)
+    room = lost_feed.added_nodes_max(outlook.layout, limit_watts) or 0
     counts = {method: outlook.added_nodes(method) for method in get_args(Method)}
     return {method: count and min(count, room) for method, count in counts.items()}
 

@@ -1,39 +1,25 @@
 """Predicts how many nodes fit a rack with redundant feeds, and their speed when one is lost."""
 
 from collections.abc import Callable, Mapping
-from types import MappingProxyType
-from typing import NamedTuple
 
-from cluster.base.ids import NodeId
 from cluster.base.structs import replace
 from cluster.rack.ledger.layout import Layout
 from cluster.rack.units import PowerDomainId
 from esnode.power._wiring.ratings import Rating, raised_rating
 from esnode.power._wiring.second_feed import SecondFeed
 from esnode.power.capacity._domain_part import NO_BURSTS, Setting, burst_peak_for
-from esnode.power.capacity._nested import budget_parts
 from esnode.power.capacity._outlook import Outlook
-from esnode.power.capacity.model import NodeDemand
-from esnode.power.capacity.rack import Demands, node_slots, spare_watts
+from esnode.power.capacity.rack import Demands, node_slots
 from esnode.readings.schemas._capacity import FeedForm, FeedFormCapacity, Method
-
-
-class RatedCircuit(NamedTuple):
-    """A phase or bank of a rack, or a line of a busway, and what it carries with a feed lost."""
-
-    layout: Layout
-    rating: Rating
+from esnode.sdk._forecast.lost_feed import LostFeed, RatedCircuit, under_budgets
 
 
 def compare_forms(
-    layout: Layout,
-    rating: Rating,
-    demands: Demands,
-    on_predict: Callable[[int], None],
-    circuits: Mapping[str, RatedCircuit] = MappingProxyType({}),
-    fallbacks: Mapping[str, Setting] = MappingProxyType({}),
+    layout: Layout, lost_feed: LostFeed, demands: Demands, on_predict: Callable[[int], None]
 ) -> list[FeedFormCapacity]:
     """Add nodes under each form while they keep their speed, and their floors fit one feed."""
+    rating, circuits, fallbacks = lost_feed.rating, lost_feed.circuits, lost_feed.fallbacks
+    assert rating is not None
     ratings = {name: Setting(circuit.layout, *circuit.rating) for name, circuit in circuits.items()}
     rated = under_budgets(demands, ratings)
     others = {name: setting for name, setting in fallbacks.items() if name not in circuits}
@@ -60,11 +46,11 @@ def compare_forms(
         ("a", all_feeds(is_strict=True), "strict", raised),
         ("b", all_feeds(is_strict=False), "peak", raised),
     ]
+    # Each form replaces the rack's fallback by the rating. Stated watts stay, among `fallbacks`.
+    room = replace(lost_feed, watts=None).added_nodes_max(layout, rating.continuous_watts)
     rows: list[FeedFormCapacity] = []
     for form, outlook, method, (budget_watts, peak_watts) in forms:
-        added = outlook.added_nodes(method)
-        while added and spare_watts(layout, rating.continuous_watts, added) < 0:
-            added -= 1
+        added = min(outlook.added_nodes(method), room or 0)
         # Within its ratings, a rack slows only under the other `fallbacks`.
         after_loss = ordinary_feed_lost if form == "ordinary" else feed_lost
         rows.append(
@@ -80,15 +66,6 @@ def compare_forms(
     return rows
 
 
-def under_fallback(setting: Setting, watts: int, peak_watts: int | None) -> Setting:
-    """Return a domain's setting while its fallback applies."""
-    budget_watts = min(watts, setting.budget_watts)
-    caps_watts = min(peak_watts or watts, setting.peak_watts or setting.budget_watts)
-    return Setting(
-        setting.layout, budget_watts, caps_watts if caps_watts > budget_watts else None, NO_BURSTS
-    )
-
-
 def _raised_settings(
     circuits: Mapping[str, RatedCircuit], total: Rating, second_feed: SecondFeed, *, is_strict: bool
 ) -> dict[str, Setting]:
@@ -99,19 +76,6 @@ def _raised_settings(
             budget, fallback = raised
             settings[name] = Setting(layout, *budget).with_fallback(fallback)
     return settings
-
-
-def under_budgets(demands: Demands, settings: Mapping[str, Setting]) -> Demands:
-    """Replace the nodes' parts of these budgets, and keep their parts of any other."""
-    if not settings:
-        return demands
-    parts = budget_parts(settings)
-
-    def bounded(node_id: NodeId, node: NodeDemand) -> NodeDemand:
-        others = (part for part in node.budget_parts if part.domain not in settings)
-        return replace(node, budget_parts=(*others, *parts.get(node_id, ())))
-
-    return {node_id: bounded(node_id, node) for node_id, node in demands.items()}
 
 
 def _rounded(ratio: float | None) -> float | None:

@@ -16,6 +16,7 @@ from esnode.power.capacity.rack import thinned
 from esnode.power.report._held_demand import demand_steps
 from esnode.sdk._forecast.capacity_document import describe_capacity
 from esnode.sdk._forecast.demand import NodeReading
+from esnode.sdk._forecast.lost_feed import LostFeed
 from tests.support.builders.capacity_nodes import layout, node
 from tests.support.builders.cluster_known import node_id
 
@@ -94,8 +95,7 @@ def test_capacity_predicts_no_joint_bursts_once_a_feed_is_lost():
         5750,
         readings,
         0,
-        fallback_watts=5000,
-        feed_rating=Rating(5000, 5750),
+        lost_feed=LostFeed(watts=5000, rating=Rating(5000, 5750)),
     )
 
     assert document["rows"][0]["speed_ratio"] > held + 0.1
