@@ -3,15 +3,21 @@
 The hook of 0.9.0 set no `PYTHONHASHSEED`, and that of 0.10.0 set one for every job.
 """
 
+import json
 import os
 import signal
+import subprocess
 import sys
 import zlib
+from contextlib import ExitStack
 
 import pytest
 
 from esnode._instrument import install
 from tests.compat import release
+from tests.compat.racks import ONE, UpgradingRack
+from tests.compat.test_upgrade_from_0_7_0 import until
+from tests.compat.test_upgrade_from_0_8_0 import form
 from tests.support.harness.hooked_jobs import Attempt
 from tests.support.harness.training_programs import LOOP_HOOK, PROGRAMS, training_environment
 
@@ -19,6 +25,26 @@ pytestmark = [pytest.mark.process, pytest.mark.slow]
 
 JOB_SEED = str(zlib.crc32(b"run1"))
 DEFAULT = "export PYTHONHASHSEED=${PYTHONHASHSEED:-42}"
+ENDLESS_LOOP = """
+import itertools, os, pathlib, sys, time
+
+for step in itertools.count():
+    sys.modules["esnode_hook"].checkpoint_if_requested(step, pathlib.Path("out/last.pt").touch)
+    if step == 1:
+        with open("seeds", "a") as seeds:
+            print(os.environ["PYTHONHASHSEED"], file=seeds)
+    time.sleep(0.05)
+"""
+
+
+def installed_hook(folder, version, number):
+    hook = folder / f"hook-{number}"
+    if version == "new":
+        install(hook)
+    else:
+        (source := folder / f"source-{number}").mkdir()
+        release.install(source, version).python("-m", "esnode", "instrument", "--install", hook)
+    return hook
 
 
 def run_attempts(folder, versions, script):
@@ -27,12 +53,7 @@ def run_attempts(folder, versions, script):
     variables = training_environment().variables | {"HOME": str(folder)}
     attempts, seeds = [], []
     for number, version in enumerate(versions, start=1):
-        hook = folder / f"hook-{number}"
-        if version == "new":
-            install(hook)
-        else:
-            (source := folder / f"source-{number}").mkdir()
-            release.install(source, version).python("-m", "esnode", "instrument", "--install", hook)
+        hook = installed_hook(folder, version, number)
         is_last = number == len(versions)
         line = f"step {3 * number}"
         attempt = Attempt(folder / f"attempt-{number}", () if is_last else (line,))
@@ -78,3 +99,53 @@ def test_plain_loop_keeps_its_hash_seed(tmp_path, versions, seed):
     _, seeds = run_attempts(tmp_path, versions.split(), script)
 
     assert set(seeds) == {seed}
+
+
+@pytest.mark.parametrize(("versions", "seed"), [("0.10.0 new new", JOB_SEED), ("new new", "42")])
+def test_program_that_saves_by_itself_keeps_its_hash_seed(tmp_path, versions, seed):
+    (tmp_path / "run.sh").write_text(
+        f"{DEFAULT}\nprintenv PYTHONHASHSEED\nmkdir -p out\ntouch out/last.pt\nexit 3"
+    )
+    options = ["--checkpoint=out", "--job-id=run1", "--resume-args=--resume", "--", "sh", "run.sh"]
+
+    for number, version in enumerate(versions.split()):
+        attempt = subprocess.run(
+            [sys.executable, "-S", installed_hook(tmp_path, version, number), *options],
+            cwd=tmp_path,
+            env={"PATH": os.defpath},
+            stdout=subprocess.PIPE,
+            text=True,
+            check=False,
+        )
+
+        assert (attempt.returncode, attempt.stdout) == (3, f"{seed}\n")
+
+
+@pytest.mark.parametrize("version", ["0.9.0", "0.10.0"])
+def test_plain_loop_keeps_its_hash_seed_when_its_agent_is_upgraded(tmp_path, version):
+    work = tmp_path / "work"
+    work.mkdir()
+    (work / "loop.py").write_text(ENDLESS_LOOP)
+    (work / "run.sh").write_text(f"{DEFAULT}\nexec {sys.executable} loop.py")
+    (source := tmp_path / "source").mkdir()
+    old = release.install(source, version)
+
+    def wait_for_starts(count):
+        path = work / "seeds"
+        until(lambda: path.exists() and len(path.read_text().split()) == count, "the loop starts")
+        return path.read_text().split()
+
+    with ExitStack() as stack:
+        rack = UpgradingRack(tmp_path, stack, old)
+        form(rack, old, ONE)
+        options = ("--json", f"--workdir={work}", "--instrument", "--checkpoint=out")
+        job = json.loads(rack.run("job", "submit", *options, "--", "sh", "run.sh"))["id"]
+        wait_for_starts(1)
+        rack.upgrade(ONE)
+        for count in (2, 3):
+            rack.run("job", "stop", job)
+            rack.run("job", "resume", job)
+            seeds = wait_for_starts(count)
+        rack.run("job", "cancel", job)
+
+    assert set(seeds) == {"42" if version == "0.9.0" else str(zlib.crc32(job.encode()))}

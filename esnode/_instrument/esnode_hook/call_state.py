@@ -173,7 +173,10 @@ class CallState:
         with contextlib.suppress(OSError):
             checkpoint_files.carry_over(file, kept)
             if self._responder.ranks.is_first:
-                log(f"loading only the framework's checkpoint; the other state is kept in {kept}")
+                log(
+                    "loading only the framework's checkpoint; until the job succeeds, the other "
+                    f"state is kept in {kept}"
+                )
 
     def note_error(self, error: Exception, *, is_first_step: bool) -> None:
         """Note an error of training for the next attempt. Any single rank may call this."""
@@ -199,7 +202,7 @@ class CallState:
         report = status.warn if self._responder.ranks.is_first else log
         report(
             f"a resumed training raised {kind} {when}, so the next attempt {action}; "
-            f"the hook had restored {listed(restored)}"
+            f"resume the job unless it restarts by itself; the hook had restored {listed(restored)}"
         )
 
     def losses(self, *, has_none: bool) -> list[str]:

@@ -15,6 +15,7 @@ FAILURE_SCHEMA = "esnode.hook_failure/1"
 NOTES_SCHEMA = "esnode.hook_notes/1"
 
 STATUS_FILE = "status.json"
+BEGAN_FILE = "began.json"
 RECORD_FILE = "resume.json"
 LIGHTNING_FILE = "last.ckpt"
 REPORT_SUFFIX = ".report"

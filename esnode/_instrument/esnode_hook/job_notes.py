@@ -15,35 +15,35 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from .files import read_document, replace_file
-from .formats import NOTES_SCHEMA, WARNINGS_MAX
+from .formats import BEGAN_FILE, NOTES_SCHEMA, WARNINGS_MAX
 
 if TYPE_CHECKING:
     from .settings import Settings
 
-_BEGAN_FILE = "began.json"
 _WARNINGS_FILE = "warnings.json"
 _STALLS_FILE = "stalls.json"
 
 
 def began_unix_seconds(settings: Settings) -> float:
     """Return the time of the job's first training call; the present time before that call."""
-    fields = read_document(settings.job_folder / _BEGAN_FILE, NOTES_SCHEMA) or {}
+    fields = read_document(settings.job_folder / BEGAN_FILE, NOTES_SCHEMA) or {}
     began = fields.get("unix_seconds")
     return began if isinstance(began, float) else time.time()
 
 
 def has_begun(settings: Settings) -> bool:
     """Return whether `begin` has been called in any attempt."""
-    return os.path.exists(settings.job_folder / _BEGAN_FILE)
+    return os.path.exists(settings.job_folder / BEGAN_FILE)
 
 
 def begin(settings: Settings, unix_seconds: float | None = None) -> float:
     """Persist and return the time of the job's first training call. Raises `OSError`."""
     began = unix_seconds or began_unix_seconds(settings)
-    path = settings.job_folder / _BEGAN_FILE
+    path = settings.job_folder / BEGAN_FILE
     if not path.exists():
         path.parent.mkdir(parents=True, exist_ok=True)
-        replace_file(path, json.dumps({"schema": NOTES_SCHEMA, "unix_seconds": began}).encode())
+        fields = {"unix_seconds": began, "sets_hash_seed": settings.sets_hash_seed}
+        replace_file(path, json.dumps({"schema": NOTES_SCHEMA, **fields}).encode())
     return began
 
 

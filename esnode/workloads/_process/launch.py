@@ -143,6 +143,14 @@ def launched_workdir(folder: Path, job: Job) -> str | None:
         return None
 
 
+def _launched_environment(folder: Path, job: Job) -> dict[str, str] | None:
+    """Return the environment of the job's last attempt here; None if unknown."""
+    try:
+        return dict(json.loads((folder / launch_file(job.epoch)).read_bytes())["environment"])
+    except (OSError, *PARSE_ERRORS):
+        return None
+
+
 def launch_document(
     job: Job,
     given: JobAllocation,
@@ -180,7 +188,7 @@ def launch_document(
     environment = own | environment  # a value that the user has set stays
     without_hook = dict(environment)
     if spec.is_instrumented:
-        environment |= training_hook(job, folder).environment()
+        environment |= training_hook(job, folder).environment(_launched_environment(folder, job))
         environment[RESUME_ARGUMENTS] = "[]"
     container = container_command(spec.command)
     command = (

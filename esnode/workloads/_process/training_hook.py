@@ -9,7 +9,7 @@ process writes a report of its status. An *attempt* is one start of the job.
 import contextlib
 import os
 import shutil
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 from esnode import _instrument
@@ -45,13 +45,18 @@ class TrainingHook:
         if os.geteuid() == 0:
             os.chown(reports, self._job.owner.uid, self._job.owner.gid, follow_symlinks=False)
 
-    def environment(self) -> dict[str, str]:
-        """Return the variables that load the hook."""
+    def environment(self, last_environment: Mapping[str, str] | None = None) -> dict[str, str]:
+        """Return the variables that load the hook. Pass the last attempt's, if they are known."""
         own = dict(self._spec.environment)
         is_resumed = self._spec.checkpoint == "app"
         with file_access_as(self._job.owner):
             sets_hash_seed = is_resumed and _instrument.should_set_hash_seed(
-                self._spec.command, self._workdir, own, self._checkpoints, self._job.id
+                self._spec.command,
+                self._workdir,
+                own,
+                self._checkpoints,
+                self._job.id,
+                last_environment,
             )
         return _instrument.hook_environment(
             hook_folder=self._folder / HOOK_FOLDER,

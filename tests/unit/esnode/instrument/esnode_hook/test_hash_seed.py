@@ -14,6 +14,7 @@ from hypothesis import strategies as st
 
 from esnode._instrument import install
 from esnode._instrument.esnode_hook import formats, state_folder
+from esnode._instrument.esnode_hook.environment import SETS_HASH_SEED
 from esnode._instrument.esnode_hook.hash_seed import should_set_hash_seed
 
 DEFAULT = "export PYTHONHASHSEED=${PYTHONHASHSEED:-42}"
@@ -135,3 +136,38 @@ def test_esnode_instrument_leaves_the_seed_to_a_script_s_default(tmp_path):
     )
 
     assert printed == "42\n"
+
+
+OLD_LOOP = {"status.json": {"schema": formats.STATUS_SCHEMA, "framework": formats.PLAIN_LOOP}}
+OLD_NOTE = {"began.json": {"schema": formats.NOTES_SCHEMA}}
+NEW_NOTE = {"began.json": {"schema": formats.NOTES_SCHEMA, "sets_hash_seed": True}}
+
+
+@pytest.mark.parametrize(
+    ("documents", "saved", "last_environment", "is_set"),
+    [
+        pytest.param(OLD_LOOP, "last.pt", {}, False, id="loop of 0.9.0"),
+        pytest.param(OLD_LOOP, "last.pt", {"PYTHONHASHSEED": "7"}, True, id="loop of 0.10.0"),
+        pytest.param(OLD_LOOP, "last.pt", {SETS_HASH_SEED: "0"}, False, id="loop failed since"),
+        pytest.param(OLD_LOOP, "last.pt", None, True, id="loop without a stored environment"),
+        pytest.param({}, "last.pt", {}, False, id="own save under 0.9.0"),
+        pytest.param({}, "last.pt", {"PYTHONHASHSEED": "7"}, True, id="own save under 0.10.0"),
+        pytest.param({}, "config.yaml", {"PYTHONHASHSEED": "7"}, False, id="nothing saved"),
+        pytest.param(OLD_NOTE, "last.pt", None, True, id="own save under an older launcher"),
+        pytest.param(NEW_NOTE, "last.pt", None, False, id="another command of a Slurm job"),
+        pytest.param({}, "last.pt", None, False, id="files of an earlier job"),
+    ],
+)
+def test_program_without_a_record_keeps_the_seed_of_its_last_attempt(
+    tmp_path, documents, saved, last_environment, is_set
+):
+    folder = state_folder.inside(tmp_path / "out") / "job1"
+    folder.mkdir(parents=True)
+    (tmp_path / "out" / saved).touch()
+    for name, fields in documents.items():
+        (folder / name).write_text(json.dumps(fields))
+    command = ["sh", "-c", DEFAULT]
+
+    found = should_set_hash_seed(command, tmp_path, {}, tmp_path / "out", "job1", last_environment)
+
+    assert found == is_set
