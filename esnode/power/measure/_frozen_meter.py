@@ -5,7 +5,8 @@ minutes. A repeat is suspicious only if this meter's own past makes it very unli
 case in two situations:
 
 - The meter is *noisy*: its value has moved up and straight down again, or the reverse, by more
-  than a step, while the devices were steady. Fans that follow a load move it only one way.
+  than a step, while the devices were steady, and it changed at most refreshes. Fans that follow a
+  load move it only one way.
 - The meter followed bursty devices up and down, and they still burst as much.
 
 A meter that has never wavered cannot be checked in this way.
@@ -33,6 +34,10 @@ _STEPS_MIN = 1.5
 """A steady draw at the edge of a step makes a coarse meter alternate by one step."""
 _NOISE_RATIO_MIN = 0.002
 """A smaller part of the reading may be an error of the fitted line."""
+_NOISY_REFRESHES_MAX = 2.0
+"""Noise changes the value at most refreshes. Rarer changes are load without a sensor, such as disks
+or fans, which can rightly stay constant for hours.
+"""
 _DEVIATIONS = 3.0
 _QUIETER_RATIO = 0.7
 """Noise comes partly from the load, so a meter may be steady below this part of a noisy reading."""
@@ -102,8 +107,17 @@ class FreezeDetector:
         is_large = max(abs(previous), abs(latest)) > _STEPS_MIN * self._step_watts
         if previous * latest < 0 and is_large:
             self._wavered_watts.append(point.meter_watts)
-            if len(self._wavered_watts) == _WAVERS_MIN:
+            if len(self._wavered_watts) == _WAVERS_MIN and self._changes_at_most_refreshes():
                 self._noisy_watts = min(self._noisy_watts, max(self._wavered_watts))
+
+    def _changes_at_most_refreshes(self) -> bool:
+        intervals, period = self._intervals_and_period()
+        return fmean(intervals) <= _NOISY_REFRESHES_MAX * period
+
+    def _intervals_and_period(self) -> tuple[list[float], float]:
+        """Return how long the recent values lasted, and the time between two refreshes."""
+        intervals = [change.after_seconds for change in self._changes if change.after_seconds]
+        return intervals, self._estimator.timing.period_seconds or min(intervals)
 
     def _noise_watts(self, before: MeterPoint, point: MeterPoint) -> float:
         """Return the part of a change that neither steady devices nor the fit's error explain."""
@@ -136,8 +150,7 @@ class FreezeDetector:
 
     def _plausible_seconds(self) -> float:
         """Return how long a working meter repeats a value, if its refreshes are independent."""
-        intervals = [change.after_seconds for change in self._changes if change.after_seconds]
-        period = self._estimator.timing.period_seconds or min(intervals)
+        intervals, period = self._intervals_and_period()
         refreshes_count = max(1.0, fmean(intervals) / period) * len(intervals)
         # One repeat is added, because a few readings without any do not show that there are none.
         repeat_chance = 1 - len(intervals) / (refreshes_count + 1)

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.support.builders.metered_server import IDLE_WATTS, LIMIT_WATTS, MeteredServer
+from tests.support.builders.metered_server import IDLE_WATTS, LIMIT_WATTS, TRUE_WATTS, MeteredServer
 
 RIGHT_WATTS = 1260
 FROZEN = "has stopped changing, although it used to waver"
@@ -64,6 +64,19 @@ def test_working_meter_keeps_its_trust_while_it_repeats_a_value(sensors):
     # Some of these draws lie at the edge of a step, and others in its middle.
     for watts in (LIMIT_WATTS, 330, 322, 317, IDLE_WATTS):
         server.run(240, watts)
+
+    assert set(server.sources[200:]) == {"node_meter"}
+
+
+@pytest.mark.parametrize("gpu_watts", [IDLE_WATTS, LIMIT_WATTS])
+def test_coarse_meter_keeps_its_trust_after_a_load_without_a_sensor_has_come_and_gone(gpu_watts):
+    server = MeteredServer("period=10,mean=10,lag=2,step=14", rest_watts=1500)
+    for seconds, extra_watts in ((95, 120), (43, 0), (117, 200), (66, 60), (84, 200)) * 3:
+        server.other_watts = TRUE_WATTS + extra_watts
+        server.run(seconds, gpu_watts)
+
+    server.other_watts = TRUE_WATTS
+    server.run(1200, gpu_watts)
 
     assert set(server.sources[200:]) == {"node_meter"}
 
