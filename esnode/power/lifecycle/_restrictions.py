@@ -68,6 +68,9 @@ async def keep_restrictions(
         deps._supply_faults = deps._supply_faults or stored.node.supplies
         if chassis and stored.node.reserve:
             chassis.inherit_reserve(stored.node.reserve)
+    elif stored.node:
+        # `keep_meter_history` replays the old meter's readings, which would prove its load again.
+        deps.demand_estimator.tracker.reserve_learner.ignore_readings_before(deps.clock())
     task_status.started()
 
     saved_outline = None

@@ -36,13 +36,18 @@ class ReserveLearner:
         self._settled_cap_watts: int | None = None
         self._settled_since_seconds = inf
         """When the settled cap was first observed; infinite while no cap is settled."""
-        self._ignores_until_seconds = -inf
+        self._first_reading_seconds = -inf
+        """Earlier readings may come from a meter that has been replaced or disabled."""
 
     def forget_meter(self, devices: PowerDevices, now: float) -> None:
         """Discard what a meter has shown, because an operator has replaced or disabled it."""
         devices.node_chassis.limit_learned_reserve(0)
         # Telemetry keeps that meter's last reading for a while, which would prove the load again.
-        self._ignores_until_seconds = now + METER_AGE_SECONDS_MAX
+        self.ignore_readings_before(now + METER_AGE_SECONDS_MAX)
+
+    def ignore_readings_before(self, seconds: float) -> None:
+        """Learn nothing until the estimator has a reading from that time or later."""
+        self._first_reading_seconds = seconds
 
     def observe(
         self,
@@ -68,7 +73,11 @@ class ReserveLearner:
         evidence = estimator.evidence
         if evidence is None or total.age_seconds > FRESH_SECONDS:
             return
-        if now < self._ignores_until_seconds:
+        # The estimator's evidence describes its last matched reading, however old that is.
+        if (
+            estimator.fit.last is None
+            or estimator.fit.last.at_seconds < self._first_reading_seconds
+        ):
             return
         efficiency = devices.efficiency
 

@@ -2,6 +2,7 @@
 
 import random
 
+from cluster.base.structs import replace
 from esnode.drivers.simulated.sensors import Fans, SimulatedMeter, parse_sensors
 from esnode.power.measure.snapshot_loads import device_loads
 from esnode.power.plan.device_limits import PowerDevices
@@ -24,6 +25,7 @@ class MeteredServer:
         self.meter = SimulatedMeter(parse_sensors(sensors), random.Random(seed))
         self._fans = Fans(parse_sensors(sensors))
         self.other_watts, self.fans_ratio, self.now = TRUE_WATTS, fans_ratio, 0
+        self.has_meter = True
         self.is_frozen, self.lost, self._shown_watts = False, (), 0.0
         self.devices = PowerDevices(settle_seconds=2.0, rest_watts=rest_watts)
         self.devices.record_discovery(
@@ -64,6 +66,8 @@ class MeteredServer:
             if not self.is_frozen:
                 self._shown_watts = reading_watts
             snapshot = snapshot_of(working, gpu_watts, self._shown_watts)
+            if not self.has_meter:
+                snapshot = replace(snapshot, power=PowerState())
             self.devices.record_loads(device_loads(snapshot), self.now)
             self.tracker.observe(snapshot, self.devices, is_settled=False, now=self.now)
             self.sources.append(self.tracker.feedback_source)

@@ -14,6 +14,7 @@ from esnode.power.controller import PowerController
 from esnode.power.dependencies import NodePowerSettings, PowerDependencies
 from esnode.power.enforce.cap_writer import CapWriter
 from esnode.power.gate import PowerGate
+from esnode.power.lifecycle._meter_history import adopt, history_of, replayed
 from esnode.power.lifecycle._restrictions import keep_restrictions
 from esnode.power.plan.device_limits import PowerDevices
 from esnode.power.rack.ledger_store import LedgerStore
@@ -21,6 +22,7 @@ from esnode.power.report.audit import PowerAudit
 from esnode.readings.limits import LimitRange
 from esnode.readings.power import IpmiReading, SupplyReading
 from esnode.readings.snapshot import Snapshot
+from tests.support.builders.metered_server import CONFIGURED_WATTS, MeteredServer
 
 GPUS = ("a", "b")
 BMC = frozenset({"bmc", "hwmon"})
@@ -99,6 +101,24 @@ async def test_next_agent_starts_with_the_learned_reserve(
     agent = await Agent(crashed, **settings).start(nursery, gpus)
 
     assert agent.devices.chassis.rest_watts == reserve_watts
+
+
+async def test_restart_with_another_meter_learns_nothing_from_the_old_meters_readings(
+    crashed, nursery
+):
+    server = MeteredServer("ideal")
+    old_readings = replayed(history_of(server.tracker.meter, "boot"))
+    agent = Agent(crashed, meters=frozenset({"bmc Total_Power", "hwmon"}))
+    agent.deps.clock = lambda: server.now + 0.5
+    await agent.start(nursery)
+    server.devices.node_chassis.limit_learned_reserve(0)
+    server.tracker = agent.deps.demand_estimator.tracker
+    adopt(server.tracker, old_readings)
+
+    server.other_watts = CONFIGURED_WATTS - 100
+    server.run(30)
+
+    assert server.reserve_watts == CONFIGURED_WATTS
 
 
 async def test_reserve_waits_for_a_late_driver(crashed, nursery):

@@ -87,6 +87,18 @@ def test_reserve_is_not_learned_again_from_a_disabled_meters_last_reading():
     assert server.reserve_watts == CONFIGURED_WATTS
 
 
+def test_reserve_is_not_learned_again_from_the_old_meter_when_a_new_one_answers_late():
+    server = MeteredServer("ideal")
+
+    server.tracker.reserve_learner.forget_meter(server.devices, server.now)
+    server.has_meter, server.other_watts = False, CONFIGURED_WATTS - 100
+    server.run(60)
+    server.has_meter = True
+    server.run(30)
+
+    assert server.reserve_watts == CONFIGURED_WATTS
+
+
 def test_returned_gpu_counts_in_the_draw_before_the_meter_shows_it():
     server = MeteredServer()
     server.lost = ("gpu3",)
