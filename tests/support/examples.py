@@ -6,5 +6,7 @@ FULL_EXAMPLES = 100
 
 
 def examples(count):
-    """Return `count` at full strength, and fewer in the plain quick tier."""
+    """Return the number of examples for a property test: `count` under the full Hypothesis profile,
+    and fewer in the quick test run.
+    """
     return max(5, count * settings().max_examples // FULL_EXAMPLES)

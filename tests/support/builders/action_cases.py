@@ -1,4 +1,6 @@
-"""Builds the features, evidence and proposals for tests of the guardrails."""
+"""Builds proposed automatic actions and their evidence, to test the guardrails that
+approve them.
+"""
 
 from esnode.control.guardrails.rules import Guardrails
 from esnode.control.guardrails.types import Evidence, Execute, Feature, Mode, Proposal, Ticket
@@ -53,7 +55,10 @@ def proposal(
 
 
 def rules(mode: Mode = Mode.ENFORCE) -> Guardrails:
-    """Return guardrails for both features. Their settling period ends at 60 s."""
+    """Return guardrails for two automatic features, reaping and cooling.
+
+    The guardrails' settling period after the start ends at 60 s.
+    """
     return Guardrails((REAPING, COOLING), {"reaping": mode, "cooling": mode}, now=0.0)
 
 

@@ -1,4 +1,4 @@
-"""A cluster host for tests of the cluster view."""
+"""A fake of a node's connection to its cluster, for tests of the cluster status."""
 
 from dataclasses import replace
 from types import SimpleNamespace
@@ -24,7 +24,10 @@ if TYPE_CHECKING:
 
 
 class AskedHost:
-    """A fake cluster host whose members give scripted answers."""
+    """A fake of a node's connection to its cluster.
+
+    The peers give scripted answers to its requests.
+    """
 
     def __init__(self, *members: MemberView, answers: dict[str, list[bytes] | None]) -> None:
         self.seen = known(*members)

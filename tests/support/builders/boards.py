@@ -36,7 +36,10 @@ def post(
 
 
 def board_with(*numbers: int) -> SnapshotCache:
-    """Return a cache with these ticks, posted while a client of `/events` was connected."""
+    """Return a cache of telemetry snapshots with these tick numbers.
+
+    They are posted while a client of `/events` is connected.
+    """
     board = SnapshotCache(run_id="run1")
     board.event_clients = 1
     for number in numbers:

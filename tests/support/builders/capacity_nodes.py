@@ -1,4 +1,4 @@
-"""Nodes and layouts for capacity predictions."""
+"""Builds nodes and rack layouts as the input of power capacity predictions."""
 
 from cluster.rack.ledger.commands import Slot
 from cluster.rack.ledger.layout import Layout
@@ -6,7 +6,10 @@ from esnode.power.capacity.model import DemandStep, GpuDemand, NodeDemand
 
 
 def node(*demand, floor_watts=1000):
-    """One GPU behind a power supply that is 80 % efficient."""
+    """Return a node with one GPU that wants these watts in turn.
+
+    The node's power supply is 80% efficient.
+    """
     gpu = GpuDemand(lowest_watts=200, highest_watts=700, steps=[DemandStep(w, w) for w in demand])
     return NodeDemand(floor_watts=floor_watts, lowest_watts=1000, highest_watts=1625, gpus=(gpu,))
 

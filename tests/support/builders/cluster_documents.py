@@ -24,7 +24,10 @@ UNKNOWN = quantity(None)
 def node(
     name: str, *, rack: str = "r01", state: str = "alive", draw: float | None = 3210.0, **more: Any
 ) -> dict[str, Any]:
-    """Return a node's entry with every field set. The arguments override the defaults."""
+    """Return a node's entry in the cluster status, with every field set.
+
+    The arguments override the defaults.
+    """
     number = sum(map(ord, name))
     return {
         "id": f"{number:06x}" + "5" * 26,

@@ -1,4 +1,4 @@
-"""The gossiped report of a PDU with currents."""
+"""Builds the meter report that a node gossips for a PDU which measures currents."""
 
 from cluster.rack.meter import MeterReport, MeterState
 from esnode.power.measure.external_meters._current_reports import (

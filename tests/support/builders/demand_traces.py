@@ -69,7 +69,7 @@ def demand_file(name):
 
 
 def budget_for(trace, static_watts):
-    """Return the budget at which static caps would give each GPU `static_watts`."""
+    """Return the rack budget at which fixed, equal limits would give each GPU `static_watts`."""
     return round(len(trace.nodes) * node_watts(GPUS, static_watts) / 0.97)
 
 

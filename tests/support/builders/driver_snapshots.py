@@ -1,4 +1,4 @@
-"""A snapshot of given GPU readings."""
+"""Builds a telemetry snapshot from given GPU readings."""
 
 from esnode.readings.gpu import GpuInventory
 from esnode.readings.snapshot import GpuState, Snapshot

@@ -64,7 +64,9 @@ UNLISTED = (
 
 
 def right_pairs(sheets, load, *, per_watt):
-    """Return how many pairs of unequal models the estimate orders rightly, and their number."""
+    """Count the pairs of unequal GPU models that esnode's performance estimate ranks as their data
+    sheets do. Return that count and the number of all such pairs.
+    """
 
     def gap(pair, peak_of):
         first, second = (peak_of(sheet).work(load) / sheet.watts**per_watt for sheet in pair)

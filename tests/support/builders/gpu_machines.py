@@ -1,4 +1,4 @@
-"""Snapshots of a machine with a few GPUs."""
+"""Builds telemetry snapshots of a machine with a few GPUs."""
 
 from esnode.readings.gpu import GpuIdentity, GpuReading
 from esnode.readings.snapshot import GpuState, Snapshot

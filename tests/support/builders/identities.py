@@ -25,7 +25,7 @@ from cluster.identity.keyring import Ed25519Signer, read_certificate
 from cluster.identity.templates import invite_template, node_template, window_from
 
 NOW = 1_800_000_000
-"""A Friday in January 2027."""
+"""The fixed present time of these tests, in Unix seconds: a Friday in January 2027."""
 HOUR = 3600
 DAY = 86_400
 R01 = RackId("r01")

@@ -1,4 +1,4 @@
-"""One cluster with a founder, and admissions signed by its members."""
+"""Builds a cluster with its first node, and the signed records by which members admit new nodes."""
 
 from cluster.identity.admission import AdmissionRecord, SignedAdmission, sign_admission
 from cluster.identity.admission_rules import AdmissionResults

@@ -51,7 +51,10 @@ class ChainCase:
     rule: ValidationRule | None
     does_openssl_accept: bool
     is_of_path: bool = True
-    """Whether the rule is in the module `path`. openssl cannot know esnode's rules in `chains`."""
+    """Whether the broken rule is a standard rule of certificate paths (the module `path`).
+
+    The other rules are esnode's own (the module `chains`), and openssl cannot know them.
+    """
 
 
 GOOD = [

@@ -30,7 +30,11 @@ Change = Callable[[CertificateTemplate], CertificateTemplate]
 
 
 def planned(*, node: Change = same, invite: Change = same, name: str = "gpu-17") -> Chain:
-    """Return a correctly signed chain, after `node` and `invite` have changed its templates."""
+    """Return a correctly signed certificate chain.
+
+    The functions `node` and `invite` may change the template of each certificate before it is
+    signed.
+    """
     lab, invite_signer, node_signer = parts()
     invited = lab.keys.signer.issue(invite(lab.invite_plan(invite_signer)), lab.root)
     leaf = invite_signer.issue(node(lab.node_plan(node_signer, name)), invited)

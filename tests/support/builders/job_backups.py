@@ -1,4 +1,4 @@
-"""Jobs and their backups."""
+"""Builds jobs, and the backups of their records that peers keep in case the job's node dies."""
 
 import msgspec
 
@@ -30,6 +30,6 @@ def stopped(spec: JobSpec = SPEC, **changes: object) -> Job:
 
 
 def backup(of: Job | None = None, **changes: object) -> JobBackup:
-    """Return the backup of a job on `OWNER`, with its spec."""
+    """Return the backup record, including the job's spec, of a job that the node `OWNER` owns."""
     of = of or job()
     return msgspec.structs.replace(backup_of(of, OWNER.hex(), "n1", encode_job(of, 0.0)), **changes)

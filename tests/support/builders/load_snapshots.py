@@ -1,4 +1,4 @@
-"""Snapshots from which device loads are derived."""
+"""Builds the telemetry snapshots from which the agent derives each device's power load."""
 
 from esnode.readings.gpu import GpuIdentity, GpuReading
 from esnode.readings.snapshot import GpuState, NodePower, PowerState, Snapshot

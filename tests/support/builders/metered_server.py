@@ -15,7 +15,7 @@ NAMES = ("gpu0", "gpu1", "gpu2", "gpu3")
 LIMIT_WATTS, IDLE_WATTS = 340, 70
 CONFIGURED_WATTS, TRUE_WATTS = 600, 1200
 LEARNED_WATTS = 0.96 * TRUE_WATTS
-"""The least that the agent must learn from a meter with 1% of noise."""
+"""The least non-GPU draw that the agent must learn from a meter with 1% of noise."""
 
 
 class MeteredServer:

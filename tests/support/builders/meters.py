@@ -1,4 +1,4 @@
-"""Meter settings and results."""
+"""Builds the settings, status and statistics of power meters."""
 
 import tomlkit
 

@@ -1,4 +1,6 @@
-"""Builds the agent's documents and the operator records of a rack with a budget."""
+"""Builds an agent's power status documents, and the signed operator commands of a rack with a
+budget.
+"""
 
 from typing import Any
 
@@ -42,7 +44,10 @@ def machine(number: int, **more: Any) -> InventoryNode:
 
 
 def founded(count: int = 3, *, budget: int = 20_000, margin_ppm: int = 0) -> GenesisCommand:
-    """Return the command that creates a budget with equal shares, and a switch in slot u40."""
+    """Return the command that creates a rack's budget.
+
+    The nodes get equal shares of it, and the slot u40 is a network switch.
+    """
     each, rest = divmod(SHARES_TOTAL, count)
     return GenesisCommand(
         domain_id=RACK,
@@ -63,7 +68,7 @@ def founded(count: int = 3, *, budget: int = 20_000, margin_ppm: int = 0) -> Gen
 
 
 class Log:
-    """An operator log without real signatures, which these tests do not check."""
+    """A log of operator commands without real signatures, which these tests do not check."""
 
     def __init__(self) -> None:
         self.records: list[SignedRecord] = []
@@ -96,7 +101,10 @@ def domain_config_of(*commands: PowerCommand) -> DomainConfig:
 
 
 def slot_document(slot: str, number: int | None, **more: Any) -> dict[str, Any]:
-    """Return an enforcing slot, or an empty one if `number` is None. `more` overrides fields."""
+    """Return the status of a budget slot whose node enforces its cap.
+
+    If `number` is None, the slot has no node. `more` overrides fields.
+    """
     is_held = number is not None
     known: dict[str, Any] = {
         "slot": slot,

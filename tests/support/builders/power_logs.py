@@ -124,7 +124,7 @@ FORMS = {
 
 
 def run_on(folder, files, *options):
-    """Run the estimate on these files, passed as a shell would expand `--file *`."""
+    """Run `esnode power capacity` on these log files, passed as a shell would expand `--file *`."""
     for name, content in files.items():
         (folder / name).parent.mkdir(parents=True, exist_ok=True)
         (folder / name).write_bytes(content)
@@ -141,14 +141,17 @@ def estimate_of(folder, files, *options):
 
 
 def result_of(document):
-    """The parts of a document that do not depend on the source."""
+    """Return the parts of a capacity estimate that must be the same for every log format."""
     nodes = [(node["node"], node["gpus"], node["coverage_ratio"]) for node in document["demand"]]
     draws = [one["watts"] for one in document["recording"]["highest_draws"]]
     return nodes, draws, document["rows"], document["outlook"]
 
 
 def busy_estimate(folder, gpus, budget_watts):
-    """Estimate one busy node with defaults. `gpus` has each GPU's name and its draw and limit."""
+    """Return the capacity estimate for one busy node, with default options.
+
+    `gpus` has each GPU's name, and the watts that are both its draw and its limit.
+    """
     rows = (
         f"{1_790_000_010 + 15 * step},{index},{name},{watts},{watts}\n"
         for step in range(8)

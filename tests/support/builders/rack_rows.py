@@ -1,11 +1,16 @@
-"""Builds the nodes, demands and gossiped rows for tests of a rack's power arithmetic."""
+"""Builds nodes, their power demands and their gossiped reports, for tests of how a rack divides its
+budget.
+"""
 
 from cluster.base.ids import NodeId
 from cluster.rack.rows import AccountReport, Credit, PendingTransfer, PowerDemand
 from cluster.rack.units import FIRST_EPOCH, SHARES_TOTAL, BudgetVersion, Epoch
 
 BUDGET = BudgetVersion(sequence=1, watts=10_000)
-"""A budget in which one watt is 100,000 shares."""
+"""A budget of 10 kW.
+
+Nodes trade a budget in units called shares, and here one watt is 100,000 shares.
+"""
 SHARES_PER_WATT = SHARES_TOTAL // BUDGET.watts
 
 

@@ -1,4 +1,7 @@
-"""A GPU's slow readings with every field set: a link down, a split MIG instance, a bad fabric."""
+"""Builds a GPU's detailed, infrequent reading with every field set.
+
+It has an NVLink that is down, a split MIG instance and an unhealthy fabric.
+"""
 
 from esnode.readings.gpu import EccCount
 from esnode.readings.gpu_detail import (

@@ -1,4 +1,6 @@
-"""Rosters of several members, and operators' records for them."""
+"""Builds rosters (the list of admitted nodes that each member keeps), and operators' records for
+them.
+"""
 
 from cluster.base.ids import OperatorId, parse_node_name
 from cluster.base.signatures import Signer
@@ -38,7 +40,10 @@ def roster_of(keys: NodeKeys) -> Roster:
 def welcome(
     roster: Roster, keys: NodeKeys, now: int = NOW
 ) -> tuple[RosterDelta, ValidationFailure | None]:
-    """Admit one node. Return the roster's change, and the reason if the node was refused."""
+    """Admit one node to the member list.
+
+    Return the list's change, and the reason if the node was refused.
+    """
     chain = chain_of(keys)
     learned, refused = roster.admit([chain], now_unix_seconds=now)
     return learned, refused.get(chain)

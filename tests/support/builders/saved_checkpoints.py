@@ -1,4 +1,4 @@
-"""A checkpoint in a job's work folder."""
+"""Writes checkpoint files into a job's working directory."""
 
 import os
 from pathlib import Path

@@ -10,15 +10,17 @@ from typing import NamedTuple
 class Case(NamedTuple):
     line: str
     note: str = ""
-    """Part of the note that must explain why the job differs from the shell; empty
-    if it must not.
+    """Text that the submission's warning must contain, to explain why the job behaves differently
+    from the shell. Empty if the job must behave the same.
     """
     needs: str = ""
     """A real program that must be on PATH."""
     is_twice: bool = False
     """Whether two copies of the job run at once."""
     advice: str = ""
-    """The start of a note that the submission must print although the job does not differ."""
+    """The start of a hint that `job submit` must print, although the job behaves as
+    in the shell.
+    """
 
 
 _MEET = """

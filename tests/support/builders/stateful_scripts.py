@@ -93,7 +93,7 @@ FEATURES = {
     "frozen": Feature("pass", "if step == 2: model.student.bias.requires_grad_(False)"),
 }
 MOMENTS = ("init", "start", "first_use")
-"""The moments at which a callback can create its state."""
+"""The moments of a training run at which a generated callback can create its state."""
 
 _HEAD = """
 import json, os, pathlib, time, torch, {framework}

@@ -1,4 +1,4 @@
-"""Generated cases for the training replay."""
+"""Generates training jobs as input for the simulated replay of training under a power budget."""
 
 import random
 

@@ -119,7 +119,10 @@ class Script:
     is_killed: bool
     """Whether the attempts are killed without a chance to save."""
     is_exact: bool
-    """Whether the manual promises an exact resume, so that no warning may excuse a difference."""
+    """Whether the manual promises that this script resumes exactly.
+
+    If so, a different result fails the test even if the job warned of it.
+    """
     has_fixed_files: bool
     """Whether the output files' names are independent of the time and of the order of the calls."""
 

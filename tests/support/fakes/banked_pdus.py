@@ -1,7 +1,8 @@
 """PDUs with banks, which real agents read over SNMP and Redfish.
 
-The true currents come from the phasor checker, given the simulated machines' draw and a physical
-wiring. Each feed of that wiring is one PDU: an APC over SNMP, and DMTF's schema over Redfish.
+The true currents come from an AC (phasor) calculation, given the simulated machines' draw and a
+physical wiring. Each feed of that wiring is one PDU: an APC over SNMP, and DMTF's schema over
+Redfish.
 """
 
 import json
@@ -174,7 +175,9 @@ class MeteredSite:
             return dict(peaks.highest_minute_amperes)
 
     def reset_peaks(self):
-        """Discard the recorded peaks, such as those from before a budget was set."""
+        """Discard the highest currents recorded so far, such as those from before a
+        budget was set.
+        """
         with self._lock:
             self._peaks = BreakerPeaks()
         self.sample()

@@ -1,4 +1,4 @@
-"""A simulated machine to calibrate."""
+"""A simulated machine for tests of power calibration, which measures what CPUs and fans draw."""
 
 import math
 import random

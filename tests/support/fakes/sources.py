@@ -13,7 +13,7 @@ from esnode.telemetry.worker import InlineWorkerPool
 
 @dataclass
 class Single:
-    """A collector without targets, whose reads call `answer`."""
+    """A fake collector that reads a single source. Each read calls the function `answer`."""
 
     name: str
     answer: Callable[[], object] = lambda: "value"
@@ -27,7 +27,7 @@ class Single:
 
 @dataclass
 class Fan:
-    """A collector whose targets a test adds and removes."""
+    """A fake collector that reads several targets, which a test can add and remove."""
 
     name: str
     targets: dict[str, Callable[[], object]]

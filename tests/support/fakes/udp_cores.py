@@ -18,14 +18,16 @@ from esnode.runtime.clock import unix_seconds
 
 @dataclass(frozen=True)
 class Noted:
-    """An effect that is not a datagram."""
+    """An output of the scripted state machine that is not a datagram to send."""
 
     what: str
 
 
 @dataclass
 class ScriptedCore:
-    """Records its inputs, and returns the effects that `reply` gives for each."""
+    """A protocol state machine that records its inputs, and answers each with the outputs of
+    `reply`.
+    """
 
     reply: Callable[[Input], Sequence[Send | Noted]] = lambda came: ()
     due_seconds: float | None = None

@@ -1,4 +1,4 @@
-"""New and settled actuators, polled at the agent's rate."""
+"""Builds and polls actuators: the state machines that write a node's power cap to its hardware."""
 
 from cluster.rack.actuator import Actuator, Effect, WriteCap
 
@@ -7,14 +7,16 @@ MAXIMUM = 4000
 
 
 def made(*, is_gate_open: bool = False, now: float = 0.0) -> Actuator:
-    """Return a newly created actuator."""
+    """Return a new actuator, the state machine that writes a node's power cap to its hardware."""
     return Actuator(
         maximum_watts=MAXIMUM, is_gate_open=is_gate_open, now=now, settle_seconds=SETTLE
     )
 
 
 def settled(watts: int, *, now: float = 10.0) -> Actuator:
-    """Return an actuator whose hardware has kept this cap for longer than the settling time."""
+    """Return an actuator whose hardware has reported this cap for longer than a new cap needs to
+    settle.
+    """
     actuator = made(is_gate_open=True)
     actuator.handle_poll(watts, now - SETTLE - 1.0)
     poll_until(actuator, watts, now - SETTLE)
@@ -25,7 +27,9 @@ def settled(watts: int, *, now: float = 10.0) -> Actuator:
 
 
 def poll_until(actuator: Actuator, watts: int | None, until: float) -> list[Effect]:
-    """Report this cap every 0.2 s, as an agent polls, up to `until`. Return the effects."""
+    """Report this hardware cap to the actuator every 0.2 s, as an agent does, up to the time
+    `until`. Return the actions that the actuator requested.
+    """
     effects: list[Effect] = []
     at = actuator._polled_seconds
     while at < until:
@@ -35,5 +39,5 @@ def poll_until(actuator: Actuator, watts: int | None, until: float) -> list[Effe
 
 
 def writes(effects: list[Effect]) -> list[int]:
-    """Return the watts of the `WriteCap` effects."""
+    """Return the watts of each cap that the actuator asked to write."""
     return [one.watts for one in effects if isinstance(one, WriteCap)]

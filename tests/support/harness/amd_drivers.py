@@ -1,4 +1,4 @@
-"""The DRM driver, opened on a tree of AMD GPUs."""
+"""Opens and reads the sysfs (DRM) GPU back end on a fake directory tree with AMD GPUs."""
 
 from pathlib import Path
 

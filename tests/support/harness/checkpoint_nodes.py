@@ -77,7 +77,7 @@ class Node:
     state: Path
     wire: Wire = field(default_factory=Wire)
     ahead_seconds: float = 0.0
-    """The offset of the node's clocks."""
+    """The seconds by which this node's clocks are ahead."""
     kept: dict[JobId, Job] = field(default_factory=dict)
 
     def __post_init__(self) -> None:

@@ -47,11 +47,13 @@ RACK = PowerDomainId("rack:r01")
 SETTLE_SECONDS = 0.2
 REST_WATTS = 100
 FLOOR_WATTS = 300
-"""A node's floor: its other parts, and one GPU at its lowest limit."""
+"""A node's power floor: its draw with its one GPU at the lowest limit."""
 
 
 class PowerEffectRouter(list[Effect]):
-    """Records a cluster host's effects, and passes them to the power controller."""
+    """Records the events that a node's cluster host emits, and passes them to the
+    power controller.
+    """
 
     def __init__(self) -> None:
         super().__init__()
@@ -172,7 +174,7 @@ class Node:
 
     @asynccontextmanager
     async def alone(self) -> AsyncIterator["Node"]:
-        """Run the node's power controller without a cluster host."""
+        """Run the node's power controller alone, without the gossip that connects it to peers."""
         self.controller = self.make(NodePowerSettings(settle_seconds=SETTLE_SECONDS))
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self.controller.run)

@@ -61,12 +61,12 @@ QUICK = ThermalSettings(
 
 
 async def drained(job: object) -> None:
-    """Stands in for the drain of a model server that has no requests."""
+    """Stands in for draining a model server. It returns at once, as if no request were running."""
 
 
 @dataclass
 class Life:
-    """The components of one run of the agent."""
+    """The agent's components for thermal control, from one start of the agent to its end."""
 
     executor: ActionExecutor
     heat: ThermalMonitor

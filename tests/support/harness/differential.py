@@ -87,7 +87,10 @@ def run_generated(job: HookedJob, script: Script, *, preamble: str = "") -> Comp
 
 
 def check_generated(script: Script, found: Comparison) -> None:
-    """Assert that any difference has a warning, and that an exactly resumable script gets none."""
+    """Assert that the job warned if its resumed result differs from the undisturbed run.
+
+    A script that must resume exactly may get no such warning.
+    """
     if script.plans[0] == script.plans[-1]:
         found.assert_verdict_holds()
     if found.has_warning(INEXACT):

@@ -1,4 +1,7 @@
-"""Benches for the sysfs GPU drivers, alone and beside NVML; see `gpu_benches`."""
+"""Test set-ups with AMD and Intel cards in a fake sysfs, alone and beside NVIDIA's.
+
+See `gpu_benches`.
+"""
 
 from collections.abc import Iterator
 from contextlib import contextmanager

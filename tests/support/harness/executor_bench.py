@@ -1,4 +1,6 @@
-"""One node's guardrails with real files and manually advanced clocks."""
+"""Runs the executor of one node's automatic actions, with real files and clocks that a test
+advances.
+"""
 
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

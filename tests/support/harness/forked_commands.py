@@ -1,4 +1,4 @@
-"""Runs commands and simulated lives without starting Python, which is most of their CPU time.
+"""Runs commands and simulations without starting Python, which is most of their CPU time.
 
 Each run is a fork of a process that has imported the program, so runs share no state.
 """
@@ -32,7 +32,10 @@ def forked_commands() -> Iterator[None]:
 
 
 def can_fork(variables: Mapping[str, str]) -> bool:
-    """Whether a fork will do. Variables such as PYTHONPATH take effect only when Python starts."""
+    """Whether a command with these environment variables can run in a fork.
+
+    Variables such as PYTHONPATH take effect only when Python starts.
+    """
     return (
         _is_enabled.get()
         and threading.current_thread() is threading.main_thread()
@@ -64,7 +67,10 @@ def run_forked(
 
 
 def run_life(module: str, *arguments: object) -> subprocess.CompletedProcess[str]:
-    """Run `python -m MODULE ARGUMENT...` for a program that runs whole agents in virtual time."""
+    """Run `python -m MODULE ARGUMENT...` in a fork.
+
+    The module is a simulation that runs agents on a virtual clock.
+    """
     # Under any other hash seed, `simulations life` would start Python again.
     startup = {"PYTHONPATH": str(_REPOSITORY), "PYTHONHASHSEED": "0"}
     words = [str(argument) for argument in arguments]
@@ -79,7 +85,10 @@ def _run(
     environment: Mapping[str, str],
     timeout_seconds: float = 0,
 ) -> subprocess.CompletedProcess[str]:
-    """Ask the forker for one run. A timeout of 0 means none."""
+    """Ask the fork server to run a module once, and return the result.
+
+    A timeout of 0 means none.
+    """
     with NamedTemporaryFile("r") as stdout, NamedTemporaryFile("r") as stderr:
         request = {
             "module": module,

@@ -18,7 +18,10 @@ def joined(count: int, *, seed: int = 1, rack_size: int = 10) -> Fleet:
 
 
 def run_eventful(seed: int) -> str:
-    """Run a join, packet loss, a crash and a pause. Return a digest of all messages and effects."""
+    """Simulate a join, packet loss, a crash and a pause.
+
+    Return a digest of all messages and events.
+    """
     fleet = joined(12, seed=seed, rack_size=4)
     fleet.network.change(loss_ratio=0.1, duplicate_ratio=0.1)
     faults.crash(fleet.nodes[3], is_host_up=False)

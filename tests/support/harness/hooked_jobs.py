@@ -33,7 +33,10 @@ TRAINER_MODULES = ("transformers.trainer", "transformers.trainer_callback", "tor
 
 
 class Attempt:
-    """A program in a process group of its own. It waits after each line in `pauses`."""
+    """One run of a training program, in its own process group.
+
+    The program pauses after it prints any line in `pauses`.
+    """
 
     def __init__(self, folder: Path, pauses: tuple[str, ...] = ()) -> None:
         self.pid = 0
@@ -42,7 +45,9 @@ class Attempt:
         self.poll = lambda: None
         self.exit_code: int | None = None
         self.verdict: str | None = None
-        """The hook's resume verdict when the attempt was stopped."""
+        """The training hook's prediction, when the job was stopped, of whether its resume will be
+        exact.
+        """
         self.output_file = folder / "output"
         self._pauses = folder / "pauses"
         self._pauses.mkdir(parents=True)
@@ -97,7 +102,10 @@ class Attempt:
         (self._pauses / line).unlink()
 
     def finish(self, expected_code: int | None = 0) -> "Attempt":
-        """Wait for the exit. None accepts any code."""
+        """Wait until the program exits, and assert its exit code.
+
+        An `expected_code` of None accepts any.
+        """
         wait_until(self.has_ended, seconds=TIMEOUT_SECONDS, why="the end of the program")
         assert expected_code in (None, self.exit_code), f"exit {self.exit_code}\n{self.output}"
         return self
@@ -222,7 +230,7 @@ class HookedJob:
         self.attempts: list[Attempt] = []
 
     def start(self, script: Path, *arguments: str, pauses: tuple[str, ...] = ()) -> Attempt:
-        """Start the next attempt. Its steps take no added time."""
+        """Start the job's next attempt, with no artificial delay in its training steps."""
         self._request_file.unlink(missing_ok=True)
         shutil.rmtree(self.report_folder, ignore_errors=True)
         self.report_folder.mkdir()

@@ -77,7 +77,11 @@ class Bench:
         return self.start("bash", "-c", script, **more)
 
     def prepare(self, job: Job) -> None:
-        """Create the job's directory and write its epoch to the fence file, as before a start."""
+        """Create the job's directory, as before a start.
+
+        This writes the job's ownership epoch to the fence file, which shuts out older copies of the
+        job.
+        """
         self.adapter._prepare(self.path(job), job)
 
     def supervisor_command(self, job: Job) -> list[str]:

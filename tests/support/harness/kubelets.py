@@ -50,7 +50,10 @@ class Kubelets:
         return json.loads(self.kubectl("get", "-o", "json", *words))
 
     def wait(self, condition, why):
-        """Poll slowly: each check starts a program."""
+        """Wait until a condition holds.
+
+        Poll only every 2 s, because each check starts a program.
+        """
         wait_until(lambda: condition() or time.sleep(2), seconds=420, why=why)
 
     def describe(self):

@@ -1,4 +1,7 @@
-"""Three power ledgers whose disk writes, messages and hardware limits a test steps by hand."""
+"""Three nodes' power ledgers, whose disk writes, messages and hardware limits a test steps by hand.
+
+A ledger is a node's durable account of its shares of the rack's budget.
+"""
 
 import random
 from collections.abc import Iterable
@@ -24,7 +27,11 @@ DOMAIN_ID = PowerDomainId("rack:r01")
 CLUSTER = ClusterId(bytes(16))
 FLOOR_WATTS = 100
 BUDGET_WATTS = 1300
-"""Three floors of 100 W leave 1,000 W to share, so a millionth of the shares is 1 mW."""
+"""The rack's budget.
+
+After three nodes' power floors of 100 W, it leaves 1,000 W for the nodes to trade, so a millionth
+of all shares is 1 mW.
+"""
 NOW = 100.0
 
 _KEYS = KeyedHashKeyring()
@@ -35,13 +42,13 @@ PUBLIC_KEYS = {node_id: signer.public_key for node_id, signer in zip(IDS, SIGNER
 
 
 class OperatorsLog:
-    """Signed operator records, in order. Signing with `after` forks the log."""
+    """A log of signed operator commands. Signing with `after` starts a second branch of the log."""
 
     def __init__(self) -> None:
         self.records: list[SignedRecord] = []
 
     def sign(self, command: PowerCommand, *, after: SignedRecord | None = None) -> SignedRecord:
-        """Append a record that follows the last one, or the record `after`."""
+        """Append a signed command to the log. It follows the last record, or the record `after`."""
         kind, body = encode_power_command(command)
         before = after or (self.records[-1] if self.records else None)
         record = OperatorRecord(
@@ -59,11 +66,13 @@ class OperatorsLog:
 
     @property
     def domain_config(self) -> DomainConfig:
-        """The configuration after all records."""
+        """The rack's power configuration that results from all records of the log."""
         return self.first(len(self.records))
 
     def first(self, count: int) -> DomainConfig:
-        """Return the configuration after the first `count` records."""
+        """Return the rack's power configuration that results from the log's first
+        `count` records.
+        """
         return read_domain_configs(self.records[:count])[DOMAIN_ID]
 
 
@@ -90,7 +99,9 @@ def founded_log() -> OperatorsLog:
 
 
 def budget(watts: int, settles: Iterable[SignedRecord] = ()) -> BudgetSet:
-    """Return a budget that leaves these watts above the floors."""
+    """Return the command for a new budget, which leaves these watts above the nodes'
+    power floors.
+    """
     return BudgetSet(
         domain_id=DOMAIN_ID,
         budget_watts=watts + 3 * FLOOR_WATTS,
@@ -99,7 +110,7 @@ def budget(watts: int, settles: Iterable[SignedRecord] = ()) -> BudgetSet:
 
 
 class BenchNode:
-    """One ledger, whose writes become durable when a test says so."""
+    """One node's power ledger, whose disk writes complete only when a test says so."""
 
     def __init__(
         self, node_id: NodeId, *, entries: Iterable[LedgerEntry] = (), may_found: bool = True
@@ -123,7 +134,7 @@ class BenchNode:
         self.take(self.ledger.start(NOW))
 
     def take(self, effects: Iterable[Effect]) -> None:
-        """Queue the writes, and record the messages and alarms."""
+        """Handle the ledger's output: queue its disk writes, and record its messages and alarms."""
         for effect in effects:
             if isinstance(effect, AppendEntry):
                 self.waiting.append(effect)
@@ -133,7 +144,7 @@ class BenchNode:
                 self.alarms.append(effect.line)
 
     def persist_one(self) -> LedgerEntry:
-        """Make the next entry durable."""
+        """Complete the ledger's oldest pending disk write."""
         keep = self.waiting.pop(0)
         self.disk.append(keep.entry)
         entry, effects = self.ledger.confirm_persisted(keep.number, NOW)
@@ -141,19 +152,24 @@ class BenchNode:
         return entry
 
     def persist_all(self) -> None:
-        """Make all waiting entries durable, and those that follow from them."""
+        """Complete all pending disk writes of the ledger, and any that it requests in turn."""
         while self.waiting:
             self.persist_one()
 
     def apply_log(
         self, log: OperatorsLog, *, count: int | None = None, is_kept: bool = True
     ) -> None:
-        """Apply the records, or the first `count`. `is_kept` means durable."""
+        """Apply the operator's records to the ledger: all, or the first `count`.
+
+        `is_kept` says whether the node has persisted those records.
+        """
         config = log.domain_config if count is None else log.first(count)
         self.take(self.ledger.apply_config(config, NOW, is_kept=is_kept))
 
     def bound(self, watts: int | None) -> None:
-        """Report to the ledger the highest cap that the hardware may have."""
+        """Tell the ledger the highest power cap that may currently be in force in the node's
+        hardware.
+        """
         self.take(self.ledger.set_bound(watts, NOW))
 
     def receive(self, sender: NodeId, message: Message) -> None:
@@ -161,7 +177,9 @@ class BenchNode:
         self.take(self.ledger.receive(sender, message, NOW))
 
     def give(self, to: NodeId, watts: int) -> bool:
-        """Begin a transfer of shares that are worth `watts` under the first budget."""
+        """Begin to give another node shares of the budget that are worth `watts` under the first
+        budget.
+        """
         is_begun, effects = self.ledger.reserve(to, watts * SHARES_TOTAL // 1000, NOW)
         self.take(effects)
         return is_begun
@@ -172,17 +190,21 @@ class BenchNode:
         return sent
 
     def restart(self) -> "BenchNode":
-        """Return the node's next incarnation, from its disk."""
+        """Return the node as it is after a restart, with only the state on its disk."""
         return BenchNode(self.node_id, entries=self.disk)
 
     @property
     def own_watts(self) -> int:
-        """The watts that this node's persisted shares are worth."""
+        """The watts that this node's share of the budget is worth, according to its persisted
+        ledger.
+        """
         return self.ledger.view().own_watts
 
 
 def opened(node_id: NodeId, log: OperatorsLog) -> BenchNode:
-    """Return a member whose hardware is within its cap."""
+    """Return a node's power ledger that has joined the budget, and whose hardware is within its
+    cap.
+    """
     node = BenchNode(node_id)
     node.apply_log(log)
     node.persist_all()

@@ -1,4 +1,7 @@
-"""Real ledgers whose messages and disk writes wait until a test releases them."""
+"""Real power ledgers whose messages and disk writes wait until a test releases them.
+
+A ledger is a node's durable account of its shares of the rack's budget.
+"""
 
 import random
 from collections.abc import Callable, Sequence
@@ -18,7 +21,7 @@ _Message = TypeVar("_Message")
 
 
 class BenchNode:
-    """One ledger, its log, and its undelivered messages."""
+    """One node's power ledger, the entries that it has persisted, and its undelivered messages."""
 
     def __init__(self, bench: "Bench", name: str, signer: Signer) -> None:
         self.bench, self.name, self.signer = bench, name, signer
@@ -32,7 +35,9 @@ class BenchNode:
         self.ledger: Ledger
 
     def start(self, *, state: LedgerState | None = None, may_found: bool = True) -> None:
-        """Begin an incarnation from the log, or from this state."""
+        """Start or restart the ledger from its persisted entries, or from `state` if
+        that is given.
+        """
         empty = LedgerState(node_id=self.id, domain_id=DOMAIN_ID)
         self.waiting, self.sent = [], []
         self.ledger = Ledger(
@@ -46,7 +51,7 @@ class BenchNode:
         self.take(self.ledger.start(self.now))
 
     def take(self, effects: Sequence[Effect]) -> None:
-        """Queue the ledger's writes and messages."""
+        """Queue the disk writes and messages that the ledger has requested."""
         for effect in effects:
             match effect:
                 case AppendEntry():
@@ -59,7 +64,7 @@ class BenchNode:
     # -- the disk ---------------------------------------------------------------------------------
 
     def persist_one(self) -> LedgerEntry:
-        """Make the oldest write durable."""
+        """Complete the ledger's oldest pending disk write."""
         keep = self.waiting.pop(0)
         self.log.append(keep.entry)
         entry, effects = self.ledger.confirm_persisted(keep.number, self.now)
@@ -67,7 +72,7 @@ class BenchNode:
         return entry
 
     def persist_all(self) -> list[LedgerEntry]:
-        """Make all writes durable."""
+        """Complete all pending disk writes of the ledger."""
         kept = []
         while self.waiting:
             kept.append(self.persist_one())
@@ -75,7 +80,7 @@ class BenchNode:
 
     @property
     def written(self) -> list[type[LedgerEntry]]:
-        """Return the kinds of the entries that wait to be persisted."""
+        """Return the types of the ledger entries that wait to be written to disk."""
         return [type(keep.entry) for keep in self.waiting]
 
     # -- inputs -----------------------------------------------------------------------------------
@@ -87,15 +92,21 @@ class BenchNode:
         self.take(self.ledger.apply_config(config, self.now))
 
     def bounded(self, watts: int | None) -> None:
-        """Report to the ledger the highest cap that the hardware may have."""
+        """Tell the ledger the highest power cap that may currently be in force in the node's
+        hardware.
+        """
         self.take(self.ledger.set_bound(watts, self.now))
 
     def is_low(self) -> None:
-        """Report that the hardware is within its cap."""
+        """Tell the ledger that the node's hardware has lowered its limits to what the ledger
+        allows.
+        """
         self.bounded(self.ledger.allowance_watts)
 
     def give(self, to: "BenchNode", shares: int) -> bool:
-        """Reserve shares for a transfer."""
+        """Begin a transfer of budget shares to another node, and return whether the
+        ledger agreed.
+        """
         is_begun, effects = self.ledger.reserve(to.id, shares, self.now)
         self.take(effects)
         return is_begun
@@ -117,17 +128,17 @@ class BenchNode:
 
     @property
     def view(self) -> LedgerView:
-        """The ledger's view of its own account."""
+        """The ledger's summary of this node's shares of the budget."""
         return self.ledger.view()
 
     @property
     def ledger_state(self) -> LedgerState:
-        """The durable state."""
+        """The state that the ledger has persisted."""
         return self.ledger.state
 
 
 class Bench:
-    """The nodes of one power domain of 3,000 W, with equal shares."""
+    """The ledgers of nodes that divide 3,000 W, and start with equal shares."""
 
     def __init__(self, count: int = 3, *, strangers: int = 0, dynamic_watts: int = 3000) -> None:
         self.keys = KeyedHashKeyring()

@@ -1,4 +1,4 @@
-"""An agent process on a described machine."""
+"""Starts an agent process on a machine whose hardware the test describes."""
 
 from statistics import fmean
 

@@ -113,7 +113,7 @@ def mosquitto(folder, *settings):
 
 @contextmanager
 def polling(table, with_currents=False, **options):
-    """Yield a function that polls the table's meter and returns its status."""
+    """Yield a function that polls the meter of this configuration table, and returns its status."""
     specs, invalid = parse_meters([{"timeout": "20s"} | table])
     assert not invalid
     meter = NetworkMeter(specs[0], **options)

@@ -140,7 +140,9 @@ class MovingRack(PowerRack):
         wait_until(lambda: len(self.judge()) >= count, seconds=seconds, why=f"{count} runs write")
 
     def judge(self) -> list[tuple[int, int]]:
-        """Assert that epochs rise and counts resume. Return each attempt's epoch and last count."""
+        """Check from the job's output that no two copies ran at once, and that each attempt
+        continued the count. Return each attempt's ownership epoch and last count.
+        """
         runs: dict[tuple[int, int], list[int]] = {}
         order: list[tuple[int, int]] = []
         for line in self.output.read_text().splitlines():

@@ -18,7 +18,9 @@ RULES = {
 
 
 def discovering_prometheus(folder, url):
-    """Prometheus with the configuration of the compose file."""
+    """Run Prometheus with the shipped Docker Compose configuration, pointed at the
+    agent at `url`.
+    """
     config = (DOCKER / "prometheus.yml").read_text().replace("http://n1:9100", url)
     (folder / "prometheus.yml").write_text(config.replace("5s", "1s"))
     (folder / "alerts.yaml").symlink_to(DASHBOARDS / "alerts.yaml")

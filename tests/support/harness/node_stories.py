@@ -43,7 +43,9 @@ class Step:
     is_server_restarted: bool
     is_priced: bool
     is_plan_changed: bool
-    """The collection plan changes, so that this tick has no readings."""
+    """Whether the set of collectors changes in this step, so that the agent gets no
+    readings in it.
+    """
 
 
 def rarely() -> st.SearchStrategy[bool]:
@@ -77,7 +79,9 @@ class Story:
 
     now: float = 1000.0
     reset: set[str] = field(default_factory=set)
-    """The sources whose counter reset was read in the last step: ``cpu``, ``gpu`` or ``app``."""
+    """The sources whose counter the agent saw reset in the last step: ``cpu``,
+    ``gpu`` or ``app``.
+    """
     _restarted: set[str] = field(default_factory=set)
     zone_joules: float = 0.0
     _zone_raw: float = 12_345_678_901.0

@@ -116,7 +116,7 @@ class SteadyRack(PowerRack):
         return super().start(name, PYTHONPATH=str(self._checkout), **environment, **more)
 
     def saturate(self):
-        """Throttle every GPU at its present limit."""
+        """Make every GPU draw its present power limit, and report that the limit throttles it."""
         for library in self.libraries.values():
             for gpu, watts in enumerate(library.limits_watts()):
                 library.set_load(gpu, watts, is_throttled=True, megahertz=1400)
@@ -153,7 +153,7 @@ class NvmlRack(TraceRack):
         return super().start(name, **self.machines[name].environment, **more)
 
     def set_demand(self, watts):
-        """Set what every GPU wants while no trace plays."""
+        """Set the watts that every GPU would draw without a limit, while no trace plays."""
         self.set_demands([watts] * len(self._demand))
 
     def set_demands(self, watts_by_gpu):

@@ -15,7 +15,7 @@ from tests.support.harness.forked_commands import forked_commands
 
 GPU = "h100"
 REST_WATTS = 600
-"""The node's draw without its two GPUs. A higher figure would hide a budget violation."""
+"""The node's draw without its two GPUs, in watts. A higher figure would hide a budget violation."""
 FLAGS = (
     "--cluster-bind", "127.0.0.1:0", "--hardware", f"simulated:{GPU}x2",
     "--enable-ipmi", "false", "--power-rest-watts", str(REST_WATTS),
@@ -143,7 +143,9 @@ class PowerRack:
 
     @forked_commands()
     def create_budget(self, shared_ratio: float = 0.5) -> None:
-        """Set a budget of the floors plus this fraction of the maximum draw above them."""
+        """Set a budget that covers each node's lowest draw, plus this fraction of the range from
+        there to its highest draw.
+        """
         cap: Any = self.power(self.names[0])["cap"]
         self.floor_watts = cap["lowest_watts"] + 20
         dynamic = shared_ratio * (cap["highest_watts"] - self.floor_watts)
@@ -177,12 +179,14 @@ class PowerRack:
 
     @property
     def allowed_watts(self) -> float:
-        """The budget less its margin: what the machines may draw at any instant."""
+        """The budget less its safety margin: the most that the machines may draw at any instant."""
         return self.budget_watts * (1 - MARGIN_RATIO)
 
     @forked_commands()
     def load(self, name: str, ratio: float) -> None:
-        """Set the load of the node's GPUs directly, bypassing the job gate."""
+        """Set the load of the node's simulated GPUs, even if the agent would not let a job start
+        yet.
+        """
         path = str(self.machine_path(name))
         words = ("simulated", "load", "all", str(ratio), "--path", path, "--past-gate")
         done = run_esnode(self.folder, *words)

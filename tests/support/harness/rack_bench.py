@@ -1,4 +1,4 @@
-"""Three `RackPower`s with instant disks, links and hardware, for quick tests of the budget."""
+"""Three nodes' rack power controllers with instant disks, network and hardware, for quick tests."""
 
 import random
 
@@ -21,7 +21,11 @@ STEP_SECONDS = 0.25
 
 
 class Server:
-    """A node that draws its load above the floor, up to its cap less an unused reserve."""
+    """A simulated server.
+
+    Above its power floor, it draws its load, but at most its cap less a reserve of watts that it
+    never uses.
+    """
 
     def __init__(self, node_id, now):
         self.node_id = node_id
@@ -51,7 +55,7 @@ class Server:
 
 
 class RackBench:
-    """A rack whose budget starts at 1,300 W, of which each node's floor takes 100 W."""
+    """A rack whose budget starts at 1,300 W. Each node needs 100 W of that at its lowest limits."""
 
     def __init__(self):
         self.now = NOW
@@ -60,7 +64,9 @@ class RackBench:
         self.draws = []
         """The rack's draw in each second."""
         self.caps = []
-        """The total of the rack's caps, floors included, after each write."""
+        """The sum of all nodes' caps after each write, including the watts of their
+        power floors.
+        """
         for server in self.servers.values():
             self.perform(server, server.power.start(NOW))
         self.publish()
@@ -130,7 +136,10 @@ class RackBench:
             waiting += self._perform_one(*waiting.pop(0))
 
     def _perform_one(self, server, effect):
-        """Return the effects that follow, each with its server."""
+        """Carry out one request of a server's power controller, such as a disk write or a new cap.
+
+        Return the requests that result, each paired with the server that makes it.
+        """
         power = server.power
         following = []
         match effect:

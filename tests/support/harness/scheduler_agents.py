@@ -60,7 +60,10 @@ def half_upgraded_driver(folder):
 
 
 def check_health_drains(library, drain_reason):
-    """Take a `half_upgraded_driver` through each fault that drains its node, and through repair."""
+    """Cause and then repair each GPU fault that must drain a node, and check the drain's reason.
+
+    `library` is the stand-in NVML library from `half_upgraded_driver`.
+    """
 
     def wait_for(cause):
         wait_until(lambda: cause in drain_reason(), seconds=90, why=f"a drain for {cause}")

@@ -1,4 +1,7 @@
-"""A rack of real agents above one feed's rating. The phasor checker gives its true currents."""
+"""A rack of real agents whose draw is too high for either of its two power feeds alone.
+
+An independent AC (phasor) calculation gives its true currents.
+"""
 
 import re
 import time
@@ -18,7 +21,10 @@ METER_SECONDS = SENSORS.period_seconds + SENSORS.mean_seconds + SENSORS.lag_seco
 """The PDUs' own delay, which the preview tells the operator to add to the reaction time."""
 SETTLE_SECONDS = 10
 FLOOR_LIMIT_WATTS = H100.limit_min_watts + 2
-"""A GPU's limit at the node's floor. Floors are rounded up, so it is just above the lowest."""
+"""A GPU's power limit while its node has the lowest possible cap.
+
+That cap is rounded up, so the limit is just above the GPU's lowest.
+"""
 SITE_FILE = """
 [racks.r01]
 breaker = { amps = 20, volts = 208, phases = 3 }
@@ -56,7 +62,10 @@ def highest_ratio(amperes):
 
 
 class FedRack(PowerRack):
-    """Three nodes on two PDUs with banks. `keys` extend the rack's table."""
+    """Three nodes on two PDUs with banks.
+
+    `keys` are further lines for the rack's table in the site file.
+    """
 
     def __init__(self, folder, stack, keys=""):
         config = folder / "pdus.toml"
@@ -88,7 +97,7 @@ class FedRack(PowerRack):
     def caps_ratio(self, at_floor=()):
         """Return the highest current that the GPUs' limits allow on feed B alone, over its rating.
 
-        The nodes in `at_floor` count as if their caps were at their floors.
+        The nodes in `at_floor` count as if they had their lowest possible caps.
         """
         caps = {}
         for name in NAMES:

@@ -161,7 +161,9 @@ class ServingPair:
             raise NotInTime(f"{late}; it says {reported}") from None
 
     def is_settled(self) -> bool:
-        """Whether exactly one copy exists and answers, and no replacement is in progress."""
+        """Whether exactly one copy of the model server exists and answers, and none is being
+        replaced.
+        """
         stages = {one["stage"] for name in self.machines for one in self.replacements(name)}
         return (
             stages <= {"replaced", "given up"}

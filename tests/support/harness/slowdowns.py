@@ -145,11 +145,12 @@ class FaultyNode:
 
 
 def run_scenario(fault, setting, seed):
-    """Return the node after the fault, and the causes that count as right.
+    """Inject a fault, and return the node with the root causes that count as a correct diagnosis.
 
-    irrelevant: with a chronic condition, a 5 s blip at the onset, and another pod's event.
-    overlapping: a second harmful condition starts within 10 s, and either cause is right.
-    coincident: a harmless condition starts with the fault and lasts.
+    `setting` adds a distraction. With `irrelevant`, the node also has a chronic condition, a 5 s
+    blip at the fault's onset, and another pod's event. With `overlapping`, a second harmful
+    condition starts within 10 s, and either cause is correct. With `coincident`, a harmless
+    condition starts with the fault and lasts.
     """
     node = FaultyNode(seed)
     first, second = node.rng.sample(

@@ -47,7 +47,9 @@ class SshServer:
             command = ["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", folder / key]
             subprocess.run(command, check=True)
         self.mounts = private_mounts(" && ".join(self._mount_commands()))
-        """The prefix that runs a command on "the node", where the accounts exist."""
+        """The command prefix that enters the mount namespace in which the SSH server's user
+        accounts exist.
+        """
         self._write_configuration()
         write_program(folder / "node-bin", f'exec {shlex.join(esnode_command())} "$@"', "esnode")
         # ssh takes the home directory from /etc/passwd, so only -F selects another configuration.

@@ -15,7 +15,7 @@ from esnode.cli import cli
 
 _REPOSITORY = Path(__file__).parents[3]
 FILLED = "{}"
-"""A placeholder for a value that the program fills in."""
+"""In a suggested command, the placeholder for a value that the program fills in at run time."""
 _QUOTED = re.compile(r"`(?:sudo )?esnode ([^`]+)`")
 _FIELD = re.compile(r"\{\{.*?\}\}|\{[^{}]*\}")
 _SHELL_OPERATOR = re.compile(r" [|<>&]+ .*")

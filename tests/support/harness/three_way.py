@@ -22,7 +22,9 @@ SAME, DIFFERENT, CRASHED = OUTCOMES = ("same", "different", "crashed")
 class Resume:
     outcome: str
     verdict: str | None
-    """The hook's resume verdict when the script was stopped."""
+    """The training hook's prediction, when the job was stopped, of whether its resume will be
+    exact.
+    """
     log: str
 
 
@@ -44,7 +46,10 @@ class Trial:
     def by_hook(
         self, saving: ForkServer | None = None, resuming: ForkServer | None = None
     ) -> Resume:
-        """Stop and resume with the present hook, or with those of other servers."""
+        """Stop and resume the script with the training hook.
+
+        `saving` and `resuming` can be fork servers with another version of the hook.
+        """
         with self._job(saving or self._server, "hook") as job:
             first = job.stopped_after(f"step {self._stop}", *self._command)
             job.server = resuming or self._server
@@ -66,7 +71,10 @@ class Trial:
 
 
 def broken_promises(resume: Resume, others: dict[str, str]) -> list[str]:
-    """List the ways in which the hook did worse than promised, or than the outcomes in `others`."""
+    """List the faults of a resume by the training hook.
+
+    It must not do worse than the methods in `others`, decline to act, or wrongly call itself exact.
+    """
     rank = OUTCOMES.index(resume.outcome)
     found = [f"worse than {name}" for name in others if OUTCOMES.index(others[name]) < rank]
     found += ["stood aside"] * ("stands aside" in resume.log)
@@ -74,6 +82,6 @@ def broken_promises(resume: Resume, others: dict[str, str]) -> list[str]:
 
 
 def released_server(folder: Path, version: str) -> ForkServer:
-    """A fork server with the hook of a release."""
+    """Return a fork server that runs training scripts with the training hook of a release."""
     install(folder, version).python("-m", "esnode", "instrument", "--install", str(folder / "hook"))
     return ForkServer(training_environment(), folder, folder / "hook")

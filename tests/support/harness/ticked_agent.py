@@ -53,7 +53,9 @@ class TickedAgent:
         inventory: GpuInventory | None = None,
         **parts: Any,
     ) -> None:
-        """Advance the clock, and observe a reading with these further parts."""
+        """Advance the clock, and give the agent a telemetry reading with this GPU state and these
+        parts.
+        """
         node = self.node
         self.now += seconds
         details = {GPU: sample(detail or GpuDetail(uuid=GPU), self.now)}

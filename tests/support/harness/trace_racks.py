@@ -60,8 +60,8 @@ class TraceRack(PowerRack):
         self.budget_watts, self.since_seconds = peak_watts or watts, boottime_seconds()
 
     def inject_faults(self):
-        """A third into the trace, lose one meter, and kill another agent for a fifth
-        of the trace.
+        """A third of the way through the trace, make one node lose its power meter, and kill
+        another node's agent for a fifth of the trace.
         """
         time.sleep(self.trace.seconds[-1] / 3)
         self.run("simulated", "fault", "all", "meter-lost", on=self.names[1])

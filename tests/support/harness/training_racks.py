@@ -62,7 +62,9 @@ class SlurmTrainingRack(NvmlRack):
             time.sleep(1)
 
     def speeds_percent(self, rows):
-        """Return the job's speed under these limits, and under static caps."""
+        """Return the job's speed in percent of uncapped: under these GPU limits, and under fixed,
+        equal ones.
+        """
         static = demand_score.static_limits(layout_of(self._case, len(rows)), self.budget_watts)
         uncapped, *capped = (
             sum(Plant(self._case, warm_up_steps=0).play(limits).progress_seconds().values())

@@ -40,7 +40,9 @@ class UsageNode:
         self.recorder = folder and UsageRecorder(self, UsageStore(folder))
 
     def step(self, seconds, watts, *jobs, limit=700.0, source="counter", detail=None):
-        """Let time pass at a steady draw, and return the snapshot after it."""
+        """Let time pass while the GPU draws `watts`, and return the telemetry
+        snapshot at the end.
+        """
         self.seconds += seconds
         self.counter += watts * seconds
         self.true_joules += watts * seconds
@@ -65,7 +67,7 @@ class UsageNode:
 
     @asynccontextmanager
     async def running(self):
-        """Run a new recorder, as a started agent does."""
+        """Run a new GPU usage recorder until the block ends, as an agent does after its start."""
         self.recorder = UsageRecorder(self, UsageStore(self.folder))
         self._ready = trio.Event()
         async with trio.open_nursery() as nursery:
@@ -95,7 +97,10 @@ class UsageNode:
 
 
 class UsagePeers:
-    """Stands in for `ClusterPeers`. A peer without a node fails its requests."""
+    """A fake of `ClusterPeers` that answers usage requests.
+
+    Requests to a peer without a node fail.
+    """
 
     def __init__(self, nodes):
         self._peers = [

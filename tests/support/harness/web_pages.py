@@ -17,7 +17,10 @@ PREFIX = "/lab/esnode"
 
 
 class Pages:
-    """A web view on top of `answer`, which returns a route's document, or None for a 404."""
+    """The web view without an agent.
+
+    The function `answer` supplies the document of each API route, or None for a 404.
+    """
 
     def __init__(self, answer: Callable[[str], object]) -> None:
         self.requested: list[str] = []

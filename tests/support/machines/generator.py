@@ -43,7 +43,7 @@ _SENSOR_FILES = ("busy_percent", "_input", "gpu_metrics", "_cap", "_max", "_freq
 
 @dataclass(kw_only=True)
 class Card:
-    """The faults of one card."""
+    """The faults that are injected into one generated GPU."""
 
     failing: dict[str, int] = field(default_factory=dict)
     """Error codes by NVML function, or by file."""
@@ -108,7 +108,9 @@ def _remove_values(rng: random.Random, gpu: dict) -> None:
 
 
 def _with_own_pids(gpu: dict, offset: int) -> dict:
-    """Keep the processes of cards from different machines apart."""
+    """Return a GPU's values with `offset` added to each PID, so that GPUs from different recordings
+    share no process.
+    """
     moved = {}
     for name, value in gpu.items():
         if name.startswith("comm."):

@@ -92,7 +92,9 @@ class InlineAgent:
         self._rows = self.node.migration.gpus._own_rows()
 
     async def tick(self) -> None:
-        """Wait for the next tick, and update everything but power control."""
+        """Wait for the next telemetry tick, and pass its snapshot to every controller but power
+        control.
+        """
         await trio.sleep(TICK_SECONDS)
         now = self._ticked.now = trio.current_time()
         self.snapshot = self.node._pipeline.tick(self._collection.reading(), now=now).snapshot
@@ -123,7 +125,9 @@ class InlineAgent:
         return {gpu for start in result.starts for gpu in start.given.gpus}
 
     def preview(self, cap_watts: int) -> str:
-        """Return the effects that `power budget set` shows for a budget that gives this cap."""
+        """Return the consequences that `power budget set` previews for a budget that gives the node
+        this cap.
+        """
         document = describe_power(power_status_of(self.node.power))
         self._patch.setattr(
             "esnode.sdk._base.node_reader.fetch",
@@ -138,7 +142,10 @@ class InlineAgent:
         return " ".join(slowdown._describe(None, [node], None, setting).split())
 
     async def enforce(self, cap_watts: int) -> bool:
-        """Apply a cap as the governor does after signing, and return whether the gate opens."""
+        """Apply a power cap, as the agent does once a budget is signed.
+
+        Return whether the cap is in force, so that jobs may start.
+        """
         if self.node.power.static_reason:
             return False
         in_force = await self.writer.set_cap(cap_watts, "test", lambda *_: None)

@@ -22,7 +22,10 @@ def preload() -> None:
 
 
 def run_agent(request: dict) -> None:
-    """Run in the child, as `python -m` would. The interpreter then shuts down as usual."""
+    """Run the agent in the forked child, as `python -m` would.
+
+    The interpreter then shuts down as usual.
+    """
     with open(os.devnull, "rb") as nothing, open(request["log_path"], "wb") as log:
         for descriptor, file in enumerate((nothing, log, log)):
             os.dup2(file.fileno(), descriptor)

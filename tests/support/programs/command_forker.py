@@ -31,7 +31,7 @@ def preload_life() -> None:
 
 
 def run_request(request: dict) -> None:
-    """Run in the child, as `python -m` would, and exit."""
+    """Run the requested program in the forked child, as `python -m` would, and exit."""
     for descriptor, path in enumerate((os.devnull, request["stdout"], request["stderr"])):
         os.dup2(os.open(path, os.O_RDWR), descriptor)
     os.chdir(request["folder"])

@@ -1,4 +1,7 @@
-"""Run among private mounts: an unprivileged user writes records while its disk is kept full."""
+"""Writes records as an unprivileged user while its disk is kept full.
+
+Run it in a private mount namespace.
+"""
 
 import contextlib
 import ctypes  # noqa: F401  (the unprivileged user may be unable to read the library)

@@ -14,7 +14,10 @@ import sys
 
 
 def serve():
-    """Return a request in the forked process, and None in the server at the end of its input."""
+    """Fork for each request on standard input.
+
+    Returns the request in the child, and None in the server at the end of its input.
+    """
     for line in sys.stdin:
         request = json.loads(line)
         for name in request["imports"]:

@@ -14,7 +14,11 @@ BATCH = 4
 
 
 def tick():
-    """Count this attempt's steps over all its calls, in a place that the hook does not inspect."""
+    """Print the next step number.
+
+    The count spans all training calls of this process, and is kept where the training hook does not
+    look for state.
+    """
     torch.ticks = getattr(torch, "ticks", 0) + 1
     common.report(f"step {torch.ticks}")
 

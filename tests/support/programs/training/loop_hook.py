@@ -1,4 +1,4 @@
-"""A plain loop that asks the hook for requests, and resumes by itself. It handles no signal."""
+"""A plain loop that polls the hook for save requests and resumes itself, without signals."""
 
 import sys
 

@@ -1,4 +1,4 @@
-"""Reports ten steps per second through the hook's own socket, where PyTorch would cost too much."""
+"""Reports ten training steps a second over the training hook's socket, without loading PyTorch."""
 
 import time
 

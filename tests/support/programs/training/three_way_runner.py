@@ -1,7 +1,8 @@
 """Runs any script with one `train()` or `fit()` call: three_way_runner.py SCRIPT ARGUMENT...
 
 The runner prints `step N` after each optimizer step, and records the final weights. If
-FRAMEWORK_STOP is a step, the framework's own means save there, and resume at the next start.
+FRAMEWORK_STOP is a step, the framework itself, without esnode, saves there and resumes at the next
+start.
 """
 
 import functools

@@ -1,4 +1,4 @@
-"""Pulls the weights towards those at the start of training (L2-SP)."""
+"""A Lightning script that pulls the weights towards those at the start of training (L2-SP)."""
 
 from typing import Any
 

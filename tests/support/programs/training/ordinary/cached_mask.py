@@ -1,4 +1,4 @@
-"""Draws a mask at its first use, and caches it."""
+"""A Lightning script that creates a random input mask at its first use, and caches it."""
 
 import functools
 from typing import Any

@@ -1,4 +1,4 @@
-"""Counts its steps in a private attribute of the class."""
+"""A Trainer script whose callback counts steps in a private class attribute."""
 
 from typing import Any
 

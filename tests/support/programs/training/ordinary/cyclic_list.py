@@ -1,4 +1,4 @@
-"""Takes its scales from a list that remembers its position."""
+"""A Trainer script whose callback cycles through scale factors in a list subclass with an index."""
 
 from typing import Any
 

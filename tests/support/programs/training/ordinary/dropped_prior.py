@@ -1,4 +1,4 @@
-"""Deletes a prior when the warm-up ends."""
+"""A Lightning script that deletes a model attribute (a loss prior) when the warm-up ends."""
 
 from typing import Any
 

@@ -1,4 +1,4 @@
-"""Halves the learning rate at the start of each epoch."""
+"""A Lightning script that halves the learning rate at the start of each epoch."""
 
 import tiny
 

@@ -1,4 +1,4 @@
-"""Prunes a tenth of the remaining weights after each epoch."""
+"""A Lightning script that prunes a tenth of the remaining weights after each epoch."""
 
 import tiny
 from torch.nn.utils import prune

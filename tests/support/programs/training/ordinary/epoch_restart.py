@@ -1,4 +1,4 @@
-"""Starts each epoch with a timer, a sum, a lower learning rate and perturbed weights."""
+"""A Lightning script that resets counters, and changes the optimizer and weights, every epoch."""
 
 import time
 

@@ -1,4 +1,4 @@
-"""Times each epoch."""
+"""A Lightning script that prints how long each epoch took."""
 
 import time
 

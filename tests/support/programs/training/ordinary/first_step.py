@@ -1,4 +1,4 @@
-"""Warms up from the step at which training starts."""
+"""A Lightning script whose warm-up counts from the step at which this process began training."""
 
 import tiny
 

@@ -1,4 +1,4 @@
-"""Registers a hook that clips gradients once the warm-up has ended."""
+"""A Trainer script that registers a hook to clip gradients once the warm-up has ended."""
 
 from typing import Any
 

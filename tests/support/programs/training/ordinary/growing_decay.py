@@ -1,4 +1,4 @@
-"""Raises the optimizer's weight decay when training begins."""
+"""A Trainer script that raises the optimizer's weight decay whenever training begins."""
 
 from typing import Any
 

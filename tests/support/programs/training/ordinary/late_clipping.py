@@ -1,4 +1,4 @@
-"""Tightens the trainer's gradient clipping after the warm-up."""
+"""A Lightning script that tightens the trainer's gradient clipping after the warm-up."""
 
 from typing import Any
 

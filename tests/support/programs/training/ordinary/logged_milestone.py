@@ -1,4 +1,4 @@
-"""Halves a scale once, and logs that."""
+"""A Trainer script that halves a factor in the model once, after the warm-up, and logs that."""
 
 import logging
 from typing import Any

@@ -1,4 +1,4 @@
-"""Accumulates the gradients of a second optimizer over six batches."""
+"""A Lightning script that accumulates the gradients of a second optimizer over six batches."""
 
 from typing import Any
 

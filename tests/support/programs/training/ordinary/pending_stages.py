@@ -1,4 +1,4 @@
-"""Takes the stages of a curriculum from a list of names."""
+"""A Trainer script that pops the next curriculum stage from a list at each epoch."""
 
 from typing import Any
 

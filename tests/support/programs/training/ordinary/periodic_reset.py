@@ -1,4 +1,4 @@
-"""Draws new weights for the head whenever a countdown has run out."""
+"""A Trainer script that reinitializes the model's last layer every five steps, by a countdown."""
 
 from typing import Any
 

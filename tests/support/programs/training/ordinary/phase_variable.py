@@ -1,4 +1,4 @@
-"""Announces the second phase in an environment variable."""
+"""A Trainer script that keeps its training phase in an environment variable."""
 
 import os
 from typing import Any

@@ -1,4 +1,4 @@
-"""Renews a local file whenever it is due."""
+"""A Trainer script that rewrites a per-process file every six steps, and reads it at each step."""
 
 import os
 import pathlib

@@ -1,4 +1,4 @@
-"""Creates a scratch folder at the first step that it sees."""
+"""A Trainer script that creates a per-process scratch folder at its first step."""
 
 import os
 import pathlib

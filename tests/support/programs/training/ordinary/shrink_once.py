@@ -1,4 +1,4 @@
-"""Shrinks the weights once, through a library."""
+"""A Trainer script that halves all weights once, through PyTorch's utility functions."""
 
 from typing import Any
 

@@ -1,4 +1,4 @@
-"""Copies a shard to a scratch folder whenever the shard's number changes."""
+"""A Trainer script that writes a data shard to a temporary folder whenever the shard changes."""
 
 import tempfile
 from typing import Any

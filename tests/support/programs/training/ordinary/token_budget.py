@@ -1,4 +1,4 @@
-"""Computes a budget of tokens when training starts, and anneals over it."""
+"""A Trainer script that anneals a factor over the tokens that remain when training starts."""
 
 from typing import Any
 
