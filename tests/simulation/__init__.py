@@ -1,4 +1,7 @@
-"""Simulations in virtual time. The `*_life` modules run as programs."""
+"""Simulations on a virtual clock.
+
+Each `*_life` module holds scenarios, and runs as its own process.
+"""
 
 import gc
 

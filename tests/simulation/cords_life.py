@@ -1,6 +1,8 @@
-"""Racks of servers with several cords: whole agents and real commands, in virtual time.
+"""Scenarios for racks whose servers have several power cords.
 
-The currents come from the phasor checker. Run as a program, because the sandbox cannot be undone.
+They run the real agents and commands on a virtual clock. Run this module in its own process,
+because it permanently replaces the clock, threads and network. An independent AC (phasor)
+calculation gives the true currents.
 """
 
 import os
@@ -48,7 +50,10 @@ def server(name, *cords):
 
 
 class CordedRacks(WiredRack):
-    """Racks whose GPU limits are checked, after every write, against each breaker of `sites`."""
+    """Simulated racks that check their breakers after every change of a GPU limit.
+
+    The limits must overload no breaker of the wirings in `sites`.
+    """
 
     def __init__(self, folder, racks):
         self.life = Cluster(SEED, folder, lambda line: print(line, file=sys.__stdout__, flush=True))
@@ -109,9 +114,9 @@ def without_supplies(site, *supplies):
 
 
 def options(folder):
-    """The options of `budget set` protect a PDU's banks.
+    """The options of `power budget set` are enough to protect the breakers of a PDU's banks.
 
-    The banks need their own ledger only once a network switch loads them unequally.
+    The banks need budgets of their own only once a network switch loads them unequally.
     """
     racks = CordedRacks(folder, dict.fromkeys(("n1", "n2", "n3"), "r01"))
     racks.load(1.0, "n1", "n2", "n3")
@@ -155,7 +160,9 @@ def options(folder):
 
 
 def reserved_slot(folder):
-    """An empty slot counts on every phase, both before and while its node joins."""
+    """A budget slot that is reserved for a future node counts as a load on every phase, both before
+    and while the node joins.
+    """
     racks = CordedRacks(folder, dict.fromkeys(("n1", "n2"), "r01"))
     racks.load(1.0, "n1", "n2")
     racks.write(
@@ -299,7 +306,9 @@ plugs.n4 = "a.L1 a.L3 b.L1 b.L3 c.L2 c.L3"
 
 
 def three_feeds(folder):
-    """Four servers on three feeds draw more than one feed carries, and any feed may fail."""
+    """Four servers on three power feeds may draw more than a single feed carries, and any feed may
+    fail.
+    """
     racks = CordedRacks(folder, dict.fromkeys(("n1", "n2", "n3"), "r01"))
     racks.load(1.0, "n1", "n2", "n3")
     racks.write(THREE_FEEDS)
@@ -343,7 +352,9 @@ def three_feeds(folder):
 
 
 def failed_supply(folder):
-    """A failure beyond the spare supplies shows in every rack, and stops no work."""
+    """If more power supplies fail than a server has spare, nodes of every rack report that, and no
+    work stops.
+    """
     racks = CordedRacks(folder, {"n1": "r01", "n2": "r01", "n3": "r02"})
     racks.load(1.0, "n2")
     command = "power budget set r01 --breaker 16A --volts 400 --phases 3"
@@ -371,7 +382,10 @@ def failed_supply(folder):
 
 
 def static_supply(folder):
-    """A node in a static slot also shifts its draw to its remaining cords."""
+    """A failed power supply is reported even on a node that is budgeted as a fixed load.
+
+    Such a node's draw also shifts to its remaining cords.
+    """
     racks = CordedRacks(folder, {"n1": "r01"})
     racks.sign("n1", "power budget set r01 --breaker 16A --volts 400 --phases 3 --cords 6")
     racks.life.add("n2", "r01")
@@ -390,7 +404,9 @@ def static_supply(folder):
 
 
 def growing_row(folder):
-    """Adding a rack to a row records the row's breaker, and adds the rack to the row's lines."""
+    """Adding a rack to a row records the row's breaker, and counts the rack on the row's three
+    supply lines.
+    """
     racks = CordedRacks(folder, {"n1": "r01", "n2": "r02", "n3": "r03"})
     tables = (
         f"[racks.r0{number}]\nbreaker = {{ amps = 16, volts = 400, phases = 3 }}\n"

@@ -1,7 +1,8 @@
-"""Racks whose PDUs report currents: whole agents and real commands, in virtual time.
+"""Scenarios for racks whose PDUs report currents.
 
-The currents come from the phasor checker, through late, noisy and coarse sensors. Run as a program,
-because the sandbox cannot be undone.
+They run the real agents and commands on a virtual clock. Run this module in its own process,
+because it permanently replaces the clock, threads and network. An AC (phasor) calculation gives the
+currents, which the agents read through late, noisy and coarse sensors.
 """
 
 import os
@@ -177,7 +178,10 @@ def wrong_bank(folder):
 
 
 def one_bank(folder):
-    """An unlisted load throttles only its bank's node, also after the meter is lost."""
+    """A load that the site file omits throttles only the node on the same PDU bank.
+
+    The throttle stays when the meter is lost.
+    """
     racks = MeteredRacks(folder, one_node_per_bank(), THREE_BANKS)
     racks.load(1.0, "n1", "n2")
     racks.wait(10)
@@ -197,7 +201,9 @@ def one_bank(folder):
 
 
 def delta_line(folder):
-    """An overloaded delta line throttles the nodes on both of its phases, but not on the third."""
+    """On a delta-wired PDU, an overloaded line throttles the nodes on the two phases that use it,
+    but not the node on the third.
+    """
     stated = (
         "breaker = { amps = 10, volts = 208, phases = 3 }",
         'phases = { L1-L2 = "n1", L2-L3 = "n2", L3-L1 = "n3" }',
@@ -215,7 +221,9 @@ def delta_line(folder):
 
 
 def stuck_meter(folder):
-    """A stuck meter causes no throttle, beyond any excess that it showed before it stuck."""
+    """A meter whose reading is stuck causes no throttle, except for an overload that it showed
+    before it stuck.
+    """
     racks = MeteredRacks(folder, one_node_per_bank(), THREE_BANKS)
     racks.pdu.is_stuck = True
     racks.load(1.0, "n1", "n2")

@@ -1,6 +1,7 @@
-"""Scenarios after a single failure, and with static slots: whole agents in virtual time.
+"""Scenarios for a rack after a single failure, and for nodes that are budgeted as fixed loads.
 
-Run as a program, like `single_failure_life`.
+They run the real agents and commands on a virtual clock. Run this module in its own process,
+because it permanently replaces the clock, threads and network.
 """
 
 import os
@@ -23,7 +24,10 @@ def grade(rack):
 
 
 def lost_gpu(folder):
-    """An idle node gets watts to cover its lost GPU, and a restart keeps that GPU's range."""
+    """An idle node whose GPU is lost gets enough watts to cover that GPU's possible draw.
+
+    After a restart, the agent still knows the GPU's range of limits.
+    """
     rack = BusyRack(folder, "one-pdu", 2, 20)
     rack.keep_sites(rack.site)
     rack.load(0.0, "n2")
@@ -58,7 +62,9 @@ def lost_gpu(folder):
 
 
 def second_writer(folder):
-    """Another program's raises are undone within a poll and a write, and jobs still start."""
+    """If another program raises the GPU limits, the agent undoes that at its next poll, and jobs
+    still start.
+    """
     rack = BusyRack(folder, "one-pdu", 2, 20)
     hardware = rack.victim.hardware
     for _ in range(6):
@@ -81,7 +87,7 @@ def second_writer(folder):
 
 
 def raise_limits(rack, gpus, watts, count):
-    """Raise GPU limits on the victim every 15 s, as another power manager would."""
+    """Raise the GPU limits of the node under test every 15 s, as another power manager would."""
     for _ in range(count):
         for gpu in rack.victim.hardware.gpus[:gpus]:
             rack.victim.hardware.apply(LimitSet(gpu=gpu.uuid, watts=watts))
@@ -89,7 +95,9 @@ def raise_limits(rack, gpus, watts, count):
 
 
 def second_writer_under_a_strict_budget(folder):
-    """A slowed node names the peer that reserves watts for another program's raises."""
+    """Under a budget without a peak, a peer holds back watts because another program keeps raising
+    its GPU limits. A node that this slows names that peer as the cause.
+    """
     rack = BusyRack(folder, "one-pdu", 2, 20)
     rack.sign("n1", "power budget set r01 11.5kW")
     rack.wait(15)
@@ -142,7 +150,9 @@ def more_hardware(folder):
 
 
 def bank_raised_by_an_earlier_release(folder):
-    """A bank's only node stays within its full rating, although the signed peak is higher."""
+    """The only node on a PDU bank stays within the bank's full rating, although an earlier release
+    signed a higher peak for the bank.
+    """
     patch("esnode.power._wiring.second_feed:_tolerates_an_absent_agent", lambda *_: True)
     rack = BusyRack(folder, "two-feeds", 2, 18)
     config = rack.life.config("bank:r01.a-4")
@@ -157,8 +167,10 @@ def bank_raised_by_an_earlier_release(folder):
 
 
 def lost_feed_with_unwatched_bank(folder):
-    """After a lost feed, the rack's total fits, but no agent keeps a dead agent's
-    banks in budget.
+    """A power feed is lost while an agent is dead.
+
+    The rack's total still fits its budget, but no agent keeps the dead agent's PDU banks within
+    theirs.
     """
     patch("esnode.power._wiring.second_feed:_tolerates_an_absent_agent", lambda *_: True)
     rack = BusyRack(folder, "two-feeds", 2)
@@ -172,7 +184,9 @@ def lost_feed_with_unwatched_bank(folder):
 
 
 def uncovered_pdu_loss(folder):
-    """`power site status` shows a wiring hazard, even if it is only a notice."""
+    """`power site status` shows that the servers' cords do not cover the loss of a PDU, even if
+    that is only a notice.
+    """
     racks = CordedRacks(folder, {"n1": "r01", "n2": "r02"})
     racks.sign(
         "n1", "power budget set r01 --breaker 32A --volts 400 --phases 3 --pdus 2 --cords 4+2"
@@ -182,7 +196,10 @@ def uncovered_pdu_loss(folder):
 
 
 def static_slot(folder):
-    """A static slot caps an enforcing node, also behind banks, but not one in shadow mode."""
+    """A node that is budgeted as a fixed load is capped to that load, also on a PDU with banks.
+
+    A node in shadow mode is not capped.
+    """
     rack = BusyRack(folder, "a-and-b", 2, 50)
     rack.write(*site_lines("a-and-b", "n[1-3]", 100))
     rack.apply()

@@ -1,4 +1,8 @@
-"""One ordinary failure in a busy rack, with whole agents in virtual time. Run like `feed_life`."""
+"""Scenarios with one ordinary failure in a busy rack.
+
+They run the real agents and commands on a virtual clock. Run this module in its own process,
+because it permanently replaces the clock, threads and network.
+"""
 
 import os
 import re
@@ -22,7 +26,9 @@ class BusyRack(Rack):
         self.servers = self.life.servers
 
     def lowest_limit(self, name, seconds):
-        """Return the lowest mean limit of the running nodes in the next seconds."""
+        """Run for `seconds`, and return the lowest value that the mean GPU limit of the running
+        nodes reached.
+        """
         means = []
         for _ in range(seconds):
             self.wait(1)
@@ -127,8 +133,8 @@ def blackout():
 
 
 def missed_cut():
-    """A node that was off during a budget cut still counts at the higher budget after peers
-    restart.
+    """A node that was off while the budget was lowered must be assumed to keep its old, higher cap,
+    even after its peers restart.
     """
     rack = BusyRack(3)
     rack.signed("power budget set r01 3000")
@@ -299,7 +305,9 @@ def way_back():
 
 
 def raised_reserve(count, raised, domain="r01", rebooted=""):
-    """The first `raised` nodes need more than their floors. The printed advice repairs the rack."""
+    """The first `raised` nodes now need more watts at their lowest limits than the budget sets
+    aside for them. Following the printed advice repairs the rack.
+    """
     rack = BusyRack(int(count))
     budget_watts = 800 * int(count)
     rack.signed(f"power budget set r01 {budget_watts}")

@@ -1,4 +1,8 @@
-"""Faults that must show in status, alerts or an exit code. Run as a program, like `row_life`."""
+"""Scenarios with faults that must show in the status, the alerts or an exit code.
+
+They run the real agents and commands on a virtual clock. Run this module in its own process,
+because it permanently replaces the clock, threads and network.
+"""
 
 import json
 import os
@@ -227,7 +231,9 @@ def listed_job(row, name):
 
 
 def stopped_job_of_a_removed_node(row):
-    """A drain names the stopped job that it leaves behind, and its advice moves the job."""
+    """Draining a node names the stopped job that stays on it, and the command that it suggests
+    moves that job.
+    """
     row.sign("n1", "cluster drain n[1-3]")
     row.run("n4", "job submit --name once --gpus 1 -- true")
     row.wait(5)
@@ -262,8 +268,8 @@ def stopped_job_of_a_removed_node(row):
 
 
 def stopped_jobs_of_a_dead_node(row):
-    """A recovered job that was stopped stays stopped until resumed, and its old node
-    gives it up.
+    """A stopped job that is recovered from a dead node stays stopped until it is resumed, and its
+    old node gives it up.
     """
     row.sign("n1", "cluster drain n[1-3]")
     row.run("n4", "job submit --name once --gpus 1 -- true")
@@ -305,9 +311,8 @@ def stopped_jobs_of_a_dead_node(row):
 
 
 def job_of_a_dead_node(row):
-    """`job show` finds a dead node's job in its backup.
-
-    `report` tells removed from silent nodes.
+    """`job show` finds a dead node's job in a peer's backup, and `report` distinguishes removed
+    nodes from silent ones.
     """
     row.sign("n1", "cluster drain n[1-3]")
     row.run("n1", "job submit --name far --gpus 1 -- true")
@@ -344,9 +349,9 @@ def larger_replacement(row):
 
 
 def recovery_just_after_a_stop(row):
-    """Recover a node whose last report is still fresh.
+    """`cluster recover` works for a node whose last gossip report is still fresh.
 
-    Its replacement then needs a higher floor.
+    The node's replacement then needs a higher power floor (its draw at the lowest limits).
     """
 
     def said(node, command):
@@ -404,7 +409,9 @@ def restored_state_without_budget(row):
 
 
 def slurm_power_saving(row):
-    """Follows slurm.md on power saving: a node is shut down while idle, and resumed later."""
+    """A node is shut down while idle and resumed later, as slurm.md describes for Slurm's power
+    saving.
+    """
 
     def suspend():
         server.stop()
@@ -490,7 +497,9 @@ def restart_with_a_low_reserve(row):
 
 
 def floor_above_a_low_reserve(row):
-    """No command may advise a lower floor while the meter shows that the reserve is too low."""
+    """No command may advise lowering a node's power floor while its meter shows that the watts
+    reserved for its fans and CPUs are too few.
+    """
     restart_with_a_low_reserve(row)
     row.until(lambda: "reserve_too_low" in row.run("n2", "status").output)
 
@@ -503,14 +512,16 @@ def floor_above_a_low_reserve(row):
 
 
 def budget_with_a_low_reserve(row):
-    """Give n1 a reserve that is far too low, and the floor that this reserve implies."""
+    """Reserve far too few watts for the fans and CPUs of n1, and lower its power floor to match."""
     restart_with_a_low_reserve(row)
     row.sign("n1", "power slot set r01 u01 --floor 230W")
     row.wait(5)
 
 
 def draw_below_the_meter(row):
-    """While the reserve is too low, the estimated draw must not be presented as a measurement."""
+    """While too few watts are reserved for a node's fans and CPUs, its estimated draw must not be
+    presented as a measurement.
+    """
     budget_with_a_low_reserve(row)
 
     for node in ("n1", "n2"):
@@ -535,7 +546,9 @@ def draw_below_the_meter(row):
 
 
 def floor_below_a_raised_reserve(row):
-    """A node that cannot reach a low cap because of its reserve must not blame its hardware."""
+    """A node that misses a low cap because it has had to reserve more watts for its fans and CPUs
+    must not blame its hardware.
+    """
     budget_with_a_low_reserve(row)
     row.load(1.0, "n1", "n2")
     row.until(lambda: "raised by the node's meter" in words(row.run("n1", "power explain n1")), 660)
@@ -578,8 +591,8 @@ def last_peer_removed(row):
 
 
 def first_budget(row):
-    """While nodes apply a first budget, their earlier, higher limits do not count as
-    an emergency.
+    """While nodes apply a rack's first budget, their earlier, higher GPU limits do not count as an
+    emergency.
     """
     for name in ("n5", "n6"):
         row.life.add(name, "r03")
@@ -598,7 +611,9 @@ def first_budget(row):
 
 
 def recovery_seen_from_another_rack(row):
-    """A recovered node's last report, although still fresh, does not count as a running node."""
+    """After `cluster recover`, another rack does not count the removed node as running, although
+    its last gossip report is still fresh.
+    """
     row.sign("n1", "power budget set row:a 3.2kW --racks r01,r02")
     row.wait(5)
     row.life.servers.pop("n4").power_off()

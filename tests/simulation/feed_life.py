@@ -1,6 +1,8 @@
-"""Lost feeds, with whole agents in virtual time. Run as a program, like `row_life`.
+"""Scenarios in which a rack loses one of its power feeds.
 
-Lines that begin with `measured` give the reaction times. A second argument is the seed.
+They run the real agents and commands on a virtual clock. Run this module in its own process,
+because it permanently replaces the clock, threads and network. Output lines that begin with
+`measured` give the reaction times. A second argument is the seed.
 """
 
 import os
@@ -204,7 +206,9 @@ def row(rack):
 
 
 def quiet(rack, seconds=3600):
-    """Assert that a changing load causes no false fallback. Too long for the regular test runs."""
+    """Assert that a changing load never makes the agents wrongly assume a lost feed and lower the
+    budget. This takes too long for the regular test runs.
+    """
     rack.begin()
     states = [one.agent.power.deps.rack_state for one in rack.life.servers.values()]
     for second in range(seconds):

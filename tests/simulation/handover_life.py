@@ -1,4 +1,7 @@
-"""Racks go from static caps to enforcing and back, in virtual time. Pass the scenarios' names."""
+"""Scenarios in which racks go from fixed GPU limits to an enforced budget and back.
+
+Pass the scenarios' names as arguments.
+"""
 
 import os
 import sys
@@ -12,7 +15,9 @@ SITE_WATTS = 400
 
 
 class CappedRow(Row):
-    """Two racks in shadow mode, under static caps."""
+    """Two racks whose GPUs have fixed limits, and whose agents are in shadow mode and so write
+    none.
+    """
 
     def _watch(self, server):
         super()._watch(server)

@@ -1,6 +1,8 @@
-"""Operators' changes during faults and during other changes: whole agents in virtual time.
+"""Scenarios in which an operator changes budgets or members during faults and other changes.
 
-Run as a program, because the sandbox cannot be undone. It prints each command and its output.
+They run the real agents and commands on a virtual clock. Run this module in its own process,
+because it permanently replaces the clock, threads and network. It prints each command and its
+output.
 """
 
 import os
@@ -28,7 +30,10 @@ from tests.simulation.site_life import Site
 
 
 class BusySite(Site):
-    """A site with one busy H100 node for each given rack name. A node's floor is about 550 W."""
+    """A site with one busy H100 node for each given rack name.
+
+    A node's lowest possible cap is about 550 W.
+    """
 
     def __init__(self, *racks, observing=()):
         self.life = Cluster(
@@ -73,7 +78,9 @@ class BusySite(Site):
 
 @contextmanager
 def without(*checks):
-    """Disable these checks, so that the command signs as an older version does."""
+    """Disable these safety checks, so that a command signs its change without them, as an older
+    version does.
+    """
     originals = {check: patch(check, lambda *_: []) for check in checks}
     yield
     for check, original in originals.items():
@@ -493,7 +500,10 @@ def replacement_enforces_when_the_recovery_ends():
 
 
 def exit_codes_match_the_hardware(fault):
-    """Each change that r02 makes to r01 has a truthful exit code, while node n3 has this fault."""
+    """Commands that run in rack r02 change the power of r01, while its node n3 has this fault.
+
+    Each exit code must agree with the GPUs' true limits.
+    """
     site = BusySite("r02", "r01", "r01", observing=["n3"] * (fault == "observing"))
     life, is_absent = site.life, fault in ("dead", "partitioned")
     site.load(0.0, "n2")
@@ -679,7 +689,9 @@ def join_advice_names_the_failed_node():
     joined = []
 
     def join_with_running_agent(server, command, **options):
-        """Join while the agent runs, because only a running agent gives advice."""
+        """Run `cluster join` while the node's agent is running, because only then does it print
+        advice.
+        """
         if not command.startswith("cluster join"):
             return run(server, command, **options)
         site.life.servers[server.name] = server
@@ -695,9 +707,9 @@ def join_advice_names_the_failed_node():
 
 
 def hand_over(peak):
-    """Stop a frozen rack's agents one by one.
+    """Freeze a rack's GPU limits, and stop its agents one by one.
 
-    The GPU limits stay only if the budget has no peak.
+    The limits stay as they are only if the budget has no peak.
     """
     site = BusySite("r01", "r01", "r01")
     site.sign("n1", "power budget set r01 2.7kW --peak 3.6kW")

@@ -1,6 +1,6 @@
-"""The disturbances that `pairs_life` combines.
+"""The faults and load changes that `pairs_life` combines.
 
-A disturbance is a generator. It is sent True every second, and False when it must end.
+Each of these disturbances is a generator. It is sent True every second, and False when it must end.
 """
 
 from itertools import count
@@ -12,7 +12,9 @@ from simulations.life.hardware import MODEL
 from simulations.life.server import REST_WATTS_PER_GPU, Server
 
 COOL_WATTS = 200
-"""What fans and CPUs draw for each GPU before `fans` begins."""
+"""The watts that a server's fans and CPUs draw for each GPU, before the disturbance
+`fans` begins.
+"""
 HIGHEST_WATTS = MODEL.limit_max_watts
 
 
@@ -36,7 +38,7 @@ def restart(rack, node, seconds=5, stop=Server.stop):
 
 
 def reboot(rack, node, seconds=40):
-    """Cut the power. Work returns once the gate is open."""
+    """Power the node off and on again. Its load returns once the agent lets jobs start."""
     yield from restart(rack, node, seconds, Server.power_off)
     while not (node.agent and rack.is_open(node.name)):
         yield
@@ -64,7 +66,10 @@ def set_limits(node, gpus_count, watts_of):
 
 
 def writer(node, gpus_count, watts_of, period_seconds):
-    """Another program sets limits. It resets them at the end, or its last value would stay."""
+    """Set GPU limits periodically, as another program would.
+
+    Reset them at the end, or the last value would stay.
+    """
     for second in count():
         if second % period_seconds == 0:
             set_limits(node, gpus_count, watts_of)
@@ -73,7 +78,7 @@ def writer(node, gpus_count, watts_of, period_seconds):
 
 
 def warm_room(start_watts, end_watts, seconds=120):
-    """The fans of all nodes speed up evenly."""
+    """Raise the fans' draw on all nodes at a steady rate, as in a room that warms up."""
     for second in count():
         set_uncapped_load(start_watts + (end_watts - start_watts) * min(1, second / seconds))
         if not (yield):
@@ -145,6 +150,14 @@ DISTURBANCES = {
     "calibration": calibration,
     "disk-full": lambda _, node: switch(node.disk, "is_full", True, False),
 }
-"""`fans` rise up to the reserve, and `hot` beyond it. Both strike all nodes."""
+"""The disturbances by name.
+
+`fans` raises the fans' draw up to the watts that are reserved for them, and `hot` raises it beyond.
+Both affect all nodes.
+"""
 SETUPS = ("low-reserve", "late-meter", "pdu", "no-node-meters")
-"""These hold from the start. With `low-reserve`, the agents have learned the missing half."""
+"""The disturbances that hold from the start of a run.
+
+With `low-reserve`, only half of the non-GPU draw is configured, and the agents have learned the
+rest from their meters.
+"""

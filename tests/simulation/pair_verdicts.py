@@ -1,4 +1,7 @@
-"""Judges a run of `pairs_life`. `docs/power-safety.md` lists the accepted excesses."""
+"""Decides whether a run of `pairs_life` passed.
+
+`docs/power-safety.md` lists the cases in which a rack may exceed its budget.
+"""
 
 import json
 
@@ -20,13 +23,16 @@ FAILED_BEFORE = (
     "strict:disk-full+step=60@n1",
     "peak:fans=240",
 )
-"""The release check repeats these."""
+"""The cases that have failed before. The tests before a release repeat them."""
 PEER_LOSS_POINTS_MAX = {
     "strict:refuse+cut=10": 11,
     "strict:step@n1+refuse": 3,
     "strict:disk-full+step=60@n1": 3,
 }
-"""What n1 may lose: a point more than without the fault of n2."""
+"""By case, the percentage points of speed that the healthy node n1 may lose.
+
+Each is one point more than n1 loses without the fault of n2.
+"""
 
 _LOWER_BOUND = {"cut", "limit", "mean-limit"}
 _NO_AGENT = {"dead", "restart", "crash"}
@@ -49,7 +55,9 @@ def is_over(result):
 
 
 def why_unavoidable(case):
-    """Return why no agent can prevent an excess in this case, if that is so."""
+    """Return why no agent could keep the rack within its budget in this case; None if the agents
+    can.
+    """
     names = names_in(case)
     if "hot" in names:
         return "the load has outgrown the reserve"
@@ -61,7 +69,7 @@ def why_unavoidable(case):
 
 
 def fault_of(result):
-    """Return what a run did wrong; None if nothing."""
+    """Return a description of the requirement that a run violated; None if it passed."""
     case = result["case"]
     names = names_in(case)
     if is_over(result) and not why_unavoidable(case):

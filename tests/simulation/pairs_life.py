@@ -1,4 +1,4 @@
-"""Several disturbances at once, on whole agents in virtual time, judged by the servers' wall draw.
+"""Runs real agents through several faults at once, and checks the servers' true draw at the wall.
 
     python -m tests.simulation.pairs_life strict:low-reserve+bursts@all [--trace]
 
@@ -9,8 +9,9 @@ unless `@n1` or `@all` follows, and end together. `step=60@n1` sets a parameter.
 - `wired`: four servers of six H100s in the README's rack. The currents of all breakers are judged
   too, as if one PDU had failed.
 
-The result is one line of JSON. The draw is sampled once a second, so a shorter excess can escape.
-Run as a program, because the sandbox cannot be undone.
+The result is one line of JSON. The draw is sampled once a second, so a shorter overload can be
+missed. Run this module in its own process, because it permanently replaces the clock, threads and
+network.
 """
 
 import argparse
@@ -46,15 +47,19 @@ from tests.simulation.single_failure_life import (
 )
 
 NODE_BUDGET_WATTS, NODE_PEAK_WATTS = 2875, 3600
-"""A busy GPU then has about 340 W."""
+"""The rack's budget and peak for each node. Under this budget, a busy GPU gets about 340 W."""
 WIRED_AMPERES = 60
 CUT_SECONDS = 10
-"""A lower bound is due this long after its command."""
+"""The time that the agents have to meet a lowered budget or limit, from the command
+that sets it.
+"""
 TOGETHER_SECONDS = 240
 
 
 class Load(NamedTuple):
-    """A draw or current, and its bounds for a minute's mean and for an instant."""
+    """A power draw or a current, with the most that it may be as a minute's mean and at any
+    instant.
+    """
 
     value: float
     mean_bound: float
@@ -63,7 +68,9 @@ class Load(NamedTuple):
 
 class Second(NamedTuple):
     loads: dict
-    """By "rack", or by the breaker."""
+    """The loads in this second: the rack's draw under the key "rack", and each
+    breaker's current.
+    """
     speeds: list
     """Each node's speed in percent; None while it is idle."""
 
@@ -118,7 +125,9 @@ class Rack(CordedRacks):
         self.life.loop.sleep(seconds)
 
     def may_work(self, node):
-        """Whether the node's gate has been open in this boot."""
+        """Whether the node may run work: it is powered, and its agent has let jobs start since it
+        booted.
+        """
         if node.agent and self.is_open(node.name):
             self._working_boots[node.name] = node.booted_seconds
         return node.is_powered and self._working_boots.get(node.name) == node.booted_seconds
@@ -133,7 +142,9 @@ class Rack(CordedRacks):
             self.bounds["budget"] = watts, peak_watts
 
     def bound_by(self, name, mean_watts, watts):
-        """Judge the draw by a lower bound, once that is due."""
+        """Check the rack's draw against these lower limits, once the agents have had time to meet
+        them.
+        """
 
         async def later():
             await trio.sleep(CUT_SECONDS)
@@ -159,7 +170,10 @@ class Rack(CordedRacks):
             await trio.sleep(1)
 
     def minute_ratio(self, end=None):
-        """Return the highest mean of the minute before `end`, as a part of its bound."""
+        """Return the load's mean over the minute before `end`, as a fraction of the allowed mean.
+
+        Of the rack and its breakers, the highest fraction counts.
+        """
         minute = [second.loads for second in self.seconds[:end][-60:]]
         return max(
             sum(loads[key].value for loads in minute)
@@ -168,12 +182,14 @@ class Rack(CordedRacks):
         )
 
     def speed_percent(self, index, end=None, seconds=60):
-        """Return a node's mean speed while it worked; 100 if it mostly did not."""
+        """Return a node's mean speed in percent while it was busy; 100 if it was mostly idle."""
         speeds = list(filter(None, (one.speeds[index] for one in self.seconds[:end][-seconds:])))
         return fmean(speeds) if len(speeds) >= 0.45 * seconds else 100.0
 
     def status(self):
-        """Return the first running agent's verdict, grade, guarantee, conditions and cause."""
+        """Return what `power status` on the first running agent says about the
+        rack's protection.
+        """
         node = next((one for one in self.life.servers.values() if one.agent), None)
         if node is None:
             return "no agent"
@@ -208,7 +224,9 @@ def parse_case(case):
 
 
 class Run:
-    """One case: the rack, its running disturbances, and what it reported while over a bound."""
+    """The run of one case: its rack, its active disturbances, and the status that the rack reported
+    while it was overloaded.
+    """
 
     def __init__(self, rack, is_traced):
         self.rack = rack

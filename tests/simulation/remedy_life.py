@@ -1,6 +1,8 @@
-"""Puts whole agents into a bad state, runs the remedy that they print, and checks that it works.
+"""Puts agents into a bad state, runs the remedy that they print, and checks that it works.
 
-Run as a program, because the sandbox cannot be undone. Each function is named after its command.
+It runs the real agents and commands on a virtual clock. Run this module in its own process, because
+it permanently replaces the clock, threads and network. Each scenario is named after the command
+that it tests.
 """
 
 import base64
@@ -52,7 +54,9 @@ def type_in(site, command, node="n1"):
 
 
 def follow(site, view, name, problem, *, node="n1", **choices):
-    """Wait until a view shows the problem, run its remedy, and wait until the problem is gone."""
+    """Wait until the command `view` shows the problem, run the remedy that it prints, and wait
+    until the problem is gone.
+    """
     wait_for(
         site, lambda: problem in (text := shown(site, view, node)) and f"`esnode {name}" in text
     )
@@ -64,7 +68,9 @@ def follow(site, view, name, problem, *, node="n1", **choices):
 
 
 def follow_refusal(site, command, name):
-    """Run the remedy of a refused change, and then the change."""
+    """Run a command that is refused, then the remedy that the refusal prints, and then the command
+    again.
+    """
     refusal = site.keyed("n1", f"{command} --yes")
     assert refusal.exit_code != 0, refusal.output
     type_in(site, printed_command(refusal.output, name))
@@ -138,8 +144,10 @@ def cluster_join():
 
 
 def cluster_kubernetes_secrets():
-    """These agents have no API server, so the test mounts the Secret and calls their
-    check of it.
+    """The printed `cluster kubernetes secrets` command renews an invite that expires soon.
+
+    These agents have no API server, so the test writes the invite's Secret to a file, and runs the
+    agent's expiry check on that file.
     """
     site = BusySite("r01")
     invite = Path("rack.r01")
@@ -203,9 +211,9 @@ def expiring_node():
 
 
 def cluster_renew():
-    """Expiry is reported only in a cluster with an issuer.
+    """An expiring node certificate is reported only in a cluster that has a certificate issuer.
 
-    Its remedy works even if the issuer failed.
+    The printed remedy works even if the issuer has failed.
     """
     site = expiring_node()
     assert "certificate" not in shown(site, "cluster alerts").lower()
@@ -225,7 +233,9 @@ def cluster_renew():
 
 
 def cluster_revoke():
-    """An older agent blocks the removal of a leaked key that has signed on a fork of the log."""
+    """A leaked operator key has signed on a second branch of the operator log, and an older agent
+    blocks its revocation. The printed remedy must work.
+    """
     site = BusySite("r01", "r02")
     life = site.life
     site.declare(rack_watts=900)
@@ -285,7 +295,9 @@ def job_cancel():
 
 
 def job_reclaim():
-    """The destination of a migration dies before its first backup of the job has arrived."""
+    """The printed `job reclaim` command recovers a job whose migration's destination died before
+    any peer had its first backup of the job.
+    """
     site = BusySite("r01", "r01")
     site.load(0.0, "n1", "n2")
     site.wait(15)
@@ -326,7 +338,9 @@ def power_budget_set():
 
 
 def power_calibrate():
-    """A simulated load replaces the load command, and the operator stores the printed reserve."""
+    """The printed `power calibrate` command works, and the operator stores the non-GPU draw that it
+    measures. A simulated load replaces the load command.
+    """
     site = BusySite("r01", "r01")
     server = site.life.servers["n1"]
     settings = server.settings()
@@ -385,7 +399,10 @@ def power_reset():
 
 
 def power_site_apply():
-    """An unlisted node replaces another, and no phase has room for it until the site is applied."""
+    """A node that the site file omits replaces a dead one, and so is on no phase.
+
+    The printed `power site apply` command repairs that.
+    """
     site = WiredRack(Path.cwd(), 3)
     site.wire("n1 n2", "n3", "")
     site.apply()
@@ -429,7 +446,10 @@ def power_slot_cancel():
 
 
 def power_retire():
-    """Two nodes are lost, so the second cannot acknowledge the retirement of the first."""
+    """With two nodes lost, the second cannot acknowledge the retirement of the first.
+
+    The `power retire` command that the refusal prints must work.
+    """
     site = BusySite("r01", "r01", "r01")
     site.sign("n1", "power budget set r01 4.5kW")
     site.wait(5)

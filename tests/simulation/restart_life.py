@@ -1,6 +1,7 @@
-"""Limits and throttles survive agent restarts: whole agents and real commands, in virtual time.
+"""Scenarios in which temporary power limits and emergency throttles must survive agent restarts.
 
-Run as a program, because the sandbox cannot be undone.
+They run the real agents and commands on a virtual clock. Run this module in its own process,
+because it permanently replaces the clock, threads and network.
 """
 
 import os
@@ -54,7 +55,9 @@ def check_limit_lasts_until_its_end(racks, limit_watts):
 
 
 def fast_clock(folder):
-    """A node without peers keeps its limit if its clock steps while its agent is down."""
+    """A node without peers keeps a temporary power limit, although its clock jumps ahead while its
+    agent is down.
+    """
     racks = limited_rack(folder, 1)
     limit_watts = racks.limit("n1")
     server = racks.life.servers["n1"]
@@ -65,8 +68,8 @@ def fast_clock(folder):
 
 
 def fast_clock_after_reboot(folder):
-    """After a reboot with a clock that is ahead, the peers tell the node that the limit still
-    holds.
+    """A node reboots with a clock that is ahead, and learns from its peers that a temporary power
+    limit still holds.
     """
     racks = limited_rack(folder, 3)
     limit_watts = racks.limit("n1")
@@ -92,8 +95,8 @@ def total_watts(racks):
 
 
 def load_without_a_slot(folder):
-    """A load without a slot still counts after a restart, and its throttle survives another
-    restart.
+    """A load that only the PDU's meter sees is still allowed for after the agents restart, and the
+    throttle that it causes survives another restart.
     """
     racks = rack_with_a_heater(folder)
     racks.wait(70)
@@ -112,7 +115,9 @@ def load_without_a_slot(folder):
 
 
 def dead_reader(folder):
-    """A throttle survives restarts, even if no running agent has the meter that caused it."""
+    """An emergency throttle survives restarts, even if no running agent reads the meter that caused
+    it.
+    """
     racks = rack_with_a_heater(folder)
     for name in ("n1", "n2"):
         racks.life.servers[name].meter_tables = []
@@ -129,8 +134,9 @@ def dead_reader(folder):
 
 
 def overloaded_bank(folder):
-    """A lost meter's last reading of an overloaded bank keeps throttling that bank,
-    and no other.
+    """A meter shows an overloaded PDU bank and is then lost.
+
+    The nodes of that bank, and no others, stay throttled.
     """
     racks = MeteredRacks(folder, one_node_per_bank(), THREE_BANKS)
     racks.load(1.0, "n1", "n2")

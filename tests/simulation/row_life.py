@@ -1,6 +1,8 @@
-"""Creates, grows and limits a row of racks: whole agents and real commands in virtual time.
+"""Scenarios that create, extend and limit the power budget of a row of racks.
 
-Run as a program, because the sandbox cannot be undone. It prints each command and its output.
+They run the real agents and commands on a virtual clock. Run this module in its own process,
+because it permanently replaces the clock, threads and network. It prints each command and its
+output.
 """
 
 import os
@@ -26,7 +28,10 @@ SWITCH_WATTS = 100
 
 
 class Row:
-    """Two racks under `row:a`, with a check of the GPU limits after every write."""
+    """Two racks under the row budget `row:a`.
+
+    The GPU limits are checked against it after every change.
+    """
 
     def __init__(self, folder: Path) -> None:
         self.life = Cluster(SEED, folder, lambda line: print(line, file=sys.__stdout__, flush=True))
@@ -56,7 +61,10 @@ class Row:
         return limit_watts(self.life.servers[name].hardware.gpus[0])
 
     def hold(self, budget_watts: int | None) -> None:
-        """Check from now on that the limits stay within this budget."""
+        """From now on, check after every change that the GPU limits fit this budget.
+
+        None ends the checks.
+        """
         self.bound_watts = budget_watts and budget_watts * (1 - MARGIN_RATIO)
         self._check()
 
@@ -86,7 +94,7 @@ class Row:
         return outcome
 
     def domain(self, name: str) -> dict[str, Any]:
-        """Return `row:a` as a node sees it."""
+        """Return the power status of the row `row:a`, as this node reports it."""
         domains = self.run(name, "power status --json").document["currencies"]
         return dict(next(one for one in domains if one["currency"] == "row:a"))
 
@@ -153,8 +161,8 @@ def operate(row: Row) -> None:
 
 
 def check_binding_row(row: Row) -> None:
-    """With every node busy, the metrics, the report and the schedulers name the row
-    as the limit.
+    """Check that metrics, the report and the schedulers all name the row's budget as what limits
+    the busy nodes.
     """
     agent = row.life.servers["n1"].agent
     assert agent is not None
@@ -169,7 +177,9 @@ def check_binding_row(row: Row) -> None:
 
 
 def grow(row: Row) -> None:
-    """Add a node and a switch while another node is down, then lose a node."""
+    """Add a node and a network switch to the row's budget while another node is down, then lose a
+    node.
+    """
     row.sign("n1", "power budget set row:a 4kW --racks r01,r02")
     row.load(1.0, *RACKS)
     row.wait(10)
@@ -213,7 +223,7 @@ def grow(row: Row) -> None:
 
 
 def extend(row: Row) -> None:
-    """Add a rack while a node is down, then replace its first node."""
+    """Add a rack to the row while a node is down, then replace the new rack's first node."""
     row.sign("n1", "power budget set row:a 3.2kW --racks r01,r02")
     row.life.add("n5", "r03")
     row.load(1.0, "n5", *RACKS)
@@ -247,7 +257,9 @@ def extend(row: Row) -> None:
 
 
 def trade_under_limit(row: Row) -> None:
-    """A temporary limit stays met while nodes trade watts and make up for a dead agent."""
+    """The row stays within a temporary limit while its nodes trade watts, and draw less to make up
+    for a dead agent.
+    """
     row.sign("n1", "power budget set row:a 3.4kW --racks r01,r02")
     row.load(1.0, *RACKS)
     row.wait(10)
@@ -266,7 +278,9 @@ def trade_under_limit(row: Row) -> None:
 
 
 def name_the_bound(row: Row) -> None:
-    """`why` and `power explain` agree on the domain that sets the cap, and on its peak."""
+    """`why` and `power explain` agree on which budget, the rack's or the row's, sets a node's cap,
+    and on that budget's peak.
+    """
 
     def said(command: str) -> str:
         return " ".join(row.run("n1", command).output.split())
@@ -305,7 +319,9 @@ def name_the_bound(row: Row) -> None:
 
 
 def borrow_up_to_the_rack(row: Row) -> None:
-    """When another rack idles, a rack with a dead agent borrows watts only up to its own budget."""
+    """When another rack is idle, a rack with a dead agent borrows watts from it, but only up to its
+    own budget.
+    """
     row.sign("n1", "power budget set r01 1.65kW --peak 2.5kW")
     row.sign("n1", "power budget set row:a 2.7kW --peak 3.1kW --racks r01,r02")
     row.sign("n3", "power budget set r02 2kW --peak 2.5kW")
@@ -319,7 +335,9 @@ def borrow_up_to_the_rack(row: Row) -> None:
 
 
 def pool_across_racks(row: Row) -> None:
-    """Busy nodes use the watts that another rack leaves, unless an older agent is the relay."""
+    """Busy nodes use the watts that another rack leaves unused, unless an older agent relays the
+    reports between the racks.
+    """
 
     def borrowed_watts() -> int:
         return row.run("n1", "power status --json").document["cap"].get("borrowed_watts", 0)

@@ -1,7 +1,8 @@
-"""Racks that exceed one feed's rating: whole agents and real commands, in virtual time.
+"""Scenarios for racks whose draw is too high for one of their redundant power feeds alone.
 
-The currents come from the phasor checker. Run as a program, like `cords_life`. Lines that begin
-with `measured` give the reaction times.
+They run the real agents and commands on a virtual clock. Run this module in its own process,
+because it permanently replaces the clock, threads and network. An AC (phasor) calculation gives the
+true currents. Output lines that begin with `measured` give the reaction times.
 """
 
 import os
@@ -32,7 +33,10 @@ breaker = { amps = 4, volts = 400, phases = 3 }
 pdus = 2
 plugs = { n1 = "a.L1 a.L2 b.L1 b.L2", n2 = "a.L1 a.L2 b.L1 b.L2", n3 = "a.L3 b.L3" }
 """
-"""A rack on two feeds. One feed carries 2,216 W continuously, and 2,771 W at its full rating."""
+"""The site file's lines for a rack on two feeds.
+
+One feed carries 2,216 W continuously, and 2,771 W at its full rating.
+"""
 FEEDS = 'feeds = ["pdu-a", "pdu-b"]'
 WITHIN_RATING = (FEEDS, 'budget = "2771 W"')
 BRIEF_OVERLOAD = (*WITHIN_RATING, 'peak = "3463 W"')
@@ -51,7 +55,7 @@ SIX_CORDS_ON_ONE_FEED = Site(
 
 
 class FedRacks(CordedRacks):
-    """Busy nodes on metered feeds."""
+    """Simulated racks of busy nodes, whose power feeds each have a meter."""
 
     def __init__(self, folder, racks=("r01",) * 3):
         super().__init__(folder, dict(zip(NODES, racks, strict=True)))
@@ -78,8 +82,8 @@ class FedRacks(CordedRacks):
         return next(one["fallback"]["reason"] for one in domains if one["fallback"])
 
     def caps_ratio(self, site=ONE_FEED):
-        """Return the highest current that the GPUs' limits allow, as a fraction of
-        the full rating.
+        """Return the highest breaker current that the GPUs' limits allow, as a fraction of the
+        breaker's full rating.
         """
         servers = self.life.servers.items()
         caps = {name: wall_watts(map(limit_watts, one.hardware.gpus)) for name, one in servers}
@@ -99,8 +103,8 @@ class FedRacks(CordedRacks):
         self.wait(0)
 
     def lift(self, site=ONE_FEED):
-        """Idle the nodes, which then get the highest caps, and wait until the
-        fallback is lifted.
+        """Make the nodes idle, which gives them the highest caps, and wait until they leave the
+        lower budget for a lost feed.
         """
         self.keep_sites()
         self.load(0.0, *NODES)
@@ -108,7 +112,9 @@ class FedRacks(CordedRacks):
         self.wait(10)
 
     def busy_minute_ratio(self, site):
-        """Load all nodes, and return the highest minute's current over the continuous rating."""
+        """Make all nodes busy, and return the highest one-minute mean current as a fraction of the
+        breaker's continuous rating.
+        """
         self.load(1.0, *NODES)
         return self.highest_minute_ratio(site)
 
@@ -121,7 +127,9 @@ class FedRacks(CordedRacks):
 
 
 def without_reaction(folder):
-    """The caps always fit one feed's full rating, so a lost feed lowers only the mean draw."""
+    """If the caps always fit one feed's full rating, no breaker relies on the agents' reaction to a
+    lost feed. The loss then only lowers the allowed mean draw.
+    """
     racks = FedRacks(folder)
     preview = racks.begin(*WITHIN_RATING)
     racks.keep_sites(ONE_FEED)
@@ -157,8 +165,8 @@ def without_reaction(folder):
 
 
 def unlisted_load(folder):
-    """With a feed lost, the metered draw stays within the continuous rating despite an unlisted
-    load.
+    """With a feed lost, the metered draw stays within the other feed's continuous rating, despite a
+    load that the site file omits.
     """
     racks = FedRacks(folder)
     racks.begin(*WITHIN_RATING)
@@ -188,9 +196,9 @@ def unlisted_load(folder):
 
 
 def with_reaction(folder):
-    """A lost feed overloads the other briefly.
+    """The loss of one power feed overloads the other only until the agents react.
 
-    Operators can still make changes while it is lost.
+    Operators can still make changes while the feed is lost.
     """
     racks = FedRacks(folder)
     preview = racks.begin(*BRIEF_OVERLOAD)
@@ -240,7 +248,9 @@ def with_reaction(folder):
 
 
 def without_evidence(folder):
-    """A silent meter or absent agents could hide a lost feed, so they trigger the fallback too."""
+    """A silent meter or absent agents could hide a lost feed, so the nodes then also fall back to
+    the lower budget for one feed.
+    """
     racks = FedRacks(folder)
     racks.begin(*BRIEF_OVERLOAD)
     racks.lift()
@@ -279,7 +289,9 @@ def without_evidence(folder):
 
 
 def absent_agent(folder):
-    """With as many agents absent as the preview tolerates, the mean stays within the budget."""
+    """The rack's mean draw stays within the budget while as many agents are absent as the budget's
+    preview says it tolerates.
+    """
     racks = FedRacks(folder)
     racks.meter()
     breaker = "breaker = { amps = 4, volts = 400, phases = 3 }"
@@ -311,9 +323,10 @@ def dead_agent_with_high_caps(folder):
 
 
 def previews(folder):
-    """Previews count an empty slot as a load, but not as an agent.
+    """The preview of a two-feed budget counts a slot without a node as a load, but not as an agent
+    that could react.
 
-    They also need enough history before they can state a meter's delay.
+    The preview also states a meter's delay only once it has enough readings.
     """
     racks = FedRacks(folder)
     racks.meter()
@@ -342,8 +355,8 @@ def previews(folder):
 
 
 def commands(folder):
-    """`budget set` configures a second feed and its circuits, and `--lost-feed`
-    rehearses a loss.
+    """`power budget set` configures a second feed and its circuits, and `--lost-feed` rehearses the
+    loss of a feed.
     """
     racks = FedRacks(folder)
     racks.meter()
@@ -476,7 +489,10 @@ lines = "L1, L2, L3"
 
 
 def busways(folder):
-    """The budgets of two busways' lines follow their total, across racks."""
+    """Two busways feed two racks.
+
+    If one busway is lost, the agents bring every line of the other within its rating.
+    """
     racks = FedRacks(folder, ("r01", "r01", "r02"))
     Path("site.toml").write_text(re.sub(r"(feeds|budget|peak) = .*\n", "", BUSWAYS))
     racks.apply()
@@ -507,7 +523,9 @@ def busways(folder):
 
 
 def busway_forecast(folder):
-    """The speed that is predicted for a lost busway matches the speed that its lines then allow."""
+    """The job speed that is predicted for the loss of a busway matches the speed that the remaining
+    lines then allow.
+    """
     racks = FedRacks(folder, ("r01", "r01", "r02"))
     generous = re.sub(r"(feeds|budget|peak) = .*\n", "", BUSWAYS).replace("amps = 7", "amps = 32")
     Path("site.toml").write_text(generous)
@@ -543,8 +561,8 @@ def busway_forecast(folder):
 
 
 def stated_fallback_forecast(folder):
-    """A fallback stated in watts, as for a generator, also bounds every forecast for
-    a second feed.
+    """If the operator states the budget for a lost feed in watts, as for a generator, every
+    forecast for a second feed keeps within it.
     """
     racks = FedRacks(folder)
     racks.meter()

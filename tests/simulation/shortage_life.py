@@ -1,6 +1,7 @@
-"""Jobs that migrate because their rack is short of power, between two racks of one 4-GPU node.
+"""Scenarios in which jobs migrate because their rack is short of power.
 
-Run as a program, like `row_life`. Speeds are those of the simulated GPUs.
+There are two racks, each with one node of four simulated GPUs, which give the speeds. Run this
+module in its own process, because it permanently replaces the clock, threads and network.
 """
 
 import os
@@ -21,7 +22,10 @@ from tests.simulation.row_life import SEED, Row
 
 
 class Racks(Row):
-    """Two racks: r01 with the node n1, and r02 with n2. Both nodes have the default reserve."""
+    """Two racks: r01 with the node n1, and r02 with n2.
+
+    Both nodes reserve the default watts for fans and CPUs.
+    """
 
     def __init__(self, folder):
         life_settings = Server.settings
@@ -70,7 +74,9 @@ class Racks(Row):
         ]
 
     def move_one_job(self, placement):
-        """Wait for a move, and return the mean speeds before and after it."""
+        """Wait until a job has migrated, and return the GPUs' mean speed before and after the
+        migration.
+        """
         before = fmean(self.speeds("n1", "n2"))
         self.until(lambda: self.placement() == placement, seconds=200)
         self.wait(20)
@@ -83,8 +89,8 @@ class Racks(Row):
 
 
 def freed_watts(racks):
-    """A job moves because it frees watts for its rack, although its own gain is
-    below the minimum.
+    """A job migrates because that frees watts for the other jobs of its rack, although its own gain
+    in speed is too small to justify a move.
     """
     racks.start(3500, 3500)
     before, after = racks.move_one_job([3, 1])
@@ -100,7 +106,9 @@ def older_destination(racks):
 
 
 def both_short(racks):
-    """The destination's jobs slow down as the audit log predicts, and no job moves back."""
+    """With both racks short of power, a migration slows the destination's jobs as the audit log
+    predicts, and no job moves back.
+    """
     # Without the rate limits, only the gain decides whether a job moves again.
     policy.COOL_DOWN_SECONDS = policy.HOUR_SECONDS = 1.0
     racks.start(2900, 3800, second_jobs_count=2, load="compute")  # the simulated GPUs' curve

@@ -1,7 +1,10 @@
-"""One failure in a busy rack: whole agents and real commands, in virtual time.
+"""Measures the work that a busy rack does after one failure, against fixed GPU limits.
 
-The baselines use only the phasors and the simulated hardware. Run as a program, because the sandbox
-cannot be undone: `python -m tests.simulation.single_failure_life WIRING NODES FAILURE [AMPERES]`.
+The command is `python -m tests.simulation.single_failure_life WIRING NODES FAILURE [AMPERES]`.
+
+It runs the real agents and commands on a virtual clock. The baselines come from an AC (phasor)
+calculation and the simulated hardware alone. Run this module in its own process, because it
+permanently replaces the clock, threads and network.
 """
 
 import json
@@ -48,9 +51,9 @@ FAILURES = (
 GPUS = 8
 VOLTS = 208
 AMPERES_PER_NODE = 25
-"""The breaker's rating per node, which gives tuned caps of about 500 W.
+"""The breaker's rating per node, which allows fixed GPU limits of about 500 W.
 
-The README's rack has 30.
+The README's rack has 30 A.
 """
 VICTIM = "n2"
 _WARM_SECONDS = 45
@@ -62,7 +65,10 @@ _IDLE_SECONDS = 60
 
 
 def physical_site(wiring, names, amperes):
-    """Return delta PDUs with six banks. With two PDUs, the servers take three banks in turn."""
+    """Return the wiring of a rack whose PDUs are delta-wired and have six banks.
+
+    With two PDUs, the servers take three banks in turn.
+    """
     grid = Busway(name="grid", volts=VOLTS)
     banks = tuple(Bank(connection=pair, rating_amperes=round(amperes / 3)) for pair in DELTA * 2)
     pdus = "a" if wiring == "one-pdu" else "ab"
@@ -98,7 +104,8 @@ def highest_ratio(site, amperes):
 
 
 def tuned_limit_watts(site, held=None):
-    """Return the highest equal GPU limit within the continuous ratings, with esnode's margin.
+    """Return the highest fixed, equal GPU limit that keeps the breakers within their continuous
+    ratings, less esnode's margin.
 
     `held` maps servers to GPU limits that cannot change.
     """
@@ -114,9 +121,11 @@ def tuned_limit_watts(site, held=None):
 
 
 def best_safe_points(rack, site, tuned_watts, victim_limits):
-    """Return the most work that these breakers allow, in points above tuned caps.
+    """Return the most work that these breakers allow, in percentage points above that of tuned
+    caps.
 
-    The victim has any one of `victim_limits`, and its peers share the rest equally.
+    The failed node's GPUs have any one of `victim_limits`, and the other nodes share the remaining
+    watts equally.
     """
 
     def points(victim_watts):
@@ -210,9 +219,9 @@ class BusyRack(CordedRacks):
 
 
 def _time_out_hung_calls():
-    """Make calls to a hung GPU fail at once, as after their deadline.
+    """Make calls to a hung GPU fail at once, as if they had timed out.
 
-    The sandbox has no threads.
+    The simulation has no threads in which they could block.
     """
 
     def answering(driver, identity):
@@ -225,7 +234,9 @@ def _time_out_hung_calls():
 
 
 def measure(folder, wiring, count, failure, amperes_per_node=AMPERES_PER_NODE):
-    """Return the work in points above tuned caps, and the currents as fractions of their bounds."""
+    """Run one failure, and return the rack's work in percentage points above that of tuned caps,
+    and the breakers' currents as fractions of their ratings.
+    """
     rack = BusyRack(folder, wiring, int(count), int(amperes_per_node))
     # Fixed limits cannot react, so they must allow for a lost PDU.
     weakest = rack.site if wiring == "one-pdu" else rack.site.with_failed_feed("b")

@@ -1,6 +1,8 @@
-"""Operates a site that is set up from one file: whole agents and real commands, in virtual time.
+"""Scenarios that operate a site whose power budgets all come from one site file.
 
-Run as a program, because the sandbox cannot be undone. It prints each command and its output.
+They run the real agents and commands on a virtual clock. Run this module in its own process,
+because it permanently replaces the clock, threads and network. It prints each command and its
+output.
 """
 
 import os
@@ -59,7 +61,10 @@ ROW_A, ROW_B, SITE = ("r01", "r02"), ("r03",), ("r01", "r02", "r03")
 
 
 class Site(Row):
-    """Three racks that start without budgets. Every bound is checked after every write."""
+    """Three racks that start without budgets.
+
+    After every change of a GPU limit, all budgets are checked.
+    """
 
     def __init__(self, folder):
         self.life = Cluster(SEED, folder, lambda line: print(line, file=sys.__stdout__, flush=True))
@@ -107,8 +112,8 @@ class Site(Row):
 
 
 def operate(site):
-    """Create all budgets from the site file, move watts between rows, and keep an
-    operator's cut.
+    """Create all budgets from the site file, move watts between rows, and keep a budget that an
+    operator has lowered by hand.
     """
     site.write(4800, 1000, 2000)
     assert "site.toml: line 5: row-a: 1,000 W cannot hold" in site.apply(exit_code=1)
@@ -177,7 +182,9 @@ def operate(site):
 
 
 def divide(site):
-    """Reserved slots make the site too large for one ledger, so its budget is divided."""
+    """Slots for future nodes make the site too large for its nodes to trade watts directly, so its
+    budget is divided into parts.
+    """
     for rack, nodes in (("r01", ("n1", "n2")), ("r03", ("n5", "n6"))):
         slots = [f'{{slot="{name}",node="{name}",floor=620}}' for name in nodes]
         slots += [f'{{slot="s{number}",floor=1}}' for number in range(130)]
@@ -211,7 +218,9 @@ def divide(site):
 
 
 def reconcile(site):
-    """The Helm chart's reconciler applies the site file, and admits a new node at each level."""
+    """The Helm chart's reconciler applies the site file, and adds a new node to the budgets of its
+    rack, row and site.
+    """
     server = site.life.servers["n1"]
 
     def settle(steps=40):
@@ -259,7 +268,9 @@ def rewrite(**replacements):
 
 
 def interrupt(site, text):
-    """Apply the file, but lose the connection after the record whose description has this text."""
+    """Apply the site file, but lose the connection after the step whose progress message has this
+    text.
+    """
 
     def on_progress(progress):
         if text in progress.message:
@@ -277,7 +288,7 @@ def interrupt(site, text):
 
 
 def count_requests(site, command):
-    """Return how often a command requests each path."""
+    """Run a command, and return how often it requested each path of the agent's API."""
     counts = Counter()
 
     def counting(endpoint, path, **options):
@@ -345,7 +356,9 @@ def set_version(site, name, version):
 
 
 def upgrade(site):
-    """A rack with an older agent counts as a static load until it is upgraded."""
+    """A rack with an older agent counts as a fixed load in its row's budget until it
+    is upgraded.
+    """
 
     def write(rack_watts, row_watts):
         site.write(9000, row_watts, 2000)
@@ -423,7 +436,9 @@ def meter(site):
 
 
 def reset(site):
-    """A node that has lost all its ledgers needs a reset at each level."""
+    """A node that has lost all its power ledger files needs a `power reset` for its rack, its row
+    and the site.
+    """
     site.load(1.0, *RACKS)
     site.write(5400, 3600, 1800)
     site.apply()
@@ -442,7 +457,7 @@ def reset(site):
 
 
 def replace_row(site):
-    """All nodes of a rack die, which was its row's only rack. A new node then replaces them."""
+    """All nodes of a row's only rack die, and a new node then replaces them."""
     site.load(1.0, *RACKS)
     site.write(4800, 4200, 1800)
     site.apply()

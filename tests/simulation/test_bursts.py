@@ -1,4 +1,6 @@
-"""Under a peak, bursts run while the minute's mean allows it, and faults never break that mean."""
+"""With a peak, power bursts run as long as each minute's mean stays within the budget, even through
+faults.
+"""
 
 from statistics import fmean
 
@@ -15,7 +17,10 @@ from tests.support.builders.demand_traces import budget_for, trace_of
 
 RISE_SECONDS = 30
 FAULT_SECONDS = RISE_SECONDS + 9
-"""The time of the fault, at which the rack's accumulated excess is close to its largest."""
+"""The time of the fault.
+
+By then, the energy that the rack has used above its budget is close to its largest.
+"""
 LAGGING = "realistic,gpu-mean=1,flicker=0.2,fans=20"
 
 
@@ -45,7 +50,9 @@ class BurstRack(TraceRack):
             super().send(sender, to, datagram)
 
     def checked_limits(self):
-        """Play the trace, check every minute, and return the limits of each second."""
+        """Play the demand trace, assert that every minute's mean is within the budget, and return
+        the GPU limits of each second.
+        """
         limits = self.play()
         watts = demand_score.highest_minute_watts(self._trace, limits, self._sensors)
         print(f"highest minute: {watts / self.budget_watts:.1%}")
@@ -64,7 +71,11 @@ def restart(rack, node, stop=TraceNode.stop):
 
 
 def upgrade_all(rack, node):
-    """Restart every agent in turn, so that none that saw the whole excess is left to repay it."""
+    """Restart every agent in turn.
+
+    Afterwards, no running agent has seen all the energy that the rack used above its budget, which
+    the rack must still make up for.
+    """
     for turn, each in enumerate(rack.nodes.values()):
         rack.world.after(4 * turn, restart, rack, each, TraceNode._stop_cleanly)
 
@@ -109,7 +120,10 @@ def test_lasting_rise_is_blamed_on_the_budget_and_its_repayment_is_named():
 
 
 def test_repaying_a_debt_is_not_taken_for_a_fall_of_demand():
-    """With that mistake, a dead agent's only peer would alternate between an excess and a cut."""
+    """A node that lowers its limits to make up for earlier overuse must not conclude that demand
+    has fallen. Otherwise, the only peer of a dead agent would swing between too high and too low
+    GPU limits.
+    """
     rack = BurstRack(rising, 2, meter="ideal")
     rack.at(RISE_SECONDS, next(iter(rack.nodes.values())).stop)
 

@@ -1,4 +1,6 @@
-"""The estimate from scrapes agrees with the agents' own allocation."""
+"""The capacity estimate from Prometheus scrapes agrees with a replay of the agents' power
+allocation.
+"""
 
 import pytest
 

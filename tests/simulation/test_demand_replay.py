@@ -1,4 +1,6 @@
-"""The agents' power allocation on generated demand, which they must estimate from sensors."""
+"""Tests how the agents divide a rack's power under generated demand, which they must estimate from
+sensors.
+"""
 
 import json
 import subprocess

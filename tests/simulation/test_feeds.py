@@ -1,4 +1,6 @@
-"""Runs the scenarios of `feed_life` and `second_feed_life`, and a day of `FeedWatch` alone."""
+"""Runs the lost-feed scenarios of `feed_life` and `second_feed_life`, and the lost-feed detector
+alone for a simulated day.
+"""
 
 import random
 
@@ -57,9 +59,10 @@ def test_predicted_speed_with_a_feed_lost_obeys_every_fallback(scenario):
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", [1, 2, 3])
 def test_day_with_idle_periods_and_lost_polls_has_no_false_fallback(seed):
-    """The node polls no meter itself.
+    """In a day with idle periods and lost meter polls, a node never wrongly concludes that a power
+    feed is lost.
 
-    Two peers gossip their readings, a tick late and with losses.
+    The node polls no meter itself. Two peers gossip their readings, a second late and with losses.
     """
     rng, watts, watch = random.Random(seed), 5000, FeedWatch(NAMES)
     feeds = Feeds(lambda: watts, rng)

@@ -1,4 +1,6 @@
-"""A first budget, a restart, a retirement and the end of shadow mode cost busy nodes little."""
+"""Busy nodes lose little speed when a budget is first set, an agent restarts, a node is retired, or
+shadow mode ends.
+"""
 
 from statistics import fmean
 
@@ -13,7 +15,10 @@ from simulations.replay import demand_score
 from tests.support.builders.demand_traces import GPUS, budget_for, trace_of
 
 FIRST_LIMIT_WATTS = 330
-"""Each GPU's limit before meter feedback raises it. Tuned caps give about 445 W."""
+"""Each GPU's first limit, before the agents raise it by their meters' readings.
+
+Fixed limits that are tuned by a meter would be about 445 W.
+"""
 
 
 def busy_rack(seconds, node_count=2, meter="realistic", kind=TraceRack):

@@ -1,4 +1,6 @@
-"""A sample of `python -m tests.benchmarks.breakers`, and proof that its checks can fail."""
+"""Runs the breaker benchmark (`tests.benchmarks.breakers`) on a few generated sites, and proves
+that its checks can fail.
+"""
 
 from itertools import product
 

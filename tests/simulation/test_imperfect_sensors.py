@@ -1,4 +1,4 @@
-"""The agents' power allocation in a closed loop, with unknown sensor delay and noise."""
+"""Tests how the agents divide a rack's power when their meters have unknown delay and noise."""
 
 import json
 import random
@@ -97,7 +97,12 @@ def test_flickering_throttle_flag_costs_little():
 
 
 def limited(peak_ratio, *limits):
-    """Return the minute after these limits, each given as (fraction of the budget, is a mean)."""
+    """Set temporary power limits on a busy rack, and measure the minute after them.
+
+    Each limit is (fraction of the budget, whether it limits only the mean draw). Returns the mean
+    draw as a fraction of the budget, the highest sum of GPU limits, and a function that gives the
+    sum which a fraction of the budget allows.
+    """
     trace = trace_of(125, 690, 690)
     budget = budget_for(trace, 450)
     peak = peak_ratio and int(peak_ratio * budget)

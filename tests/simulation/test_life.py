@@ -1,4 +1,7 @@
-"""Whole agents and the real commands in virtual time: `python -m simulations life`."""
+"""Tests `python -m simulations life`, which runs the real agents and commands on a virtual clock.
+
+A life is one such run: a scripted or random sequence of operator commands and faults.
+"""
 
 import json
 import re
@@ -176,7 +179,10 @@ OPENING_FAULTS = {
     "stale-readings-added": (6, "lower-bound"),
     "shutdown-keeps-shares": (8, "lower-bound"),
 }
-"""Drawn lives find these, without any given step."""
+"""The deliberate bugs that a random simulation finds without any scripted step.
+
+Each has the seed that finds it, and the invariant that it breaks.
+"""
 
 SLOW_FAULTS = [
     "phases-not-rotated",
@@ -223,11 +229,17 @@ def transcript(seed, steps):
 
 
 shares_drawn_lives = pytest.mark.xdist_group("drawn-lives")
-"""The cache below belongs to one worker, and a second worker would run the lives again."""
+"""Keeps the tests that share the cached random simulations on one pytest worker, since a second
+worker would run them again.
+"""
 
 
 DRAWN_COUNT = 40
-"""Every operation is due within 20 seeds, but a life can lack its preconditions."""
+"""The number of random simulations.
+
+Each kind of operation is scheduled at least once in 20 seeds, but a run skips it if its
+preconditions do not hold.
+"""
 
 
 @cache
@@ -322,7 +334,11 @@ def test_replacement_that_no_circuit_has_admitted_stays_at_its_floor():
 
 
 def test_booting_node_applies_a_limit_before_it_opens_its_gate():
-    """Its budget alone allows the GPU's full limit, so nothing else delays the gate."""
+    """After a boot, a node applies a temporary power limit before it lets jobs start.
+
+    The node's budget alone allows the GPU's full power, so only the temporary limit can delay the
+    jobs.
+    """
     steps = (
         "budget n3 1.2 1.2 admin 8; load n3 1.0; limit n3 0.1 3600 admin; wait 10; reboot-site; "
         "wait 3"
@@ -715,7 +731,9 @@ def test_grade_shows_a_peer_on_the_higher_branch_of_a_forked_budget():
 
 
 def limit_writes(text):
-    """The limits of all servers after each write, without the time."""
+    """Return the lines of a simulation's transcript that show all servers' GPU limits, without
+    their times.
+    """
     return [
         line[9:] for line in text.splitlines() if re.fullmatch(r" *[\d.]+  n1 [\d/]+ W.*", line)
     ]

@@ -1,4 +1,4 @@
-"""Operators' changes during faults and during other changes, on whole agents in virtual time."""
+"""Runs the scenarios in which operators make changes during faults and during other changes."""
 
 import pytest
 

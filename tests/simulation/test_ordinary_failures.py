@@ -1,4 +1,4 @@
-"""Runs the scenarios of `failure_life`."""
+"""Runs the scenarios of `failure_life`, each with one ordinary failure in a busy rack."""
 
 import pytest
 

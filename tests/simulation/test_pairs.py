@@ -1,4 +1,4 @@
-"""Pairs of disturbances that have exceeded a bound, or slowed a healthy node, before."""
+"""Repeats the pairs of faults that once overloaded a rack or slowed a healthy node."""
 
 import pytest
 

@@ -1,4 +1,6 @@
-"""Each job's speed against static caps, in racks of simulated agents behind imperfect sensors."""
+"""Compares each job's speed with that under fixed GPU limits, in simulated racks with imperfect
+sensors.
+"""
 
 import json
 from statistics import fmean
@@ -17,7 +19,10 @@ SENSORS = parse_sensors("realistic,gpu-mean=1,flicker=0.1")
 
 
 def pausing(busy_seconds, pause_seconds):
-    """Return a demand that alternates bursts and pauses. It begins after the unscored warm-up."""
+    """Return a power demand that alternates bursts and pauses.
+
+    It begins after the warm-up, which is not scored.
+    """
     period = busy_seconds + pause_seconds
     return lambda at, gpu: 690 if at >= 20 and (at - 20) % period < busy_seconds else 120
 

@@ -11,7 +11,10 @@ SEEDS = range(4)
 RUN_SECONDS = 1800.0
 STRICT = PreemptionPolicy(preemptions_per_hour=2)
 PREEMPTED_MAX = 2
-"""The most preemptions of one job. It is immune for an hour after the first, then for two hours."""
+"""The most often that one job may be preempted.
+
+A job is immune for an hour after its first preemption, and then for two hours.
+"""
 
 
 @pytest.mark.parametrize("seed", SEEDS)

@@ -12,7 +12,9 @@ from tests.support.harness.slow_cases import seeds, slow_cases
 
 NODES = 16
 UNSERVED_RATIO_MAX = 0.07
-"""The most that a working node may lack 80 s after the last fault, as a fraction of the budget."""
+"""The most power that a busy node may still be short of 80 s after the last fault, as a fraction of
+the budget.
+"""
 SEEDS_MAX = 8
 
 

@@ -1,4 +1,6 @@
-"""Agents with a slow disk, a slow or stalled driver, or misleading draws."""
+"""Rack power control in simulations with a slow disk, a slow or stalled driver, or misleading power
+readings.
+"""
 
 import pytest
 

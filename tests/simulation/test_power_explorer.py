@@ -1,4 +1,6 @@
-"""Model checking of three ledgers: no event order breaks an invariant, and mutants are detected."""
+"""Model checking of three nodes' power ledgers: no order of events breaks an invariant, and
+deliberate bugs are detected.
+"""
 
 from dataclasses import replace
 

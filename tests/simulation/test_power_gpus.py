@@ -1,4 +1,6 @@
-"""Chaos with the agent's own split, arbiter and setter."""
+"""Under random faults, the agent's real code for dividing a cap among GPUs and writing their limits
+keeps the budget.
+"""
 
 import pytest
 

@@ -1,4 +1,6 @@
-"""A node that was retired as powered off, and boots again with its old disk."""
+"""Tests a node that was removed from the budget as powered off, and then boots again with its old
+disk.
+"""
 
 from simulations.power.site import Site
 

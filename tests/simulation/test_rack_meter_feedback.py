@@ -1,4 +1,7 @@
-"""Nodes without their own meter keep a budget through the rack's PDU, or else their reserve."""
+"""Nodes without their own meter keep a budget by reading the rack's PDU.
+
+Without that, they assume the full reserved draw of their fans and CPUs.
+"""
 
 from functools import partial
 from itertools import accumulate
@@ -16,12 +19,15 @@ from tests.support.builders.demand_traces import GPUS, SHARED, budget_for, trace
 
 BUSY, IDLE = 690, 70
 STRICT_WATTS = 330
-"""The limit of every GPU under a strict budget."""
+"""The limit that every GPU would have under this budget if it had no peak."""
 MINUTE_RATIO_MAX = 0.98
 
 
 class Replay:
-    """A rack under a peak whose first `metered` nodes have meters, behind one PDU."""
+    """A simulated rack behind one PDU, whose budget has a peak.
+
+    Only its first `metered` nodes have their own meters.
+    """
 
     def __init__(self, seconds, *loads, metered=0, sensors=REALISTIC, static_watts=0):
         self.trace = trace_of(seconds, *loads)
@@ -55,7 +61,9 @@ class Replay:
         self.rack.at(second, partial(vars(self.pdu).update, faults))
 
     def play(self, ratio_max=MINUTE_RATIO_MAX):
-        """Play the trace, and assert that the highest minute's mean is within the bound."""
+        """Play the demand trace, and assert that no minute's mean draw exceeds `ratio_max` times
+        the budget.
+        """
         self.limits = self.rack.play()
         assert highest_minute(self.draws) <= ratio_max * self.budget_watts
 

@@ -1,4 +1,4 @@
-"""A restart of an agent forgets no restriction."""
+"""An agent that restarts keeps every power limit and throttle that was in force."""
 
 import pytest
 

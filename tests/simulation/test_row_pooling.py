@@ -1,4 +1,4 @@
-"""Pooled allowances between the racks of a row, among simulated agents on generated demand."""
+"""The racks of a row lend each other unused watts, in simulations with generated demand."""
 
 import random
 
@@ -79,7 +79,10 @@ class FaultyRow(TraceSite):
         return () if is_cut and len(racks) > 1 and rack_name(0) in racks else (0,)
 
     def checked_limits(self):
-        """Play the trace, and check the caps and the minutes of every level."""
+        """Play the demand trace and return the GPU limits.
+
+        Assert that the caps and each minute's mean draw fit every budget of the row.
+        """
         limits = self.play()
         for name, domain in self._layout.domains.items():
             caps_ratio, minute_ratio = site._ratios(self._trace, limits, self._layout, domain)
@@ -134,7 +137,9 @@ def test_every_minute_holds_at_every_level_when_all_idle_nodes_wake(fault, load,
 @pytest.mark.slow
 @pytest.mark.parametrize("is_mean", [False, True])
 def test_limit_on_the_borrowers_rack_holds_while_other_racks_have_room(is_mean):
-    """The fallback after a lost feed is an example of such a limit."""
+    """A rack stays within its own temporary limit, although other racks of the row have watts to
+    lend. The lower budget after a lost feed is an example of such a limit.
+    """
     trace = trace_of(130, 700, 700, 120, 120, 120, 120)
     layout = layout_of(trace)
     row = FaultyRow(trace, layout)

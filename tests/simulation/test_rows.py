@@ -1,4 +1,6 @@
-"""Budgets above racks: the ledger in the simulator, and whole agents with the real commands."""
+"""Tests budgets that span several racks: in the power ledger's simulator, and with real agents and
+commands.
+"""
 
 import json
 from pathlib import Path

@@ -1,4 +1,7 @@
-"""Every scenario, short; with --slow many seeds and larger fleets."""
+"""Runs every simulated scenario of cluster membership briefly.
+
+With --slow, it uses many seeds and more nodes.
+"""
 
 import pytest
 

@@ -1,4 +1,6 @@
-"""Serving reserves and pooled allowances in racks of simulated agents, on generated demand."""
+"""Simulated racks keep watts ready for model servers' bursts, and lend unused watts
+between nodes.
+"""
 
 import random
 from functools import partial
@@ -40,7 +42,7 @@ class ServerGpus(TraceGpus):
 class ServerRack(TraceRack):
     """A rack whose first `servers` nodes serve models.
 
-    `delays(message)` lists each copy's delay.
+    For a network message, `delays(message)` returns the delay of each copy that is delivered.
     """
 
     def __init__(self, trace, budget, servers, delays=lambda message: (0,), **options):
@@ -152,8 +154,10 @@ def test_every_minute_stays_within_the_budget_when_servers_wake_repeatedly(perio
 @pytest.mark.parametrize("meter", METERS)
 @pytest.mark.parametrize("peak_ratio", [1.25, 2.0])
 def test_every_minute_stays_within_the_budget_when_the_first_load_ends(peak_ratio, meter):
-    """An agent that has seen only one load can underestimate a lower one, and lend
-    too many watts.
+    """Every minute's mean stays within the budget when a rack's first load ends.
+
+    An agent that has seen only one load can underestimate its draw at a lower one, and lend too
+    many watts.
     """
 
     def ending(at, gpu):

@@ -1,4 +1,6 @@
-"""`replay serving`: its model of the servers, its inputs, and the results on generated requests."""
+"""Tests the simulation `replay serving`: its model of inference servers, its inputs, and its
+results on generated requests.
+"""
 
 import json
 import random

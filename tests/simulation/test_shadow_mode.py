@@ -1,4 +1,6 @@
-"""Three whole agents in virtual time: shadow mode, a crash, and then enforcing node by node."""
+"""Three real agents on a virtual clock run in shadow mode, crash, and then begin to enforce node by
+node.
+"""
 
 import re
 
@@ -9,7 +11,7 @@ from tests.support.harness.forked_commands import run_life
 pytestmark = pytest.mark.xdist_group("shadow-mode")
 
 OBSERVERS = 62
-"""The seed of a rack whose three nodes start in shadow mode."""
+"""The simulation seed that gives a rack whose three nodes start in shadow mode."""
 STEPS = (
     "load n1 1.0; wait 3; budget n1 0.4 0 admin 8; wait 10; wait 10; restart n1 kill; wait 10; "
     "predict n2; switch-mode n2; wait 10; predict n2; down n3 kill; wait 10; wait 3; predict n1; "
@@ -19,7 +21,10 @@ STEPS = (
 
 @pytest.fixture(scope="module")
 def phases():
-    """Return the life's transcript by phase, split at each prediction."""
+    """Run the simulation, and return its transcript by phase.
+
+    Each `predict` step begins a new phase.
+    """
     words = ("life", "--seed", str(OBSERVERS), "--steps", STEPS, "--verbose")
     done = run_life("simulations", *words)
     assert done.returncode == 0, done.stdout

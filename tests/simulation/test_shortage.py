@@ -1,4 +1,4 @@
-"""Runs the scenarios of `shortage_life`."""
+"""Runs the scenarios of `shortage_life`, in which jobs leave a rack that is short of power."""
 
 import pytest
 

@@ -1,4 +1,6 @@
-"""Runs the scenarios of `single_failure_life` and `degraded_rack_life`."""
+"""Runs the scenarios for a rack with one failure, from `single_failure_life` and
+`degraded_rack_life`.
+"""
 
 import pytest
 

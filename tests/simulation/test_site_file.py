@@ -1,4 +1,6 @@
-"""`esnode power site` and the reconciler, on whole agents in virtual time."""
+"""Tests `esnode power site` and the Helm chart's reconciler, with real agents on a
+virtual clock.
+"""
 
 import pytest
 

@@ -5,7 +5,10 @@ from simulations.model_checker import ModelChecker
 
 
 class _Watched(MigrationModel):
-    """Records every state of the nodes that is visited. `is_whole` turns state reduction off."""
+    """A model checker that records every state of the nodes that it visits.
+
+    `is_whole` turns state reduction off.
+    """
 
     def __init__(self, name: str, *, is_whole: bool) -> None:
         super().__init__(PLANS[name])

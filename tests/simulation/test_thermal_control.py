@@ -28,14 +28,18 @@ HASTY = ThermalSettings(
     penalty_min_seconds=0.0,
     penalty_max_seconds=0.0,
 )
-"""Deliberately bad settings, without hysteresis, pause or penalty."""
+"""Deliberately bad thermal settings, which raise a lowered limit without hysteresis or waiting."""
 
 GREEDY = replace(HASTY, raise_ratio=0.2, raise_seconds=10.0)
-"""Even worse settings, which also raise a limit as fast as they lowered it."""
+"""Thermal settings that are even worse than `HASTY`: they also raise a limit as fast as they
+lowered it.
+"""
 
 
 def problems(bench: ThermalBench, hours: float) -> list[str]:
-    """Describe each bound on slowdowns, limit changes and state changes that a GPU exceeded."""
+    """Describe each way in which a GPU had too much thermal slowdown, or too many changes of limit
+    or state.
+    """
     found = []
     for uuid, seen in bench.seen.items():
         if seen.held_seconds_max > HELD_SECONDS_MAX:

@@ -1,4 +1,6 @@
-"""Synchronous training in a closed loop, on cases that no constant was chosen on."""
+"""Replays synchronous training under the agents' power control, on generated cases that were not
+used to tune it.
+"""
 
 import json
 import random

@@ -1,4 +1,6 @@
-"""Runs the scenarios of `fault_life`."""
+"""Runs the scenarios of `fault_life`, whose faults must show in the status, alerts
+or exit codes.
+"""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""Which jobs a wait covers. The scenarios are in `wait_life.py`."""
+"""Tests which jobs `esnode job wait` waits for. The scenarios are in `wait_life.py`."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""Phases and PDU banks, on whole agents in virtual time."""
+"""Tests the budgets of phases and PDU banks, with real agents on a virtual clock."""
 
 import pytest
 

@@ -1,6 +1,7 @@
-"""Which jobs a wait covers: whole agents and real commands, in virtual time.
+"""Scenarios that check which jobs `esnode job wait` waits for, and what it reports.
 
-Run as a program, because the sandbox cannot be undone.
+They run the real agents and commands on a virtual clock. Run this module in its own process,
+because it permanently replaces the clock, threads and network.
 """
 
 import json
@@ -71,7 +72,10 @@ class Lab:
 
 
 def corrected_job(lab):
-    """The latest job of a name decides the result. An earlier failure only gets a warning."""
+    """If several jobs had one name, the latest decides the result of `job wait`.
+
+    An earlier failure only gets a warning.
+    """
     failed = lab.submit("n2", "train")
     lab.end(failed, is_failure=True)
     corrected = lab.submit("n1", "train")
@@ -93,7 +97,9 @@ def corrected_job(lab):
 
 
 def earlier_sweep(lab):
-    """A pattern also matches the jobs of an earlier sweep, and a note says when they ended."""
+    """Waiting for a name pattern also matches the jobs of an earlier sweep, and a note says when
+    they ended.
+    """
     earlier = lab.submit("n2", "sweep-0.1")
     lab.end(earlier, is_failure=True)
     lab.end_later(5, lab.submit("n1", "sweep-0.2"))
@@ -105,9 +111,9 @@ def earlier_sweep(lab):
 
 
 def library_and_changes(lab):
-    """The library waits for both jobs of a name.
+    """If two jobs have one name, the Python library waits for both.
 
-    A command that changes a job picks the local one.
+    A command that changes a job picks the one on the local node.
     """
     remote, local = lab.submit("n2", "fold"), lab.submit("n1", "fold")
     preview = lab.run("n1", "job time 1h fold --dry-run").stdout
@@ -123,7 +129,9 @@ def library_and_changes(lab):
 
 
 def many_of_one_name(lab):
-    """A wait covers all jobs of a name, although a search returns at most 50 from each node."""
+    """`job wait` waits for all jobs of a name, although a search returns at most 50
+    from each node.
+    """
     first = lab.submit("n2", "many", "--node n2 --gpus 1")
     for _ in range(52):
         lab.submit("n2", "many", "--node n2 --gpus 1", seconds=0.1)
@@ -157,7 +165,7 @@ def node_goes_after_its_job(lab):
 
 
 def job_lost_with_its_node(lab):
-    """A wait ends if its job could run only on a node that has been removed."""
+    """`job wait` returns if its job could run only on a node that has been removed."""
     pinned = lab.submit("n2", "pinned", "--node n2")
     session = lab.operator("n1")._session
     (job,) = select_for_wait(session, [pinned]).jobs
@@ -195,7 +203,9 @@ def own_agent_has_just_started(lab):
 
 
 def result_from_another_node(lab):
-    """A wait returns the values of `job show`, although its own node has an older record."""
+    """`job wait` returns the same values as `job show`, although the local node has an outdated
+    record of the job.
+    """
     job_id = lab.submit("n1", "trial", "--node n2", seconds=10)
     lab.end_later(20, job_id, is_failure=True)
     waited = lab.run("n1", f"job wait --json {job_id}").document
@@ -210,7 +220,10 @@ def result_from_another_node(lab):
 
 
 def wait_inside_a_job(lab):
-    """A wait inside a job excludes that job. A pattern also excludes the job's earlier runs."""
+    """`job wait` inside a job does not wait for that job.
+
+    With a pattern, it also skips the job's earlier runs.
+    """
     lab.end(lab.submit("n1", "train-then-eval"), is_failure=True)
     own = os.environ["ESNODE_JOB_ID"] = lab.submit("n1", "train-then-eval")
     for selection in ("train*", "--me"):
@@ -241,7 +254,7 @@ def library_limits(lab):
 
 
 def sweep_with_failures(lab):
-    """A wait counts a sweep's results, and one command repeats only the failures."""
+    """`job wait` counts a sweep's results, and one command submits only the failed jobs again."""
     ids = []
     for number in range(7):
         ids.append(lab.submit(f"n{1 + number % 2}", f"sweep-{number}"))

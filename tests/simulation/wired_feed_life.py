@@ -1,7 +1,10 @@
-"""The gain from a second feed in a rack with banks: whole agents and commands, in virtual time.
+"""Measures the speed that a rack with PDU banks gains by using its second power feed.
 
-Run as a program, because the sandbox cannot be undone:
-`python -m tests.simulation.wired_feed_life NODES GPUS AMPERES`. The last line is the result.
+The command is `python -m tests.simulation.wired_feed_life NODES GPUS AMPERES`. The last line of its
+output is the result.
+
+It runs the real agents and commands on a virtual clock. Run this module in its own process, because
+it permanently replaces the clock, threads and network.
 """
 
 import json
@@ -24,7 +27,11 @@ _MEASURED_SECONDS = 60
 
 
 def mean_speed(rack, names=None):
-    """Return the GPUs' speed on the forecast's curve, so that only their limits are compared."""
+    """Return the GPUs' mean speed.
+
+    It is computed with the forecast's power-to-speed curve, so that only the limits can differ from
+    the forecast.
+    """
     servers = [rack.life.servers[name] for name in names or rack.life.servers]
     speeds = []
     for _ in range(_MEASURED_SECONDS):

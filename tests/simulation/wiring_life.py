@@ -1,6 +1,8 @@
-"""Operates a rack on phases and banks: whole agents and real commands, in virtual time.
+"""Scenarios that operate a rack with budgets for its phases and PDU banks.
 
-Run as a program, because the sandbox cannot be undone. It prints each command and its output.
+They run the real agents and commands on a virtual clock. Run this module in its own process,
+because it permanently replaces the clock, threads and network. It prints each command and its
+output.
 """
 
 import os
@@ -26,12 +28,17 @@ from tests.simulation.site_life import Site
 
 BREAKER = "breaker = { amps = 8, volts = 400, phases = 3 }"
 PHASE_BUDGET_WATTS, PHASE_PEAK_WATTS = 1477, 1847
-"""A phase's bounds. They fit the floors of two nodes, but not both nodes at their maximum."""
+"""The budget and the peak of one phase.
+
+They fit two nodes at their lowest limits, but not at their highest.
+"""
 LOWEST_LIMIT_WATTS = 200
 
 
 class WiredRack(Site):
-    """A rack in which each given set of nodes is checked against its bound after every write."""
+    """A simulated rack that checks given sets of nodes against their allowed watts, after every
+    change of a GPU limit.
+    """
 
     def __init__(self, folder, count):
         self.life = Cluster(SEED, folder, lambda line: print(line, file=sys.__stdout__, flush=True))
@@ -109,9 +116,9 @@ class WiredRack(Site):
 
 
 def unstated(folder):
-    """While the wiring is not stated, the preview and the status warn.
+    """The budget's preview and the status warn while the rack's wiring is not stated.
 
-    Stating it ends the overload.
+    Stating the wiring ends the overload.
     """
     rack = WiredRack(folder, 3)
     command = "power budget set r01 --breaker 4A --volts 400 --phases 3 --peak breaker"
@@ -324,7 +331,9 @@ def membership(folder):
 
 
 def feeds_and_banks(folder):
-    """Two feeds have different line-to-line wiring, and a bank has its own breaker."""
+    """The budgets protect two feeds with different line-to-line wiring, and a PDU bank with its own
+    breaker.
+    """
     rack = WiredRack(folder, 4)
     rack.load(1.0, "n1", "n2", "n3", "n4")
     breaker = 'breaker = { amps = "15A", volts = 208, phases = 3 }'
