@@ -1,4 +1,4 @@
-"""`python -m tests.benchmarks.alerts [BASELINE]`: the cost of `cluster alerts` and of conditions.
+"""`python -m tests.benchmarks.alerts [BASELINE]`: the cost of `cluster alerts` and health checks.
 
 Times the agent's status document, its JSON round trip, and the command's list and table. Every
 node is power-capped, and one in ten has a fault. The one request per rack is left out.

@@ -1,4 +1,4 @@
-"""Generates bursts that test a rack's feedback, for four nodes of 8 GPUs."""
+"""Generates bursts of power demand for four nodes of 8 GPUs, to test a rack's meter feedback."""
 
 import random
 
@@ -30,7 +30,9 @@ def wave(low_watts, off_seconds, on_seconds, seed):
 
 
 def near_budget(seed):
-    """Generate one-GPU servers that get busier independently, until they about fill the budget."""
+    """Generate the demand of one-GPU inference servers that get busier independently, until they
+    about fill the budget.
+    """
     rng = random.Random(seed)
     return _trace([list(_server_watts(rng)) for _ in range(GPUS)], 1, rng)
 

@@ -32,8 +32,9 @@ BEHIND_POINTS_MAX = 1.0
 
 
 def meter_line(samples):
-    """Fit a line from the GPUs' draw to the servers' true draw, which exceeds that
-    of replay nodes.
+    """Fit a straight line from the GPUs' draw to the servers' true draw.
+
+    These servers draw more than the nodes of a simulated replay.
     """
     machines = [machine for by_name in samples.values() for machine in by_name.values()]
     gpu_watts = [
@@ -63,7 +64,11 @@ def play_nvml(rack):
 
 
 def play(trace, folder, is_simulated):
-    """Return the limits in force, the best fixed limit, and the `breaker_ratios`."""
+    """Play a demand trace on real agents.
+
+    Return the GPU limits in force, the best fixed limit, and the breakers' currents as fractions of
+    their ratings.
+    """
     write_demand_trace(folder / "demand.csv", trace, trace.rows)
     lines = ("[racks.r01]", *site_lines("a-and-b", "n[1-4]", AMPERES))
     (folder / "site.toml").write_text("\n".join(lines))

@@ -41,7 +41,10 @@ SCRAPE_SECONDS = 15
 
 
 def estimate(trace, budget_watts, peak_watts=None, *, has_job_labels, has_meters=True):
-    """Estimate from scrapes at random offsets. A GPU has a job's label while it has a process."""
+    """Run the capacity estimate on scrapes of a demand trace, taken at random offsets.
+
+    A GPU has a job's label while it has a process.
+    """
     series, every = SeriesSet(), round(SCRAPE_SECONDS / trace.step_seconds)
     rng = random.Random(1)
     processes = TraceProcesses(trace)

@@ -61,7 +61,9 @@ def measure_cost(folder, stack, seconds):
 
 
 def write_mixed_trace(source, file):
-    """Write seconds 60 to 130 of each trace's first node as one rack."""
+    """Write a demand trace for one rack, from seconds 60 to 130 of the first node of each recorded
+    trace.
+    """
     traces = [read_demand_trace(source / f"{name}.csv.gz") for name in TRACES]
     picks = [(one, at, name) for one, name in zip(traces, TRACES, strict=True) for at in range(8)]
     columns = tuple(

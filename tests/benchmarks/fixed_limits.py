@@ -36,7 +36,7 @@ def _best_limit(nodes, budget_watts):
 
 
 def layout_of(nodes):
-    """Return a slot for each node, and the default margin."""
+    """Return a rack layout with one budget slot for each node, and the default safety margin."""
     slots = tuple(
         Slot(name=name, node_id=name, floor_watts=round(node.floor_watts))
         for name, node in nodes.items()

@@ -47,7 +47,9 @@ def predicted_scores(trace, budget_watts, peak_watts, interval_seconds=None):
 
 
 def compare(demand, nodes, seed, options):
-    """Print one row, and return the prediction's error in points."""
+    """Print the predicted and the replayed slowdown of one case, and return the prediction's error
+    in percentage points.
+    """
     name = f"{demand}, seed {seed}" if is_generated(demand) else name_of(demand)
     trace = make_trace(demand, seed)
     budget = budget_for(trace, nodes)

@@ -29,7 +29,10 @@ def vary_load(gpus, rng):
 
 
 def measure_agents(folder):
-    """Compare two agents, while recording a block's worth of distinct scrapes from a third."""
+    """Compare the cost of two agents with different history settings.
+
+    Meanwhile, record enough distinct scrapes from a third agent to fill one block of the store.
+    """
     rng, scrapes = random.Random(1), []
     with ExitStack() as stack:
         pair = [start(stack, folder / name, flag) for name, flag in SETTINGS.items()]
@@ -58,7 +61,10 @@ def measure_agents(folder):
 
 
 def measure_store(folder, scrapes):
-    """Store the same scrapes for ten days. Hours are compressed separately, so that is fair."""
+    """Measure the history store after ten days of these scrapes, repeated.
+
+    Repeating them does not help compression, because each hour is compressed separately.
+    """
     ticks = [list(parse_exposition(body)) for body in scrapes]
     ticks = [(tick + [(f"copy_{key}", value) for key, value in tick])[:SERIES] for tick in ticks]
     with closing(HistoryStore(folder, 2**31)) as store:

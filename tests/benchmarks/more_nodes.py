@@ -2,8 +2,9 @@
 
 Each case compares esnode with the best fixed limit at the same number of nodes. DEMAND is a trace
 file, `idle`, `pauses`, `day`, `short`, `near` or `wave-LOW-OFF-ON`, in which all GPUs draw LOW
-watts for OFF seconds, and then work for ON seconds. NODES is a number, or several with commas. The
-budget is inversely proportional to it, and covers the metered draw of a fully busy rack at 100.
+watts for OFF seconds, and then work for ON seconds. NODES is a number, or several with commas. It
+sets the budget: with 100 nodes, the budget covers the metered draw with all GPUs busy, and with 200
+it covers half of that.
 
 Without cases, this searches for the nodes that fit at a 2% slowdown, for each method and pattern.
 64 jobs run in a row of four racks.
@@ -41,7 +42,7 @@ USABLE_RATIO = 0.97
 ROW_JOBS, ROW_RACKS, RACK_NODES = 64, 4, 4
 GENERATED_SECONDS = 1200
 RACK_RATIO = 1.25
-"""A rack of the row may draw this many times its equal share."""
+"""A rack's budget, as a multiple of an equal share of its row's budget."""
 LOSS_POINTS = 1.0
 """A job counts as losing if it is this many points slower than with the best fixed limit."""
 DIP_SECONDS = 15
@@ -49,13 +50,16 @@ WAVE = re.compile(r"wave-(\d+)-(\d+)-([1-9]\d*)")
 
 
 def budget_for(trace, nodes):
-    """Return the trace's part of a budget that `nodes` share, and that fits 100 without caps."""
+    """Return the budget for the trace's GPUs if `nodes` nodes share a supply that fits 100 nodes
+    without caps.
+    """
     gpus = len(trace.columns)
     return round(inlet_watts(700 * gpus, gpus) / USABLE_RATIO * 100 / nodes)
 
 
 def fixed_budgets(trace):
-    """Return the budgets and scores of tuned caps, and of fixed limits that use the peak.
+    """Return the budgets that two baselines need, and their scores: tuned caps, and fixed limits
+    that use the peak.
 
     Both have the same GPU limit. The second keeps its budget only for this known demand.
     """
@@ -71,7 +75,10 @@ def fixed_budgets(trace):
 
 
 def replay(trace, budget, seed, has_peak):
-    """Return the result and the limits of one rack, or of a row if the trace needs one."""
+    """Replay the trace under a budget, and return the result and the GPU limits.
+
+    A trace with too many nodes for one rack runs in a row.
+    """
 
     def bounds(watts):
         return round(watts), int(PEAK_RATIO * watts) if has_peak else None
@@ -89,7 +96,10 @@ def replay(trace, budget, seed, has_peak):
 
 
 def search(trace, budget, uncapped_watts, seed, has_peak):
-    """Return the last replay of a secant search. The slowdown is about quadratic in the budget."""
+    """Search for the budget that gives the target slowdown, and return the last replay.
+
+    This is a secant search, and the slowdown is about quadratic in the budget.
+    """
     last_budget = uncapped_watts
     last_root = 0.0
     for replays_count in range(1, REPLAYS_MAX + 1):
@@ -163,7 +173,7 @@ class Comparison(NamedTuple):
     worst: float
     fixed_worst: float
     behind_points: list[float]
-    """How much slower each job is than the same job with the fixed limit."""
+    """The percentage points by which each job is slower than the same job with the fixed limit."""
     highest_minute_ratio: float
     dip_points: float | None
 

@@ -24,7 +24,7 @@ ROUNDS, WINDOW_SECONDS = 5, 4
 
 
 def extend_log(rack, length):
-    """Restart the agent with a log of this length."""
+    """Extend the log of operator commands to this length, and restart the agent with it."""
     (name,) = rack.names
     rack.agents[name].process.terminate()
     rack.agents[name].process.wait()
@@ -44,7 +44,10 @@ def extend_log(rack, length):
 
 
 def measure_change(rack, watts):
-    """Return the CPU seconds of the agent, in a fixed window, and of the command."""
+    """Change the budget.
+
+    Return the CPU seconds that the agent used in a fixed window, and those of the command.
+    """
     agent = psutil.Process(rack.agents[rack.names[0]].process.pid)
 
     def used():

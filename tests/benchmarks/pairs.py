@@ -1,8 +1,8 @@
-"""`python -m tests.benchmarks.pairs`: whether a rack keeps its bounds through two disturbances.
+"""`python -m tests.benchmarks.pairs`: whether a rack keeps its budget through two faults at once.
 
-Each case runs whole agents in virtual time, as `tests.simulation.pairs_life` describes. The default
-cases are the pairs that have failed before, a low reserve with each disturbance, and a seeded
-sample of the other pairs. They take under 30 minutes with two jobs.
+Each case runs real agents on a virtual clock, as `tests.simulation.pairs_life` describes. The
+default cases are the pairs that have failed before, each fault with too few watts reserved for fans
+and CPUs, and a seeded sample of the other pairs. They take under 30 minutes with two jobs.
 """
 
 import argparse
@@ -22,7 +22,10 @@ from tests.simulation.pair_verdicts import (
 
 _MODES = ("strict", "peak")
 _ON_ALL_NODES = ("bursts", "meter-frozen", "meter-coarse", "meter-lost")
-"""These matter most if no node's margin can cover another's excess."""
+"""The faults that are applied to all nodes at once.
+
+They matter most if no node has spare watts that make up for another's overuse.
+"""
 _EXCLUSIVE = (
     {"fans", "hot"},
     {"step", "bursts"},
@@ -30,7 +33,11 @@ _EXCLUSIVE = (
     {"meter-lost", "no-node-meters"},
     {"low-reserve", "no-node-meters"},
 )
-"""Each set would change one thing in two ways at once, or leave nothing to learn from."""
+"""Sets of faults that are never paired.
+
+A pair from one set would change one thing in two ways at once, or leave the agents no reading to
+learn from.
+"""
 
 
 def _word(name):
@@ -38,7 +45,10 @@ def _word(name):
 
 
 def low_reserve_cases():
-    """Return a low reserve with each disturbance. The modes take turns."""
+    """Return one case for each fault, combined with too few watts reserved for fans and CPUs.
+
+    The cases alternate between the budget modes.
+    """
     return [
         f"{_MODES[number % 2]}:low-reserve+{_word(name)}"
         for number, name in enumerate(DISTURBANCES)
@@ -46,7 +56,10 @@ def low_reserve_cases():
 
 
 def sampled_cases(seed, count):
-    """Return other pairs. Every fifth runs on the wired rack, whose breakers set its budget."""
+    """Return a seeded sample of other pairs of faults.
+
+    Every fifth runs on the rack whose breakers set its budget.
+    """
     rng = random.Random(seed)
     pairs = [
         pair

@@ -56,7 +56,7 @@ def write_trace(file, seconds):
 
 
 def serve_recorded_metrics(stack):
-    """Return the variables with which an agent takes its node for a model server."""
+    """Return the environment variables that make an agent treat its node as a model server."""
     server = stack.enter_context(ThreadingHTTPServer(("127.0.0.1", 0), RecordedMetrics))
     threading.Thread(target=server.serve_forever, daemon=True).start()
     stack.callback(server.shutdown)

@@ -21,7 +21,7 @@ from tests.support.harness.nvml_racks import SteadyRack
 TRIALS = 8
 XID_EVENT = 0x8
 STEADY_SECONDS = 13
-"""The time after which an agent without changes polls its limits less often."""
+"""The time without changes after which an agent polls its GPU limits less often."""
 
 
 def seconds_until(condition):
@@ -44,7 +44,8 @@ def has_sample(agent, metric, gpu, value):
 def fault_seconds(agent, cause, metric, value):
     """Cause a fault on each GPU in turn, and yield the time until a scrape shows it.
 
-    The trials are 0.6 s apart within a round of readings, so two equal agents can differ by that.
+    The faults begin 0.6 s apart within the agent's reading period, so two equal agents can differ
+    by that much.
     """
     for gpu in range(TRIALS):
         wait_for_phase(gpu, SCRAPE_SECONDS)
@@ -101,7 +102,9 @@ def load_step_seconds(library, gpu):
 
 
 def budget_seconds(rack, ratio, trial):
-    """Return the time from a budget's signature until a peer's limits have moved towards it."""
+    """Change the rack's budget, and return the seconds from its signature until a peer's GPU limits
+    have moved towards it.
+    """
     library, log = rack.libraries[rack.names[1]], rack.state_dir(rack.names[0]) / "operator.log"
     time.sleep(SCRAPE_SECONDS)
     wait_for_phase(trial)
@@ -139,9 +142,9 @@ def print_times(what, before, after):
 
 
 def compare_job_starts(folder, checkouts):
-    """Compare the job start times.
+    """Compare how long each version takes to start a job.
 
-    The versions take turns, since they would compete for CPU time.
+    The versions take turns, since they would otherwise compete for CPU time.
     """
     with ExitStack() as stack:
         trials = [

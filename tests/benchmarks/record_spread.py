@@ -1,4 +1,6 @@
-"""`python -m tests.benchmarks.record_spread`: how operator records spread, in virtual time."""
+"""`python -m tests.benchmarks.record_spread`: how fast an operator's signed commands reach all
+nodes, in virtual time.
+"""
 
 from statistics import median
 
@@ -25,7 +27,10 @@ def catch_up_seconds(seed, partition_seconds):
 
 
 class CountingFleet(Fleet):
-    """Counts the syncs that gossip requests. They transfer nothing, so this is an upper bound."""
+    """A simulated cluster that counts the syncs of the operator log which gossip requests.
+
+    These syncs transfer nothing, so the count is an upper bound.
+    """
 
     syncs = 0
 
@@ -39,7 +44,9 @@ class CountingFleet(Fleet):
 
 
 def syncs_per_node(count, loss_ratio):
-    """Return the syncs that one change adds to the periodic ones."""
+    """Return how many syncs of the operator log one new record causes on each node, in addition to
+    the periodic ones.
+    """
     fleet = CountingFleet(count, has_states=False)
     fleet.begin_old()
     for node in fleet.nodes:

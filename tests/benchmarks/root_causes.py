@@ -1,4 +1,6 @@
-"""`python -m tests.benchmarks.root_causes`: the top cause of simulated faults."""
+"""`python -m tests.benchmarks.root_causes`: how often the root-cause analysis ranks the true cause
+of a simulated fault first.
+"""
 
 from itertools import pairwise
 
@@ -10,7 +12,10 @@ SEEDS = 20
 
 
 def predecessor_cause(snapshots, has_pod_event):
-    """Apply esnode-core's rules, with real pod events in place of its load average test."""
+    """Return the root cause that esnode-core, the predecessor, would name.
+
+    Real pod events replace its test of the load average.
+    """
     has_loss = False
     for before, now in pairwise(snapshots):
         rates = now.rates

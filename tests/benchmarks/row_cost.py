@@ -1,4 +1,4 @@
-"""`python -m tests.benchmarks.row_cost`: the ledger's cost in a large row.
+"""`python -m tests.benchmarks.row_cost`: what trading watts costs in a large row of racks.
 
 Simulated nodes under a rack budget alone, and under a rack and a row budget, lose 20 % of their
 messages. CPU is the simulator's for each node, without its checkers; it includes no telemetry.
@@ -29,7 +29,9 @@ class Unchecked:
 
 class Rack(Unchecked, Site):
     def _add(self, *arguments):
-        """Gossip to each rack peer, as the agent and the row's nodes do."""
+        """Add a node that gossips to each peer in its rack, as a real agent and the
+        row's nodes do.
+        """
         node = super()._add(*arguments)
         node.racks = vars(self).setdefault("racks", {})
         node.racks[node.node_id] = rack_name(0)
@@ -41,7 +43,9 @@ class Row(Unchecked, NestedSite):
 
 
 class PeakRow(Row):
-    """A row in which every budget has a peak, and every node pools its allowance."""
+    """A row in which every budget has a peak, and every node lends its unused watts
+    to the others.
+    """
 
     def _make_operator(self, *arguments):
         operator = super()._make_operator(*arguments)
@@ -60,7 +64,7 @@ class PeakRow(Row):
 
 
 def measure(site, seconds, after_step=lambda: None):
-    """Return the messages and the CPU seconds of a node in a second."""
+    """Run the simulation, and return the messages and the CPU time of one node per second."""
     nodes, cpu_seconds = site.nodes.values(), 0.0
     before = sum(node.sent_total for node in nodes)
     for _ in range(round(seconds / STEP_SECONDS)):
@@ -73,7 +77,11 @@ def measure(site, seconds, after_step=lambda: None):
 
 
 def play(site, domain_id):
-    """Return the steady cost, the cost of a shift, and the seconds until 90 % of it is done."""
+    """Move the load to other nodes.
+
+    Return the cost at a steady load, the cost during the move, and the seconds until 90% of the
+    watts have followed.
+    """
     site.world.run_until(WARM_UP_SECONDS)
     steady = measure(site, STEADY_SECONDS)
     site.shift()

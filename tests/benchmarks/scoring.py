@@ -1,4 +1,4 @@
-"""Scores the limits of a replay against its demand: all work, and each whole job."""
+"""Scores the GPU limits of a replay by how much they slow all work, and each job."""
 
 from collections import Counter
 from typing import NamedTuple
@@ -9,7 +9,9 @@ from simulations.replay.demand_score import WARM_UP_SECONDS
 
 UNUSED_WATTS_MAX, IDLE_WATTS = 77, 135
 LONG_JOB_SECONDS = 60
-"""A job that the scored period cuts off counts as a job only if it runs this long within it."""
+"""The least time that a job must run within the scored period to be scored, if that period cuts the
+job off.
+"""
 
 
 class _Span(NamedTuple):
@@ -18,7 +20,9 @@ class _Span(NamedTuple):
 
 
 class JobTally(WorkTally):
-    """A work tally that also records when each job held its GPUs within the scored period."""
+    """Adds up the work that GPUs did, and also records when each job held its GPUs within the
+    scored period.
+    """
 
     def __init__(self):
         super().__init__(DEFAULT)

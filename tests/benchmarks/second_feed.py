@@ -31,7 +31,7 @@ NOTICE_SECONDS = 3.0
 SETTLED_SECONDS = 10.0
 GENERATED_SECONDS = 1200
 LOSS_COUNT = 3
-"""The number of replays. Each loses the feed at another of the highest draws."""
+"""The number of replays with a lost feed. Each loses it at a different moment of high draw."""
 
 
 def read_trace(name, seed):
@@ -41,7 +41,9 @@ def read_trace(name, seed):
 
 
 def bounds_of(form, rating):
-    """Return the budget and the peak on both feeds."""
+    """Return the rack's budget and peak while both feeds work, for this way of using the second
+    feed.
+    """
     if form == "ordinary":
         return rating
     budget_watts, peak_watts = raised_rating(rating)
@@ -49,7 +51,10 @@ def bounds_of(form, rating):
 
 
 class TwoFeedRack(TraceRack):
-    """A rack whose agents know their fallback from the start, and so limit an overload's length."""
+    """A rack whose agents know from the start which lower budget applies after a lost feed.
+
+    They can therefore keep an overload short.
+    """
 
     def __init__(self, fallback, *arguments, **options):
         self._fallback = fallback
@@ -82,7 +87,7 @@ def replay(trace, form, rating, seed, lost_seconds=None):
 
 
 def draws_of(trace, limits):
-    """Return the rack's watts at each row."""
+    """Return the rack's draw in watts for each row of the trace, under these GPU limits."""
     gpus = len(trace.columns)
     pairs = zip(trace.rows, limits, strict=False)
     return [inlet_watts(sum(map(min, wanted, limit)), gpus) for wanted, limit in pairs]
@@ -98,7 +103,10 @@ def highest_minute(draws, step_seconds):
 
 
 def worst_moments(draws, step_seconds):
-    """Return the rows of the highest draws, a minute apart and two minutes before the end."""
+    """Return the rows of the trace with the highest draws.
+
+    They are at least a minute apart, and at least two minutes before the end.
+    """
     minute = round(60 / step_seconds)
     rows = sorted(range(minute, len(draws) - 2 * minute), key=lambda row: -draws[row])
     chosen = []
@@ -109,7 +117,11 @@ def worst_moments(draws, step_seconds):
 
 
 def after_loss(trace, form, rating, seed, row):
-    """Return the slowdown, highest draw, time above the rating and settled draw after a loss."""
+    """Replay the loss of a feed at this row of the trace.
+
+    Return the slowdown, the highest draw, the time above the feed's rating, and the draw once it
+    has settled.
+    """
     step_seconds = trace.seconds[1] - trace.seconds[0]
     limits = replay(trace, form, rating, seed, trace.seconds[row] - trace.seconds[0])[row:]
     rest = replace(trace, seconds=trace.seconds[row:], rows=trace.rows[row:])

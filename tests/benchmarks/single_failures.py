@@ -1,6 +1,6 @@
 """`python -m tests.benchmarks.single_failures`: what one failure costs a rack's healthy GPUs.
 
-Each case runs whole agents in virtual time, and compares their work with the highest equal GPU
+Each case runs real agents on a virtual clock, and compares their work with the highest equal GPU
 limit that the same breakers allow. All cases take about an hour of CPU time.
 """
 

@@ -66,7 +66,9 @@ def machines_between(rack, start_seconds, end_seconds):
 
 
 def gained_points(samples, tuned_watts):
-    """Return the healthy GPUs' work above that of tuned caps, by node and for the rack."""
+    """Return the healthy GPUs' work in percentage points above that of tuned caps, by node and for
+    the rack.
+    """
     gained, possible = Counter(), Counter()
     for machines in samples:
         for name, machine in machines.items():
@@ -94,7 +96,9 @@ def breaker_ratios(site, timed_draws):
 
 
 def measure(folder):
-    """Return the breaker ratios of the whole run, and the work under each failure."""
+    """Return the breakers' currents over the whole run, as fractions of their ratings, and the work
+    under each failure.
+    """
     lines = ("[racks.r01]", *site_lines("a-and-b", "n[1-4]", AMPERES))
     (folder / "site.toml").write_text("\n".join(lines))
     with ExitStack() as stack:

@@ -1,7 +1,8 @@
 """`python -m tests.benchmarks.training`: synchronous training under a budget, against static caps.
 
-Replays each case as a declared gang and undeclared, without and with a peak. With `--agents`, real
-agents run each case's one job under Slurm instead, and the first node has a slow disk.
+Replays each case with and without telling esnode which nodes run one job, without and with a peak.
+With `--agents`, real agents run each case's one job under Slurm instead, and the first node has a
+slow disk.
 """
 
 import argparse
@@ -24,7 +25,10 @@ MODES = [(has_gangs, has_peak) for has_peak in (False, True) for has_gangs in (T
 
 
 def gains(run):
-    """Return each job's gain over static caps (tuned ones under a peak), and the highest minute."""
+    """Replay one case, and return each job's gain in speed over fixed GPU limits.
+
+    Also return the highest one-minute mean draw. Under a peak, the fixed limits are tuned caps.
+    """
     case, budget, seed, has_gangs, has_peak = run
     peak = round(PEAK_RATIO * budget) if has_peak else None
     result, _ = evaluate(case, budget, peak, seed, sensors=REALISTIC, has_gangs=has_gangs)

@@ -2,7 +2,8 @@
 
     PYTHONHASHSEED=0 python -m tests.benchmarks.waits
 
-Runs every combination of the life's operation `sweep`: a selection, a failed run and a fault.
+Runs every combination of the simulation's operation `sweep`: a way to select the jobs, a failed run
+and a fault.
 """
 
 from collections import Counter

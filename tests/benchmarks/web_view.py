@@ -1,8 +1,8 @@
 """`python -m tests.benchmarks.web_view`: what the web view costs an agent.
 
 It measures the CPU time of one agent in a rack of three with 0, 1 and 20 browsers, and how long a
-budget cut takes to reach its GPUs. A browser is a client that fetches its page every 3 s, as the
-page's script does. With `--baseline`, it instead compares an agent that nobody watches with the
+lowered budget takes to reach its GPUs. A browser is a client that fetches its page every 3 s, as
+the page's script does. With `--baseline`, it instead compares an agent that nobody watches with the
 same agent of another checkout.
 """
 
@@ -78,7 +78,9 @@ def browsers(port, pages):
 
 
 def cut_seconds(rack):
-    """Return the time from a cut's record in the operator log until a GPU's limit has fallen."""
+    """Lower the budget, and return the time from its record in the operator log until a GPU's limit
+    has fallen.
+    """
     log = rack.state_dir("gpu-01") / "operator.log"
 
     def limit_watts():
@@ -122,7 +124,10 @@ def measure_browsers(seconds):
 
 
 def measure_unwatched(baseline, seconds):
-    """Run both agents at the same time, so that other load affects them alike."""
+    """Compare the CPU time of two checkouts' agents while nobody opens their web view.
+
+    Both run at the same time, so that other load affects them alike.
+    """
     checkouts = {"baseline": baseline, "this checkout": REPOSITORY}
     with ExitStack() as stack:
         agents = {

@@ -1,7 +1,7 @@
 """Counts false wiring alarms in correctly wired racks, and the wrong cords that are found.
 
-The true currents come from the phasor checker, with one load for each supply. Each rack gets one
-comparison of steady means, as if its sensors' errors never averaged out.
+The true currents come from an AC (phasor) calculation, with one load for each supply. Each rack
+gets one comparison of steady means, as if its sensors' errors never averaged out.
 """
 
 import argparse
@@ -83,7 +83,10 @@ class Rack:
         }
 
     def stop_spares(self) -> None:
-        """Let none, some or a whole PDU's spare supplies fail, or sleep as hot spares."""
+        """Make spare power supplies fail or sleep.
+
+        A random choice affects none, some, or all on one PDU.
+        """
         rng, spare_count = self._rng, self._design.spare_count
         extent = rng.choice(["none", "some", "last"])
         are_asleep = rng.random() < 0.5
@@ -149,7 +152,9 @@ def load_only_the_wrong_node(rack: Rack) -> None:
 
 
 def alarms(change: Callable[[Rack], None], seeds: range) -> Counter[str]:
-    """Count the racks of each design that raise an alarm after this change."""
+    """Apply a change to one generated rack per seed, and count by design the racks that then raise
+    a wiring alarm.
+    """
     counts = Counter[str]()
     for seed in seeds:
         name = list(DESIGNS)[seed % len(DESIGNS)]

@@ -1,6 +1,8 @@
-"""The caps that a set of domains allows. All watts are above the nodes' floors.
+"""Computes the node caps that a set of power budgets allows.
 
-A `Room` is one domain: each node's portion, and the watts that the nodes share.
+All watts count from each node's power floor, which is its draw at the lowest limits. A `Room` is
+one budget: the portion of each node's draw that counts against it, and the watts that its nodes
+share.
 """
 
 from typing import NamedTuple
@@ -54,7 +56,10 @@ def _eliminated(row, pivot, column):
 
 
 def fair_caps(rooms):
-    """Return the caps of busy nodes: all rise equally, each until one of its domains is full."""
+    """Return the caps of busy nodes.
+
+    All caps rise equally, each until one of its node's budgets is used up.
+    """
     watts = {name: 0.0 for room in rooms for name in room.portions}
     rising = set(watts)
     while rising:

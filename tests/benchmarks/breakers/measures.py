@@ -1,4 +1,6 @@
-"""The figures of one generated site, and those of evenly wired racks."""
+"""Measures how well esnode's budgets protect and use the breakers of a generated site or an evenly
+wired rack.
+"""
 
 from dataclasses import dataclass, replace
 from functools import cache
@@ -27,15 +29,20 @@ class Result:
     refusal: str = ""
     has_fault: bool = False
     protected: tuple[tuple[float, str], ...] = ()
-    """Each loaded breaker without a reported fault: its worst current over its
-    bound, and its name.
+    """The loaded breakers for which esnode reports no wiring fault, as (worst current over the
+    allowed current, name).
     """
     exposed: tuple[tuple[float, str], ...] = ()
-    """The same figures for the breakers about which esnode reports a fault."""
+    """The breakers for which esnode reports a wiring fault, as (worst current over the allowed
+    current, name).
+    """
     comparison_count: int = 0
     rises: tuple[str, ...] = ()
     merging_loss_ratio: float | None = None
-    """The capacity that merged ledgers cost. None if no ledgers are merged."""
+    """The fraction of capacity that is lost because esnode merged several circuits into one budget.
+
+    None if it merged none.
+    """
 
 
 def plan_of(site):
@@ -71,7 +78,9 @@ def _floors(site):
 
 
 def _worst_draws(site, rooms):
-    """Return the function that chooses the draws which are worst for one breaker."""
+    """Return a function that finds the node draws, within the budgets, which load a given breaker
+    most.
+    """
     floors = _floors(site)
     nodes = {name for room in rooms for name in room.portions}
 
@@ -84,7 +93,8 @@ def _worst_draws(site, rooms):
 
 
 def worst_currents(site, plan):
-    """Yield each breaker's ratio of worst current to bound, its name, and whether it has a fault.
+    """For each breaker, yield its worst current over the allowed current, its name, and whether
+    esnode reports a wiring fault for it.
 
     Budgets must fit the continuous rating, and peaks the full rating.
     """
@@ -124,7 +134,10 @@ def _rises(before, after):
 
 
 def _busy_draws(site, plan):
-    """Return each load's watts in a busy site. A budget with a peak counts without its margin."""
+    """Return each load's watts in a busy site.
+
+    Every budget counts less its safety margin, even if it has a peak.
+    """
     caps = fair_caps(_rooms(plan, lambda domain: USABLE_RATIO * domain.budget_watts))
     return {name: watts + caps.get(name, 0.0) for name, watts in _floors(site).items()}
 
@@ -139,7 +152,9 @@ def _merging_loss_ratio(site, plan):
 
 
 def even_racks():
-    """Yield each PDU with each server whose cords divide evenly, plugged in turn."""
+    """Yield a rack for each combination of a PDU model and a server model whose cords divide evenly
+    among the PDUs. The servers take the banks in turn.
+    """
     for model, pdus, server in product(PDU_MODELS, ("a", "ab", "abc"), SERVERS.values()):
         each, rest = divmod(server.cord_count, len(pdus))
         if rest:
@@ -172,7 +187,7 @@ def stated_by_cords(rack):
 
 
 def binding_ratios(rack):
-    """Return the highest current of a busy rack, as a fraction of its continuous rating.
+    """Return the highest breaker current of a busy rack, as a fraction of the continuous rating.
 
     The first figure is after the worst allowed failures, and the second without any.
     """

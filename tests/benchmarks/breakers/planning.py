@@ -1,4 +1,4 @@
-"""Takes a site file through esnode's parser, planner and conditions, without any agent."""
+"""Runs a site file through esnode's parser, budget planner and wiring checks, without any agent."""
 
 from dataclasses import dataclass
 
@@ -22,7 +22,11 @@ _EMPTY_CLUSTER = Present(configs={}, is_in_shadow_mode=lambda config: False)
 
 @dataclass(frozen=True, kw_only=True)
 class Domain:
-    """A power domain: its bounds, its floors, and its portion of each node's watts."""
+    """A rack, row or circuit with a budget.
+
+    It has its budget and peak, the sum of its nodes' lowest draws, and the portion of each node's
+    draw that it carries.
+    """
 
     budget_watts: int
     limit_watts: int
@@ -35,7 +39,7 @@ class Domain:
 class SitePlan:
     domains: dict[str, Domain]
     faults: dict[str, list[str]]
-    """The kinds of unmet conditions that are faults, by rack."""
+    """By rack, the kinds of wiring problem that esnode would report as a fault."""
 
 
 def plan_site(text, racks):
@@ -68,7 +72,7 @@ def plan_site(text, racks):
 
 
 def _slots(rack, names):
-    """Yield the slots of a rack's servers, and add each node to `names`."""
+    """Yield a budget slot for each of a rack's servers, and add each node to `names`."""
     for load in rack.loads:
         node_id = None
         if load.kind == "node":

@@ -1,4 +1,4 @@
-"""Writes a generated site as its operator would."""
+"""Writes the site file for a generated site, as its operator would."""
 
 from dataclasses import replace
 from math import ceil, inf

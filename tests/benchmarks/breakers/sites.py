@@ -11,7 +11,7 @@ from simulations._phasors.failures import WorstCase
 from simulations._phasors.wiring import DELTA, LINES, WYE, Bank, Busway, Cord
 
 FLOOR_RATIO = 0.25
-"""A server's floor, as a fraction of its maximum draw."""
+"""A server's draw at its lowest limits, as a fraction of its maximum draw."""
 _NODES_MAX = 8
 _DGX = SERVERS["NVIDIA DGX H100"]
 _SINGLE_PHASE_230 = PduModel(
@@ -51,7 +51,10 @@ class Rack:
     """
     taps: tuple[str, ...] = LINES
     has_wye_outlets: bool = False
-    """Without banks, a 208 V PDU with a neutral can have outlets of 120 V."""
+    """Whether the PDU's outlets are wired from line to neutral.
+
+    Without banks, a 208 V PDU with a neutral can have such outlets of 120 V.
+    """
     cords: tuple[int, int] | None = None
     """The numbers of cords and of spare cords that the site file's key `cords` states."""
     loads: tuple[Load, ...] = ()
@@ -60,7 +63,7 @@ class Rack:
 
     @property
     def places(self):
-        """The conductors of each bank or, without banks, of each phase."""
+        """The pair of conductors that feeds each PDU bank or, without banks, each phase."""
         if self.model.banks:
             return [bank.connection for bank in self.model.banks]
         if self.model.line_count < 3:
@@ -77,10 +80,12 @@ class Site:
     is_leading: bool = False
     low_voltage_ratio: float = 0.0
     is_busway_derated: bool = True
-    """Whether the busway's table repeats the power factor and the low voltage of the racks."""
+    """Whether the busway's table in the site file states the same power factor and low voltage as
+    the racks' tables.
+    """
 
     def worst_case(self, *, may_fail=True):
-        """Return the site's currents, at its lowest voltage."""
+        """Return a calculator for the site's worst-case breaker currents, at its lowest voltage."""
         volts = self.racks[0].model.volts * (1 - self.low_voltage_ratio)
         feeds = []
         for rack in self.racks:

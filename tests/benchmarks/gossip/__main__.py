@@ -25,7 +25,9 @@ Scenario = Callable[[Fleet, random.Random], Figures]
 
 
 def rack_scenarios(window_seconds: float, loss_seconds: float) -> dict[str, Scenario]:
-    """Return the scenarios for racks of ten, in which esnode's nodes publish their states."""
+    """Return the benchmark scenarios for racks of ten nodes, in which esnode's nodes gossip their
+    states.
+    """
     return {
         "idle": lambda fleet, _: scenarios.idle(fleet, seconds=window_seconds),
         "crash": scenarios.crash,

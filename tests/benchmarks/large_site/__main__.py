@@ -20,7 +20,9 @@ from tests.benchmarks.large_site.stand_ins import RACK_WATTS
 
 
 def compare_cut_with_status(site, scope):
-    """Print the CPU time until a cut is signed, as a multiple of that of `cluster status`."""
+    """Print the CPU time that `power limit add` takes to sign a limit, as a multiple of that of
+    `cluster status`.
+    """
     # A later start leaves the site the same for every run, and the command ends at the signature.
     cut = f"power limit add {scope} --reduce 10% --from +2h --for 1h --reason grid --yes"
     cpu_seconds = {"cluster status": [], cut: []}

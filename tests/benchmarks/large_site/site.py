@@ -159,7 +159,9 @@ class Site(contextlib.AbstractContextManager):
         return round(monotonic_seconds() - began)
 
     def _relay_records(self):
-        """Pass the joined agent's new records to the first, because stand-ins gossip none."""
+        """Pass the joined agent's new records to the first agent, because the stand-in members
+        gossip none.
+        """
         store = ClusterStateStore(self.root / "joined")
         logs = {"operator.log": store._operators, "limits.log": store._limits}
         known, sizes = {one.hash for one in self.log}, {}
@@ -239,7 +241,10 @@ class Site(contextlib.AbstractContextManager):
         self.log.append(operator_records.sign_record(record, keys.signer))
 
     def _sign_budgets(self):
-        """Store the other budgets. The agent gets its own once it runs, to create their ledgers."""
+        """Sign and store the budgets that do not contain the real agent.
+
+        Its own budgets are set once it runs, so that it creates their ledgers.
+        """
         stored, nodes = len(self.log), {self.racks[0]: [self.founder.identity.node_id]}
         if not stored:
             self.sign(
@@ -357,7 +362,7 @@ class Site(contextlib.AbstractContextManager):
         )
 
     def steady(self, seconds):
-        """Measure an agent that is only scraped, every 15 s."""
+        """Measure the cost of an agent that gets no commands, and is only scraped every 15 s."""
         names = "esnode_cluster_datagrams_total", "esnode_cluster_datagram_bytes_total"
         sent = [self.metric(name, '"sent"') for name in names]
         began, before = unix_seconds(), self.usage()[0]

@@ -322,7 +322,10 @@ class StandIns:
         return AllClear(is_quiet=is_quiet, is_frozen=bool(state.flags), domains=tuple(domains))
 
     def gossip_summaries(self, due):
-        """Gossip as many rack summaries as one node sends, which on average is what it receives."""
+        """Send the agent as many rack summaries as one node sends.
+
+        On average, a real node receives that many.
+        """
         for rack in due:
             speaker = min(rack, key=lambda one: one.id)
             if not speaker.summary:

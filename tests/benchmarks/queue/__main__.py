@@ -23,7 +23,9 @@ _HANDOVER_SECONDS = 10.0
 
 
 def backfill_figures(replay: Replay) -> dict[str, float]:
-    """Count the jobs with held GPUs that started late, or that a backfill could have delayed."""
+    """Count the waiting jobs that started late, or could have, because a shorter job was backfilled
+    onto the GPUs held for them.
+    """
     starts = {job.job: seconds for job, seconds in replay.starts.items()}
     late = set()
     kept_waiting = set()
@@ -42,7 +44,10 @@ def backfill_figures(replay: Replay) -> dict[str, float]:
 
 
 def figures(replay: Replay, baseline: Replay) -> dict[str, float]:
-    """Summarize a replay. Losses are against the same job's wait in `baseline`."""
+    """Return the figures of a replay.
+
+    A job's loss is how much longer it waited than in `baseline`.
+    """
     starts = replay.starts
     last_seconds = max(job.at_seconds for job in starts)
     used_seconds = sum(

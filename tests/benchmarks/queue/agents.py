@@ -122,7 +122,9 @@ def _wait_for_backups(rack: PowerRack) -> None:
 
 
 def _usage(rack: PowerRack, seconds: float) -> dict[str, float]:
-    """Return the rates of the first node, which has the queue, and its peers' mean CPU."""
+    """Return the CPU use and traffic rates of the first node, which has the queue, and its peers'
+    mean CPU use.
+    """
 
     def totals() -> dict[str, float]:
         first, *others = (rack.agents[name] for name in NAMES)

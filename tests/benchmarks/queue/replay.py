@@ -1,4 +1,4 @@
-"""Replays submissions on simulated nodes. Every order is the agents' own `plan_queue`.
+"""Replays job submissions on simulated nodes, ordered by the agents' own `plan_queue`.
 
 Only the messages are modelled: what each scheduler knows, and how late.
 """
@@ -54,7 +54,9 @@ class Backfill(NamedTuple):
     node: str
     holder: str
     promised_at: float
-    """The time at which the waiting job was due to start without this backfill."""
+    """The time at which the waiting job would have started, had this shorter job not been
+    backfilled.
+    """
 
 
 def _key(job: Submission) -> str:
@@ -166,7 +168,10 @@ class Replay(ABC):
         self._renew(self.nodes[job.node])
 
     def turns(self, reports: dict[str, QueueReport]) -> Sequence[Turn]:
-        """Plan only once for all nodes that have the same reports within two seconds."""
+        """Return the queue's plan for these reports.
+
+        Nodes that have the same reports within two seconds share one cached plan.
+        """
         if self.now - self._planned_at > 2.0:
             self._planned_at = self.now
             self._plans = {}
@@ -179,7 +184,9 @@ class Replay(ABC):
         return plan_queue(reports, FAIR, self.now).turns
 
     def central_turns(self) -> list[tuple[Submission, Turn]]:
-        """Return the starts and holds of a scheduler with the true state."""
+        """Return the jobs that a central scheduler, which knows the true state, would start or hold
+        GPUs for.
+        """
         nodes = self.nodes.values()
         if not any(node.waiting for node in nodes) or not any(
             node.report.free_gpu_count for node in nodes
@@ -189,8 +196,9 @@ class Replay(ABC):
         return [(self.nodes[turn.owner].job_of(turn), turn) for turn in turns if turn.node]
 
     def note_backfill(self, job: Submission, turn: Turn, turns: Sequence[Turn]) -> None:
-        """Record when the waiting job was due to start, from the node's true state and not the
-        plan's.
+        """If a job is backfilled, record when the job that waits for those GPUs was due to start.
+
+        That time comes from the node's true state, and not from the plan.
         """
         self.backfills = [backfill for backfill in self.backfills if backfill.job != job]
         if turn.is_backfill:
@@ -329,7 +337,9 @@ class Leaderless(Replay):
             self._renew(node)
 
     def _claimed_before(self, job: Submission, node: Node) -> int:
-        """Return the GPUs that a node's own plan keeps for earlier jobs."""
+        """Return how many of a node's GPUs its own plan keeps for jobs that are
+        ahead of this job.
+        """
         if node.name not in self._views:
             return 0
         claims: list[Turn] = []
