@@ -50,7 +50,9 @@ OTHER_COMMANDS = {
     "faulty GPU on both nodes": ("job list", "job show sleeper"),
 }  # fmt: skip
 WITHOUT_THE_HOST = tuple(f"--enable-{part}=false" for part in ("cpu", "memory", "disk", "network"))
-"""Settings that keep a busy or full test machine from degrading a node."""
+"""Flags that disable the host's collectors, so that a busy or full test machine does not make a
+node look degraded.
+"""
 SETTLE_SECONDS = 15
 
 
@@ -71,7 +73,9 @@ class ScriptedRack(UpgradingRack):
         return done.returncode
 
     def states(self):
-        """Enter each state of `OTHER_COMMANDS` in turn, and yield its name."""
+        """Bring the rack into each state of `OTHER_COMMANDS` in turn, and yield the
+        state's name.
+        """
         write_profile(self.folder, policy(ALWAYS, "alert"))
         (self.folder / "valid.yaml").write_text('name: sleeper\ncommand: [sleep, "3600"]\n')
         (self.folder / "invalid.yaml").write_text("no_such_field: 1\n")

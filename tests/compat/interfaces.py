@@ -156,7 +156,10 @@ def defined_names(node, skip=()):
 
 
 def _members(cls, module, is_early):
-    """The members to list in this module, by name; None if another public module lists them."""
+    """Return the class members that this module's part of the interface list includes, by name.
+
+    None if another public module lists them.
+    """
     if is_early:
         return vars(cls) if cls.__module__ == module.__name__ else None
     owners = [

@@ -37,9 +37,9 @@ CONTAINER_JOBS = {
 _WITHOUT_CONTAINERS = ("0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0")
 _FROM_THE_ENGINE = ("HOME", "HOSTNAME", "PATH", "TERM", "container")
 _FROM_THE_TEST_MACHINE = ("LC_CTYPE", "PYTHONPATH")
-"""Variables to ignore.
+"""Job variables that come from the test machine, and are ignored.
 
-Python sets the first if the locale exists; the second selects the release.
+Python sets the first if the locale exists, and the second selects the release.
 """
 
 

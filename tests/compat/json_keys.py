@@ -35,7 +35,7 @@ NOT_DOCUMENTS = (
 """Routes that are skipped, because they are not JSON or only relay another route."""
 FROM_THE_HOST = ("/status", "/v1/status")
 TRANSIENT = ("$.cap.settle_seen.",)
-"""Keys that are present only if a reading happened to catch a limit while it settled."""
+"""JSON keys that are present only if a power limit happened to be settling when it was read."""
 COMMANDS = (
     "audit verify", "cluster members", "cluster operator list", "cluster show-certificate",
     f"cluster drain {TWO} --dry-run", "config show", "control plan", "job explain counter",

@@ -64,7 +64,9 @@ def _build_tree(folder, tests_version, code_version):
 
 
 def _selection(tree, version):
-    """Return pytest's arguments for the chosen files, less the accepted differences."""
+    """Return the pytest arguments that select a release's test files, without the tests whose
+    different result is accepted.
+    """
     paths = {path for pattern in SETTINGS["files"] for path in tree.glob(pattern)}
     files = {str(path.relative_to(tree)) for path in paths}
     omitted = []

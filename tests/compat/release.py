@@ -33,7 +33,10 @@ COMMITS = {
     "0.10.0": "87c320fa",
 }
 BEFORE_0_7_0 = list(COMMITS)[: list(COMMITS).index("0.7.0")]
-"""The settings that scripts for releases before 0.7.0 need, as listed in the changelog of 0.8.0."""
+"""The releases before 0.7.0.
+
+Scripts for them need the settings that the changelog of 0.8.0 lists.
+"""
 
 
 @dataclass(frozen=True)

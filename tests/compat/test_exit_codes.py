@@ -12,7 +12,9 @@ from tests.support.harness.forked_commands import forked_commands
 
 
 def expected_codes(state):
-    """Yield each release's version, command, variables and exit code in a state."""
+    """For a state of the rack, yield each release's version, command, environment variables and
+    exit code.
+    """
     for version in COMMITS:
         for command, code in read_exit_codes(version)[state].items():
             # The changelog gives this variable to scripts from before 0.7.0.
@@ -32,7 +34,10 @@ def check_state(rack, state):
 
 
 def test_newest_release_has_a_code_for_every_command():
-    """The generator skips a command that a release lacks, so it would also skip a typo."""
+    """The frozen exit codes of the newest release cover every command in the list.
+
+    The generator skips a command that a release lacks, so it would also skip a typo.
+    """
     frozen = read_exit_codes(list(COMMITS)[-1])
 
     assert {state: set(codes) for state, codes in frozen.items()} == {

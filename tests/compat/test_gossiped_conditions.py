@@ -1,4 +1,4 @@
-"""Released agents read a node state that carries conditions."""
+"""Released agents can read a gossiped node state that also lists the node's health conditions."""
 
 from cluster.rack.conditions import Condition, ConditionKind
 from cluster.rack.model import NodeState

@@ -1,4 +1,6 @@
-"""The present training hook and that of 0.8.0 read each other's checkpoints and changed state."""
+"""Training state that the hook saved resumes after an upgrade from 0.8.0, and after a rollback to
+it.
+"""
 
 import contextlib
 

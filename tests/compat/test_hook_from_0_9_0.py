@@ -1,4 +1,6 @@
-"""The present training hook and that of 0.9.0 read each other's checkpoints and resume records."""
+"""The present training hook and that of 0.9.0 can each resume a training run that
+the other saved.
+"""
 
 import contextlib
 

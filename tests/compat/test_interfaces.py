@@ -31,7 +31,9 @@ def sections(frozen, kind):
 
 
 def signature_break(entry, value):
-    """How a call that was valid for the frozen entry fails now; empty if none does."""
+    """Return why a call that matched this released signature would fail today; empty if every such
+    call still works.
+    """
     parameters, _, suffix = entry.partition("(")[2].partition(")")
     if inspect.iscoroutinefunction(value) != bool(suffix):
         return "changed between sync and async"

@@ -22,7 +22,10 @@ from tests.support.harness.forked_commands import forked_commands
 pytestmark = pytest.mark.process
 
 SUPERSEDED = {("0.1.0", "two GPUs in PCI order", "CUDA_VISIBLE_DEVICES")}
-"""A variable of 0.1.0 that is not checked. Later releases give such a job indexes instead."""
+"""A job variable of 0.1.0 that is not checked.
+
+Later releases put GPU indexes into this job's `CUDA_VISIBLE_DEVICES` instead.
+"""
 with_each_setting = pytest.mark.parametrize(
     ("flags", "versions"),
     [

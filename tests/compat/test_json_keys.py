@@ -125,7 +125,9 @@ def test_changes_and_errors_match_the_openapi_description(found):
 
 
 def post(agent, path, body, **segments):
-    """Assert that a request succeeds, and that both its body and its response are as described."""
+    """Assert that a POST request succeeds, and that its body and its response match the OpenAPI
+    description.
+    """
     operation = operations("post")[path]
     assert not violations(operation["requestBody"]["content"]["application/json"]["schema"], body)
     assert checked_status(agent, operation, "POST", path.format(**segments), json=body) == 200, path

@@ -1,4 +1,6 @@
-"""The check by a release's own tests finds a break that the frozen lists missed."""
+"""Running a release's own tests finds an incompatibility that the frozen lists of interfaces
+missed.
+"""
 
 import subprocess
 import sys

@@ -1,4 +1,4 @@
-"""`MigrationCause` is the integer enum of both releases, also where functions return it."""
+"""A program that uses the enum `MigrationCause` prints the same as it did with earlier releases."""
 
 import subprocess
 import sys

@@ -1,4 +1,6 @@
-"""A rack gets phases, and is rewired, while one of its agents is of release 0.6.0."""
+"""A rack's phases get budgets, and are then rewired, while one of its agents is of
+release 0.6.0.
+"""
 
 from contextlib import ExitStack
 

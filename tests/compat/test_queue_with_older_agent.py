@@ -1,4 +1,4 @@
-"""The cluster's queue beside an agent of 0.7.0, and after a rollback to it."""
+"""The cluster's job queue works beside an agent of 0.7.0, and after a rollback to that release."""
 
 import contextlib
 import json

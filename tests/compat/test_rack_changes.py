@@ -1,4 +1,6 @@
-"""Slot changes in a cluster that still has agents of the released version."""
+"""An agent of the released version blocks changes to the slots of its own rack's budget, but not to
+other racks'.
+"""
 
 import signal
 from contextlib import ExitStack

@@ -1,4 +1,4 @@
-"""A rack with only a PDU, in which one agent is of release 0.6.0."""
+"""A rack whose only power meter is its PDU works while one agent is of release 0.6.0."""
 
 from contextlib import ExitStack
 

@@ -91,7 +91,10 @@ def test_every_renamed_field_is_stored_under_its_old_name_and_shared_by_both():
 
 @pytest.mark.slow
 def test_every_old_keyword_reaches_its_parameter():
-    """Call each wrapper for real, with the body behind it replaced by a recorder."""
+    """Every old keyword argument reaches the parameter's new name.
+
+    The test calls each real wrapper, and replaces the wrapped function by a recorder.
+    """
     for path, function, renames in rows("PARAMETERS"):
         wrapper = getattr(function, "__func__", function)
         original = wrapper.__wrapped__

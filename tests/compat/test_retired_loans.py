@@ -1,4 +1,6 @@
-"""The energy account of lent and borrowed allowance."""
+"""Tests the released code that accounts for the energy which nodes lend to and borrow from each
+other.
+"""
 
 import random
 

@@ -29,7 +29,9 @@ def recorded(rack, name):
 
 
 def usage(rack, name):
-    """Return a node's recorded energy, and the stored figures of the temporary limit."""
+    """Return a node's recorded energy, and the stored results of the rack's
+    temporary power limit.
+    """
     if not rack.has_limits:
         return 0, None
     agent = rack.agents[name]
@@ -112,7 +114,10 @@ def test_a_rolling_upgrade_loses_nothing(tmp_path, each_release):
 
 @pytest.mark.slow
 def test_backup_of_0_3_0_resumes_its_job_after_an_upgrade(tmp_path, tmp_path_factory):
-    """The job's node is dead before the upgrade, so it cannot send the backup again."""
+    """A job backup that 0.3.0 wrote is enough to recover the job after an upgrade.
+
+    The job's node is dead before the upgrade, so it cannot send the backup again.
+    """
     with ExitStack() as stack:
         rack = UpgradingRack(tmp_path, stack, install(tmp_path_factory.mktemp("release"), "0.3.0"))
         rack.form()
@@ -148,7 +153,10 @@ trio.run(StateFile(folder / "migrations.json", dict).save, {"7": migration})
 @pytest.mark.slow
 @pytest.mark.parametrize("version", [*MIDDLE, NEWEST])
 def test_scheduler_stores_survive_an_upgrade_and_a_rollback(tmp_path, tmp_path_factory, version):
-    """Slurm is unreachable, so the agent knows only what it has stored."""
+    """An agent's stored state about Slurm survives an upgrade and a rollback.
+
+    Slurm is unreachable, so the agent knows only what it has stored.
+    """
     release = install(tmp_path_factory.mktemp("release"), version)
     (tmp_path / "agent-state").mkdir(mode=0o700)
     release.python("-c", WRITE_SCHEDULER_STORES, str(tmp_path / "agent-state" / "scheduler"))
@@ -171,8 +179,10 @@ def test_scheduler_stores_survive_an_upgrade_and_a_rollback(tmp_path, tmp_path_f
 
 @pytest.mark.slow
 def test_upgrade_neither_parks_nor_throttles_a_b200_node(tmp_path, tmp_path_factory):
-    """The floor was signed with 0.3.0's smaller reserve, and its cap must not pass for a site
-    limit.
+    """An upgrade from 0.3.0 does not lower a B200 node's GPU limits.
+
+    The node's power floor was signed when fewer watts were reserved for fans and CPUs. The new
+    agent must also not mistake the old agent's GPU limits for limits that the site has set.
     """
     release = install(tmp_path_factory.mktemp("release"), "0.3.0")
     flags = ("--hardware=simulated:b200x2", "--cluster-bind=127.0.0.1:0")

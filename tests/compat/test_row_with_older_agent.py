@@ -1,4 +1,4 @@
-"""A row over a rack of this version and a rack of release 0.3.0."""
+"""A row's budget covers one rack of this version and one rack of release 0.3.0."""
 
 from contextlib import ExitStack
 

@@ -14,11 +14,15 @@ from tests.compat.openapi import DESCRIPTION
 from tests.compat.release import COMMITS
 
 TYPED_RELEASES = list(COMMITS)[list(COMMITS).index("0.4.0") :]
-"""The releases that are checked. Earlier agents omit keys that the released types require."""
-GROWN_TUPLES = {"KindTraits": "0.6.0", "MeterContext": "0.6.0", "DemandStep": "0.8.0"}
-"""The release in which each tuple last gained a field.
+"""The releases whose JSON documents are checked.
 
-Callers of earlier releases cannot unpack it, and no length would suit both.
+Earlier agents omit keys that the released types require.
+"""
+GROWN_TUPLES = {"KindTraits": "0.6.0", "MeterContext": "0.6.0", "DemandStep": "0.8.0"}
+"""The release in which each named tuple last gained a field.
+
+Callers written for earlier releases cannot unpack such a tuple, and no length would suit both them
+and later callers.
 """
 
 

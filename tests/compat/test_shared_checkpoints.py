@@ -1,4 +1,6 @@
-"""Shared checkpoints between this version and 0.5.0, which hashes them."""
+"""Jobs with checkpoints on shared storage migrate between this version and 0.5.0, which hashes such
+checkpoints.
+"""
 
 from contextlib import ExitStack
 

@@ -58,7 +58,7 @@ class UpgradingRow(PowerRack):
         }
 
     def demand(self, name):
-        """The times of the samples in the demand record."""
+        """Return the timestamps of the samples in a node's recorded power demand."""
         answer = self.agents[name].get("/v1/demand?metric=esnode_gpu_power_limit_watts&step=1")
         assert answer.status == 200, answer.text
         return {point[0] for series in answer.json()["series"] for point in series["points"]}

@@ -23,8 +23,10 @@ print(stored.is_closed, stored.work, recovery_records(None, stored, 1001, "", 0.
 
 @pytest.mark.parametrize("version", ["0.3.0", "0.6.0"])
 def test_older_agent_reads_a_stopped_backup_as_the_end_of_the_job(tmp_path, version):
-    """These bytes are both the backup request, and the file that an agent finds
-    after a rollback.
+    """An older agent reads a stopped job's backup as saying that the job has ended.
+
+    The same bytes are the request to store a backup, and the file that an agent finds after a
+    rollback.
     """
     data = encode_backup(backup(stopped()))
 

@@ -1,4 +1,6 @@
-"""What release 0.5.0 added survives an upgrade: fallbacks, calibration and merged forks."""
+"""State from 0.5.0 survives an upgrade: the lower budget after a lost feed, a calibration, and
+merged branches of the operator log.
+"""
 
 import shlex
 import tomllib

@@ -1,4 +1,6 @@
-"""What release 0.6.0 added survives an upgrade: the hook, containers, speeds and confirmations."""
+"""State from 0.6.0 survives an upgrade: jobs with the training hook, container jobs, learned job
+speeds, and peers' confirmations of a budget.
+"""
 
 import contextlib
 import json
@@ -126,8 +128,8 @@ def _leaves(value, path=()):
 
 @slow
 def test_stored_confirmations_keep_the_cap_while_a_member_stays_off(rack):
-    """Without the stored confirmations, the absent member would count at the earlier, higher
-    budget.
+    """A node keeps its cap while a peer stays off, because it has stored that the peer confirmed
+    the lower budget. Otherwise, the peer would count at the earlier, higher budget.
     """
     rack.create_budget()
     lower = round(0.85 * rack.budget_watts)
@@ -151,7 +153,9 @@ def test_stored_confirmations_keep_the_cap_while_a_member_stays_off(rack):
 
 @pytest.fixture(scope="module")
 def servers(tmp_path_factory, release):
-    """A fork server with the hook of 0.6.0, and one with the present hook."""
+    """Yield two fork servers for training scripts: one with the training hook of 0.6.0, and one
+    with the present hook.
+    """
     old_hook = tmp_path_factory.mktemp("old-hook")
     release.python("-m", "esnode", "instrument", "--install", str(old_hook))
     with contextlib.ExitStack() as stack:

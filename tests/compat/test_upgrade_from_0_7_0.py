@@ -1,4 +1,6 @@
-"""What release 0.7.0 added survives an upgrade: wiring, the budget marker and saved trainings."""
+"""State from 0.7.0 survives an upgrade: a rack's wiring, the file that marks a node as under a
+budget, and saved training runs.
+"""
 
 import contextlib
 import json
@@ -60,7 +62,7 @@ def until(condition, why):
 
 
 def enforced_circuits(rack):
-    """Return each node's circuits with their bounds, and assert that all are enforced."""
+    """Return the budget and peak of each node's circuits, and assert that all are enforced."""
     found = {}
     for name in rack.names:
         power = rack.power(name)
@@ -80,7 +82,10 @@ def signed_records(rack):
 
 
 def apply_site(rack, text):
-    """Apply a file with the released command; return the circuits and the released export."""
+    """Apply a site file with the released command.
+
+    Return the enforced circuits, and the output of the release's `power site export`.
+    """
     rack.form()
     (rack.folder / "site.toml").write_text(text)
     eventually(lambda: rack.run("power", "site", "plan", "site.toml"))
@@ -127,7 +132,10 @@ def test_stored_wiring_stays_enforced_through_a_rolling_upgrade(rack):
 
 @slow
 def test_wiring_with_peaks_survives_an_upgrade_and_a_rollback(rack, release):
-    """With a breaker above 20 A, a rack must also have stated its PDUs' banks."""
+    """The budgets and peaks of a rack's circuits survive an upgrade and a rollback.
+
+    The breaker has 32 A, and above 20 A a rack must also have stated its PDUs' banks.
+    """
     site = SITE.replace('peak = "{peak}"\n', "").format(amps=32)
     circuits, exported = apply_site(rack, site)
     assert all(peak > budget for budget, peak, _ in circuits.values())
@@ -195,7 +203,9 @@ def test_job_that_saved_under_the_release_resumes_after_the_upgrade(rack):
 
 @pytest.fixture(scope="module")
 def servers(tmp_path_factory, release):
-    """A fork server with the hook of 0.7.0, and one with the present hook."""
+    """Yield two fork servers for training scripts: one with the training hook of 0.7.0, and one
+    with the present hook.
+    """
     old_hook = tmp_path_factory.mktemp("old-hook")
     release.python("-m", "esnode", "instrument", "--install", str(old_hook))
     with contextlib.ExitStack() as stack:

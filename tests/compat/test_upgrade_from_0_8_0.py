@@ -1,4 +1,6 @@
-"""State from 0.8.0 survives an upgrade: cords, pending changes, limits, history and crashes."""
+"""State from 0.8.0 survives an upgrade: servers' cords, interrupted budget changes, user limits,
+history, and jobs' crash counts.
+"""
 
 import contextlib
 import json
@@ -32,7 +34,11 @@ lines = "L1, L2, L3"
 peak = "none"
 """
 BANKS_WATTS = 4 * 0.8 * 5 * 208
-"""After two failures, four supplies carry a node, each on a bank at its continuous rating."""
+"""The watts that a node may draw.
+
+After two of its power supplies fail, four remain, and each is on a PDU bank at that bank's
+continuous rating.
+"""
 PLUGGED_SITE = """
 [racks.r01]
 breaker = { amps = 20, volts = 208, phases = 3 }
@@ -51,7 +57,9 @@ sign = site.sign_intent
 site.sign_intent = lambda *given, is_open: sign(*given, is_open=True) if is_open else os._exit(0)
 cli()
 """
-"""A script that runs the released command, and dies before it signs the end of its change."""
+"""A script that runs a released site command, and dies before it signs the record that marks its
+change as finished.
+"""
 
 
 @pytest.fixture(scope="module")
@@ -83,7 +91,7 @@ def write_site(rack, text):
 
 
 def enforced_bounds(rack):
-    """Return the bounds of each node's domains, and assert that all are enforced."""
+    """Return every budget and peak that applies to each node, and assert that all are enforced."""
     found = {}
     for name in rack.names:
         power = rack.power(name)
@@ -203,7 +211,10 @@ def test_crashes_under_the_release_count_after_the_upgrade(rack, release):
 
 @slow
 def test_waiting_job_keeps_its_directory_and_umask_in_both_directions(rack, release):
-    """After the rollback, the released agent also runs a job that has checksums."""
+    """A waiting job keeps its working directory and umask through an upgrade, and through a
+    rollback. After the rollback, the released agent also runs a job that has checksums of its
+    files.
+    """
     form(rack, release, ONE)
     (rack.folder / "run.sh").write_text("pwd; umask")
     expected = subprocess.check_output(["sh", "run.sh"], cwd=rack.folder, text=True)

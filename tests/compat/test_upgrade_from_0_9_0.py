@@ -19,7 +19,7 @@ from tests.support.harness.second_feed import METER_SECONDS, FedRack
 
 pytestmark = [pytest.mark.process, pytest.mark.slow]
 NEW_FILES = ("power/restrictions.json", "power/gpu-ranges.json", "hardware-levels.json")
-"""The files that came with 0.9.0."""
+"""The files in the state directory that were new in 0.9.0."""
 
 
 @pytest.fixture(scope="module", params=["0.9.0", "0.10.0"])
