@@ -72,14 +72,14 @@ def released_packages(tmp_path_factory):
 
 @pytest.fixture(scope="session")
 def bundle(packages, tmp_path_factory):
-    """The unpacked tar.gz."""
+    """The folder into which the release's tar.gz was unpacked."""
     run("tar", "-xf", packages.tar, "-C", folder := tmp_path_factory.mktemp("bundle"))
     return folder / "esnode"
 
 
 @pytest.fixture(scope="session")
 def newer_packages(packages, tmp_path_factory):
-    """The same deb and tar.gz with a higher version number."""
+    """Copies of the built deb and tar.gz with a higher version number, for tests of upgrades."""
     newer = Packages(tmp_path_factory.mktemp("newer"), f"{__version__}.1")
     script = f"""
         dpkg-deb --raw-extract {packages.deb} root

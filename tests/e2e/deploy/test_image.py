@@ -20,7 +20,10 @@ echo "exit code $? as user $(id -u)"
 
 
 def test_the_image_serves_metrics_without_root(packages, tmp_path):
-    """Set BASE_ROOTFS to reuse the output of debootstrap."""
+    """The container image serves metrics without root.
+
+    Set BASE_ROOTFS to reuse the output of debootstrap.
+    """
     storage = ("--storage-driver=vfs", f"--root={tmp_path}/images", f"--runroot={tmp_path}/run")
     buildah = (find_program("buildah"), *storage)
     rootfs = os.environ.get("BASE_ROOTFS", tmp_path / "rootfs")

@@ -16,7 +16,10 @@ TAINT = "esnode.io/power-gate"
 NODES = ("gpu-01", "gpu-02", "gpu-03")
 DEFAULT_WATTS, LOWEST_WATTS = 700, 200
 BUDGET_WATTS, CUT_WATTS = 5000, 4600
-"""Both budgets are too low for any node to reach its GPUs' default limit."""
+"""The rack's first budget and its lowered one.
+
+Both are too low for any node to reach its GPUs' default limit.
+"""
 LIMIT = '"limit_requested_watts": *[0-9]*'
 RECORD_LIMITS = f"""
 trap exit TERM

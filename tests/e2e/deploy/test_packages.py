@@ -15,7 +15,7 @@ FIND_FILES = (
     "find /etc /run /usr/bin /usr/lib /usr/local /var/lib -maxdepth 4 -name '*esnode*' -prune"
 )
 KEPT_FILES = ["/etc/esnode", "/var/lib/esnode", "/var/lib/esnode-budget", "/var/lib/esnode-power"]
-"""What the manual says that uninstalling keeps."""
+"""The paths that the manual says remain after the package is uninstalled."""
 
 
 @pytest.fixture

@@ -325,7 +325,10 @@ def test_rules_of_mimir_google_and_azure_are_met(folder, url):
 
 
 def through(folder, url, rewrite, *words):
-    """Estimate through a proxy that rewrites each request's parameters, or rejects it on None."""
+    """Run the capacity estimate through a proxy.
+
+    `rewrite` changes each request's parameters, or returns None to reject the request.
+    """
 
     def respond(headers, query, forward):
         request = forward().request
@@ -444,7 +447,9 @@ def readme_estimate(url):
 
 @pytest.mark.slow
 def test_readme_estimate_runs_after_the_readme_install(tmp_path, url):
-    """Installs from the package index, without extras. Nodes have old and new labels."""
+    """The README's capacity estimate runs after the README's install command, which uses the
+    package index and no extras. The recorded nodes have both old and new labels.
+    """
     install = re.search(
         r"(?m)^    (python3 -m venv .*) && \S+ demo$", (REPOSITORY / "README.md").read_text()
     )[1]

@@ -38,10 +38,10 @@ LEFT_OUT = re.compile(
     r"node_(uname|scrape|time_seconds|boot|pressure_irq|os_|netstat_TcpExt_TCP(OFO|Rcv)|watchdog|"
     r"nf_conntrack_entries$|dmi)"
 )
-"""Metrics that are not compared.
+"""The node_exporter metrics that are not compared.
 
-Some do not come from the trees, and some are newer than Debian's node_exporter. Two have files that
-were recorded on different machines or hold control characters.
+Some do not come from the recorded `/proc` and `/sys`, and some are newer than Debian's
+node_exporter. Two have files that were recorded on different machines or hold control characters.
 """
 DEVICES_WITH_TWO_CHIPS = ("ieee80211_phy0", "platform_asus_nb_wmi")
 """Devices with two hwmon chips. node_exporter gives both chips one name, and drops one of them."""
@@ -166,7 +166,10 @@ def families_of(text: str) -> set[str]:
 def test_every_family_of_node_exporter_is_served_or_left_out_with_a_reason(
     linux_host_tree: Path, tmp_path: Path
 ) -> None:
-    """Checks the metric families of this machine, and those of the recorded hosts."""
+    """Every metric family of node_exporter is served, or has a stated reason why not.
+
+    This covers the families of this machine and of the recorded hosts.
+    """
     flags = (f"--path.procfs={linux_host_tree}/proc", f"--path.sysfs={linux_host_tree}/sys")
     families: set[str] = set()
     for some in ((), flags):

@@ -47,9 +47,8 @@ def _scrape(agent: AgentProcess, port: int) -> tuple[str, str, str]:
     scraped_at = unix_seconds()
 
     def are_ours_newer() -> bool:
-        """Whether the agent's readings are newer than the scrape.
-
-        One more tick would not prove it.
+        """Whether the agent's CPU, memory and network readings are newer than node_exporter's
+        scrape. Waiting for one more tick would not prove that.
         """
         status = agent.status()
         ages = {one["collector"]: one["age_seconds"] for one in status["sources"]}

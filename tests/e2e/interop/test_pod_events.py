@@ -137,7 +137,7 @@ class ObservedClient(KubernetesClient):
 
 
 async def reasons_through(watch, *expected):
-    """Return the reasons reported until all expected ones have arrived."""
+    """Collect the reasons of pod events until all expected ones have arrived, and return them."""
     reasons = []
 
     def have_arrived():

@@ -179,8 +179,9 @@ def test_caveats_share_one_line_that_is_no_warning(job):
 
 
 def test_python_tokenizer_s_cache_is_restored(job):
-    """The data set also refers to the module `transformers`, which must not count as training
-    state.
+    """A resume restores the cache of a tokenizer that is written in Python.
+
+    The data set also refers to the module `transformers`, which must not count as training state.
     """
     found = run_stopped(job, ["step 1"], TRAINER, "tokenizer")
 
@@ -194,8 +195,8 @@ def test_class_from_the_sanity_check_costs_no_step_outputs(job):
 
 
 def test_verdict_foresees_that_a_resume_skips_the_sanity_check(job):
-    """A resume skips the check that creates the model's helper, so its attributes
-    are not restored.
+    """The hook predicts an inexact resume if Lightning's sanity check creates a helper of the
+    model. A resume skips that check, so the helper's attributes are not restored.
     """
     found = run_stopped(job, ["step 4"], LIGHTNING, "lazy-object")
 

@@ -1,4 +1,6 @@
-"""The hook's resume is never worse than the framework's own, and the verdict `exact` is true."""
+"""The training hook never resumes worse than the framework alone, and a resume that it calls
+`exact` is exact.
+"""
 
 import contextlib
 

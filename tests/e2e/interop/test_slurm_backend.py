@@ -172,7 +172,10 @@ async def test_running_jobs_are_read_without_listing_the_queue(slurm, connect):
 
 
 async def test_job_is_matched_by_its_sluid_in_a_release_that_has_one(slurm, connect):
-    """Slurm 22.05 has no SLUID, so the test imitates a newer release with the Name column."""
+    """A job is found by its SLUID, the unique job ID of newer Slurm releases.
+
+    Slurm 22.05 has none, so the test imitates it with the Name column.
+    """
     sluid = "sEKNKTV3WPV500"
 
     class NewerClient(Client):
@@ -236,7 +239,11 @@ async def test_the_sites_weight_survives_crashes_and_changes(slurm, connect):
 
 @pytest.mark.parametrize("comes_back", [True, False])
 async def test_no_crash_leaves_a_job_held(slurm, connect, comes_back):
-    """Each array task has a crash after another write. One further task must not be touched."""
+    """No crash of the agent during a migration leaves a Slurm job held.
+
+    Each array task's migration crashes after a different write, and one further task must not be
+    touched.
+    """
     array = slurm.submit("--array=0-8", "--exclude=s2")
     slurm.update(f"JobId={array}", 'AdminComment={"site": 1}')
     saved = []

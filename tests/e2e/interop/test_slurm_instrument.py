@@ -126,7 +126,10 @@ def test_job_that_saves_nothing_runs_on_after_the_warning_and_is_not_requeued(sl
 
 @slow
 def test_only_a_job_that_resumes_outlasts_its_time_limit(slurm, folder):
-    """The test moves the time limit instead of waiting for it, so no job races Slurm's clock."""
+    """A Slurm job continues past its time limit only if it can resume.
+
+    The test moves the time limit instead of waiting for it, so no job races Slurm's clock.
+    """
     far_minutes, warning_minutes = 600, 60
     options = (f"--time={far_minutes}", f"--signal=USR1@{60 * warning_minutes}")
     steps = (5, 10, 15)

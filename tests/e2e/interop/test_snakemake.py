@@ -188,7 +188,11 @@ rule train:
 
 @pytest.mark.parametrize("is_checking_status", [False, True])
 def test_ctrl_c_frees_every_gpu(rack, workflow, is_checking_status):
-    """During a status check, Snakemake omits the jobs being checked from its cancel command."""
+    """Ctrl-C in Snakemake frees the GPUs of all its jobs.
+
+    That must also hold during a status check, when Snakemake omits the jobs being checked from its
+    cancel command.
+    """
     folder = workflow.folder
     (folder / "bin").mkdir()
     (folder / "bin/esnode").write_text(

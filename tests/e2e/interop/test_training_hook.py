@@ -24,7 +24,7 @@ both_frameworks = pytest.mark.parametrize(
 )
 
 ALL_STEPS = list(range(1, 21))
-"""The steps of a whole run. On one rank, an epoch has 12 steps."""
+"""The step numbers of a whole training run. On one rank, an epoch has 12 steps."""
 LONGER = "--steps=32"
 """A longer run, because several ranks take up to 20 steps to answer a save request."""
 

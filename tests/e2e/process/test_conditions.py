@@ -1,4 +1,6 @@
-"""A condition of one agent appears in its status, its metrics and its peers' cluster status."""
+"""A health condition of one agent appears in its status, its metrics and its peers'
+cluster status.
+"""
 
 import json
 from contextlib import ExitStack

@@ -44,7 +44,7 @@ def start(jobs, engine, *options, client="docker", script=FOREVER, **fields):
 
 @contextmanager
 def watched(engine):
-    """Yield the sets of running containers that the engine lists meanwhile."""
+    """Yield a list that collects the running containers every half second, until the block ends."""
     listings, is_done = [], threading.Event()
 
     def watch():

@@ -1,4 +1,6 @@
-"""`esnode demo --nodes`: real agents meet, share a budget, are killed, and nothing remains."""
+"""`esnode demo --nodes` forms a cluster of real agents that keep a budget, and leaves nothing
+behind.
+"""
 
 import json
 import signal

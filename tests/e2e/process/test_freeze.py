@@ -1,4 +1,6 @@
-"""A rack of real agents is frozen, and handed over as docs/operating/maintenance.md describes."""
+"""`cluster freeze` fixes the GPU limits of a rack of real agents, which are then stopped as
+docs/operating/maintenance.md describes.
+"""
 
 from contextlib import ExitStack
 

@@ -56,8 +56,8 @@ class Runs:
         return attempt
 
     def stopped(self, command, number=signal.SIGTERM, *, targets=slice(1)):
-        """After the attempt's fifth step, signal the `targets` among its processes,
-        parents first.
+        """Run a command, and after its fifth step signal the processes that `targets` selects,
+        parents first. The command must save, and exit with 143.
         """
         attempt = self.start(command, "step 5")
         attempt.wait_for("step 5")

@@ -58,7 +58,7 @@ def ended(rack, name, seconds=60):
 
 @contextmanager
 def busy(rack, node):
-    """Hold both GPUs of a node."""
+    """Occupy both GPUs of a node with a job, until the block ends."""
     with forked_commands():
         words = ("job", "submit", "--json", "--gpus=2", f"--node={node}", "--", "sleep", "600")
         job = json.loads(rack.run(*words, on=node))["id"]

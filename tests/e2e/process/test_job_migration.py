@@ -40,7 +40,10 @@ def rack(tmp_path: Path) -> Iterator[MovingRack]:
 
 
 def restart(rack: MovingRack, name: str, **more: object) -> None:
-    """Kill and restart an agent. Wait for both GPUs, or it could win a placement with only one."""
+    """Kill and restart an agent.
+
+    Then wait until it has read both GPUs, or it could be chosen for a job while it knows only one.
+    """
     rack.agents[name].end(signal.SIGKILL)
     wait_for_ups(rack.start(name, **more), True, True)
 
@@ -248,7 +251,9 @@ def test_unaccepted_migration_is_reclaimed_and_no_longer_offered(
 
 @pytest.mark.slow
 def test_high_priority_job_preempts_on_another_node(tmp_path: Path) -> None:
-    """The submitting node has no preemptible job; the preempted job is requeued."""
+    """A high-priority job preempts a job on another node, because its own node has no preemptible
+    job. The preempted job is requeued.
+    """
     with ExitStack() as stack:
         rack = MovingRack(tmp_path, stack, ("--control-preemption=enforce", "--control-settle=1s"))
         rack.form()
@@ -271,7 +276,10 @@ def test_high_priority_job_preempts_on_another_node(tmp_path: Path) -> None:
 @pytest.mark.slow
 @needs_root
 def test_drain_skips_a_node_without_the_shared_storage(rack: MovingRack, tmp_path: Path) -> None:
-    """The checkpoint's path is absolute, and the job never creates that directory."""
+    """A drain does not move a job to a node that lacks the job's shared checkpoint storage.
+
+    The checkpoint's path is absolute, and the job never creates that directory.
+    """
     scratch = tmp_path / "scratch"
     scratch.mkdir()
     restart(rack, ONE, ESNODE_JOBS_TO_PEERS="false")

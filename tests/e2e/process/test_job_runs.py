@@ -36,9 +36,9 @@ def open_place():
 
 @pytest.mark.parametrize(("has_terminal", "size"), [(False, 1 << 30), (True, 1 << 25)])
 def test_output_flood_is_bounded_and_does_not_block_the_job(place, monkeypatch, has_terminal, size):
-    """A container's client writes to a pipe.
+    """A flood of output neither blocks the job nor exceeds the log's size limit.
 
-    Any other job writes to a terminal, which is slower.
+    A container's client writes to a pipe, and any other job to a terminal, which is slower.
     """
     document = launch.launch_document
     monkeypatch.setattr(
@@ -87,7 +87,10 @@ def test_a_job_of_another_user_can_open_its_output_by_name(open_place):
 
 
 def test_file_size_limit_loses_output_but_not_the_job(place):
-    """The limit also applies to the supervisor, so it acts like a full disk."""
+    """Under a file size limit, a job loses output but still finishes.
+
+    The limit also applies to the job's supervisor, so it acts like a full disk.
+    """
     job = place.job("bash", "-c", "head -c 3000000 /dev/zero; echo done > done")
     place.prepare(job)
     limited = ["prlimit", "--fsize=200000", *place.supervisor_command(job)]
@@ -187,7 +190,10 @@ def test_job_above_its_memory_limit_is_oom_killed(place):
 
 @pytest.mark.slow
 def test_instantly_exiting_job_does_not_kill_its_launcher(place):
-    """The process that starts a supervisor carries the job's ID too, until it has exited."""
+    """A job that exits at once does not get its launcher killed as a leftover process.
+
+    The launcher, which starts the job's supervisor, carries the job's ID too until it has exited.
+    """
     jobs = [place.start("true") for _ in range(30)]
 
     assert [place.wait_for_end(job).exit_code for job in jobs] == [0] * 30
@@ -220,7 +226,10 @@ def test_other_users_process_with_the_job_id_is_left_alone(open_place):
 
 @needs_root
 def test_supervisor_waits_on_a_full_disk_until_the_exit_is_persisted(tmp_path):
-    """The full disk is a tmpfs in a private mount namespace, so it affects nothing else."""
+    """On a full disk, a job's supervisor waits until it can persist the job's exit.
+
+    The disk is a tmpfs in a private mount namespace, so nothing else is affected.
+    """
     folder = tmp_path / "small"
     folder.mkdir()
     script = f"mount -t tmpfs -o size=512k tmpfs {folder}"

@@ -229,7 +229,9 @@ def test_process_of_a_later_boot_is_not_signalled_as_the_supervisor(supervised):
 @pytest.mark.parametrize("kind", ["v1", "v2"])
 @pytest.mark.parametrize(("file_minor", "expected"), [(7, "0 denied"), (9, "1 open")])
 def test_job_is_denied_only_the_other_gpus(tmp_path, monkeypatch, kind, file_minor, expected):
-    """/dev/full stands in for the other GPU. A file with another number must deny nothing."""
+    """A job is denied access to other jobs' GPUs, and to no other device. /dev/full stands in for
+    the other GPU. A device file with another number must deny nothing.
+    """
     os.mknod(tmp_path / "nvidia7", 0o20666, os.makedev(1, file_minor))
     monkeypatch.setattr(local, "_DEVICE_FOLDER", tmp_path)
     given = JobAllocation(

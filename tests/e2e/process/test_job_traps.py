@@ -1,4 +1,4 @@
-"""A stop lets a shell's trap finish the command with which it saves."""
+"""When a job is stopped, its shell's signal trap can finish the command that saves its state."""
 
 import signal
 
@@ -22,7 +22,10 @@ COMMANDS = {
 
 
 def stopped_trap(jobs, command):
-    """Return the exit code of the trap's command, and how the job ended."""
+    """Start and stop a job.
+
+    Return the exit code of the command in its signal trap, and how the job ended.
+    """
     job = jobs.start(*command)
     jobs.wait_for_output(job, "worker\n" * 8)
     jobs.adapter.stop(job)

@@ -1,4 +1,6 @@
-"""Thermal control, policies and calibration share a GPU's original limit in a real agent."""
+"""Thermal control, policies and calibration in a real agent all agree on a GPU's original power
+limit.
+"""
 
 import json
 import shlex

@@ -29,7 +29,8 @@ BUDGETS = {
     "rtx5090x2": 1650,
 }
 TIMED_CHECKS = {"calls", "gpu_calls", "stalls", "settling", "disk"}
-"""Checks that may fail here, because they also measure the host or need longer steps.
+"""The self-test's checks that may fail here, because they also measure the host or need longer
+steps.
 
 Unit tests cover them on a fake clock. With steps of 4 s, the non-GPU draw can be the upper bound of
 the line fitted to the meter.

@@ -83,7 +83,9 @@ def test_each_style_of_optimizer_counts_once(tmp_path):
 
 
 def run_energy_example(stack, folder, window):
-    """Run the manual's commands on a GPU that loses no speed down to 630 W, and much below."""
+    """Run the manual's energy-saving example, on a GPU that loses no speed down to 630 W, and much
+    below that.
+    """
     training = training_environment()
     agent = stack.enter_context(policy_agent(folder, "--hardware=simulated:h100x1"))
     stack.enter_context(published_speeds(agent, "h100x1", folder))

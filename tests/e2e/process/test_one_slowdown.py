@@ -54,16 +54,19 @@ class Rack(PowerRack):
 
 
 def assert_within_a_point(figures):
-    """Assert agreement within one point. Exact and rounded figures are compared separately."""
+    """Assert that these slowdowns agree within one percentage point.
+
+    Exact and rounded figures are compared separately.
+    """
     exact = [value for value in figures.values() if abs(value - round(value)) > 1e-6]
     for values in (exact, [round(value) for value in figures.values()]):
         assert max(values, default=0) - min(values, default=0) <= 1, figures
 
 
 def assert_agreement(rack_slowdowns, job_slowdowns):
-    """Assert that the views agree.
+    """Assert that all views give the same slowdowns.
 
-    Both jobs demand the same, so the rack's slowdown is their mean.
+    Both jobs demand the same power, so the rack's slowdown is their mean.
     """
     for views in job_slowdowns.values():
         assert max(views.values()) - min(views.values()) <= 1.001, job_slowdowns
@@ -73,8 +76,10 @@ def assert_agreement(rack_slowdowns, job_slowdowns):
 
 
 def start_jobs_under_the_sites_limits(rack):
-    """Start the jobs, and set the site's limits once the agents have seen each job's
-    uncapped draw.
+    """Start the jobs.
+
+    Once the agents have seen each job's uncapped draw, set fixed GPU limits as an administrator
+    would.
     """
     for name, load in LOADS.items():
         spec = rack.folder / f"{load}.yaml"

@@ -52,7 +52,7 @@ def simulate(rack: PowerRack, *words: str) -> None:
 
 
 def slot(rack: PowerRack) -> dict[str, Any]:
-    """Return the slot of `NODE` and the rack's grade, as the peer sees them."""
+    """Return the power status of `NODE` and the rack's enforcement grade, as the peer sees them."""
     (domain,) = rack.power(PEER)["currencies"]
     return {"grade": domain["grade"], **domain["slots"][1]}
 

@@ -244,9 +244,10 @@ def test_node_keeps_trading_after_a_job_has_filled_its_disk(
 
 
 def shift_until(rack: PowerRack, is_so: Callable[[], bool]) -> None:
-    """Move the load between two nodes until `is_so` holds. Each move appends ledger entries.
+    """Move the load between two nodes until `is_so` holds.
 
-    A full disk fails a write only once the ledger's last block has no room left.
+    Each move appends to the nodes' power ledgers on disk. A full disk fails such a write only once
+    the file's last block has no room left.
     """
     for turn in range(SHIFTS_MAX):
         rack.load(FIRST, float(turn % 2))
@@ -263,7 +264,10 @@ def shift_until(rack: PowerRack, is_so: Callable[[], bool]) -> None:
 def test_node_with_a_cloned_disk_makes_the_rack_unprotected(
     rack: PowerRack,
 ) -> None:
-    """The clone draws from the same breaker, but has no slot in the budget."""
+    """A node with a cloned disk makes its rack count as unprotected.
+
+    The clone draws from the same breaker, but has no slot in the budget.
+    """
     found(rack)
     ignored = shutil.ignore_patterns("*.sock", "*.lock", "*.turn", "agent.json", "simulated-*")
     shutil.copytree(rack.state_dir(OTHER), rack.state_dir("copy"), ignore=ignored)

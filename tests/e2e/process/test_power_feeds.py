@@ -1,4 +1,7 @@
-"""Real agents with a fallback. The PDU of feed A is snmpd, and that of feed B speaks Redfish."""
+"""Real agents lower their GPU limits while one of two power feeds has failed.
+
+The PDU of feed A is snmpd, and that of feed B speaks Redfish.
+"""
 
 import threading
 from contextlib import ExitStack
@@ -18,7 +21,7 @@ pytestmark = [pytest.mark.process, pytest.mark.peers]
 
 
 class FedRack(PowerRack):
-    """A busy rack whose true draw is on both feeds, or on B alone."""
+    """A busy rack whose draw is split between the power feeds A and B, or is on B alone."""
 
     def __init__(self, folder, stack):
         super().__init__(folder, stack)

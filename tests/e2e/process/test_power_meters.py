@@ -187,7 +187,11 @@ def test_a_lost_reader_raises_no_cap_in_a_mixed_version_rack(rack, release):
     rack.wait_for("no_reader", [new])
 
     def gpu_limits():
-        """Read the hardware: a reported cap includes the reserve, which meter noise can raise."""
+        """Return the sum of the GPU limits, read from the simulated hardware.
+
+        The agents' reported caps would not do: they include the watts reserved for fans and CPUs,
+        which meter noise can raise.
+        """
         machines = (Store(rack.machine_path(name)).read() for name in (old, new))
         return sum(gpu.limit_requested_watts for machine in machines for gpu in machine.gpus)
 

@@ -32,7 +32,10 @@ SOURCES = {
     "n5": ("llm-and-training", "n1"),
     "n6": ("llm-and-training", "n3"),
 }
-"""Each node's trace. Both nodes on L1 train, and those on L2 leave most of their watts unused."""
+"""The demand trace that each node plays.
+
+Both nodes on phase L1 train, and those on L2 leave most of their watts unused.
+"""
 SITE_FILE = """\
 [racks.r01]
 breaker = { amps = 63, volts = 400, phases = 3 }

@@ -20,7 +20,9 @@ PEAK = ("--peak", str(PEAK_WATTS))
 TUNED_WATTS = (
     BUDGET_WATTS * (1 - MARGIN_RATIO) * SUPPLY_EFFICIENCY_RATIO / GPUS - H100.chassis_share_watts
 )
-"""The equal GPU limit at which the busy machines draw the budget less its margin."""
+"""The equal GPU limit at which the busy machines draw exactly the budget, less its
+safety margin.
+"""
 
 
 def busy_rack(folder, stack, sensors):

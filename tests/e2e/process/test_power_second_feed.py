@@ -1,4 +1,7 @@
-"""Real agents above one feed's rating lose a feed under load. Phasors give the true currents."""
+"""Real agents lose a power feed while their draw is too high for the other feed alone.
+
+An AC (phasor) calculation gives the true currents.
+"""
 
 import re
 import signal

@@ -13,7 +13,10 @@ from tests.support.harness.agents import REPOSITORY, clean_environment
 pytestmark = [pytest.mark.process, pytest.mark.slow]
 
 OPTIONS = ("--seconds", "90", "--nodes", "6", "--seed", "7", "--faults", "kill,stop,full,torn")
-"""Leaves out the restore of an old ledger, which quarantines its node and has its own test."""
+"""The soak's options.
+
+The faults omit restoring an old power ledger, which quarantines its node and has its own test.
+"""
 
 
 def test_rack_stays_within_budget_through_seeded_faults(tmp_path: Path) -> None:

@@ -1,4 +1,6 @@
-"""Real agents: from observing to enforcing, and out of a quarantine of the whole rack."""
+"""A rack of real agents becomes fully enforced after shadow mode, and again after `power reset`
+ends a quarantine of all its nodes.
+"""
 
 import json
 from contextlib import ExitStack

@@ -1,4 +1,6 @@
-"""A rack is unprotected while a node has released its GPUs."""
+"""A rack counts as unprotected while one of its agents has let go of its GPUs with `esnode
+release`.
+"""
 
 from collections.abc import Iterator
 from contextlib import ExitStack

@@ -17,7 +17,9 @@ DONOR = [("submitted", "after"), ("handed", "before"), ("handed", "after"), ("re
          ("stop", "before"), ("stop", "after"), ("ended", "before")]  # fmt: skip
 RECIPIENT = [("submitted", "before"), ("submitted", "after"), ("starting", "after")]
 UNCERTAIN_KILL_POINTS = [("handed", "after"), ("starting", "after")]
-"""Kill points at which the second copy is being handed over, or has started unnoticed."""
+"""The journal records at which a killed agent is just handing over the server's second copy, or has
+started it without noticing.
+"""
 
 
 @pytest.fixture

@@ -16,7 +16,9 @@ ONE, TWO, THREE = NAMES
 
 
 def stored_joules(file):
-    """Return the sum of all rows, and the sum of the GPUs' counters when they were written."""
+    """Return the total energy in the usage database's rows, and the sum of the GPUs' energy
+    counters when those rows were written.
+    """
     with closing(sqlite3.connect(file)) as db:
         rows, position = db.execute(
             "SELECT TOTAL(joules), (SELECT data FROM position) FROM usage"

@@ -1,4 +1,6 @@
-"""A job that fills the state disk or the process table leaves a reserve, and stops no other job."""
+"""A job that fills the state disk or the process table leaves space and processes for the agent,
+and stops no other job.
+"""
 
 import json
 import os
@@ -171,7 +173,10 @@ def test_records_are_written_beside_a_writer_that_takes_all_freed_space(
 
 
 def test_job_that_forks_without_end_leaves_processes_to_the_agent():
-    """A cgroup with a limit of 100 tasks stands in for the whole node."""
+    """A job that forks without end cannot use up the processes that the agent needs.
+
+    A cgroup with a limit of 100 tasks stands in for the whole node.
+    """
     mount = next((path for path in PIDS_MOUNTS if has_pids_controller(path)), None)
     if mount is None:
         pytest.skip("needs the pids controller")

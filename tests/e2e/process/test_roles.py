@@ -73,9 +73,9 @@ FORWARDED_FOR_OWNER = OWNER_ONLY | routes("GET", "/v1/jobs/{job}/", "explain", "
 
 
 class Lab:
-    """Two root agents, of which n1 is the machine's own.
+    """Two agents that run as root on one machine. Commands reach the agent n1 by default.
 
-    Each has an ended job of the user `OWNER`.
+    Each agent has an ended job of the user `OWNER`.
     """
 
     def __init__(self, machine):
@@ -117,7 +117,7 @@ class Lab:
         wait_until(are_alive, seconds=90, why="both nodes are members")
 
     def walk(self, user, *arguments):
-        """Return the status of each route."""
+        """Request every API route as this user, and return each route's HTTP status."""
         program = f"PYTHONPATH={REPOSITORY} {sys.executable} -m tests.support.harness.route_walk"
         return json.loads(self.run(user, f"{program} {shlex.join(arguments)}"))
 

@@ -90,7 +90,7 @@ def as_ordinary_user():
 
 @pytest.fixture(scope="module")
 def run():
-    """Runs a command in the user's project, with the user's environment."""
+    """Yield a function that runs a command in the user's project, with the user's environment."""
     if not shutil.which("make"):
         pytest.skip("make is not installed")
     with tempfile.TemporaryDirectory() as folder:

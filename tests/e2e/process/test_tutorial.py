@@ -33,8 +33,8 @@ PREDICTED = (
 )
 REPORTED = r"work ran (4[1-5]) points faster"
 HIDDEN_DEMAND_POINTS = 6
-"""The points by which the reported slowdown rises once the agent sees 690 W, not the
-assumed 630.
+"""The percentage points by which the reported slowdown rises once the agent sees that a GPU wants
+690 W, and not the 630 W that it assumed.
 """
 TUTORIAL = (
     ("power capacity", "0", "The gain over the best fixed limits is 4 points"),
@@ -54,7 +54,9 @@ TUTORIAL = (
     ("cluster unfreeze", "0", ""),
     ("cluster events", "0", ""),
 )
-"""Each repeatable command in order, with its exit codes and a pattern from the page's output."""
+"""Each repeatable command of the tutorial in order, with its exit codes and a pattern from the
+output that the page shows.
+"""
 MIGRATION = (
     ("job migrate counter --dry-run", "0", r"\nn\d +[\d.-]+ +eligible"),
     ("job logs", "0", r"\d"),

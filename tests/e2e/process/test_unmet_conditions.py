@@ -1,4 +1,6 @@
-"""With real agents, every view shows the budget marker's state and the unmet conditions."""
+"""With real agents, every view shows the unmet conditions of the power guarantee, and the state of
+the file that marks a node as under a budget.
+"""
 
 import json
 import shutil
@@ -410,7 +412,10 @@ def test_preview_warns_of_a_meter_above_the_reserve(tmp_path):
 @pytest.mark.slow
 @needs_root
 def test_budget_keeps_persistence_mode_on_until_it_is_removed(tmp_path):
-    """Ubuntu's nvidia-persistenced leaves the mode off at every boot."""
+    """The agent keeps NVIDIA's persistence mode on while its node has a budget.
+
+    Ubuntu's nvidia-persistenced leaves the mode off at every boot.
+    """
     nvml = NvmlLibrary(tmp_path, gpu_count=1)
     nvml.change({"persistence_mode": 0}, gpu=0)
     (tmp_path / "sys/class").mkdir(parents=True)

@@ -43,7 +43,9 @@ END"""
 
 
 def on(node, script):
-    """Return a script as it runs after a login to a node."""
+    """Return the script, preceded by the variables that a user has after logging in
+    to this node.
+    """
     return f"export PATH=$HOME/bin:$PATH ESNODE_STATE_DIR=/var/lib/n{node}\n{script}"
 
 
