@@ -73,7 +73,10 @@ SECOND = {
     "cluster maintenance": "cluster drain",
     "backtest": "policy plan",
 }
-"""Both sets of guesses are model-written. The synonyms were chosen from `FIRST` alone."""
+"""A second set of commands that a user might guess, each with the right command.
+
+Both sets are model-written, and the program's synonyms were chosen from `FIRST` alone.
+"""
 
 
 def answer(guess):
@@ -153,7 +156,7 @@ LIFE_CASES = (
     "power slot remove",
     "power slot set",
 )
-"""Remedies that a function in `tests.simulation.remedy_life` tests."""
+"""The suggested commands that are tested by a function in `tests.simulation.remedy_life`."""
 _SETUP = "unit/esnode/cli/test_setup_checks.py::test_remedies_of_a_join_end_its_warnings"
 _RENEWAL = "simulation/remedy_life.py::cluster_renew"
 OTHER_CASES = {

@@ -42,7 +42,9 @@ FAULTS = {
     "Degraded fabric": ("degraded bandwidth", [{"fabric_health": 0xA9}]),
 }
 MINUTE_SECONDS = 75
-"""One step of the test, long enough for a slow reading and for a fault to count as lasting."""
+"""The length of one test step, which is long enough for an infrequent reading and for a fault to
+count as lasting.
+"""
 
 
 def read_table():

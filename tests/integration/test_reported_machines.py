@@ -56,7 +56,10 @@ async def check_usable(agent, *, is_enforceable=True):
 
 
 async def test_suspended_laptop_gpu_is_not_woken(agent_on, autojump_clock, tmp_path):
-    """Reported in henrygd/beszel-docs#35."""
+    """The agent makes no NVML call that would wake a suspended laptop GPU.
+
+    Reported in henrygd/beszel-docs#35.
+    """
     status = "sys/bus/pci/devices/0000:01:00.0/power/runtime_status"
     async with agent_on(LAPTOP, files={status: "active\n"}) as (agent, library):
         (tmp_path / status).write_text("suspended\n")
@@ -72,7 +75,10 @@ async def test_suspended_laptop_gpu_is_not_woken(agent_on, autojump_clock, tmp_p
 
 
 async def test_card_with_failed_fan_and_power_sensors(agent_on, autojump_clock):
-    """Reported in NVIDIA/open-gpu-kernel-modules#1193."""
+    """A card whose fan and power sensors have failed stays usable, and those values are unknown.
+
+    Reported in NVIDIA/open-gpu-kernel-modules#1193.
+    """
     broken = SENSORS | MEMORY | {"power_usage": None, "code.nvmlDeviceGetFanSpeed_v2": 999}
     async with agent_on(broken, CARD) as (agent, _):
         first, second = agent.status()["gpus"]
@@ -83,14 +89,20 @@ async def test_card_with_failed_fan_and_power_sensors(agent_on, autojump_clock):
 
 
 async def test_unreadable_default_limit(agent_on, autojump_clock):
-    """Reported in Quake4/MindMiner#627."""
+    """A card whose default power limit cannot be read stays usable.
+
+    Reported in Quake4/MindMiner#627.
+    """
     card = CARD | {"code.nvmlDeviceGetPowerManagementDefaultLimit": UNKNOWN_ERROR}
     async with agent_on(card, driver_version="442.19") as (agent, _):
         await check_usable(agent)
 
 
 async def test_failing_power_sensor(agent_on, autojump_clock):
-    """Reported in Azure/azhpc-diagnostics#77."""
+    """A card whose power sensor fails stays usable, and its draw is unknown.
+
+    Reported in Azure/azhpc-diagnostics#77.
+    """
     card = CARD | {"code.nvmlDeviceGetPowerUsage": UNKNOWN_ERROR, "memory_used": 593 * MIB}
     async with agent_on(card, driver_version="470.82") as (agent, _):
         assert agent.status()["gpus"][0]["power_watts"] is None
@@ -98,7 +110,10 @@ async def test_failing_power_sensor(agent_on, autojump_clock):
 
 
 async def test_laptop_desktop_without_limits(agent_on, autojump_clock):
-    """Reported in narendasan/rtop#14."""
+    """A laptop GPU that drives a desktop and has no power limits is still free for jobs.
+
+    Reported in narendasan/rtop#14.
+    """
     desktop = {"memory_used": 603 * MIB, "graphics_process.0": f"4200000 {590 * MIB}"}
     card = SENSORS | MEMORY | desktop | {"utilization_gpu": 7, "performance_state": 5}
     async with agent_on(card, driver_version="460.73.01") as (agent, _):
@@ -106,14 +121,20 @@ async def test_laptop_desktop_without_limits(agent_on, autojump_clock):
 
 
 async def test_unified_memory(agent_on, autojump_clock):
-    """Reported in XuehaiPan/nvitop#208."""
+    """A GPU with unified memory stays usable, and its memory size is unknown.
+
+    Reported in XuehaiPan/nvitop#208.
+    """
     async with agent_on(SENSORS | {"name": "NVIDIA GB10"}) as (agent, _):
         assert agent.status()["gpus"][0]["memory_total_bytes"] is None
         await check_usable(agent, is_enforceable=False)
 
 
 async def test_impossible_draw_of_a_laptop(agent_on, autojump_clock):
-    """Reported in henrygd/beszel#1589."""
+    """A laptop GPU's impossible draw of 593 W is shown as unknown.
+
+    Reported in henrygd/beszel#1589.
+    """
     async with agent_on(LAPTOP | {"power_usage": 593_500}) as (agent, _):
         assert agent.status()["gpus"][0]["power_watts"] is None
         await check_usable(agent)
@@ -121,7 +142,10 @@ async def test_impossible_draw_of_a_laptop(agent_on, autojump_clock):
 
 @pytest.mark.parametrize("vendor", ["nvidia", "amd"])
 async def test_impossible_temperature(agent_on, autojump_clock, tmp_path, vendor):
-    """Reported in openhardwaremonitor/openhardwaremonitor#240."""
+    """An impossible temperature of 510 C is shown as unknown, and raises no warning.
+
+    Reported in openhardwaremonitor/openhardwaremonitor#240.
+    """
     if vendor == "amd":
         device = write_amd(tmp_path, 0)
         (tmp_path / "sys/class/kfd/kfd/proc/4242/vram_5000").unlink()
@@ -136,7 +160,10 @@ async def test_impossible_temperature(agent_on, autojump_clock, tmp_path, vendor
 
 @pytest.mark.parametrize("version", ["340.29", "390.157"])
 async def test_driver_that_is_too_old(agent_on, autojump_clock, version):
-    """Reported in cBio/cbio-cluster#138."""
+    """The status says so if the driver is older than the oldest supported one.
+
+    Reported in cBio/cbio-cluster#138.
+    """
     missing = {"nvmlInitWithFlags"} if version < "384" else set()
     async with agent_on(CARD, driver_version=version, removed_functions=missing) as (agent, _):
         assert "older than the oldest supported" in str(agent.status())
@@ -149,7 +176,10 @@ async def test_cold_idle_gpu_is_not_overheating(agent_on, autojump_clock):
 
 
 async def test_name_that_is_not_utf_8(agent_on, autojump_clock, tmp_path):
-    """Reported in wookayin/gpustat#170."""
+    """A GPU whose name is not valid UTF-8 gets a placeholder name, and stays usable.
+
+    Reported in wookayin/gpustat#170.
+    """
     async with agent_on(CARD | {"driver_model": 0}, driver_version="555.85") as (agent, library):
         library.reload()
         with (tmp_path / "nvml-state.txt").open("ab") as state:
@@ -195,7 +225,10 @@ async def test_older_driver_shows_a_fault(agent_on, autojump_clock, version, fau
 
 @pytest.mark.parametrize("version", ["535.54.03", "535.86.10", "535.104.05"])
 async def test_process_list_with_longer_entries(agent_on, autojump_clock, version):
-    """Reported in XuehaiPan/nvitop#79."""
+    """A GPU's process list is read correctly from drivers whose entries are longer.
+
+    Reported in XuehaiPan/nvitop#79.
+    """
     used = {7001: 100 * MIB, 7002: 200 * MIB, 7003: 300 * MIB}
     listed = {f"compute_process.{pid - 7001}": f"{pid} {size}" for pid, size in used.items()}
 

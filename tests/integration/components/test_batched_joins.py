@@ -115,7 +115,9 @@ async def test_node_revoked_at_admission_receives_only_the_revocation(tmp_path: 
     said = [cluster.introduce_operator(), cluster.say(NodeRevoked(node_id=victim_id))]
 
     class Operator(list[Effect]):
-        """A list of effects that acts as an operator as soon as an admission is persisted."""
+        """A list of a node's outputs that, as soon as a new node's admission is persisted, reacts
+        as an operator would.
+        """
 
         def append(self, effect: Effect) -> None:
             records = effect.records if isinstance(effect, PersistRecords) else ()

@@ -86,7 +86,10 @@ def remembers(machine: HostState, address: Address) -> bool:
 
 @pytest.mark.parametrize("is_own", [False, True])
 async def test_seed_aliasing_a_known_node_is_contacted_once(tmp_path: Path, is_own: bool) -> None:
-    """A seed can be a known node's second address, a virtual address, or an address behind NAT."""
+    """A seed address that leads to an already known node is contacted only once.
+
+    It can be that node's second address, a virtual address, or an address behind NAT.
+    """
     cluster = Cluster(tmp_path)
     first, second = cluster.enrol("n1", may_found=True), cluster.enrol("n2")
     often = GossipSettings(reconnect_interval_seconds=0.2, join_interval_seconds=0.2)

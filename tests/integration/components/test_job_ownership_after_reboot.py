@@ -22,7 +22,9 @@ JOBS = [JobId(f"01jd{number:022d}") for number in range(ASKED_JOBS_MAX + 1)]
 
 
 class Member:
-    """A peer that has the operator's reclaim records, which the rebooted node lacks."""
+    """A peer that knows which jobs the operator has reclaimed from the rebooted node, which does
+    not know yet.
+    """
 
     def __init__(self, reclaimed: Sequence[JobId]) -> None:
         commands = {

@@ -1,4 +1,6 @@
-"""Requests that arrive while another record of the same job is being written to the journal."""
+"""Requests that arrive while another record of the same job is being written to the job journal on
+disk.
+"""
 
 from dataclasses import replace
 from pathlib import Path

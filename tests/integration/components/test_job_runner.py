@@ -1,4 +1,6 @@
-"""Transfers, cancellations and faults between a job's start record and its actual start."""
+"""Tests transfers, cancellations and faults that come between the record of a job's start and the
+start itself.
+"""
 
 import json
 import subprocess
@@ -194,7 +196,10 @@ async def test_job_is_not_started_if_the_cap_was_lost_during_restore(
 async def test_start_prevented_by_agent_shutdown_leaves_the_job_queued(
     journal: JobJournal,
 ) -> None:
-    """The job is not restartable, but it never ran, so it may still start later."""
+    """A job stays queued if the agent's shutdown prevents its start.
+
+    The job is not restartable, but it never ran, so it may still start later.
+    """
     with trio.fail_after(10):
         await job_runner_for(journal, LocalProcesses(journal.folder)).run(None)
 
@@ -276,7 +281,10 @@ async def test_requeue_does_not_override_a_users_stop(journal: JobJournal) -> No
 async def test_supervisor_start_timeout_is_retried_without_penalty(
     journal: JobJournal, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A supervisor can start slowly on a stalled disk, which is not the job's fault."""
+    """If a job's supervisor does not start in time, the job is requeued without a penalty.
+
+    A stalled disk can cause that, and is not the job's fault.
+    """
     slow = journal.folder / "slow.py"
     slow.write_text("import time; time.sleep(60)")
     monkeypatch.setattr(local, "SUPERVISOR", slow)
@@ -374,7 +382,9 @@ async def test_a_job_is_not_forgotten_while_its_run_is_still_cleaned_up(
 
 
 class Supervised(MemoryJobs):
-    """An adapter whose supervisor is a real process, which exits when its input is closed."""
+    """A job back end whose job supervisor is a real process, which exits when its
+    input is closed.
+    """
 
     def __init__(self, supervisor: subprocess.Popen) -> None:
         super().__init__()

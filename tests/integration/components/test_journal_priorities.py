@@ -1,4 +1,4 @@
-"""Log lines carry a syslog priority only when standard error is the journal."""
+"""Log lines carry a syslog priority only when standard error goes to systemd's journal."""
 
 import os
 import subprocess

@@ -51,7 +51,10 @@ def refusing_url():
 
 @asynccontextmanager
 async def evacuating(bench, hot):
-    """Run an evacuator on a node without a cluster. `hot` holds the overheating GPUs."""
+    """Run the controller that moves jobs off bad GPUs, on a node without a cluster.
+
+    `hot` holds the overheating GPUs.
+    """
     async with bench.life() as life, trio.open_nursery() as nursery:
         scheduler = life.work.deps.scheduler
         scheduler.refusals = lambda: hot

@@ -56,7 +56,10 @@ def slot_of(node: Node, name: str) -> dict[str, object]:
 
 
 async def govern(rack: Rack, node: Node, shared_watts: int = 150) -> None:
-    """Run the node until it holds watts above its floor, then stop it and simulate a reboot."""
+    """Run the node under a budget until its GPU limit is above the minimum.
+
+    Then stop it and simulate a reboot.
+    """
     async with node.running():
         rack.sign(rack.genesis(shared_watts, node))
         await until(lambda: node.state == "enforcing")

@@ -18,7 +18,7 @@ WAIT_SECONDS = 90
 
 @asynccontextmanager
 async def running_row(folder: Path) -> AsyncIterator[list[Node]]:
-    """Run two nodes in each of two racks, under a row of 1,600 W."""
+    """Run two nodes in each of two racks, under a row budget of 1,600 W."""
     rack = Rack(folder)
     async with AsyncExitStack() as stack:
         nodes = [await stack.enter_async_context(rack.first.running())]

@@ -1,4 +1,6 @@
-"""Every training process of a job answers a request, with and without cgroups."""
+"""A request to save and stop waits for every training process of a job, with and
+without cgroups.
+"""
 
 import os
 import sys

@@ -147,7 +147,9 @@ def random_chains() -> Iterator[Chain]:
 
 
 def _changed(plan: CertificateTemplate, dice: random.Random) -> CertificateTemplate:
-    """Change each property with a low probability, so that many chains have one or two faults."""
+    """Change each property of a certificate with a low probability, so that many chains have one or
+    two faults.
+    """
     if dice.random() < 0.15:
         plan = replace(plan, is_ca=not plan.is_ca, path_length=None)
     if plan.is_ca and dice.random() < 0.2:

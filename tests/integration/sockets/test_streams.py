@@ -180,8 +180,9 @@ async def test_foreign_certificate_is_rejected_by_either_side(tmp_path: Path) ->
 
 
 async def test_expired_certificate_is_accepted_for_tls(tmp_path: Path) -> None:
-    """Expiry is checked at a higher level, because an expired node's power must
-    still be counted.
+    """TLS accepts a peer's expired certificate.
+
+    Expiry is checked at a higher level, because an expired node's power must still be counted.
     """
     old = Lab(seed=3, now=1_000_000_000)
     one, two = (End.make(tmp_path, name, lab=old, lifetime_days=1) for name in ("gpu-01", "gpu-02"))

@@ -377,7 +377,10 @@ async def test_datagrams_received_during_a_pause_are_dropped() -> None:
 
 @pytest.fixture(scope="module", autouse=True)
 def arrival_timestamps():
-    """Wait for arrival timestamps. Linux enables them late, and until then stamps at the read."""
+    """Wait until Linux timestamps packets on arrival.
+
+    It enables that with a delay, and until then stamps them when they are read.
+    """
     with socket.socket(type=socket.SOCK_DGRAM) as probe:
         probe.setsockopt(socket.SOL_SOCKET, SO_TIMESTAMPNS, 1)
         probe.bind(("127.0.0.1", 0))
