@@ -1,4 +1,4 @@
-"""Test selection, and fixtures shared by all tiers."""
+"""Selects the tests to run, and defines the fixtures that all test folders share."""
 
 import gc
 import getpass

@@ -22,7 +22,10 @@ def test_every_import_keeps_the_contracts() -> None:
 
 
 def test_no_test_mocks_the_code_under_test() -> None:
-    """Code that seems to need a mock should take that dependency as an argument."""
+    """No test imports a mocking library.
+
+    Code that seems to need a mock should take that dependency as an argument.
+    """
     import ast
 
     imported = {

@@ -42,7 +42,9 @@ EXCEPTIONS = {
     # Test helpers that the unedited tests in tests/compat call.
     "charter|judge": r"^tests/",
 }
-"""A pattern for the whole name, and a pattern for the paths in which that name may stay."""
+"""The identifiers that may keep a legacy word: a pattern for the whole name, and one for the paths
+in which it is allowed.
+"""
 
 
 def identifiers(tree):

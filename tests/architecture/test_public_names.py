@@ -10,13 +10,19 @@ from tests.compat.interfaces import defined_names, is_private, read_frozen
 from tests.compat.release import COMMITS
 
 INTENDED_ADDITIONS: set[str] = {"esnode.metrics.ALIASES"}  # moved, and still in `__all__`
-"""Dotted paths of new public modules and names, and of new packages for released modules that
-moved. A path does not cover the names below it. Empty this after freezing a release."""
+"""The public modules and names that are deliberately new since the last release, as dotted paths.
+
+This includes new packages for released modules that moved. A path does not cover the names below
+it. Empty this after freezing a release.
+"""
 WINDOWS_ONLY = {
     f"cluster.base.windows_acl.{name}"
     for name in ("create_private_file", "privacy_problem", "restrict_folder")
 }
-"""Released, but missing from the frozen lists, which are generated on Linux."""
+"""Public names that exist only on Windows.
+
+They are released, but missing from the frozen lists, which are generated on Linux.
+"""
 
 
 def released_paths(lists, modules, names):

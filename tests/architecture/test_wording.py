@@ -1,4 +1,7 @@
-"""Code branches on codes. Only `esnode.readings.older_agents` matches the wording of messages."""
+"""The source branches on error codes, and never on the wording of its own messages.
+
+The one exception is `esnode.readings.older_agents`.
+"""
 
 import ast
 import re

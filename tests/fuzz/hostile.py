@@ -17,7 +17,10 @@ from cluster.identity.enrolment import NodeKeys
 from tests.fuzz.mutation import Mutator
 
 _KIND_WEIGHTS = (20, 20, 20, 20, 19, 1)
-"""The weights of the statement kinds. Leaving is rare, since peers then ignore that incarnation."""
+"""The relative frequency of each kind of signed statement.
+
+A statement that the member leaves is rare, since peers then ignore that incarnation.
+"""
 _U64 = (0, 1, 2, 77, 2**32, 2**64 - 1)
 _KEPT = 512
 
@@ -71,9 +74,9 @@ class Hostile:
                 self._asked.append(seen)
 
     def answers(self) -> Iterator[tuple[NodeId, bytes]]:
-        """Yield each pinging node with its ack.
+        """Yield each node that has pinged the malicious member, with the ack for it.
 
-        The malicious member must stay alive to be trusted.
+        The member must seem alive for its messages to be trusted.
         """
         while self._asked:
             asked = self._asked.popleft()

@@ -30,7 +30,10 @@ class Node:
     address: Address
     peer: Peer
     gone: list[MemberChanged] = field(default_factory=list)
-    """The members that failed or left. Keeping other events would distort the memory figures."""
+    """The events in which a member failed or left.
+
+    Keeping other events would distort the memory figures.
+    """
     rejected: Counter[str] = field(default_factory=Counter)
     effects: Counter[str] = field(default_factory=Counter)
 

@@ -1,1 +1,3 @@
-"""Mutation testing of the modules that keep the four promises: `python -m tests.mutation`."""
+"""Mutation testing of the modules behind the README's four guarantees: `python -m
+tests.mutation`.
+"""

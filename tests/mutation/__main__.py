@@ -25,7 +25,10 @@ def sample(seed: int, per_area: int, areas: list[str]) -> list[Mutant]:
 
 
 def tests_of(areas: list[str]) -> list[str]:
-    """The areas' test paths, without those inside another, which pytest could collect twice."""
+    """Return the test paths of these areas.
+
+    A path inside another is left out, since pytest could collect it twice.
+    """
     paths = {Path("tests/unit", path) for area in areas for path in AREAS[area].tests}
     return sorted(str(path) for path in paths if paths.isdisjoint(path.parents))
 

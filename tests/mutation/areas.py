@@ -1,4 +1,4 @@
-"""The safety code that is mutated, and the tests that should notice."""
+"""Lists the safety-critical code that is mutated, and the tests that should catch its mutants."""
 
 from typing import NamedTuple
 

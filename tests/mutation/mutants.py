@@ -62,7 +62,10 @@ def install(mutant: Mutant) -> None:
 
 
 def install_probes(mutants: list[Mutant]) -> set[int]:
-    """Return a set that gains a mutant's index whenever its statement runs. Nothing is mutated."""
+    """Instrument the code without mutating it.
+
+    Return a set that gains a mutant's index whenever its statement runs.
+    """
     reached: set[int] = set()
     for module in {mutant.module for mutant in mutants}:
         indexes: dict[tuple, list[int]] = {}

@@ -15,7 +15,7 @@ from _pytest.runner import runtestprotocol
 from tests.mutation.mutants import Mutant, install, install_probes
 
 TEST_BUDGET_S = 8.0
-"""CPU time of the tests that one mutant gets, as measured without the mutant."""
+"""The most CPU time of tests that is spent on one mutant, as measured without the mutant."""
 TIMEOUT_S = 30
 """The CPU time after which a mutant counts as caught, because it has made a test loop."""
 BLOCKED_TIMEOUT_S = 120

@@ -50,7 +50,9 @@ class Faults:
         self._backup: bytes | None = None
         self.done: list[Fault] = []
         self.quarantined = ""
-        """The name of the node that gets an old copy of its ledger."""
+        """The node whose power ledger is replaced by an old copy, and which must therefore be
+        quarantined.
+        """
 
     @property
     def counts(self) -> Counter[str]:
@@ -58,7 +60,7 @@ class Faults:
         return Counter(fault.kind for fault in (*self.done, *self._open))
 
     def take_backup(self, name: str) -> None:
-        """Copy a node's ledger, so that `set_back` can roll the node back later."""
+        """Copy a node's power ledger file, so that `set_back` can restore that old copy later."""
         self._backup = self._rack.ledger_path(name).read_bytes()
         self.quarantined = name
 

@@ -54,7 +54,9 @@ class Report:
     left_out: dict[str, str]
     shifts: int
     follow_quiet_seconds: dict[str, float | int | None]
-    """How soon the caps followed the load, for the moves during which no fault was active."""
+    """The seconds until the caps followed a moved load, for the moves during which no fault was
+    active.
+    """
     follow_seconds: dict[str, float | int | None]
     states: dict[str, str]
     """The power state that each node reports at the end."""
@@ -64,7 +66,9 @@ class Report:
     tracebacks: int
     waits_for_disk: int
     cuts: int
-    """How often an agent reported that it had truncated a torn ledger."""
+    """How often an agent reported that it had truncated a half-written record from its power
+    ledger.
+    """
     notes: list[str] = field(default_factory=list)
 
     @property

@@ -10,7 +10,10 @@ from tests.soak.machines import SoakRack
 EVERY_SECONDS = (9.0, 13.0)
 FOLLOWED_RATIO = 0.9
 WATTS_MIN = 100
-"""A smaller rise of the caps is not measured, because the busy nodes already had their watts."""
+"""The smallest rise of the caps that is measured.
+
+Below it, the busy nodes already had their watts.
+"""
 STEP_SECONDS = 0.05
 IDLE_RATIO = 0.0
 """The load of an idle node. Its job must end, because a job that only pauses keeps its watts."""
