@@ -1,4 +1,6 @@
-"""The phasor checker against calculations by hand, vendors' examples and real PDUs' readings."""
+"""Tests the simulator's AC (phasor) calculation of currents against results by hand, vendors'
+examples and real PDUs' readings.
+"""
 
 import math
 from dataclasses import replace
@@ -68,8 +70,8 @@ def test_delta_lines_carry_the_phasor_sum_of_their_banks(banks, expected):
 
 
 def test_server_technology_example_is_reproduced():
-    """Server Technology's "Ask the Engineer" column finds 1,831 W for lines of 4.6,
-    4.6 and 6.3 A.
+    """The calculation reproduces an example from Server Technology's "Ask the Engineer" column:
+    1,831 W for line currents of 4.6, 4.6 and 6.3 A.
     """
     high_amperes = 6.3 / math.sqrt(3)
     low_amperes = 1831 / 208 - 2 * high_amperes
@@ -151,7 +153,9 @@ def test_low_voltage_and_power_factor_raise_the_current():
 
 @pytest.mark.parametrize(("is_leading", "degrees"), [(False, 90), (True, 30)])
 def test_unequal_power_factors_change_the_angle_between_banks(is_leading, degrees):
-    """At equal factors, the currents of two banks meet on their line at 60 degrees."""
+    """Unequal power factors change the angle at which the currents of two PDU banks add on their
+    common line. At equal factors, it is 60 degrees.
+    """
     factor = math.cos(math.radians(30))
     loads = (server("n1", 1, power_factor=factor, is_leading=is_leading), server("n2", 2))
     site = Site(feeds=(THREE_BANKS.feed("a", ROW_208),), loads=loads)
@@ -162,7 +166,10 @@ def test_unequal_power_factors_change_the_angle_between_banks(is_leading, degree
 
 
 def test_working_supplies_take_over_from_failed_supplies_and_feeds():
-    """A DGX H100 on three 415 V feeds, with two cords on each."""
+    """Working power supplies take over the load of failed supplies and feeds.
+
+    The server is a DGX H100 on three 415 V feeds, with two cords on each.
+    """
     row = Busway(name="row", volts=415)
     cords = tuple(Cord(feed, WYE[index]) for index, feed in enumerate("abc") for _ in range(2))
     site = Site(

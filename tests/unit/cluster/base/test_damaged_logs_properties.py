@@ -13,7 +13,11 @@ from tests.support.examples import examples
 
 HEADER = b"esnode test 1\n"
 RECORDS = [b"first", b"x" * 56, b"y" * 56, b"\0" * 40, b"\0\0\0\4of a length", b"last"]
-"""One flipped bit in the second record's length makes it span the third record too."""
+"""The records of a test log.
+
+Their sizes are such that one flipped bit in the second record's length makes it span the third
+record too.
+"""
 
 
 def is_fill(record: bytes) -> bool:

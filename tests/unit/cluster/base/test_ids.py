@@ -16,7 +16,10 @@ from cluster.base.ids import (
 
 PUBLIC_KEY = bytes(range(32))
 WRITTEN = "630dcd2966c4336691125448bbb25b4f"
-"""The first half of the output of `printf '\\000\\001...\\037' | sha256sum`."""
+"""The expected text of a node ID.
+
+It is the first half of the output of `printf '\\000\\001...\\037' | sha256sum`.
+"""
 
 
 def test_a_node_id_is_the_first_half_of_the_hash_of_its_key() -> None:

@@ -12,7 +12,9 @@ KINDS = [pytest.param(structs, id="quick"), pytest.param(dataclasses, id="standa
 
 
 def declare(kind: Any) -> tuple[type[Any], type[Any]]:
-    """Declare the same two classes with the given decorator module."""
+    """Declare two test classes with the `dataclass` decorator of the given module,
+    and return them.
+    """
 
     @getattr(kind, "base_dataclass", kind.dataclass)(frozen=True, slots=True, kw_only=True)
     class Key:

@@ -223,7 +223,10 @@ def test_unknown_format_version_is_rejected() -> None:
 
 
 def test_member_record_with_extra_fields_is_accepted_and_relayed_intact() -> None:
-    """A relay must forward the fields that it does not know, or the signature would break."""
+    """A member record with unknown fields is accepted and relayed unchanged.
+
+    Dropping those fields would break its signature.
+    """
     fleet = joined(4)
     later, observer = fleet.nodes[1], fleet.nodes[0]
     body = (later.introduction.name, later.introduction.rack, (later.address,), b"", *LATER)

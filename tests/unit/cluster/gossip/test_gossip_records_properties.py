@@ -1,4 +1,6 @@
-"""Merge laws of the records, and the codec under any bytes."""
+"""Merging membership records is commutative, associative and idempotent, and any bytes decode or
+are rejected.
+"""
 
 import random
 

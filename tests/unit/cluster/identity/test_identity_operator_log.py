@@ -258,7 +258,10 @@ def test_only_the_authority_revokes_an_operator() -> None:
 
 
 def test_a_void_revocation_keeps_its_place_once_its_operator_becomes_known() -> None:
-    """The signer may have revoked the serial without knowing that it belongs to an operator."""
+    """An invalid revocation of an operator's certificate still links the log's records once that
+    operator becomes known. The signer may have revoked the serial number without knowing whose it
+    is.
+    """
     void = say(CertificateRevoked(serial=BOB.operator.serial), FIRST)
     approval = say(NodeApproved(node_id=NODE, invite_serial=5), void)
     introduction = say(OperatorAdded(certificate_der=BOB.certificate.der), approval, BOB.signer)

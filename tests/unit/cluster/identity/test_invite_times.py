@@ -1,4 +1,4 @@
-"""The times in messages about invites."""
+"""Messages about invites format times as the standard library does."""
 
 from hypothesis import given
 from hypothesis import strategies as st

@@ -1,4 +1,6 @@
-"""Roles, scopes and lifetimes of operator keys, and the detached records of temporary limits."""
+"""Tests the roles, racks and lifetimes that restrict operator keys, and the records of temporary
+power limits that such keys sign.
+"""
 
 import random
 

@@ -1,4 +1,6 @@
-"""Concurrent operator commands, and the cost of a long log."""
+"""Tests how concurrent operator commands are merged, and the cost of reading a long
+operator log.
+"""
 
 import pytest
 from hypothesis import given, settings

@@ -216,7 +216,9 @@ def test_record_from_unknown_operator_is_ignored() -> None:
 
 
 def test_new_node_reads_the_log_past_a_void_revocation() -> None:
-    """Records after an invalid revocation still apply, for existing members and for new ones."""
+    """A new node applies the operator records that follow an invalid revocation, as existing
+    members do.
+    """
     club = RosterBuilder()
     bob = add_operator(
         club.lab.keys,

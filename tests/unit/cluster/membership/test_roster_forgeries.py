@@ -29,7 +29,9 @@ NOW = 1_750_000_000
 
 
 class Lab:
-    """A founder, a member that joined with a multi-use invite, and another, expired invite."""
+    """A cluster with its founding node, a member that joined with a multi-use invite, and a second
+    invite that has expired.
+    """
 
     def __init__(self) -> None:
         self._random_bytes = random.Random(1).randbytes

@@ -1,4 +1,6 @@
-"""The records that a sync request pushes, and those that its response returns."""
+"""Tests which membership and operator records a node sends in a sync request, and which the
+response returns.
+"""
 
 from cluster.base.codec import encode_document
 from cluster.gossip.messages import StatementKind

@@ -1,4 +1,6 @@
-"""The bound on a node's draw at each instant, while the actuator writes a new cap."""
+"""Tests the most that a node is assumed to draw at each instant, while a new cap is written to its
+hardware.
+"""
 
 import pytest
 
@@ -327,7 +329,10 @@ def test_unexpected_cap_read_during_a_write_closes_the_gate(
 
 
 def poll_while_writing(actuator: Actuator, watts: int | None) -> list[Effect]:
-    """Report this cap every 0.2 s from time 10 to 12, as an agent polls. Return the effects."""
+    """Report this hardware cap to the actuator every 0.2 s from time 10 to 12.
+
+    Return the actions that it requests.
+    """
     return [one for tick in range(1, 11) for one in actuator.handle_poll(watts, 10.0 + 0.2 * tick)]
 
 

@@ -1,4 +1,6 @@
-"""If a node draws more than its accepted cap, that draw counts as its bound."""
+"""If a node draws more than the cap that its hardware accepted, the rack must count the higher
+draw.
+"""
 
 from cluster.rack.actuator import (
     NONCOMPLIANCE_SECONDS,

@@ -1,4 +1,6 @@
-"""Conditions in gossip are bounded, and never displace or invalidate the rest of a state."""
+"""A node's health conditions take bounded space in gossip, and never displace or invalidate the
+rest of its state.
+"""
 
 import pytest
 from hypothesis import given, settings

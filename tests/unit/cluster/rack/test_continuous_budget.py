@@ -18,8 +18,9 @@ A, B = NodeId(b"a" * 16), NodeId(b"b" * 16)
 
 
 def operator(peak_watts=15_000):
-    """Return an operator who has set 12,000 W for two floors of 2,000 W and a 1,000
-    W static load.
+    """Return a simulated operator who has set a budget of 12,000 W.
+
+    It covers two nodes that need at least 2,000 W each, and a fixed load of 1,000 W.
     """
     desk = SimulatedOperator(12_000, {"u1": A, "u2": B}, static_watts=1000)
     desk.set_budget(12_000, peak_watts=peak_watts)

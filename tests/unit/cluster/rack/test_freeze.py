@@ -1,4 +1,6 @@
-"""Freeze records, and the shares of frozen nodes."""
+"""The records of `cluster freeze`, which fixes a rack's GPU limits, and the watts that frozen nodes
+get.
+"""
 
 import random
 from contextlib import suppress
@@ -105,7 +107,10 @@ def fixed(report):
 
 
 def settle(reports, count, passive=()):
-    """Apply every node's transfers until none is left; return the watts of each."""
+    """Apply the transfers of watts that each node proposes, until none is left.
+
+    Return each node's watts.
+    """
     slots = tuple(Slot(name=f"u{n.hex()}", floor_watts=0, node_id=n) for n in nodes(count))
     config = replace(CONFIG, genesis=replace(FOUNDED, slots=slots), version=BUDGET)
     rows = {one.node_id: one for one in reports}

@@ -19,7 +19,10 @@ TENTH = SHARES_TOTAL // 10
 
 
 class Observer:
-    """The view of node A, which has confirmed the limit. B and C report, but have missed it."""
+    """The node A, which has confirmed a temporary power limit.
+
+    Its peers B and C send reports, but have missed the limit.
+    """
 
     def __init__(self):
         self.now = 0
@@ -28,8 +31,9 @@ class Observer:
         self.enforcer.set_limits((rack_limit(LIMIT_WATTS, Period(0, 600), 0.0),), 0.0, 0.0)
 
     def is_met(self, tenths, own_level_watts):
-        """Advance one second, in which A, B and C report their shares in tenths; return the
-        verdict.
+        """Advance one second, in which A, B and C report their shares of the budget in tenths.
+
+        Return whether A considers the limit met.
         """
         self.now += 1
         own, *peers = (

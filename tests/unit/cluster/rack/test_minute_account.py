@@ -1,4 +1,6 @@
-"""One node's account of its power domain's energy over the last minute."""
+"""Tests one node's running account of the energy that its rack has used against the budget in the
+last minute.
+"""
 
 import random
 
@@ -10,7 +12,10 @@ MEMBER = Member(allowance_watts=1000, floor_watts=500, cap_watts=1250)
 
 
 class Domain:
-    """A domain whose node 0 keeps the account. A draw of `...` stands for a lost report."""
+    """Nodes under one budget, of which node 0 keeps the energy account.
+
+    A draw of `...` stands for a lost report.
+    """
 
     def __init__(self, member=MEMBER, may_be_free=True):
         self.account = MinuteAccount()

@@ -1,4 +1,6 @@
-"""A rack reports an excess of shares, but does not mistake a transfer in progress for one."""
+"""A rack reports it if its nodes hold more shares than the budget has, but not while a transfer is
+merely in progress.
+"""
 
 from cluster.rack.conservation import SUSTAINED_SECONDS, ConservationMonitor
 from cluster.rack.rows import AccountReport
@@ -9,7 +11,9 @@ MEMBERS = nodes(3)
 
 
 def report(*rounds: tuple[float, list[AccountReport]]) -> list[int]:
-    """Return the excess in watts after each round of reports."""
+    """Return the watts by which the nodes' shares exceed the budget, after each
+    round of reports.
+    """
     added = ConservationMonitor()
     found: list[int] = []
     for now, rows in rounds:

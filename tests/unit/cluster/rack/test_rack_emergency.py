@@ -38,7 +38,10 @@ def message(cut_parts: int, *, stamp: int = 1, witness: int = 2) -> EmergencyMes
 def measure(
     emergency: EmergencyThrottle, watts: float | None, now: float = NOW, *, age_seconds: float = 0.0
 ) -> list[int]:
-    """Report a measured draw, and return the broadcast cuts in parts per million."""
+    """Report a measured draw to the emergency throttle.
+
+    Return the power reductions that it broadcasts, in parts per million.
+    """
     effects = emergency.handle_summed_draw(
         watts, age_seconds, BUDGET_TOTAL_WATTS, now, budget_watts=DYNAMIC_WATTS
     )
@@ -239,7 +242,10 @@ def test_repeated_overdraw_extends_the_hold() -> None:
 def demand_cuts(
     emergency: EmergencyThrottle, seconds: range, *, witness: int = 2
 ) -> list[UnconfirmedOverload]:
-    """One witness demands a 50% cut every second. Return the unconfirmed overloads."""
+    """Let one peer demand a 50% power reduction every second.
+
+    Return the reports of an overload that nothing else confirms.
+    """
     disputed: list[UnconfirmedOverload] = []
     for second in seconds:
         now = NOW + second

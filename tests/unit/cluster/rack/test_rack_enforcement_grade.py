@@ -1,4 +1,6 @@
-"""A rack's enforcement grade follows from the evidence about each of its slots."""
+"""A rack's enforcement grade (A, B or C) follows from the evidence that each of its nodes keeps its
+cap.
+"""
 
 from dataclasses import replace
 

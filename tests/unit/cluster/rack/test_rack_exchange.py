@@ -1,4 +1,6 @@
-"""Rack reports, and the records that name a domain above racks."""
+"""Tests the power reports that racks exchange, and the records for a budget that spans several
+racks.
+"""
 
 import random
 from contextlib import suppress

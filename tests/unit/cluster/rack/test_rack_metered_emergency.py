@@ -12,7 +12,9 @@ BUDGET, FLOORS, SHARED = 10_000, 3_700, 6_000
 
 
 class Rack:
-    """Two busy nodes, which can both declare an emergency."""
+    """Two busy nodes, each of which can start an emergency throttle when the rack's meter shows an
+    overload.
+    """
 
     def __init__(self, period=2):
         self.nodes = [
@@ -22,7 +24,7 @@ class Rack:
         self.draws = [FLOORS + SHARED] * 60
 
     def run(self, *, seconds, load_watts, **result):
-        """Return the cut in watts at each second."""
+        """Run the rack, and return the emergency throttle's reduction in watts at each second."""
         cuts = []
         for _ in range(seconds):
             now = len(self.draws)

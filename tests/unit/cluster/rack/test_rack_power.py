@@ -25,7 +25,9 @@ from tests.support.harness.rack_bench import MAXIMUM_WATTS, RackBench, Server
 
 PEAK_WATTS = 1625
 TOLERANCE_RATIO = 1.03
-"""The bench has no margin. In a real rack, the margin covers this error of the feedback."""
+"""The factor by which the draw may exceed the budget here, since this test rack has no safety
+margin. In a real rack, the margin covers this error of the feedback.
+"""
 
 
 def highest_minute_watts(draws):

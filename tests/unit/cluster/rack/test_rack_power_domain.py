@@ -1,4 +1,6 @@
-"""One node's part in a power domain: which meters it trusts, and how it covers for silent peers."""
+"""One node's role in keeping a budget: which meters it trusts, and how it draws less to make up for
+silent peers.
+"""
 
 import random
 from dataclasses import replace
@@ -43,7 +45,10 @@ class Bench:
         self.part.rebalancer.record_report(row, now)
 
     def cut_to(self, watts: int, now: float) -> int:
-        """Set a budget that no peer confirms, and return the watts of cover a minute later."""
+        """Set a budget that no peer confirms.
+
+        Return the watts that this node holds back a minute later to make up for those peers.
+        """
         self.log.sign(budget(watts))
         self.part.apply_config(self.log.domain_config, now)
         self.part.cover(now + 60.0)

@@ -71,7 +71,7 @@ def all_transfers(
 def settled(
     row: AccountReport, given: dict[tuple[NodeId, NodeId], int], rows: list[AccountReport]
 ) -> AccountReport:
-    """Return a node's report as it is once every transfer has arrived."""
+    """Return a node's power report as it will be once every transfer of shares has arrived."""
     shares = row.shares
     for other in rows:
         shares += sum(one.shares for one in other.promises if one.to == row.node_id)

@@ -1,4 +1,6 @@
-"""While its peers are silent, a node raises its cap only from a ledger that it has verified."""
+"""While its peers are silent, a node raises its cap only if it has verified that its power ledger
+is not an old copy.
+"""
 
 import random
 

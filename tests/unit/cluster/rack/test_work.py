@@ -1,4 +1,4 @@
-"""The digest of capped jobs and unused GPUs in gossip."""
+"""Tests the gossiped summary of a node's power-capped jobs and unused GPUs."""
 
 from dataclasses import replace
 

@@ -168,7 +168,10 @@ def test_part_frame_uses_the_standard_document_encoding(length: int) -> None:
 
 
 def test_frames_match_golden_bytes() -> None:
-    """These bytes are the wire format. Changing them would break every running cluster."""
+    """Encoded frames equal fixed bytes.
+
+    These bytes are the wire format, so changing them would break every running cluster.
+    """
     golden: dict[str, Frame] = {
         "00000006 92 01 a3656e64": End(),
         "0000001c 97 01 a568656c6c6f c40163 c40169 a3613a31 a3623a32 a5302e322e30": HELLO,

@@ -1,4 +1,4 @@
-"""Stored usage by Slurm account, and the gain in points."""
+"""Tests stored GPU usage by Slurm account, and the reported gain in percentage points of speed."""
 
 from esnode.accounting.report import build_report
 from esnode.accounting.store import UsageStore

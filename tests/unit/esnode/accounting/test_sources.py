@@ -1,4 +1,6 @@
-"""The gain over static caps counts only the time in which the node's cap is in force."""
+"""The reported gain over fixed GPU limits counts only the time in which the node's
+cap is in force.
+"""
 
 from types import SimpleNamespace
 

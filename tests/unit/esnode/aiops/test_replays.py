@@ -1,4 +1,4 @@
-"""The anomaly detector and the risk score, on measured data."""
+"""Tests the anomaly detector and the GPU failure risk score on data from real hardware."""
 
 import json
 

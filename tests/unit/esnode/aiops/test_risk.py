@@ -1,4 +1,4 @@
-"""The risk score, its persistence, and its effect on placement."""
+"""Tests a GPU's failure risk score, its persistence, and its effect on job placement."""
 
 import pytest
 import trio

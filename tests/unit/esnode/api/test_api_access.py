@@ -1,4 +1,6 @@
-"""The route table against the agent's routes, and the records of changes and refusals."""
+"""The table of access rules covers exactly the agent's routes, and changes and refusals are
+recorded.
+"""
 
 import errno
 import os

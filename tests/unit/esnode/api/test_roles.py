@@ -41,7 +41,9 @@ def accounts(monkeypatch):
 
 @pytest.fixture
 def call(monkeypatch):
-    """Serve a route with these columns in memory, and return the status and the records."""
+    """Return a function that calls an in-memory route with the given access rules, and returns the
+    HTTP status and the audit records.
+    """
 
     async def call_route(
         scope, role, interface=Interface.SOCKET, *, status=200, method="POST", **columns

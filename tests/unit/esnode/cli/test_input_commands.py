@@ -1,4 +1,4 @@
-"""Names, tokens and files on the command line."""
+"""Tests how commands accept names, tokens and files on the command line."""
 
 from pathlib import Path
 

@@ -1,4 +1,6 @@
-"""The commands that replace older ones cover their tasks."""
+"""Tests listing commands such as `esnode jobs`, which must do what the longer commands that they
+replace do.
+"""
 
 import json
 import re

@@ -99,7 +99,10 @@ def suggested(result):
 
 
 def test_remedies_of_a_join_end_its_warnings(tmp_path):
-    """No agent runs, so nothing is sent to the seed."""
+    """The remedy that `cluster join` suggests ends its warning.
+
+    No agent runs, so nothing is sent to the seed address.
+    """
     run("cluster init lab --keys-only")
     token = run("cluster invite --rack r02 --seed 192.0.2.1:7947").stdout
 
@@ -142,7 +145,10 @@ def test_seed_with_the_metrics_port_is_pointed_out():
     ],
 )
 def test_allow_jobs_refuses_before_it_changes_anything(tmp_path, words, has_systemctl, code, error):
-    """The PATH has no program that could change this machine."""
+    """`service.sh allow-jobs` refuses a wrong call before it changes anything.
+
+    The test's PATH has no program that could change this machine.
+    """
     programs = {"id": "echo 1000", "dirname": "echo /none", "readlink": "echo /none/service.sh"}
     for name, body in (programs | ({"systemctl": "exit 1"} if has_systemctl else {})).items():
         (tmp_path / name).write_text(f"#!/bin/sh\n{body}\n")

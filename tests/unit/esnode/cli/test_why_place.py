@@ -1,4 +1,4 @@
-"""The alerts below the explanation of a rack."""
+"""Tests the alerts that `esnode why` prints below its explanation of a rack."""
 
 from esnode.cli._why_place import _alert_lines
 

@@ -12,7 +12,10 @@ from esnode.runtime.state_dir import StateDirectory
 
 @pytest.fixture
 def shown(tmp_path, monkeypatch):
-    """Return the selected address. There is no ssh, so an SSH target gives that error."""
+    """Return a function that gives the address of the agent which `open_endpoint` selects.
+
+    The PATH has no ssh, so an SSH target gives that error.
+    """
     monkeypatch.setenv("PATH", str(tmp_path))
 
     def select(file="", environment=None, **arguments):

@@ -1,4 +1,6 @@
-"""Original limits are recorded and restored correctly while a reduction is still pending."""
+"""A GPU's original power limit is recorded and restored correctly while a lower limit has yet to
+take effect.
+"""
 
 from types import SimpleNamespace
 

@@ -1,4 +1,4 @@
-"""One list of conditions feeds migration, gossip flags and cluster warnings."""
+"""One list of a node's health conditions feeds migration, gossip flags and cluster warnings."""
 
 from types import SimpleNamespace
 

@@ -1,4 +1,4 @@
-"""What a freeze pauses, and how it is shown."""
+"""Tests which automatic actions `cluster freeze` pauses, and how the status shows that."""
 
 import pytest
 

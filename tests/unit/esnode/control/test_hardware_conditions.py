@@ -1,4 +1,6 @@
-"""Conditions that follow the hardware's present state, and the work that they keep away."""
+"""Tests health conditions that follow the hardware's present state, and the jobs that they keep off
+the node.
+"""
 
 from collections import defaultdict
 from inspect import signature

@@ -1,4 +1,4 @@
-"""Conditions that count only once they have lasted."""
+"""Tests health conditions that are raised only once they have lasted for some time."""
 
 from types import SimpleNamespace
 
@@ -26,7 +26,9 @@ def test_power_brake_is_reported_only_after_ten_unbroken_seconds():
 
 
 def kinds_under_a_peak(draws, *, is_gate_open, static_watts=0):
-    """Return the conditions after each second's node draw, under 15,500 W with a peak of 19 kW."""
+    """Return the health conditions after each second's node draw, under a budget of 15,500 W with a
+    peak of 19 kW.
+    """
     now, draw = 0, 0
     actuator = SimpleNamespace(wanted_watts=0)
     core = SimpleNamespace(is_throttled=False, view=lambda now: SimpleNamespace(actuator=actuator))

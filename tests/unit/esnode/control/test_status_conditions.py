@@ -1,4 +1,4 @@
-"""Status separates faults from intended capping, and compares like with like."""
+"""The status distinguishes faults, such as overheating, from intended power capping."""
 
 from dataclasses import replace
 

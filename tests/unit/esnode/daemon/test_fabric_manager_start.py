@@ -1,4 +1,6 @@
-"""A start of Fabric Manager's unit neither ends a real alarm nor raises a false one."""
+"""Starting the systemd unit of NVIDIA's Fabric Manager neither ends a real alarm nor raises a false
+one.
+"""
 
 import pytest
 

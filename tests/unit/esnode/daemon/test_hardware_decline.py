@@ -1,4 +1,4 @@
-"""Hardware that stays worse than it was earlier in this boot raises a condition."""
+"""Hardware that stays worse than it was earlier in this boot raises a health condition."""
 
 import re
 

@@ -1,4 +1,4 @@
-"""A node that keeps rebooting raises a condition."""
+"""A node that keeps rebooting raises a health condition."""
 
 import pytest
 import trio

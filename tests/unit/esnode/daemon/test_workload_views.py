@@ -119,7 +119,7 @@ def charged_names(agent):
 
 
 async def views(agent):
-    """Return the entries that each view has for the GPU."""
+    """Return how each view, such as the job list and the drain plan, names the GPU's holder."""
     node = agent.node
     migration = node.migration
     steps = await _plan_local(migration.scheduler, migration.plan_scheduler_drain)

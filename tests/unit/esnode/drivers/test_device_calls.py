@@ -1,4 +1,4 @@
-"""Polls of devices that share a thread."""
+"""Tests the polling of several devices whose driver calls share one thread."""
 
 import threading
 

@@ -1,4 +1,4 @@
-"""Which node reports a wrong clock."""
+"""A node reports that its own clock is wrong if most of its peers' clocks differ from it."""
 
 from types import SimpleNamespace
 

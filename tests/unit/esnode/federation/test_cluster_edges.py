@@ -1,4 +1,4 @@
-"""The cluster service's surroundings: addresses, joining, the control socket and events."""
+"""Tests the cluster service's addresses, joining, control socket and events."""
 
 import os
 import socket

@@ -1,4 +1,4 @@
-"""One request to many peers."""
+"""Tests sending one request to many peers."""
 
 import trio
 

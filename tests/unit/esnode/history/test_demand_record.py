@@ -1,4 +1,6 @@
-"""The demand record's samples, and the rack's draw over time that is read from them."""
+"""Tests the stored history of a node's power demand, and the rack's draw over time that is computed
+from it.
+"""
 
 from contextlib import closing
 from types import SimpleNamespace
@@ -37,7 +39,10 @@ class Node:
         )
 
     async def play(self, draws):
-        """Tick at each second of `draws`. A draw of None is a GPU that cannot be read."""
+        """Give the demand recorder a GPU reading at each second in `draws`.
+
+        A draw of None is a GPU that cannot be read.
+        """
         with closing(self.recorder):
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(self.recorder.run)

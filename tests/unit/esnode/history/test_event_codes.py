@@ -1,4 +1,6 @@
-"""Codes of events and reasons, from this release and decoded from older ones."""
+"""Events and reasons have stable codes, which are derived from the wording if an older agent sent
+none.
+"""
 
 import json
 from collections import Counter

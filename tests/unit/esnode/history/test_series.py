@@ -1,4 +1,4 @@
-"""Series keys and selectors."""
+"""Tests the keys and selectors of time series in the metrics history."""
 
 import pytest
 from hypothesis import given, settings

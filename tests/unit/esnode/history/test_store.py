@@ -1,4 +1,6 @@
-"""Recording and reading back, through clock steps, limits and damage."""
+"""Tests writing and reading the metrics history, despite clock jumps, size limits and damaged
+files.
+"""
 
 import random
 from contextlib import ExitStack, closing

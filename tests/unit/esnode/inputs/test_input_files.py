@@ -1,4 +1,4 @@
-"""The shared loader, and the configuration, job and rack files that use it."""
+"""Tests the shared file loader, and the configuration, job and rack files that use it."""
 
 import json
 import os

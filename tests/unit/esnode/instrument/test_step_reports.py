@@ -1,4 +1,6 @@
-"""The agent accepts only well-formed step reports, and only from the process that it asked."""
+"""The agent accepts only well-formed reports of training steps, and only from the process that it
+asked.
+"""
 
 import json
 import os

@@ -22,7 +22,10 @@ WRONG_UNITS = re.compile(
 
 
 def for_each(metrics):
-    """Make one test of a check for every metric. Thousands of cases would cost more to collect."""
+    """Return a decorator that makes one test which runs a check on every metric.
+
+    Thousands of separate cases would be slow to collect.
+    """
 
     def decorate(check):
         def test():

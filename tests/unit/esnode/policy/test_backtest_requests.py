@@ -1,4 +1,6 @@
-"""The history requests of `plan --since`."""
+"""A policy's `plan --since`, which replays its rules on past metrics, requests no days that have no
+history.
+"""
 
 from urllib.parse import parse_qsl, urlsplit
 

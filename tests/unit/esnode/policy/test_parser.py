@@ -1,4 +1,6 @@
-"""Profile files: spellings, errors with their lines, and the JSON Schema."""
+"""Tests the parsing of efficiency profiles: spellings, errors with their lines, and the JSON
+Schema.
+"""
 
 import json
 import random

@@ -1,4 +1,6 @@
-"""Duration, hysteresis, flapping, selectors, edits and backtests."""
+"""Tests when policy rules fire: their duration, hysteresis, flapping, selectors, edits and
+backtests.
+"""
 
 from itertools import groupby
 

@@ -1,4 +1,6 @@
-"""The power search on measured sweeps."""
+"""Tests the search for a GPU's most efficient power limit, on measured sweeps of limit against
+speed.
+"""
 
 import json
 

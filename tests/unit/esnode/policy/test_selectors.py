@@ -1,4 +1,4 @@
-"""Selector values against tags and labels."""
+"""Tests how a policy's selectors match tags and labels."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""Which GPUs keep a serving reserve, and how the choice is written."""
+"""Tests which GPUs keep watts ready for a model server's bursts, and how users configure that."""
 
 import random
 from types import SimpleNamespace

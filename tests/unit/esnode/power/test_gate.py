@@ -1,4 +1,6 @@
-"""The power gate that lets jobs start, in the agent and in the file that scripts read."""
+"""Tests the power gate, which lets jobs start only once the cap is in force: in the agent, and in
+the file that scripts read.
+"""
 
 import json
 from pathlib import Path

@@ -1,4 +1,6 @@
-"""A step of the wall clock never shortens a running limit, and never hides another one."""
+"""A jump of the wall clock never shortens a temporary power limit that is in force, and never hides
+another one.
+"""
 
 from types import SimpleNamespace
 
@@ -23,7 +25,10 @@ def limit_from(start, seconds=1800):
 
 
 def limited_minutes(monkeypatch, limits, step_minute, step_seconds):
-    """Return the minutes since `START`, by the time since boot, in which a limit is enforced."""
+    """Return the minutes in which a temporary power limit is enforced.
+
+    They count from `START`, on the boot clock.
+    """
     minute = 0
 
     def wall_seconds():

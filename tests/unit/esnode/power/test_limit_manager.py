@@ -40,7 +40,7 @@ class LimitMachine(RuleBasedStateMachine):
         self.now = 0.0
         self.original = 700
         self.files = {}
-        """The stored (limit, original limit) of each source."""
+        """The stored (limit, original limit) of each controller that limits the GPU."""
         self.damaged = set()
         self.start()
 

@@ -1,4 +1,4 @@
-"""A stopping agent leaves its meter's readings to the next one."""
+"""A stopping agent leaves its power meter's readings for the next agent that starts."""
 
 import pytest
 import trio

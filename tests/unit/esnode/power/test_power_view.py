@@ -1,4 +1,6 @@
-"""The power state that summarizes a node, such as `parked`."""
+"""Tests the one-word power state that summarizes a node, such as `parked` for one held at its
+lowest limits.
+"""
 
 import pytest
 

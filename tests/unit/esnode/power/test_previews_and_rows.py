@@ -1,4 +1,6 @@
-"""A rack's share of a row, the advice in previews, and the assumptions of the capacity table."""
+"""Tests a rack's share of its row's budget, the advice in budget previews, and the assumptions of
+the capacity table.
+"""
 
 import pytest
 
@@ -60,7 +62,10 @@ def test_rack_gets_the_unused_floor_of_its_neighbour_under_a_peak():
 
 
 def site_limited(meter):
-    """A GPU that wants 630 W under a site's limit of 440 W, which allows 1,300 W at the inlet."""
+    """Return a node whose GPU wants 630 W, but has an administrator's limit of 440 W.
+
+    That allows the node 1,300 W at the wall.
+    """
     free = replace(node(630), meter=meter)
     limited = replace(free, gpus=(replace(free.gpus[0], ceiling_watts=440),))
     narrowed = replace(

@@ -1,4 +1,6 @@
-"""What a node's meters have shown survives a restart, unless an operator has changed its basis."""
+"""What a node has learned from its meters survives a restart, unless an operator has since changed
+the meter or the calibration.
+"""
 
 import random
 from pathlib import Path
@@ -31,7 +33,7 @@ WORKING = SupplyReading(sensor="PS2 Status", is_ok=True, state="Presence detecte
 
 
 class Agent:
-    """The parts of an agent that restore and persist its findings."""
+    """The parts of an agent that store and restore what it has learned from its meters."""
 
     def __init__(self, folder: Path, *, rest_watts=600, meters=BMC):
         self.deps = PowerDependencies(
@@ -68,7 +70,9 @@ def snapshot_with(ipmi):
 
 @pytest.fixture
 async def crashed(tmp_path, monkeypatch):
-    """The state directory of an agent that learned 1,200 W and saw a failed supply."""
+    """Return the state directory of a crashed agent, which had learned a non-GPU draw of 1,200 W
+    and seen a failed power supply.
+    """
 
     async def next_snapshot(_):
         await trio.sleep(0.01)

@@ -1,4 +1,4 @@
-"""The estimate gives no verdict from readings that are not GPUs' draws in watts."""
+"""The capacity estimate refuses a log whose numbers are not plausible as GPUs' draws in watts."""
 
 import pytest
 from click.testing import CliRunner

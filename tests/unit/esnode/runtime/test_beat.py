@@ -1,4 +1,6 @@
-"""A resting agent ticks only when a reading changes, and its controllers run after each tick."""
+"""An idle agent takes a snapshot only when a reading changes, and its controllers run after each
+snapshot.
+"""
 
 import pytest
 import trio

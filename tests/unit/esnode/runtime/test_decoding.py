@@ -1,4 +1,4 @@
-"""Typed JSON decoding."""
+"""Tests the decoding of JSON into typed objects."""
 
 import json
 

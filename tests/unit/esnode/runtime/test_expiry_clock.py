@@ -1,4 +1,4 @@
-"""Expiry under wrong and stepping wall clocks."""
+"""Stored data expires by its true age, even if the wall clock is wrong or jumps."""
 
 import pytest
 from hypothesis import given

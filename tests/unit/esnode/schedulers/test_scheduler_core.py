@@ -1,4 +1,6 @@
-"""Decisions, the leaderless drain limit, settings and job rows."""
+"""Tests the agent's decisions about Slurm and Kubernetes jobs, the limit on drains that nodes keep
+without a leader, the settings and the job list.
+"""
 
 import random
 from contextlib import suppress

@@ -1,4 +1,6 @@
-"""Node conditions after the set of GPUs has changed."""
+"""A hot GPU that stops giving readings keeps its node drained in the scheduler until it is
+replaced.
+"""
 
 from types import SimpleNamespace
 

@@ -1,4 +1,6 @@
-"""A limit that is planned from the racks' summaries equals one that is planned from every node."""
+"""A temporary power limit that is planned from the racks' summaries equals one that is planned from
+every node.
+"""
 
 import re
 

@@ -1,4 +1,6 @@
-"""A strict budget's preview states its cost, and both remedies with their conditions."""
+"""The preview of a budget without a peak states what it costs in speed, and both remedies with
+their conditions.
+"""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""The advice of grouped alerts covers every node of the group."""
+"""In the web view, the advice for a group of alerts covers every node of the group."""
 
 import pytest
 

@@ -1,4 +1,6 @@
-"""esnode-core's tasks run as jobs."""
+"""Tasks of esnode-core, the predecessor, run as jobs: any task ID maps to a valid
+job name and ID.
+"""
 
 import pytest
 

@@ -38,7 +38,7 @@ def no_threads(monkeypatch):
 
 
 async def restarted_manager(folder, adapter):
-    """Return a manager that has yet to adopt a running job."""
+    """Return a restarted workload manager, which has yet to adopt a job that is still running."""
     journal = JobJournal(folder, lambda: NOW)
     journal.load()
     start = starting()

@@ -1,4 +1,7 @@
-"""Fallbacks and portions in the operator log. Of concurrent records, the safest values apply."""
+"""Tests operator records for lost-feed budgets, and for each node's portion of a circuit.
+
+Of concurrent records, the safest values apply.
+"""
 
 from types import SimpleNamespace
 
@@ -34,9 +37,9 @@ ALL_CONCURRENT = SimpleNamespace(latest=list)
 
 
 def log_of(*statements, decoy):
-    """Return a log of these statements among records that a reader must skip.
+    """Return an operator log of these statements, among records that a reader must skip.
 
-    One of those has the decoy's body under another kind.
+    One of those has the body of `decoy` under another record kind.
     """
     skipped = (
         object(),

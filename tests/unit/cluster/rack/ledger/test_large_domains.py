@@ -1,4 +1,6 @@
-"""The largest ledgers must fit into operator records and datagrams."""
+"""The power ledgers of budgets with the most nodes must still fit into operator records and
+datagrams.
+"""
 
 from contextlib import nullcontext
 from types import SimpleNamespace as Fake

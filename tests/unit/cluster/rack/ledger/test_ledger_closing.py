@@ -1,4 +1,7 @@
-"""Retiring a node ends the ledger's epoch: closing statements, and the faults around them."""
+"""Removing a node from a budget starts a new epoch of the power ledger.
+
+Tests the closing statements that nodes sign for the old epoch, also under faults.
+"""
 
 from dataclasses import replace
 
@@ -24,7 +27,10 @@ TENTH = 10**8
 
 
 def retire_third(bench: Bench) -> tuple[BenchNode, BenchNode]:
-    """Power off and retire the third node. Return the other two, which have the record."""
+    """Power off the third node and remove it from the budget.
+
+    Return the other two, which have applied that record.
+    """
     first, second, third = bench.nodes
     bench.desk.retire(FIRST_EPOCH, third.id, None)
     del third.ledger

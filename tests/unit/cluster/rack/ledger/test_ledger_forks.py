@@ -1,4 +1,6 @@
-"""Forked operator logs with two genesis records, or with two joins to the same slot."""
+"""Forked operator logs in which two records create the same budget, or two nodes join the same
+slot.
+"""
 
 from cluster.identity.operator_records import SignedRecord
 from cluster.rack.ledger.commands import BudgetSet, JoinCommand, RetireCommand
@@ -23,7 +25,7 @@ TENTH = 10**8
 
 
 class Fork:
-    """An operator log with two branches, each with its own genesis record."""
+    """An operator log with two branches, each of which creates the budget with different shares."""
 
     def __init__(self) -> None:
         self.log = OperatorsLog()

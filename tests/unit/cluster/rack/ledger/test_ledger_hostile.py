@@ -37,7 +37,9 @@ def row_of(node: BenchNode) -> AccountReport:
 
 
 def closing_message_of(bench: Bench, node: BenchNode, own_shares: int) -> ClosingMessage:
-    """Return a correctly signed closing statement in which the node claims `own_shares`."""
+    """Return a correctly signed statement that closes the ledger's epoch, in which the node claims
+    to hold `own_shares`.
+    """
     record = bench.desk.rack_config.closings_of(FIRST_EPOCH)[-1]
     statement = ClosingStatement(
         node_id=node.id,
@@ -54,7 +56,7 @@ def closing_message_of(bench: Bench, node: BenchNode, own_shares: int) -> Closin
 
 
 def switch_of(bench: Bench, node: BenchNode, rank: int) -> SwitchMessage:
-    """Return a signed message that the node has ended the first epoch with the
+    """Return a node's signed message that it has left the ledger's first epoch, by the retirement
     record of this rank.
     """
     record = bench.desk.rack_config.closings_of(FIRST_EPOCH)[rank]

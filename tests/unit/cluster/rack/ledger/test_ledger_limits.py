@@ -1,4 +1,6 @@
-"""What a ledger reports under a temporary limit."""
+"""A power ledger reports a raised temporary limit at once, and a lowered one only after it has
+settled.
+"""
 
 from tests.support.harness.ledger_benches import Bench
 

@@ -65,7 +65,9 @@ class LedgerMachine(RuleBasedStateMachine):
 
     @rule(one=_NODES)
     def apply_allowance(self, one: NodeId) -> None:
-        """Set the hardware's cap to the ledger's allowance, and report that to the ledger."""
+        """Set the hardware's cap to the watts that the ledger allows, and report that to the
+        ledger.
+        """
         if self._is_running(one):
             self.caps[one] = self.nodes[one].ledger.allowance_watts
             self.nodes[one].bound(self.caps[one])
@@ -85,7 +87,9 @@ class LedgerMachine(RuleBasedStateMachine):
 
     @rule(donor=_NODES, recipient=_NODES, watts=st.integers(50, 200))
     def give_and_send(self, donor: NodeId, recipient: NodeId, watts: int) -> None:
-        """Run a transfer without faults, up to the point at which the grant is sent."""
+        """Run a transfer of watts without faults, up to the point at which the donor sends its
+        grant message.
+        """
         self.give(donor, recipient, watts)
         self.apply_and_persist(donor)
 
@@ -156,7 +160,7 @@ class LedgerMachine(RuleBasedStateMachine):
 
     @rule(liar=_NODES, to=_NODES, number=st.sampled_from([1, 2, 10**9]), data=st.data())
     def lie(self, liar: NodeId, to: NodeId, number: int, data: st.DataObject) -> None:
-        """A member reports arbitrary values for its own account."""
+        """Make a member send a peer arbitrary values about its own power account."""
         row = self.nodes[liar].ledger.row(NOW)
         if liar == to or row is None or not self._is_running(to):
             return

@@ -1,4 +1,6 @@
-"""Each node's shares in the next epoch follow from a retirement and the closing statements."""
+"""After a node is removed from a budget, each remaining node's shares follow from the statements
+with which the nodes closed their accounts.
+"""
 
 from dataclasses import replace
 
@@ -17,7 +19,7 @@ A, B, C, D = (NodeId(bytes([number]) * 16) for number in (1, 2, 3, 4))
 
 
 def retired_of(**changes: object) -> RetireCommand:
-    """Return a command that retires C, and keeps A and B."""
+    """Return a command that removes the node C from the budget, and keeps A and B."""
     record = RetireCommand(
         domain_id=DOMAIN_ID, epoch=FIRST_EPOCH, rank=0, members=(A, B, C), retired=(C,)
     )
@@ -31,7 +33,9 @@ def closing_statement(
     outbox: tuple[tuple[int, int, int], ...] = (),
     last_in: tuple[int, ...] = (0, 0, 0),
 ) -> ClosingStatement:
-    """Return a node's closing statement."""
+    """Return the statement of a node's shares and open transfers with which it closes the ledger's
+    epoch.
+    """
     return ClosingStatement(
         node_id=node_id,
         epoch=FIRST_EPOCH,

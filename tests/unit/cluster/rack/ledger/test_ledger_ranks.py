@@ -1,4 +1,6 @@
-"""Competing retirement records are ranked, so that an epoch never ends in two different ways."""
+"""Competing records that remove nodes from a budget are ranked, so that all nodes act on the same
+one.
+"""
 
 from dataclasses import replace
 

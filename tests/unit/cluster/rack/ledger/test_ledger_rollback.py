@@ -1,4 +1,6 @@
-"""A node detects an old copy of its ledger by asking its peers, whom it trusts only so far."""
+"""A node detects that its power ledger was restored from an old copy by asking its peers, and
+limits its trust in their answers.
+"""
 
 from dataclasses import replace
 
@@ -29,7 +31,9 @@ def row_of(node: BenchNode) -> AccountReport:
 
 
 def restart_agent(bench: Bench, node: BenchNode) -> None:
-    """Restart a node from its log, up to the point at which it waits for its peers' responses."""
+    """Restart a node from its ledger on disk, up to the point at which it waits for its peers'
+    responses.
+    """
     node.start()
     node.persist_all()
     node.apply_commands()
@@ -39,7 +43,9 @@ def restart_agent(bench: Bench, node: BenchNode) -> None:
 
 
 def restore_old_disk(bench: Bench, donor: BenchNode, recipient: BenchNode) -> None:
-    """Let the donor transfer shares, and then restart it with its log from before the transfer."""
+    """Let the donor give away shares of the budget, and then restart it with its ledger from before
+    that transfer.
+    """
     old = list(donor.log)
     assert donor.give(recipient, 2 * TENTH)
     bench.settle()
@@ -393,7 +399,11 @@ def restarted_detector(*, is_frozen: bool) -> tuple[RollbackDetector, AccountRep
     [(FIRST_EPOCH, False, False), (Epoch(2, 0), False, True), (Epoch(2, 0), True, False)],
 )
 def test_disk_from_before_an_epoch_ended_creates_no_shares(epoch, is_frozen, is_old_copy) -> None:
-    """A peer in the next epoch had this node's consent, so a disk without that consent is old."""
+    """A ledger from before the end of an epoch is detected as an old copy.
+
+    A peer can reach the next epoch only with this node's consent, so a disk without that consent is
+    old.
+    """
     detector, row = restarted_detector(is_frozen=is_frozen)
 
     detector.handle_response(
@@ -406,7 +416,9 @@ def test_disk_from_before_an_epoch_ended_creates_no_shares(epoch, is_frozen, is_
 
 @pytest.mark.parametrize("is_frozen", [False, True])
 def test_transfers_of_another_epoch_are_not_compared(is_frozen) -> None:
-    """Only a peer's response about the same epoch can raise or retract a suspected rollback."""
+    """Only a peer's response about the same ledger epoch can raise or retract the suspicion that
+    this node's ledger is an old copy.
+    """
     detector, row = restarted_detector(is_frozen=is_frozen)
     response = RollbackResponse(
         epoch=FIRST_EPOCH, incarnation=2, known_incarnation=3, sequence=0, row=row
@@ -421,7 +433,10 @@ def test_transfers_of_another_epoch_are_not_compared(is_frozen) -> None:
 
 @pytest.mark.parametrize("was_found_frozen", [False, True])
 def test_account_that_was_found_frozen_is_checked_in_the_next_epoch(was_found_frozen) -> None:
-    """An incarnation that the disk has lost may have given shares away after the epoch changed."""
+    """A node that starts with a closed account checks again in the next epoch whether its ledger is
+    an old copy. A run of the agent that the disk has lost may have given shares away after the
+    epoch changed.
+    """
     detector, _ = restarted_detector(is_frozen=was_found_frozen)
 
     detector.handle_epoch_switched(5.0)

@@ -1,4 +1,4 @@
-"""The order of steps that makes a transfer of shares safe."""
+"""A node gives shares of the budget to a peer in an order of steps that keeps the budget."""
 
 from dataclasses import replace
 
@@ -14,7 +14,10 @@ TENTH = 10**8
 
 
 def given(bench: Bench) -> tuple[BenchNode, BenchNode, Grant]:
-    """Return the donor, the recipient, and a grant that was sent but not delivered."""
+    """Begin a transfer of watts.
+
+    Return the donor, the recipient, and the grant message, which was sent but not delivered.
+    """
     donor, recipient, *_ = bench.nodes
     assert donor.give(recipient, TENTH)
     donor.is_low()

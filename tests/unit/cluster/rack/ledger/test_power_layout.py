@@ -1,4 +1,6 @@
-"""Changes to slots and margin: the log's rules, and the commands against a mock agent."""
+"""Tests changes to a budget's slots and safety margin: the operator log's rules, and the commands
+against a mock agent.
+"""
 
 import itertools
 import random

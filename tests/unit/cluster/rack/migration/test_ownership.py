@@ -1,4 +1,4 @@
-"""The bounds of an ownership token's fields."""
+"""The token that says which node owns a job is rejected if a field is out of range."""
 
 import pytest
 

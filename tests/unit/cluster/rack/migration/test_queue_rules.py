@@ -1,4 +1,6 @@
-"""The operator's records for the queue."""
+"""Tests the signed records with which an operator sets the job queue's limits and
+their exceptions.
+"""
 
 import pytest
 from hypothesis import given

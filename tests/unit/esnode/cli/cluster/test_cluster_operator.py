@@ -261,7 +261,10 @@ def test_unknown_operator_can_be_revoked_permanently(
 def test_revocation_without_authority_key_prints_a_caveat(
     machine: Machine, agent: FakeAgent, tmp_path: Path
 ) -> None:
-    """An unused invite may have leaked, so it can be revoked although no node has presented it."""
+    """Revoking a certificate that no node has presented succeeds, with a caveat.
+
+    It may belong to an unused invite that has leaked.
+    """
     machine.run("operator", "add", "ada", "--to", str(tmp_path / "ada"))
 
     result = machine.run(

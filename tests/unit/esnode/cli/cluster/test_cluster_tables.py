@@ -369,7 +369,10 @@ def test_members_have_headings_like_all_tables() -> None:
 
 
 def test_empty_filter_result_prints_a_message() -> None:
-    """`cluster status` applies the filter first, so the renderer gets a document without nodes."""
+    """A filter that matches no node prints a message.
+
+    `cluster status` applies the filter first, so the renderer gets a document without nodes.
+    """
     document = small_cluster() | {"nodes": [], "warnings": []}
     options = StatusOptions(
         style=TableStyle(), parts=("nodes",), condition=parse_filter("draw>3k", NODE_COLUMNS)

@@ -1,4 +1,4 @@
-"""Commands about a job that was submitted on this node and has since migrated."""
+"""Tests commands about a job that was submitted on this node and has since migrated."""
 
 import datetime
 import json

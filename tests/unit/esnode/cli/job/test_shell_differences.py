@@ -1,4 +1,6 @@
-"""The notes of a submission name real differences from the shell, and stay quiet otherwise."""
+"""`job submit` warns of real differences between a job and the user's shell, and stays quiet
+otherwise.
+"""
 
 import os
 import shlex

@@ -1,4 +1,4 @@
-"""A sweep's waiting or ended jobs share one row."""
+"""In job lists, the waiting or ended jobs of one parameter sweep share one row."""
 
 from esnode.display._queue import fold_sweeps
 

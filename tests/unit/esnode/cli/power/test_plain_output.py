@@ -1,4 +1,6 @@
-"""Plain names in the output of power and job commands."""
+"""Tests plain wording in the output of power and job commands, and the plainer keys
+of their JSON.
+"""
 
 from types import SimpleNamespace
 

@@ -1,4 +1,6 @@
-"""`enforced` says what it assumes about a node that does not report."""
+"""When a rack's status says `enforced`, it also says what it assumes about a node that does not
+report.
+"""
 
 from esnode.display._verdict import coverage_lines
 

@@ -1,4 +1,6 @@
-"""The same migration limits apply to every cause and every back end."""
+"""The same limits on migrations apply whatever causes them, and whichever scheduler
+runs the job.
+"""
 
 import msgspec
 import pytest

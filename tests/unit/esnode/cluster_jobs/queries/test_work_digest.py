@@ -1,4 +1,4 @@
-"""Which slowdowns reach the headline of `cluster status`."""
+"""The slowdown in the headline of `cluster status` leaves out only a job's first seconds."""
 
 import pytest
 

@@ -25,7 +25,10 @@ from tests.support.harness.hosts import until
 
 
 async def test_unknown_job_gets_no_placement_search() -> None:
-    """An operator may ask where a job could run after this node has declined it."""
+    """The search for a node finds none for a job that this node has declined.
+
+    An operator may still ask where such a job could run.
+    """
     unused: Any = None
     peers: Any = SimpleNamespace(own=object)
     scheduler = ClusterScheduler(
@@ -187,7 +190,9 @@ async def test_waiting_job_is_not_held_long_by_silent_nodes() -> None:
 
 
 async def test_waiting_job_is_held_until_its_first_search() -> None:
-    """After a reboot, a node must confirm that it still owns its jobs before it can search."""
+    """A job that may wait for faster GPUs is not started locally before the first search of the
+    cluster. After a reboot, a node must confirm that it still owns its jobs before it can search.
+    """
     bench = Bench(spec=PATIENT, there=FAST, here=SLOW, is_ready=False)
     scheduler = bench.scheduler()
     bench.now += 120.0
@@ -257,7 +262,10 @@ async def test_only_queried_nodes_are_listed_as_silent() -> None:
 
 
 async def test_freed_remote_gpus_trigger_a_search_immediately() -> None:
-    """The clock stands still here, so the periodic search cannot be the cause."""
+    """GPUs that become free on a peer trigger a search at once.
+
+    The clock stands still here, so the periodic search cannot be the cause.
+    """
     full = with_jobs(machine("n2"), running("a", *range(8)))
     bench = Bench(spec=replace(SPEC, gpu_count=1), there=full, here=full)
     scheduler = bench.scheduler()
@@ -315,7 +323,10 @@ async def test_unplaced_job_goes_to_a_node_that_can_preempt(
 async def test_search_error_for_one_job_does_not_stop_the_scheduler(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """A peer's invalid capacity report could cause such an error."""
+    """An exception in the search for one job does not stop the scheduler.
+
+    A peer's invalid capacity report could cause one.
+    """
     bench = Bench(spec=replace(SPEC, gpu_count=1), there=FAST, here=SLOW, free_count=8)
     scheduler = bench.scheduler()
 
@@ -398,7 +409,9 @@ async def test_wait_reason_names_a_skipped_node(is_fine, healthy, reason) -> Non
     ],
 )
 def test_free_gpus_are_counted_only_for_a_job_that_can_use_any(needs, reason) -> None:
-    """If the cluster gives no reason for the wait, the job shows its own node's reason."""
+    """The reason for a job's wait counts the cluster's free GPUs only if the job could use any of
+    them. If the cluster gives no reason, the job shows its own node's reason.
+    """
     scheduler = Bench(spec=replace(SPEC, gpu_count=1, **needs), there=FAST, here=SLOW).scheduler()
     scheduler.queue = SimpleNamespace(
         peers={"n2": None},

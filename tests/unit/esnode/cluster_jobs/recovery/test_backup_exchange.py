@@ -39,7 +39,10 @@ def threads_run_inline(monkeypatch):
 
 
 class Node:
-    """The backup services of one agent, with this object as their peers and admission."""
+    """One agent's services for backing up job records.
+
+    This object also stands in for their peers and for job admission.
+    """
 
     def __init__(self, nodes, folder, node_id, name, rack):
         self.nodes, self.peer = nodes, PeerNode(node_id=node_id, name=name, rack=rack)
@@ -216,7 +219,9 @@ async def test_recovery_is_advised_only_if_a_holder_can_run_the_job(
 async def test_outdated_backup_does_not_hide_a_job_that_was_sent_to_a_dead_node(
     tmp_path, autojump_clock, stored_epoch, epochs
 ):
-    """The sender's record may be the only trace of the job's last migration."""
+    """A job that migrated to a node which then died is found, even if its stored backup is
+    outdated. The sender's record may be the only trace of that migration.
+    """
     async with cluster(tmp_path) as (owner, sender, dead):
         owner.put(job(epoch=stored_epoch))
         await trio.sleep(10)
@@ -672,7 +677,10 @@ async def test_drained_peer_is_the_last_choice(tmp_path, autojump_clock, drained
 
 
 async def test_job_that_already_runs_on_a_peer_is_not_recovered(tmp_path, autojump_clock):
-    """The dead node's backup is outdated, so a recovery would run a second copy."""
+    """A job that already runs on a peer is not recovered.
+
+    The dead node's backup is outdated, so a recovery would run a second copy.
+    """
     async with cluster(tmp_path) as (owner, holder, other):
         owner.put(job())
         await trio.sleep(30)

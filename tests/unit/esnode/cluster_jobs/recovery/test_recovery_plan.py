@@ -80,12 +80,18 @@ def test_job_that_is_not_on_the_dead_node_has_no_plan(holders, known):
     ],
 )
 def test_record_that_shows_no_live_owner_does_not_hide_a_job(known):
-    """Without a recovery plan, the dead node's job would be lost."""
+    """A dead node's job gets a recovery plan unless a peer's record shows a live owner.
+
+    Without a plan, the job would be lost.
+    """
     assert plan_recovery([held()], {OTHER: known}, None, OFF).to_node == HOLDER
 
 
 def test_completed_reclaim_is_not_used_again():
-    """The reclaim's epoch has been used, so the new owner's death needs a new reclaim."""
+    """An operator's record that reclaims a job from a dead node works only once.
+
+    If the new owner dies too, a new record is needed.
+    """
     recovered = backup(epoch=RECLAIM.epoch, node=HOLDER.hex())
     holders = [held(stored=recovered), held(OTHER, recovered, resumes_from="checkpoint")]
 

@@ -216,7 +216,9 @@ def test_the_load_is_not_blamed_for_other_causes_of_a_low_draw(parameters, cause
 
 
 class TradingMachine(Machine):
-    """A machine that regains part of its power from its peers only late in a calibration step."""
+    """A machine whose GPU limit rises only late in a calibration step, as when it must first get
+    watts back from its peers.
+    """
 
     async def set_limits(self, limits):
         await super().set_limits({"GPU-0": min(limits["GPU-0"], 300)})

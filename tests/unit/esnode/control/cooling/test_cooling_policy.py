@@ -21,7 +21,7 @@ def thermal_sample(at: float, margin: float | None = 20.0, **more: object) -> Th
 
 
 class PolicyBench:
-    """The thermal policy for one GPU, and its clock."""
+    """Runs the thermal policy for one GPU, on a clock that the test advances."""
 
     def __init__(self) -> None:
         self.care = ThermalPolicy()

@@ -1,4 +1,6 @@
-"""The settings that reach the power components, and those that stop a node from trading watts."""
+"""Tests the settings that reach the power components, and those that stop a node from trading watts
+with its peers.
+"""
 
 from dataclasses import replace
 from pathlib import Path

@@ -84,7 +84,10 @@ def test_replacement_of_another_model_has_its_own_highest_limit(tmp_path):
 
 
 def test_card_without_a_limit_names_the_files(tmp_path):
-    """A B580 under some kernels has only the critical threshold, which is no limit."""
+    """For a card without a power limit, the reason names the sysfs files that were tried.
+
+    Under some kernels, a B580 has only the critical threshold, which is no limit.
+    """
     write_card(tmp_path, "xe", {"power1_crit": 380})
     limits, device = open_card(tmp_path, "xe")
 

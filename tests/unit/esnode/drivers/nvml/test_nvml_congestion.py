@@ -1,4 +1,6 @@
-"""On a congested driver, secondary reads leave room for the power polls."""
+"""While the NVML driver is slow, less important reads are skipped or delayed, so that power limits
+can still be polled.
+"""
 
 from concurrent.futures import ThreadPoolExecutor
 from threading import Event

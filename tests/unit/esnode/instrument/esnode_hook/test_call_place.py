@@ -1,4 +1,4 @@
-"""A training call counts as one of a series only if a loop encloses it."""
+"""The hook counts a training call as one of a series only if a loop encloses it."""
 
 import runpy
 

@@ -36,7 +36,10 @@ def watched(trainer):
 @pytest.fixture
 def resume(tmp_path):
     def run(create, train, first_step=lambda _: None):
-        """Return the stopped trainer, the resumed trainer, and the names of the lost state."""
+        """Train, save and restore with the hook.
+
+        Return the stopped trainer, the resumed trainer, and the names of the state that was lost.
+        """
         stopped, resumed = create(), create()
         before, after = watched(stopped), watched(resumed)
         train(stopped)
@@ -190,9 +193,9 @@ def test_state_that_the_walk_skips_is_named(value):
 
 
 def callback_class(folder, body):
-    """Return a callback class in the job's own code.
+    """Write a callback class into a script of the job, and return it.
 
-    `os.getpid()` is a call unknown to the hook.
+    Its call of `os.getpid()` stands for code whose effects the hook does not know.
     """
     path = folder / "script.py"
     path.write_text(

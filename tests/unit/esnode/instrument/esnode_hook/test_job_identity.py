@@ -1,4 +1,4 @@
-"""The identity of a job under another scheduler."""
+"""Tests how the training hook identifies a job that another scheduler runs."""
 
 import pytest
 

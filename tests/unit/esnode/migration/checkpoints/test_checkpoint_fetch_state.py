@@ -1,4 +1,4 @@
-"""Request order, retries and timeouts of a checkpoint download."""
+"""Tests the request order, retries and timeouts of a checkpoint download."""
 
 import random
 from collections.abc import Collection

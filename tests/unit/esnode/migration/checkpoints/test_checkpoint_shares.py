@@ -1,4 +1,6 @@
-"""Verification of shared checkpoints by hash, and restores."""
+"""Tests how checkpoints on shared storage are verified by hash, and how checkpoints
+are restored.
+"""
 
 import stat
 from collections.abc import Callable

@@ -27,7 +27,10 @@ BELOW = {"checkpoint": {"class": "app", "path": "a/b"}}
 async def moved(
     tmp_path: Path, spec: dict[str, Any], files: dict[str, str], owner: Owner = CURRENT_USER
 ) -> tuple[Node, Job]:
-    """Return the destination and the job, whose checkpoint is fetched but not restored."""
+    """Move a job's checkpoint to another node.
+
+    Return that node and the job, whose checkpoint is fetched but not restored.
+    """
     source = Node(tmp_path / "source")
     job = source.start(source.take_in(spec, owner=owner))
     saved(source, job, files, owner)

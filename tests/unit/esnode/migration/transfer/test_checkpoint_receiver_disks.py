@@ -33,7 +33,10 @@ async def test_disk_unresponsive_at_startup_is_retried(
 async def test_timed_out_cleanup_thread_does_not_remove_newer_data(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A cleanup that timed out on a hung disk can continue later, when its list is outdated."""
+    """A cleanup that timed out on a hung disk does not remove newer checkpoints.
+
+    Its thread can continue later, when its list of files to keep is outdated.
+    """
     monkeypatch.setattr(receiver_module, "COLLECT_SECONDS", 0.01)
     source = Node(tmp_path / "giver")
     job = source.start(source.take_in({}))

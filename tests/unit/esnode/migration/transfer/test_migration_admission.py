@@ -50,7 +50,7 @@ def test_permanently_unsuitable_gpu_stays_unusable() -> None:
 
 
 async def test_missing_prerequisite_is_checked_again(tmp_path: Path) -> None:
-    """The same job is admitted once its folder exists."""
+    """A job that was refused because its folder is missing is admitted once the folder exists."""
     data = tmp_path / "data"
     job = Job(id=JOB, epoch=1, phase=Phase.QUEUED, spec=SPEC, owner=Owner(uid=0, gid=0))
     work = encode_job(job, NOW, (str(data),))

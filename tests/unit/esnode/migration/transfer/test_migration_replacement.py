@@ -73,7 +73,9 @@ class Pair:
         None is no answer.
         """
         self.heirs: dict[str, str] = {}
-        """The job that has in turn replaced a replacement, by the latter's ID."""
+        """For a replacement server that has itself been replaced: its successor's job ID, by its
+        own.
+        """
         self.copies = ReplacementJobs(work=self.work, unix_clock=lambda: NOW)
         self.replacer = Replacer(
             work=self.work,

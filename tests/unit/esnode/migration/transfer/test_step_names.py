@@ -1,4 +1,4 @@
-"""The names of migration steps."""
+"""The steps of sending a queued job to a node say that it is placed, and not migrated."""
 
 from esnode.migration._transfer.step_names import step_text
 

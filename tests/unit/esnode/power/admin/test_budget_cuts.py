@@ -1,4 +1,4 @@
-"""Automation never raises a budget that someone has lowered."""
+"""Automation never raises a power budget that an operator has lowered by hand."""
 
 from types import SimpleNamespace
 

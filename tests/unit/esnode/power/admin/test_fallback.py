@@ -1,4 +1,6 @@
-"""The evidence that lifts a lost-feed fallback, and the fallback's settings and record."""
+"""Tests the lower budget that applies after a lost power feed: the evidence that ends it, its
+settings and its record.
+"""
 
 from contextlib import suppress
 
@@ -136,7 +138,10 @@ def test_any_input_is_refused_or_survives_its_record(watts, feeds):
     ],
 )
 def test_tolerance_holds_for_any_absent_agents(sixths, empty_count, expected):
-    """In these cases, the fallback keeps two fifths of the watts above the floors."""
+    """The computed number of agents that may be absent when a feed is lost holds whichever agents
+    they are. In these cases, the lost-feed budget keeps two fifths of the watts above the nodes'
+    power floors.
+    """
     portions = {node_id(1 + index): Portion.of(count, 6) for index, count in enumerate(sixths)}
     slots = tuple(
         Slot(name=f"s{index}", floor_watts=100, node_id=node)

@@ -1,4 +1,6 @@
-"""Planning `esnode power reset`, and the tokens that make it safe."""
+"""Tests the planning of `esnode power reset`, and the one-time tokens that let each node open
+exactly one new ledger.
+"""
 
 import random
 from types import SimpleNamespace
@@ -56,7 +58,10 @@ def token_of(tokens, config=BEGUN, *, quarantine="lost", bound_watts=0):
 
 @pytest.fixture
 def completed():
-    """Return each member's tokens, and the configuration after the reset's second record."""
+    """Complete a reset.
+
+    Return each member's reset tokens, and the rack's configuration afterwards.
+    """
     tokens = {member: ResetTokens(random.Random(member)) for member in MEMBERS}
     second = plan_reopening(FIRST, {member: token_of(one) for member, one in tokens.items()})
     return tokens, replace(CONFIG, retired=(FIRST, second))

@@ -1,4 +1,6 @@
-"""The default reserve and the floor, in the agent and in the estimate."""
+"""Tests the watts that are reserved by default for a node's fans and CPUs, and the power floor that
+follows, in the agent and in the capacity estimate.
+"""
 
 import pytest
 

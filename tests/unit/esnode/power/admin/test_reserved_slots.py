@@ -1,4 +1,6 @@
-"""Slots that an operator has reserved, taken by signers that race across partitions."""
+"""New nodes take the budget slots that an operator has reserved, even if two reconcilers race
+across a network partition.
+"""
 
 import contextlib
 import random
@@ -22,7 +24,10 @@ from esnode.power.admin.reserved_slots import next_slot_command, plan_first_budg
 from tests.support.builders.power_documents import RACK, Log, founded, machine, node_id
 
 DECLARED = DeclaredRack(rack="r01", budget_watts=20_000, nodes=4)
-"""A rack of four nodes. `founded()` has three nodes, a static load and the free slot u41."""
+"""A rack that is declared to have four nodes.
+
+`founded()` has three nodes, a fixed load and the free slot u41.
+"""
 
 
 def nodes(*numbers, **more):
@@ -38,9 +43,9 @@ def report_of(config, older=()):
 
 
 def reconcile(machines, declared=DECLARED, *, older=(), silent=()):
-    """Sign commands until none is left.
+    """Run the reconciler until it has no command left to sign.
 
-    Return the rack, the commands and the reason for waiting.
+    Return the rack, the signed commands, and the reason why it waits.
     """
     log, commands = Log(), []
     log.say(founded())
@@ -153,9 +158,10 @@ def test_first_budget_reserves_the_missing_slots_at_the_largest_floor():
 
 
 def race(seed, *, awaits_acknowledgements=True):
-    """Two signers prefer different nodes, while records and acknowledgements arrive at random.
+    """Let two reconcilers race to fill one free slot with different nodes, while records and
+    acknowledgements arrive at random.
 
-    Returns the nodes that any branch of the log has joined to the one free slot.
+    Returns the nodes that any branch of the operator log has joined to that slot.
     """
     rng, log = random.Random(seed), Log()
     genesis = log.say(founded())

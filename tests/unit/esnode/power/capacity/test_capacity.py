@@ -75,7 +75,9 @@ def test_demand_is_between_the_draw_and_the_maximum(samples):
 
 
 def held(draws, *, times_ms=None, jobs=None, highest_watts=700, **options):
-    """Return the demand that an agent would assume for these draws, by default a minute apart."""
+    """Return the power demand that an agent would assume for these GPU draws, which are a minute
+    apart by default.
+    """
     pairs = zip(draws, jobs or [""] * len(draws), strict=True)
     samples = [GpuSample(watts, highest_watts, job=job) for watts, job in pairs]
     times_ms = times_ms or range(0, 60_000 * len(draws), 60_000)

@@ -110,7 +110,9 @@ def test_capacity_says_so_if_fixed_limits_do_as_well():
 @pytest.mark.parametrize("metered_watts", [inf, 2600])
 def test_pausing_job_without_a_reserve_gives_its_watts_to_a_busy_one(metered_watts):
     def limits(*, is_reserve_off):
-        """Return the busy GPU's limit in the pause, and the other's when its burst begins."""
+        """Return two predicted limits: a busy GPU's while another GPU pauses, and the other GPU's
+        when its burst begins.
+        """
         samples = [GpuSample(watts, 700, job="bursts") for watts in (700, 120, 120, 120, 120, 700)]
         steps = demand_steps(samples, range(0, 30_000, 5000), 700, is_reserve_off=is_reserve_off)
         busy = node(*6 * [700])

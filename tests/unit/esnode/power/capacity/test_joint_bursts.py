@@ -1,4 +1,6 @@
-"""The forecast lets nodes burst together whenever the agents' one-minute account would."""
+"""The forecast lets nodes burst together whenever the agents would, which is while each minute's
+mean stays within the budget.
+"""
 
 from statistics import fmean
 
@@ -23,9 +25,9 @@ from tests.support.builders.cluster_known import node_id
 NODE_IDS = [node_id(number) for number in range(1, 5)]
 PEAKED = Setting(layout(*NODE_IDS), 5000, 5750)
 HELD_WATTS = 395
-"""The limit at which feedback holds a busy rack."""
+"""The GPU limit at which meter feedback keeps a fully busy rack within its budget."""
 PEAK_WATTS = 550
-"""The limit that the peak allows."""
+"""The GPU limit that the rack's peak allows."""
 SHORT_BURSTS = 4 * [120] + 2 * [700]
 
 

@@ -1,4 +1,6 @@
-"""Capacity predictions and the reported speed of running jobs come from the same estimate."""
+"""Capacity predictions and the reported speed of running jobs come from the same
+estimate of speed.
+"""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""The cache and the search of a capacity report change no result."""
+"""Neither the cache nor the search that speed up a capacity report changes any result."""
 
 from itertools import product
 from math import inf

@@ -1,4 +1,4 @@
-"""A rack's draw over a whole recording."""
+"""Tests the calculation of a rack's draw over a whole recording."""
 
 from esnode.power.capacity._track import NodeTracks, Track, rack_draw
 from esnode.power.capacity.model import MeterLine

@@ -1,4 +1,6 @@
-"""Currents in gossip, their match with the stated PDUs, and how they are shown."""
+"""Tests PDU currents: their gossip, their match with the PDUs of the site file, and how they are
+shown.
+"""
 
 import pytest
 from hypothesis import given

@@ -164,7 +164,9 @@ WITHIN_ALLOWANCE = {
     "no spares": ["llm-serving"],
     "plugs": ["changing", "llm-serving", "short-runs"],
 }
-"""The demands under which a wrong cord shows only once its node is loaded alone, by rack."""
+"""By rack, the demand traces under which a misplugged cord is detected only once its node is the
+only busy one.
+"""
 RECORDED = [
     pytest.param(partial(recorded_demand, name), id=name, marks=pytest.mark.slow) for name in TRACES
 ]

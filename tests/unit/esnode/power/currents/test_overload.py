@@ -16,7 +16,7 @@ ABSENT = "the meter omits the gauge"
 
 
 class Bank:
-    """A bank of 20 A. The wiring lists n1 on it, but not n2."""
+    """A PDU bank of 20 A. The stated wiring has the node n1 on it, but not n2."""
 
     def __init__(self, circuits=(CIRCUIT,), rating=RATING, is_removed=False):
         config = SimpleNamespace(domain_id=BANK, holders=["n1"], is_removed=is_removed)

@@ -1,4 +1,6 @@
-"""From a temporary limit's options to its level at each time, and to its report."""
+"""Tests temporary power limits, from the command's options to the watts in force at each time, and
+to the report.
+"""
 
 import random
 import zoneinfo
@@ -279,7 +281,7 @@ def test_daily_limit_between_two_zones_is_skipped_while_its_end_precedes_its_sta
 
 @pytest.mark.parametrize("has_host_zones", [True, False])
 def test_zone_names_work_on_a_python_without_its_own_zones(monkeypatch, tmp_path, has_host_zones):
-    """The bundled Python searches only its own prefix for time zones.
+    """Time zone names work on a Python that has no zone files of its own, as in our packages.
 
     The host's file for Berlin has Tokyo's data here, which shows whether it was used.
     """

@@ -1,4 +1,6 @@
-"""Temporary limits on the mean draw: their record, and how an occurrence is judged."""
+"""Tests temporary limits on a rack's mean draw: their record, and how esnode decides whether each
+period of a limit was met.
+"""
 
 import pytest
 

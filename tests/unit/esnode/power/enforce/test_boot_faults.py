@@ -33,7 +33,7 @@ def write_device(
 async def capped(
     sysfs: Path, gpu: MemoryDevice, rest_watts: int | None = 100, ignored: tuple[str, ...] = ()
 ) -> CapWriter:
-    """Return a writer that has applied a cap with room for 500 W on the GPU."""
+    """Return a cap writer that has applied a node cap which leaves 500 W for the GPU."""
     setter = PowerSetter(
         [MemoryDevices({"gpu": gpu})],
         Journal(sysfs),

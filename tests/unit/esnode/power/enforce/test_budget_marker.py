@@ -1,4 +1,6 @@
-"""Where the budget marker lives, and which signed records release it."""
+"""Tests the file that marks a node as under a budget: where it is stored, and which signed records
+release it.
+"""
 
 from pathlib import Path
 from types import SimpleNamespace

@@ -91,7 +91,10 @@ async def test_external_writer_notices_are_bounded(tmp_path: Path) -> None:
 
 
 async def test_each_raise_of_a_rare_writer_is_in_the_audit_log(tmp_path: Path) -> None:
-    """A prolog that runs once an hour never causes the alarm, so only the log shows its raises."""
+    """Every raise of a GPU limit by another program is in the audit log.
+
+    A Slurm prolog that runs once an hour never causes the alarm, so only the log shows its raises.
+    """
     device, now, reported = MemoryDevice(), [0.0], list[str]()
     devices = PowerDevices(
         settle_seconds=0.2, rest_watts=100, efficiency=Efficiency(points=((0, 1.0),))
@@ -233,7 +236,9 @@ async def test_setter_error_is_one_alarm_and_its_end_is_none() -> None:
 
 
 async def test_poll_itself_undoes_another_programs_raise(tmp_path: Path) -> None:
-    """Nothing else writes a limit while the cap is unchanged."""
+    """The poll of the GPU limits itself undoes another program's raise, because nothing else writes
+    a limit while the cap is unchanged.
+    """
     now = [0.0]
     device = MemoryDevice()
     setter = PowerSetter([MemoryDevices({"gpu": device})], Journal(tmp_path))

@@ -1,4 +1,4 @@
-"""Without a budget, telemetry is the only reader of a resting agent's GPUs."""
+"""Without a budget, an idle agent polls GPU limits only after telemetry shows a change."""
 
 from math import inf
 from types import SimpleNamespace

@@ -43,7 +43,10 @@ def test_unusable_reading_is_unknown(watts, devices_watts, options, problem):
 
 
 def fast_meter(check, devices_watts):
-    """Feed the check an undelayed meter for 20 s, ending at this draw of the devices."""
+    """Give the meter check 20 s of readings from a meter without delay.
+
+    The last has the devices at this draw.
+    """
     rng = random.Random(1)
     for now in range(20):
         watts = devices_watts + (rng.randrange(1500) if now < 19 else 0)

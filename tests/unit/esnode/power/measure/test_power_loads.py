@@ -1,4 +1,6 @@
-"""A node's total draw, and the readings from which its uncapped load is learned."""
+"""Tests a node's total draw, and the readings from which the agent learns the draw of the parts
+that it cannot cap.
+"""
 
 from dataclasses import replace
 from types import SimpleNamespace
@@ -215,7 +217,10 @@ def test_gpu_is_unlimitable_only_if_its_driver_says_so(
 
 @pytest.mark.parametrize(("limit", "draw"), [(450, 450), (700, 690)])
 def test_a_cap_that_meets_the_demand_does_not_throttle(limit, draw):
-    """The meter shows 100 W of uncapped load, but the cap reserves 400 W."""
+    """A cap that meets a node's demand does not throttle its GPU.
+
+    The meter shows 100 W of non-GPU load, but the cap reserves 400 W for it.
+    """
     devices = PowerDevices(settle_seconds=2.0, rest_watts=400, efficiency=EXACT)
     devices.record_discovery(
         [LimitRange(device="gpu", kind="gpu", minimum_watts=200, maximum_watts=700)]

@@ -17,7 +17,10 @@ SEEDS = range(4)
 
 
 def reported_slope(first_second, seed):
-    """Load two nodes in turn, while one of them follows the PDU from `first_second` on."""
+    """Make two nodes busy in turn, and return the slope that one of them learns.
+
+    That node reads the PDU from `first_second` on.
+    """
     chance = random.Random(seed)
     pdu = SimulatedMeter(REALISTIC, chance)
     share = RackShare()

@@ -1,4 +1,6 @@
-"""The hardware's settling time, as observed after limits are lowered."""
+"""Tests how the agent measures the time that a GPU's draw takes to fall after its
+limit is lowered.
+"""
 
 import pytest
 

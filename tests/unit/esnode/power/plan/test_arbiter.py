@@ -1,4 +1,6 @@
-"""The lowest of all limits that are claimed for a device applies, and no claim raises one."""
+"""If several controllers request a power limit for a device, the lowest applies, and no request
+raises the limit.
+"""
 
 import pytest
 

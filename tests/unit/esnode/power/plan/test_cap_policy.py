@@ -1,4 +1,6 @@
-"""How a freeze, older peers and serving reserves change a node's plan and demand."""
+"""Tests how a node plans its cap while its rack is frozen, beside older peers, and with watts kept
+ready for a model server.
+"""
 
 import pytest
 

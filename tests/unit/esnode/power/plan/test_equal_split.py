@@ -1,4 +1,4 @@
-"""The limits of a frozen node's devices."""
+"""Tests the equal power limits that a node's devices get while `cluster freeze` is in force."""
 
 import random
 

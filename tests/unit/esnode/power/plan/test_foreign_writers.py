@@ -19,7 +19,10 @@ def writers(ours: int = 400) -> ExternalWriters:
 
 
 def raise_repeatedly(foreign: ExternalWriters, now: float) -> float:
-    """Undo another program's raises until the agent gives the device up. Return the time."""
+    """Undo another program's raises of a power limit until the agent gives up on the device.
+
+    Return the time.
+    """
     for _ in range(3):
         (finding,) = foreign.detect(found(700, 700), now)
         assert isinstance(finding, ExternallyRaised)
@@ -209,7 +212,10 @@ def test_raise_counts_before_the_device_applies_it() -> None:
 
 
 def test_raise_of_a_confirmed_write_counts_within_the_settle_time() -> None:
-    """Under a changing load, the agent's own writes can follow each other for minutes."""
+    """Another program's raise of a limit is detected as soon as the agent's own write is confirmed,
+    without waiting for it to settle. Under a changing load, the agent's own writes can follow each
+    other for minutes.
+    """
     foreign = writers()
 
     assert foreign.detect(found(700, 700), 0.1) == ()  # the driver may not show the write yet

@@ -1,4 +1,6 @@
-"""A gang's limits follow differences between its GPUs, and not the noise of their clocks."""
+"""The GPUs of one synchronous job get limits that follow real differences between them, and not the
+noise of their clocks.
+"""
 
 import random
 

@@ -1,4 +1,6 @@
-"""Floors and demand follow what the hardware does, and not what one reading says."""
+"""A node's power floor and demand are not misled by quirks of single readings, such as an idle GPU
+that reports power capping.
+"""
 
 import pytest
 

@@ -1,4 +1,6 @@
-"""The limits of GPUs whose jobs compute, pause and end, alone or in a gang."""
+"""Tests the power limits of GPUs whose jobs compute, pause and end, alone or as part of one
+synchronous job.
+"""
 
 import pytest
 

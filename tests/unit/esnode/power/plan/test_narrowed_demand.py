@@ -1,4 +1,6 @@
-"""The demand of a node whose GPU is held below its maximum by a policy or the site."""
+"""Tests the watts that a node asks for while a policy or an administrator holds its GPU below the
+maximum limit.
+"""
 
 from types import SimpleNamespace
 

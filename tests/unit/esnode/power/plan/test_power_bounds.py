@@ -1,4 +1,6 @@
-"""A node's power bound stays valid despite idle meters, lifted ceilings and lost GPUs."""
+"""The most that a node is assumed to draw stays correct despite idle meter readings, removed
+hardware ceilings and lost GPUs.
+"""
 
 from pathlib import Path
 

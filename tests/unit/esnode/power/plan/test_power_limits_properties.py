@@ -123,7 +123,10 @@ def test_cap_holds_while_device_limits_are_redistributed(seed: int) -> None:
 
 
 def test_raise_leaves_room_for_a_device_that_cannot_be_limited() -> None:
-    """Such a device counts at its maximum while another device's reduction settles."""
+    """Raising one device's limit leaves room for a device that cannot be limited.
+
+    That device counts at its maximum while another device's reduction settles.
+    """
     devices = PowerDevices(
         settle_seconds=SETTLE_SECONDS,
         rest_watts=REST_WATTS,

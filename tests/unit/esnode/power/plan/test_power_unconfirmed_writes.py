@@ -39,7 +39,10 @@ def test_slow_decrease_settles_from_the_drivers_reply() -> None:
 
 @pytest.mark.parametrize("is_refusal_received", [False, True])
 def test_unacknowledged_write_is_recognized_as_own(is_refusal_received: bool) -> None:
-    """A write can still apply after its caller has timed out or was cancelled."""
+    """The agent recognizes a limit as its own even if the write was never acknowledged.
+
+    A write can still apply after its caller has timed out or was cancelled.
+    """
     machine = Machine()
     machine.devices.cap_watts = 1300
     machine.write(10.0)
@@ -82,8 +85,8 @@ def test_refused_limit_later_set_externally_is_external() -> None:
 
 
 def test_unreadable_device_is_not_raised_before_others_settle() -> None:
-    """The device counts at its maximum anyway, but the others may still draw up to their old
-    limits.
+    """A device whose limit cannot be read is not raised before the other devices' reductions
+    settle. It counts at its maximum anyway, but the others may still draw up to their old limits.
     """
     machine = Machine()
     machine.devices.cap_watts = 1000
@@ -111,7 +114,9 @@ def test_unreadable_device_is_not_raised_after_a_reduction_that_timed_out() -> N
 
 
 def test_unreadable_device_is_set_no_higher_than_its_own_last_limit() -> None:
-    """Its limit is unknown, so a raise must wait until the other device's reduction has settled."""
+    """A device whose limit cannot be read is at first set no higher than the last limit that it was
+    given. A raise must wait until the other device's reduction has settled.
+    """
     machine = Machine()
     machine.devices.cap_watts = 1000
     machine.write(0.0)

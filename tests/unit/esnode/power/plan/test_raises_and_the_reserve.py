@@ -1,4 +1,6 @@
-"""The draw during another program's raise must not inflate the reserve and slow the GPUs later."""
+"""The extra draw while another program raises GPU limits must not be learned as fan and CPU draw,
+which would slow the GPUs later.
+"""
 
 import random
 
@@ -42,9 +44,9 @@ def snapshot_of(second, meter_watts, draw_watts, limit_watts):
 
 
 def highest_reserve_watts(*, polled=(), drawn=(), limited=(), metered=(), extra_watts=3000):
-    """Return the highest reserve that the node uses.
+    """Return the most watts that the node ever reserves for fans and CPUs.
 
-    Each collection lists the seconds in which one source shows the raise.
+    Each argument lists the seconds in which one source shows another program's raise.
     """
     devices = PowerDevices(settle_seconds=2.0, rest_watts=REST_WATTS)
     devices.record_discovery(

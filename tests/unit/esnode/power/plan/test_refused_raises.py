@@ -1,4 +1,4 @@
-"""A device counts as refusing only after it has refused several raises."""
+"""A device counts as refusing higher power limits only after it has refused several of them."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""The learned reserve shrinks only on evidence."""
+"""The watts that a node has learned to reserve for its fans and CPUs shrink only on evidence."""
 
 import pytest
 

@@ -5,7 +5,9 @@ from esnode.power.plan.split import NodePart, bound_watts, floor_watts, maximum_
 from esnode.readings.limits import Kind, Limit, LimitRange
 
 CHASSIS = Chassis(rest_watts=1000, efficiency=Efficiency(points=((0, 0.8),)))
-"""A flat efficiency of 80%, so that the figures below are easy to check."""
+"""A server whose power supply is always 80% efficient, so that the figures below are
+easy to check.
+"""
 
 CURVE = Efficiency(points=((1000, 0.9), (3000, 0.96), (6000, 0.92)))
 

@@ -1,4 +1,6 @@
-"""The budget at which an absent member counts, and the file that remembers it."""
+"""Tests which budget an absent member is assumed to follow, and the file that stores what each
+member has confirmed.
+"""
 
 from types import SimpleNamespace
 

@@ -1,4 +1,6 @@
-"""When a node applies a fallback: by its feeds, its members, and the domain that it follows."""
+"""Tests when a node falls back to the lower budget for a lost feed: because of its feeds' meters,
+absent members, or another budget that it follows.
+"""
 
 from math import inf
 from types import SimpleNamespace
@@ -36,13 +38,16 @@ def config_of(fallback, limit_watts=16_000):
 
 
 def holding(percent, promised_to=None):
-    """Return a report in which the reacting node holds `percent`, and may promise another 10%."""
+    """Return a report in which the reacting node holds `percent` of the shares.
+
+    With `promised_to`, it has promised another 10% to that node.
+    """
     promises = [SimpleNamespace(to=promised_to, shares=SHARES_TOTAL // 10)] if promised_to else []
     return {b"1": SimpleNamespace(shares=SHARES_TOTAL * percent // 100, promises=promises)}
 
 
 class Rack:
-    """The fallbacks of a rack, and of a bank that follows the rack's."""
+    """The lost-feed budgets of a rack, and of a PDU bank that falls back whenever the rack does."""
 
     def __init__(self, *settings):
         self.state = Fallbacks()

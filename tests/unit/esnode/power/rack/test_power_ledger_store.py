@@ -63,7 +63,9 @@ def disk(tmp_path: Path) -> Disk:
 async def test_abandoned_load_does_not_take_the_ledger_from_the_next_load(
     disk: Disk,
 ) -> None:
-    """Threads get the lock in any order, but an abandoned load must not run after a newer one."""
+    """An abandoned attempt to load the power ledger does not take it from a newer attempt, although
+    threads get the lock in any order.
+    """
     found: dict[str, LoadedLedgers | LedgerUnusable] = {}
 
     def begin(name: str) -> None:

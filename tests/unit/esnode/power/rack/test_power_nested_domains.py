@@ -1,4 +1,4 @@
-"""The draw and the totals of domains above racks."""
+"""Tests the draw and the totals of budgets that span several racks, such as a row's."""
 
 from typing import Any
 

@@ -1,4 +1,6 @@
-"""A verdict blames a node that cannot write to its disk, and not the budget."""
+"""A rack's status blames a slowdown on the node that cannot write to its disk, and not on the
+budget.
+"""
 
 from esnode.display._power_cause import cause_text
 from esnode.power._mode import Budget, NodeFacts, governed_fault

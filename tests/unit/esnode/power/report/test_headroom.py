@@ -1,4 +1,6 @@
-"""Usable headroom is separated from reserves."""
+"""A rack's reported headroom separates the watts that jobs can use from those that are held in
+reserve.
+"""
 
 from cluster.rack.rows import AccountReport, PowerDemand
 from cluster.rack.units import FIRST_EPOCH, SHARES_TOTAL, BudgetVersion

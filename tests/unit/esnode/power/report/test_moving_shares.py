@@ -1,4 +1,6 @@
-"""A donor's late report must not make a rack look overcommitted, nor hide a real excess."""
+"""A late report from a node that gave watts away must not make a rack's caps look above the budget,
+nor hide it if they really are.
+"""
 
 from dataclasses import replace
 
@@ -25,7 +27,10 @@ FROM_B = (Credit(donor=B, sequence=1),)
 
 
 def rack(*, donor_age=2.0, credits=FROM_B, donor_version=VERSION, donor_watts=SHARED - 2000):
-    """Return the rack as A sees it, which has just reported 3 kW above its floor."""
+    """Return the rack's status as node A sees it.
+
+    A has just reported a cap of 3 kW above its power floor.
+    """
     return domain_id(
         replace(
             KNOWN,

@@ -103,7 +103,10 @@ async def test_the_gate_file_follows_the_gate(tmp_path: Path) -> None:
 async def test_failed_gate_file_write_is_retried(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Without a retry, the file would stay stale, because the gate may not change for months."""
+    """A failed write of the file that says whether jobs may start is retried.
+
+    Otherwise the file would stay stale, because its content may not change for months.
+    """
     monkeypatch.setattr(audit_module, "GATE_RETRY_SECONDS", 0.01)
     gate = PowerGate("shut")
     gate.open(is_governed=True)

@@ -1,4 +1,6 @@
-"""The list of a rack's unmet conditions, from a node's checks to another rack's summary."""
+"""Tests the list of conditions of the power guarantee that a rack does not meet, from a node's
+checks to the summary that another rack sees.
+"""
 
 from pathlib import Path
 

@@ -1,4 +1,4 @@
-"""Which lines of a busway need a bound, and how much of a rack's load each of them carries."""
+"""Tests which lines of a busway need a budget, and how much of a rack's load each line carries."""
 
 from decimal import Decimal
 

@@ -1,4 +1,4 @@
-"""The steps that change a circuit's power domain come in an order that is always safe."""
+"""The steps that change a circuit's budget come in an order that is safe after every step."""
 
 from types import SimpleNamespace
 
@@ -30,7 +30,11 @@ SPARE = load("spare")
 
 
 def plan(loads, configs=None, *, is_shadow=False, **changes):
-    """Plan the steps. `loads` is a list for a listed circuit, or portions for a derived one."""
+    """Plan the steps that bring a circuit's budget to the wanted state.
+
+    `loads` is a list of nodes if the site file lists them, or else each node's portion as derived
+    from its cords.
+    """
     is_derived = isinstance(loads, dict)
     wanted = WantedDomain(
         circuit=L1,

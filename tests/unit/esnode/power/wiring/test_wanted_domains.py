@@ -1,4 +1,6 @@
-"""The budgets, loads and fallbacks of the domains that a planned site needs."""
+"""Tests the budgets, loads and lost-feed budgets that esnode derives for the circuits of a planned
+site.
+"""
 
 from types import SimpleNamespace
 
@@ -156,7 +158,10 @@ def test_line_tells_a_racks_static_load_from_the_rows():
 
 @pytest.mark.parametrize(("other_rows", "count"), [([], 3), ([Wiring()], 2), ([ROW], 1)])
 def test_lines_are_merged_until_a_node_is_in_eight_domains(other_rows, count):
-    """The node n1 is also in its rack, in three phases, and in each row."""
+    """A busway's lines share one budget if a node would otherwise be under more than eight budgets.
+
+    The node n1 is also under those of its rack, of three phases, and of each row.
+    """
     phases = tuple(
         Circuit(kind=CircuitKind.PHASE, name=f"l{number}", loads=("n1", f"other{number}"))
         for number in (1, 2, 3)

@@ -1,4 +1,6 @@
-"""KAI's group of a Job stays a gang unless its pods are known to be independent."""
+"""The pods of a Job that the KAI scheduler groups count as one synchronous job, unless they are
+known to be independent.
+"""
 
 from types import SimpleNamespace
 

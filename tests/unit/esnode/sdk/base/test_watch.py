@@ -1,4 +1,6 @@
-"""The progress line of a wait for several budgets."""
+"""Tests the progress line that a command shows while it waits for several budgets to
+take effect.
+"""
 
 import pytest
 

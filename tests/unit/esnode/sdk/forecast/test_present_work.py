@@ -1,4 +1,4 @@
-"""Previews read the last minutes of each GPU's present work."""
+"""A budget's preview is based on the last minutes of each GPU's present work."""
 
 from math import inf
 from statistics import fmean
@@ -51,7 +51,7 @@ def test_unlabelled_work_ends_when_the_gpu_is_unused():
 
 
 def previewed_line(draws, delay, window):
-    """Return the meter's fitted line.
+    """Return the straight line that the agent fits from the GPUs' draw to the meter's reading.
 
     The agent reads GPUs every second, and a late meter every 5 s.
     """

@@ -1,4 +1,6 @@
-"""A forecast warns of the restrictions that it ignores, and only while they apply."""
+"""A forecast warns of the power restrictions that it ignores, such as thermal limits, and only
+while they apply.
+"""
 
 from esnode.sdk._forecast.restrictions import restriction_warnings
 

@@ -1,4 +1,6 @@
-"""A recovery's report is correct for stopped jobs, which job counts and long lists omit."""
+"""The report of `cluster recover` is correct for stopped jobs, although job counts and long job
+lists omit them.
+"""
 
 from types import SimpleNamespace
 

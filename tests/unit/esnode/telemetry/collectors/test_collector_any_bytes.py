@@ -123,7 +123,7 @@ READERS: dict[str, tuple[str, Callable[[HostRoot], Reading]]] = {
     "work": ("cgroup proc/812", lambda root: CgroupCollector(root, has_processes=True).read()),
     "power": ("powercap hwmon", lambda root: PowerCollector(root).read()),
 }
-"""By subject: the words in the names of its files, and the function that reads them."""
+"""For each collector: the words that select its files by name, and the function that reads them."""
 
 
 def damaged_contents(content: bytes) -> st.SearchStrategy[bytes]:

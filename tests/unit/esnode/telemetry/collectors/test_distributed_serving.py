@@ -1,4 +1,4 @@
-"""Front ends and disaggregated workers: each token counts once."""
+"""With front ends and disaggregated inference workers, each generated token counts once."""
 
 import pytest
 

@@ -1,4 +1,6 @@
-"""No default warns on a healthy host or blocks it, and each still catches its fault."""
+"""With default thresholds, a healthy host gets no warning and can run jobs, and each check still
+catches its fault.
+"""
 
 import pytest
 

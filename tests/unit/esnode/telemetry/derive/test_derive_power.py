@@ -253,7 +253,10 @@ def test_an_envelope_is_exceeded_only_when_both_are_known(
 
 
 def test_model_gives_no_estimate_from_a_stale_cpu_reading() -> None:
-    """An estimate without the CPUs would be mistaken for the node's whole draw."""
+    """The power model gives no estimate from a stale CPU reading.
+
+    An estimate without the CPUs would be mistaken for the node's whole draw.
+    """
     reading = Reading(cpu=cpu_at(0.0, 0.0, 0.0))
 
     assert fold_once(PowerDeriver(), reading, 0.0, cpu_ratio=0.5, gpu_watts=300.0).node

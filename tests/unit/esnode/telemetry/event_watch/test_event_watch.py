@@ -281,7 +281,10 @@ def test_old_flight_records_are_pruned(tmp_path: Path) -> None:
 async def test_aliases_forget_an_xid_at_a_reboot(
     tmp_path: Path, boot_id: str, seconds_ago: float, code: int
 ) -> None:
-    """In the last case, an earlier agent of this boot has already stored the new boot ID."""
+    """The aliased Xid metrics forget an error at a reboot.
+
+    In the last case, an earlier agent of this boot has already stored the new boot ID.
+    """
     tracker = EventTracker()
     at = 1e9 - seconds_ago
     xid = EventReport(source=DRIVER, kind="xid", code=43, device=gpu_uuid(0), at_unix_seconds=at)

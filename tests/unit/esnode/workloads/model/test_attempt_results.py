@@ -1,4 +1,6 @@
-"""An attempt's killed processes and its resume verdict outlast the attempt, on any node."""
+"""The record of an attempt's killed processes, and of whether its resume is exact, outlasts the
+attempt on any node.
+"""
 
 import pytest
 

@@ -26,7 +26,10 @@ CRASH_AFTER_A_DAY = replace(CRASH, run_seconds=86400.0)
 
 
 def after(table, ends):
-    """Return the table after these attempts. It is stored and compacted between them."""
+    """Return the job table after attempts that end in these ways.
+
+    The table is stored and compacted between them.
+    """
     for end in ends:
         table.apply(starting(attempt=table.get(JOB).attempt + 1))
         record = attempt_end_record(table.get(JOB), end, now_unix_seconds=NOW)

@@ -32,7 +32,9 @@ def forgets(seen, ended_at=NOW):
 
 @pytest.fixture
 def first():
-    """The retention clock at the moment when the job is first seen to have ended."""
+    """The clock that decides when ended jobs expire, at the moment when it first sees that the job
+    has ended.
+    """
     return RetentionClock(last_unix_seconds=NOW).at(NOW, [JOB])
 
 
@@ -46,7 +48,10 @@ def test_ended_job_is_forgotten_after_a_week(first):
     [pytest.param(30 * 365 * DAY, id="ahead"), pytest.param(-30 * 365 * DAY, id="back")],
 )
 def test_clock_jump_does_not_affect_retention(first, jump):
-    """A machine without a clock battery boots in 1970, and jumps once it gets the time."""
+    """A jump of the wall clock does not change how long an ended job is kept.
+
+    A machine without a clock battery boots in 1970, and jumps once it gets the time.
+    """
     after = first.at(NOW + jump, [JOB])
 
     assert not forgets(after_hourly_checks(after, 6.9))

@@ -161,8 +161,9 @@ def test_newer_record_is_decoded_ignoring_unknown_fields():
 
 
 def test_job_compacted_by_a_newer_version_is_readable():
-    """After a rollback, the older agent must read its jobs despite the fields that it does not
-    know.
+    """A job record that a newer version has compacted is readable.
+
+    After a rollback, the older agent must read its jobs despite fields that it does not know.
     """
     job_table = JobTable([submitted(), starting(), stop_asked()])
     (summed,) = job_table.snapshot_records(NOW)
@@ -173,7 +174,9 @@ def test_job_compacted_by_a_newer_version_is_readable():
 
 
 def test_stopped_job_that_was_recovered_elsewhere_cannot_be_resumed_here():
-    """A resume on this node would start a second copy."""
+    """A stopped job that another node has recovered cannot be resumed here, because that would
+    start a second copy.
+    """
     table = JobTable([submitted(), starting(), ended(result=Result.INTERRUPTED)])
     assert table.get(JOB).is_resumable
 
@@ -184,7 +187,10 @@ def test_stopped_job_that_was_recovered_elsewhere_cannot_be_resumed_here():
 
 
 def test_unreadable_job_is_an_error_and_not_an_absent_job():
-    """Replaying the journal must not drop a job or its spec silently."""
+    """An unreadable job record raises an error.
+
+    Replaying the job journal must not drop a job or its spec silently.
+    """
     (snapshot,) = JobTable([submitted()]).snapshot_records(NOW)
 
     for record in (replace(snapshot, state="{}"), replace(submitted(), spec="{")):

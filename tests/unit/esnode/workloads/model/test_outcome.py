@@ -218,7 +218,10 @@ def test_hook_decides_the_loss_only_if_it_counts_steps(training, loss):
     [(REBOOTED, None, 1), (REBOOTED, StopPurpose.REQUEUE, 0), (TERMINATED, None, 0)],
 )
 def test_only_a_crash_in_ordinary_work_counts_against_a_job(end, purpose, crashes):
-    """A job that is being migrated must not fail for its node's faults."""
+    """Only a crash during ordinary work counts against a job.
+
+    A job that is being migrated must not fail for its node's faults.
+    """
     job = running(purpose, restart_policy="on-failure")
 
     assert record_of(job, end).crashes == crashes

@@ -1,4 +1,4 @@
-"""A job counts as resuming only on evidence."""
+"""A job counts as able to resume from a checkpoint only on evidence."""
 
 import pytest
 

@@ -1,4 +1,6 @@
-"""A refused start is recognized by a field, and by its wording only in older data."""
+"""A job's refused start is recognized by a field of its record, and by the message's wording only
+in older data.
+"""
 
 import pytest
 

@@ -1,4 +1,7 @@
-"""The journal stores newer spec fields as variables. Each must parse back, or it would be reset."""
+"""The job journal stores newer fields of a job's spec as environment variables.
+
+Each must parse back, or it would be reset.
+"""
 
 import pytest
 

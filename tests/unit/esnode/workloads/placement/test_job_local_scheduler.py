@@ -203,7 +203,10 @@ def test_job_waits_for_a_much_faster_node_until_its_patience_ends():
 
 
 def test_only_a_job_with_a_reservation_skips_the_local_queue():
-    """A job that was only promised a preemption must queue like any other, and may be refused."""
+    """Only a job with a reservation skips this node's queue.
+
+    A job that was only promised a preemption must queue like any other, and may be refused.
+    """
     made = make_scheduler(why_no_preemption=lambda: "", policy=PreemptionPolicy())
     coming = replace(JobTable([submitted()]).get(JOB), phase=Phase.RUNNING)
     started = starting(OTHER, gpus=("GPU-0",), at=NOW - 5000)
@@ -255,7 +258,10 @@ def test_node_advertises_the_priority_needed_to_preempt():
 
 
 def test_a_job_gets_gpus_that_are_linked_to_each_other():
-    """NVLink bridges connect GPU 0 with 3, and 1 with 2. All four are on one NUMA node."""
+    """A job gets GPUs that are linked to each other.
+
+    NVLink bridges connect GPU 0 with 3, and 1 with 2, and all four are on one NUMA node.
+    """
 
     def linked(number):
         ways = tuple(

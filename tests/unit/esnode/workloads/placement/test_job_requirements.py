@@ -67,7 +67,10 @@ def test_any_time_limit_is_refused_or_survives_the_journal():
 
 
 def test_time_limit_is_a_field_on_the_wire_but_not_in_the_journal():
-    """0.2.0 rejects unknown fields. It must refuse such a job, but still read the journal."""
+    """A job's time limit is a field in messages to peers, but not in the job journal.
+
+    Release 0.2.0 rejects unknown fields, and it must refuse such a job but still read the journal.
+    """
     job = JobTable([records.submitted(spec=LIMITED)]).get(JOB)
 
     assert json.loads(encode_job(job, NOW))["spec"]["time_limit"] == "5400s"

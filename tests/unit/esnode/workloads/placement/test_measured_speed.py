@@ -1,4 +1,6 @@
-"""Counted steps become a job's speed, its curve, its incidents and its optimal limit."""
+"""A job's counted training steps give its speed, its curve of speed against power, its slowdown
+incidents and its best power limit.
+"""
 
 from types import SimpleNamespace
 

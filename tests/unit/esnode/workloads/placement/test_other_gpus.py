@@ -1,4 +1,6 @@
-"""A device cgroup denies only minor numbers that the driver has given for other GPUs."""
+"""A job's device cgroup denies other GPUs only by the minor numbers that the driver has given,
+never by guessed ones.
+"""
 
 import pytest
 

@@ -156,7 +156,10 @@ def test_unrelated_hung_process_does_not_block_a_job(
 
 
 def test_process_answering_after_the_scan_is_still_uncertain(proc, tmp_path, monkeypatch):
-    """The scan could not read the process, so it may still belong to the job."""
+    """A process that answers only after the scan for leftovers still counts as uncertain.
+
+    The scan could not read it, so it may belong to the job.
+    """
     leave_only_the_hung_process(proc, monkeypatch)
     keep_state(tmp_path / "jobs" / JOB, 400)
     read = EnvironmentReader.read

@@ -1,4 +1,4 @@
-"""Fencing stops an old copy of a job from writing output."""
+"""Fencing, which shuts out an outdated copy of a job, stops that copy from writing output."""
 
 import io
 import resource

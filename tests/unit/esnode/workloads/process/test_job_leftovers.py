@@ -50,7 +50,10 @@ def test_unreadable_cgroup_does_not_prove_a_job_dead(tmp_path):
 
 
 def test_cleanup_skips_cgroups_that_cannot_be_listed(tmp_path):
-    """Cleanup is an attempt's last step and nothing depends on it, so it must not raise."""
+    """The cleanup after a job skips cgroups that it cannot list.
+
+    It is an attempt's last step and nothing depends on it, so it must not raise.
+    """
     parent = tmp_path / "groups"
     parent.write_text("in the way")
 

@@ -1,4 +1,6 @@
-"""The cluster's order, its forecast, and the reports that they are computed from."""
+"""Tests the order of the cluster's job queue, the predicted start times, and the nodes' reports
+from which both are computed.
+"""
 
 from collections import Counter
 

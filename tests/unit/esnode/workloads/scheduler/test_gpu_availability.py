@@ -1,4 +1,4 @@
-"""A GPU is free exactly if the scheduler would start a job on it."""
+"""A GPU is shown as free exactly if the scheduler would start a job on it."""
 
 import random
 

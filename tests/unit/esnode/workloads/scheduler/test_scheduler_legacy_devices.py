@@ -1,4 +1,4 @@
-"""esnode-core's algorithm for assigning a task to a device."""
+"""Tests the algorithm with which esnode-core, the predecessor, assigns a task to a device."""
 
 from dataclasses import replace
 from typing import Any

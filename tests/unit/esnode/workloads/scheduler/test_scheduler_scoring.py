@@ -128,7 +128,7 @@ def test_predicted_speed_depends_on_available_watts() -> None:
 
 
 def capped(name: str, spare_watts: float, cap_watts: float | None = None) -> NodeCapacity:
-    """An idle node as its agent reports it under a budget."""
+    """Return an idle node's capacity, as its agent reports it under a power budget."""
     cap = cap_watts or 1305 + spare_watts
     capacity = PowerCapacity(cap_watts=cap, draw_watts=1305, spare_watts=spare_watts)
     return machine(name, gpus(2, draw_watts=200.0, idle_watts=None), power=capacity)

@@ -1,4 +1,6 @@
-"""Module limits of superchips, and the default reserve for GPUs above 700 W."""
+"""Tests the module power limits of CPU-GPU superchips, and the watts that are reserved by default
+for fans and CPUs beside GPUs above 700 W.
+"""
 
 import pytest
 

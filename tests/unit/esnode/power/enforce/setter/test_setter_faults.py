@@ -1,4 +1,6 @@
-"""The power setter's results and journal entries when devices or the journal fail."""
+"""Tests the results and journal entries of the code that sets power limits, when devices or its
+journal file fail.
+"""
 
 import threading
 from pathlib import Path

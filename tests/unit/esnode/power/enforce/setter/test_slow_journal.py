@@ -1,4 +1,6 @@
-"""A slow or failed journal never leaves the GPUs with lower limits than static caps."""
+"""A slow or failed journal of limit changes never leaves the GPUs with lower limits than fixed,
+equal ones would be.
+"""
 
 import gzip
 import json

@@ -1,4 +1,6 @@
-"""How a serving reserve changes a GPU's demand, its limit and the predicted capacity."""
+"""Tests how the watts that are kept ready for a model server's bursts change a GPU's demand, its
+limit and the predicted capacity.
+"""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""The rack's metered total, and PUE."""
+"""Tests the rack's total draw from its power meters, and the power usage effectiveness (PUE)."""
 
 from types import SimpleNamespace
 
@@ -92,7 +92,7 @@ def test_a_dead_readers_meter_can_be_disabled_or_retired():
 
 
 def states(*phases):
-    """Yield the state at the end of each phase.
+    """Yield the state of the rack's metered total at the end of each phase.
 
     A phase is (seconds, metered watts, node's draw).
     """
@@ -211,7 +211,10 @@ def test_low_first_reading_is_a_fault_only_after_the_lag():
 
 
 def draws(*phases):
-    """Return the throttle's input for each second. A phase is (seconds, A, B, node's draw)."""
+    """Return the rack draw that the emergency throttle sees in each second.
+
+    A phase is (seconds, meter A's watts, meter B's watts, node's draw).
+    """
     tracker = RackTotalTracker()
     results = []
     for seconds, first, second, draw in phases:

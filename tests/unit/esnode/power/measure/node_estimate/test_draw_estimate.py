@@ -88,9 +88,9 @@ class Node:
 
 
 def snapshot(gpu_watts, meter_watts, limit_watts=5600):
-    """Return a snapshot.
+    """Return a telemetry snapshot with these watts.
 
-    As in telemetry, a model replaces a meter that shows less than the GPUs.
+    As in real telemetry, an estimate replaces a meter that shows less than the GPUs draw.
     """
     reading = GpuReading(
         identity=GpuIdentity(uuid="gpu", index=0, name="H100", vendor="nvidia"),
@@ -446,7 +446,12 @@ def test_prompt_meter_that_leads_each_step_is_followed_afterwards(seed):
     "levels", [(BUSY, 1600, BUSY, 1650), (BUSY, BUSY, BUSY, 1650), (IDLE, BUSY, 1600, BUSY)]
 )
 def test_steady_meter_wins_after_steps_in_the_first_seconds(levels):
-    """A starting agent lowers and raises the limits, and a cut follows. The GPUs' average lags."""
+    """The draw estimate settles on a steady meter's value, although the GPU limits changed in its
+    first seconds.
+
+    A starting agent lowers and raises the limits, and then lowers them again. The GPUs' average
+    draw lags behind.
+    """
     for chance in map(random.Random, range(12)):
         node, average = Node("ideal"), levels[0]
         steps = [chance.uniform(0, 3), chance.uniform(4, 6), chance.uniform(6, 30)]
