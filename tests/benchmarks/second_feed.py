@@ -2,7 +2,8 @@
 
 Each row replays a demand twice: on both feeds, and with a feed that is lost part of the way. The
 number of nodes sets one feed's rating, whose continuous part holds 100 nodes without caps. The
-agents apply the product's own fallback, after the time that they take to notice the loss.
+agents apply the product's own lower budget for a lost feed, after the time that they take to notice
+the loss.
 """
 
 import argparse
@@ -27,7 +28,7 @@ from tests.benchmarks.scoring import scores
 FORMS = {"ordinary": "unused", "within-rating": "within the rating", "overload": "brief overload"}
 """The table's name for each way of using the second feed, by command-line value."""
 NOTICE_SECONDS = 3.0
-"""The delay from a feed's loss until agents apply the fallback: a poll, gossip and a tick."""
+"""The delay from a feed's loss until agents lower their budget: a meter poll, gossip and a tick."""
 SETTLED_SECONDS = 10.0
 GENERATED_SECONDS = 1200
 LOSS_COUNT = 3

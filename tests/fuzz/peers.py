@@ -93,7 +93,9 @@ class Peers:
                 return
 
     def deliver(self, node: Node, datagram: Datagram) -> None:
-        """Deliver a datagram to a node, and carry out the effects."""
+        """Deliver a datagram to a node, and carry out the actions that the node requests in
+        response.
+        """
         self._obey(node, node.peer.receive(datagram, self.now))
 
     def publish(self, node: Node, state: bytes) -> None:

@@ -96,7 +96,7 @@ class CordedRacks(WiredRack):
         return {key for key in self.life._budgeted() if not key.startswith(("rack:", "row:"))}
 
     def is_healthy(self, name="n1"):
-        """Whether no rack or power domain has a warning.
+        """Whether no rack, row or circuit has a warning.
 
         Warnings about single nodes are ignored.
         """

@@ -18,7 +18,7 @@ class Room(NamedTuple):
 def best_caps(rooms, gains):
     """Return the watts of each node that maximize their sum, weighted by `gains`.
 
-    This is the simplex method with Bland's rule. It starts with every node at its floor.
+    This is the simplex method with Bland's rule. It starts with every node at its lowest cap.
     """
     scale = max(gains.values(), default=0)
     names = [name for name, gain in gains.items() if gain > _EPSILON * abs(scale)]

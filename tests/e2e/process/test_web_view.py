@@ -134,7 +134,8 @@ def watch_a_cut_without_losing_the_place(rack: PowerRack, browser: Browser) -> N
 
 
 def compare_views(rack: PowerRack, node: str) -> None:
-    """Assert that every route gives the same verdict, and that every view prints its figures.
+    """Assert that every route gives the same summary of the rack's power, and that every view
+    prints its figures.
 
     Watts move from second to second, so the views read documents that were fetched together.
     """

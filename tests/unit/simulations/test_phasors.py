@@ -142,7 +142,10 @@ def test_single_phase_pdus_add_up_on_the_busway():
 
 
 def test_low_voltage_and_power_factor_raise_the_current():
-    """A 60 A rack's caps allow 64.5 A at a power factor of 0.95 and 5% low voltage."""
+    """Low voltage and a low power factor raise the current.
+
+    A 60 A rack's caps allow 64.5 A at a power factor of 0.95 and 5% low voltage.
+    """
     feed = SIX_BANKS.feed("a", replace(ROW_208, volts=0.95 * 208))
     site = Site(feeds=(feed,), loads=(server("n1", *DELTA, power_factor=0.95),))
     watts = {"n1": 0.97 * 60 * 208 * math.sqrt(3)}

@@ -1,4 +1,4 @@
-"""Usage across restarts, disk faults and the storage bounds."""
+"""Tests stored GPU usage across restarts and disk faults, and the limits on its size."""
 
 import sqlite3
 from contextlib import closing

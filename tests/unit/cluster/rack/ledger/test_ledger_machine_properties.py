@@ -95,7 +95,9 @@ class LedgerMachine(RuleBasedStateMachine):
 
     @rule(one=_NODES)
     def apply_and_persist(self, one: NodeId) -> None:
-        """Apply the node's allowance to its hardware, and persist all of its pending entries."""
+        """Set the node's hardware to the watts that its ledger allows, and persist all pending
+        entries.
+        """
         self.apply_allowance(one)
         while self._is_running(one) and self.nodes[one].waiting:
             self.keep(one)

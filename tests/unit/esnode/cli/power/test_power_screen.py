@@ -27,7 +27,10 @@ WIDE = TableStyle()
 
 
 def document(**more: Any) -> dict[str, Any]:
-    """Return the document of gpu-01 to gpu-03 under 20 kW. `more` overrides the domain's fields."""
+    """Return the power status of a rack with gpu-01 to gpu-03 and a budget of 20 kW.
+
+    `more` overrides the rack's fields.
+    """
     return power_document(founded(), currencies=[domain_document(founded(), **more)])
 
 

@@ -1,4 +1,6 @@
-"""The power audit log and the gate file are written in the background, and block nothing."""
+"""The power audit log, and the file that says whether jobs may start, are written in the background
+and block nothing.
+"""
 
 import json
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""A rack's verdict says "enforced" only if every check agrees, and unknown is never zero."""
+"""A rack's power summary says "enforced" only if every check agrees, and unknown is never zero."""
 
 from dataclasses import replace
 

@@ -33,7 +33,7 @@ SIX_BANKS = 'banks = { count = 6, amps = 20, phases = "L1-L2, L2-L3, L3-L1" }'
 
 
 def planned_site(text, nodes, static=()):
-    """Plan a file for racks with these nodes, of which each has a floor of 100 W."""
+    """Plan a site file for racks with these nodes. Each node draws 100 W at its lowest limits."""
     site = parse_site(text, "site.toml")
     names = {}
     planned = {}
@@ -55,7 +55,9 @@ def planned_site(text, nodes, static=()):
 
 
 def described(domains):
-    """Return each domain's budget and the portions of its loads, by its label."""
+    """Return the budget of each rack or circuit by its label, with the portion of each load that it
+    carries.
+    """
     return {
         one.circuit.label: (
             one.budget[0],

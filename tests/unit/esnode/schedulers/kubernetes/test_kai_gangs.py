@@ -11,7 +11,10 @@ from esnode.schedulers.model import SchedulerError
 from tests.unit.esnode.schedulers.kubernetes.test_gpu_sharing import api_pod
 
 GROUP = "ml/pg-sweep-77"
-"""The group's name. 0.10.0 gives the gang the same name, so nodes agree during an upgrade."""
+"""The name of the pods' KAI group.
+
+Release 0.10.0 gives their synchronous job the same name, so nodes agree during an upgrade.
+"""
 
 
 async def read_gangs(job_annotations, *, pod_annotations=(), container=()):
