@@ -33,4 +33,4 @@ def describe_peak_gain(meter: NodeMeterStatus) -> str:
         )
     if not unused:
         return "a peak would gain only while some GPUs draw less than their limits"
-    return f"a peak would gain: at full load, {unused:,} W of this node's reserve is unused"
+    return f"a peak would gain: at full load, up to {unused:,} W of this node's reserve is unused"

@@ -41,7 +41,7 @@ _RECORD_PHASES = 12
 _SCORED_PHASES = 4
 _LIMIT_RATIO = 0.6
 """The strict budget leaves each GPU about this part of its maximum."""
-_GAIN = r"(?:(?!- Allow).)*?gain (at most|about) (\d+) points? of speed(?: \((-?\d+) to (\d+)\))?"
+_GAIN = r"(?:(?!- Allow).)*?gain (at most|about) (-?\d+) points? of speed(?: \((-?\d+) to (\d+)\))?"
 
 
 class ModelRack(BusySite):

@@ -4,9 +4,11 @@ import json
 
 import pytest
 
-from esnode.power.capacity._outlook import SPEED_ERROR_POINTS
 from tests.simulation.calibration_gain_life import LOADS, SERVERS
 from tests.support.harness.forked_commands import run_life
+
+CAPPED_ERROR_POINTS = 6
+"""A capped record hides the demand, so its gain has no range. The manual states this error."""
 
 
 @pytest.mark.slow
@@ -17,6 +19,7 @@ def test_printed_gains_hold(model, load):
     assert done.returncode == 0, done.stderr
     result = json.loads(done.stdout.splitlines()[-1])
 
+    print(model, load, result)
     assert len(result["printed"]) == 8  # two remedies, by two commands, for two records
     for gain in result["printed"]:
         real_points = result["real"][gain["remedy"]]
@@ -25,5 +28,5 @@ def test_printed_gains_hold(model, load):
             assert real_points <= points, gain
         else:
             assert gain["remedy"] != "Calibrate" or load == "full", gain
-            low, high = stated_range or (points - SPEED_ERROR_POINTS, points + SPEED_ERROR_POINTS)
+            low, high = stated_range or (points - CAPPED_ERROR_POINTS, points + CAPPED_ERROR_POINTS)
             assert low <= real_points <= high, gain

@@ -254,7 +254,7 @@ def _no_gain(document: RackCapacity) -> Iterator[str]:
     premise = "With the default reserve, " if "calibrated" in cases else ""
     if (metered := cases.get("metered")) and _gains_with_a_peak(metered):
         premise = "Without a rack or node meters, "
-    yield f"{premise}esnode would not help: tuned caps are about as fast or faster."
+    yield f"{premise}esnode would not beat tuned caps, even with a peak."
 
 
 def _gains_with_a_peak(case: Alternative) -> bool:

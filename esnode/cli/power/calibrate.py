@@ -127,9 +127,10 @@ def calibrate(
 ) -> None:
     """Measure this node's floor, settle time and non-GPU draw.
 
-    Drain the node first. COMMAND must keep every GPU busy until it is stopped. The agent steps the
-    GPU limits down and up, never above the node's cap, and checks that they are obeyed. Ctrl-C
-    stops the load and restores the limits.
+    First run `esnode cluster drain NODE`. COMMAND must keep every GPU busy, and load the CPUs as
+    your heaviest job does, until it is stopped after up to 25 minutes. The agent steps the GPU
+    limits down and up, never above the node's cap, and checks that they are obeyed. Ctrl-C stops
+    the load and restores the limits.
 
     The reserve is lowered only after at least five minutes of full load, which a --hold below 20s
     omits. The self-test adds several minutes. Without COMMAND, it runs a built-in PyTorch load.
@@ -438,10 +439,9 @@ def _render(result: CalibrationResult, margin_ratio: float) -> Iterator[str]:
     if result["measured"]["floor_watts"] is not None:
         yield "In the floor, the margin applies only to the non-GPU draw."
     if meter := result.get("node_meter"):
-        gain = describe_peak_gain(meter)
-        if not meter["problem"] and meter["unused_reserve_watts"] is None:
-            gain = "a longer --hold shows whether a peak would gain"
-        yield f"\nNode meter {describe_timing(meter)};\n{gain}."
+        # The table has the measured draw, so the meter's estimate of it would only contradict it.
+        effect = f";\n{describe_peak_gain(meter)}" if meter["problem"] else ""
+        yield f"\nNode meter {describe_timing(meter)}{effect}."
 
     for gpu in result["gpus"]:
         if gpu["verdict"] in ADVICE:

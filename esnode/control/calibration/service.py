@@ -177,6 +177,7 @@ class Calibrator:
                 run.error = next(self._stop_reasons(), expired)
                 await trio.sleep(POLL_SECONDS)
             nursery.cancel_scope.cancel()
+        self._power.uncapped_draws.forget_when_idle()
         await self._executor.audit_event(f"power calibration ended: {run.error or 'complete'}")
 
     async def _measure(self, run: Run) -> None:

@@ -1,6 +1,7 @@
 """The same nodes under another premise: without the site's limits, with meters, or other jobs."""
 
 from math import inf
+from statistics import fmean
 
 from cluster.base.structs import replace
 from esnode.power.capacity.demand import typical_meter
@@ -36,6 +37,21 @@ def with_load(demands: Demands, load: str) -> Demands:
         node_id: replace(node, gpus=tuple(map(declared, node.gpus)))
         for node_id, node in demands.items()
     }
+
+
+def with_meter_slope(demands: Demands, slope: float) -> Demands:
+    """Return the same nodes with this slope, and the same metered draw at their usual work."""
+
+    def turned(node: NodeDemand) -> NodeDemand:
+        rows = zip(*(gpu.steps for gpu in node.gpus), strict=True)
+        totals = [sum(step.watts for step in row) for row in rows]
+        if node.meter is None or not any(totals):
+            return node
+        usual_watts = fmean(totals, weights=totals)
+        base_watts = node.meter.base_watts + (node.meter.slope - slope) * usual_watts
+        return replace(node, meter=MeterLine(base_watts, slope))
+
+    return {node_id: turned(node) for node_id, node in demands.items()}
 
 
 def with_meters(demands: Demands) -> Demands:

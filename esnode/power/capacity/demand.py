@@ -5,7 +5,7 @@ The draw of a capped GPU is only a lower bound on its demand.
 
 from bisect import bisect_left
 from collections.abc import Mapping, Sequence
-from itertools import accumulate
+from itertools import accumulate, groupby
 from statistics import fmean, linear_regression, pstdev
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -36,6 +36,7 @@ _SPREAD_RATIO_MIN = 0.1
 """The slope is fitted only if the GPUs' draw varies by more than this part of its mean."""
 _RAMP_MS = 150_000
 _RECENT_MS = 30_000
+_SETTLED_MS_MIN = 45_000
 _CHANGE_RATIO = 0.08
 """A smaller change of the GPUs' draw, as a part of their maximum, hardly moves the fans."""
 
@@ -126,5 +127,8 @@ def _fit_settled_meter(
         recent_watts = (totals[index + 1] - totals[middle]) / (index + 1 - middle)
         return abs(recent_watts - earlier_watts) > _CHANGE_RATIO * highest_gpu_watts
 
-    settled = [readings[time_ms] for index, time_ms in enumerate(times) if not is_ramp(index)]
+    # A load that keeps changing passes the test for moments, at which the meter still lags.
+    runs = (list(run) for has_ramp, run in groupby(range(len(times)), is_ramp) if not has_ramp)
+    lasting = (run for run in runs if times[run[-1]] - times[run[0]] >= _SETTLED_MS_MIN)
+    settled = [readings[times[index]] for run in lasting for index in run]
     return fit_meter(*zip(*(settled or readings.values()), strict=True))

@@ -23,6 +23,8 @@ class UncappedDraws:
         self._known: dict[str, tuple[set[int], float | None]] = {}
         """Each GPU's process IDs, and its uncapped draw as a part of its maximum limit."""
         self._observed: Snapshot | None = None
+        self._temporary: set[str] = set()
+        """The GPUs whose draw is forgotten once they are idle."""
 
     def observe(self, snapshot: Snapshot) -> None:
         """Process a snapshot, once: several parts of the agent share this object."""
@@ -34,8 +36,18 @@ class UncappedDraws:
                 pids = {process.pid for process in gpu.reading.processes or ()}
                 earlier, ratio = self._known.get(gpu.uuid, (pids, None))
                 is_same_work = pids == earlier or bool(pids & earlier)
+                if gpu.uuid in self._temporary and not _is_busy(gpu.reading):
+                    self._temporary.remove(gpu.uuid)
+                    is_same_work = False
                 ratio = uncapped_draw_ratio(gpu.reading, ratio if is_same_work else None)
                 self._known[gpu.uuid] = pids, ratio
+
+    def forget_when_idle(self) -> None:
+        """Keep the present draws only until each GPU is idle, even if its processes look the same.
+
+        Where the driver lists no processes, a calibration's load would pass for the next job's.
+        """
+        self._temporary = set(self._known)
 
     def records(self) -> dict[str, tuple[set[int], float | None]]:
         """Return each GPU's process IDs and ratio, for `restore` after the agent's restart."""
@@ -51,13 +63,16 @@ class UncappedDraws:
         return ratio
 
 
+def _is_busy(reading: GpuReading) -> bool:
+    return (reading.utilization_ratio or 0) >= BUSY_RATIO
+
+
 def uncapped_draw_ratio(reading: GpuReading, known: float | None) -> float | None:
     """Update a workload's uncapped draw, as a part of the maximum limit; None if unknown."""
     draw = reading.power_watts
     limit = reading.power_limit_enforced_watts
     highest = reading.power_limit_max_watts
-    is_busy = (reading.utilization_ratio or 0) >= BUSY_RATIO
-    if not (draw and limit and highest and is_busy) or reading.throttle_reasons is None:
+    if not (draw and limit and highest and _is_busy(reading)) or reading.throttle_reasons is None:
         return known
     ratio = draw / highest
     if SW_POWER_CAP in reading.throttle_reasons and limit < highest:

@@ -202,8 +202,8 @@ class _Node:
     @property
     def interval_ms(self) -> int:
         """The usual time between a GPU's recorded readings; 0 without any."""
-        times = sorted(max(self.recording.values(), key=len, default={}))
-        return median_low([later - earlier for earlier, later in pairwise(times)] or [0])
+        pairs = (pair for samples in self.recording.values() for pair in pairwise(sorted(samples)))
+        return median_low([later - earlier for earlier, later in pairs] or [0])
 
 
 def read_demand(

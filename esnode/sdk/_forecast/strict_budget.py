@@ -11,6 +11,7 @@ advice always states its conditions.
 
 import shlex
 from collections.abc import Iterable, Mapping
+from dataclasses import replace
 from math import ceil, floor, inf
 from typing import NamedTuple
 
@@ -19,8 +20,10 @@ from cluster.rack._feeds import BREAKER_RATIO
 from esnode.power.capacity._calibration import freed_watts_max
 from esnode.power.capacity._domain_part import Setting
 from esnode.power.capacity._forecast import Forecast, forecast, gain_over
-from esnode.power.capacity._outlook import with_lower_reserves
+from esnode.power.capacity._outlook import _propose_peak, with_lower_reserves
 from esnode.power.capacity._prediction_cache import PredictionCache
+from esnode.power.capacity._premises import with_meter_slope
+from esnode.power.capacity.demand import _SLOPE_MAX, _SLOPE_MIN
 from esnode.power.capacity.model import _work_watts
 from esnode.power.capacity.rack import Demands, is_metered, node_slots, thinned
 from esnode.sdk._forecast.demand import NodeReading, known_demands
@@ -72,11 +75,11 @@ def strict_cost(
     rating_watts: int | None = None,
     cache: PredictionCache | None = None,
 ) -> StrictCost | None:
-    """Return None for a budget that has a peak, or that costs next to nothing.
+    """Return None for a budget that has a peak, costs next to nothing, or is below the floors.
 
-    Without the breakers' full rating, the peak is the usual 1.25 times the budget.
+    Without the breakers' full rating, the peak is the one that `power capacity` would propose.
     """
-    if setting.peak_watts:
+    if setting.peak_watts or setting.budget_watts < setting.layout.lowest_budget_watts:
         return None
     demands = thinned(known_demands(readings))
     strict = forecast(setting, demands, cache=cache)
@@ -91,15 +94,17 @@ def strict_cost(
     if has_work and uncalibrated:
         calibration_gain = _calibration_gain(strict, uncalibrated, is_error_known=is_error_known)
 
+    def peaked(watts: int) -> Forecast:
+        return forecast(setting._replace(peak_watts=watts), demands, cache=cache)
+
     peak_watts = rating_watts or round(BREAKER_RATIO * setting.budget_watts)
     # Beside a fallback, a peak would rely on the agents' reaction to a lost feed.
     has_room = peak_watts > setting.budget_watts and setting.burst_peak_watts == inf
     peak_gain = None
     if has_work and has_room:
-        after = forecast(setting._replace(peak_watts=peak_watts), demands, cache=cache)
-        peak_gain = _stated_gain(after, strict)
-        if peak_gain and not is_error_known:
-            peak_gain = peak_gain._replace(low_points=None, high_points=None)
+        if not rating_watts:
+            peak_watts = _propose_peak(setting.budget_watts, lambda watts: peaked(watts).planned)
+        peak_gain = _peak_gain(peaked(peak_watts), strict, is_error_known=is_error_known)
     return StrictCost(
         full_load_slowdown_ratio=slowdown_ratio,
         has_work=has_work,
@@ -130,7 +135,8 @@ def strict_advice(
         return []
     lines = [
         f"The budget of {name} is strict, so it always sets aside a reserve for fans and CPUs. "
-        f"With all GPUs busy, work runs {cost.full_load_slowdown_ratio:.0%} slower."
+        "If every GPU demanded its maximum power, work would run "
+        f"{cost.full_load_slowdown_ratio:.0%} slower."
     ]
     if cost.can_calibrate:
         step = _calibration_step(setting, readings.values(), is_in_force=is_in_force)
@@ -147,6 +153,8 @@ def strict_advice(
         if not is_metered(known_demands(readings)):
             lines[-1] += " A fully busy rack gains only with a power meter."
         lines[-1] += f" {cost.peak_gain or ''}"
+        if cost.peak_gain and cost.calibration_gain:
+            lines[-1] += " The two gains overlap."
     if len(lines) > 1 and not cost.has_work:
         lines.append(
             f"To see the gain, run `esnode power capacity {shlex.quote(name)} --budget "
@@ -179,6 +187,22 @@ def may_exceed_budget(setting: Setting, readings: Mapping[NodeId, NodeReading]) 
         watts += reading.demand.highest_watts if reading and reading.demand else inf
         watts -= slot.floor_watts
     return watts > setting.budget_watts
+
+
+def _peak_gain(peaked: Forecast, strict: Forecast, *, is_error_known: bool) -> StatedGain | None:
+    """The range covers every plausible slope of the meters, which a steady load does not show."""
+    gain = _stated_gain(peaked, strict)
+    if gain is None or not is_error_known:
+        return gain and gain._replace(low_points=None, high_points=None)
+    variants = (
+        replace(peaked, demands=with_meter_slope(peaked.demands, slope))
+        for slope in (_SLOPE_MIN, _SLOPE_MAX)
+    )
+    gains = [gain, *filter(None, (_stated_gain(variant, strict) for variant in variants))]
+    return gain._replace(
+        low_points=min(other.low_points or 0 for other in gains),
+        high_points=max(other.high_points or 0 for other in gains),
+    )
 
 
 def _calibration_gain(
@@ -219,11 +243,18 @@ def _calibration_step(
         demands = [node.demand for node in nodes if node.demand]
         needed_watts = max(demand.highest_watts - demand.floor_watts for demand in demands)
         fits = needed_watts <= setting.layout.spare_watts(setting.budget_watts)
-        when = "while the other nodes are idle" if fits else "outside this budget, which caps it"
+        when = "while the other nodes are idle" if fits else "outside this budget"
     return (
-        "Run `esnode power calibrate --apply -- LOAD_COMMAND` on a drained node of each kind "
-        f"{when}, give the printed settings to the others, and restart the agents."
+        f"On one node of each kind, {when}, run {drain_command(nodes)} and `esnode power calibrate "
+        "--apply -- LOAD_COMMAND`, which must load all GPUs and the CPUs for 25 minutes. Give the "
+        "printed settings to the others, and restart the agents."
     )
+
+
+def drain_command(uncalibrated: Iterable[NodeReading]) -> str:
+    """Return the command that prepares one of these nodes for a calibration."""
+    name = min(reading.name for reading in uncalibrated)
+    return f"`esnode cluster drain {shlex.quote(name)}`"
 
 
 def _has_node_meter(reading: NodeReading) -> bool:

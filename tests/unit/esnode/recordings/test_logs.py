@@ -167,7 +167,7 @@ def test_plan_for_a_recording_without_node_power_asks_for_a_meter(tmp_path):
 
 
 def test_fully_busy_rack_gets_no_recommendation(tmp_path):
-    assert "would not help" in run_on(tmp_path, eight_servers(8), "--budget=70kW")
+    assert "would not beat tuned caps" in run_on(tmp_path, eight_servers(8), "--budget=70kW")
 
 
 def test_folders_are_ranked_as_racks(tmp_path):

@@ -1,0 +1,68 @@
+"""The advice on a strict budget agrees between commands, and with the lines around it."""
+
+import re
+
+import pytest
+
+from esnode.power.capacity.demand import _fit_settled_meter
+from esnode.sdk._forecast.capacity_document import describe_capacity
+from esnode.sdk._forecast.strict_budget import strict_advice, strict_cost
+from tests.unit.esnode.sdk.test_stated_errors import STRICT, readings
+
+
+def preview(setting, nodes):
+    return strict_advice(
+        "r01", setting, nodes, peak_step="add `--peak {watts}W`", is_in_force=False
+    )
+
+
+@pytest.mark.parametrize("watts", [500, 550, 650])
+def test_preview_and_capacity_propose_the_same_peak(watts):
+    nodes = readings(watts=watts)
+    document = describe_capacity("r01", STRICT.layout, STRICT.budget_watts, None, nodes, 0)
+
+    text = " ".join([*preview(STRICT, nodes), *document["strict_budget_advice"]])
+
+    assert re.findall(r"--peak (\d+)W", text) == 2 * [str(document["outlook"]["peak_watts"])]
+
+
+def test_two_gains_are_said_to_overlap():
+    assert preview(STRICT, readings())[-1].endswith("The two gains overlap.")
+    assert "overlap" not in preview(STRICT, readings(None))[-1]
+
+
+def test_calibration_step_says_how_to_drain_and_what_to_load():
+    _, step, _ = preview(STRICT, readings())
+
+    assert "`esnode cluster drain n`" in step
+    assert "the CPUs for 25 minutes" in step
+
+
+def test_budget_below_the_floors_gets_no_advice():
+    setting = STRICT._replace(budget_watts=STRICT.layout.lowest_budget_watts - 1)
+
+    assert preview(setting, readings()) == []
+
+
+def test_range_of_a_peak_covers_any_slope_that_a_steady_load_hides():
+    setting = STRICT._replace(budget_watts=2400)
+    flat, typical, steep = (
+        strict_cost(setting, readings(slope=slope), 3000).peak_gain for slope in (1.0, 1.25, 1.6)
+    )
+
+    assert flat.points < steep.points
+    assert flat[1:] == typical[1:] == steep[1:]
+
+
+def test_late_meter_is_fitted_to_the_mean_of_a_load_that_keeps_changing():
+    def gpu_watts(second):
+        return (5100, 5100, 2000, 4100)[second // 30 % 4]
+
+    pairs = {
+        1000 * second: (gpu_watts(second), 2500 + 1.06 * gpu_watts(second - 15))
+        for second in range(0, 360, 5)
+    }
+
+    base_watts, slope = _fit_settled_meter(pairs, 5600)
+
+    assert base_watts + slope * 4075 == pytest.approx(2500 + 1.06 * 4075, rel=0.01)
