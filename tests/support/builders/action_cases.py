@@ -55,9 +55,10 @@ def proposal(
 
 
 def rules(mode: Mode = Mode.ENFORCE) -> Guardrails:
-    """Return guardrails for two automatic features, reaping and cooling.
+    """Return the guardrails for two automatic features: ending unneeded processes, and cooling
+    GPUs.
 
-    The guardrails' settling period after the start ends at 60 s.
+    Guardrails approve or refuse an automatic action. These approve none in the first 60 s.
     """
     return Guardrails((REAPING, COOLING), {"reaping": mode, "cooling": mode}, now=0.0)
 

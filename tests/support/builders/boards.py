@@ -36,9 +36,9 @@ def post(
 
 
 def board_with(*numbers: int) -> SnapshotCache:
-    """Return a cache of telemetry snapshots with these tick numbers.
+    """Return a cache that holds one telemetry snapshot for each of these sequence numbers.
 
-    They are posted while a client of `/events` is connected.
+    The cache acts as if a client of `/events` had been connected when they arrived.
     """
     board = SnapshotCache(run_id="run1")
     board.event_clients = 1

@@ -24,7 +24,7 @@ UNKNOWN = quantity(None)
 def node(
     name: str, *, rack: str = "r01", state: str = "alive", draw: float | None = 3210.0, **more: Any
 ) -> dict[str, Any]:
-    """Return a node's entry in the cluster status, with every field set.
+    """Return one node's entry in the JSON of `cluster status`, with every field set.
 
     The arguments override the defaults.
     """

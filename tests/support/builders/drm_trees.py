@@ -56,7 +56,7 @@ def amd_sensors(folder: str) -> dict[str, str]:
 
 
 def kfd_node(number: int) -> dict[str, str]:
-    """Return a card's files in the topology of KFD, AMD's compute driver."""
+    """Return the sysfs files with which KFD, AMD's compute driver, describes one card."""
     node = f"sys/class/kfd/kfd/topology/nodes/{number + 1}"
     return {
         f"{node}/gpu_id": f"{5000 + number}\n",

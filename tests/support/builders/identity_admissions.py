@@ -1,4 +1,7 @@
-"""Builds a cluster with its first node, and the signed records by which members admit new nodes."""
+"""Builds a test cluster with its first node, and admissions for further nodes.
+
+An admission is the signed statement with which a member lets a new node into the cluster.
+"""
 
 from cluster.identity.admission import AdmissionRecord, SignedAdmission, sign_admission
 from cluster.identity.admission_rules import AdmissionResults

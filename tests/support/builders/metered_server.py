@@ -15,11 +15,14 @@ NAMES = ("gpu0", "gpu1", "gpu2", "gpu3")
 LIMIT_WATTS, IDLE_WATTS = 340, 70
 CONFIGURED_WATTS, TRUE_WATTS = 600, 1200
 LEARNED_WATTS = 0.96 * TRUE_WATTS
-"""The least non-GPU draw that the agent must learn from a meter with 1% of noise."""
+"""The least draw that the agent must learn for the server's fans and CPUs.
+
+It is a little below the true draw, because the meter has 1% of noise.
+"""
 
 
 class MeteredServer:
-    """Four capped GPUs, whose fans draw `TRUE_WATTS` under load."""
+    """A simulated server with four power-capped GPUs. Under load, its fans draw `TRUE_WATTS`."""
 
     def __init__(self, sensors="realistic", *, rest_watts=CONFIGURED_WATTS, fans_ratio=0.0, seed=1):
         self.meter = SimulatedMeter(parse_sensors(sensors), random.Random(seed))

@@ -1,5 +1,7 @@
-"""Builds an agent's power status documents, and the signed operator commands of a rack with a
-budget.
+"""Builds test data for a rack with a power budget.
+
+The data are the JSON that an agent serves as its power status, and the operator's commands that set
+the budget.
 """
 
 from typing import Any
@@ -44,9 +46,10 @@ def machine(number: int, **more: Any) -> InventoryNode:
 
 
 def founded(count: int = 3, *, budget: int = 20_000, margin_ppm: int = 0) -> GenesisCommand:
-    """Return the command that creates a rack's budget.
+    """Return the operator's command that creates a rack's budget.
 
-    The nodes get equal shares of it, and the slot u40 is a network switch.
+    The nodes get equal shares of it. The budget also covers a network switch, named u40, as a fixed
+    load.
     """
     each, rest = divmod(SHARES_TOTAL, count)
     return GenesisCommand(
@@ -101,9 +104,10 @@ def domain_config_of(*commands: PowerCommand) -> DomainConfig:
 
 
 def slot_document(slot: str, number: int | None, **more: Any) -> dict[str, Any]:
-    """Return the status of a budget slot whose node enforces its cap.
+    """Return the status of one slot, whose node enforces its cap.
 
-    If `number` is None, the slot has no node. `more` overrides fields.
+    A slot is the entry for one node or fixed load in a power budget. If `number` is None, the slot
+    has no node. `more` overrides fields.
     """
     is_held = number is not None
     known: dict[str, Any] = {
@@ -134,7 +138,10 @@ def switch_document() -> dict[str, Any]:
 
 
 def power_document(founding: GenesisCommand | None = None, **more: Any) -> dict[str, Any]:
-    """Return gpu-01's power document. Without `founding`, its rack has no budget."""
+    """Return the JSON that gpu-01 serves as its power status.
+
+    `founding` is the command that created the rack's budget. Without it, the rack has no budget.
+    """
     document: dict[str, Any] = {
         "schema": "esnode.power/1",
         "node": "gpu-01",

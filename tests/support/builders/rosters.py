@@ -1,5 +1,6 @@
-"""Builds rosters (the list of admitted nodes that each member keeps), and operators' records for
-them.
+"""Builds rosters, and signed operator commands that change them.
+
+A roster is the list of the cluster's admitted nodes. Each node keeps its own copy.
 """
 
 from cluster.base.ids import OperatorId, parse_node_name
@@ -55,7 +56,10 @@ def names(roster: Roster) -> list[str]:
 
 
 class RosterBuilder:
-    """A founder's roster, to which a test adds members and operator records."""
+    """Builds the member list of a cluster's first node.
+
+    A test can then admit more nodes, and apply signed operator commands.
+    """
 
     def __init__(self, seed: int = 1) -> None:
         self.lab = Lab(seed)
@@ -111,5 +115,8 @@ class RosterBuilder:
 
 
 def send_records(to: Roster, of: Roster) -> None:
-    """Copy to the roster `to` all records of `of` that it lacks."""
+    """Sync two nodes' member lists in one direction.
+
+    `to` receives the certificates and signed statements that `of` has and `to` lacks.
+    """
     to.learn(decode_membership_records(of.records_for((), to.marks())))

@@ -1,4 +1,4 @@
-"""A job that runs on this node."""
+"""Defines a job that is running on the local node, as input for tests."""
 
 from esnode.workloads._model.job import Job, Owner, Phase
 from esnode.workloads._model.spec import JobSpec

@@ -387,7 +387,7 @@ EVENT_STATS = EventStats(
 
 
 def rich_view(snapshot: Snapshot | None = None) -> MetricsView:
-    """Return a metrics view with every optional metric enabled."""
+    """Return the data from which `/metrics` is rendered, with every optional metric enabled."""
     return MetricsView(
         snapshot=snapshot or rich_snapshot(),
         agent=AGENT_STATS,

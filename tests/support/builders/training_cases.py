@@ -1,4 +1,4 @@
-"""Generates training jobs as input for the simulated replay of training under a power budget."""
+"""Generates training jobs for a simulation that runs them under a power budget."""
 
 import random
 

@@ -119,9 +119,9 @@ class Script:
     is_killed: bool
     """Whether the attempts are killed without a chance to save."""
     is_exact: bool
-    """Whether the manual promises that this script resumes exactly.
+    """Whether the manual promises that this script gives the same result after a stop and resume.
 
-    If so, a different result fails the test even if the job warned of it.
+    If so, a different result fails the test, even if the job warned of it.
     """
     has_fixed_files: bool
     """Whether the output files' names are independent of the time and of the order of the calls."""

@@ -1,4 +1,4 @@
-"""A fake agent that serves given documents over TCP and over a Unix socket.
+"""A fake agent that serves given JSON responses over TCP and over a Unix socket.
 
 It verifies and stores posted operator records as a real agent does.
 """
@@ -38,7 +38,9 @@ class FakeAgent:
     orders: list[tuple[str, dict[str, Any]]] = field(default_factory=list)
     records: list[SignedRecord] = field(default_factory=list)
     authority: TrustedAuthority | None = None
-    """The authority against which posted records are verified."""
+    """The cluster's certificate authority, against which the fake agent verifies
+    signed commands.
+    """
     streams: list[list[str]] = field(default_factory=list)
     """The lines to send to each successive client of the event stream, before closing it."""
     followed_from: list[str | None] = field(default_factory=list)
@@ -47,7 +49,9 @@ class FakeAgent:
     url: str = ""
 
     def log(self) -> OperatorLog:
-        """Return the operator log that members would read from the posted records."""
+        """Return the signed operator commands that were posted to this agent, as a real node reads
+        them.
+        """
         assert self.authority is not None
         return read_log(
             self.records,

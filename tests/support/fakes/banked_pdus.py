@@ -139,7 +139,10 @@ def _in_usual_order(connection):
 
 
 class MeteredSite:
-    """A physical wiring that a test may change, its PDUs, and the record of its true currents."""
+    """A rack's physical wiring and its simulated PDUs.
+
+    A test may change the wiring. The true currents are recorded over time.
+    """
 
     def __init__(self, wiring, machine_paths, sensors, gain_error_ratio):
         self.wiring = wiring

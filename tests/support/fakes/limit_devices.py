@@ -32,7 +32,7 @@ class MemoryDevice:
 
 @dataclass
 class MemoryDevices:
-    """A back end that records every write, in order."""
+    """A fake driver for in-memory devices, which records every write of a power limit in order."""
 
     devices: dict[str, MemoryDevice]
     name: str = "memory"

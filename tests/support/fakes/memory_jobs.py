@@ -1,4 +1,7 @@
-"""A job adapter without processes. Its jobs run until they are stopped, and never twice at once."""
+"""A fake job runner that starts no processes.
+
+Its jobs run until they are stopped, and never twice at once.
+"""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field

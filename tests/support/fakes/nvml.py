@@ -55,7 +55,7 @@ class StandInNvml:
         # begins.
         self._events: queue.Queue[tuple[int, int, int]] = queue.Queue()
         self.listened: set[int] = set()
-        """Handles that are registered in an event set."""
+        """The handles of the devices for whose events a caller has registered."""
         self.gpm_samples: dict[int, dict[int, float]] = {}
         """The values of each GPM sample that has not been freed yet, by sample number."""
         self.is_sram_threshold_exceeded = False
@@ -78,7 +78,10 @@ class StandInNvml:
         self.missing.clear()
 
     def invalidate_session(self) -> None:
-        """Invalidate the session without telling esnode's driver, as a module reload does."""
+        """Make the library forget that it was initialized, as a reload of the kernel module does.
+
+        esnode is not told.
+        """
         self.open_count = 0
         self.listened.clear()
 

@@ -159,7 +159,9 @@ LIBRARY_CALLS: dict[str, Callable[..., int]] = {
     "nvmlDeviceGetRowRemapperHistogram": _histogram,
     "nvmlDeviceGetSramEccErrorStatus": _sram_status,
 }
-"""Functions whose first argument is not a device, or that involve other devices."""
+"""Handlers for the NVML functions whose first argument is no device, or that involve
+other devices.
+"""
 
 
 def answer_mig(device: MigDevice, name: str, rest: tuple[Any, ...]) -> int:

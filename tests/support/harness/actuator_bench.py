@@ -14,8 +14,9 @@ def made(*, is_gate_open: bool = False, now: float = 0.0) -> Actuator:
 
 
 def settled(watts: int, *, now: float = 10.0) -> Actuator:
-    """Return an actuator whose hardware has reported this cap for longer than a new cap needs to
-    settle.
+    """Return an actuator, the state machine that writes a node's power cap, with this cap in force.
+
+    The hardware has reported the cap for so long that the node's draw must have followed it.
     """
     actuator = made(is_gate_open=True)
     actuator.handle_poll(watts, now - SETTLE - 1.0)
@@ -27,8 +28,9 @@ def settled(watts: int, *, now: float = 10.0) -> Actuator:
 
 
 def poll_until(actuator: Actuator, watts: int | None, until: float) -> list[Effect]:
-    """Report this hardware cap to the actuator every 0.2 s, as an agent does, up to the time
-    `until`. Return the actions that the actuator requested.
+    """Tell the state machine that writes power caps, every 0.2 s, that the hardware has this cap.
+
+    Stop at the time `until`, and return the actions that the state machine requested.
     """
     effects: list[Effect] = []
     at = actuator._polled_seconds

@@ -257,7 +257,11 @@ def started_agent(
 
 @contextmanager
 def running_agent(folder: Path, *flags: str, **more: object) -> Iterator[AgentProcess]:
-    """Start an agent, and wait for its first tick. A node's first agent may be forked."""
+    """Start an agent, and wait until `/healthz` reports that it has taken its first reading.
+
+    To save time, a node's first agent may be forked from a process that has already imported
+    esnode.
+    """
     with started_agent(folder, *flags, may_fork=True, **more) as agent:
         agent.address = _address(agent)
         wait_until(lambda: agent.get("/healthz").status == 200, seconds=60, why="first tick")

@@ -145,7 +145,9 @@ class ChangingNode:
         self._tally = EventCounters()
 
     def views(self) -> list[MetricsView]:
-        """Return the metrics view after each reading."""
+        """Take the three readings, and return the data from which `/metrics` is rendered after
+        each.
+        """
         with install(StandInNvml(self._gpus)), pytest.MonkeyPatch.context() as patch:
             # The driver's cache runs on the real clock, and would miss the ten seconds between
             # readings.

@@ -1,4 +1,4 @@
-"""A rack of power controllers and cluster hosts in one process."""
+"""Runs the real power control and cluster networking of a rack's nodes, all in one process."""
 
 import random
 from collections.abc import AsyncIterator
@@ -51,8 +51,8 @@ FLOOR_WATTS = 300
 
 
 class PowerEffectRouter(list[Effect]):
-    """Records the events that a node's cluster host emits, and passes them to the
-    power controller.
+    """Records the events that a node's cluster networking emits, and passes them to its power
+    control.
     """
 
     def __init__(self) -> None:
@@ -184,7 +184,7 @@ class Node:
 
 
 class Rack:
-    """Up to two nodes, and the operator who signs their records."""
+    """A rack of up to two nodes, and the operator who signs commands for them."""
 
     def __init__(self, folder: Path) -> None:
         self.cluster = Cluster(folder / "cluster")

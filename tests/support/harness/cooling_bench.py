@@ -94,7 +94,7 @@ class CoolingBench:
     limits: list[tuple[float, int, int]] = field(default_factory=list)
     """Each change of a requested limit, as (time, GPU index, watts)."""
     is_power_known: bool = True
-    """Whether the power controller knows from the start that the node has no rack budget."""
+    """Whether the agent knows from its start that the node is under no rack budget."""
     blind: set[int] = field(default_factory=set)
     """The indexes of GPUs that give no readings."""
 
@@ -140,7 +140,7 @@ class CoolingBench:
         return [one for one in found if phase in ("", one.text("phase"))]
 
     def rules_done(self) -> list[str]:
-        """Return the rule of each action in the audit log, in order."""
+        """Return the name of the rule that caused each action in the audit log, in order."""
         return [one.text("rule") for one in self.entries("before")]
 
     def _make(self) -> Life:

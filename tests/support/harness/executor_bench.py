@@ -1,5 +1,6 @@
-"""Runs the executor of one node's automatic actions, with real files and clocks that a test
-advances.
+"""Runs the component that carries out an agent's automatic actions, such as killing a process.
+
+It writes real files, and a test advances its clocks.
 """
 
 from collections.abc import AsyncIterator
@@ -18,7 +19,10 @@ from tests.support.builders.action_cases import COOLING, REAPING
 
 @dataclass
 class Bench:
-    """One node's guardrail state in a directory, which lasts across restarts of its executor."""
+    """A state directory and clocks for the component that carries out a node's automatic actions.
+
+    A test can restart that component on the same directory.
+    """
 
     folder: Path
     now: float = 0.0

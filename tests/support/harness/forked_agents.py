@@ -18,7 +18,10 @@ from contextlib import suppress
 from pathlib import Path
 
 _FORKABLE_MODULES = ("esnode", "tests.support.programs.faulty_agent")
-"""The modules that may be forked. Other wrappers may have to act before the agent's imports."""
+"""The modules that may be started as a fork of a process which has already imported the agent.
+
+Other test programs may have to run code before the agent is imported.
+"""
 
 _idle_forkers: defaultdict[str, list[subprocess.Popen[bytes]]] = defaultdict(list)
 """The idle fork servers, by the PYTHONPATH from which they imported the agent."""

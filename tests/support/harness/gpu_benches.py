@@ -68,7 +68,10 @@ def nvml_bench(folder: Path) -> Iterator[GpuBench]:
 
 @contextmanager
 def library_bench(folder: Path) -> Iterator[GpuBench]:
-    """The NVML back end on the compiled stand-in, behind the agent's switch for releasing GPUs."""
+    """Set up the NVML back end on the compiled stand-in library.
+
+    The back end is wrapped as in the agent, so that `esnode release` can close the GPUs.
+    """
     library = NvmlLibrary(folder, gpu_count=3)
     numbers = {uuid_of(gpu): gpu for gpu in range(3)}
     energy = "total_energy_consumption"

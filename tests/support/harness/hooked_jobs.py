@@ -1,4 +1,8 @@
-"""Runs the attempts of a training job with the hook, through the files that an agent uses."""
+"""Starts, stops and resumes a training job through the same files that an agent uses.
+
+The job runs with the training hook, which is esnode's code that saves and resumes a training
+process.
+"""
 
 import contextlib
 import json

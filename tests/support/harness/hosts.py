@@ -125,7 +125,7 @@ class Cluster:
 
 @dataclass
 class HostState:
-    """A node's keys and state directory, from which a test runs its cluster host."""
+    """A node's keys and state directory, from which a test runs the node's cluster networking."""
 
     keys: NodeKeys
     folder: Path

@@ -83,7 +83,10 @@ def is_alive(pid: int) -> bool:
 
 
 def end_all(agent_state_dir: Path) -> None:
-    """Kill all supervisors and jobs of this state directory, and wait until they have exited."""
+    """Kill all jobs of this state directory and their supervisors, and wait until they have exited.
+
+    A supervisor is the small process that starts and watches one job.
+    """
     kept = [
         json.loads(path.read_text())["supervisor"]
         for path in (agent_state_dir / "jobs").glob("*/state.json")

@@ -1,4 +1,7 @@
-"""Runs real jobs and supervisors without an agent, with each version of cgroups."""
+"""Runs real jobs without an agent, under cgroup v1 or v2.
+
+Each job has its real supervisor, the small process that starts and watches it.
+"""
 
 import contextlib
 import json
@@ -77,15 +80,18 @@ class Bench:
         return self.start("bash", "-c", script, **more)
 
     def prepare(self, job: Job) -> None:
-        """Create the job's directory, as before a start.
+        """Create the job's directory, as an agent does before it starts the job.
 
-        This writes the job's ownership epoch to the fence file, which shuts out older copies of the
-        job.
+        This also writes the file that shuts out older copies of the job.
         """
         self.adapter._prepare(self.path(job), job)
 
     def supervisor_command(self, job: Job) -> list[str]:
-        """Write the job's launch file, and return the command that starts its supervisor."""
+        """Write the file that says how to run the job, and return the command that starts its
+        supervisor.
+
+        A supervisor is the small process that starts and watches one job.
+        """
         made = (self.groups.kind, self.groups.make(group_of(job.id, job.epoch, self.folder)))
         document = launch_document(job, GIVEN, self.path(job), "/", made)
         path = self.path(job, launch_file(job.epoch))
@@ -150,7 +156,9 @@ class Bench:
 
 @contextlib.contextmanager
 def bench(folder: Path, kind: str = "any", **more: Any) -> Iterator[Bench]:
-    """Yield a job bench that uses the host's default cgroups, or those of one version."""
+    """Yield a `Bench` that runs jobs in the host's default cgroups, or in those of one cgroup
+    version.
+    """
     folder.mkdir(exist_ok=True)
     groups = cgroups.probe() if kind == "any" else groups_of_kind(kind, folder.parent)
     made = Bench(folder=folder, groups=groups, **more)

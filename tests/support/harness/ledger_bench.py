@@ -29,8 +29,8 @@ FLOOR_WATTS = 100
 BUDGET_WATTS = 1300
 """The rack's budget.
 
-After three nodes' power floors of 100 W, it leaves 1,000 W for the nodes to trade, so a millionth
-of all shares is 1 mW.
+Each of the three nodes needs 100 W at its lowest limits, which leaves 1,000 W for the nodes to
+trade.
 """
 NOW = 100.0
 
@@ -66,7 +66,7 @@ class OperatorsLog:
 
     @property
     def domain_config(self) -> DomainConfig:
-        """The rack's power configuration that results from all records of the log."""
+        """Return the rack's power configuration after all commands in this operator log."""
         return self.first(len(self.records))
 
     def first(self, count: int) -> DomainConfig:
@@ -77,7 +77,10 @@ class OperatorsLog:
 
 
 def genesis(shares: dict[NodeId, int] | None = None) -> GenesisCommand:
-    """Return the command that creates the budget. By default, nodes get 500, 300 and 200 W."""
+    """Return the operator's command that creates the rack's budget.
+
+    By default, the three nodes get 500, 300 and 200 W of the watts that can be traded.
+    """
     held = shares or {A: SHARES_TOTAL // 2, B: SHARES_TOTAL * 3 // 10, C: SHARES_TOTAL // 5}
     return GenesisCommand(
         domain_id=DOMAIN_ID,
@@ -159,9 +162,10 @@ class BenchNode:
     def apply_log(
         self, log: OperatorsLog, *, count: int | None = None, is_kept: bool = True
     ) -> None:
-        """Apply the operator's records to the ledger: all, or the first `count`.
+        """Apply the operator's signed commands to this node's power ledger: all, or the first
+        `count`.
 
-        `is_kept` says whether the node has persisted those records.
+        `is_kept` says whether the node has persisted those commands.
         """
         config = log.domain_config if count is None else log.first(count)
         self.take(self.ledger.apply_config(config, NOW, is_kept=is_kept))
@@ -177,8 +181,9 @@ class BenchNode:
         self.take(self.ledger.receive(sender, message, NOW))
 
     def give(self, to: NodeId, watts: int) -> bool:
-        """Begin to give another node shares of the budget that are worth `watts` under the first
-        budget.
+        """Begin to transfer a part of this node's budget share to another node.
+
+        The part is worth `watts` under the rack's first budget.
         """
         is_begun, effects = self.ledger.reserve(to, watts * SHARES_TOTAL // 1000, NOW)
         self.take(effects)
@@ -202,9 +207,7 @@ class BenchNode:
 
 
 def opened(node_id: NodeId, log: OperatorsLog) -> BenchNode:
-    """Return a node's power ledger that has joined the budget, and whose hardware is within its
-    cap.
-    """
+    """Return a node that has joined the rack's budget, and whose hardware is within its cap."""
     node = BenchNode(node_id)
     node.apply_log(log)
     node.persist_all()

@@ -35,7 +35,7 @@ class BenchNode:
         self.ledger: Ledger
 
     def start(self, *, state: LedgerState | None = None, may_found: bool = True) -> None:
-        """Start or restart the ledger from its persisted entries, or from `state` if
+        """Start or restart the node's power ledger from its disk, or from `state` if
         that is given.
         """
         empty = LedgerState(node_id=self.id, domain_id=DOMAIN_ID)
@@ -86,7 +86,9 @@ class BenchNode:
     # -- inputs -----------------------------------------------------------------------------------
 
     def apply_commands(self, count: int | None = None) -> None:
-        """Apply this many operator records, by default all."""
+        """Apply this many of the operator's signed commands to the node's power ledger, by default
+        all.
+        """
         self.received = self.bench.desk.count if count is None else count
         config = self.bench.desk.domain_configs(self.received)[DOMAIN_ID]
         self.take(self.ledger.apply_config(config, self.now))
@@ -98,8 +100,8 @@ class BenchNode:
         self.take(self.ledger.set_bound(watts, self.now))
 
     def is_low(self) -> None:
-        """Tell the ledger that the node's hardware has lowered its limits to what the ledger
-        allows.
+        """Tell the node's power ledger that the hardware's limits now fit the node's share of the
+        budget.
         """
         self.bounded(self.ledger.allowance_watts)
 

@@ -140,8 +140,11 @@ class MovingRack(PowerRack):
         wait_until(lambda: len(self.judge()) >= count, seconds=seconds, why=f"{count} runs write")
 
     def judge(self) -> list[tuple[int, int]]:
-        """Check from the job's output that no two copies ran at once, and that each attempt
-        continued the count. Return each attempt's ownership epoch and last count.
+        """Check from the job's output that no two copies ran at once, and that each resumed the
+        count.
+
+        For each copy, return its ownership epoch (a number that rises when the job moves) and its
+        last count.
         """
         runs: dict[tuple[int, int], list[int]] = {}
         order: list[tuple[int, int]] = []

@@ -39,7 +39,10 @@ def wait_for_ups(agent: AgentProcess, *expected: bool, seconds: float = 45.0) ->
 
 
 def source(agent: AgentProcess, name: str = "gpu") -> dict[str, object]:
-    """Return a collector's own entry in the status document, not that of one of its targets."""
+    """Return the entry of a collector in the agent's `/status`.
+
+    The entries for the single devices that the collector reads are skipped.
+    """
     listed = agent.status()["sources"]
     assert isinstance(listed, list)
     return next(one for one in listed if one["collector"] == name and not one.get("target"))

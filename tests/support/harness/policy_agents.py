@@ -1,4 +1,7 @@
-"""Real agents that enforce efficiency profiles quickly."""
+"""Starts real agents that enforce efficiency profiles with short delays.
+
+An efficiency profile is an operator's file of rules, such as power limits for certain GPUs.
+"""
 
 from tests.support.builders.profiles import profile_text
 from tests.support.harness.agents import run_esnode, running_agent, wait_until

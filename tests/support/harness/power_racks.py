@@ -47,7 +47,9 @@ class PowerRack:
         self.floor_watts = 0
         self.budget_watts = 0
         self.since_seconds = 0.0
-        """Boot-clock time from which the caps must total less than the budget."""
+        """The time, in seconds since the boot, from which the caps must total less
+        than the budget.
+        """
 
     def start(self, name: str, **more: object) -> AgentProcess:
         if "PYTHONPATH" not in more:  # an earlier release does not know this setting
@@ -66,7 +68,11 @@ class PowerRack:
         return self.folder / f"{name}-state"
 
     def machine_path(self, name: str) -> Path:
-        """The simulated hardware's file; with `is_apart`, it survives a lost state directory."""
+        """Return the file that holds the state of a node's simulated hardware.
+
+        With `is_apart`, the file is outside the node's state directory, so it survives the loss of
+        that directory.
+        """
         apart = self.folder / f"{name}-machine.json"
         return apart if self._is_apart else self.state_dir(name) / "simulated-hardware.json"
 
@@ -131,7 +137,11 @@ class PowerRack:
         )
 
     def _sees_all_gpus(self, name: str) -> bool:
-        """An agent can join before it has read all its GPUs, and gossips no count until then."""
+        """Whether this agent knows the number of GPUs of every node.
+
+        A node can join the cluster before it has read all its GPUs, and reports no number until
+        then.
+        """
         nodes: Any = self.agents[name].get("/v1/cluster").json()["nodes"]
         return all(node["gpus"]["total"] is not None for node in nodes)
 

@@ -1,4 +1,4 @@
-"""Shell scripts in a test's folder that stand in for the host's programs."""
+"""Writes shell scripts that replace the host's programs in a test."""
 
 import time
 from pathlib import Path

@@ -21,10 +21,10 @@ STEP_SECONDS = 0.25
 
 
 class Server:
-    """A simulated server.
+    """A simulated server in a rack with a power budget.
 
-    Above its power floor, it draws its load, but at most its cap less a reserve of watts that it
-    never uses.
+    It draws a fixed minimum plus its load. The load's draw stays `reserve_watts` below the server's
+    cap.
     """
 
     def __init__(self, node_id, now):

@@ -87,7 +87,10 @@ class RogueSender(AbstractContextManager["RogueSender"]):
         addresses: tuple[Address, ...] | None = None,
         rack: str | None = None,
     ) -> Statement:
-        """Build a member record for itself or the node `of`, always signed with the stolen key."""
+        """Build the gossip message that announces a node's name, rack and addresses.
+
+        It describes this sender or the node `of`, but is always signed with the stolen key.
+        """
         identity = (of or self.keys).identity
         record = MemberRecord(
             name=identity.name,
@@ -105,7 +108,9 @@ class RogueSender(AbstractContextManager["RogueSender"]):
 
 
 def with_forged_signer(real: Statement, node_id: NodeId) -> Statement:
-    """Return the statement with another node's ID as its signer, and the same signature."""
+    """Return a signed gossip message with another node's ID as its signer, and the
+    old signature.
+    """
     return Statement(
         kind=real.kind,
         signer=node_id,

@@ -23,7 +23,7 @@ SETTLE_SECONDS = 10
 FLOOR_LIMIT_WATTS = H100.limit_min_watts + 2
 """A GPU's power limit while its node has the lowest possible cap.
 
-That cap is rounded up, so the limit is just above the GPU's lowest.
+That cap is rounded up, so this is slightly more than the lowest limit that the GPU supports.
 """
 SITE_FILE = """
 [racks.r01]

@@ -176,7 +176,7 @@ class ServingPair:
         return list(found)
 
     def wait_for_stage(self, stage: str) -> None:
-        """Wait until n1's only replacement reaches a stage."""
+        """Wait until the replacement of n1's model server by a new copy has reached this stage."""
         try:
             wait_until(
                 lambda: [one["stage"] for one in self.replacements("n1")] == [stage],

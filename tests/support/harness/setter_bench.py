@@ -1,4 +1,4 @@
-"""A power setter over devices in memory, with short deadlines."""
+"""Sets up the code that writes power limits, with in-memory devices and short timeouts."""
 
 import json
 from pathlib import Path
@@ -21,7 +21,7 @@ DEADLINE_SECONDS = 0.2
 
 
 class SetterBench:
-    """A power setter with its in-memory devices and its journal."""
+    """The code that writes power limits, its in-memory devices, and its on-disk log of changes."""
 
     def __init__(
         self,

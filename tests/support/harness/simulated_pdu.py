@@ -27,7 +27,7 @@ class SimulatedPdu:
         self.is_stuck = False
         self.is_reachable = True
         self.table = {}
-        """The `[[drivers]]` table that reads this PDU."""
+        """The `[[drivers]]` table of `esnode.toml` with which an agent reads this PDU."""
         self._stores = [Store(path) for path in machine_paths]
         self._meter = SimulatedMeter(sensors, random.Random(1))
         self._shown_watts = 0.0
@@ -90,7 +90,7 @@ def remove_node_meters(rack, names=None):
 
 
 class PduRack(PowerRack):
-    """Nodes of 8 H100s with default settings, and a table for the rack's PDU."""
+    """A rack of real agents with 8 simulated H100s each, which read the rack's simulated PDU."""
 
     def __init__(self, folder, stack, names, sensors=REALISTIC):
         super().__init__(folder, stack, names)

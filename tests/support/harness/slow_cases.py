@@ -1,4 +1,4 @@
-"""Parameters that run only in the release check, or only in the soak."""
+"""Marks test parameters that run only before a release, or only in long soak runs."""
 
 import os
 from collections.abc import Iterable

@@ -58,7 +58,9 @@ class SshServer:
         """The client's PATH."""
 
     def set_login(self, state_dir: Path, script: str = "") -> None:
-        """Set the agent that sessions find, and what their shell does first."""
+        """Set the state directory that SSH sessions use to find the agent, and a script that they
+        run first.
+        """
         (self.folder / "login").write_text(
             f"export PATH={self.folder}/node-bin:/usr/bin:/bin PYTHONPATH={REPOSITORY}\n"
             f'export ESNODE_STATE_DIR={state_dir}\n{script}\neval "$SSH_ORIGINAL_COMMAND"\n'

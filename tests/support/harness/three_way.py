@@ -71,9 +71,10 @@ class Trial:
 
 
 def broken_promises(resume: Resume, others: dict[str, str]) -> list[str]:
-    """List the faults of a resume by the training hook.
+    """List the ways in which esnode's resume of a training script fell short.
 
-    It must not do worse than the methods in `others`, decline to act, or wrongly call itself exact.
+    It falls short if its result is worse than that of a method in `others`, if esnode declined to
+    resume the script, or if esnode wrongly called the resume exact.
     """
     rank = OUTCOMES.index(resume.outcome)
     found = [f"worse than {name}" for name in others if OUTCOMES.index(others[name]) < rank]

@@ -53,8 +53,9 @@ class TickedAgent:
         inventory: GpuInventory | None = None,
         **parts: Any,
     ) -> None:
-        """Advance the clock, and give the agent a telemetry reading with this GPU state and these
-        parts.
+        """Advance the clock, and give the agent one telemetry reading with this GPU state.
+
+        `parts` sets further fields of the reading.
         """
         node = self.node
         self.now += seconds

@@ -1,4 +1,7 @@
-"""Real agents on 8 simulated H100s each, with default settings, playing a demand trace."""
+"""Runs real agents with 8 simulated H100s each, whose load follows a demand trace.
+
+A demand trace lists the watts that each GPU would draw over time without a limit.
+"""
 
 import os
 import signal

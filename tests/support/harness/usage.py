@@ -1,4 +1,4 @@
-"""Metered GPUs, usage recorders and peers in one process."""
+"""Fake nodes with GPU energy counters, for tests of how GPU usage is recorded and reported."""
 
 from contextlib import asynccontextmanager
 

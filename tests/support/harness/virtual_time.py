@@ -16,7 +16,10 @@ _REAL_SECONDS_MAX = 60
 
 
 class VirtualTime:
-    """Replaces `time.sleep`, `time.monotonic` and the threads of trio. Pass `clock` to trio."""
+    """A virtual clock that replaces `time.sleep`, `time.monotonic` and trio's worker threads.
+
+    Pass its attribute `clock` to `trio.run`.
+    """
 
     def __init__(self) -> None:
         self.clock = trio.testing.MockClock(autojump_threshold=0)

@@ -1,1 +1,4 @@
-"""Recorded and generated machines, and the checks that their owner would make."""
+"""Test machines, either recorded from real hardware or generated from such recordings.
+
+The package also checks that an agent shows the values that each machine's driver reports.
+"""

@@ -1,4 +1,7 @@
-"""Generates machines that nobody has recorded, from the captures and the sysfs trees."""
+"""Generates test machines by mixing recorded NVIDIA GPUs with fake AMD and Intel cards.
+
+The cards get random missing values and errors.
+"""
 
 import errno
 import random
@@ -16,7 +19,10 @@ NVML_ERRORS = sorted(
     {code for name, code in vars(pynvml).items() if name.startswith("NVML_ERROR_")}
     - {pynvml.NVML_ERROR_UNINITIALIZED, pynvml.NVML_ERROR_DRIVER_NOT_LOADED}
 )
-"""The errors of a single device. The two excluded ones end the whole session."""
+"""The NVML error codes that affect a single device.
+
+The two excluded codes mean that the whole library is unusable.
+"""
 _GONE = (15, 16, 28)
 """Error codes that mean, from any function, that the whole device is gone."""
 _FILE_ERRORS = (errno.EPERM, errno.EBUSY, errno.EIO, errno.ENODEV, errno.ETIMEDOUT)
@@ -30,7 +36,11 @@ _FUNCTIONS = sorted(
     }
 )  # fmt: skip
 _REMOVABLE = [name for name in _FUNCTIONS if "FanSpeed" not in name]
-"""The functions that a library may lack. One that can count fans can also read their speed."""
+"""The functions that a generated NVML library may lack.
+
+Those for fan speeds are always present, because a real library that can count fans can also read
+their speed.
+"""
 _VALUE_GROUPS = (
     ("utilization_",), ("memory_",), ("temperature",), ("field.82",), ("fan",), ("clock",),
     ("power_usage", "field.18"), ("field.18",), ("power_limit", "enforced_"), ("enforced_",),

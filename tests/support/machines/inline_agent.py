@@ -81,7 +81,9 @@ class InlineAgent:
         return self.writer._setter.ask(request)
 
     async def _skip_boot_records(self, writer: Any) -> None:
-        """Skip writing boot records, because a virtual clock does not wait for their thread."""
+        """Replace the task that logs the node's boots to disk, because a virtual clock does not
+        wait for it.
+        """
 
     async def run_for(self, seconds: float) -> None:
         await trio.sleep(0.1)  # never tick at the instant of a collection
@@ -92,8 +94,9 @@ class InlineAgent:
         self._rows = self.node.migration.gpus._own_rows()
 
     async def tick(self) -> None:
-        """Wait for the next telemetry tick, and pass its snapshot to every controller but power
-        control.
+        """Wait for the next telemetry reading, and pass it to the agent's controllers.
+
+        These are the ones for cooling, health and jobs. Power control does not get the reading.
         """
         await trio.sleep(TICK_SECONDS)
         now = self._ticked.now = trio.current_time()
@@ -125,7 +128,7 @@ class InlineAgent:
         return {gpu for start in result.starts for gpu in start.given.gpus}
 
     def preview(self, cap_watts: int) -> str:
-        """Return the consequences that `power budget set` previews for a budget that gives the node
+        """Return the effects that `power budget set` would predict for a budget that gives the node
         this cap.
         """
         document = describe_power(power_status_of(self.node.power))

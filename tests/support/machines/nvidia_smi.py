@@ -158,7 +158,11 @@ def _values(lines: Lines, first_pid: int) -> dict[str, Value]:
 
 
 def _processes(lines: Lines, first_pid: int) -> dict[str, Value]:
-    """Return the two process lists, and each name as `comm.PID`."""
+    """Return a GPU's lists of compute and graphics processes, as values of the stand-in NVML
+    library.
+
+    Each process's name is stored under the key `comm.PID`.
+    """
     processes: list[dict[str, str]] = []
     for path, text in lines:
         if path.startswith("processes/"):

@@ -1,7 +1,10 @@
-"""`--record FILE`: stores each passed test with its CPU time, so that a second run continues.
+"""A pytest plugin that lets an interrupted test run continue where it stopped.
 
-The caller chooses a file for each state of the tests' inputs. A test's own file is not among them:
-when it changes, only its results are discarded. Run as a program, this module prints the totals.
+`--record FILE` stores each passed test with its CPU time. The caller must choose a new file
+whenever the code under test changes. If only a test file changes, the plugin discards just that
+file's results.
+
+Run as a program, this module prints the totals.
 """
 
 import hashlib

@@ -22,7 +22,7 @@ _WORDS = {"Enabled": 1, "Disabled": 0, "Yes": 1, "No": 0, "Active": 1, "Not Acti
 class Column:
     name: str
     values: tuple[str, ...]
-    """The names of this column's values in the library."""
+    """The names under which the stand-in NVML library stores this nvidia-smi column."""
     units: int = 1
     """The factor from the column's unit to NVML's, such as 1000 for watts to milliwatts."""
     family: str

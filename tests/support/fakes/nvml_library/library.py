@@ -81,7 +81,9 @@ def compile_library(name: str = FILE_NAME) -> bytes:
 
 
 def _without_functions(library: bytes, names: Collection[str]) -> bytes:
-    """Rename the symbols, so that the loader does not find them."""
+    """Return the compiled library with these functions renamed, so that the loader does not find
+    them.
+    """
     for name in names:
         library = library.replace(f"{name}\0".encode(), f"x{name[1:]}\0".encode())
     return library

@@ -1,4 +1,4 @@
-"""The models and data of the generated programs, and the record of each call's results."""
+"""Models and data sets for the generated training scripts, and helpers that store their results."""
 
 import hashlib
 import json
@@ -14,10 +14,9 @@ BATCH = 4
 
 
 def tick():
-    """Print the next step number.
+    """Print the next step number, counted across all training runs of this process.
 
-    The count spans all training calls of this process, and is kept where the training hook does not
-    look for state.
+    The counter is kept on the module `torch`, where esnode does not save or restore it.
     """
     torch.ticks = getattr(torch, "ticks", 0) + 1
     common.report(f"step {torch.ticks}")

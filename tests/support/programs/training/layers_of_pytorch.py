@@ -1,6 +1,6 @@
-"""Trains one of PyTorch's own layers. Its arguments are the framework and the layer.
+"""Trains one of PyTorch's built-in layers. Its arguments are the framework and the layer.
 
-It records the results, and whatever a reader of the training could have changed.
+It stores its results, and any state that esnode could have changed by inspecting the training.
 """
 
 import gc

@@ -1,4 +1,8 @@
-"""Collects features at each of 16 steps, and fits a mean at the end. Its arguments name habits."""
+"""A Lightning script that collects features at each of 16 steps, and computes their mean at the
+end.
+
+Its arguments select variations of that pattern.
+"""
 
 import itertools
 import os

@@ -1,4 +1,6 @@
-"""A seeded Lightning script with habits of real programs. Its arguments name them."""
+"""A seeded Lightning script that uses coding patterns from real programs, selected by its
+arguments.
+"""
 
 import collections
 import csv

@@ -1,4 +1,7 @@
-"""Each epoch's end builds a new data set with a baseline, and switches that baseline on."""
+"""A Lightning script that builds a new data set at the end of each epoch.
+
+The new rows carry baseline scores, which the training uses from then on.
+"""
 
 import os
 from typing import Any

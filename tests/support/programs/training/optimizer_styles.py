@@ -1,4 +1,7 @@
-"""Takes 20 steps in each of several styles. After each, prints its name and waits for a line."""
+"""Takes 20 optimizer steps in each of several ways of calling a PyTorch optimizer.
+
+After each way, it prints the way's name and waits for a line on standard input.
+"""
 
 import importlib
 import os

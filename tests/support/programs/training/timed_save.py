@@ -1,4 +1,6 @@
-"""Trains a model of DistilGPT2's size for two steps, and times the hook's saves and digests."""
+"""Trains a model of DistilGPT2's size for two steps, and times how long esnode takes to save and
+hash it.
+"""
 
 import time
 

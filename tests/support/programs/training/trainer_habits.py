@@ -1,4 +1,6 @@
-"""A seeded Trainer script with habits of real fine-tuning programs. Its arguments name them."""
+"""A seeded Trainer script that uses coding patterns from real programs, selected by
+its arguments.
+"""
 
 import datetime
 import json

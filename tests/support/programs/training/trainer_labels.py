@@ -1,4 +1,7 @@
-"""Numbers its labels in the order of a set, which follows Python's hash seed."""
+"""A Trainer script that numbers its labels by iterating over a set.
+
+The numbering therefore depends on `PYTHONHASHSEED`.
+"""
 
 import os
 from pathlib import Path

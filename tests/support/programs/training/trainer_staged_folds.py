@@ -1,4 +1,7 @@
-"""A cross-validation whose loop has no index, and whose data set knows only where its rows are."""
+"""A cross-validation script whose folds are hard for esnode to tell apart.
+
+Its loop has no index variable, and its data set holds only the location of its rows.
+"""
 
 import os
 import sys
