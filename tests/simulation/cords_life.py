@@ -50,9 +50,9 @@ def server(name, *cords):
 
 
 class CordedRacks(WiredRack):
-    """Simulated racks that check their breakers after every change of a GPU limit.
+    """Simulated racks that check for an overloaded breaker after every change of a GPU limit.
 
-    The limits must overload no breaker of the wirings in `sites`.
+    The check uses each physical wiring in `sites`.
     """
 
     def __init__(self, folder, racks):
@@ -116,7 +116,8 @@ def without_supplies(site, *supplies):
 def options(folder):
     """The options of `power budget set` are enough to protect the breakers of a PDU's banks.
 
-    The banks need budgets of their own only once a network switch loads them unequally.
+    While the servers load all banks equally, the rack's budget protects them. Once a network switch
+    makes the load unequal, each bank needs its own budget.
     """
     racks = CordedRacks(folder, dict.fromkeys(("n1", "n2", "n3"), "r01"))
     racks.load(1.0, "n1", "n2", "n3")
@@ -160,8 +161,9 @@ def options(folder):
 
 
 def reserved_slot(folder):
-    """A budget slot that is reserved for a future node counts as a load on every phase, both before
-    and while the node joins.
+    """An operator sets aside watts in the budget for a future node, whose phase is still unknown.
+
+    Those watts count as a load on every phase, both before and while the node joins.
     """
     racks = CordedRacks(folder, dict.fromkeys(("n1", "n2"), "r01"))
     racks.load(1.0, "n1", "n2")
@@ -203,7 +205,10 @@ plugs = {{ n3 = "L3" }}
 
 
 def interrupted(folder):
-    """An interrupted `site apply` leaves the site unhealthy, and running it again completes it."""
+    """After `power site apply` is interrupted, the status shows a warning.
+
+    Running the command again completes the change.
+    """
     racks = CordedRacks(folder, {"n1": "r01", "n2": "r01", "n3": "r02"})
     Path("site.toml").write_text(BUSWAY_FILE.format(amps=8, lines='lines = "L2, L3, L1"'))
     post_records = plan.post_records
@@ -232,7 +237,10 @@ def interrupted(folder):
 
 
 def busway(folder):
-    """Nodes of two racks share one line of a busway, whose phases are rotated between the racks."""
+    """Nodes of two racks draw from the same line of a busway, which must not be overloaded.
+
+    The racks connect to the busway's three lines in different orders.
+    """
     racks = CordedRacks(folder, {"n1": "r01", "n2": "r01", "n3": "r02"})
     racks.load(1.0, "n1", "n2", "n3")
     Path("site.toml").write_text(BUSWAY_FILE.format(amps=8, lines=""))
@@ -382,9 +390,9 @@ def failed_supply(folder):
 
 
 def static_supply(folder):
-    """A failed power supply is reported even on a node that is budgeted as a fixed load.
+    """A failed power supply is reported even on a node that the budget counts as a constant load.
 
-    Such a node's draw also shifts to its remaining cords.
+    The failure matters there too, because the node's draw shifts to its remaining cords.
     """
     racks = CordedRacks(folder, {"n1": "r01"})
     racks.sign("n1", "power budget set r01 --breaker 16A --volts 400 --phases 3 --cords 6")
@@ -404,8 +412,9 @@ def static_supply(folder):
 
 
 def growing_row(folder):
-    """Adding a rack to a row records the row's breaker, and counts the rack on the row's three
-    supply lines.
+    """A rack is added to a row of racks that share a breaker.
+
+    The row's breaker is stored, and the rack's draw counts on the row's three supply lines.
     """
     racks = CordedRacks(folder, {"n1": "r01", "n2": "r02", "n3": "r03"})
     tables = (

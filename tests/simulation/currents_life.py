@@ -78,7 +78,10 @@ class PduClient:
 
 
 class MeteredRacks(CordedRacks):
-    """Racks in which r01 reads one PDU. A test may change the physical wiring in `site`."""
+    """Simulated racks in which r01 reads the currents of one PDU.
+
+    A test may change the physical wiring in `site`.
+    """
 
     def __init__(self, folder, site, stated, racks=RACK):
         super().__init__(folder, racks)
@@ -139,7 +142,10 @@ class MeteredRacks(CordedRacks):
 
 
 def wrong_bank(folder):
-    """A node plugged into the wrong bank throttles the whole rack, and every view has the alert."""
+    """A node is plugged into another PDU bank than the site file says, and overloads that bank.
+
+    The whole rack is throttled, and every status command shows the alert.
+    """
     racks = MeteredRacks(folder, one_node_per_bank(), THREE_BANKS, RACK | {"n4": "r02"})
     racks.load(1.0, *RACK)
     racks.wait(20)
@@ -248,7 +254,10 @@ def stuck_meter(folder):
 
 
 def smaller_pdu(folder):
-    """Every node reports a PDU rated below the stated breaker, until the file is corrected."""
+    """The PDU reports a lower rating than the breaker in the site file.
+
+    Every node warns of that until the file is corrected.
+    """
     racks = MeteredRacks(folder, one_node_per_bank(amperes=10), THREE_BANKS)
     racks.until(lambda: all("pdu_mismatch" in racks.unmet(name) for name in RACK))
     reader = min(racks.life.servers.values(), key=lambda server: server.node_id).name

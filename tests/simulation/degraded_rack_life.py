@@ -24,9 +24,10 @@ def grade(rack):
 
 
 def lost_gpu(folder):
-    """An idle node whose GPU is lost gets enough watts to cover that GPU's possible draw.
+    """An idle node loses contact with one of its GPUs, which may still draw power.
 
-    After a restart, the agent still knows the GPU's range of limits.
+    The node gets enough of the budget to cover that draw. After a restart, its agent still knows
+    the GPU's range of limits.
     """
     rack = BusyRack(folder, "one-pdu", 2, 20)
     rack.keep_sites(rack.site)
@@ -121,7 +122,10 @@ def second_writer_under_a_strict_budget(folder):
 
 
 def isolated_node_dies(folder):
-    """A node that idles during a partition must not raise its cap above what its peer assumes."""
+    """A node is cut off from its peer, becomes idle, and then its agent dies.
+
+    The node must not have raised its cap above the value that the peer assumes for it.
+    """
     rack = BusyRack(folder, "one-pdu", 2)
     rack.feeds.states["pdu-a"] = "unreachable"  # or its emergency throttle would hide an excess
     rack.life.network.isolated = {rack.victim.host}
@@ -134,7 +138,10 @@ def isolated_node_dies(folder):
 
 
 def more_hardware(folder):
-    """A node returns behind a partition, with twice the GPUs that its peer remembers."""
+    """A node reboots with twice as many GPUs as before, while it is cut off from its peer.
+
+    The peer still assumes the old hardware, and the breaker must hold anyway.
+    """
     rack = BusyRack(folder, "one-pdu", 2, 23, victim_gpus=4)
     rack.feeds.states["pdu-a"] = "unreachable"
     rack.victim.power_off()
@@ -167,10 +174,11 @@ def bank_raised_by_an_earlier_release(folder):
 
 
 def lost_feed_with_unwatched_bank(folder):
-    """A power feed is lost while an agent is dead.
+    """One of a rack's two power feeds fails while one agent is dead.
 
-    The rack's total still fits its budget, but no agent keeps the dead agent's PDU banks within
-    theirs.
+    The rack's total still fits its budget, but no agent controls the PDU banks of the dead agent's
+    server. The status must name such a bank, and not claim that the lower budget for one feed is
+    met.
     """
     patch("esnode.power._wiring.second_feed:_tolerates_an_absent_agent", lambda *_: True)
     rack = BusyRack(folder, "two-feeds", 2)
@@ -184,8 +192,9 @@ def lost_feed_with_unwatched_bank(folder):
 
 
 def uncovered_pdu_loss(folder):
-    """`power site status` shows that the servers' cords do not cover the loss of a PDU, even if
-    that is only a notice.
+    """The servers have too few spare cords to survive the loss of a PDU.
+
+    `power site status` shows that, although it is only a notice and no warning.
     """
     racks = CordedRacks(folder, {"n1": "r01", "n2": "r02"})
     racks.sign(
@@ -196,9 +205,10 @@ def uncovered_pdu_loss(folder):
 
 
 def static_slot(folder):
-    """A node that is budgeted as a fixed load is capped to that load, also on a PDU with banks.
+    """If the budget counts a node as a constant load of some watts, its agent caps it to those
+    watts.
 
-    A node in shadow mode is not capped.
+    That also holds on a PDU with banks. A node in shadow mode is not capped.
     """
     rack = BusyRack(folder, "a-and-b", 2, 50)
     rack.write(*site_lines("a-and-b", "n[1-3]", 100))

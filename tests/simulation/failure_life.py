@@ -305,8 +305,10 @@ def way_back():
 
 
 def raised_reserve(count, raised, domain="r01", rebooted=""):
-    """The first `raised` nodes now need more watts at their lowest limits than the budget sets
-    aside for them. Following the printed advice repairs the rack.
+    """Some nodes restart, and now need more watts at their lowest limits than the budget gives
+    them.
+
+    `raised` is the number of these nodes. Following the advice that esnode prints repairs the rack.
     """
     rack = BusyRack(int(count))
     budget_watts = 800 * int(count)

@@ -268,8 +268,9 @@ def stopped_job_of_a_removed_node(row):
 
 
 def stopped_jobs_of_a_dead_node(row):
-    """A stopped job that is recovered from a dead node stays stopped until it is resumed, and its
-    old node gives it up.
+    """A node that holds stopped jobs dies, and an operator recovers its jobs on another node.
+
+    A recovered job stays stopped until it is resumed. If the old node returns, it gives the job up.
     """
     row.sign("n1", "cluster drain n[1-3]")
     row.run("n4", "job submit --name once --gpus 1 -- true")
@@ -311,8 +312,10 @@ def stopped_jobs_of_a_dead_node(row):
 
 
 def job_of_a_dead_node(row):
-    """`job show` finds a dead node's job in a peer's backup, and `report` distinguishes removed
-    nodes from silent ones.
+    """After a node dies, `job show` still finds its job, because a peer has a backup of the job's
+    record.
+
+    `esnode report` also distinguishes removed nodes from nodes that do not answer.
     """
     row.sign("n1", "cluster drain n[1-3]")
     row.run("n1", "job submit --name far --gpus 1 -- true")
@@ -349,9 +352,9 @@ def larger_replacement(row):
 
 
 def recovery_just_after_a_stop(row):
-    """`cluster recover` works for a node whose last gossip report is still fresh.
+    """`cluster recover` works for a node that was switched off only seconds ago.
 
-    The node's replacement then needs a higher power floor (its draw at the lowest limits).
+    The node is then replaced by one that draws more at its lowest power limits.
     """
 
     def said(node, command):
@@ -497,8 +500,10 @@ def restart_with_a_low_reserve(row):
 
 
 def floor_above_a_low_reserve(row):
-    """No command may advise lowering a node's power floor while its meter shows that the watts
-    reserved for its fans and CPUs are too few.
+    """A node's meter shows that its fans and CPUs draw more than the watts that are set aside for
+    them.
+
+    No command may then advise lowering the minimum watts that the budget gives this node.
     """
     restart_with_a_low_reserve(row)
     row.until(lambda: "reserve_too_low" in row.run("n2", "status").output)
@@ -512,15 +517,19 @@ def floor_above_a_low_reserve(row):
 
 
 def budget_with_a_low_reserve(row):
-    """Reserve far too few watts for the fans and CPUs of n1, and lower its power floor to match."""
+    """Set aside far too few watts for the fans and CPUs of n1.
+
+    Also lower the minimum watts that the budget gives n1 to match.
+    """
     restart_with_a_low_reserve(row)
     row.sign("n1", "power slot set r01 u01 --floor 230W")
     row.wait(5)
 
 
 def draw_below_the_meter(row):
-    """While too few watts are reserved for a node's fans and CPUs, its estimated draw must not be
-    presented as a measurement.
+    """The agent assumes far less draw for a node's fans and CPUs than the node's meter shows.
+
+    `power status` must then mark the node's draw as an estimate, and say that the meter shows more.
     """
     budget_with_a_low_reserve(row)
 
@@ -546,8 +555,10 @@ def draw_below_the_meter(row):
 
 
 def floor_below_a_raised_reserve(row):
-    """A node that misses a low cap because it has had to reserve more watts for its fans and CPUs
-    must not blame its hardware.
+    """An agent learns from its meter that its fans and CPUs draw more than was configured.
+
+    If the node then cannot meet a low cap, the status must not blame its hardware for ignoring
+    limits.
     """
     budget_with_a_low_reserve(row)
     row.load(1.0, "n1", "n2")
@@ -577,7 +588,10 @@ def floor_below_a_raised_reserve(row):
 
 
 def last_peer_removed(row):
-    """A node that is the only member left has no peer to connect to, which is no fault."""
+    """When all other nodes have been removed, the last node has no peer to connect to.
+
+    That must not raise an alert.
+    """
     for name in ("n2", "n3", "n4"):
         row.life.servers.pop(name).power_off()
     row.wait(90)
@@ -611,8 +625,9 @@ def first_budget(row):
 
 
 def recovery_seen_from_another_rack(row):
-    """After `cluster recover`, another rack does not count the removed node as running, although
-    its last gossip report is still fresh.
+    """An operator removes a node with `cluster recover`, seconds after its last gossip message.
+
+    Nodes of another rack must not count it as still running.
     """
     row.sign("n1", "power budget set row:a 3.2kW --racks r01,r02")
     row.wait(5)

@@ -77,7 +77,7 @@ def handover(row):
 
 
 def under_peak(row):
-    """A budget with a peak is set in shadow mode, and then one node begins to enforce it."""
+    """A rack in shadow mode gets a budget with a peak, and then one node begins to enforce it."""
     row.load(1.0, "n1", "n2")
     budget = round(row.caps_watts() / 2 / 0.97) + 150
     row.sign("n1", f"power budget set r01 {budget} --peak {round(1.25 * budget)}")
@@ -85,7 +85,9 @@ def under_peak(row):
 
 
 def under_row(row):
-    """A row's budget with a peak is set in shadow mode, and then one rack begins to enforce it."""
+    """A row of racks in shadow mode gets a budget with a peak, and then one rack begins to enforce
+    it.
+    """
     row.load(1.0, "n1", "n3", "n4")
     budget = round(row.caps_watts() / 0.97) + 300
     row.sign("n1", "power budget set row:a 7kW --racks r01,r02")

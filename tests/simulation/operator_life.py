@@ -707,9 +707,9 @@ def join_advice_names_the_failed_node():
 
 
 def hand_over(peak):
-    """Freeze a rack's GPU limits, and stop its agents one by one.
+    """Fix a rack's GPU limits with `cluster freeze`, and stop its agents one by one.
 
-    The limits stay as they are only if the budget has no peak.
+    The limits stay unchanged only if the budget has no peak.
     """
     site = BusySite("r01", "r01", "r01")
     site.sign("n1", "power budget set r01 2.7kW --peak 3.6kW")

@@ -150,14 +150,14 @@ DISTURBANCES = {
     "calibration": calibration,
     "disk-full": lambda _, node: switch(node.disk, "is_full", True, False),
 }
-"""The disturbances by name.
+"""The faults and load changes that can be injected, by name.
 
-`fans` raises the fans' draw up to the watts that are reserved for them, and `hot` raises it beyond.
-Both affect all nodes.
+`fans` raises the fans' draw up to the watts that the agents set aside for fans, and `hot` raises it
+beyond that. Both affect all nodes.
 """
 SETUPS = ("low-reserve", "late-meter", "pdu", "no-node-meters")
-"""The disturbances that hold from the start of a run.
+"""The adverse conditions that hold from the start of a run.
 
-With `low-reserve`, only half of the non-GPU draw is configured, and the agents have learned the
-rest from their meters.
+With `low-reserve`, the configuration states only half of what fans and CPUs draw, and the agents
+have learned the rest from their meters.
 """

@@ -29,9 +29,9 @@ PEER_LOSS_POINTS_MAX = {
     "strict:step@n1+refuse": 3,
     "strict:disk-full+step=60@n1": 3,
 }
-"""By case, the percentage points of speed that the healthy node n1 may lose.
+"""By test case, the most speed that the healthy node n1 may lose, in percentage points.
 
-Each is one point more than n1 loses without the fault of n2.
+Each value is one point more than n1 loses when n2 has no fault.
 """
 
 _LOWER_BOUND = {"cut", "limit", "mean-limit"}

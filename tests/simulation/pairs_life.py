@@ -224,8 +224,9 @@ def parse_case(case):
 
 
 class Run:
-    """The run of one case: its rack, its active disturbances, and the status that the rack reported
-    while it was overloaded.
+    """One run of a test case: the simulated rack and the faults that are active.
+
+    It also counts the status that the rack reported while it was overloaded.
     """
 
     def __init__(self, rack, is_traced):

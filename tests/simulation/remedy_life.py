@@ -54,8 +54,10 @@ def type_in(site, command, node="n1"):
 
 
 def follow(site, view, name, problem, *, node="n1", **choices):
-    """Wait until the command `view` shows the problem, run the remedy that it prints, and wait
-    until the problem is gone.
+    """Wait until the command `view` shows the problem, and run the command that it suggests as a
+    fix.
+
+    Then wait until the problem is gone.
     """
     wait_for(
         site, lambda: problem in (text := shown(site, view, node)) and f"`esnode {name}" in text
@@ -211,9 +213,10 @@ def expiring_node():
 
 
 def cluster_renew():
-    """An expiring node certificate is reported only in a cluster that has a certificate issuer.
+    """A node's certificate is about to expire.
 
-    The printed remedy works even if the issuer has failed.
+    An alert appears only if some node is set up to renew certificates. The commands that esnode
+    suggests renew it, even if that node has failed.
     """
     site = expiring_node()
     assert "certificate" not in shown(site, "cluster alerts").lower()
@@ -233,8 +236,10 @@ def cluster_renew():
 
 
 def cluster_revoke():
-    """A leaked operator key has signed on a second branch of the operator log, and an older agent
-    blocks its revocation. The printed remedy must work.
+    """The suggested `cluster revoke` command revokes a leaked operator key in a hard case.
+
+    The key has signed commands that conflict with the operator's own, and an agent of an older
+    release blocks its revocation at first.
     """
     site = BusySite("r01", "r02")
     life = site.life
@@ -295,8 +300,10 @@ def job_cancel():
 
 
 def job_reclaim():
-    """The printed `job reclaim` command recovers a job whose migration's destination died before
-    any peer had its first backup of the job.
+    """A job migrates to a node, which dies before any peer has a backup of the job's record from
+    it.
+
+    The `job reclaim` command that esnode suggests recovers the job.
     """
     site = BusySite("r01", "r01")
     site.load(0.0, "n1", "n2")
@@ -338,8 +345,10 @@ def power_budget_set():
 
 
 def power_calibrate():
-    """The printed `power calibrate` command works, and the operator stores the non-GPU draw that it
-    measures. A simulated load replaces the load command.
+    """The suggested `power calibrate` command measures what a node's fans and CPUs draw.
+
+    The operator then stores that value. A simulated load replaces the program that would load the
+    GPUs.
     """
     site = BusySite("r01", "r01")
     server = site.life.servers["n1"]
@@ -399,9 +408,9 @@ def power_reset():
 
 
 def power_site_apply():
-    """A node that the site file omits replaces a dead one, and so is on no phase.
+    """A dead node is replaced by a new one, which the site file does not list on any phase.
 
-    The printed `power site apply` command repairs that.
+    The `power site apply` command that esnode suggests repairs that.
     """
     site = WiredRack(Path.cwd(), 3)
     site.wire("n1 n2", "n3", "")
@@ -446,9 +455,10 @@ def power_slot_cancel():
 
 
 def power_retire():
-    """With two nodes lost, the second cannot acknowledge the retirement of the first.
+    """Two nodes are off, so removing one from the budget is refused: the other cannot acknowledge
+    it.
 
-    The `power retire` command that the refusal prints must work.
+    The `power retire` command that the error suggests must work.
     """
     site = BusySite("r01", "r01", "r01")
     site.sign("n1", "power budget set r01 4.5kW")

@@ -95,8 +95,10 @@ def total_watts(racks):
 
 
 def load_without_a_slot(folder):
-    """A load that only the PDU's meter sees is still allowed for after the agents restart, and the
-    throttle that it causes survives another restart.
+    """A heater that the budget does not list draws power, and only the PDU's meter sees it.
+
+    The agents still leave room for it after they restart. The throttle that it causes survives
+    another restart.
     """
     racks = rack_with_a_heater(folder)
     racks.wait(70)
@@ -152,7 +154,10 @@ def overloaded_bank(folder):
 
 
 def ended_overload(folder):
-    """A node that was down when the overload ended does not throttle its peers again."""
+    """An overload ends while one of the throttled nodes is down.
+
+    When that node returns, it does not throttle its peers again for the old overload.
+    """
     racks = rack_with_a_heater(folder)
     racks.load(1.0, *RACK)
     racks.until(lambda: racks.throttled() == set(RACK), seconds=60)

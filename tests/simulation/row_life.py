@@ -161,8 +161,9 @@ def operate(row: Row) -> None:
 
 
 def check_binding_row(row: Row) -> None:
-    """Check that metrics, the report and the schedulers all name the row's budget as what limits
-    the busy nodes.
+    """Check that esnode names the row's budget, and not the rack's, as what limits the busy nodes.
+
+    This covers the metrics, the usage report, and what schedulers are told.
     """
     agent = row.life.servers["n1"].agent
     assert agent is not None
@@ -257,8 +258,9 @@ def extend(row: Row) -> None:
 
 
 def trade_under_limit(row: Row) -> None:
-    """The row stays within a temporary limit while its nodes trade watts, and draw less to make up
-    for a dead agent.
+    """A row of racks stays within a temporary power limit while its load moves between nodes.
+
+    One agent is stopped and misses the limit, so the others must draw less to make up for it.
     """
     row.sign("n1", "power budget set row:a 3.4kW --racks r01,r02")
     row.load(1.0, *RACKS)
@@ -278,8 +280,10 @@ def trade_under_limit(row: Row) -> None:
 
 
 def name_the_bound(row: Row) -> None:
-    """`why` and `power explain` agree on which budget, the rack's or the row's, sets a node's cap,
-    and on that budget's peak.
+    """A node is under both its rack's budget and its row's.
+
+    `esnode why` and `power explain` name the same one as the cause of its cap, and show the same
+    peak.
     """
 
     def said(command: str) -> str:
@@ -335,8 +339,9 @@ def borrow_up_to_the_rack(row: Row) -> None:
 
 
 def pool_across_racks(row: Row) -> None:
-    """Busy nodes use the watts that another rack leaves unused, unless an older agent relays the
-    reports between the racks.
+    """Busy nodes borrow the watts that another rack of their row leaves unused.
+
+    That stops if the node that passes power reports between the racks runs an older release.
     """
 
     def borrowed_watts() -> int:

@@ -103,8 +103,10 @@ class FedRacks(CordedRacks):
         self.wait(0)
 
     def lift(self, site=ONE_FEED):
-        """Make the nodes idle, which gives them the highest caps, and wait until they leave the
-        lower budget for a lost feed.
+        """Make the nodes idle, and wait until their caps total more than one power feed could
+        carry.
+
+        Idle nodes get the highest caps once the agents see that both feeds work.
         """
         self.keep_sites()
         self.load(0.0, *NODES)
@@ -127,8 +129,10 @@ class FedRacks(CordedRacks):
 
 
 def without_reaction(folder):
-    """If the caps always fit one feed's full rating, no breaker relies on the agents' reaction to a
-    lost feed. The loss then only lowers the allowed mean draw.
+    """The caps are set so that one power feed alone can always carry them at its full rating.
+
+    No breaker then depends on the agents reacting to a lost feed. The loss only lowers the allowed
+    mean draw.
     """
     racks = FedRacks(folder)
     preview = racks.begin(*WITHIN_RATING)
@@ -248,8 +252,9 @@ def with_reaction(folder):
 
 
 def without_evidence(folder):
-    """A silent meter or absent agents could hide a lost feed, so the nodes then also fall back to
-    the lower budget for one feed.
+    """If a feed's meter is silent or too many agents are down, a lost feed could go unnoticed.
+
+    The nodes then lower their caps to what one feed can carry, as if a feed had failed.
     """
     racks = FedRacks(folder)
     racks.begin(*BRIEF_OVERLOAD)
@@ -289,8 +294,9 @@ def without_evidence(folder):
 
 
 def absent_agent(folder):
-    """The rack's mean draw stays within the budget while as many agents are absent as the budget's
-    preview says it tolerates.
+    """The preview of a budget says how many agents may be down without harm.
+
+    With that many down, the rack's mean draw stays within the budget.
     """
     racks = FedRacks(folder)
     racks.meter()
@@ -323,10 +329,10 @@ def dead_agent_with_high_caps(folder):
 
 
 def previews(folder):
-    """The preview of a two-feed budget counts a slot without a node as a load, but not as an agent
-    that could react.
+    """The preview of a budget that uses both power feeds states only what is known.
 
-    The preview also states a meter's delay only once it has enough readings.
+    Watts set aside for a future node count as load, but that node is not expected to react to a
+    lost feed. The meter's delay is stated only after enough readings.
     """
     racks = FedRacks(folder)
     racks.meter()
@@ -438,7 +444,11 @@ def three_feeds(folder):
 
 
 def signer(folder):
-    """`power reconcile` raises the rack's and circuits' budgets only once the feeds are metered."""
+    """The site file asks for budgets that need both power feeds.
+
+    `power reconcile`, which applies that file automatically, raises them only once both feeds have
+    meters.
+    """
     racks = FedRacks(folder)
     racks.write(DUAL)
     racks.apply()
@@ -523,8 +533,9 @@ def busways(folder):
 
 
 def busway_forecast(folder):
-    """The job speed that is predicted for the loss of a busway matches the speed that the remaining
-    lines then allow.
+    """esnode predicts how fast jobs would run if one of two busways failed.
+
+    The prediction matches the speed that they reach when it does fail.
     """
     racks = FedRacks(folder, ("r01", "r01", "r02"))
     generous = re.sub(r"(feeds|budget|peak) = .*\n", "", BUSWAYS).replace("amps = 7", "amps = 32")

@@ -128,7 +128,10 @@ def both_short(racks):
 
 
 def one_row(racks):
-    """No job moves between two racks of one capped row, since it would get the same watts."""
+    """Two racks share one row budget, which slows their jobs.
+
+    No job migrates between them, because it would get the same watts in the other rack.
+    """
     racks.start(5000, 5000)
     racks.sign("n1", "power budget set row:a 5600W --racks r01,r02")
     racks.wait(200)

@@ -121,11 +121,11 @@ def tuned_limit_watts(site, held=None):
 
 
 def best_safe_points(rack, site, tuned_watts, victim_limits):
-    """Return the most work that these breakers allow, in percentage points above that of tuned
-    caps.
+    """Return the most work that the rack could do without overloading a breaker.
 
-    The failed node's GPUs have any one of `victim_limits`, and the other nodes share the remaining
-    watts equally.
+    The result is in percentage points above the work under fixed, equal GPU limits. The failed
+    node's GPUs have any one of `victim_limits`, and the other nodes share the remaining watts
+    equally.
     """
 
     def points(victim_watts):
@@ -234,8 +234,10 @@ def _time_out_hung_calls():
 
 
 def measure(folder, wiring, count, failure, amperes_per_node=AMPERES_PER_NODE):
-    """Run one failure, and return the rack's work in percentage points above that of tuned caps,
-    and the breakers' currents as fractions of their ratings.
+    """Simulate one failure, and return the rack's work and its breakers' currents.
+
+    The work is in percentage points above that under the highest safe fixed GPU limits. The
+    currents are fractions of the breakers' ratings.
     """
     rack = BusyRack(folder, wiring, int(count), int(amperes_per_node))
     # Fixed limits cannot react, so they must allow for a lost PDU.

@@ -182,8 +182,9 @@ def operate(site):
 
 
 def divide(site):
-    """Slots for future nodes make the site too large for its nodes to trade watts directly, so its
-    budget is divided into parts.
+    """A site sets aside watts for so many future nodes that one shared budget cannot list them all.
+
+    esnode then divides the site's budget into parts.
     """
     for rack, nodes in (("r01", ("n1", "n2")), ("r03", ("n5", "n6"))):
         slots = [f'{{slot="{name}",node="{name}",floor=620}}' for name in nodes]
@@ -218,8 +219,9 @@ def divide(site):
 
 
 def reconcile(site):
-    """The Helm chart's reconciler applies the site file, and adds a new node to the budgets of its
-    rack, row and site.
+    """The Helm chart's reconciler, which runs `power reconcile`, applies the site file.
+
+    It also adds a new node to the budgets of its rack, row and site.
     """
     server = site.life.servers["n1"]
 
@@ -356,8 +358,9 @@ def set_version(site, name, version):
 
 
 def upgrade(site):
-    """A rack with an older agent counts as a fixed load in its row's budget until it
-    is upgraded.
+    """A rack has an agent that is too old to share a budget with other racks.
+
+    The row's budget counts that rack as a constant load until the agent is upgraded.
     """
 
     def write(rack_watts, row_watts):
@@ -436,8 +439,9 @@ def meter(site):
 
 
 def reset(site):
-    """A node that has lost all its power ledger files needs a `power reset` for its rack, its row
-    and the site.
+    """A node loses the files that record its share of each power budget.
+
+    The operator must then run `power reset` for the node's rack, its row and the site.
     """
     site.load(1.0, *RACKS)
     site.write(5400, 3600, 1800)

@@ -17,9 +17,9 @@ from tests.support.builders.demand_traces import budget_for, trace_of
 
 RISE_SECONDS = 30
 FAULT_SECONDS = RISE_SECONDS + 9
-"""The time of the fault.
+"""The time at which the fault is injected.
 
-By then, the energy that the rack has used above its budget is close to its largest.
+By then, the rack has used about the most energy above its budget that it ever will.
 """
 LAGGING = "realistic,gpu-mean=1,flicker=0.2,fans=20"
 
@@ -71,10 +71,10 @@ def restart(rack, node, stop=TraceNode.stop):
 
 
 def upgrade_all(rack, node):
-    """Restart every agent in turn.
+    """Restart every agent in turn, as in a rolling upgrade.
 
-    Afterwards, no running agent has seen all the energy that the rack used above its budget, which
-    the rack must still make up for.
+    Afterwards, no running agent saw the whole of the rack's earlier burst, although the rack must
+    still draw less to make up for it.
     """
     for turn, each in enumerate(rack.nodes.values()):
         rack.world.after(4 * turn, restart, rack, each, TraceNode._stop_cleanly)
@@ -120,9 +120,10 @@ def test_lasting_rise_is_blamed_on_the_budget_and_its_repayment_is_named():
 
 
 def test_repaying_a_debt_is_not_taken_for_a_fall_of_demand():
-    """A node that lowers its limits to make up for earlier overuse must not conclude that demand
-    has fallen. Otherwise, the only peer of a dead agent would swing between too high and too low
-    GPU limits.
+    """After a burst, a node lowers its GPU limits to keep the minute's mean within the budget.
+
+    It must not mistake its lower draw for lower demand. Otherwise, its limits would swing up and
+    down while its only peer's agent is dead.
     """
     rack = BurstRack(rising, 2, meter="ideal")
     rack.at(RISE_SECONDS, next(iter(rack.nodes.values())).stop)

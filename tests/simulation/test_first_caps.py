@@ -1,5 +1,6 @@
-"""Busy nodes lose little speed when a budget is first set, an agent restarts, a node is retired, or
-shadow mode ends.
+"""Busy nodes lose little speed at the moments when their caps are set anew.
+
+These are a rack's first budget, an agent's restart, a node's removal, and the end of shadow mode.
 """
 
 from statistics import fmean
@@ -15,9 +16,9 @@ from simulations.replay import demand_score
 from tests.support.builders.demand_traces import GPUS, budget_for, trace_of
 
 FIRST_LIMIT_WATTS = 330
-"""Each GPU's first limit, before the agents raise it by their meters' readings.
+"""Each GPU's first limit under a new budget, before meter readings let the agents raise it.
 
-Fixed limits that are tuned by a meter would be about 445 W.
+For comparison, tuned caps would be about 445 W.
 """
 
 

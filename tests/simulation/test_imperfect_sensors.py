@@ -97,11 +97,12 @@ def test_flickering_throttle_flag_costs_little():
 
 
 def limited(peak_ratio, *limits):
-    """Set temporary power limits on a busy rack, and measure the minute after them.
+    """Set temporary power limits on a busy rack, and measure the following minute.
 
-    Each limit is (fraction of the budget, whether it limits only the mean draw). Returns the mean
-    draw as a fraction of the budget, the highest sum of GPU limits, and a function that gives the
-    sum which a fraction of the budget allows.
+    Each limit is a pair: its fraction of the budget, and whether it limits only the mean draw.
+
+    Returns three values: the mean draw as a fraction of the budget, the highest sum of GPU limits,
+    and a function that converts a fraction of the budget to the sum of GPU limits that it allows.
     """
     trace = trace_of(125, 690, 690)
     budget = budget_for(trace, 450)

@@ -179,9 +179,9 @@ OPENING_FAULTS = {
     "stale-readings-added": (6, "lower-bound"),
     "shutdown-keeps-shares": (8, "lower-bound"),
 }
-"""The deliberate bugs that a random simulation finds without any scripted step.
+"""Bugs that are injected on purpose, and that a random simulation must find without scripted steps.
 
-Each has the seed that finds it, and the invariant that it breaks.
+Each has the seed that finds it, and the name of the invariant that it breaks.
 """
 
 SLOW_FAULTS = [

@@ -1,4 +1,4 @@
-"""Certificates, admissions and operator records spread through simulated fleets of real peers."""
+"""In a simulated cluster, every node learns of joins, certificate renewals and removals."""
 
 import random
 

@@ -1,5 +1,7 @@
-"""Model checking of three nodes' power ledgers: no order of events breaks an invariant, and
-deliberate bugs are detected.
+"""Model checking of how three nodes trade shares of a power budget.
+
+No order of events may break an invariant, and the checker must find bugs that are injected on
+purpose.
 """
 
 from dataclasses import replace

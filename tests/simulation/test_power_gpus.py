@@ -1,5 +1,7 @@
-"""Under random faults, the agent's real code for dividing a cap among GPUs and writing their limits
-keeps the budget.
+"""Under random faults, the GPUs' power limits never add up to more than the budget allows.
+
+The simulation runs the agent's real code, which divides a node's cap among its GPUs and writes
+their limits.
 """
 
 import pytest

@@ -1,4 +1,7 @@
-"""Temporary limits in the rack simulation, judged by the simulated hardware's limits."""
+"""In a simulated rack, an operator's temporary power limit is either met or reported as unmet.
+
+The tests read the limits from the simulated hardware.
+"""
 
 import pytest
 

@@ -1,6 +1,7 @@
-"""Nodes without their own meter keep a budget by reading the rack's PDU.
+"""Nodes that have no power meter of their own keep a budget by reading the rack's PDU.
 
-Without that, they assume the full reserved draw of their fans and CPUs.
+If the PDU's reading is missing or wrong, they assume that their fans and CPUs draw the configured
+maximum.
 """
 
 from functools import partial

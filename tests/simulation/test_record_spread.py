@@ -1,4 +1,4 @@
-"""A node fetches a missed operator record as soon as gossip shows a difference."""
+"""A node that has missed a signed operator command fetches it as soon as gossip reveals the gap."""
 
 import pytest
 

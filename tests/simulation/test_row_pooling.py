@@ -31,9 +31,10 @@ def pulsing(at, gpu):
 
 
 def layout_of(trace, *, rack_ratio=1.25, peak_ratio=PEAK_RATIO, feed_ratio=None):
-    """Return a row whose racks may each draw `rack_ratio` times their equal part.
+    """Return the budgets of a row of racks.
 
-    With `feed_ratio`, all racks but the first also share a feed.
+    Each rack may draw `rack_ratio` times an equal share of the row's budget. With `feed_ratio`, all
+    racks but the first are also limited by a shared power feed.
     """
     names = list(trace.nodes)
     starts = range(0, len(names), RACK_NODES)

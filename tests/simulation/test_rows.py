@@ -1,5 +1,6 @@
-"""Tests budgets that span several racks: in the power ledger's simulator, and with real agents and
-commands.
+"""Tests power budgets that span several racks, such as that of a row.
+
+Some tests simulate only the trading of watts between nodes. Others run real agents and commands.
 """
 
 import json

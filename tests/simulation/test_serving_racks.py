@@ -1,5 +1,7 @@
-"""Simulated racks keep watts ready for model servers' bursts, and lend unused watts
-between nodes.
+"""Tests simulated racks in which inference servers have sudden bursts of power demand.
+
+An idle server keeps high GPU limits for its next burst, while other nodes borrow the watts that it
+leaves unused.
 """
 
 import random
@@ -154,10 +156,10 @@ def test_every_minute_stays_within_the_budget_when_servers_wake_repeatedly(perio
 @pytest.mark.parametrize("meter", METERS)
 @pytest.mark.parametrize("peak_ratio", [1.25, 2.0])
 def test_every_minute_stays_within_the_budget_when_the_first_load_ends(peak_ratio, meter):
-    """Every minute's mean stays within the budget when a rack's first load ends.
+    """Every minute's mean draw stays within the budget when a node goes idle for the first time.
 
-    An agent that has seen only one load can underestimate its draw at a lower one, and lend too
-    many watts.
+    An agent that has only seen full load can underestimate its node's idle draw, and lend too many
+    watts to its peers.
     """
 
     def ending(at, gpu):

@@ -21,9 +21,9 @@ STEPS = (
 
 @pytest.fixture(scope="module")
 def phases():
-    """Run the simulation, and return its transcript by phase.
+    """Run the simulation, and return its printed output, split by phase.
 
-    Each `predict` step begins a new phase.
+    The phases are the start, shadow mode, partial enforcement, a node down, and full enforcement.
     """
     words = ("life", "--seed", str(OBSERVERS), "--steps", STEPS, "--verbose")
     done = run_life("simulations", *words)

@@ -1,4 +1,7 @@
-"""The model checker's state reduction loses no reachable state of the nodes."""
+"""The model checker skips redundant orders of events to save time.
+
+It must still visit every state that the nodes can reach.
+"""
 
 from simulations.migration.bounded_model import PLANS, MigrationModel, MigrationModelState
 from simulations.model_checker import ModelChecker

@@ -28,7 +28,10 @@ HASTY = ThermalSettings(
     penalty_min_seconds=0.0,
     penalty_max_seconds=0.0,
 )
-"""Deliberately bad thermal settings, which raise a lowered limit without hysteresis or waiting."""
+"""Deliberately bad thermal settings.
+
+They raise a GPU's lowered power limit again at once, without hysteresis.
+"""
 
 GREEDY = replace(HASTY, raise_ratio=0.2, raise_seconds=10.0)
 """Thermal settings that are even worse than `HASTY`: they also raise a limit as fast as they
@@ -37,8 +40,8 @@ lowered it.
 
 
 def problems(bench: ThermalBench, hours: float) -> list[str]:
-    """Describe each way in which a GPU had too much thermal slowdown, or too many changes of limit
-    or state.
+    """List the GPUs that overheated for too long, or whose limit or thermal state changed too
+    often.
     """
     found = []
     for uuid, seen in bench.seen.items():
@@ -198,7 +201,11 @@ def test_thermal_checks_fail_without_thermal_control() -> None:
 
 
 def shifting_work_in_hot_air(settings: ThermalSettings | None) -> list[str]:
-    """Alternate 5 minutes of high and low load for two hours, and return the `problems`."""
+    """Alternate 5 minutes of high and low load for two hours in hot air.
+
+    Return a description of each case in which the GPU overheated for too long, or its limit changed
+    too often.
+    """
     bench = ThermalBench("h100x1", settings=settings, look_seconds=2.0)
     bench.heat(46.0)
     for _ in range(12):

@@ -1,5 +1,6 @@
-"""Replays synchronous training under the agents' power control, on generated cases that were not
-used to tune it.
+"""Simulates multi-GPU training jobs under the agents' power control.
+
+The jobs are generated, and differ from those with which the power control was tuned.
 """
 
 import json

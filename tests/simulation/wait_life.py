@@ -203,8 +203,10 @@ def own_agent_has_just_started(lab):
 
 
 def result_from_another_node(lab):
-    """`job wait` returns the same values as `job show`, although the local node has an outdated
-    record of the job.
+    """A job was submitted on this node but ran on another, so the local copy of its state is
+    outdated.
+
+    `job wait` must still return the same values as `job show`.
     """
     job_id = lab.submit("n1", "trial", "--node n2", seconds=10)
     lab.end_later(20, job_id, is_failure=True)

@@ -36,8 +36,10 @@ LOWEST_LIMIT_WATTS = 200
 
 
 class WiredRack(Site):
-    """A simulated rack that checks given sets of nodes against their allowed watts, after every
-    change of a GPU limit.
+    """A simulated rack whose nodes are wired to phases and PDU banks.
+
+    After every change of a GPU limit, it checks that given groups of nodes stay within their
+    allowed watts.
     """
 
     def __init__(self, folder, count):
@@ -116,9 +118,10 @@ class WiredRack(Site):
 
 
 def unstated(folder):
-    """The budget's preview and the status warn while the rack's wiring is not stated.
+    """The operator has not said which node is on which phase, so one phase can be overloaded.
 
-    Stating the wiring ends the overload.
+    The budget's preview and the status warn of that. Adding the wiring to the site file ends the
+    overload.
     """
     rack = WiredRack(folder, 3)
     command = "power budget set r01 --breaker 4A --volts 400 --phases 3 --peak breaker"
@@ -161,7 +164,10 @@ def unstated(folder):
 
 
 def operate(folder):
-    """One `site apply` protects the phases. Nodes then swap phases, and the budget is removed."""
+    """One `power site apply` gives each phase of a rack its own budget.
+
+    Then nodes are moved to other phases, and finally the budget is removed.
+    """
     rack = WiredRack(folder, 6)
     rack.load(1.0, "n1", "n2")
     rack.wire("n1 n2 n3", "n4 n5", "n6")
@@ -240,7 +246,7 @@ def operate(folder):
 
 
 def membership(folder):
-    """Nodes join, die and are replaced on phases that have one node each."""
+    """Nodes join, die and are replaced, in a rack that has only one node on each phase."""
     rack = WiredRack(folder, 3)
     life = rack.life
     rack.load(1.0, "n1", "n2", "n3")
@@ -360,7 +366,9 @@ def feeds_and_banks(folder):
 
 
 def shadow_mode(folder):
-    """The wiring can be stated and corrected before any node enforces it."""
+    """In shadow mode, an operator can enter and correct the rack's wiring before any limit is
+    enforced.
+    """
     rack = WiredRack(folder, 4)
 
     def restart(*, is_observing):
@@ -386,7 +394,9 @@ def shadow_mode(folder):
 
 
 def reconcile(folder):
-    """The reconciler of the Helm chart creates the phases, and admits new nodes to them."""
+    """The Helm chart's reconciler creates a budget for each phase, and adds new nodes to these
+    budgets.
+    """
     rack = WiredRack(folder, 3)
     server = rack.life.servers["n1"]
 
