@@ -54,7 +54,11 @@ def play_simulated(rack):
 
 
 def play_nvml(rack):
-    """Play the trace on stand-in NVML servers, which draw what the replay's nodes draw."""
+    """Run servers with the stand-in NVML library through a demand trace.
+
+    A demand trace lists the watts that each GPU would draw over time without a limit. Return the
+    GPU limits and the servers' draws.
+    """
     run = rack.play()
     draws = [
         (at, {name: watts[row] for name, watts in run.draws_watts.items()})

@@ -61,8 +61,9 @@ def measure_cost(folder, stack, seconds):
 
 
 def write_mixed_trace(source, file):
-    """Write a demand trace for one rack, from seconds 60 to 130 of the first node of each recorded
-    trace.
+    """Write a demand trace for one rack, in which each node runs a different recorded workload.
+
+    It uses seconds 60 to 130 of the first node of each recording.
     """
     traces = [read_demand_trace(source / f"{name}.csv.gz") for name in TRACES]
     picks = [(one, at, name) for one, name in zip(traces, TRACES, strict=True) for at in range(8)]

@@ -29,9 +29,10 @@ def vary_load(gpus, rng):
 
 
 def measure_agents(folder):
-    """Compare the cost of two agents with different history settings.
+    """Compare the cost of two agents that have different settings for their metrics history.
 
-    Meanwhile, record enough distinct scrapes from a third agent to fill one block of the store.
+    Meanwhile, collect enough distinct scrapes from a third agent to fill one block of the history's
+    database.
     """
     rng, scrapes = random.Random(1), []
     with ExitStack() as stack:

@@ -115,7 +115,10 @@ def measure_speed(sweeps):
 
 
 def measure_energy(sweeps, options):
-    """Print the true GPU energy per step against no limit, for the whole run and its last fifth."""
+    """Print the GPU energy per training step, compared with running without a power limit.
+
+    One figure covers the whole run, and one its last fifth.
+    """
     arguments = [f"--evaluation-steps={options.evaluation_steps}"]
     with training_node(sweeps, arguments, has_counter=options.counter) as agent:
         apply(agent, policy("", "optimize_power", max_slowdown="5%", window=options.window))

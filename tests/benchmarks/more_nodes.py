@@ -50,18 +50,20 @@ WAVE = re.compile(r"wave-(\d+)-(\d+)-([1-9]\d*)")
 
 
 def budget_for(trace, nodes):
-    """Return the budget for the trace's GPUs if `nodes` nodes share a supply that fits 100 nodes
-    without caps.
+    """Return the power budget for the trace's GPUs at a given degree of oversubscription.
+
+    `nodes` is the number of nodes on a supply that could carry 100 nodes at full power.
     """
     gpus = len(trace.columns)
     return round(inlet_watts(700 * gpus, gpus) / USABLE_RATIO * 100 / nodes)
 
 
 def fixed_budgets(trace):
-    """Return the budgets that two baselines need, and their scores: tuned caps, and fixed limits
-    that use the peak.
+    """Return the budgets that two kinds of fixed GPU limit need for the target slowdown, and their
+    scores.
 
-    Both have the same GPU limit. The second keeps its budget only for this known demand.
+    Both use the same limit. Tuned caps keep their budget under any load. The second kind lets
+    bursts use the peak, and keeps its smaller budget only for this known demand.
     """
     gpus = len(trace.columns)
     candidates = range(200, 701)
@@ -179,7 +181,9 @@ class Comparison(NamedTuple):
 
 
 def dip_points(trace, limits, budget):
-    """Return the percentage points by which the work of the worst 15 s is below tuned caps."""
+    """Return how much less work esnode allows than tuned caps in its worst 15 s, in percentage
+    points.
+    """
     tuned = next(iter(demand_score.tuned_static_limits(trace, budget)))
     length = round(DIP_SECONDS / trace.step_seconds)
     first = round(demand_score.WARM_UP_SECONDS / trace.step_seconds)

@@ -22,9 +22,9 @@ from tests.simulation.pair_verdicts import (
 
 _MODES = ("strict", "peak")
 _ON_ALL_NODES = ("bursts", "meter-frozen", "meter-coarse", "meter-lost")
-"""The faults that are applied to all nodes at once.
+"""The faults that are injected on all nodes at once.
 
-They matter most if no node has spare watts that make up for another's overuse.
+They do most harm that way, because no healthy node has spare watts to make up for another's excess.
 """
 _EXCLUSIVE = (
     {"fans", "hot"},
@@ -33,10 +33,9 @@ _EXCLUSIVE = (
     {"meter-lost", "no-node-meters"},
     {"low-reserve", "no-node-meters"},
 )
-"""Sets of faults that are never paired.
+"""Sets of faults of which no two are injected together.
 
-A pair from one set would change one thing in two ways at once, or leave the agents no reading to
-learn from.
+Two from one set would contradict each other, or leave the agents without any meter reading.
 """
 
 
@@ -56,9 +55,9 @@ def low_reserve_cases():
 
 
 def sampled_cases(seed, count):
-    """Return a seeded sample of other pairs of faults.
+    """Return a random sample of pairs of faults, chosen by the seed.
 
-    Every fifth runs on the rack whose breakers set its budget.
+    Every fifth pair runs on the rack whose budget is derived from its breakers.
     """
     rng = random.Random(seed)
     pairs = [

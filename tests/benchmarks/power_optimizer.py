@@ -1,4 +1,8 @@
-"""The power optimizer on recorded sweeps: `python -m tests.benchmarks.power_optimizer TRACES`."""
+"""Measures the search for a GPU's most efficient power limit, on recorded data.
+
+The recordings give a workload's speed and draw at each limit. Run `python -m
+tests.benchmarks.power_optimizer TRACES`.
+"""
 
 import csv
 import gzip
@@ -28,14 +32,20 @@ def _by_step(path, *columns):
 
 
 def _window(requests, draws, start, end):
-    """Measure one window. Each request's tokens are spread evenly over its duration."""
+    """Return the tokens per second and the mean GPU draw between two times of a recording.
+
+    Each request's tokens are spread evenly over its duration.
+    """
     tokens = sum(n * max(0, min(end, b) - max(start, a)) / (b - a) for a, b, n in requests)
     draw = fmean(watts for at, watts in draws if start <= at < end)
     return Measurement(work_per_second=tokens / (end - start), gpu_watts=draw)
 
 
 def serving_runs(folder):
-    """Yield each vLLM run's name, sweep, and outcome when tuned on its recorded windows."""
+    """Yield each recorded vLLM run with the result of searching for its most efficient power limit.
+
+    An item is the run's name, its speed and draw at each limit, and that result.
+    """
     columns = ("start_unix_seconds", "end_unix_seconds", "tokens")
     draws = _by_step(folder / "vllm-telemetry.csv.gz", "unix_seconds", "power_watts")
     sweeps, windows = defaultdict(dict), {}

@@ -27,7 +27,9 @@ class VersionRack(PowerRack):
 
 
 def compare(baseline, seconds, *, flags=(), busy_count=0):
-    """Return the part of a core that an agent of the baseline, and of this version, uses."""
+    """Return the CPU use of an agent of the older version and of this one, as
+    fractions of a core.
+    """
     with tempfile.TemporaryDirectory() as name, ExitStack() as stack:
         racks = [VersionRack(Path(name) / one, stack, flags=flags) for one in ("old", "new")]
         racks[0].checkout = baseline

@@ -12,7 +12,10 @@ from simulations.fleet import Fleet
 
 
 def catch_up_seconds(seed, partition_seconds):
-    """Return how long after a partition one of three nodes has the record that it missed."""
+    """Cut one of three nodes off while an operator signs a command.
+
+    Return the seconds from the end of the partition until that node has the command.
+    """
     fleet = Fleet(3, seed=seed, has_records=True)
     fleet.begin_old()
     first, _, lone = fleet.nodes
@@ -27,9 +30,9 @@ def catch_up_seconds(seed, partition_seconds):
 
 
 class CountingFleet(Fleet):
-    """A simulated cluster that counts the syncs of the operator log which gossip requests.
+    """A simulated cluster that counts how often its nodes ask a peer for missing operator commands.
 
-    These syncs transfer nothing, so the count is an upper bound.
+    The requests return nothing here, so nodes ask again, and the count is an upper bound.
     """
 
     syncs = 0
@@ -44,8 +47,9 @@ class CountingFleet(Fleet):
 
 
 def syncs_per_node(count, loss_ratio):
-    """Return how many syncs of the operator log one new record causes on each node, in addition to
-    the periodic ones.
+    """Sign one operator command, and return how often each node asks a peer for it on average.
+
+    The periodic syncs are not counted.
     """
     fleet = CountingFleet(count, has_states=False)
     fleet.begin_old()

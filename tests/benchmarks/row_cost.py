@@ -1,7 +1,8 @@
 """`python -m tests.benchmarks.row_cost`: what trading watts costs in a large row of racks.
 
-Simulated nodes under a rack budget alone, and under a rack and a row budget, lose 20 % of their
-messages. CPU is the simulator's for each node, without its checkers; it includes no telemetry.
+Simulated nodes run once under a rack budget alone, and once under a rack and a row budget. The
+network loses 20% of their messages. The CPU time per node excludes telemetry and the simulator's
+own checks.
 """
 
 import argparse

@@ -9,8 +9,8 @@ from simulations.replay.demand_score import WARM_UP_SECONDS
 
 UNUSED_WATTS_MAX, IDLE_WATTS = 77, 135
 LONG_JOB_SECONDS = 60
-"""The least time that a job must run within the scored period to be scored, if that period cuts the
-job off.
+"""A job that is cut off by the start or end of the measured period counts only if it
+ran this long.
 """
 
 
@@ -31,9 +31,10 @@ class JobTally(WorkTally):
 
     @property
     def whole_job_speed_ratios(self):
-        """The speed of each job, except for short fragments at either end of the period.
+        """The speed of each job, except short pieces of jobs at the start or end of the measured
+        period.
 
-        The first second of a job can be slow without costing the job anything.
+        Such a piece could be slow although the whole job loses almost nothing.
         """
         start, end = self.period
         return {

@@ -1,9 +1,9 @@
-"""`python -m tests.benchmarks.second_feed`: the nodes that fit a rack with two feeds.
+"""`python -m tests.benchmarks.second_feed`: how many nodes fit a rack that uses both power feeds.
 
-Each row replays a demand twice: on both feeds, and with a feed that is lost part of the way. The
-number of nodes sets one feed's rating, whose continuous part holds 100 nodes without caps. The
-agents apply the product's own lower budget for a lost feed, after the time that they take to notice
-the loss.
+Each row of the table simulates a workload twice: once with both feeds, and once with a feed that
+fails midway. The number of nodes sets the load: one feed could carry 100 nodes continuously without
+caps. After a failure, the agents switch to esnode's lower budget for one feed, with the delay that
+they need to notice it.
 """
 
 import argparse
@@ -26,7 +26,9 @@ from tests.benchmarks.more_nodes import USABLE_RATIO
 from tests.benchmarks.scoring import scores
 
 FORMS = {"ordinary": "unused", "within-rating": "within the rating", "overload": "brief overload"}
-"""The table's name for each way of using the second feed, by command-line value."""
+"""The label in the printed table for each way of using the second feed, by its
+command-line value.
+"""
 NOTICE_SECONDS = 3.0
 """The delay from a feed's loss until agents lower their budget: a meter poll, gossip and a tick."""
 SETTLED_SECONDS = 10.0

@@ -25,9 +25,10 @@ MODES = [(has_gangs, has_peak) for has_peak in (False, True) for has_gangs in (T
 
 
 def gains(run):
-    """Replay one case, and return each job's gain in speed over fixed GPU limits.
+    """Simulate one training case, and return each job's gain in speed over fixed GPU limits.
 
-    Also return the highest one-minute mean draw. Under a peak, the fixed limits are tuned caps.
+    Also return the highest one-minute mean draw. If the budget has a peak, the comparison is with
+    tuned caps.
     """
     case, budget, seed, has_gangs, has_peak = run
     peak = round(PEAK_RATIO * budget) if has_peak else None

@@ -1,6 +1,7 @@
-"""Time from a UPS on battery until the limits are down, against `budget set` in the same run.
+"""Measures the time from a UPS switching to battery until the GPU limits have fallen.
 
-python -m tests.benchmarks.ups
+For comparison, it also times a budget that is lowered with `power budget set`. Run `python -m
+tests.benchmarks.ups`.
 """
 
 import statistics

@@ -1,9 +1,7 @@
-"""Compares `job wait` with the jobs' true results, in sweeps on three agents in virtual time.
+"""Checks what `job wait` reports against the jobs' true results, on three simulated agents.
 
-    PYTHONHASHSEED=0 python -m tests.benchmarks.waits
-
-Runs every combination of the simulation's operation `sweep`: a way to select the jobs, a failed run
-and a fault.
+Run `PYTHONHASHSEED=0 python -m tests.benchmarks.waits`. It submits parameter sweeps, and tries
+every combination of a way to select the jobs, a failed job and a fault.
 """
 
 from collections import Counter

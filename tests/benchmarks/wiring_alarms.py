@@ -1,7 +1,8 @@
-"""Counts false wiring alarms in correctly wired racks, and the wrong cords that are found.
+"""Measures the alert that compares a PDU's currents with the wiring in the site file.
 
-The true currents come from an AC (phasor) calculation, with one load for each supply. Each rack
-gets one comparison of steady means, as if its sensors' errors never averaged out.
+It counts false alerts in correctly wired racks, and the misplugged cords that are found. The true
+currents come from an AC (phasor) calculation, with one load for each power supply. Each rack is
+compared once under a steady load, as if its sensors' errors never averaged out.
 """
 
 import argparse
@@ -83,9 +84,9 @@ class Rack:
         }
 
     def stop_spares(self) -> None:
-        """Make spare power supplies fail or sleep.
+        """Make some of the servers' redundant power supplies fail or go to sleep.
 
-        A random choice affects none, some, or all on one PDU.
+        At random, this affects none, a few, or all supplies on one PDU.
         """
         rng, spare_count = self._rng, self._design.spare_count
         extent = rng.choice(["none", "some", "last"])
@@ -152,8 +153,10 @@ def load_only_the_wrong_node(rack: Rack) -> None:
 
 
 def alarms(change: Callable[[Rack], None], seeds: range) -> Counter[str]:
-    """Apply a change to one generated rack per seed, and count by design the racks that then raise
-    a wiring alarm.
+    """Generate one rack per seed, apply a change to it, and count the racks that raise a wiring
+    alert.
+
+    The counts are by type of rack.
     """
     counts = Counter[str]()
     for seed in seeds:

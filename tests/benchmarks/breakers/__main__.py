@@ -1,8 +1,9 @@
-"""`python -m tests.benchmarks.breakers`: do the budgets protect every breaker, and use it?
+"""`python -m tests.benchmarks.breakers`: do the budgets protect every breaker, and use it fully?
 
-Each generated site is written as a site file, and planned by esnode. For each breaker, a linear
-programme finds the worst caps that all resulting domains allow, and the phasors give the current.
-The exit code is 1 if a breaker is unprotected without a fault, or if a budget rises.
+Each generated site is written as a site file, from which esnode derives its budgets. For each
+breaker, a linear programme finds the worst caps that those budgets allow, and an AC (phasor)
+calculation gives the current. The exit code is 1 if esnode reports no fault for an unprotected
+breaker, or if stating a further breaker raises a budget.
 """
 
 import argparse

@@ -39,9 +39,9 @@ class Result:
     comparison_count: int = 0
     rises: tuple[str, ...] = ()
     merging_loss_ratio: float | None = None
-    """The fraction of capacity that is lost because esnode merged several circuits into one budget.
+    """The fraction of the site's capacity that is lost because several circuits share one budget.
 
-    None if it merged none.
+    None if every circuit has its own.
     """
 
 
@@ -78,8 +78,9 @@ def _floors(site):
 
 
 def _worst_draws(site, rooms):
-    """Return a function that finds the node draws, within the budgets, which load a given breaker
-    most.
+    """Return a function that finds the worst case for a breaker.
+
+    The worst case is the draw of each node that loads the breaker most while all budgets are kept.
     """
     floors = _floors(site)
     nodes = {name for room in rooms for name in room.portions}
@@ -93,10 +94,10 @@ def _worst_draws(site, rooms):
 
 
 def worst_currents(site, plan):
-    """For each breaker, yield its worst current over the allowed current, its name, and whether
-    esnode reports a wiring fault for it.
+    """Yield each breaker's load ratio, its name, and whether esnode reports a wiring fault for it.
 
-    Budgets must fit the continuous rating, and peaks the full rating.
+    The ratio is the worst current that esnode permits, divided by the allowed current. Budgets are
+    checked against the continuous rating, and peaks against the full rating.
     """
     worst_case = site.worst_case()
     sustained = _worst_draws(site, _rooms(plan, lambda domain: domain.budget_watts))
@@ -112,7 +113,10 @@ def worst_currents(site, plan):
 
 
 def _plans_with_fewer_breakers(site):
-    """Yield the site's plans without its busway's breaker, and without each rack's banks."""
+    """Yield the budgets that esnode derives for this site when the site file omits some breakers.
+
+    One variant omits the busway's breaker, and each of the others omits one rack's PDU banks.
+    """
     sites = [replace(site, busway_amperes=inf)] if site.busway_amperes < inf else []
     for rack in site.racks:
         if rack.model.banks and not rack.omitted & {"banks", "cords"}:
@@ -134,9 +138,9 @@ def _rises(before, after):
 
 
 def _busy_draws(site, plan):
-    """Return each load's watts in a busy site.
+    """Return the watts that each server or other load draws while the whole site is busy.
 
-    Every budget counts less its safety margin, even if it has a peak.
+    The draws fill each budget up to its safety margin. Peaks are not used.
     """
     caps = fair_caps(_rooms(plan, lambda domain: USABLE_RATIO * domain.budget_watts))
     return {name: watts + caps.get(name, 0.0) for name, watts in _floors(site).items()}

@@ -22,10 +22,10 @@ _EMPTY_CLUSTER = Present(configs={}, is_in_shadow_mode=lambda config: False)
 
 @dataclass(frozen=True, kw_only=True)
 class Domain:
-    """A rack, row or circuit with a budget.
+    """The budget of one rack, row or circuit.
 
-    It has its budget and peak, the sum of its nodes' lowest draws, and the portion of each node's
-    draw that it carries.
+    It also holds the peak, the sum of the nodes' lowest draws, and the fraction of each node's draw
+    that counts against this budget.
     """
 
     budget_watts: int
@@ -72,7 +72,9 @@ def plan_site(text, racks):
 
 
 def _slots(rack, names):
-    """Yield a budget slot for each of a rack's servers, and add each node to `names`."""
+    """Yield the entry in the rack's budget for each of its servers, and add each
+    node to `names`.
+    """
     for load in rack.loads:
         node_id = None
         if load.kind == "node":

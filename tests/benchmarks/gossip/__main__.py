@@ -25,8 +25,9 @@ Scenario = Callable[[Fleet, random.Random], Figures]
 
 
 def rack_scenarios(window_seconds: float, loss_seconds: float) -> dict[str, Scenario]:
-    """Return the benchmark scenarios for racks of ten nodes, in which esnode's nodes gossip their
-    states.
+    """Return the benchmark's scenarios for a cluster of racks with ten nodes each.
+
+    In them, esnode's nodes also gossip their telemetry.
     """
     return {
         "idle": lambda fleet, _: scenarios.idle(fleet, seconds=window_seconds),
@@ -41,7 +42,9 @@ def rack_scenarios(window_seconds: float, loss_seconds: float) -> dict[str, Scen
 
 
 def one_rack_scenarios(window_seconds: float) -> dict[str, Scenario]:
-    """Return the scenarios for one large rack, in which every state must reach every node."""
+    """Return the benchmark's scenarios for one large rack, in which every node gossips its state to
+    all.
+    """
     return {
         "cost": lambda fleet, _: scenarios.publishing_cost(fleet, seconds=window_seconds),
         "state": lambda fleet, _: scenarios.staleness(fleet, seconds=window_seconds),

@@ -139,7 +139,10 @@ class OurFleet(Fleet):
 
 
 def ages_of(reports: Iterable[Report]) -> tuple[list[float], int]:
-    """Return the sorted state ages in seconds, and the number of samples without a state."""
+    """Return how old the nodes' copies of their peers' states were, in seconds and sorted.
+
+    Also return how often a node had no copy at all.
+    """
     buckets: Counter[int] = Counter()
     missing = 0
     for report in reports:

@@ -17,7 +17,9 @@ from tests.benchmarks.measuring import cpu_seconds, median, percentile
 Figures = dict[str, float | None]
 STATE_BYTES = 300
 STATE_FRAME_BYTES = STATEMENT_OVERHEAD_BYTES + 4
-"""The overhead of a state: the statement's header and signature, and the array around its bytes."""
+"""The bytes that gossip adds to a node's published state: a header, a signature and
+the encoding.
+"""
 JOIN_SECONDS = 120.0
 SETTLE_SECONDS = 3.0
 SILENT_SECONDS = 40.0

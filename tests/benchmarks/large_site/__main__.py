@@ -1,11 +1,11 @@
 """`python -m tests.benchmarks.large_site`: one real agent, and commands, in a large cluster.
 
-The agent has 8 simulated GPUs. A second process stands in for all other members, each on its own
-loopback address. They are idle, and follow every budget, limit and freeze at once.
-They never return shares, so a freeze times out if the real agent has given them any.
+The agent has 8 simulated GPUs. A second process imitates all other nodes, each on its own loopback
+address. They are idle, and confirm every operator command at once. They never give back watts, so
+`cluster freeze` times out if the real agent has given them any.
 
-Figures are CPU seconds. A stall is the CPU time of the longest step of the agent's event loop.
-The stand-ins share one core, so judge a timeout by the agent's CPU time.
+Figures are CPU seconds. A stall is the CPU time of the longest step of the agent's event loop. The
+imitated nodes share one core, so judge a timeout by the agent's CPU time.
 """
 
 import argparse

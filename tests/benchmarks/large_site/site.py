@@ -159,8 +159,9 @@ class Site(contextlib.AbstractContextManager):
         return round(monotonic_seconds() - began)
 
     def _relay_records(self):
-        """Pass the joined agent's new records to the first agent, because the stand-in members
-        gossip none.
+        """Copy the operator commands that the second real agent stores to the first agent.
+
+        The imitated nodes between them do not pass on such commands.
         """
         store = ClusterStateStore(self.root / "joined")
         logs = {"operator.log": store._operators, "limits.log": store._limits}
@@ -241,9 +242,10 @@ class Site(contextlib.AbstractContextManager):
         self.log.append(operator_records.sign_record(record, keys.signer))
 
     def _sign_budgets(self):
-        """Sign and store the budgets that do not contain the real agent.
+        """Create the power budgets that do not include the real agent, by writing them to its
+        files.
 
-        Its own budgets are set once it runs, so that it creates their ledgers.
+        The agent's own budgets are set only once it runs, so that it joins them as usual.
         """
         stored, nodes = len(self.log), {self.racks[0]: [self.founder.identity.node_id]}
         if not stored:

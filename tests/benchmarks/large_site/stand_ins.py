@@ -119,7 +119,10 @@ class StandIns:
                 self.verdicts[name], min(rack, key=lambda one: one.id).summary = verdict, b""
 
     def fail_members(self):
-        """Silence as many members as the site asks for. Their rack peers report the failures."""
+        """Take as many imitated nodes down as the benchmark has asked for.
+
+        The other nodes of their racks report the failures.
+        """
         path, own = self.site.root / "down", self.own.identity.rack
         count = int(path.read_text() or 0) if path.exists() else 0
         others = [rack for name, rack in self.racks.items() if name != own]
@@ -322,9 +325,9 @@ class StandIns:
         return AllClear(is_quiet=is_quiet, is_frozen=bool(state.flags), domains=tuple(domains))
 
     def gossip_summaries(self, due):
-        """Send the agent as many rack summaries as one node sends.
+        """Send the real agent gossip messages that each summarize another rack's status.
 
-        On average, a real node receives that many.
+        They come at the average rate at which a node of a real cluster receives them.
         """
         for rack in due:
             speaker = min(rack, key=lambda one: one.id)

@@ -1,1 +1,4 @@
-"""The cluster's queue order: a replay of a public trace, and real agents."""
+"""Benchmarks of the cluster's job queue.
+
+One simulates a public trace of job submissions, and the others time real agents.
+"""

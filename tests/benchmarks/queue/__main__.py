@@ -23,8 +23,9 @@ _HANDOVER_SECONDS = 10.0
 
 
 def backfill_figures(replay: Replay) -> dict[str, float]:
-    """Count the waiting jobs that started late, or could have, because a shorter job was backfilled
-    onto the GPUs held for them.
+    """Count the waiting jobs that backfilling delayed, or could have delayed.
+
+    Backfilling starts a short job on GPUs that are held for a waiting job.
     """
     starts = {job.job: seconds for job, seconds in replay.starts.items()}
     late = set()

@@ -39,7 +39,9 @@ FAIR = QueueRules()
 SUBMISSION_ORDER = QueueRules(is_fair=False)
 _MESSAGE_SECONDS = (0.05, 0.5)
 _LATE_RATIO = 0.01
-"""The fraction of queue reports that fail, and are sent again after 5 s."""
+"""The fraction of the nodes' messages about their queues that are lost, and sent
+again after 5 s.
+"""
 _MOVE_SECONDS = 1.0
 """The delay from a reservation on another node to the job's start."""
 _GOSSIP_SECONDS = (1.0, 3.0)
@@ -54,9 +56,7 @@ class Backfill(NamedTuple):
     node: str
     holder: str
     promised_at: float
-    """The time at which the waiting job would have started, had this shorter job not been
-    backfilled.
-    """
+    """The time at which the waiting job was due to start, before this shorter job took its GPUs."""
 
 
 def _key(job: Submission) -> str:
@@ -146,9 +146,9 @@ class Replay(ABC):
         self._numbers = itertools.count()
         self._planned_at = 0.0
         self._plans: dict[frozenset[int], tuple[Sequence[Turn], object]] = {}
-        """Cached plans.
+        """Cached results of `plan_queue`, keyed by the `id()` of their inputs.
 
-        Each keeps a reference to its reports, so that their `id()` stays unique.
+        Each entry keeps a reference to its inputs, so that Python does not reuse those IDs.
         """
         for job in jobs:
             self.later(job.at_seconds, partial(self.submit, job))
@@ -168,9 +168,9 @@ class Replay(ABC):
         self._renew(self.nodes[job.node])
 
     def turns(self, reports: dict[str, QueueReport]) -> Sequence[Turn]:
-        """Return the queue's plan for these reports.
+        """Return the order in which jobs get GPUs, given each node's report of its jobs and GPUs.
 
-        Nodes that have the same reports within two seconds share one cached plan.
+        The result is cached for two seconds, and shared by nodes that have the same reports.
         """
         if self.now - self._planned_at > 2.0:
             self._planned_at = self.now
@@ -257,7 +257,11 @@ class Central(Replay):
 
 
 class Leaderless(Replay):
-    """Each node plans from the reports that have reached it, and acts only for its own jobs."""
+    """Simulates esnode's queue, which has no central scheduler.
+
+    Each node computes the order from the messages that have reached it, and acts only for its own
+    jobs.
+    """
 
     def __init__(self, jobs: Sequence[Submission], node_count: int, seed: int) -> None:
         super().__init__(jobs, node_count, seed)
@@ -337,8 +341,8 @@ class Leaderless(Replay):
             self._renew(node)
 
     def _claimed_before(self, job: Submission, node: Node) -> int:
-        """Return how many of a node's GPUs its own plan keeps for jobs that are
-        ahead of this job.
+        """Return how many of its GPUs a node is holding for jobs that are ahead of this job in the
+        queue.
         """
         if node.name not in self._views:
             return 0
