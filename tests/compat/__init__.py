@@ -1,1 +1,4 @@
-"""Compatibility with the released version: frozen interfaces and rolling upgrades."""
+"""Tests that this version stays compatible with earlier releases.
+
+They compare it with stored lists of each release's interfaces, and run rolling upgrades.
+"""

@@ -119,7 +119,10 @@ def read_exit_codes(version):
 
 
 def _is_released(command, interfaces):
-    """Whether the release has the command and its options. `no-such-` words are meant to fail."""
+    """Whether the release has this command and its options.
+
+    Words that contain `no-such-` are deliberately invalid, and are ignored here.
+    """
     words = [word for word in command.split() if "no-such-" not in word]
     words = list(itertools.takewhile(lambda word: word != "--", words))
     for length in range(len(words), -1, -1):

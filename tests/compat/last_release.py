@@ -1,10 +1,10 @@
 """Runs a release's own end-to-end tests, unedited, against newer code.
 
-    python -m tests.compat.last_release [--tests VERSION] [--code VERSION] [PYTEST_ARGUMENT]...
+Run `python -m tests.compat.last_release [--tests VERSION] [--code VERSION] [PYTEST_ARGUMENT]...`.
 
-The frozen lists hold names. These tests hold the behaviour that users' scripts rely on. They run in
-the release's tree, with its manual, where the newer code is installed in place of its packages.
-`last_release.toml` selects the files, and lists each accepted difference.
+The lists in `frozen/` only check that names still exist. These tests check the behaviour that
+users' scripts rely on. They run in the release's source tree, with the newer code installed in
+place of its packages. `last_release.toml` selects the files, and lists each accepted difference.
 """
 
 import argparse

@@ -1,4 +1,7 @@
-"""Released CLI functions whose logic moved to the library still return their values, and exit."""
+"""Some Python functions of the command line have moved their logic to esnode's library.
+
+Programs that call them by their old names still get the same return values and exits.
+"""
 
 import importlib
 

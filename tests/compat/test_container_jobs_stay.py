@@ -1,4 +1,6 @@
-"""A container job does not move to 0.5.0, which could not stop the container."""
+"""A container job does not migrate to an agent of release 0.5.0, which could not stop the
+container.
+"""
 
 from contextlib import ExitStack
 

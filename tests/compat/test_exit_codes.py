@@ -34,9 +34,10 @@ def check_state(rack, state):
 
 
 def test_newest_release_has_a_code_for_every_command():
-    """The frozen exit codes of the newest release cover every command in the list.
+    """The file with the newest release's exit codes has an entry for every command that is tested.
 
-    The generator skips a command that a release lacks, so it would also skip a typo.
+    The script that writes this file skips commands that the release lacks, so it would also skip a
+    mistyped command.
     """
     frozen = read_exit_codes(list(COMMITS)[-1])
 

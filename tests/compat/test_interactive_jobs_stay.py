@@ -1,4 +1,4 @@
-"""An interactive job waits for a current agent, although a node of 0.7.0 is free."""
+"""An interactive job is not sent to an agent of release 0.7.0, even if that node has free GPUs."""
 
 from contextlib import ExitStack
 

@@ -22,9 +22,9 @@ from tests.support.harness.forked_commands import forked_commands
 pytestmark = pytest.mark.process
 
 SUPERSEDED = {("0.1.0", "two GPUs in PCI order", "CUDA_VISIBLE_DEVICES")}
-"""A job variable of 0.1.0 that is not checked.
+"""The one environment variable of a job whose value may differ from that under release 0.1.0.
 
-Later releases put GPU indexes into this job's `CUDA_VISIBLE_DEVICES` instead.
+Later releases put GPU indexes into this job's `CUDA_VISIBLE_DEVICES`.
 """
 with_each_setting = pytest.mark.parametrize(
     ("flags", "versions"),
@@ -36,7 +36,10 @@ with_each_setting = pytest.mark.parametrize(
 
 
 def check_against_releases(found, versions):
-    """Assert that `found`, the working tree's variables by kind of job, has every release's."""
+    """Assert that jobs still get every environment variable that these releases gave them.
+
+    `found` has the variables that the current code sets, by kind of job.
+    """
     expected = [
         (version, kind, name, value)
         for version in versions

@@ -1,5 +1,6 @@
-"""Running a release's own tests finds an incompatibility that the frozen lists of interfaces
-missed.
+"""Running an old release's tests against newer code detects a change in behaviour.
+
+Here, the tests of 0.7.0 notice that 0.8.0 changed a job's working directory.
 """
 
 import subprocess

@@ -1,5 +1,6 @@
-"""An agent of the released version blocks changes to the slots of its own rack's budget, but not to
-other racks'.
+"""Adding equipment to a rack's budget is refused while an agent of that rack runs an old release.
+
+An old agent in another rack does not prevent the change.
 """
 
 import signal

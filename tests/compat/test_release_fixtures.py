@@ -1,4 +1,7 @@
-"""The frozen lists and the installed releases are those of the released commits."""
+"""The compatibility tests really use the released code.
+
+Both the stored lists of interfaces and the installed copies come from the releases' commits.
+"""
 
 import pytest
 

@@ -1,5 +1,6 @@
-"""Tests the released code that accounts for the energy which nodes lend to and borrow from each
-other.
+"""Tests code that is kept for compatibility with earlier releases.
+
+It accounts for the energy that busy nodes borrow from nodes which leave their watts unused.
 """
 
 import random

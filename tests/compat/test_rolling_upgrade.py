@@ -29,8 +29,9 @@ def recorded(rack, name):
 
 
 def usage(rack, name):
-    """Return a node's recorded energy, and the stored results of the rack's
-    temporary power limit.
+    """Return data that an upgrade must keep: a node's recorded energy use, and a compliance record.
+
+    That record says whether the rack met an operator's temporary power limit.
     """
     if not rack.has_limits:
         return 0, None
@@ -179,10 +180,10 @@ def test_scheduler_stores_survive_an_upgrade_and_a_rollback(tmp_path, tmp_path_f
 
 @pytest.mark.slow
 def test_upgrade_neither_parks_nor_throttles_a_b200_node(tmp_path, tmp_path_factory):
-    """An upgrade from 0.3.0 does not lower a B200 node's GPU limits.
+    """An upgrade from 0.3.0 does not lower the GPU limits of a B200 node.
 
-    The node's power floor was signed when fewer watts were reserved for fans and CPUs. The new
-    agent must also not mistake the old agent's GPU limits for limits that the site has set.
+    The budget was set under 0.3.0, which assumed less draw for fans and CPUs than this version
+    does. The new agent must also not mistake the old agent's GPU limits for an administrator's.
     """
     release = install(tmp_path_factory.mktemp("release"), "0.3.0")
     flags = ("--hardware=simulated:b200x2", "--cluster-bind=127.0.0.1:0")

@@ -1,5 +1,6 @@
-"""Detects additions that would break an older agent or caller: required JSON keys
-and tuple fields.
+"""Some additions break older agents or programs, and these tests detect them.
+
+They are a new JSON key that is required, and a new field in a named tuple that callers unpack.
 """
 
 import copy
@@ -14,15 +15,15 @@ from tests.compat.openapi import DESCRIPTION
 from tests.compat.release import COMMITS
 
 TYPED_RELEASES = list(COMMITS)[list(COMMITS).index("0.4.0") :]
-"""The releases whose JSON documents are checked.
+"""The releases whose JSON responses are checked for required keys.
 
-Earlier agents omit keys that the released types require.
+Agents before 0.4.0 are left out, because they omit keys that later releases already require.
 """
 GROWN_TUPLES = {"KindTraits": "0.6.0", "MeterContext": "0.6.0", "DemandStep": "0.8.0"}
-"""The release in which each named tuple last gained a field.
+"""For each named tuple that has grown, the release in which it last gained a field.
 
-Callers written for earlier releases cannot unpack such a tuple, and no length would suit both them
-and later callers.
+Programs that unpack it at its earlier length are already broken, and no length would suit both them
+and later programs.
 """
 
 

@@ -1,6 +1,4 @@
-"""Jobs with checkpoints on shared storage migrate between this version and 0.5.0, which hashes such
-checkpoints.
-"""
+"""A job whose checkpoint is on shared storage migrates to and from an agent of release 0.5.0."""
 
 from contextlib import ExitStack
 

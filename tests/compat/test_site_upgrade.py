@@ -1,4 +1,7 @@
-"""A frozen row that release 0.4.0 created from a site file is upgraded node by node."""
+"""A row of racks is upgraded from release 0.4.0, node by node, while `cluster freeze` is in force.
+
+The row's budgets come from a site file. The freeze keeps the GPU limits fixed.
+"""
 
 import json
 from contextlib import ExitStack

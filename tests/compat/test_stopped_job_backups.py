@@ -23,10 +23,10 @@ print(stored.is_closed, stored.work, recovery_records(None, stored, 1001, "", 0.
 
 @pytest.mark.parametrize("version", ["0.3.0", "0.6.0"])
 def test_older_agent_reads_a_stopped_backup_as_the_end_of_the_job(tmp_path, version):
-    """An older agent reads a stopped job's backup as saying that the job has ended.
+    """A node keeps backups of its peers' job records, and older agents do not know stopped jobs.
 
-    The same bytes are the request to store a backup, and the file that an agent finds after a
-    rollback.
+    An older agent must read a stopped job's backup as "this job has ended". That holds both when a
+    peer sends the backup, and when the agent finds it on disk after a rollback.
     """
     data = encode_backup(backup(stopped()))
 

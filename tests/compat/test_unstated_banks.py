@@ -1,4 +1,7 @@
-"""A budget of 0.7.0 does not cover a PDU's banks, so health checks fail until they are stated."""
+"""A budget that was set under 0.7.0 does not protect the breakers of a PDU's banks.
+
+After an upgrade, health checks fail until the operator describes the banks.
+"""
 
 import contextlib
 

@@ -1,5 +1,7 @@
-"""State from 0.5.0 survives an upgrade: the lower budget after a lost feed, a calibration, and
-merged branches of the operator log.
+"""Tests that what release 0.5.0 has stored still applies after an upgrade.
+
+This covers the lower budget after a lost power feed, a calibration, and the merged result of two
+concurrent operator commands.
 """
 
 import shlex

@@ -1,5 +1,7 @@
-"""State from 0.6.0 survives an upgrade: jobs with the training hook, container jobs, learned job
-speeds, and peers' confirmations of a budget.
+"""Tests that what release 0.6.0 has started or stored still works after an upgrade.
+
+This covers training jobs, container jobs, the measured speeds of jobs, and the file that says which
+budget each peer has confirmed.
 """
 
 import contextlib
@@ -128,8 +130,11 @@ def _leaves(value, path=()):
 
 @slow
 def test_stored_confirmations_keep_the_cap_while_a_member_stays_off(rack):
-    """A node keeps its cap while a peer stays off, because it has stored that the peer confirmed
-    the lower budget. Otherwise, the peer would count at the earlier, higher budget.
+    """A node stores that its peer has confirmed a lowered budget, and the peer is then switched
+    off.
+
+    After an upgrade, the node keeps its cap. Without the stored confirmation, it would have to
+    assume that the peer still follows the earlier, higher budget.
     """
     rack.create_budget()
     lower = round(0.85 * rack.budget_watts)

@@ -1,5 +1,7 @@
-"""State from 0.7.0 survives an upgrade: a rack's wiring, the file that marks a node as under a
-budget, and saved training runs.
+"""Tests that what release 0.7.0 has stored still applies after an upgrade.
+
+This covers a rack's wiring, saved training runs, and the file that keeps a node capped if it loses
+its state directory.
 """
 
 import contextlib
@@ -132,9 +134,10 @@ def test_stored_wiring_stays_enforced_through_a_rolling_upgrade(rack):
 
 @slow
 def test_wiring_with_peaks_survives_an_upgrade_and_a_rollback(rack, release):
-    """The budgets and peaks of a rack's circuits survive an upgrade and a rollback.
+    """The budgets and peaks of a rack's phases survive an upgrade and a rollback.
 
-    The breaker has 32 A, and above 20 A a rack must also have stated its PDUs' banks.
+    The test uses a breaker of 32 A, because above 20 A esnode also expects a description of the
+    PDUs' banks.
     """
     site = SITE.replace('peak = "{peak}"\n', "").format(amps=32)
     circuits, exported = apply_site(rack, site)

@@ -1,5 +1,7 @@
-"""State from 0.8.0 survives an upgrade: servers' cords, interrupted budget changes, user limits,
-history, and jobs' crash counts.
+"""Tests that what release 0.8.0 has stored still applies after an upgrade.
+
+This covers the servers' power cords, an interrupted budget change, per-user job limits, the metrics
+history, and how often each job has crashed.
 """
 
 import contextlib
@@ -34,10 +36,9 @@ lines = "L1, L2, L3"
 peak = "none"
 """
 BANKS_WATTS = 4 * 0.8 * 5 * 208
-"""The watts that a node may draw.
+"""The most watts that a node with six power cords may draw.
 
-After two of its power supplies fail, four remain, and each is on a PDU bank at that bank's
-continuous rating.
+If two of its supplies fail, four cords must carry it, each within 80% of a 5 A PDU bank at 208 V.
 """
 PLUGGED_SITE = """
 [racks.r01]
@@ -47,7 +48,10 @@ cords = "2+1"
 plugs."gpu-[01-02]" = "in turn"
 peak = "none"
 """
-"""A site file in which each node has three banks of its own, and any two must carry it."""
+"""A site file in which each node is plugged into three PDU banks that no other node uses.
+
+Any two of these banks must be able to carry the node.
+"""
 INTERRUPTED_COMMAND = """
 import os
 from esnode.cli import cli
@@ -57,8 +61,10 @@ sign = site.sign_intent
 site.sign_intent = lambda *given, is_open: sign(*given, is_open=True) if is_open else os._exit(0)
 cli()
 """
-"""A script that runs a released site command, and dies before it signs the record that marks its
-change as finished.
+"""A script that runs a `power site` command of the old release, and exits just before its last
+step.
+
+That step would have marked the change as finished.
 """
 
 
@@ -211,9 +217,11 @@ def test_crashes_under_the_release_count_after_the_upgrade(rack, release):
 
 @slow
 def test_waiting_job_keeps_its_directory_and_umask_in_both_directions(rack, release):
-    """A waiting job keeps its working directory and umask through an upgrade, and through a
-    rollback. After the rollback, the released agent also runs a job that has checksums of its
-    files.
+    """A queued job keeps its working directory and umask through an upgrade, and through a
+    rollback.
+
+    The second job runs a script file, so the older agent must also accept the checksum that this
+    version stores for that file.
     """
     form(rack, release, ONE)
     (rack.folder / "run.sh").write_text("pwd; umask")

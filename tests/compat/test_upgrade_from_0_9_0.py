@@ -1,6 +1,7 @@
-"""What 0.9.0 and 0.10.0 store survives an upgrade and a rollback, and so does a second feed.
+"""The files that agents of 0.9.0 and 0.10.0 store stay readable after an upgrade and a rollback.
 
-Agents of 0.10.0 store the same files as those of 0.9.0. The hook's files have their own tests.
+A rack that uses both of its power feeds also stays protected. Both releases store the same files.
+The files of saved training runs are tested elsewhere.
 """
 
 import contextlib
