@@ -1,5 +1,7 @@
-"""Dashboards and alerts in a real Prometheus, as a rack goes from static caps to a
-freeze and back.
+"""The shipped dashboards and alert rules show each state of a rack, in a real Prometheus.
+
+The rack starts with fixed GPU limits, gets a budget, and is then frozen with `cluster freeze` and
+unfrozen.
 """
 
 import json

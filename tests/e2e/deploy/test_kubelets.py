@@ -177,7 +177,11 @@ def install(rack):
 
 
 def add_node(rack):
-    """Add a node that first lacks its rack label, and then has an expired invite."""
+    """Add a Kubernetes node that cannot join the cluster at first, and check that the status says
+    why.
+
+    The node first lacks its rack label, and then its invite token has expired.
+    """
     rack.store_secrets("--ttl=1s")
     rack.cluster.script("node", "add", 3)
     rack.cluster.kubectl("taint", "node", "gpu-03", f"{TAINT}:NoSchedule")

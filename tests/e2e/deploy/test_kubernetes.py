@@ -92,7 +92,9 @@ class Rack:
         self.cluster.apply(secret | {"stringData": data})
 
     def auto_join(self, node, code=0):
-        """Run the init container of the 0.2.0 chart."""
+        """Run `cluster auto-join` on this node, as the init container of the 0.2.0
+        Helm chart did.
+        """
         agent = container_command(self.cluster, self.pods[node], "agent", self.folder)
         return run(*agent[:-1], "cluster", "auto-join", "--invites=/etc/esnode-invites", code=code)
 

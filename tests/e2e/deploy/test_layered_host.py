@@ -1,4 +1,8 @@
-"""Every shipped query, evaluated by promtool on a host whose devices are stacked on each other."""
+"""No shipped dashboard or alert counts the same traffic twice on a host with layered devices.
+
+An example is a bonded network interface, whose bytes also appear on its ports. promtool evaluates
+the queries.
+"""
 
 import json
 import re

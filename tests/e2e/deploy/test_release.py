@@ -1,4 +1,8 @@
-"""The files of a release: repeatable, locked, complete, and installable from their own address."""
+"""Tests the files that are published for a release.
+
+They must build reproducibly from locked dependencies, be complete, and install from their download
+URL.
+"""
 
 import gzip
 import json

@@ -49,7 +49,10 @@ def holding(tree, name, *systems):
 
 
 def with_sensor(name, sensor, kind="Other"):
-    """Return a BMC like a DGX H100's: no total in `Power`, and this sensor among hundreds."""
+    """Return the Redfish resources of a BMC like that of a DGX H100.
+
+    Its `Power` resource has no total draw, and the given sensor is one among hundreds.
+    """
     sensors = "Chassis/DGX/Sensors"
     tree = bmc(DGX=(kind, {"Power": legacy_power(None), "Sensors": {}}), HGX_0=chassis(825))
     tree |= collection(sensors, *(f"PWR_GPU{n}" for n in range(300)), name)

@@ -1,4 +1,7 @@
-"""Line and bank currents over Redfish, with the figures of DMTF's mockup `public-pdu`."""
+"""The agent reads a PDU's line and bank currents over Redfish.
+
+The test data follow `public-pdu`, an example PDU that the DMTF publishes with the standard.
+"""
 
 import threading
 

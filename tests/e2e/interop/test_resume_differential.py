@@ -1,4 +1,7 @@
-"""A stopped and resumed program produces what an undisturbed run does, or the job says why not."""
+"""A training script that is stopped and resumed gives the same results as an uninterrupted run.
+
+If it does not, the job must show a warning that says why.
+"""
 
 import contextlib
 import itertools

@@ -1,5 +1,6 @@
-"""Common patterns of real programs lose no trained weights, and cause no wrong path
-or false alarm.
+"""Tests stopping and resuming training scripts that use coding patterns from real programs.
+
+A resume must not lose trained weights, give the script a wrong path, or print a false warning.
 """
 
 import contextlib
@@ -181,7 +182,8 @@ def test_caveats_share_one_line_that_is_no_warning(job):
 def test_python_tokenizer_s_cache_is_restored(job):
     """A resume restores the cache of a tokenizer that is written in Python.
 
-    The data set also refers to the module `transformers`, which must not count as training state.
+    The script's data set also holds a reference to the module `transformers`, which esnode must not
+    try to save.
     """
     found = run_stopped(job, ["step 1"], TRAINER, "tokenizer")
 
@@ -195,8 +197,10 @@ def test_class_from_the_sanity_check_costs_no_step_outputs(job):
 
 
 def test_verdict_foresees_that_a_resume_skips_the_sanity_check(job):
-    """The hook predicts an inexact resume if Lightning's sanity check creates a helper of the
-    model. A resume skips that check, so the helper's attributes are not restored.
+    """Lightning runs a sanity check before it trains, but skips that check when it resumes.
+
+    If the check creates an attribute of the model, the resumed run lacks it. esnode must predict
+    that the resume is not exact, and name the attribute.
     """
     found = run_stopped(job, ["step 4"], LIGHTNING, "lazy-object")
 

@@ -1,5 +1,7 @@
-"""A job never succeeds without its training, and a failed restore is not repeated at
-every attempt.
+"""Tests training jobs whose saved state is missing, too large or cannot be restored.
+
+Such a job must never report success without having trained, nor retry the same failed restore at
+every restart.
 """
 
 import contextlib

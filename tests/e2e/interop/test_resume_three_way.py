@@ -1,5 +1,7 @@
-"""The training hook never resumes worse than the framework alone, and a resume that it calls
-`exact` is exact.
+"""Compares esnode's resume of a training script with the resume that its framework offers.
+
+esnode's result must never be further from an uninterrupted run. If esnode calls a resume `exact`,
+the result must equal that of the uninterrupted run.
 """
 
 import contextlib

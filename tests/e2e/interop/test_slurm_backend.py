@@ -239,10 +239,11 @@ async def test_the_sites_weight_survives_crashes_and_changes(slurm, connect):
 
 @pytest.mark.parametrize("comes_back", [True, False])
 async def test_no_crash_leaves_a_job_held(slurm, connect, comes_back):
-    """No crash of the agent during a migration leaves a Slurm job held.
+    """An agent that crashes while it migrates a Slurm job never leaves that job in Slurm's held
+    state.
 
-    Each array task's migration crashes after a different write, and one further task must not be
-    touched.
+    The test migrates eight tasks of a job array, and crashes each after a different change to
+    Slurm. A ninth task must stay untouched.
     """
     array = slurm.submit("--array=0-8", "--exclude=s2")
     slurm.update(f"JobId={array}", 'AdminComment={"site": 1}')

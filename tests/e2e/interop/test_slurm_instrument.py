@@ -126,9 +126,10 @@ def test_job_that_saves_nothing_runs_on_after_the_warning_and_is_not_requeued(sl
 
 @slow
 def test_only_a_job_that_resumes_outlasts_its_time_limit(slurm, folder):
-    """A Slurm job continues past its time limit only if it can resume.
+    """A Slurm job is requeued at its time limit only if it can resume from a checkpoint.
 
-    The test moves the time limit instead of waiting for it, so no job races Slurm's clock.
+    The test shortens the time limit instead of waiting for it, so the result does not depend on
+    timing.
     """
     far_minutes, warning_minutes = 600, 60
     options = (f"--time={far_minutes}", f"--signal=USR1@{60 * warning_minutes}")

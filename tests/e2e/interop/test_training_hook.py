@@ -47,7 +47,9 @@ def settings(**values):
 
 
 def assert_stops_change_nothing(job, steps, *command):
-    """Stop the job after each of the steps, and compare it with an undisturbed run."""
+    """Stop and resume the job after each of these steps, and compare it with an
+    uninterrupted run.
+    """
     stopped = [job.stopped_after(f"step {step}", *command) for step in steps]
     saved_step = job.status().saved_step
     last = job.start(*command).finish()

@@ -110,7 +110,9 @@ def thread_count(agent: AgentProcess) -> int:
 
 
 def stalled_count(agent: AgentProcess) -> int:
-    """Count the collectors' calls that have hung for longer than any reader's interval."""
+    """Count the collectors that have been stuck for over 11 s, which is longer than any polling
+    interval.
+    """
     stalls = agent.samples("esnode_agent_collector_stalled_seconds")
     return sum(seconds > 11 for seconds in stalls.values())
 

@@ -32,7 +32,7 @@ def open_stream(agent: AgentProcess) -> Iterator[socket.socket]:
 
 @contextmanager
 def kept_connection(agent: AgentProcess) -> Iterator[socket.socket]:
-    """A scraper that has scraped once and keeps its connection."""
+    """Yield the open connection of a client that has scraped `/metrics` once."""
     with socket.create_connection(("127.0.0.1", agent.port), timeout=5) as client:
         client.sendall(b"GET /metrics?profile=basic HTTP/1.1\r\nHost: x\r\n\r\n")
         assert client.recv(1 << 16).startswith(b"HTTP/1.1 200")

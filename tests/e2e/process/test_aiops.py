@@ -1,4 +1,8 @@
-"""Root-cause analysis, failure risk and the timeline in a rack of two agents without history."""
+"""Tests the diagnosis of slow jobs, the GPUs' failure risk and the event timeline on two real
+agents.
+
+The agents keep no metrics history.
+"""
 
 import json
 import signal

@@ -1,4 +1,7 @@
-"""A node's certificate expires while its rack, which has an issuer, runs."""
+"""A node's certificate expires while its agent runs.
+
+The node keeps its power cap but gets no jobs, until a node that may issue certificates renews it.
+"""
 
 import random
 from contextlib import ExitStack

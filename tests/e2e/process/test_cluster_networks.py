@@ -193,7 +193,9 @@ def on_a_small_disk(machine: NamespaceHost) -> None:
 
 
 def signed_operator_record(cluster: Cluster) -> dict[str, str]:
-    """Return the request body of a signed operator record, which every member must persist."""
+    """Return the request body of a signed operator command, which every node must write to its
+    disk.
+    """
     cluster_id = cluster.authority.authority.cluster_id
     record = OperatorRecord(
         cluster_id=cluster_id,

@@ -1,5 +1,6 @@
-"""`esnode demo --nodes` forms a cluster of real agents that keep a budget, and leaves nothing
-behind.
+"""`esnode demo --nodes` starts a cluster of real agents that keep a power budget.
+
+When it exits, it leaves no process or file behind.
 """
 
 import json

@@ -1,4 +1,7 @@
-"""A node with its state on tmpfs gets a warning, and can run as a static load instead."""
+"""A node whose state directory is on a tmpfs would forget its power cap at a reboot.
+
+`power budget set` warns of that. The budget can instead count the node as a constant load.
+"""
 
 import os
 import tempfile

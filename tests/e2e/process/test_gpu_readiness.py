@@ -1,4 +1,7 @@
-"""A real agent over GPUs that start slowly, hang, or lose PCIe lanes."""
+"""A real agent reports GPUs that start slowly, hang, or lose PCIe lanes.
+
+A queued job waits until the GPUs are ready.
+"""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""An operator overrules a false alarm with nothing but the alert's text."""
+"""An operator can silence a false alarm by copying the configuration line that the alert prints."""
 
 import json
 from contextlib import ExitStack

@@ -1,4 +1,7 @@
-"""An agent that only monitors, and the light commands, load no code of other features."""
+"""A monitoring-only agent does not import the code for clusters and jobs.
+
+Simple commands do not import the agent's code.
+"""
 
 import re
 

@@ -35,7 +35,9 @@ POD = {"KUBERNETES_SERVICE_HOST": "127.0.0.1", "ESNODE_JOB_UID": "uid1"}
 
 
 class Runs:
-    """Runs commands under `python FOLDER`, which is `esnode instrument` without esnode."""
+    """Runs commands as `esnode instrument` would, but from a copy of its hook that needs no esnode
+    package.
+    """
 
     def __init__(self, folder, stack):
         install(folder / "hook")
@@ -69,7 +71,9 @@ class Runs:
         return attempt.finish(143)
 
     def evicted(self, command, line):
-        """Run a command as a pod, and send it SIGTERM once it has printed `line`."""
+        """Run a command with the environment of a Kubernetes pod, and send it SIGTERM once it
+        prints `line`.
+        """
         self.variables |= POD
         attempt = self.start(command, line)
         attempt.wait_for(line)

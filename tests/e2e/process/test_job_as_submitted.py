@@ -1,4 +1,8 @@
-"""A job runs what was submitted, or warns of the difference. Scripts for 0.7.0 and 0.8.0 work."""
+"""A queued job runs the script and settings that its user submitted, or warns that they have
+changed.
+
+Submission scripts that were written for releases 0.7.0 and 0.8.0 still work.
+"""
 
 import json
 import os

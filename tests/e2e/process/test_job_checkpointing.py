@@ -1,4 +1,8 @@
-"""Jobs that checkpoint in each common way keep their progress, operated from other nodes."""
+"""Jobs keep their progress when they are migrated, requeued or stopped, however they save
+checkpoints.
+
+The commands are run from other nodes than the job's.
+"""
 
 import json
 import re

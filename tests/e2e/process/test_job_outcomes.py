@@ -1,4 +1,8 @@
-"""The results that a user sees for memory limits, interruptions, and exit 0 after a signal."""
+"""Tests what a user is told about a job in unusual cases.
+
+Examples are a memory limit that cannot be enforced, an interrupted job, and a job that exits with 0
+after a signal.
+"""
 
 import os
 import signal

@@ -36,9 +36,10 @@ def open_place():
 
 @pytest.mark.parametrize(("has_terminal", "size"), [(False, 1 << 30), (True, 1 << 25)])
 def test_output_flood_is_bounded_and_does_not_block_the_job(place, monkeypatch, has_terminal, size):
-    """A flood of output neither blocks the job nor exceeds the log's size limit.
+    """A flood of output neither blocks the job nor exceeds the size limit of its log.
 
-    A container's client writes to a pipe, and any other job to a terminal, which is slower.
+    The test covers output to a pipe, which container jobs use, and to a terminal, which other jobs
+    use.
     """
     document = launch.launch_document
     monkeypatch.setattr(
@@ -89,7 +90,7 @@ def test_a_job_of_another_user_can_open_its_output_by_name(open_place):
 def test_file_size_limit_loses_output_but_not_the_job(place):
     """Under a file size limit, a job loses output but still finishes.
 
-    The limit also applies to the job's supervisor, so it acts like a full disk.
+    The limit also applies to the process that writes the job's log, so it acts like a full disk.
     """
     job = place.job("bash", "-c", "head -c 3000000 /dev/zero; echo done > done")
     place.prepare(job)
@@ -190,9 +191,10 @@ def test_job_above_its_memory_limit_is_oom_killed(place):
 
 @pytest.mark.slow
 def test_instantly_exiting_job_does_not_kill_its_launcher(place):
-    """A job that exits at once does not get its launcher killed as a leftover process.
+    """Jobs that exit at once still report their exit code of 0.
 
-    The launcher, which starts the job's supervisor, carries the job's ID too until it has exited.
+    When a job ends, esnode kills all leftover processes that carry the job's ID. The process that
+    started the job carries that ID too, and must be spared.
     """
     jobs = [place.start("true") for _ in range(30)]
 
@@ -226,9 +228,9 @@ def test_other_users_process_with_the_job_id_is_left_alone(open_place):
 
 @needs_root
 def test_supervisor_waits_on_a_full_disk_until_the_exit_is_persisted(tmp_path):
-    """On a full disk, a job's supervisor waits until it can persist the job's exit.
-
-    The disk is a tmpfs in a private mount namespace, so nothing else is affected.
+    """If the disk is full when a job exits, the process that watches the job waits until it can
+    store the exit code. The disk is a tmpfs in a private mount namespace, so nothing else is
+    affected.
     """
     folder = tmp_path / "small"
     folder.mkdir()

@@ -1,4 +1,7 @@
-"""Real jobs and supervisors at a shutdown, whose signals arrive in any order, and after a boot."""
+"""When a node shuts down, its jobs save and are requeued, and they run again after the boot.
+
+That holds in whichever order the agent and the jobs' processes get their signals.
+"""
 
 import json
 import os

@@ -1,4 +1,7 @@
-"""A job's supervisor starts it, records its exit, and leaves no process behind."""
+"""Tests the supervisor, a small process that runs beside each job.
+
+It starts the job, records the job's exit, and leaves no process behind.
+"""
 
 import os
 import signal

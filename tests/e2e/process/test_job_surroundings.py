@@ -1,4 +1,8 @@
-"""Real supervisors detect a job's changed files, and handle jobs that use tmux or screen."""
+"""Tests two things that can change around a real job.
+
+If a file that the job was submitted with has been edited, esnode notices that when the job starts.
+If the job uses tmux or screen, its windows stay part of the job.
+"""
 
 import os
 import shutil

@@ -1,5 +1,7 @@
-"""Thermal control, policies and calibration in a real agent all agree on a GPU's original power
-limit.
+"""Cooling, policies and calibration can each lower a GPU's power limit.
+
+However they overlap in a real agent, the limit that the GPU had before any of them is remembered
+correctly.
 """
 
 import json

@@ -1,4 +1,6 @@
-"""A job on an overheating GPU of a node that is in no cluster."""
+"""On a node that is in no cluster, a job on an overheating GPU restarts on another GPU once one is
+free.
+"""
 
 from contextlib import ExitStack
 

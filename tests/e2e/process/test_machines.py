@@ -1,4 +1,7 @@
-"""Every simulated machine, from the estimate through the self-test to a budget, with defaults."""
+"""On every simulated server model, the capacity estimate, the self-test and a real budget agree.
+
+All use default settings.
+"""
 
 import json
 import re
@@ -29,11 +32,10 @@ BUDGETS = {
     "rtx5090x2": 1650,
 }
 TIMED_CHECKS = {"calls", "gpu_calls", "stalls", "settling", "disk"}
-"""The self-test's checks that may fail here, because they also measure the host or need longer
-steps.
+"""The checks of the hardware self-test that are allowed to fail in these tests.
 
-Unit tests cover them on a fake clock. With steps of 4 s, the non-GPU draw can be the upper bound of
-the line fitted to the meter.
+They depend on the speed of the test machine, or need longer measurements than the 4 s used here.
+Unit tests cover them on a fake clock.
 """
 
 

@@ -1,4 +1,8 @@
-"""The liveness probe of a container that started before NVIDIA's toolkit."""
+"""An agent's container has a GPU, but started before NVIDIA's toolkit could provide the NVML
+library.
+
+The liveness probe can then be told to fail, so that Kubernetes restarts the container.
+"""
 
 import ctypes.util
 

@@ -1,4 +1,7 @@
-"""Every view gives a steady rack the same slowdown, in shadow mode and once it is enforced."""
+"""Under a steady load, all commands report the same slowdown for a rack's jobs.
+
+That holds in shadow mode, and once the budget is enforced.
+"""
 
 import json
 import re

@@ -1,4 +1,7 @@
-"""Efficiency profiles on one real agent."""
+"""Tests efficiency profiles on one real agent.
+
+An efficiency profile is an operator's file of rules, such as power limits for certain GPUs.
+"""
 
 import json
 import os

@@ -1,4 +1,9 @@
-"""Efficiency profiles in a cluster: distribution, drift, rack power and migration."""
+"""Tests efficiency profiles in a cluster of real agents.
+
+An efficiency profile is an operator's file of rules, such as power limits for certain GPUs. It must
+reach nodes that join later, and its actions must respect the rack's budget and the limits on
+migrations.
+"""
 
 import json
 from contextlib import ExitStack

@@ -1,4 +1,8 @@
-"""Real agents in the boot states of docs/power-safety.md. Limits are read from the hardware."""
+"""A node of a rack with a budget boots with a fault, such as a full or unreadable state directory.
+
+Its GPUs must stay capped, as `docs/power-safety.md` describes. The tests read the limits from the
+simulated hardware.
+"""
 
 import json
 import shutil
@@ -52,7 +56,10 @@ def simulate(rack: PowerRack, *words: str) -> None:
 
 
 def slot(rack: PowerRack) -> dict[str, Any]:
-    """Return the power status of `NODE` and the rack's enforcement grade, as the peer sees them."""
+    """Return the power status of `NODE` as its peer sees it.
+
+    It includes the rack's grade (A, B or C), which says how well the budget is enforced.
+    """
     (domain,) = rack.power(PEER)["currencies"]
     return {"grade": domain["grade"], **domain["slots"][1]}
 

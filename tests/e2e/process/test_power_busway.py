@@ -1,4 +1,7 @@
-"""One site file protects real agents with six cords each, in two racks on one busway."""
+"""Two racks of real agents share a busway, and each server has six power cords.
+
+One site file keeps every breaker within its rating, and a misplugged cord raises an alert.
+"""
 
 import re
 import time

@@ -1,4 +1,6 @@
-"""Capacity, previews, headroom and placement in a rack of real agents that is short of power."""
+"""Tests `power capacity` and related predictions on real agents, in a rack that is
+short of power.
+"""
 
 import json
 from contextlib import ExitStack

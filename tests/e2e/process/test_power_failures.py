@@ -1,4 +1,6 @@
-"""Real agents protect every breaker through three failures. The benchmark measures their work."""
+"""Real agents keep every breaker within its rating through a lost GPU, a reboot and
+a dead agent.
+"""
 
 import pytest
 

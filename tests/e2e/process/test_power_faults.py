@@ -244,10 +244,10 @@ def test_node_keeps_trading_after_a_job_has_filled_its_disk(
 
 
 def shift_until(rack: PowerRack, is_so: Callable[[], bool]) -> None:
-    """Move the load between two nodes until `is_so` holds.
+    """Move the load back and forth between two nodes until `is_so()` is true.
 
-    Each move appends to the nodes' power ledgers on disk. A full disk fails such a write only once
-    the file's last block has no room left.
+    Each move makes the nodes write a transfer of watts to disk. On a full disk, such a write fails
+    only once the file's last block is used up.
     """
     for turn in range(SHIFTS_MAX):
         rack.load(FIRST, float(turn % 2))
@@ -264,9 +264,9 @@ def shift_until(rack: PowerRack, is_so: Callable[[], bool]) -> None:
 def test_node_with_a_cloned_disk_makes_the_rack_unprotected(
     rack: PowerRack,
 ) -> None:
-    """A node with a cloned disk makes its rack count as unprotected.
+    """A node whose disk is a clone of another's makes its rack count as unprotected.
 
-    The clone draws from the same breaker, but has no slot in the budget.
+    The clone draws from the same breaker, but the budget has no watts for it.
     """
     found(rack)
     ignored = shutil.ignore_patterns("*.sock", "*.lock", "*.turn", "agent.json", "simulated-*")

@@ -1,7 +1,7 @@
-"""Every view states one draw, one headroom and one slowdown for a rack.
+"""All commands and routes report the same draw, headroom and slowdown for a rack.
 
-The rack has a static load, and goes from shadow mode to enforcement, and then loses a node. The
-sensors are ideal, so that a steady rack gives the same reading to every request.
+The rack also has equipment with a constant load. It goes from shadow mode to enforcement, and then
+loses a node. The sensors are ideal, so that a steady rack gives the same reading to every request.
 """
 
 import re

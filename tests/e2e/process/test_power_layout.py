@@ -1,4 +1,7 @@
-"""A loaded rack of real agents gets a budget, and then grows and shrinks within it."""
+"""An operator adds equipment to the budget of a busy rack of real agents, and removes it again.
+
+The caps stay within the budget throughout.
+"""
 
 import re
 import signal

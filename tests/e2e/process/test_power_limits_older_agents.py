@@ -1,4 +1,8 @@
-"""Temporary limits and restricted keys in a rack with an agent of release 0.2.0."""
+"""An operator sets a temporary power limit in a rack where one agent runs release 0.2.0.
+
+That agent does not know such limits, so the other node draws less to make up for it. The old agent
+also rejects operator keys with limited rights, but still applies later commands.
+"""
 
 from contextlib import ExitStack
 

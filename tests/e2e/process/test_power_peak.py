@@ -1,4 +1,8 @@
-"""Real agents play demand traces, and keep a budget on the mean draw together with its peak."""
+"""Real agents run recorded workloads under a budget with a peak.
+
+The mean draw stays within the budget and bursts stay within the peak, even if a meter fails or an
+agent is killed.
+"""
 
 import signal
 from contextlib import ExitStack

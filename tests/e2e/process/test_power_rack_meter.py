@@ -1,4 +1,6 @@
-"""Real agents without node meters hold a budget under a peak by their rack's PDU."""
+"""Real agents whose servers have no power meter keep a budget with a peak by reading the rack's
+PDU.
+"""
 
 import re
 from contextlib import ExitStack

@@ -1,4 +1,8 @@
-"""`esnode power reconcile` and `budget set --keep-cut` on real agents."""
+"""`esnode power reconcile` adds new nodes to a rack's budget automatically, here with real agents.
+
+If two nodes compete for one free place, only one gets it. `budget set --keep-cut` does not undo a
+budget that an operator has lowered.
+"""
 
 import subprocess
 from contextlib import ExitStack

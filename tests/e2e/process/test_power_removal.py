@@ -1,4 +1,8 @@
-"""Real agents: a budget is removed and restored, and a layout is changed from another rack."""
+"""Tests two operator tasks on real agents.
+
+Removing a rack's budget lifts its caps, and a new budget restores them. The list of equipment in a
+budget can be changed from a node of another rack.
+"""
 
 import signal
 from contextlib import ExitStack

@@ -1,4 +1,7 @@
-"""Six real agents in three racks share a row's budget under peaks."""
+"""Six real agents in three racks share one budget for their row, which also has a peak.
+
+A rack that trains uses the watts that idle servers in another rack leave.
+"""
 
 from contextlib import ExitStack
 from statistics import fmean

@@ -13,9 +13,10 @@ from tests.support.harness.agents import REPOSITORY, clean_environment
 pytestmark = [pytest.mark.process, pytest.mark.slow]
 
 OPTIONS = ("--seconds", "90", "--nodes", "6", "--seed", "7", "--faults", "kill,stop,full,torn")
-"""The soak's options.
+"""The options of the soak run.
 
-The faults omit restoring an old power ledger, which quarantines its node and has its own test.
+One kind of fault is left out: replacing a node's power accounting file by an old copy. That holds
+the node at its lowest limits permanently, and has its own test.
 """
 
 

@@ -1,5 +1,7 @@
-"""A rack of real agents becomes fully enforced after shadow mode, and again after `power reset`
-ends a quarantine of all its nodes.
+"""A rack of real agents reaches full enforcement of its budget from two starting points.
+
+One is shadow mode. In the other, all nodes distrust their stored shares of the budget, until an
+operator runs `power reset`.
 """
 
 import json

@@ -1,4 +1,8 @@
-"""When a node ignores its limits and overloads its rack: the alerts, and the opt-in remedy."""
+"""A node ignores its GPU power limits, and overloads its rack.
+
+The alerts name that node. If the operator has opted in, its job is moved to a node that obeys its
+limits.
+"""
 
 import json
 from contextlib import ExitStack

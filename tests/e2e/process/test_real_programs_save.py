@@ -1,4 +1,7 @@
-"""Real training programs that save on a signal get to save, whatever starts or serves them."""
+"""Real training programs that save on a signal do save their last step when their job is stopped.
+
+That holds whichever launcher starts them.
+"""
 
 import shutil
 

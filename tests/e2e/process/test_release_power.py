@@ -27,7 +27,9 @@ def rack(tmp_path: Path) -> Iterator[PowerRack]:
 
 
 def grades(rack: PowerRack) -> set[str]:
-    """Return the enforcement grades that the members report for the rack."""
+    """Return the grade (A, B or C) with which each node rates the enforcement of the
+    rack's budget.
+    """
     return {rack.power(name)["currencies"][0]["grade"] for name in NAMES}
 
 

@@ -17,8 +17,10 @@ DONOR = [("submitted", "after"), ("handed", "before"), ("handed", "after"), ("re
          ("stop", "before"), ("stop", "after"), ("ended", "before")]  # fmt: skip
 RECIPIENT = [("submitted", "before"), ("submitted", "after"), ("starting", "after")]
 UNCERTAIN_KILL_POINTS = [("handed", "after"), ("starting", "after")]
-"""The journal records at which a killed agent is just handing over the server's second copy, or has
-started it without noticing.
+"""The two most delicate moments at which the test kills an agent that is moving a model server.
+
+One is just after it has recorded sending the new copy to a peer. The other is just after it has
+recorded starting that copy.
 """
 
 

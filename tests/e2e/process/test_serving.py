@@ -1,4 +1,7 @@
-"""A job with recorded vLLM metrics, in a real agent under a budget."""
+"""A job serves recorded vLLM metrics on a real agent under a budget.
+
+The commands show the server's latency, and the watts that are kept ready for its bursts.
+"""
 
 from contextlib import ExitStack
 from itertools import count

@@ -33,8 +33,9 @@ PREDICTED = (
 )
 REPORTED = r"work ran (4[1-5]) points faster"
 HIDDEN_DEMAND_POINTS = 6
-"""The percentage points by which the reported slowdown rises once the agent sees that a GPU wants
-690 W, and not the 630 W that it assumed.
+"""The percentage points by which the reported slowdown rises during the tutorial.
+
+The agent first assumes that a capped GPU would draw 630 W, and later sees that it would draw 690 W.
 """
 TUTORIAL = (
     ("power capacity", "0", "The gain over the best fixed limits is 4 points"),

@@ -1,5 +1,7 @@
-"""With real agents, every view shows the unmet conditions of the power guarantee, and the state of
-the file that marks a node as under a budget.
+"""If a rack does not meet a precondition of the power guarantee, every status command says so.
+
+Also tests the marker file, which keeps a node capped if it loses its state directory. The agents
+are real.
 """
 
 import json

@@ -1,4 +1,7 @@
-"""A job with `patience` waits for another node's fast GPU, through a restart and a lost race."""
+"""A job may wait for faster GPUs on another node, for as long as its setting `patience` says.
+
+It keeps waiting if its agent restarts, or if another job takes the fast GPU first.
+"""
 
 import signal
 import time

@@ -134,10 +134,10 @@ def watch_a_cut_without_losing_the_place(rack: PowerRack, browser: Browser) -> N
 
 
 def compare_views(rack: PowerRack, node: str) -> None:
-    """Assert that every route gives the same summary of the rack's power, and that every view
-    prints its figures.
+    """Assert that all API routes, commands and web pages show the same figures for the rack's
+    power.
 
-    Watts move from second to second, so the views read documents that were fetched together.
+    Those figures change every second, so all are given API responses that were fetched together.
     """
     agent, taken = rack.agents["gpu-01"], {}
     routes = ("/status", "/v1/power", "/v1/cluster", "/v1/racks/r01", "/v1/racks/r01/power")
