@@ -73,9 +73,10 @@ SECOND = {
     "cluster maintenance": "cluster drain",
     "backtest": "policy plan",
 }
-"""A second set of commands that a user might guess, each with the right command.
+"""Commands that a user might guess, each with the real command that esnode should suggest.
 
-Both sets are model-written, and the program's synonyms were chosen from `FIRST` alone.
+A model wrote this set and `FIRST`. esnode's synonyms were chosen from `FIRST` alone, so this set is
+an independent check.
 """
 
 

@@ -1,4 +1,7 @@
-"""Generated machines whose cards are mixed, lack values and functions, and fail."""
+"""Runs an agent on randomly generated machines that mix GPUs of several vendors.
+
+Some GPUs lack readings or driver functions, and some fail.
+"""
 
 import re
 from pathlib import Path

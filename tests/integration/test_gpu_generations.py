@@ -42,8 +42,10 @@ FAULTS = {
     "Degraded fabric": ("degraded bandwidth", [{"fabric_health": 0xA9}]),
 }
 MINUTE_SECONDS = 75
-"""The length of one test step, which is long enough for an infrequent reading and for a fault to
-count as lasting.
+"""The length of one test step, in seconds.
+
+It is long enough for the agent's least frequent GPU reading, and for a fault to persist until it is
+reported.
 """
 
 

@@ -133,7 +133,9 @@ async def test_healthy_machine_has_no_warning_and_runs_a_job(
 
 
 def add_host_readings(agent, monkeypatch, fans, host):
-    """Add the BMC's and systemd's readings, whose collectors an inline agent does not run."""
+    """Add readings from the BMC and from systemd, which the in-process test agent does not collect
+    itself.
+    """
     read = agent._collection.reading
 
     def reading():

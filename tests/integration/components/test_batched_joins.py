@@ -32,7 +32,9 @@ def slow_clock() -> float:
 
 
 async def ask_for_all(machine: HostState, address: Address) -> tuple[MembershipRecord, ...]:
-    """Request all membership records, as a new node that has only its own certificates."""
+    """Ask a member for all certificates and signed statements of the cluster, as a
+    new node does.
+    """
     chain = chain_of(machine.keys)
 
     def introduce(seen: Address) -> Hello:
@@ -115,8 +117,8 @@ async def test_node_revoked_at_admission_receives_only_the_revocation(tmp_path: 
     said = [cluster.introduce_operator(), cluster.say(NodeRevoked(node_id=victim_id))]
 
     class Operator(list[Effect]):
-        """A list of a node's outputs that, as soon as a new node's admission is persisted, reacts
-        as an operator would.
+        """Records a node's actions, and acts as an operator at the moment when the node admits a
+        new member.
         """
 
         def append(self, effect: Effect) -> None:

@@ -1,4 +1,7 @@
-"""Thermal control on a simulated machine escalates in order, and keeps its state across crashes."""
+"""When a simulated GPU overheats, the agent first lowers its power limit, and then evicts its job.
+
+The agent remembers these steps if it crashes.
+"""
 
 import json
 from dataclasses import replace

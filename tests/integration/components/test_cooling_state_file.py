@@ -1,4 +1,7 @@
-"""The thermal controller's state file after a rollback."""
+"""After a rollback, thermal control finds a state file of a newer version, which it cannot read.
+
+It reports that, and leaves the file unchanged.
+"""
 
 from tests.support.harness.cooling_bench import CoolingBench
 

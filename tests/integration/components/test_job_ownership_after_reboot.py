@@ -1,4 +1,7 @@
-"""After a reboot, a node must learn whether its jobs were reclaimed before it runs them."""
+"""While a node was down, an operator may have given its jobs to another node with `job reclaim`.
+
+After a reboot, the node must ask its peers about that before it runs any of its jobs.
+"""
 
 from collections.abc import Sequence
 from pathlib import Path
@@ -22,8 +25,8 @@ JOBS = [JobId(f"01jd{number:022d}") for number in range(ASKED_JOBS_MAX + 1)]
 
 
 class Member:
-    """A peer that knows which jobs the operator has reclaimed from the rebooted node, which does
-    not know yet.
+    """A fake peer that knows which jobs an operator has moved away from the node
+    while it was down.
     """
 
     def __init__(self, reclaimed: Sequence[JobId]) -> None:

@@ -1,5 +1,5 @@
-"""Requests that arrive while another record of the same job is being written to the job journal on
-disk.
+"""A request, such as a cancellation, arrives while another change to the same job is being
+persisted.
 """
 
 from dataclasses import replace

@@ -1,5 +1,6 @@
-"""Tests transfers, cancellations and faults that come between the record of a job's start and the
-start itself.
+"""A job is cancelled, migrated or hit by a fault at the moment of its start.
+
+That is after the agent has persisted its decision to start the job, but before the process runs.
 """
 
 import json
@@ -281,7 +282,8 @@ async def test_requeue_does_not_override_a_users_stop(journal: JobJournal) -> No
 async def test_supervisor_start_timeout_is_retried_without_penalty(
     journal: JobJournal, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """If a job's supervisor does not start in time, the job is requeued without a penalty.
+    """If the helper process that starts a job takes too long, the job is requeued without a
+    penalty.
 
     A stalled disk can cause that, and is not the job's fault.
     """
@@ -382,8 +384,10 @@ async def test_a_job_is_not_forgotten_while_its_run_is_still_cleaned_up(
 
 
 class Supervised(MemoryJobs):
-    """A job back end whose job supervisor is a real process, which exits when its
-    input is closed.
+    """A fake job runner that starts a real process in place of each job's supervisor.
+
+    A supervisor is the small process that starts and watches one job. This one exits when its input
+    is closed.
     """
 
     def __init__(self, supervisor: subprocess.Popen) -> None:

@@ -1,4 +1,7 @@
-"""An agent joins with a mounted invite, through the members that the API server lists."""
+"""An agent in a pod joins the cluster with an invite token from a mounted Secret.
+
+It finds the existing members through the Kubernetes API server.
+"""
 
 from contextlib import asynccontextmanager
 from types import SimpleNamespace

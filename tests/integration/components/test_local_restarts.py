@@ -1,4 +1,7 @@
-"""Which jobs restart on another GPU of their node, in virtual time."""
+"""On a node without a cluster, a job on an overheating GPU may restart on another GPU.
+
+Tests which jobs do so, on a virtual clock.
+"""
 
 import socket
 from contextlib import asynccontextmanager

@@ -1,4 +1,4 @@
-"""A row over two racks, on real hosts on loopback."""
+"""Two racks share one power budget for their row. The nodes use real networking on loopback."""
 
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager

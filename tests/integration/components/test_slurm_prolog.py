@@ -1,4 +1,8 @@
-"""The Slurm prolog, with Slurm's commands under a prefix."""
+"""Tests esnode's Slurm prolog, which checks that the node's power cap is in force before a job
+starts.
+
+It must also find Slurm's commands if they are installed outside the PATH.
+"""
 
 import shutil
 import subprocess
