@@ -1,4 +1,7 @@
-"""Outside the alias tables, no identifier uses a legacy word of docs/compatibility.md."""
+"""No identifier uses one of the outdated terms that docs/compatibility.md lists.
+
+Only the tables that keep old names working may contain them.
+"""
 
 import ast
 import re
@@ -12,9 +15,9 @@ LEGACY = re.compile(
     "|luggage|mate|neighbour|papers|peering|placer|powering|seeker|taker|tell|told|trouble|wish"
     "|wishes)s?"
 )
-"""The legacy words.
+"""The outdated terms that identifiers must not contain.
 
-Those with an ordinary technical meaning, such as `board`, are left to review.
+Terms that also have an ordinary technical meaning, such as `board`, are not checked here.
 """
 EXCEPTIONS = {
     # The word has its ordinary meaning: money, a nearby GPU or host, or an entry of an ARP table.

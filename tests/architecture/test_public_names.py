@@ -1,4 +1,7 @@
-"""The public Python interface grows only on purpose, because a release freezes all of it."""
+"""No Python module or name becomes public by accident.
+
+Once it is released, every later version has to keep it working.
+"""
 
 import ast
 import importlib
@@ -10,10 +13,10 @@ from tests.compat.interfaces import defined_names, is_private, read_frozen
 from tests.compat.release import COMMITS
 
 INTENDED_ADDITIONS: set[str] = {"esnode.metrics.ALIASES"}  # moved, and still in `__all__`
-"""The public modules and names that are deliberately new since the last release, as dotted paths.
+"""The public modules and names that were added on purpose since the last release, as dotted paths.
 
 This includes new packages for released modules that moved. A path does not cover the names below
-it. Empty this after freezing a release.
+it. Empty this set after a release, once its interfaces are listed in `tests/compat/frozen`.
 """
 WINDOWS_ONLY = {
     f"cluster.base.windows_acl.{name}"
@@ -21,12 +24,15 @@ WINDOWS_ONLY = {
 }
 """Public names that exist only on Windows.
 
-They are released, but missing from the frozen lists, which are generated on Linux.
+They have been released, but the stored lists of each release's interfaces lack them, because those
+are generated on Linux.
 """
 
 
 def released_paths(lists, modules, names):
-    """The dotted path of every released module and module-level name, after its aliases."""
+    """Return the dotted path of every released module and name, at its present location if it has
+    moved.
+    """
     paths = set()
     for frozen in lists:
         for title, entries in frozen.items():

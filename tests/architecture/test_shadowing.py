@@ -1,4 +1,4 @@
-"""Another module named `cluster` gives one clear error."""
+"""If another Python module named `cluster` hides esnode's own, esnode gives one clear error."""
 
 import subprocess
 import sys

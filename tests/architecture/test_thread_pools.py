@@ -15,8 +15,9 @@ def thread_calls():
 
 
 def test_call_that_can_be_abandoned_names_its_own_pool():
-    """A threaded call that can be abandoned must name its own thread pool, because an abandoned
-    thread keeps its place there. Pass `limiter=thread_pool(__name__)`.
+    """A call in a worker thread that its caller may give up on must use a thread pool of its own.
+
+    If it hangs, it occupies a thread of that pool forever. Pass `limiter=thread_pool(__name__)`.
     """
     options = {place: {word.arg for word in call.keywords} for place, call in thread_calls()}
     abandoned = [place for place, names in options.items() if "abandon_on_cancel" in names]
@@ -26,9 +27,9 @@ def test_call_that_can_be_abandoned_names_its_own_pool():
 
 
 def test_users_files_are_checked_only_through_check_user_files():
-    """Users' files are checked only through `check_user_files`.
+    """Code that checks a user's files in a thread must go through `check_user_files`.
 
-    In any other thread pool, one user's hung folder would take the threads of all users.
+    In a shared thread pool, one user's hung folder would use up the threads of all users.
     """
     direct = [
         place

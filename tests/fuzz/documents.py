@@ -74,7 +74,10 @@ def frames(seed: int) -> Step:
 
 
 def records(seed: int) -> Step:
-    """Fuzz a member's roster with corrupted certificates, admissions and operator records."""
+    """Fuzz the code that maintains a node's member list.
+
+    The inputs are corrupted certificates, and corrupted signed statements of nodes and operators.
+    """
     chance = random.Random(f"papers {seed}")
     mutator = Mutator(chance)
     club = RosterBuilder(seed)

@@ -17,9 +17,9 @@ from cluster.identity.enrolment import NodeKeys
 from tests.fuzz.mutation import Mutator
 
 _KIND_WEIGHTS = (20, 20, 20, 20, 19, 1)
-"""The relative frequency of each kind of signed statement.
+"""The relative frequency of each kind of signed message.
 
-A statement that the member leaves is rare, since peers then ignore that incarnation.
+The message "I am leaving" is rare, because peers then ignore the sender until it restarts.
 """
 _U64 = (0, 1, 2, 77, 2**32, 2**64 - 1)
 _KEPT = 512
@@ -193,7 +193,9 @@ class Hostile:
         return encode_document((11, self._statement()))
 
     def _statement(self) -> bytes:
-        """Return a statement of the malicious member, with a random kind, subject and version."""
+        """Return a signed gossip message of the malicious member, with a random kind, subject and
+        version.
+        """
         kind = self._chance.choices(list(StatementKind), _KIND_WEIGHTS)[0]
         version = Version(epoch=self._epoch, sequence=next(self._numbers))
         if kind in self._said and self._chance.random() < 0.1:

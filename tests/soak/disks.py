@@ -1,6 +1,6 @@
 """Small loop-mounted file systems that a test can fill.
 
-A tmpfs would not do, because a node whose state does not survive a reboot never trades watts.
+A tmpfs would not do: an agent that finds its state on a tmpfs does not trade watts with its peers.
 """
 
 import os

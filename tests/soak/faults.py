@@ -16,7 +16,8 @@ KILL, STOP, FULL, TORN, BACKUP = "kill", "stop", "full", "torn", "backup"
 WEIGHTS = {KILL: 4, STOP: 4, FULL: 2, TORN: 2}
 """The relative frequency of each fault.
 
-An old ledger is restored only once, since that quarantines its node permanently.
+Replacing a node's power accounting file by an old copy is not listed. It happens only once, because
+the node then stays at its lowest limits.
 """
 SECONDS = {KILL: (0.5, 12.0), STOP: (1.0, 10.0), FULL: (4.0, 12.0), TORN: (0.5, 8.0)}
 EVERY_SECONDS = (2.0, 8.0)
@@ -50,8 +51,9 @@ class Faults:
         self._backup: bytes | None = None
         self.done: list[Fault] = []
         self.quarantined = ""
-        """The node whose power ledger is replaced by an old copy, and which must therefore be
-        quarantined.
+        """The node whose power accounting file is replaced by an old copy.
+
+        It must detect that, and stop trading watts.
         """
 
     @property
@@ -60,7 +62,10 @@ class Faults:
         return Counter(fault.kind for fault in (*self.done, *self._open))
 
     def take_backup(self, name: str) -> None:
-        """Copy a node's power ledger file, so that `set_back` can restore that old copy later."""
+        """Copy the file in which a node accounts for its share of the budget.
+
+        `set_back` restores this old copy later.
+        """
         self._backup = self._rack.ledger_path(name).read_bytes()
         self.quarantined = name
 
@@ -80,7 +85,9 @@ class Faults:
         self._begin(kind, self._rng.choice(whole), now)
 
     def set_back(self, now: float) -> None:
-        """Kill the node whose ledger was copied, restore that old copy, and restart the node."""
+        """Kill the node whose power accounting file was copied, restore that old copy, and restart
+        the node.
+        """
         name, backup = self.quarantined, self._backup
         assert backup is not None
         self._rack.kill(name)

@@ -62,18 +62,22 @@ class Report:
     """The power state that each node reports at the end."""
     grades: list[str]
     set_back: str
-    """The node whose ledger was replaced by an old copy; empty if there was none."""
+    """The node whose power accounting file was replaced by an old copy; empty if there was none."""
     tracebacks: int
     waits_for_disk: int
     cuts: int
-    """How often an agent reported that it had truncated a half-written record from its power
-    ledger.
+    """How often an agent reported that it had removed a half-written entry from its power
+    accounting file.
     """
     notes: list[str] = field(default_factory=list)
 
     @property
     def is_good(self) -> bool:
-        """Whether the budget held, no agent logged a traceback, and any rollback was detected."""
+        """Whether the budget held, and no agent logged a traceback.
+
+        If a node's power accounting file was replaced by an old copy, the node must also have
+        detected that.
+        """
         is_rollback_reported = not self.set_back or self.states[self.set_back] == "quarantined"
         return not self.over and not self.tracebacks and is_rollback_reported and self.instants > 0
 
@@ -191,7 +195,9 @@ def _state(reported: dict[str, Any] | None) -> str:
 
 
 def _grade(reported: dict[str, Any] | None) -> str:
-    """Return the rack's grade, followed by the reason for each slot that is not enforced."""
+    """Return the rack's enforcement grade (A, B or C), and the reason for each node that enforces
+    no cap.
+    """
     if reported is None:
         return "-"
     waiting = [

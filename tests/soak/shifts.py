@@ -10,9 +10,9 @@ from tests.soak.machines import SoakRack
 EVERY_SECONDS = (9.0, 13.0)
 FOLLOWED_RATIO = 0.9
 WATTS_MIN = 100
-"""The smallest rise of the caps that is measured.
+"""A move of the load is timed only if the busy nodes' caps rise by at least these watts.
 
-Below it, the busy nodes already had their watts.
+With a smaller rise, they already had the watts that they need.
 """
 STEP_SECONDS = 0.05
 IDLE_RATIO = 0.0
