@@ -1,4 +1,6 @@
-"""The release check's plugins, in a real pytest."""
+"""Tests the project's pytest plugins, which the check before a release uses, in a
+real pytest run.
+"""
 
 import os
 import subprocess

@@ -1,4 +1,4 @@
-"""Recovery of logs with independent records, after damage at any position."""
+"""When a log file is damaged at any position, all of its undamaged records can still be read."""
 
 import tempfile
 from pathlib import Path
@@ -21,7 +21,11 @@ record too.
 
 
 def is_fill(record: bytes) -> bool:
-    """Whether a run of 0xFF bytes followed by zeros reads as this record, with a valid checksum."""
+    """Whether a stretch of 0xFF bytes followed by zeros would be read as this record, checksum
+    included.
+
+    Damage of that kind cannot be told from a real record.
+    """
     return not record or (record.startswith(b"\xff" * 4) and not record[4:].strip(b"\0"))
 
 

@@ -1,4 +1,8 @@
-"""Authentication of single datagrams: sizes, replays, relayed acks and the quota for forgeries."""
+"""Tests the checks that a node applies to each gossip datagram.
+
+They cover its size, replays, the signer of a relayed acknowledgement, and how many bad signatures
+one sender may cause to be checked.
+"""
 
 import random
 

@@ -1,4 +1,7 @@
-"""A member that forges, replays, floods or equivocates does not harm the others."""
+"""A malicious member cannot harm the other nodes through gossip.
+
+It tries forged and replayed messages, floods, and telling different peers different things.
+"""
 
 import random
 from collections import Counter

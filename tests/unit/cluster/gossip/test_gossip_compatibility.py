@@ -52,7 +52,11 @@ FULL_RACK_STATE = replace(
     stream_cases.GOVERNED_RACK_STATE,
     power=replace(stream_cases.GOVERNED_RACK_STATE.power, peak_watts=40_000.0),
 )
-"""A rack state whose last field is set, because the encoding omits trailing defaults."""
+"""A rack's gossiped summary in which the last field is set.
+
+The encoding omits trailing fields that have their default value, so this one is encoded at full
+length.
+"""
 
 
 def extended(encoded: bytes) -> bytes:
@@ -223,7 +227,8 @@ def test_unknown_format_version_is_rejected() -> None:
 
 
 def test_member_record_with_extra_fields_is_accepted_and_relayed_intact() -> None:
-    """A member record with unknown fields is accepted and relayed unchanged.
+    """A gossip message about a member is accepted and relayed unchanged, even if it has unknown
+    fields.
 
     Dropping those fields would break its signature.
     """

@@ -1,4 +1,8 @@
-"""The components of gossip: suspicion timers, local health, broadcasts and replay windows."""
+"""Tests the building blocks of the gossip protocol one by one.
+
+They include the timeout after which a suspected node counts as failed, the queue of messages to
+broadcast, and the detection of replays.
+"""
 
 import random
 

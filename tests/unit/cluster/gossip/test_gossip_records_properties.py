@@ -1,5 +1,7 @@
-"""Merging membership records is commutative, associative and idempotent, and any bytes decode or
-are rejected.
+"""Property tests of gossip messages.
+
+Nodes reach the same member list in whatever order, and however often, they get the same updates.
+Any bytes either decode or are rejected.
 """
 
 import random

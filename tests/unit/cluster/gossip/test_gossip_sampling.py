@@ -1,4 +1,7 @@
-"""Random and round-robin selection of peers, and the rate limit on new incarnations."""
+"""Tests how a node picks the peers to gossip with: at random, or each in turn.
+
+Also tests the limit on how fast a node may raise its incarnation number.
+"""
 
 import random
 from collections.abc import Callable

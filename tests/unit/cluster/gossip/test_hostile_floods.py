@@ -1,4 +1,6 @@
-"""Repeated forged or conflicting records use bounded resources, and displace no valid record."""
+"""A flood of forged or conflicting gossip messages uses bounded resources, and blocks no valid
+message.
+"""
 
 import random
 

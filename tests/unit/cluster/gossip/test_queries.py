@@ -1,4 +1,4 @@
-"""The frequent membership queries, which avoid a scan of all members, match the full view."""
+"""Quick lookups in the member list give the same answers as a scan of all members."""
 
 from cluster.base._members import MemberState
 from simulations import faults

@@ -1,4 +1,7 @@
-"""Admission records, and an invite's limits: `--ttl`, `--uses` and `--approve`."""
+"""Tests which nodes an invite token lets join, under its options `--ttl`, `--uses` and `--approve`.
+
+Also tests the signed statement with which a member admits a new node.
+"""
 
 from dataclasses import replace
 

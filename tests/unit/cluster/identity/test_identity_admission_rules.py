@@ -1,4 +1,7 @@
-"""Admissions signed by different members resolve to the same membership on every node."""
+"""Any member can admit a new node, so two members may do so at once and overuse an invite.
+
+All nodes must still arrive at the same member list.
+"""
 
 from dataclasses import replace
 

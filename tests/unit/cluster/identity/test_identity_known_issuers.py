@@ -1,4 +1,7 @@
-"""Caching a verified invite saves signature checks, and changes no validation result."""
+"""An invite's certificate signs the certificates of the nodes that join with it.
+
+Caching the verified invite saves signature checks, and never changes whether a node is accepted.
+"""
 
 from dataclasses import replace
 

@@ -1,4 +1,4 @@
-"""Nodes with the same operator records read the same log, in any order of arrival."""
+"""Nodes that have the same signed operator commands agree on their order, however they arrived."""
 
 import random
 
@@ -45,7 +45,10 @@ STATEMENTS: tuple[OperatorStatement, ...] = (
 
 @st.composite
 def trees(draw: st.DrawFn) -> list[SignedRecord]:
-    """Generate records with random parents and signers, so that the log often forks."""
+    """Generate signed operator commands, each of which follows a randomly chosen earlier one.
+
+    Several often follow the same command, as when operators act at the same time.
+    """
     records: list[SignedRecord] = []
     for number in range(draw(st.integers(0, 8))):
         after = None if not records else records[draw(st.integers(0, len(records) - 1))]

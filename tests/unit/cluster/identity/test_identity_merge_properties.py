@@ -1,4 +1,8 @@
-"""Merging admissions and operator records is idempotent, and independent of their order."""
+"""Nodes agree on the cluster's members and on the operators' commands.
+
+Neither the order in which they receive the signed statements, nor receiving one twice, changes the
+result.
+"""
 
 from hypothesis import given, settings
 from hypothesis import strategies as st

@@ -1,4 +1,8 @@
-"""The operator log: hash chaining, signatures, forks, and independence of arrival order."""
+"""Tests the operator log, the cluster's shared log of the commands that operators have signed.
+
+Each command names its predecessor by hash. The tests cover signatures, concurrent commands, and
+commands that arrive out of order.
+"""
 
 import random
 from dataclasses import replace
@@ -258,9 +262,11 @@ def test_only_the_authority_revokes_an_operator() -> None:
 
 
 def test_a_void_revocation_keeps_its_place_once_its_operator_becomes_known() -> None:
-    """An invalid revocation of an operator's certificate still links the log's records once that
-    operator becomes known. The signer may have revoked the serial number without knowing whose it
-    is.
+    """An operator revokes a certificate that later turns out to be another operator's, which is not
+    allowed.
+
+    The revocation has no effect, but the commands that follow it in the log still apply. Its signer
+    may not have known whose certificate it was.
     """
     void = say(CertificateRevoked(serial=BOB.operator.serial), FIRST)
     approval = say(NodeApproved(node_id=NODE, invite_serial=5), void)

@@ -1,4 +1,7 @@
-"""An expired certificate loses its roles. Only an operator's revocation removes the node."""
+"""A node whose certificate has expired loses its special rights, but stays a member.
+
+Only an operator's revocation removes it.
+"""
 
 import pytest
 

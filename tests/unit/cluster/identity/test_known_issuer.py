@@ -1,4 +1,4 @@
-"""Chain validation when the issuer is already known."""
+"""A node's certificate is checked for a valid signature even if its issuer is already trusted."""
 
 import random
 

@@ -1,5 +1,6 @@
-"""Tests the roles, racks and lifetimes that restrict operator keys, and the records of temporary
-power limits that such keys sign.
+"""Tests operator keys with limited rights, and the temporary power limits that they sign.
+
+A key can be restricted to certain commands, certain racks and a period of time.
 """
 
 import random

@@ -1,5 +1,6 @@
-"""Tests how concurrent operator commands are merged, and the cost of reading a long
-operator log.
+"""Two operators can sign commands at the same time, without seeing each other's.
+
+Tests how nodes merge such commands, and the cost of reading a long log of commands.
 """
 
 import pytest

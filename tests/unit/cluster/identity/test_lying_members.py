@@ -1,4 +1,7 @@
-"""A malicious member cannot do lasting harm with admissions that it signs with its own key."""
+"""A malicious member signs false statements that it has admitted other nodes.
+
+These must not use up invites, block real nodes, or change another member's name or rack.
+"""
 
 from dataclasses import replace
 
@@ -15,7 +18,11 @@ from tests.support.builders.rosters import RosterBuilder, roster_of, send_record
 
 
 def forged_admission(liar: NodeKeys, about: NodeKeys, **changes: object) -> SignedAdmission:
-    """Return an admission of `about` that `liar` has signed, with these fields changed."""
+    """Return a false statement, signed by `liar`, that it has admitted the node `about` to the
+    cluster.
+
+    `changes` overrides the statement's fields.
+    """
     record = AdmissionRecord(
         cluster_id=liar.authority.cluster_id,
         invite_serial=about.identity.rights.serial,

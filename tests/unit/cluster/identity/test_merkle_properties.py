@@ -1,4 +1,7 @@
-"""A Merkle proof yields the signed root for its own document, and for no other."""
+"""One signature can cover a batch of documents through a Merkle tree.
+
+Each document's proof must lead to the signed root, and must not work for any other document.
+"""
 
 from hypothesis import given
 from hypothesis import strategies as st

@@ -1,4 +1,4 @@
-"""When a node syncs its operator log with a peer."""
+"""Tests when a node asks a peer for signed operator commands that it may have missed."""
 
 import random
 

@@ -1,4 +1,7 @@
-"""The roster derives a cluster's members from the certificates and records that a node has."""
+"""Tests the roster, which is a node's list of the cluster's members.
+
+The node computes it from the certificates and signed statements that it has received.
+"""
 
 import itertools
 
@@ -216,8 +219,9 @@ def test_record_from_unknown_operator_is_ignored() -> None:
 
 
 def test_new_node_reads_the_log_past_a_void_revocation() -> None:
-    """A new node applies the operator records that follow an invalid revocation, as existing
-    members do.
+    """The log of operator commands contains a revocation that is not valid.
+
+    A newly joined node still applies the commands after it, as the existing members do.
     """
     club = RosterBuilder()
     bob = add_operator(

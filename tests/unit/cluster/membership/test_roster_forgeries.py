@@ -1,4 +1,7 @@
-"""The holder of an invite can sign certificates for other nodes' keys, but they have no effect."""
+"""Whoever holds an invite token can sign a certificate for another node's key.
+
+Such a certificate must not change that node's name or rights.
+"""
 
 import random
 

@@ -1,5 +1,6 @@
-"""Tests which membership and operator records a node sends in a sync request, and which the
-response returns.
+"""Two nodes sync their member lists and operator commands with one request and its response.
+
+Tests what each of the two messages carries, and their size limits.
 """
 
 from cluster.base.codec import encode_document

@@ -1,4 +1,6 @@
-"""A membership sync is skipped or delayed if a running one covers it."""
+"""A node skips or delays a sync of its member list if a sync that is already running will do the
+job.
+"""
 
 import pytest
 

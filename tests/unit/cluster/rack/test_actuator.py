@@ -1,5 +1,7 @@
-"""Tests the most that a node is assumed to draw at each instant, while a new cap is written to its
-hardware.
+"""A new power cap takes time to reach the hardware, and the draw takes time to follow it.
+
+Meanwhile, a node must assume the higher of the old and the new cap. Tests that upper bound at each
+instant.
 """
 
 import pytest
@@ -329,9 +331,8 @@ def test_unexpected_cap_read_during_a_write_closes_the_gate(
 
 
 def poll_while_writing(actuator: Actuator, watts: int | None) -> list[Effect]:
-    """Report this hardware cap to the actuator every 0.2 s from time 10 to 12.
-
-    Return the actions that it requests.
+    """Tell the state machine that writes power caps, every 0.2 s from time 10 to 12, that the
+    hardware has this cap. Return the actions that it requests.
     """
     return [one for tick in range(1, 11) for one in actuator.handle_poll(watts, 10.0 + 0.2 * tick)]
 

@@ -1,4 +1,7 @@
-"""The power gate lets jobs start only while the node's cap is in force."""
+"""A node lets jobs start only while its power cap is in force.
+
+This check is called the power gate.
+"""
 
 import pytest
 

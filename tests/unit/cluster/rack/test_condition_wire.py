@@ -1,5 +1,7 @@
-"""A node's health conditions take bounded space in gossip, and never displace or invalidate the
-rest of its state.
+"""A node gossips its health warnings together with its other status.
+
+The warnings use only the space that is left in the message, and an invalid warning leaves the rest
+readable.
 """
 
 import pytest

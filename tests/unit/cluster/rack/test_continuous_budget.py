@@ -1,4 +1,8 @@
-"""A budget with a peak: its operator record, its division among nodes, and its safety limit."""
+"""Tests a budget that limits the mean draw, together with a higher peak for short bursts.
+
+The tests cover the command that sets it, its division among the nodes, and the throttle that ends a
+lasting excess.
+"""
 
 import pytest
 

@@ -1,4 +1,7 @@
-"""The thresholds and times by which feeds count as unbalanced, and their meters as stuck."""
+"""A node compares the meters of its rack's two power feeds to detect that one feed has failed.
+
+Tests the thresholds and delays for that, and for deciding that a meter is stuck.
+"""
 
 from math import inf
 

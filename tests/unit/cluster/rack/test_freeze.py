@@ -1,5 +1,6 @@
-"""The records of `cluster freeze`, which fixes a rack's GPU limits, and the watts that frozen nodes
-get.
+"""`cluster freeze` fixes a rack's GPU limits, so that its agents can be stopped for maintenance.
+
+Tests the signed commands that start and end a freeze, and that the nodes get equal watts during it.
 """
 
 import random

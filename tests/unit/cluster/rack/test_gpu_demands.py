@@ -1,4 +1,7 @@
-"""The GPUs' uncapped draws and loads in a node's gossiped state."""
+"""A node gossips, for each GPU, its workload type and the watts that it would draw without a limit.
+
+Tests how these values are encoded, and that older agents can still read the message.
+"""
 
 import pytest
 

@@ -1,4 +1,7 @@
-"""A temporary limit counts as met only if the peers' reports prove it."""
+"""Some nodes may have missed an operator's temporary power limit.
+
+The limit counts as met only if the nodes' reports prove that the rack is below it anyway.
+"""
 
 import pytest
 

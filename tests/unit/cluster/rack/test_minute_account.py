@@ -1,5 +1,6 @@
-"""Tests one node's running account of the energy that its rack has used against the budget in the
-last minute.
+"""Each node tracks how much energy its rack has used above or below the budget in the last minute.
+
+Tests that running total, which decides whether the node may burst or must draw less.
 """
 
 import random
@@ -12,9 +13,9 @@ MEMBER = Member(allowance_watts=1000, floor_watts=500, cap_watts=1250)
 
 
 class Domain:
-    """Nodes under one budget, of which node 0 keeps the energy account.
+    """Nodes under one budget, as seen by node 0, which tracks their energy use in the last minute.
 
-    A draw of `...` stands for a lost report.
+    A draw of `...` means that the node's report was lost.
     """
 
     def __init__(self, member=MEMBER, may_be_free=True):

@@ -1,5 +1,6 @@
-"""A rack reports it if its nodes hold more shares than the budget has, but not while a transfer is
-merely in progress.
+"""The nodes' shares of a budget must never add up to more than the whole.
+
+A rack reports it if they do, but not if watts only appear twice because a transfer is in progress.
 """
 
 from cluster.rack.conservation import SUSTAINED_SECONDS, ConservationMonitor

@@ -242,9 +242,9 @@ def test_repeated_overdraw_extends_the_hold() -> None:
 def demand_cuts(
     emergency: EmergencyThrottle, seconds: range, *, witness: int = 2
 ) -> list[UnconfirmedOverload]:
-    """Let one peer demand a 50% power reduction every second.
+    """Let one peer request a 50% emergency power reduction every second.
 
-    Return the reports of an overload that nothing else confirms.
+    Return the warnings that this node raises because no other source confirms the overload.
     """
     disputed: list[UnconfirmedOverload] = []
     for second in seconds:

@@ -1,5 +1,6 @@
-"""A rack's enforcement grade (A, B or C) follows from the evidence that each of its nodes keeps its
-cap.
+"""A rack gets a grade (A, B or C) that says how certain it is that its budget is enforced.
+
+The grade follows from the node with the weakest evidence that it keeps its cap.
 """
 
 from dataclasses import replace

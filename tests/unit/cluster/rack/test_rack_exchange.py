@@ -1,5 +1,6 @@
-"""Tests the power reports that racks exchange, and the records for a budget that spans several
-racks.
+"""Racks that share a budget, such as their row's, send each other their nodes' power reports.
+
+Tests these messages, and the operator commands that set up such a budget.
 """
 
 import random

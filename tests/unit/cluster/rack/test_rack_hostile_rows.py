@@ -1,4 +1,7 @@
-"""The rebalancer ignores or clamps impossible values in a peer's report."""
+"""A peer reports impossible values for its budget or its demand.
+
+The code that divides the rack's watts ignores or clamps them.
+"""
 
 from dataclasses import replace
 

@@ -1,5 +1,7 @@
-"""One node's role in keeping a budget: which meters it trusts, and how it draws less to make up for
-silent peers.
+"""Tests one node's part in keeping a rack's budget.
+
+It decides which meter readings may trigger a throttle, and draws less to make up for peers that do
+not answer.
 """
 
 import random
@@ -28,7 +30,9 @@ FIRST, SECOND, THIRD = sorted((A, B, C))
 
 
 class Bench:
-    """One node's `PowerDomain`, in a rack with two other members."""
+    """The state machine with which one node keeps a rack's budget, in a rack with
+    two other nodes.
+    """
 
     def __init__(self, own: NodeId) -> None:
         self.log = founded_log()
@@ -45,9 +49,9 @@ class Bench:
         self.part.rebalancer.record_report(row, now)
 
     def cut_to(self, watts: int, now: float) -> int:
-        """Set a budget that no peer confirms.
+        """Lower the budget, while no peer confirms that it has applied the change.
 
-        Return the watts that this node holds back a minute later to make up for those peers.
+        Return the watts that this node leaves unused a minute later, to make up for those peers.
         """
         self.log.sign(budget(watts))
         self.part.apply_config(self.log.domain_config, now)

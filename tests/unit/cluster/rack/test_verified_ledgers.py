@@ -1,5 +1,6 @@
-"""While its peers are silent, a node raises its cap only if it has verified that its power ledger
-is not an old copy.
+"""A node that restarts while its peers are silent cannot ask them whether its disk is an old copy.
+
+It may then raise its cap only if it has other proof that its stored share of the budget is current.
 """
 
 import random

@@ -1,4 +1,7 @@
-"""Tests the gossiped summary of a node's power-capped jobs and unused GPUs."""
+"""Each node gossips a summary of its power-capped jobs and unused GPUs.
+
+Tests the summary's encoding, its size limit, and how a rack's summaries are added up.
+"""
 
 from dataclasses import replace
 

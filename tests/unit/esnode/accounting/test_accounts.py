@@ -1,4 +1,8 @@
-"""Tests stored GPU usage by Slurm account, and the reported gain in percentage points of speed."""
+"""Tests how stored GPU usage is assigned to Slurm accounts.
+
+Also tests that the reported gain in speed is unknown if an older agent recorded a part of the
+usage.
+"""
 
 from esnode.accounting.report import build_report
 from esnode.accounting.store import UsageStore

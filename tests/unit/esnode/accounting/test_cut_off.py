@@ -1,4 +1,4 @@
-"""A member whose cluster service is not running cannot give a complete report."""
+"""If a node cannot talk to its cluster, its usage report lists all other nodes as missing."""
 
 import json
 from types import SimpleNamespace

@@ -1,5 +1,6 @@
-"""The reported gain over fixed GPU limits counts only the time in which the node's
-cap is in force.
+"""The usage report shows how much faster jobs ran than under fixed GPU limits.
+
+It counts only the time in which the node's cap was in force.
 """
 
 from types import SimpleNamespace

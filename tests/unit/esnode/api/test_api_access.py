@@ -1,5 +1,6 @@
-"""The table of access rules covers exactly the agent's routes, and changes and refusals are
-recorded.
+"""Every API route has an entry in the table of access rules, and the table has no other entries.
+
+Requests that change something, and refused requests, are written to the audit log.
 """
 
 import errno

@@ -1,4 +1,7 @@
-"""Which caller may use which route, over which interface, and as whom a change is recorded."""
+"""Tests which user may call which API route, over the Unix socket, over TCP or through a peer.
+
+Also tests which user the audit log names for a change.
+"""
 
 import os
 from types import SimpleNamespace

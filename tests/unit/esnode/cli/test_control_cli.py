@@ -1,4 +1,7 @@
-"""`esnode control` and `why`, through the agent's socket, or from files if the agent is down."""
+"""Tests `esnode control` and `esnode why`, which show and pause the agent's automatic actions.
+
+They use the agent's socket, or its files if the agent is down.
+"""
 
 import json
 import weakref

@@ -1,5 +1,6 @@
-"""Tests listing commands such as `esnode jobs`, which must do what the longer commands that they
-replace do.
+"""Tests the short listing commands, such as `esnode jobs`.
+
+Each must print the same as the older, longer command that it replaces.
 """
 
 import json

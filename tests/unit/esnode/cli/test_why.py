@@ -316,7 +316,9 @@ def test_why_names_a_temporary_limit_beside_a_small_throttle(agent: FakeAgent) -
 
 
 def serve_rack(agent: FakeAgent) -> None:
-    """Rack r01 of n1 and n2, in which an empty slot holds 1,310 W."""
+    """Make the fake agent report rack r01, whose budget holds 1,310 W for a node that is not
+    installed.
+    """
     empty = slot_document("u04", None, state="empty", floor_watts=1310, draw_watts=None)
     headroom = dict.fromkeys(("usable_watts", "stranded_watts", "unreported_watts"), 0)
     slots = [slot_document("u01", 1, node="n1"), empty]

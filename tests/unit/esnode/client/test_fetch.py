@@ -1,4 +1,6 @@
-"""A route's method decides how long a command waits for a stalled agent."""
+"""A command waits longer for a stalled agent if its request changes something than if it only
+reads.
+"""
 
 from types import SimpleNamespace
 

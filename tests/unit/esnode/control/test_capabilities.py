@@ -1,4 +1,7 @@
-"""The reason why an agent cannot set power limits is true, and does not outlast its cause."""
+"""An agent that cannot set power limits reports the true reason.
+
+It checks again, so that the message disappears once the cause is fixed.
+"""
 
 from types import SimpleNamespace
 

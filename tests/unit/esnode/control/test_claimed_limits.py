@@ -1,5 +1,6 @@
-"""A GPU's original power limit is recorded and restored correctly while a lower limit has yet to
-take effect.
+"""A GPU may apply a new power limit only after a delay.
+
+Even during that delay, the agent must record the right original limit, and later restore it.
 """
 
 from types import SimpleNamespace

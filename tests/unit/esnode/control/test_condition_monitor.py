@@ -1,4 +1,7 @@
-"""One list of a node's health conditions feeds migration, gossip flags and cluster warnings."""
+"""The agent keeps one list of its node's health problems.
+
+Migration, gossip and the cluster's warnings all follow from that list.
+"""
 
 from types import SimpleNamespace
 

@@ -1,4 +1,8 @@
-"""The action executor with real files and a real signal, on clocks that the tests set."""
+"""Tests the component that carries out the agent's automatic actions and writes them to the audit
+log.
+
+It uses real files and a real signal, and the tests set its clocks.
+"""
 
 import os
 import resource

@@ -1,5 +1,6 @@
-"""Tests health conditions that follow the hardware's present state, and the jobs that they keep off
-the node.
+"""Tests the warnings about present hardware faults, such as a failed power supply or drive.
+
+Some of these faults also keep new jobs off the node.
 """
 
 from collections import defaultdict

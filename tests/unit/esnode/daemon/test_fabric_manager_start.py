@@ -19,7 +19,11 @@ STOPPED = "loaded inactive dead"
 
 
 def observe(agent, columns, seconds):
-    """Show an unregistered GPU, in steps that are too short for the list of units to go stale."""
+    """For `seconds`, give the agent readings of a GPU that has not yet registered with Fabric
+    Manager.
+
+    They come every 10 s, so that the agent's list of systemd units stays fresh.
+    """
     for _ in range(seconds // 10):
         tick(agent, columns, seconds=10, has_nvswitches=False, **fabric("in_progress"))
         assert agent.snapshot.units is not None

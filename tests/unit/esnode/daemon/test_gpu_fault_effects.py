@@ -43,8 +43,9 @@ FAULTS = {
     "Fabric Manager failed": ("fabric_not_ready", fabric("completed", name_code(10))),
     "power brake": ("power_brake", gpu(throttle_reasons=("hw_power_brake_slowdown",))),
 }
-"""By the words that name each GPU fault: the kind of health condition, and the reading that causes
-it.
+"""The GPU faults to test, by a phrase that their message contains.
+
+Each has the kind of health condition that it raises, and the reading that causes it.
 """
 HEALTHY = {"alerts": set(), "state": "idle", "healthy": 1, "drain": None, "migrates": False}
 

@@ -1,5 +1,6 @@
-"""Tests the stored history of a node's power demand, and the rack's draw over time that is computed
-from it.
+"""Each node stores how many watts its GPUs wanted over time.
+
+Tests that history, and the timeline of a rack's draw that is computed from it.
 """
 
 from contextlib import closing

@@ -1,5 +1,6 @@
-"""Events and reasons have stable codes, which are derived from the wording if an older agent sent
-none.
+"""Each event has a stable code, so that programs need not parse its text.
+
+For an event from an older agent, which sends no code, the code is derived from the text.
 """
 
 import json

@@ -1,4 +1,7 @@
-"""The minute history, from readings to the served documents, against a direct calculation."""
+"""The agent stores a summary of its rack's power for each minute.
+
+Tests that the stored and served figures equal a direct calculation from the readings.
+"""
 
 import random
 from statistics import fmean

@@ -1,4 +1,8 @@
-"""Installing the hook, and the files and variables that its caller writes."""
+"""Tests how esnode installs its training hook for a job, with the files and variables that it
+needs.
+
+The hook is the code that saves and resumes a training process.
+"""
 
 import ast
 import os

@@ -1,4 +1,7 @@
-"""The hook's effects on a Python process that starts with it."""
+"""Tests what changes in a Python process that starts with esnode's training hook loaded.
+
+The hook is the code that saves and resumes a training process.
+"""
 
 import subprocess
 import sys

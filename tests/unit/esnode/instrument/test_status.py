@@ -1,4 +1,6 @@
-"""The status file is written by a job, and read by the agent as untrusted input."""
+"""A training job reports its progress in a status file, which the agent must read as untrusted
+input.
+"""
 
 import json
 import os

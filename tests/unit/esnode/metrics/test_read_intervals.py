@@ -1,4 +1,6 @@
-"""A counter that is read less often than `scrape_interval` says so."""
+"""If a counter is updated less often than `scrape_interval`, its HELP text states the real
+interval.
+"""
 
 from math import ceil
 

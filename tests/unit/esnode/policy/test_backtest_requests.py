@@ -1,5 +1,6 @@
-"""A policy's `plan --since`, which replays its rules on past metrics, requests no days that have no
-history.
+"""`plan --since` shows what a policy would have done, by running its rules on past metrics.
+
+It does not request days for which no metrics are stored.
 """
 
 from urllib.parse import parse_qsl, urlsplit

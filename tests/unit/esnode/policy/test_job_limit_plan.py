@@ -1,4 +1,7 @@
-"""Requests for a job's own power limit: their syntax, and the GPUs that they may limit."""
+"""A job can request a power limit for its own GPUs.
+
+Tests the syntax of that request, and that it applies only to GPUs which the job does not share.
+"""
 
 import json
 import random

@@ -1,5 +1,7 @@
-"""Tests the parsing of efficiency profiles: spellings, errors with their lines, and the JSON
-Schema.
+"""Tests the parser for efficiency profiles: accepted spellings, errors with line numbers, and the
+schema.
+
+An efficiency profile is an operator's file of rules, such as power limits for certain GPUs.
 """
 
 import json

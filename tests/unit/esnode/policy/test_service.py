@@ -1,4 +1,7 @@
-"""The policy engine is loaded on first use."""
+"""The agent imports its policy code only when it is first used.
+
+It must survive if an upgrade has replaced its files by then.
+"""
 
 import sys
 from types import SimpleNamespace

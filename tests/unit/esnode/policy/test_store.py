@@ -1,4 +1,7 @@
-"""Profiles survive restarts, bad files and failed writes."""
+"""An applied efficiency profile stays in force through restarts, damaged files and failed writes.
+
+An efficiency profile is an operator's file of rules, such as power limits for certain GPUs.
+"""
 
 import pytest
 

@@ -1,4 +1,7 @@
-"""The power optimizer in virtual time, on a job with a known response to limits."""
+"""Tests the search for a GPU's most efficient power limit, on a virtual clock.
+
+The simulated job's speed at each limit is known.
+"""
 
 import random
 

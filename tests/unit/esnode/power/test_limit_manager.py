@@ -1,7 +1,8 @@
-"""A state machine over the real limit table, manager, cap writer and setter, with one GPU.
+"""Several controllers, such as cooling and policies, can limit the same GPU.
 
-Each controller is a sequence of separate steps (change, persist, write), as in the agent, so the
-steps of different controllers interleave and a crash can fall between any two.
+Hypothesis runs the real code for that in random orders. Each controller changes its limit, persists
+it and writes it in separate steps, as in the agent. The steps of different controllers therefore
+interleave, and a crash can fall between any two.
 """
 
 from pathlib import Path

@@ -1,5 +1,7 @@
-"""Tests a rack's share of its row's budget, the advice in budget previews, and the assumptions of
-the capacity table.
+"""Tests what the preview of a budget and `power capacity` tell an operator.
+
+This includes how much of its row's budget a rack can expect, and the load that a prediction
+assumes.
 """
 
 import pytest

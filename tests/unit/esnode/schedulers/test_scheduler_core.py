@@ -1,5 +1,7 @@
-"""Tests the agent's decisions about Slurm and Kubernetes jobs, the limit on drains that nodes keep
-without a leader, the settings and the job list.
+"""Tests the agent's decisions about Slurm and Kubernetes jobs, such as when to move one off a hot
+GPU.
+
+Also tests that a rack's nodes, which have no leader, never drain too many of themselves at once.
 """
 
 import random

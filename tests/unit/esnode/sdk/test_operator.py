@@ -1,4 +1,8 @@
-"""Planning, applying and resuming, against a fake agent that verifies and keeps records."""
+"""Tests how esnode's Python library plans an operator's change, applies it, and resumes it after a
+failure.
+
+A fake agent verifies and stores the signed commands.
+"""
 
 import subprocess
 import sys
@@ -72,7 +76,9 @@ def enforce(server, **fields):
 
 
 def lose_next_response(server):
-    """Make the agent store the next record, and close the connection without a response."""
+    """Make the fake agent store the next signed command, and close the connection without a
+    response.
+    """
 
     def take(path, order):
         del server.take

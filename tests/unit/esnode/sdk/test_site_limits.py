@@ -1,5 +1,6 @@
-"""A temporary power limit that is planned from the racks' summaries equals one that is planned from
-every node.
+"""To plan a temporary power limit for a whole site, esnode can read one summary per rack.
+
+The result must be the same as when it reads every node.
 """
 
 import re
@@ -36,7 +37,9 @@ class Site:
         self.session.submit(encode_declaration(site))
 
     def limit(self, options, *, has_summaries=True):
-        """Return the exit code, and the preview or the error without its times."""
+        """Run `power limit add`, and return its exit code and its output with the timestamps
+        removed.
+        """
         self._has_summaries, self.has_read_all = has_summaries, False
         words = f"limit add {options} --for 1h --reason grid --yes --wait 0s".split()
         result = self.machine.power(*words)

@@ -1,4 +1,7 @@
-"""One tick turns a reading into a snapshot, and reports each change of a source once."""
+"""At each interval, the agent turns its collectors' readings into one snapshot.
+
+Stale readings are left out, and each failure or recovery of a collector is reported once.
+"""
 
 from dataclasses import replace
 

@@ -1,4 +1,7 @@
-"""A shutdown persists its stops first, and waits no longer than the shipped units allow."""
+"""At a shutdown, the agent records on disk that it is stopping its jobs, and lets them save.
+
+It waits no longer than the stop timeout of the shipped systemd units.
+"""
 
 import random
 import re

@@ -1,4 +1,7 @@
-"""At start-up, the agent ends leftover job processes that it does not own before it starts jobs."""
+"""A starting agent first kills processes that are left over from jobs which it no longer owns.
+
+If it cannot list the processes, it kills nothing and delays new jobs.
+"""
 
 import errno
 import os

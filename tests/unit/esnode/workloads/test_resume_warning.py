@@ -1,4 +1,4 @@
-"""A job gets a warning that it cannot resume only after it has had time to show that it can."""
+"""A running job is marked as unable to resume only after it has had time to show that it can."""
 
 from dataclasses import replace
 

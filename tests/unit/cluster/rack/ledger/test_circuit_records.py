@@ -1,6 +1,7 @@
-"""Tests operator records for lost-feed budgets, and for each node's portion of a circuit.
+"""Tests two kinds of signed operator command.
 
-Of concurrent records, the safest values apply.
+One sets the lower budget that applies after a power feed fails. The other says how much of each
+node's draw a circuit carries. If two commands conflict, the safer values apply.
 """
 
 from types import SimpleNamespace
@@ -37,9 +38,10 @@ ALL_CONCURRENT = SimpleNamespace(latest=list)
 
 
 def log_of(*statements, decoy):
-    """Return an operator log of these statements, among records that a reader must skip.
+    """Return a log with these operator commands, mixed with entries that the code under test must
+    skip.
 
-    One of those has the body of `decoy` under another record kind.
+    One of those entries has the content of `decoy`, but is marked as another kind of command.
     """
     skipped = (
         object(),

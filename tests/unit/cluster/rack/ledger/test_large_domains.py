@@ -1,5 +1,7 @@
-"""The power ledgers of budgets with the most nodes must still fit into operator records and
-datagrams.
+"""Tests power budgets that cover a very large number of nodes.
+
+The command that creates such a budget, and the messages that remove a node from it, must fit their
+size limits. A budget with too many nodes is refused.
 """
 
 from contextlib import nullcontext

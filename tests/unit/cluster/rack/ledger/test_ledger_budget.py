@@ -1,4 +1,7 @@
-"""How one node's ledger applies budget changes and joins, and copes with lost state."""
+"""Tests how a node's share of a power budget changes when the budget changes or another node joins.
+
+Also covers a node that crashes or loses its stored share.
+"""
 
 from cluster.rack.ledger.messages import Grant
 from cluster.rack.ledger.state import BudgetTaken, Complied, MemberAdded
@@ -10,7 +13,7 @@ FLOORS = 3 * FLOOR_WATTS
 
 
 def cut(bench: Bench, dynamic_watts: int = 1500) -> BenchNode:
-    """Set a new budget, and apply it on the first node only. Return that node."""
+    """Lower the rack's budget, and tell only the first node. Return that node."""
     bench.desk.set_budget(FLOORS + dynamic_watts)
     node = bench.nodes[0]
     node.apply_commands()

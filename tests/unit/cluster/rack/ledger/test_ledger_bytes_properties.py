@@ -1,4 +1,8 @@
-"""Ledger entries and messages round-trip, and any other bytes decode or are rejected."""
+"""Tests the encoding of a node's stored power accounting, and of its messages about transfers of
+watts.
+
+Valid values round-trip, and any other bytes either decode or are rejected.
+"""
 
 from collections.abc import Callable
 

@@ -1,6 +1,7 @@
-"""Removing a node from a budget starts a new epoch of the power ledger.
+"""Tests the removal of a node from a power budget, also under faults.
 
-Tests the closing statements that nodes sign for the old epoch, also under faults.
+Each remaining node signs a statement of the budget share that it holds. From these statements, all
+nodes start a new accounting period, called an epoch, in which no share is lost or doubled.
 """
 
 from dataclasses import replace
@@ -27,9 +28,9 @@ TENTH = 10**8
 
 
 def retire_third(bench: Bench) -> tuple[BenchNode, BenchNode]:
-    """Power off the third node and remove it from the budget.
+    """Power off the third node, and remove it from the budget.
 
-    Return the other two, which have applied that record.
+    Return the other two nodes, which have received that command.
     """
     first, second, third = bench.nodes
     bench.desk.retire(FIRST_EPOCH, third.id, None)

@@ -1,4 +1,7 @@
-"""Operator records resolve to one budget and one member list, even if the log has forked."""
+"""All nodes derive the same budget and the same members for a rack from the operators' commands.
+
+That also holds if two commands were signed concurrently and conflict.
+"""
 
 from dataclasses import replace
 

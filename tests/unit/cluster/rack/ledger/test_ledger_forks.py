@@ -1,5 +1,6 @@
-"""Forked operator logs in which two records create the same budget, or two nodes join the same
-slot.
+"""Tests operator commands that were signed concurrently and conflict.
+
+Either both create the same rack's budget, or they give the same place in a budget to two nodes.
 """
 
 from cluster.identity.operator_records import SignedRecord
@@ -25,7 +26,9 @@ TENTH = 10**8
 
 
 class Fork:
-    """An operator log with two branches, each of which creates the budget with different shares."""
+    """Two concurrent operator commands, which both create the rack's budget but divide it
+    differently.
+    """
 
     def __init__(self) -> None:
         self.log = OperatorsLog()
@@ -34,7 +37,9 @@ class Fork:
         self.low = self.log.sign(genesis({A: TENTH, B: 8 * TENTH, C: TENTH}), after=self.root)
 
     def domain_config(self, *records: SignedRecord) -> DomainConfig:
-        """Return the configuration that follows from the root record and these records."""
+        """Return the rack's power configuration after the log's first command and these further
+        commands.
+        """
         ordered = sorted((self.root, *records), key=lambda one: (one.record.sequence, one.hash))
         return read_domain_configs(ordered)[DOMAIN_ID]
 

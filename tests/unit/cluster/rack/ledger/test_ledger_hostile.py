@@ -1,4 +1,7 @@
-"""The ledger rejects or bounds a malicious member's messages."""
+"""A malicious member sends false messages about its share of the power budget.
+
+The receiving node rejects them, or limits the harm that they can do.
+"""
 
 import random
 from dataclasses import replace
@@ -37,8 +40,10 @@ def row_of(node: BenchNode) -> AccountReport:
 
 
 def closing_message_of(bench: Bench, node: BenchNode, own_shares: int) -> ClosingMessage:
-    """Return a correctly signed statement that closes the ledger's epoch, in which the node claims
-    to hold `own_shares`.
+    """Return a correctly signed message in which the node claims to hold `own_shares` of the
+    budget.
+
+    Nodes send this final statement of their share when another node is removed from the budget.
     """
     record = bench.desk.rack_config.closings_of(FIRST_EPOCH)[-1]
     statement = ClosingStatement(
@@ -56,8 +61,10 @@ def closing_message_of(bench: Bench, node: BenchNode, own_shares: int) -> Closin
 
 
 def switch_of(bench: Bench, node: BenchNode, rank: int) -> SwitchMessage:
-    """Return a node's signed message that it has left the ledger's first epoch, by the retirement
-    record of this rank.
+    """Return a node's signed message that it has completed another node's removal from the budget.
+
+    An operator can sign several commands for one removal. `rank` is the number of the one that the
+    node followed.
     """
     record = bench.desk.rack_config.closings_of(FIRST_EPOCH)[rank]
     switch = Switch(node_id=node.id, epoch=FIRST_EPOCH, rank=rank, digest=record.digest)

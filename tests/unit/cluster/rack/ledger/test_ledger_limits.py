@@ -1,5 +1,6 @@
-"""A power ledger reports a raised temporary limit at once, and a lowered one only after it has
-settled.
+"""A node tells its peers which temporary power limit it follows.
+
+It reports a raised limit at once, but a lowered one only once its hardware is within that limit.
 """
 
 from tests.support.harness.ledger_benches import Bench

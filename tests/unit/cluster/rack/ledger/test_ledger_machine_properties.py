@@ -1,8 +1,8 @@
-"""Three ledgers keep the budget after every step, with an unreliable network and crashes.
+"""Three nodes trade shares of a power budget, and their caps never exceed it after any step.
 
-A message may arrive late, repeatedly or never. A node may die at any durable write, with any prefix
-of its pending entries on disk. The hardware lags. Operators change the budget, and retire a node
-that is off. The invariants are computed from the disks and the hardware, never by the ledgers.
+A message may arrive late, repeatedly or never. A node may die at any disk write, with only some of
+its pending entries stored. The hardware lags. Operators change the budget, and remove a node that
+is off. The invariants are computed from the disks and the hardware, never by the code under test.
 """
 
 from dataclasses import replace
@@ -41,9 +41,7 @@ class LedgerMachine(RuleBasedStateMachine):
         self.wire: list[tuple[NodeId, NodeId, Message]] = []
         self.off: NodeId | None = None
         self.records_kept = dict.fromkeys(self.nodes, 1)
-        """The number of operator records that each node has persisted, separately
-        from its ledger.
-        """
+        """The number of signed operator commands that each node has written to its disk."""
         self._note()
 
     def _note(self) -> None:
@@ -65,8 +63,8 @@ class LedgerMachine(RuleBasedStateMachine):
 
     @rule(one=_NODES)
     def apply_allowance(self, one: NodeId) -> None:
-        """Set the hardware's cap to the watts that the ledger allows, and report that to the
-        ledger.
+        """Set a node's hardware cap to the watts that its budget share allows, and report that it
+        is in force.
         """
         if self._is_running(one):
             self.caps[one] = self.nodes[one].ledger.allowance_watts
@@ -87,16 +85,16 @@ class LedgerMachine(RuleBasedStateMachine):
 
     @rule(donor=_NODES, recipient=_NODES, watts=st.integers(50, 200))
     def give_and_send(self, donor: NodeId, recipient: NodeId, watts: int) -> None:
-        """Run a transfer of watts without faults, up to the point at which the donor sends its
-        grant message.
+        """Start a transfer of watts, and run it without faults until the donor has sent its
+        message.
         """
         self.give(donor, recipient, watts)
         self.apply_and_persist(donor)
 
     @rule(one=_NODES)
     def apply_and_persist(self, one: NodeId) -> None:
-        """Set the node's hardware to the watts that its ledger allows, and persist all pending
-        entries.
+        """Set a node's hardware cap to the watts that its budget share allows, and finish its disk
+        writes.
         """
         self.apply_allowance(one)
         while self._is_running(one) and self.nodes[one].waiting:
@@ -115,7 +113,7 @@ class LedgerMachine(RuleBasedStateMachine):
 
     @rule(one=_NODES, made_it=st.integers(0, 5))
     def crash_and_restart(self, one: NodeId, made_it: int) -> None:
-        """Restart a node with a prefix of its pending entries on disk.
+        """Crash and restart a node, with only the first few of its pending disk writes completed.
 
         The hardware keeps its cap.
         """
@@ -162,7 +160,7 @@ class LedgerMachine(RuleBasedStateMachine):
 
     @rule(liar=_NODES, to=_NODES, number=st.sampled_from([1, 2, 10**9]), data=st.data())
     def lie(self, liar: NodeId, to: NodeId, number: int, data: st.DataObject) -> None:
-        """Make a member send a peer arbitrary values about its own power account."""
+        """Make a node send a peer false values about its own share of the budget and its demand."""
         row = self.nodes[liar].ledger.row(NOW)
         if liar == to or row is None or not self._is_running(to):
             return

@@ -1,5 +1,7 @@
-"""After a node is removed from a budget, each remaining node's shares follow from the statements
-with which the nodes closed their accounts.
+"""When a node is removed from a power budget, each remaining node states the share that it holds.
+
+Tests how the new shares are computed from these statements, including transfers that were in
+progress.
 """
 
 from dataclasses import replace
@@ -33,8 +35,9 @@ def closing_statement(
     outbox: tuple[tuple[int, int, int], ...] = (),
     last_in: tuple[int, ...] = (0, 0, 0),
 ) -> ClosingStatement:
-    """Return the statement of a node's shares and open transfers with which it closes the ledger's
-    epoch.
+    """Return a node's statement of its budget share and its unfinished transfers.
+
+    Nodes sign such a statement when another node is removed from the budget.
     """
     return ClosingStatement(
         node_id=node_id,

@@ -1,5 +1,6 @@
-"""Competing records that remove nodes from a budget are ranked, so that all nodes act on the same
-one.
+"""Operators can sign several competing commands that remove nodes from a power budget.
+
+The commands are ranked, so that all nodes end up following the same one.
 """
 
 from dataclasses import replace

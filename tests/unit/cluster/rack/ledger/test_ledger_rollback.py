@@ -1,5 +1,7 @@
-"""A node detects that its power ledger was restored from an old copy by asking its peers, and
-limits its trust in their answers.
+"""A node restored from an old disk backup could claim watts that it has since given away.
+
+It detects that by asking its peers at its start. Tests that check, and how far the node trusts a
+peer's answer.
 """
 
 from dataclasses import replace
@@ -31,8 +33,8 @@ def row_of(node: BenchNode) -> AccountReport:
 
 
 def restart_agent(bench: Bench, node: BenchNode) -> None:
-    """Restart a node from its ledger on disk, up to the point at which it waits for its peers'
-    responses.
+    """Restart a node from its disk, until it has asked its peers whether that disk
+    is an old copy.
     """
     node.start()
     node.persist_all()
@@ -43,8 +45,9 @@ def restart_agent(bench: Bench, node: BenchNode) -> None:
 
 
 def restore_old_disk(bench: Bench, donor: BenchNode, recipient: BenchNode) -> None:
-    """Let the donor give away shares of the budget, and then restart it with its ledger from before
-    that transfer.
+    """Let the donor give away a part of its budget share, and then restart it from an older disk.
+
+    That disk still shows the share from before the transfer.
     """
     old = list(donor.log)
     assert donor.give(recipient, 2 * TENTH)
@@ -399,10 +402,11 @@ def restarted_detector(*, is_frozen: bool) -> tuple[RollbackDetector, AccountRep
     [(FIRST_EPOCH, False, False), (Epoch(2, 0), False, True), (Epoch(2, 0), True, False)],
 )
 def test_disk_from_before_an_epoch_ended_creates_no_shares(epoch, is_frozen, is_old_copy) -> None:
-    """A ledger from before the end of an epoch is detected as an old copy.
+    """A node detects that its disk is an old copy if it predates another node's removal from the
+    budget.
 
-    A peer can reach the next epoch only with this node's consent, so a disk without that consent is
-    old.
+    A peer can complete such a removal only with this node's consent, so a disk that lacks the
+    consent must be old.
     """
     detector, row = restarted_detector(is_frozen=is_frozen)
 
@@ -416,8 +420,10 @@ def test_disk_from_before_an_epoch_ended_creates_no_shares(epoch, is_frozen, is_
 
 @pytest.mark.parametrize("is_frozen", [False, True])
 def test_transfers_of_another_epoch_are_not_compared(is_frozen) -> None:
-    """Only a peer's response about the same ledger epoch can raise or retract the suspicion that
-    this node's ledger is an old copy.
+    """A restarted node asks its peers whether its disk is an old copy, and one answer suggests so.
+
+    A later answer cannot clear that suspicion if it is about another accounting period (epoch) of
+    the budget.
     """
     detector, row = restarted_detector(is_frozen=is_frozen)
     response = RollbackResponse(
@@ -433,9 +439,10 @@ def test_transfers_of_another_epoch_are_not_compared(is_frozen) -> None:
 
 @pytest.mark.parametrize("was_found_frozen", [False, True])
 def test_account_that_was_found_frozen_is_checked_in_the_next_epoch(was_found_frozen) -> None:
-    """A node that starts with a closed account checks again in the next epoch whether its ledger is
-    an old copy. A run of the agent that the disk has lost may have given shares away after the
-    epoch changed.
+    """A node restarts while another node's removal from the budget is in progress.
+
+    Once the removal is complete, it asks its peers again whether its disk is an old copy. It may
+    have given watts away after the removal, in a run that the disk no longer shows.
     """
     detector, _ = restarted_detector(is_frozen=was_found_frozen)
 

@@ -1,4 +1,7 @@
-"""The power ledger's ordering rules, such as persisting an entry before sending its message."""
+"""Tests the order of steps with which a node changes its share of a power budget.
+
+For example, it must write a transfer to disk before it tells the recipient.
+"""
 
 from dataclasses import replace
 

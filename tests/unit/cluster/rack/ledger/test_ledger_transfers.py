@@ -1,4 +1,6 @@
-"""A node gives shares of the budget to a peer in an order of steps that keeps the budget."""
+"""A node gives a part of its budget share to a peer, and the caps fit the budget
+after every step.
+"""
 
 from dataclasses import replace
 

@@ -1,5 +1,6 @@
-"""Tests changes to a budget's slots and safety margin: the operator log's rules, and the commands
-against a mock agent.
+"""Tests changes to the list of nodes and fixed loads in a power budget, and to its safety margin.
+
+The tests cover the rules that every node applies, and the commands against a fake agent.
 """
 
 import itertools

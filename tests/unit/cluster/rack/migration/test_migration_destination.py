@@ -35,7 +35,10 @@ SOURCE_ID, OTHER = (NodeId.of_public_key(one.public_key) for one in SIGNERS)
 
 @dataclass
 class Node:
-    """A fake destination: its stored ownership, its operator records, and unlimited capacity."""
+    """A fake destination of a migration, with unlimited room for jobs.
+
+    It stores which jobs it owns, and the commands that operators have signed.
+    """
 
     on_disk: JobOwnership | None = None
     decreed: int = 0

@@ -1,4 +1,7 @@
-"""The encoding of migration messages, ownership tokens and operators' job commands."""
+"""Tests the encoding of the messages with which nodes migrate a job.
+
+This includes the signed token that hands a job over, and operators' commands about jobs.
+"""
 
 import contextlib
 from dataclasses import replace

@@ -1,4 +1,7 @@
-"""Random event orders, with more crashes and refusals than model checking covers."""
+"""Under random crashes and refusals, a migrating job is never duplicated or lost.
+
+Once the faults stop, every migration ends.
+"""
 
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st

@@ -1,5 +1,5 @@
-"""Tests the signed records with which an operator sets the job queue's limits and
-their exceptions.
+"""Tests the signed commands with which an operator sets per-user limits on jobs, and exceptions to
+them.
 """
 
 import pytest

@@ -1,4 +1,6 @@
-"""The source of a migration: its requests, retries and timeouts in each step."""
+"""Tests the node that sends a job in a migration: its requests, retries and timeouts
+in each step.
+"""
 
 import pytest
 

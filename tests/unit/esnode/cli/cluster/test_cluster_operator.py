@@ -1,4 +1,8 @@
-"""Operator commands sign records that members accept, and only after confirmation."""
+"""Commands such as `cluster approve` sign a change with the operator's key, and send it to an
+agent.
+
+The agent must accept the signature, and nothing is sent before the operator confirms.
+"""
 
 import json
 from collections.abc import Iterator
@@ -261,9 +265,9 @@ def test_unknown_operator_can_be_revoked_permanently(
 def test_revocation_without_authority_key_prints_a_caveat(
     machine: Machine, agent: FakeAgent, tmp_path: Path
 ) -> None:
-    """Revoking a certificate that no node has presented succeeds, with a caveat.
+    """Revoking a certificate that no node has ever used succeeds, and prints a note that says so.
 
-    It may belong to an unused invite that has leaked.
+    The certificate may belong to an unused invite token that has leaked.
     """
     machine.run("operator", "add", "ada", "--to", str(tmp_path / "ada"))
 

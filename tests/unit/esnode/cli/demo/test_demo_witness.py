@@ -1,4 +1,8 @@
-"""The demo's budget checker reads the machines' histories, and agrees with the simulated GPUs."""
+"""The demo checks for itself that the budget holds, from the simulated machines' logs of their
+limits.
+
+Its result must agree with the simulated GPUs.
+"""
 
 import json
 from collections.abc import Sequence

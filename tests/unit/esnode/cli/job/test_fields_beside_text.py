@@ -1,4 +1,7 @@
-"""Views read a field beside a message, and parse the message only if an older agent omits it."""
+"""Commands decide from a structured field in an agent's response, and not from a message's wording.
+
+They parse the message only if an older agent omits the field.
+"""
 
 import pytest
 

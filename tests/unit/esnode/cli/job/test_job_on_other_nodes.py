@@ -35,7 +35,7 @@ GONE = {
 
 
 def traced(phase: str, result: str | None = None, reason: str = "") -> Answer:
-    """Return the trace of a job that went from this node to n2, and from there to n3."""
+    """Return an agent's answer to where a job is now, for a job that has migrated to n3."""
     return 200, {
         "schema": "esnode.job_trace/1",
         "job": JOB,

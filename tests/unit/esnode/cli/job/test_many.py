@@ -1,4 +1,7 @@
-"""A change to many jobs shows its progress, and waits only once for a node that hangs."""
+"""A command that changes many jobs, such as a mass cancellation, shows its progress.
+
+If a node hangs, the command waits for it once, and not once for each of its jobs.
+"""
 
 from types import SimpleNamespace
 

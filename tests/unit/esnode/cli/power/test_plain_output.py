@@ -1,5 +1,6 @@
-"""Tests plain wording in the output of power and job commands, and the plainer keys
-of their JSON.
+"""Tests the wording of some power and job commands.
+
+Their JSON output must keep its old keys beside the newer, clearer ones.
 """
 
 from types import SimpleNamespace

@@ -1,4 +1,7 @@
-"""The previews, signed records and refusals of `esnode power genesis` and `budget set`."""
+"""Tests `esnode power genesis` and `power budget set`, which create and change a rack's budget.
+
+The tests cover the preview, the signed command and the errors.
+"""
 
 import json
 from collections.abc import Iterator

@@ -15,7 +15,10 @@ SET_PEAK = "budget set r01 20kW --peak 25kW --wait 0s"
 
 @pytest.fixture
 def rack(tmp_path, monkeypatch):
-    """A rack of 20 kW. Yields a function that creates it with a margin, and the mock agent."""
+    """Set up a rack with a budget of 20 kW.
+
+    Yield a function that creates the budget with a given safety margin, and the fake agent.
+    """
     machine = operators_machine(tmp_path, monkeypatch)
 
     def create(margin):

@@ -1,4 +1,7 @@
-"""The text of `esnode power status`, `explain` and the wizard, for given documents."""
+"""Tests the text that `esnode power status`, `power explain` and the budget wizard print.
+
+The agent's responses are given as test data.
+"""
 
 from typing import Any
 

@@ -1,4 +1,6 @@
-"""The hint about power slots that `cluster join` prints in a rack with a budget."""
+"""When a node joins a rack with a power budget, `cluster join` prints how to add it
+to that budget.
+"""
 
 from pathlib import Path
 from typing import Any

@@ -1,4 +1,4 @@
-"""The hourly migration count of esnode's own jobs survives a restart."""
+"""A node limits how many jobs it migrates automatically per hour. That count survives a restart."""
 
 from types import SimpleNamespace
 
@@ -18,7 +18,10 @@ def migration(cause, began_unix_seconds, outcome=MigrationStep.RELEASED):
 
 
 async def run_evacuator(path, *migrations, now=NOW):
-    """Run a new evacuator until its first save, and return the migration times that it counts."""
+    """Start the controller that moves jobs off bad GPUs, and run it until it has saved its state.
+
+    Return the times of the migrations that it counts towards its hourly limit.
+    """
     started = trio.Event()
     started.set()
     file = StateFile(path, list[float])

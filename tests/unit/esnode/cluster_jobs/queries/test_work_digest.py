@@ -1,4 +1,7 @@
-"""The slowdown in the headline of `cluster status` leaves out only a job's first seconds."""
+"""`cluster status` starts with the slowdown of the cluster's jobs.
+
+That figure ignores the first seconds of each job, and nothing else.
+"""
 
 import pytest
 

@@ -25,9 +25,9 @@ from tests.support.harness.hosts import until
 
 
 async def test_unknown_job_gets_no_placement_search() -> None:
-    """The search for a node finds none for a job that this node has declined.
+    """An operator asks where a job could run, but this node has refused to take that job over.
 
-    An operator may still ask where such a job could run.
+    The search then returns no nodes, and does not fail.
     """
     unused: Any = None
     peers: Any = SimpleNamespace(own=object)
@@ -62,7 +62,10 @@ class Bench:
     more: tuple[NodeCapacity, ...] = ()
     """The capacities of further peers."""
     is_refused_there: bool = False
-    """If set, the peer refuses each migration. Otherwise, it fails before it is sent."""
+    """If set, the peer refuses each migration.
+
+    Otherwise, each migration fails before the peer is asked.
+    """
     sent: list[bool] = field(default_factory=list)
     """For each migration that began, whether it asked the peer to preempt jobs."""
     sent_to: list[int] = field(default_factory=list)
@@ -190,8 +193,11 @@ async def test_waiting_job_is_not_held_long_by_silent_nodes() -> None:
 
 
 async def test_waiting_job_is_held_until_its_first_search() -> None:
-    """A job that may wait for faster GPUs is not started locally before the first search of the
-    cluster. After a reboot, a node must confirm that it still owns its jobs before it can search.
+    """A job that may wait for faster GPUs does not start locally before the other nodes have been
+    asked.
+
+    After a reboot, that takes longer, because the node must first confirm that it still owns its
+    jobs.
     """
     bench = Bench(spec=PATIENT, there=FAST, here=SLOW, is_ready=False)
     scheduler = bench.scheduler()
@@ -409,8 +415,10 @@ async def test_wait_reason_names_a_skipped_node(is_fine, healthy, reason) -> Non
     ],
 )
 def test_free_gpus_are_counted_only_for_a_job_that_can_use_any(needs, reason) -> None:
-    """The reason for a job's wait counts the cluster's free GPUs only if the job could use any of
-    them. If the cluster gives no reason, the job shows its own node's reason.
+    """The reason shown for a waiting job mentions the cluster's free GPUs only if the job could use
+    any GPU.
+
+    Otherwise, it shows the reason why the job cannot start on its own node.
     """
     scheduler = Bench(spec=replace(SPEC, gpu_count=1, **needs), there=FAST, here=SLOW).scheduler()
     scheduler.queue = SimpleNamespace(

@@ -1,4 +1,7 @@
-"""A backup sender and its peers' stores, connected in memory and run in virtual time."""
+"""Each node sends backups of its jobs' descriptions to peers, so that the jobs survive its death.
+
+Tests that exchange between nodes that are connected in memory, on a virtual clock.
+"""
 
 import stat
 from contextlib import asynccontextmanager
@@ -39,9 +42,10 @@ def threads_run_inline(monkeypatch):
 
 
 class Node:
-    """One agent's services for backing up job records.
+    """One node's code for sending and storing backups of job descriptions.
 
-    This object also stands in for their peers and for job admission.
+    This object also fakes the node's connection to its peers, and its checks of whether it can run
+    a job.
     """
 
     def __init__(self, nodes, folder, node_id, name, rack):
@@ -219,8 +223,9 @@ async def test_recovery_is_advised_only_if_a_holder_can_run_the_job(
 async def test_outdated_backup_does_not_hide_a_job_that_was_sent_to_a_dead_node(
     tmp_path, autojump_clock, stored_epoch, epochs
 ):
-    """A job that migrated to a node which then died is found, even if its stored backup is
-    outdated. The sender's record may be the only trace of that migration.
+    """A job migrates to a node, which dies before it has updated the job's backup on any peer.
+
+    A recovery must still find the job, from the sending node's own record of the migration.
     """
     async with cluster(tmp_path) as (owner, sender, dead):
         owner.put(job(epoch=stored_epoch))

@@ -1,4 +1,8 @@
-"""The encoding and merging of job backups, and the records that recover a job from one."""
+"""Peers keep a backup of each job's description, so that the job survives its node's death.
+
+Tests how backups are encoded and merged, and the signed operator commands that restart a job from
+its backup.
+"""
 
 import json
 from functools import reduce

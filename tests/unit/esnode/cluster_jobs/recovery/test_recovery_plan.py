@@ -80,17 +80,18 @@ def test_job_that_is_not_on_the_dead_node_has_no_plan(holders, known):
     ],
 )
 def test_record_that_shows_no_live_owner_does_not_hide_a_job(known):
-    """A dead node's job gets a recovery plan unless a peer's record shows a live owner.
+    """A dead node's job is recovered unless a peer knows that a live node has taken it over.
 
-    Without a plan, the job would be lost.
+    Any other information that a peer has about the job must not prevent the recovery, or the job
+    would be lost.
     """
     assert plan_recovery([held()], {OTHER: known}, None, OFF).to_node == HOLDER
 
 
 def test_completed_reclaim_is_not_used_again():
-    """An operator's record that reclaims a job from a dead node works only once.
+    """An operator's signed command that moves a job away from a dead node works only once.
 
-    If the new owner dies too, a new record is needed.
+    If the job's new node dies too, the operator must sign a new command.
     """
     recovered = backup(epoch=RECLAIM.epoch, node=HOLDER.hex())
     holders = [held(stored=recovered), held(OTHER, recovered, resumes_from="checkpoint")]

@@ -1,4 +1,7 @@
-"""The search for queued jobs that wait for a dead node says which peers it could not check."""
+"""esnode asks all peers for queued jobs that can run only on a dead node.
+
+The result names each peer that did not answer.
+"""
 
 import json
 from types import SimpleNamespace

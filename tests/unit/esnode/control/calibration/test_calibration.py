@@ -1,4 +1,7 @@
-"""Calibration in virtual time, on machines whose parameters are known."""
+"""Tests power calibration, which measures what a node's CPUs and fans draw.
+
+It runs on a virtual clock, on simulated machines whose true values are known.
+"""
 
 import msgspec
 import pytest
@@ -216,8 +219,9 @@ def test_the_load_is_not_blamed_for_other_causes_of_a_low_draw(parameters, cause
 
 
 class TradingMachine(Machine):
-    """A machine whose GPU limit rises only late in a calibration step, as when it must first get
-    watts back from its peers.
+    """A machine on which a raised GPU limit takes effect only late in a calibration step.
+
+    That happens when the node must first get watts back from its peers.
     """
 
     async def set_limits(self, limits):

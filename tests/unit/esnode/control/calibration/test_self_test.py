@@ -37,7 +37,7 @@ LINEAR = ((0, 0), (1, 1))
 
 @dataclass
 class Node(Machine):
-    """A machine whose load follows the modes that the self-test requests."""
+    """A simulated machine that runs whichever load the hardware self-test requests."""
 
     gpus: int = 1
     rest: int = 400

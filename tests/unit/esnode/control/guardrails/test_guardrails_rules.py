@@ -1,4 +1,6 @@
-"""Each guardrail that applies to the agent's automatic actions."""
+"""Tests the guardrails, which are rules such as rate limits that can block an agent's automatic
+action.
+"""
 
 import pytest
 

@@ -1,4 +1,7 @@
-"""Guardrail state and leases survive a restart, and system processes are protected."""
+"""The limits on an agent's automatic actions, and its notes on changes to undo, survive a restart.
+
+Also tests that these actions never target system processes.
+"""
 
 import json
 from dataclasses import replace

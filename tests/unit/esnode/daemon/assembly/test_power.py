@@ -1,5 +1,6 @@
-"""Tests the settings that reach the power components, and those that stop a node from trading watts
-with its peers.
+"""The power settings in the configuration reach the components that use them.
+
+If a setting stops the node from trading watts with its peers, the agent gives that as the reason.
 """
 
 from dataclasses import replace

@@ -1,4 +1,7 @@
-"""Accelerators that no back end lists, and Intel cards without a card-level energy counter."""
+"""An accelerator that none of esnode's drivers supports is reported, with the reason.
+
+Also tests Intel cards that have an energy counter only for their chip, and not for the whole card.
+"""
 
 import pytest
 

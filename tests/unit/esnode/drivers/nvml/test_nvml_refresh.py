@@ -1,4 +1,4 @@
-"""Reads between two scrape intervals use few NVML calls."""
+"""Between two full readings of a GPU, the agent refreshes only a few values, to save NVML calls."""
 
 from time import perf_counter
 

@@ -1,5 +1,7 @@
-"""A CPU that runs ahead of its GPU neither inflates the measured speed nor misleads
-the optimizer.
+"""A training script's CPU can queue steps faster than its GPU runs them.
+
+That must not inflate the job's measured speed, nor mislead the search for its most efficient power
+limit.
 """
 
 import sys

@@ -1,4 +1,7 @@
-"""The hook counts a training call as one of a series only if a loop encloses it."""
+"""esnode must know whether a script calls `train()` once or in a loop, to resume the right run.
+
+A comprehension on the same line counts as a loop only if it encloses the call.
+"""
 
 import runpy
 

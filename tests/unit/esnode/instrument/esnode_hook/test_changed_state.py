@@ -1,4 +1,7 @@
-"""State that training has changed is restored or reported as lost, whoever defined its class."""
+"""When a training job resumes, esnode restores the Python objects that the training has changed.
+
+That includes objects of classes from libraries. Whatever it cannot restore, it reports as lost.
+"""
 
 import array
 import collections
@@ -36,9 +39,10 @@ def watched(trainer):
 @pytest.fixture
 def resume(tmp_path):
     def run(create, train, first_step=lambda _: None):
-        """Train, save and restore with the hook.
+        """Change one trainer object with `train`, save its state, and restore that into a new
+        trainer.
 
-        Return the stopped trainer, the resumed trainer, and the names of the state that was lost.
+        Return both trainers, and the names of the attributes that could not be restored.
         """
         stopped, resumed = create(), create()
         before, after = watched(stopped), watched(resumed)
@@ -193,9 +197,9 @@ def test_state_that_the_walk_skips_is_named(value):
 
 
 def callback_class(folder, body):
-    """Write a callback class into a script of the job, and return it.
+    """Write a training callback class into a script file, and return the class.
 
-    Its call of `os.getpid()` stands for code whose effects the hook does not know.
+    Its call of `os.getpid()` stands for any code with side effects that esnode cannot analyse.
     """
     path = folder / "script.py"
     path.write_text(

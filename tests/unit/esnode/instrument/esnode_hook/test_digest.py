@@ -1,4 +1,9 @@
-"""The hook's digests tell training runs apart, ignore restarts, and have no side effects."""
+"""esnode hashes a training run's settings and data, to find the run's own checkpoint after a
+restart.
+
+Different runs must get different hashes, and a restarted run the same one. Hashing must not change
+any object.
+"""
 
 import copy
 import random

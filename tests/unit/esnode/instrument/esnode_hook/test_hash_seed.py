@@ -1,5 +1,7 @@
-"""The hook sets `PYTHONHASHSEED`, unless a script has its own default or a saved job
-would change.
+"""esnode sets `PYTHONHASHSEED` for a training job, so that sets keep their order when it resumes.
+
+It does not if the job's script sets its own default, or if the job has already saved without that
+seed.
 """
 
 import json

@@ -1,4 +1,6 @@
-"""Hashing, comparing and storing a script's objects runs none of their code."""
+"""When esnode hashes, compares or saves a training script's objects, it runs none of
+their methods.
+"""
 
 import gc
 import importlib.util
@@ -17,7 +19,10 @@ from esnode._instrument.esnode_hook.volatile import Volatile
 
 
 def called(name):
-    """Record a call on the module `pytest`, which the hook does not inspect."""
+    """Record that this method was called.
+
+    The list is kept on the module `pytest`, where the code under test does not look.
+    """
     vars(pytest).setdefault("calls_by_hook", []).append(name)
 
 

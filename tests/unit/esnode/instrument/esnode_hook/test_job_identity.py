@@ -1,4 +1,7 @@
-"""Tests how the training hook identifies a job that another scheduler runs."""
+"""Tests how esnode's training hook recognizes a restarted job under Slurm or Kubernetes.
+
+The hook is the code that saves and resumes a training process.
+"""
 
 import pytest
 

@@ -1,4 +1,7 @@
-"""The hook tells errors of the machine from errors that a restored state can cause."""
+"""A training job may raise an error just after it has resumed.
+
+esnode distinguishes errors that the restored state can have caused from faults of the machine.
+"""
 
 import errno
 

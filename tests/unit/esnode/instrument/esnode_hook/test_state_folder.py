@@ -1,5 +1,6 @@
-"""The hook's files are beside the checkpoint folder while a job runs, and inside it
-once stopped.
+"""esnode stores its own files for resuming a training job, in addition to the job's checkpoints.
+
+They are beside the checkpoint folder while the job runs, and move inside it when the job stops.
 """
 
 from esnode._instrument import state_folder

@@ -1,4 +1,7 @@
-"""Manifest validation and digests."""
+"""A manifest lists the files of a checkpoint.
+
+Tests that invalid ones are rejected, and their hashes.
+"""
 
 import pytest
 

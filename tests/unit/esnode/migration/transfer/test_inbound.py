@@ -1,4 +1,4 @@
-"""A destination serves migration requests, with the agent's own wiring, scheduler and journal."""
+"""Tests the node that receives a migrating job, with the agent's real scheduler and job storage."""
 
 import threading
 from types import SimpleNamespace
@@ -101,7 +101,10 @@ class Destination:
 
 @pytest.fixture
 def node(tmp_path, mock_clock):
-    """Yield the destination on a stopped clock, so that no check times out on a busy machine."""
+    """Return the node that receives jobs.
+
+    Its clock is stopped, so that nothing times out on a busy machine.
+    """
     return Destination(tmp_path)
 
 

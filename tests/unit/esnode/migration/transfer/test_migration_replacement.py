@@ -68,13 +68,14 @@ class Pair:
         self.work.error = ""
         self.work.started.set()
         self.says: tuple[str, str] | None = ("running", "status 503")
-        """The peer's report: the replacement's phase, and why it is not ready.
+        """The peer's scripted report on the new copy of the server: its phase, and why it is not
+        ready.
 
-        None is no answer.
+        With None, the peer does not answer.
         """
         self.heirs: dict[str, str] = {}
-        """For a replacement server that has itself been replaced: its successor's job ID, by its
-        own.
+        """Maps the job ID of a new copy of the server to the ID of the copy that has replaced it in
+        turn.
         """
         self.copies = ReplacementJobs(work=self.work, unix_clock=lambda: NOW)
         self.replacer = Replacer(
@@ -117,7 +118,10 @@ class Pair:
         return first
 
     async def begin(self, *, is_away: bool = True, is_confirmed: bool = True) -> tuple[Job, Job]:
-        """Return a running original and its replacement, which is on the peer if `is_away`."""
+        """Start a model server and the new copy that is to replace it, and return both jobs.
+
+        With `is_away`, the new copy is on the peer.
+        """
         first = await self.run_first()
         add, about = self.work.deps.journal.add, {"at_unix_seconds": NOW}
         copy = await self.copies.make(first)

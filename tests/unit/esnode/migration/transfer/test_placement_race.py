@@ -1,4 +1,7 @@
-"""Initial placement never stops a job that has started in the meantime."""
+"""A queued job may start on its own node while a better node is being reserved for it.
+
+It then keeps running, and is not stopped for the move.
+"""
 
 from types import SimpleNamespace
 

@@ -1,4 +1,6 @@
-"""The steps of sending a queued job to a node say that it is placed, and not migrated."""
+"""When a job that has never run is sent to another node, the messages say "placed", and not
+"migrated".
+"""
 
 from esnode.migration._transfer.step_names import step_text
 

@@ -17,9 +17,10 @@ HELM = OperatorId(b"h" * 16)
 
 
 def allowed(log, watts, peak=None, *, own=(), role=OperatorRole.OPERATOR):
-    """Return the budget that automation may set.
+    """Return the budget that an automated tool may set when it wants `watts`, given the earlier
+    commands.
 
-    `own` has the indexes of the records that it signed.
+    `own` has the indexes of the commands in `log` that this tool signed itself.
     """
     signer = SimpleNamespace(name="helm", permissions=Permissions(role=role))
     records = [

@@ -1,5 +1,6 @@
-"""Tests the lower budget that applies after a lost power feed: the evidence that ends it, its
-settings and its record.
+"""When one of a rack's power feeds fails, a lower budget applies, called the fallback.
+
+Tests its settings, the command that sets it, and the meter readings that start and end it.
 """
 
 from contextlib import suppress
@@ -138,9 +139,11 @@ def test_any_input_is_refused_or_survives_its_record(watts, feeds):
     ],
 )
 def test_tolerance_holds_for_any_absent_agents(sixths, empty_count, expected):
-    """The computed number of agents that may be absent when a feed is lost holds whichever agents
-    they are. In these cases, the lost-feed budget keeps two fifths of the watts above the nodes'
-    power floors.
+    """esnode computes how many agents may be down while the others still cope with a lost power
+    feed.
+
+    That number must hold whichever agents are down. In these cases, the lost feed takes away three
+    fifths of the watts above the nodes' lowest draws.
     """
     portions = {node_id(1 + index): Portion.of(count, 6) for index, count in enumerate(sixths)}
     slots = tuple(

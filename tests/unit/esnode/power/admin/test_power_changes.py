@@ -1,4 +1,7 @@
-"""The previews, records and refusals of budget changes, joins and retirements."""
+"""Tests the commands that change a budget, add a node to it, or remove a node.
+
+The tests cover their previews, what they sign, and their errors.
+"""
 
 from dataclasses import replace
 from typing import Any

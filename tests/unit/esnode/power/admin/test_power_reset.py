@@ -1,5 +1,7 @@
-"""Tests the planning of `esnode power reset`, and the one-time tokens that let each node open
-exactly one new ledger.
+"""`esnode power reset` starts a rack's power accounting afresh, after nodes have lost their stored
+shares.
+
+Tests its plan, and the one-time tokens that let each node start afresh only once.
 """
 
 import random
@@ -58,9 +60,9 @@ def token_of(tokens, config=BEGUN, *, quarantine="lost", bound_watts=0):
 
 @pytest.fixture
 def completed():
-    """Complete a reset.
+    """Run a `power reset` to its end.
 
-    Return each member's reset tokens, and the rack's configuration afterwards.
+    Return each node's one-time tokens for it, and the rack's power configuration afterwards.
     """
     tokens = {member: ResetTokens(random.Random(member)) for member in MEMBERS}
     second = plan_reopening(FIRST, {member: token_of(one) for member, one in tokens.items()})

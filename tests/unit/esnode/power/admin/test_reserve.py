@@ -1,5 +1,7 @@
-"""Tests the watts that are reserved by default for a node's fans and CPUs, and the power floor that
-follows, in the agent and in the capacity estimate.
+"""Without a calibration, esnode sets aside default watts for a node's fans and CPUs.
+
+Tests that default, and the node's lowest possible cap that follows from it, in the agent and in the
+capacity estimate.
 """
 
 import pytest
@@ -22,7 +24,9 @@ class RealHardware:
 
 
 def node(*keys, cpus=0, **options):
-    """Return an agent's devices, after its helper has listed and read them."""
+    """Return an agent's model of its node's devices, after it has listed them and read their
+    limits.
+    """
     models = {f"gpu{index}": MODELS[key] for index, key in enumerate(keys)}
     ranges = [
         LimitRange(

@@ -1,5 +1,7 @@
-"""New nodes take the budget slots that an operator has reserved, even if two reconcilers race
-across a network partition.
+"""An operator can set aside a part of a rack's budget, called a slot, for a future node.
+
+`power reconcile` gives each slot to one new node, even if two copies of it run on either side of a
+network partition.
 """
 
 import contextlib
@@ -24,9 +26,9 @@ from esnode.power.admin.reserved_slots import next_slot_command, plan_first_budg
 from tests.support.builders.power_documents import RACK, Log, founded, machine, node_id
 
 DECLARED = DeclaredRack(rack="r01", budget_watts=20_000, nodes=4)
-"""A rack that is declared to have four nodes.
+"""A rack's entry in the site file, which says that the rack is to have four nodes.
 
-`founded()` has three nodes, a fixed load and the free slot u41.
+The budget from `founded()` has three nodes, a fixed load, and the unused slot u41.
 """
 
 
@@ -43,9 +45,9 @@ def report_of(config, older=()):
 
 
 def reconcile(machines, declared=DECLARED, *, older=(), silent=()):
-    """Run the reconciler until it has no command left to sign.
+    """Run `power reconcile`'s planner until it has no command left to sign.
 
-    Return the rack, the signed commands, and the reason why it waits.
+    Return the rack, the signed commands, and the reason why the planner waits.
     """
     log, commands = Log(), []
     log.say(founded())
@@ -158,10 +160,11 @@ def test_first_budget_reserves_the_missing_slots_at_the_largest_floor():
 
 
 def race(seed, *, awaits_acknowledgements=True):
-    """Let two reconcilers race to fill one free slot with different nodes, while records and
-    acknowledgements arrive at random.
+    """Let two copies of `power reconcile` try to give one free place in a budget to different
+    nodes.
 
-    Returns the nodes that any branch of the operator log has joined to that slot.
+    Their commands and the acknowledgements arrive in random order. Returns every node that either
+    copy has added in that place.
     """
     rng, log = random.Random(seed), Log()
     genesis = log.say(founded())

@@ -1,5 +1,7 @@
-"""Tests PDU currents: their gossip, their match with the PDUs of the site file, and how they are
-shown.
+"""Tests the currents that a PDU measures.
+
+The tests cover how nodes gossip them, how they are matched to the circuits in the site file, and
+how they are shown.
 """
 
 import pytest

@@ -1,4 +1,7 @@
-"""The alert for currents that contradict the stated wiring, read through imperfect sensors."""
+"""An alert fires if a PDU's measured currents do not fit the wiring that the site file describes.
+
+The sensors in these tests are late and noisy.
+"""
 
 import random
 import re
@@ -164,8 +167,10 @@ WITHIN_ALLOWANCE = {
     "no spares": ["llm-serving"],
     "plugs": ["changing", "llm-serving", "short-runs"],
 }
-"""By rack, the demand traces under which a misplugged cord is detected only once its node is the
-only busy one.
+"""The cases in which a misplugged cord changes the currents by less than the alert tolerates.
+
+They are names of workloads, by type of rack. The cord is then found only once its node is the only
+busy one.
 """
 RECORDED = [
     pytest.param(partial(recorded_demand, name), id=name, marks=pytest.mark.slow) for name in TRACES

@@ -25,7 +25,10 @@ class Bank:
         self.circuits, self.rating, self.now = circuits, rating, 1000
 
     def read(self, amperes, seconds=1, *, watts=1000, is_throttled=True, **details):
-        """Repeat a reading while n1 draws `watts`, and return the ratio of each throttle."""
+        """Report this current for `seconds` while n1 draws `watts`.
+
+        Return the fraction by which each resulting throttle reduces power.
+        """
         gauge = Gauge(
             name="b1",
             label="bank 1",

@@ -1,4 +1,7 @@
-"""Currents that ignore the nodes' draw count as stuck, unless their PDU feeds only hot spares."""
+"""A PDU's currents count as stuck if they stay constant while the nodes' draw changes.
+
+The exception is a PDU that feeds only standby power supplies, which draw almost nothing.
+"""
 
 from types import SimpleNamespace
 

@@ -1,5 +1,7 @@
-"""Tests temporary power limits, from the command's options to the watts in force at each time, and
-to the report.
+"""An operator can schedule temporary power limits, such as for a daily tariff.
+
+Tests how the command's options are parsed, which limit is in force at each time, and the report
+afterwards.
 """
 
 import random

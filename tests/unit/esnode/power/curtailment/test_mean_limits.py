@@ -1,5 +1,6 @@
-"""Tests temporary limits on a rack's mean draw: their record, and how esnode decides whether each
-period of a limit was met.
+"""A temporary power limit can apply to a rack's mean draw over a minute, instead of every instant.
+
+Tests how such a limit is encoded, and how esnode decides afterwards whether it was met.
 """
 
 import pytest

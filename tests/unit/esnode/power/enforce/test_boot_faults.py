@@ -1,4 +1,8 @@
-"""Accelerators that no driver lists, limits above the nominal range, and refused limits."""
+"""Tests a node's power cap when it finds unusual hardware at its start.
+
+Examples are an accelerator without a supported driver, a limit above the device's stated range, and
+a device that refuses limits.
+"""
 
 from pathlib import Path
 
@@ -33,7 +37,9 @@ def write_device(
 async def capped(
     sysfs: Path, gpu: MemoryDevice, rest_watts: int | None = 100, ignored: tuple[str, ...] = ()
 ) -> CapWriter:
-    """Return a cap writer that has applied a node cap which leaves 500 W for the GPU."""
+    """Return the component that applies a node's cap, after it has applied one that leaves the GPU
+    500 W.
+    """
     setter = PowerSetter(
         [MemoryDevices({"gpu": gpu})],
         Journal(sysfs),

@@ -1,5 +1,6 @@
-"""Tests the file that marks a node as under a budget: where it is stored, and which signed records
-release it.
+"""A marker file keeps a node capped even if the node loses its state directory.
+
+Tests where the file is stored, and which operator commands allow its removal.
 """
 
 from pathlib import Path

@@ -32,7 +32,9 @@ AMPLE = 5000
 
 
 class CappedNode:
-    """A node without conversion losses, so that `cap` takes the sum of its device limits."""
+    """A node with a lossless power supply, so that its cap equals the sum of its
+    devices' limits.
+    """
 
     def __init__(self, folder):
         self.folder, self.now, self.boot_id = folder, 0.0, "first"

@@ -1,4 +1,8 @@
-"""Persistence mode under a budget, through the setter's protocol and the stand-in NVML library."""
+"""The agent turns on NVIDIA's persistence mode while its node has a budget, and undoes that
+afterwards.
+
+The tests use the stand-in NVML library.
+"""
 
 import pytest
 import trio

@@ -1,4 +1,6 @@
-"""The cap writer turns a node's cap into device limits, and reads them back."""
+"""Tests the component that turns a node's cap into a power limit for each device, and reads them
+back.
+"""
 
 from pathlib import Path
 
@@ -91,9 +93,10 @@ async def test_external_writer_notices_are_bounded(tmp_path: Path) -> None:
 
 
 async def test_each_raise_of_a_rare_writer_is_in_the_audit_log(tmp_path: Path) -> None:
-    """Every raise of a GPU limit by another program is in the audit log.
+    """Every time that another program raises a GPU's limit, the agent writes that to the audit log.
 
-    A Slurm prolog that runs once an hour never causes the alarm, so only the log shows its raises.
+    A Slurm prolog that does so once an hour is too rare to trigger the alert, so only the log
+    reveals it.
     """
     device, now, reported = MemoryDevice(), [0.0], list[str]()
     devices = PowerDevices(
@@ -148,7 +151,10 @@ async def test_limit_that_a_cap_replaces_is_persisted(tmp_path: Path, monkeypatc
 
 
 class ScriptedSetter:
-    """Lists two GPUs, and reports what the test has put into `absent` and `unread`."""
+    """A fake of the code that reads and writes power limits, with two GPUs.
+
+    A test can mark devices as missing in `absent`, and their limits as unreadable in `unread`.
+    """
 
     def __init__(self, *absent: Absence) -> None:
         self.absent = absent
@@ -236,8 +242,10 @@ async def test_setter_error_is_one_alarm_and_its_end_is_none() -> None:
 
 
 async def test_poll_itself_undoes_another_programs_raise(tmp_path: Path) -> None:
-    """The poll of the GPU limits itself undoes another program's raise, because nothing else writes
-    a limit while the cap is unchanged.
+    """If another program raises a GPU's limit, the agent lowers it again as soon as it next reads
+    the limits.
+
+    It cannot wait for its next regular write, because there is none while the cap is unchanged.
     """
     now = [0.0]
     device = MemoryDevice()

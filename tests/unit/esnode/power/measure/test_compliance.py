@@ -14,9 +14,10 @@ def play(
     draws: list[tuple[float, float]],
     until: float,
 ) -> tuple[ComplianceMonitor, list[str]]:
-    """Apply these (time, watts) limits and draws to a 700 W GPU.
+    """Feed these limits and draws of a 700 W GPU, as (time, watts), to the check that GPUs obey
+    limits.
 
-    Return the monitor and its lines.
+    Return that check's state and its warnings.
     """
     monitor, lines = ComplianceMonitor(SETTLE_SECONDS), []
     monitor.record_limit("gpu0", 700, -100.0)

@@ -1,4 +1,7 @@
-"""A meter whose noise stops is distrusted, but one that rightly repeats its value is not."""
+"""A power meter that keeps repeating exactly the same value may be stuck.
+
+The agent distrusts it if its readings used to be noisy, but not if a constant value is plausible.
+"""
 
 import pytest
 

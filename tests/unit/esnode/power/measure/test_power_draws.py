@@ -1,4 +1,7 @@
-"""The devices' draw: the newest reading counts, dips are ignored, and changes are signalled."""
+"""Tests how the agent follows each device's power draw.
+
+It uses the newest reading, ignores short dips, and signals when a load starts or ends.
+"""
 
 import pytest
 

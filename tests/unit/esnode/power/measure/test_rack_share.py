@@ -1,4 +1,7 @@
-"""The slope of node draw against GPU draw that a node learns from a delayed PDU, for previews."""
+"""A node learns from its rack's PDU how many watts at the wall each watt of GPU draw causes.
+
+The PDU's readings are delayed. Budget previews use the learned ratio.
+"""
 
 import random
 
@@ -17,7 +20,8 @@ SEEDS = range(4)
 
 
 def reported_slope(first_second, seed):
-    """Make two nodes busy in turn, and return the slope that one of them learns.
+    """Make two nodes busy in turn, and return the watts at the wall per GPU watt that one of them
+    learns.
 
     That node reads the PDU from `first_second` on.
     """

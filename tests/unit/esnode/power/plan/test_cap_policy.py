@@ -1,5 +1,7 @@
-"""Tests how a node plans its cap while its rack is frozen, beside older peers, and with watts kept
-ready for a model server.
+"""Tests how a node chooses its cap in special cases.
+
+They include a rack under `cluster freeze`, peers that run an older release, and an inference server
+that needs watts for bursts.
 """
 
 import pytest

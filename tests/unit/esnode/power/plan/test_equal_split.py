@@ -1,4 +1,4 @@
-"""Tests the equal power limits that a node's devices get while `cluster freeze` is in force."""
+"""While `cluster freeze` is in force, a node gives all its GPUs equal power limits."""
 
 import random
 

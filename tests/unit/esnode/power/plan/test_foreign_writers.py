@@ -19,9 +19,9 @@ def writers(ours: int = 400) -> ExternalWriters:
 
 
 def raise_repeatedly(foreign: ExternalWriters, now: float) -> float:
-    """Undo another program's raises of a power limit until the agent gives up on the device.
+    """Let another program raise a device's power limit repeatedly, while the agent lowers it again.
 
-    Return the time.
+    Stop when the agent has given up on that device, and return the time.
     """
     for _ in range(3):
         (finding,) = foreign.detect(found(700, 700), now)
@@ -212,9 +212,10 @@ def test_raise_counts_before_the_device_applies_it() -> None:
 
 
 def test_raise_of_a_confirmed_write_counts_within_the_settle_time() -> None:
-    """Another program's raise of a limit is detected as soon as the agent's own write is confirmed,
-    without waiting for it to settle. Under a changing load, the agent's own writes can follow each
-    other for minutes.
+    """Once the agent has read back its own power limit, any higher limit must be another program's.
+
+    It detects that at once, without the usual wait after a write. Under a changing load, it writes
+    so often that the wait might never end.
     """
     foreign = writers()
 

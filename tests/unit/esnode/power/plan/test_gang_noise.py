@@ -1,5 +1,6 @@
-"""The GPUs of one synchronous job get limits that follow real differences between them, and not the
-noise of their clocks.
+"""The GPUs of a synchronous training job get different limits if some are really slower.
+
+Noise in their clock readings must not cause such a difference.
 """
 
 import random

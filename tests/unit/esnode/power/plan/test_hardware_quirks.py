@@ -1,5 +1,6 @@
-"""A node's power floor and demand are not misled by quirks of single readings, such as an idle GPU
-that reports power capping.
+"""Some hardware gives misleading readings, such as an idle GPU that reports being power-capped.
+
+These must not distort the watts that the node asks for, nor its lowest possible cap.
 """
 
 import pytest

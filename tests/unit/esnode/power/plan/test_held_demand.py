@@ -1,5 +1,7 @@
-"""Tests the power limits of GPUs whose jobs compute, pause and end, alone or as part of one
-synchronous job.
+"""Tests how a node divides its cap among GPUs whose jobs compute, pause and end.
+
+A job keeps its watts through a pause. The GPUs of one synchronous job get limits that make them
+equally fast.
 """
 
 import pytest

@@ -1,5 +1,7 @@
-"""The most that a node is assumed to draw stays correct despite idle meter readings, removed
-hardware ceilings and lost GPUs.
+"""The agent computes an upper bound on its node's draw, which the rack's budget relies on.
+
+The bound must hold if the meter was read only at idle, if the hardware lifts a limit of its own, or
+if a GPU is lost.
 """
 
 from pathlib import Path

@@ -1,4 +1,7 @@
-"""A cap that is reported as in force bounds the devices' total, also while limits change."""
+"""When the agent reports a cap as in force, the node's devices cannot draw more than that cap.
+
+That also holds while their limits are being changed.
+"""
 
 import pytest
 

@@ -1,4 +1,7 @@
-"""Limits that a device applies late or without a reply: who set them, and since when they hold."""
+"""A device may apply a new power limit late, or without answering the request.
+
+The agent must still know whether it set that limit itself, and from which time the limit holds.
+"""
 
 import pytest
 
@@ -85,8 +88,10 @@ def test_refused_limit_later_set_externally_is_external() -> None:
 
 
 def test_unreadable_device_is_not_raised_before_others_settle() -> None:
-    """A device whose limit cannot be read is not raised before the other devices' reductions
-    settle. It counts at its maximum anyway, but the others may still draw up to their old limits.
+    """One GPU's limit cannot be read, and watts are to move to it from another GPU.
+
+    It is raised only after the other GPU's draw has had time to fall, although the agent already
+    counts it at its maximum.
     """
     machine = Machine()
     machine.devices.cap_watts = 1000
@@ -114,8 +119,10 @@ def test_unreadable_device_is_not_raised_after_a_reduction_that_timed_out() -> N
 
 
 def test_unreadable_device_is_set_no_higher_than_its_own_last_limit() -> None:
-    """A device whose limit cannot be read is at first set no higher than the last limit that it was
-    given. A raise must wait until the other device's reduction has settled.
+    """One GPU's limit cannot be read, so the agent writes it again.
+
+    At first, it writes no more than the GPU's previous limit. A higher one must wait until another
+    GPU's draw has had time to fall.
     """
     machine = Machine()
     machine.devices.cap_watts = 1000

@@ -1,5 +1,7 @@
-"""The extra draw while another program raises GPU limits must not be learned as fan and CPU draw,
-which would slow the GPUs later.
+"""When another program raises the GPU limits, the node's meter briefly shows more draw.
+
+The agent must not blame that on fans and CPUs, or it would set aside more watts for them and slow
+the GPUs.
 """
 
 import random
@@ -44,9 +46,9 @@ def snapshot_of(second, meter_watts, draw_watts, limit_watts):
 
 
 def highest_reserve_watts(*, polled=(), drawn=(), limited=(), metered=(), extra_watts=3000):
-    """Return the most watts that the node ever reserves for fans and CPUs.
-
-    Each argument lists the seconds in which one source shows another program's raise.
+    """Simulate another program's raise of the GPU limits, and return the most watts that the agent
+    then sets aside for fans and CPUs. Each argument lists the seconds in which one kind of reading
+    shows the raise.
     """
     devices = PowerDevices(settle_seconds=2.0, rest_watts=REST_WATTS)
     devices.record_discovery(

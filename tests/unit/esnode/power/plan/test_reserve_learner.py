@@ -1,4 +1,7 @@
-"""The watts that a node has learned to reserve for its fans and CPUs shrink only on evidence."""
+"""A node learns from its meter how many watts to set aside for its fans and CPUs.
+
+It lowers that amount again only if readings under load show that they need less.
+"""
 
 import pytest
 

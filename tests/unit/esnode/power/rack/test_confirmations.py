@@ -1,5 +1,7 @@
-"""Tests which budget an absent member is assumed to follow, and the file that stores what each
-member has confirmed.
+"""A node that is down may have missed a lowered budget.
+
+Its peers assume the highest budget since the last one that it confirmed. Tests that rule, and the
+file that stores the confirmations.
 """
 
 from types import SimpleNamespace

@@ -1,5 +1,7 @@
-"""Tests when a node falls back to the lower budget for a lost feed: because of its feeds' meters,
-absent members, or another budget that it follows.
+"""Tests when a node switches to the lower budget that applies after a power feed has failed.
+
+It does so if the feeds' meters show a failure or give no reading, if too many agents are down, or
+if a related budget has switched.
 """
 
 from math import inf
@@ -38,16 +40,19 @@ def config_of(fallback, limit_watts=16_000):
 
 
 def holding(percent, promised_to=None):
-    """Return a report in which the reacting node holds `percent` of the shares.
+    """Return the power report of a node that holds `percent` of the rack's budget shares.
 
-    With `promised_to`, it has promised another 10% to that node.
+    With `promised_to`, it is also transferring a further 10% to that node.
     """
     promises = [SimpleNamespace(to=promised_to, shares=SHARES_TOTAL // 10)] if promised_to else []
     return {b"1": SimpleNamespace(shares=SHARES_TOTAL * percent // 100, promises=promises)}
 
 
 class Rack:
-    """The lost-feed budgets of a rack, and of a PDU bank that falls back whenever the rack does."""
+    """The lower budgets that a rack and one of its PDU banks use after a power feed fails.
+
+    The bank switches to its lower budget whenever the rack does.
+    """
 
     def __init__(self, *settings):
         self.state = Fallbacks()

@@ -1,4 +1,7 @@
-"""The ledger store: loading at a start, disk faults, and the durability of written entries."""
+"""Tests the files in which a node stores its shares of power budgets, called ledgers.
+
+The tests cover loading them at a start, disk faults, and that written entries survive a crash.
+"""
 
 from pathlib import Path
 
@@ -26,7 +29,9 @@ OPENED = Opened(
 
 
 class Disk:
-    """A ledger store in a state directory, with its reported errors and completed writes."""
+    """A node's on-disk power accounting in a state directory, with its errors and
+    completed writes.
+    """
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder
@@ -63,8 +68,10 @@ def disk(tmp_path: Path) -> Disk:
 async def test_abandoned_load_does_not_take_the_ledger_from_the_next_load(
     disk: Disk,
 ) -> None:
-    """An abandoned attempt to load the power ledger does not take it from a newer attempt, although
-    threads get the lock in any order.
+    """The disk hangs while the agent loads its power accounting file, so it gives up and tries
+    again.
+
+    When the disk recovers, the second attempt must get the file, whichever thread continues first.
     """
     found: dict[str, LoadedLedgers | LedgerUnusable] = {}
 

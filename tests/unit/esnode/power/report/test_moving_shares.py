@@ -1,5 +1,6 @@
-"""A late report from a node that gave watts away must not make a rack's caps look above the budget,
-nor hide it if they really are.
+"""When one node gives watts to another, a late report can show those watts in both nodes' caps.
+
+The rack's status must count them once, but still report caps that really exceed the budget.
 """
 
 from dataclasses import replace
@@ -27,9 +28,9 @@ FROM_B = (Credit(donor=B, sequence=1),)
 
 
 def rack(*, donor_age=2.0, credits=FROM_B, donor_version=VERSION, donor_watts=SHARED - 2000):
-    """Return the rack's status as node A sees it.
+    """Return the rack's status as node A sees it, just after node B has given it watts.
 
-    A has just reported a cap of 3 kW above its power floor.
+    A's cap is 3 kW above its lowest possible one.
     """
     return domain_id(
         replace(

@@ -1,4 +1,7 @@
-"""The views blame a slowdown on the cause that an operator can repair."""
+"""If a dead or faulty node makes a rack's jobs slower, the status names that node as the cause.
+
+It does not blame a node for other slowdowns.
+"""
 
 import pytest
 

@@ -1,4 +1,7 @@
-"""Parsing the site file, its names, and the record that it leaves in the log."""
+"""Tests how the site file is parsed, and the errors for invalid files.
+
+Also tests the encoding of the signed command that stores the file's contents in the cluster.
+"""
 
 import contextlib
 import tomllib

@@ -1,5 +1,6 @@
-"""Tests the list of conditions of the power guarantee that a rack does not meet, from a node's
-checks to the summary that another rack sees.
+"""The power guarantee has preconditions, and the status lists those that a rack does not meet.
+
+Tests each node's checks, and how their results reach the status on other racks.
 """
 
 from pathlib import Path

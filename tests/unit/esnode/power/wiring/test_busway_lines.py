@@ -1,4 +1,7 @@
-"""Tests which lines of a busway need a budget, and how much of a rack's load each line carries."""
+"""A busway supplies several racks over three lines, one for each phase.
+
+Tests which lines need their own power budget, and how much of a rack's load each line carries.
+"""
 
 from decimal import Decimal
 

@@ -55,8 +55,9 @@ def planned_site(text, nodes, static=()):
 
 
 def described(domains):
-    """Return the budget of each rack or circuit by its label, with the portion of each load that it
-    carries.
+    """Return the budget of each rack or circuit, by its label.
+
+    Each comes with the fraction of every server's draw that it carries.
     """
     return {
         one.circuit.label: (

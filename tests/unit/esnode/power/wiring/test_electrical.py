@@ -1,4 +1,7 @@
-"""The phases, ratings and portions that follow from a rack's breaker, banks and cords."""
+"""Tests the electrical calculations for a rack, given its breaker, PDU banks and power cords.
+
+They give each phase's rating, and the fraction of each server's draw that it carries.
+"""
 
 from decimal import Decimal
 

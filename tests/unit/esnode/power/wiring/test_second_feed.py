@@ -1,4 +1,7 @@
-"""The budgets that redundant feeds allow, their record, and the evidence that they need."""
+"""A rack with redundant power feeds may draw more than one feed could carry alone.
+
+Tests which budgets esnode then allows, how they are stored, and which meters they require.
+"""
 
 import re
 

@@ -1,4 +1,7 @@
-"""The steps that change a circuit's budget come in an order that is safe after every step."""
+"""Changing a circuit's budget can take several commands.
+
+They are ordered so that the circuit's breaker is protected after each of them.
+"""
 
 from types import SimpleNamespace
 
@@ -30,10 +33,10 @@ SPARE = load("spare")
 
 
 def plan(loads, configs=None, *, is_shadow=False, **changes):
-    """Plan the steps that bring a circuit's budget to the wanted state.
+    """Return the commands that bring a circuit's budget to the wanted state.
 
-    `loads` is a list of nodes if the site file lists them, or else each node's portion as derived
-    from its cords.
+    `loads` is either a list of the nodes on the circuit, or maps each node to the fraction of its
+    draw that the circuit carries.
     """
     is_derived = isinstance(loads, dict)
     wanted = WantedDomain(

@@ -1,4 +1,7 @@
-"""The failed power supplies that BMCs list are compared with the number that the wiring allows."""
+"""A server's BMC reports its failed power supplies.
+
+esnode compares their number with the spare supplies that the site file states.
+"""
 
 from types import SimpleNamespace
 

@@ -1,5 +1,7 @@
-"""Tests the budgets, loads and lost-feed budgets that esnode derives for the circuits of a planned
-site.
+"""From a site file, esnode derives a budget for each circuit, such as a phase or a PDU bank.
+
+Tests these budgets, the loads that count against each, and the lower values that apply after a
+power feed fails.
 """
 
 from types import SimpleNamespace
@@ -158,9 +160,10 @@ def test_line_tells_a_racks_static_load_from_the_rows():
 
 @pytest.mark.parametrize(("other_rows", "count"), [([], 3), ([Wiring()], 2), ([ROW], 1)])
 def test_lines_are_merged_until_a_node_is_in_eight_domains(other_rows, count):
-    """A busway's lines share one budget if a node would otherwise be under more than eight budgets.
+    """A node may be under at most eight budgets, so a busway's three lines share one if necessary.
 
-    The node n1 is also under those of its rack, of three phases, and of each row.
+    In this test, the node n1 is also under the budgets of its rack, of three phases, and of each
+    row.
     """
     phases = tuple(
         Circuit(kind=CircuitKind.PHASE, name=f"l{number}", loads=("n1", f"other{number}"))

@@ -1,4 +1,7 @@
-"""A rack's breaker, phases and banks in the site file, in the operator log, and in warnings."""
+"""Tests how a rack's breaker, phases and PDU banks are read from the site file and stored.
+
+Also tests the warnings about them.
+"""
 
 import cmath
 import json

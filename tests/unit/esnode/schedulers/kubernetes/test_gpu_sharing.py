@@ -1,4 +1,9 @@
-"""Which pod is listed, charged and limited when helper pods are allocated a GPU too."""
+"""Kubernetes can allocate one GPU to a workload's pod and also to a helper pod, such as an
+exporter.
+
+Tests which of these pods esnode treats as the GPU's user in job lists, usage reports and power
+limits.
+"""
 
 from types import SimpleNamespace
 

@@ -1,5 +1,7 @@
-"""The pods of a Job that the KAI scheduler groups count as one synchronous job, unless they are
-known to be independent.
+"""NVIDIA's KAI scheduler puts the pods of a Kubernetes Job into a group.
+
+esnode treats such a group as one synchronous training job, unless it knows that the pods are
+independent.
 """
 
 from types import SimpleNamespace
@@ -11,14 +13,19 @@ from esnode.schedulers.model import SchedulerError
 from tests.unit.esnode.schedulers.kubernetes.test_gpu_sharing import api_pod
 
 GROUP = "ml/pg-sweep-77"
-"""The name of the pods' KAI group.
+"""The name of the pod group that the KAI scheduler has made.
 
-Release 0.10.0 gives their synchronous job the same name, so nodes agree during an upgrade.
+Release 0.10.0 uses the same name for the training job, so old and new agents agree during an
+upgrade.
 """
 
 
 async def read_gangs(job_annotations, *, pod_annotations=(), container=()):
-    """List a Job's two pods twice. Return their gangs, and the paths that were requested."""
+    """List a Kubernetes Job's two pods twice.
+
+    Return the synchronous training job that each pod is assigned to, and the API paths that were
+    requested.
+    """
     owner = {"kind": "Job", "name": "sweep", "uid": "77", "controller": True}
     annotations = {"pod-group-name": "pg-sweep-77", **dict(pod_annotations)}
     pods = {

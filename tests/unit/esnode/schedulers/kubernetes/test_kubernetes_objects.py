@@ -1,4 +1,8 @@
-"""How pods are interpreted: GPUs, gangs and obstacles to an eviction."""
+"""Tests what esnode reads from a pod's spec.
+
+That is its GPUs, the synchronous training job that it belongs to, and any reason why it cannot be
+evicted.
+"""
 
 import pytest
 

@@ -1,4 +1,8 @@
-"""The Secrets of the Helm chart hold invites, issuers and a key that members accept."""
+"""The Kubernetes Secrets that esnode generates for its Helm chart work in a real cluster.
+
+They hold invite tokens, certificates for renewing nodes' certificates, and an operator key for the
+named racks.
+"""
 
 import base64
 import json

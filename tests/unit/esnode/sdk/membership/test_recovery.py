@@ -1,5 +1,7 @@
-"""The report of `cluster recover` is correct for stopped jobs, although job counts and long job
-lists omit them.
+"""`cluster recover` reports which of a dead node's jobs were recovered, and which are missing.
+
+It must also be right about stopped jobs, which a node's job count and a truncated job list leave
+out.
 """
 
 from types import SimpleNamespace

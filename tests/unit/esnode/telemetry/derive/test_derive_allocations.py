@@ -1,4 +1,7 @@
-"""Attributing GPUs to workloads, from several sources and each device's several names."""
+"""Tests how the agent finds out which pod or job uses each GPU.
+
+It combines the kubelet, Slurm and the process table, which may each call a GPU by a different name.
+"""
 
 from dataclasses import replace
 

@@ -26,7 +26,10 @@ SOURCE_OF = {
     "esnode_gpu_energy_joules_total": "gpu",
     "esnode_app_tokens_total": "app",
 }
-"""The counters that reset together with their source. The agent keeps all others itself."""
+"""The metrics that may restart from zero when their hardware or server does, each with that source.
+
+The agent accumulates all other counters itself, so they never fall.
+"""
 
 BEGINS_WITHIN = {
     "esnode_cpu_rapl_energy_joules_total": 0.0,
@@ -35,9 +38,9 @@ BEGINS_WITHIN = {
     "esnode_carbon_grams_total": 8.0 / 3600 * 400,
     "esnode_gpu_throttle_seconds_total": 1.0,
 }
-"""The most that one of the agent's own counters may hold when first seen, per second of history.
+"""The highest first value of each counter that the agent accumulates, per second that it has run.
 
-Nothing from before the agent's start may count. A generated node draws at most 8 kW.
+Energy from before the agent's start must not count. A generated node draws at most 8 kW.
 """
 
 

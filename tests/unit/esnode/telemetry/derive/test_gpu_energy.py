@@ -1,4 +1,7 @@
-"""A GPU's energy follows its draw, whatever its counter does."""
+"""A GPU's hardware energy counter may stall or run at the wrong rate.
+
+The energy that the agent reports must still match the GPU's power draw.
+"""
 
 import random
 from itertools import pairwise
@@ -23,7 +26,10 @@ COUNTERS = {
     "wraps": lambda joules: joules % 65_536 - START_JOULES,
     "alternates with zero": lambda joules: joules if joules // 3000 % 2 else -START_JOULES,
 }
-"""By fault: the counter's change since the fault, as a function of the true energy."""
+"""Faulty GPU energy counters, by the name of the fault.
+
+Each function converts the true energy since the fault to the amount that the counter shows.
+"""
 
 
 def states(counter, step_seconds, seconds, **fields):

@@ -93,7 +93,7 @@ async def test_a_healthy_driver_on_a_slow_machine_is_not_called_stalled() -> Non
     states = []
 
     class Slow:
-        """A driver whose waits take four times their timeout."""
+        """A fake GPU driver whose wait for events takes four times as long as its timeout."""
 
         def wait_events(self, seconds: float) -> tuple[GpuEvent, ...]:
             clock.seconds += 4 * seconds

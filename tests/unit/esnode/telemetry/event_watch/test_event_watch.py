@@ -1,4 +1,7 @@
-"""The event watcher's stored state, and its behaviour when that cannot be read or written."""
+"""The agent stores the GPU and kernel events that it has seen, so that they survive a restart.
+
+Tests that file, and what happens if it cannot be read or written.
+"""
 
 import contextlib
 import json
@@ -281,9 +284,10 @@ def test_old_flight_records_are_pruned(tmp_path: Path) -> None:
 async def test_aliases_forget_an_xid_at_a_reboot(
     tmp_path: Path, boot_id: str, seconds_ago: float, code: int
 ) -> None:
-    """The aliased Xid metrics forget an error at a reboot.
+    """The metrics that show a GPU's last Xid under other exporters' names are cleared by a reboot.
 
-    In the last case, an earlier agent of this boot has already stored the new boot ID.
+    That also holds if the agent has restarted since the reboot, so that its state file already has
+    the new boot ID.
     """
     tracker = EventTracker()
     at = 1e9 - seconds_ago

@@ -1,5 +1,6 @@
-"""The record of an attempt's killed processes, and of whether its resume is exact, outlasts the
-attempt on any node.
+"""A job remembers that one of its processes was killed, and whether its resume will be exact.
+
+Both facts survive a stop, and a migration to another node.
 """
 
 import pytest
@@ -28,7 +29,7 @@ SAVING = replace(SPEC, checkpoint="app", is_instrumented=True)
 
 
 def after_attempt(spec=SPEC, *, stop=None, history=None, exit_code=0, **observed):
-    """Return the table after one attempt, as it is read back from the journal."""
+    """Run one attempt of a job, and return the node's jobs as they are read back from its disk."""
     table = JobTable([records.submitted(spec=spec, history=history), records.starting()])
     if stop:
         table.apply(records.stop_asked(purpose=stop))

@@ -1,4 +1,7 @@
-"""Lost progress and resumes are reported from evidence, never from the job's declaration."""
+"""esnode says that a job has resumed, or has lost progress, only if it has observed that.
+
+It does not conclude either from the job's checkpoint settings alone.
+"""
 
 from dataclasses import replace
 

@@ -26,9 +26,9 @@ CRASH_AFTER_A_DAY = replace(CRASH, run_seconds=86400.0)
 
 
 def after(table, ends):
-    """Return the job table after attempts that end in these ways.
+    """Return the node's jobs after one job's attempts have ended in these ways.
 
-    The table is stored and compacted between them.
+    Between attempts, the jobs are written to disk in compacted form and read back.
     """
     for end in ends:
         table.apply(starting(attempt=table.get(JOB).attempt + 1))

@@ -1,4 +1,7 @@
-"""The job journal under corruption and failed writes."""
+"""A node logs every change of a job to a journal file.
+
+Tests that file under corruption and failed writes.
+"""
 
 import os
 

@@ -32,8 +32,8 @@ def forgets(seen, ended_at=NOW):
 
 @pytest.fixture
 def first():
-    """The clock that decides when ended jobs expire, at the moment when it first sees that the job
-    has ended.
+    """Return the clock that decides when ended jobs are deleted, just after it has seen one job
+    end.
     """
     return RetentionClock(last_unix_seconds=NOW).at(NOW, [JOB])
 

@@ -161,9 +161,8 @@ def test_newer_record_is_decoded_ignoring_unknown_fields():
 
 
 def test_job_compacted_by_a_newer_version_is_readable():
-    """A job record that a newer version has compacted is readable.
-
-    After a rollback, the older agent must read its jobs despite fields that it does not know.
+    """After a rollback, an agent can read the jobs that a newer version stored with
+    unknown fields.
     """
     job_table = JobTable([submitted(), starting(), stop_asked()])
     (summed,) = job_table.snapshot_records(NOW)

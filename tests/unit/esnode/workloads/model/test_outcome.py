@@ -218,9 +218,11 @@ def test_hook_decides_the_loss_only_if_it_counts_steps(training, loss):
     [(REBOOTED, None, 1), (REBOOTED, StopPurpose.REQUEUE, 0), (TERMINATED, None, 0)],
 )
 def test_only_a_crash_in_ordinary_work_counts_against_a_job(end, purpose, crashes):
-    """Only a crash during ordinary work counts against a job.
+    """A reboot of its node counts as a crash of a job only if esnode was not already stopping the
+    job.
 
-    A job that is being migrated must not fail for its node's faults.
+    Repeated crashes put a job on hold, and a job must not be blamed for a fault during its
+    migration.
     """
     job = running(purpose, restart_policy="on-failure")
 

@@ -1,5 +1,7 @@
-"""A job's refused start is recognized by a field of its record, and by the message's wording only
-in older data.
+"""If a job could not be started, the reason may name private paths, which are hidden from other
+users.
+
+Such a reason is recognized by a flag, and by its wording only in data from older versions.
 """
 
 import pytest

@@ -1,6 +1,6 @@
-"""The job journal stores newer fields of a job's spec as environment variables.
+"""On disk, the newer fields of a job's spec are stored as environment variables, for older agents.
 
-Each must parse back, or it would be reset.
+Each field must be read back unchanged, or a restart would reset it.
 """
 
 import pytest

@@ -1,4 +1,8 @@
-"""A job gets its user's limits as defaults, and is refused only above them."""
+"""An operator can limit what each user's jobs may request.
+
+A job's default values are lowered to fit these limits. A job is refused only if it explicitly asks
+for more.
+"""
 
 import pytest
 

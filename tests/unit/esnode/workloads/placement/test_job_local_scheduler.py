@@ -1,4 +1,7 @@
-"""The local scheduler's input about its node and jobs, and how it applies the decisions."""
+"""Tests the scheduler that starts queued jobs on one node.
+
+The tests cover which GPUs it considers free, and how it carries out its decisions.
+"""
 
 from dataclasses import replace
 
@@ -203,9 +206,11 @@ def test_job_waits_for_a_much_faster_node_until_its_patience_ends():
 
 
 def test_only_a_job_with_a_reservation_skips_the_local_queue():
-    """Only a job with a reservation skips this node's queue.
+    """A job that migrates to this node starts ahead of the local queue only if GPUs were reserved
+    for it.
 
-    A job that was only promised a preemption must queue like any other, and may be refused.
+    If the node only offered to preempt another job for it, it must queue like any other, and may be
+    refused.
     """
     made = make_scheduler(why_no_preemption=lambda: "", policy=PreemptionPolicy())
     coming = replace(JobTable([submitted()]).get(JOB), phase=Phase.RUNNING)

@@ -67,9 +67,11 @@ def test_any_time_limit_is_refused_or_survives_the_journal():
 
 
 def test_time_limit_is_a_field_on_the_wire_but_not_in_the_journal():
-    """A job's time limit is a field in messages to peers, but not in the job journal.
+    """A job's time limit is a separate field in messages to peers, but not in the job's record on
+    disk.
 
-    Release 0.2.0 rejects unknown fields, and it must refuse such a job but still read the journal.
+    Release 0.2.0 rejects unknown fields. As a peer, it must refuse such a job, but after a rollback
+    it must still read its own disk.
     """
     job = JobTable([records.submitted(spec=LIMITED)]).get(JOB)
 

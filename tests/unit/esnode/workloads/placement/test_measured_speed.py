@@ -1,5 +1,7 @@
-"""A job's counted training steps give its speed, its curve of speed against power, its slowdown
-incidents and its best power limit.
+"""The agent counts a training job's steps to measure its speed.
+
+From that, it learns how the speed depends on power, detects slowdowns, and finds the most efficient
+power limit.
 """
 
 from types import SimpleNamespace

@@ -1,5 +1,6 @@
-"""A job's device cgroup denies other GPUs only by the minor numbers that the driver has given,
-never by guessed ones.
+"""A job's cgroup blocks the device files of other jobs' GPUs.
+
+The agent blocks only device numbers that the driver has reported, and never guesses one.
 """
 
 import pytest

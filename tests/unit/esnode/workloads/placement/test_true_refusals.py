@@ -1,4 +1,7 @@
-"""Each number and cause in a refusal agrees with the nodes, in generated mixed clusters."""
+"""When a job cannot run, every number and cause in the error message is true.
+
+The tests generate clusters with mixed GPU models.
+"""
 
 import random
 import re
@@ -85,7 +88,9 @@ def is_rounded(text, size_bytes):
 
 
 def check_reason(reason, spec, node):
-    """Read a reason as a user would, and compare each statement with the job and the node."""
+    """Parse the message that says why a job cannot run, and check each claim against the job and
+    the node.
+    """
     if match := re.fullmatch(r"needs (\d+) GPUs? on one node, but the node has (\d+)", reason):
         assert spec.gpu_count == int(match[1]) > int(match[2]) == len(node.gpus)
     elif match := re.fullmatch(r"needs (\d+) CPUs, but the node has (\d+)", reason):

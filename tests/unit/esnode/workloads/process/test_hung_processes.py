@@ -156,9 +156,10 @@ def test_unrelated_hung_process_does_not_block_a_job(
 
 
 def test_process_answering_after_the_scan_is_still_uncertain(proc, tmp_path, monkeypatch):
-    """A process that answers only after the scan for leftovers still counts as uncertain.
+    """The agent looks for a job's leftover processes, and one process is unreadable until just
+    after that.
 
-    The scan could not read it, so it may belong to the job.
+    The job must not count as dead, because that process may belong to it.
     """
     leave_only_the_hung_process(proc, monkeypatch)
     keep_state(tmp_path / "jobs" / JOB, 400)

@@ -1,4 +1,7 @@
-"""The directory and limits that a job inherits from its user's shell, on a different node."""
+"""A job inherits the working directory and resource limits of its user's shell.
+
+Tests what it gets on another node, which may lack that directory or have other limits.
+"""
 
 import os
 import resource

@@ -1,4 +1,8 @@
-"""The supervisor's launch file and state file, which must work across versions."""
+"""The agent and a job's supervisor talk through two files, which must work across versions.
+
+A supervisor is the small process that starts and watches one job. One file says how to run the job,
+and the other holds the job's state.
+"""
 
 import json
 from dataclasses import replace

@@ -1,4 +1,7 @@
-"""A job counts as dead only on evidence, and other programs' cgroups never count as its own."""
+"""A job counts as dead only if the agent can prove that none of its processes is left.
+
+The cgroups of other programs are never mistaken for the job's.
+"""
 
 import fcntl
 import json
@@ -50,9 +53,9 @@ def test_unreadable_cgroup_does_not_prove_a_job_dead(tmp_path):
 
 
 def test_cleanup_skips_cgroups_that_cannot_be_listed(tmp_path):
-    """The cleanup after a job skips cgroups that it cannot list.
+    """The cleanup after a job skips cgroups that it cannot list, and raises no exception.
 
-    It is an attempt's last step and nothing depends on it, so it must not raise.
+    It is the last step after the job has ended, and nothing depends on it.
     """
     parent = tmp_path / "groups"
     parent.write_text("in the way")

@@ -9,7 +9,7 @@ from esnode.workloads._process.output import NAME, read_output
 
 
 def rotate(folder: Path, text: str) -> None:
-    """Rotate the log files as a supervisor does, and start a new one with this text."""
+    """Rotate a job's log files as esnode does, and start a new one with this text."""
     for number in (2, 1, 0):
         path = folder / (f"{NAME}.{number}" if number else NAME)
         if path.exists():

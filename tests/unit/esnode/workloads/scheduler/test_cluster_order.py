@@ -1,5 +1,7 @@
-"""Tests the order of the cluster's job queue, the predicted start times, and the nodes' reports
-from which both are computed.
+"""Tests the order in which waiting jobs get GPUs across the cluster, and their predicted start
+times.
+
+Both are computed from what each node reports about its jobs and GPUs.
 """
 
 from collections import Counter

@@ -1,4 +1,6 @@
-"""A job gets the GPU model that does most of its work per joule."""
+"""If several GPU models are free, a job gets the one on which it is expected to use the least
+energy.
+"""
 
 from types import SimpleNamespace
 

@@ -1,4 +1,7 @@
-"""A job of the agent's own user cannot use up that user's processes."""
+"""If a job runs as the same user as the agent, its process limit is lowered.
+
+A fork bomb in the job then cannot stop the agent from starting processes.
+"""
 
 import os
 import resource

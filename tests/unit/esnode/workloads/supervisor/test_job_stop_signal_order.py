@@ -1,4 +1,7 @@
-"""A slow scan of hung processes does not shorten a job's grace period."""
+"""When a job is stopped, it gets its signal first, and then its full grace period.
+
+The search for its other processes, which can be slow if one hangs, does not shorten that period.
+"""
 
 from typing import Any
 

@@ -1,5 +1,7 @@
-"""Tests the module power limits of CPU-GPU superchips, and the watts that are reserved by default
-for fans and CPUs beside GPUs above 700 W.
+"""Tests power caps on very large servers.
+
+Superchips such as Grace Hopper have one power limit for CPU and GPU together. For GPUs above 700 W,
+more watts are set aside by default for fans and CPUs.
 """
 
 import pytest

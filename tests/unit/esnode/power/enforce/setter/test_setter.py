@@ -1,4 +1,4 @@
-"""The power setter over devices in memory."""
+"""Tests the code that writes power limits, on fake devices in memory."""
 
 import threading
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""Clock limits pass through the privileged setter's socket protocol."""
+"""The agent can set and remove a GPU clock limit through the socket of its root helper."""
 
 import socket
 import threading

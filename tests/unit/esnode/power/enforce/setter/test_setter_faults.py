@@ -1,5 +1,6 @@
-"""Tests the results and journal entries of the code that sets power limits, when devices or its
-journal file fail.
+"""Tests the code that writes power limits when a device hangs, refuses or disappears.
+
+Also tests its on-disk log of changes, and failures to write that log.
 """
 
 import threading

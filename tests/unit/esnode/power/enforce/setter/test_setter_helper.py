@@ -1,4 +1,4 @@
-"""The connection between the agent and the power helper."""
+"""Tests the agent's connection to its root helper, the small process that writes power limits."""
 
 import contextlib
 import queue
@@ -13,7 +13,12 @@ from esnode.power.enforce.setter.helper import HelperClient, serve_helper
 
 
 class Helper:
-    """A fake helper that records writes and closes. The write "slow raise" waits for `resume`."""
+    """A fake of the root helper that sets power limits.
+
+    It logs each request, and each closed connection.
+
+    A request whose reason is "slow raise" blocks until the event `resume` is set.
+    """
 
     def __init__(self, path):
         self.path, self.resume, self.events = str(path), threading.Event(), queue.Queue()

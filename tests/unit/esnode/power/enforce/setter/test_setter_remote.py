@@ -1,4 +1,9 @@
-"""The power setter over a socket, served by a thread or by a separate process."""
+"""The code that writes power limits gives the same results through a socket as when called
+directly.
+
+A thread or a separate process serves the socket. The tests also cover a server that hangs or sends
+invalid replies.
+"""
 
 import contextlib
 import socket
@@ -40,7 +45,7 @@ WAIT_SECONDS = 20.0
 
 @contextmanager
 def served(setter: Setter) -> Iterator[socket.socket]:
-    """Serve the setter in a thread, and yield the agent's end of the socket."""
+    """Serve requests for power limits in a thread, and yield the agent's end of the socket."""
     ours, theirs = socket.socketpair()
 
     def serve() -> None:

@@ -1,4 +1,7 @@
-"""The power setter on a simulated machine, checked against that machine's own file."""
+"""Tests the code that writes power limits, on a simulated machine.
+
+The results are checked against the state file of that machine.
+"""
 
 from pathlib import Path
 
@@ -38,7 +41,7 @@ DEADLINE_SECONDS = 10.0
 
 
 class Machine:
-    """A simulated machine with a power setter, and access to its true state."""
+    """A simulated machine, the code that writes its power limits, and access to its true state."""
 
     def __init__(self, folder: Path, spec: str, *, deadline_seconds: float = DEADLINE_SECONDS):
         self.world = World()

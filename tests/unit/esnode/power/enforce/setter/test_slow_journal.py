@@ -1,5 +1,7 @@
-"""A slow or failed journal of limit changes never leaves the GPUs with lower limits than fixed,
-equal ones would be.
+"""The agent logs each change of a power limit to disk.
+
+A slow disk must not delay a raise. If the log cannot be written, limits are lowered only as far as
+the cap requires.
 """
 
 import gzip

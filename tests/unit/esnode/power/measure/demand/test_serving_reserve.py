@@ -1,5 +1,6 @@
-"""Tests how the watts that are kept ready for a model server's bursts change a GPU's demand, its
-limit and the predicted capacity.
+"""An idle inference server keeps a high GPU limit, so that it is ready for a burst of requests.
+
+Tests how that changes the GPU's power demand, its limit, and the predicted capacity of the rack.
 """
 
 import pytest

@@ -446,11 +446,10 @@ def test_prompt_meter_that_leads_each_step_is_followed_afterwards(seed):
     "levels", [(BUSY, 1600, BUSY, 1650), (BUSY, BUSY, BUSY, 1650), (IDLE, BUSY, 1600, BUSY)]
 )
 def test_steady_meter_wins_after_steps_in_the_first_seconds(levels):
-    """The draw estimate settles on a steady meter's value, although the GPU limits changed in its
-    first seconds.
+    """The estimate of a node's draw converges on a steady meter reading, despite an unsteady start.
 
-    A starting agent lowers and raises the limits, and then lowers them again. The GPUs' average
-    draw lags behind.
+    A starting agent lowers the GPU limits, raises them, and lowers them again, and the GPUs'
+    reported draw lags behind.
     """
     for chance in map(random.Random, range(12)):
         node, average = Node("ideal"), levels[0]
