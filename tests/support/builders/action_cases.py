@@ -1,5 +1,7 @@
-"""Builds proposed automatic actions and their evidence, to test the guardrails that
-approve them.
+"""Builds test input for the guardrails, the rules that approve or refuse an agent's automatic
+actions.
+
+The input is a proposed action and the readings that justify it.
 """
 
 from esnode.control.guardrails.rules import Guardrails

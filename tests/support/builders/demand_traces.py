@@ -1,4 +1,7 @@
-"""Demand traces and budgets for replays."""
+"""Builds demand traces and matching power budgets for simulations.
+
+A demand trace lists the watts that each GPU would draw over time without a limit.
+"""
 
 import atexit
 import random
@@ -19,7 +22,10 @@ GPUS = 4
 
 
 def trace_of(seconds, *loads, jobs=None, ripple=0.015, gpus=GPUS, first_node=0):
-    """Return a trace with one node per load. A load is watts, or a function of time and GPU."""
+    """Return each GPU's wanted watts over time, for one node per item of `loads`.
+
+    An item is either constant watts, or a function of the time and the GPU's index.
+    """
     rng = random.Random(1)
     columns = tuple(
         TraceColumn(f"n{first_node + node}", gpu, jobs[node] if jobs else f"job{node}")

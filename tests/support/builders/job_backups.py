@@ -30,6 +30,6 @@ def stopped(spec: JobSpec = SPEC, **changes: object) -> Job:
 
 
 def backup(of: Job | None = None, **changes: object) -> JobBackup:
-    """Return the backup record, including the job's spec, of a job that the node `OWNER` owns."""
+    """Return the backup of a job that the node `OWNER` runs, as its peers would store it."""
     of = of or job()
     return msgspec.structs.replace(backup_of(of, OWNER.hex(), "n1", encode_job(of, 0.0)), **changes)

@@ -1,4 +1,4 @@
-"""Builds job journal records."""
+"""Builds the entries that a node writes to its job journal, such as "submitted" and "ended"."""
 
 from esnode.workloads._model.ids import JobId
 from esnode.workloads._model.records import (

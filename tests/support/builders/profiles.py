@@ -1,4 +1,7 @@
-"""Efficiency profiles for tests."""
+"""Builds efficiency profiles for tests.
+
+An efficiency profile is an operator's file of rules, such as power limits for certain GPUs.
+"""
 
 import yaml
 

@@ -9,7 +9,7 @@ from cluster.rack.units import FIRST_EPOCH, SHARES_TOTAL, BudgetVersion, Epoch
 BUDGET = BudgetVersion(sequence=1, watts=10_000)
 """A budget of 10 kW.
 
-Nodes trade a budget in units called shares, and here one watt is 100,000 shares.
+Nodes trade a budget in small units called shares. With this budget, one watt is 100,000 shares.
 """
 SHARES_PER_WATT = SHARES_TOTAL // BUDGET.watts
 

@@ -1,4 +1,7 @@
-"""Two nodes that transfer a checkpoint; only the network and the other jobs are fakes."""
+"""Two nodes that transfer a job's checkpoint with the real sender and receiver.
+
+The network between them is a fake.
+"""
 
 import os
 import random
@@ -114,7 +117,10 @@ class Node:
         epoch: int = 1,
         number: int = 1,
     ) -> Job:
-        """Add a job to this node. With a `digest`, the job has arrived with that checkpoint."""
+        """Add a job to this node.
+
+        With a `digest`, the job has migrated here with a checkpoint of that hash.
+        """
         submitted = Submitted(
             job=job_id(number),
             epoch=epoch,

@@ -39,7 +39,8 @@ TRAINER_MODULES = ("transformers.trainer", "transformers.trainer_callback", "tor
 class Attempt:
     """One run of a training program, in its own process group.
 
-    The program pauses after it prints any line in `pauses`.
+    The program pauses whenever it has printed a line that is in `pauses`, so that a test can stop
+    it there.
     """
 
     def __init__(self, folder: Path, pauses: tuple[str, ...] = ()) -> None:
@@ -49,8 +50,8 @@ class Attempt:
         self.poll = lambda: None
         self.exit_code: int | None = None
         self.verdict: str | None = None
-        """The training hook's prediction, when the job was stopped, of whether its resume will be
-        exact.
+        """esnode's prediction, made when the job was stopped, of whether it will resume with
+        identical results.
         """
         self.output_file = folder / "output"
         self._pauses = folder / "pauses"

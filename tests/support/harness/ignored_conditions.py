@@ -12,7 +12,9 @@ QUIET_HOST = tuple(
 
 
 def follow_advice(agent: AgentProcess, output: str) -> None:
-    """Copy the printed line into esnode.toml in the agent's working directory, and reload."""
+    """Copy the `ignore_conditions` line that an alert printed into esnode.toml, and reload the
+    agent.
+    """
     (line,) = re.findall(r"ignore_conditions = \[.*\]", output)
     (agent.log_path.parent / "esnode.toml").write_text(f"{line}\n")
     agent.process.send_signal(signal.SIGHUP)

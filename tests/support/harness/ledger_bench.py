@@ -42,13 +42,19 @@ PUBLIC_KEYS = {node_id: signer.public_key for node_id, signer in zip(IDS, SIGNER
 
 
 class OperatorsLog:
-    """A log of signed operator commands. Signing with `after` starts a second branch of the log."""
+    """A log of signed operator commands.
+
+    Signing with `after` imitates a second operator who has not seen the later commands.
+    """
 
     def __init__(self) -> None:
         self.records: list[SignedRecord] = []
 
     def sign(self, command: PowerCommand, *, after: SignedRecord | None = None) -> SignedRecord:
-        """Append a signed command to the log. It follows the last record, or the record `after`."""
+        """Sign a command and append it to the log.
+
+        It follows the last command, or the command `after`.
+        """
         kind, body = encode_power_command(command)
         before = after or (self.records[-1] if self.records else None)
         record = OperatorRecord(
@@ -95,7 +101,7 @@ def genesis(shares: dict[NodeId, int] | None = None) -> GenesisCommand:
 
 
 def founded_log() -> OperatorsLog:
-    """Return an operator log whose first record creates the budget."""
+    """Return a log of operator commands that has one command, which creates the rack's budget."""
     log = OperatorsLog()
     log.sign(genesis())
     return log
@@ -113,7 +119,10 @@ def budget(watts: int, settles: Iterable[SignedRecord] = ()) -> BudgetSet:
 
 
 class BenchNode:
-    """One node's power ledger, whose disk writes complete only when a test says so."""
+    """One node's account of its share of the power budget.
+
+    Its disk writes finish only when a test says so.
+    """
 
     def __init__(
         self, node_id: NodeId, *, entries: Iterable[LedgerEntry] = (), may_found: bool = True
@@ -200,8 +209,8 @@ class BenchNode:
 
     @property
     def own_watts(self) -> int:
-        """The watts that this node's share of the budget is worth, according to its persisted
-        ledger.
+        """The watts that this node's share of the budget is worth, according to what is on its
+        disk.
         """
         return self.ledger.view().own_watts
 

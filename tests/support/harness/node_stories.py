@@ -43,9 +43,7 @@ class Step:
     is_server_restarted: bool
     is_priced: bool
     is_plan_changed: bool
-    """Whether the set of collectors changes in this step, so that the agent gets no
-    readings in it.
-    """
+    """Whether the agent's collectors are reconfigured in this step, so that it gets no readings."""
 
 
 def rarely() -> st.SearchStrategy[bool]:

@@ -1,4 +1,4 @@
-"""One training job in virtual time, with the agent's real measurement around it."""
+"""Simulates one training job on a virtual clock, while the agent's real code measures its speed."""
 
 import random
 

@@ -1,4 +1,7 @@
-"""Makes the steps of `paced_loop.py` follow an agent's simulated GPUs."""
+"""Tells the test program `paced_loop.py` how fast an agent's simulated GPUs are.
+
+The program's steps then slow down when its GPU is capped.
+"""
 
 import contextlib
 import threading

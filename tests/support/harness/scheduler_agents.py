@@ -1,4 +1,4 @@
-"""Real agents that act quickly through Slurm or Kubernetes."""
+"""Starts real agents that move Slurm jobs or Kubernetes pods off faulty GPUs, with short delays."""
 
 from tests.support.fakes.nvml_library.library import NvmlLibrary
 from tests.support.harness import policy_agents
@@ -60,9 +60,10 @@ def half_upgraded_driver(folder):
 
 
 def check_health_drains(library, drain_reason):
-    """Cause and then repair each GPU fault that must drain a node, and check the drain's reason.
+    """Cause each GPU fault that must drain a node, check the reason given for the drain, and repair
+    it.
 
-    `library` is the stand-in NVML library from `half_upgraded_driver`.
+    `library` is the stand-in NVML library that `half_upgraded_driver` returns.
     """
 
     def wait_for(cause):

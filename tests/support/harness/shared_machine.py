@@ -81,7 +81,7 @@ class SharedMachine:
 
 
 def _closed_folders() -> list[Path]:
-    """Return the private folders above Python and the source. A copy of one is open to all."""
+    """Return the folders above Python and the source code that other users cannot enter."""
     needed = (Path(sys.prefix), Path(sys.executable).resolve(), REPOSITORY)
     folders = {folder for path in needed for folder in (path, *path.parents) if folder.is_dir()}
     return sorted(folder for folder in folders if not folder.stat().st_mode & stat.S_IXOTH)

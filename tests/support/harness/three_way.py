@@ -1,6 +1,7 @@
-"""Runs any training script undisturbed, resumed by its framework alone, and resumed by the hook.
+"""Runs a training script in three ways, to compare their results.
 
-The results are the model's final weights, and whatever the script writes to `results/*.json`.
+It runs uninterrupted, resumed by its framework alone, and resumed by esnode. The results are the
+model's final weights, and whatever the script writes to `results/*.json`.
 """
 
 import contextlib
@@ -22,8 +23,8 @@ SAME, DIFFERENT, CRASHED = OUTCOMES = ("same", "different", "crashed")
 class Resume:
     outcome: str
     verdict: str | None
-    """The training hook's prediction, when the job was stopped, of whether its resume will be
-    exact.
+    """esnode's prediction, made when the job was stopped, of whether it will resume with identical
+    results.
     """
     log: str
 
@@ -46,9 +47,10 @@ class Trial:
     def by_hook(
         self, saving: ForkServer | None = None, resuming: ForkServer | None = None
     ) -> Resume:
-        """Stop and resume the script with the training hook.
+        """Stop the script and resume it through esnode's training hook.
 
-        `saving` and `resuming` can be fork servers with another version of the hook.
+        `saving` and `resuming` can be fork servers that run the two halves with another version of
+        the hook.
         """
         with self._job(saving or self._server, "hook") as job:
             first = job.stopped_after(f"step {self._stop}", *self._command)

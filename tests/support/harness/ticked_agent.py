@@ -1,4 +1,7 @@
-"""A fully wired agent that runs no task: the test supplies each reading and the clock."""
+"""A complete agent that runs no background tasks.
+
+A test supplies each reading, and advances the clock.
+"""
 
 from dataclasses import replace
 from pathlib import Path

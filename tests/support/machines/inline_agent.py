@@ -1,4 +1,8 @@
-"""An agent's GPU collectors, controllers and power limits in this process, on a virtual clock."""
+"""Runs an agent's real code for reading GPUs, judging their health and capping them, in this
+process.
+
+The clock is virtual.
+"""
 
 import os
 from dataclasses import replace

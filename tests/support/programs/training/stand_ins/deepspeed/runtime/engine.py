@@ -1,4 +1,7 @@
-"""The step of DeepSpeed's engine under ZeRO, which calls one optimizer once per parameter group."""
+"""Imitates the training step of DeepSpeed's engine with ZeRO.
+
+That step calls the same optimizer once for each group of parameters.
+"""
 
 
 class DeepSpeedEngine:
