@@ -96,8 +96,10 @@ def raise_limits(rack, gpus, watts, count):
 
 
 def second_writer_under_a_strict_budget(folder):
-    """Under a budget without a peak, a peer holds back watts because another program keeps raising
-    its GPU limits. A node that this slows names that peer as the cause.
+    """Another program keeps raising the GPU limits of one node, under a budget without a peak.
+
+    That node holds back watts to allow for this. A peer that is slowed as a result names the node
+    as the cause.
     """
     rack = BusyRack(folder, "one-pdu", 2, 20)
     rack.sign("n1", "power budget set r01 11.5kW")
@@ -157,8 +159,9 @@ def more_hardware(folder):
 
 
 def bank_raised_by_an_earlier_release(folder):
-    """The only node on a PDU bank stays within the bank's full rating, although an earlier release
-    signed a higher peak for the bank.
+    """An earlier release has set a peak for a PDU bank that is above the bank's full rating.
+
+    The bank's only node must stay within that rating anyway.
     """
     patch("esnode.power._wiring.second_feed:_tolerates_an_absent_agent", lambda *_: True)
     rack = BusyRack(folder, "two-feeds", 2, 18)

@@ -231,8 +231,9 @@ def listed_job(row, name):
 
 
 def stopped_job_of_a_removed_node(row):
-    """Draining a node names the stopped job that stays on it, and the command that it suggests
-    moves that job.
+    """A node is drained while it holds a stopped job.
+
+    The drain names that job, and suggests a command that moves it to another node.
     """
     row.sign("n1", "cluster drain n[1-3]")
     row.run("n4", "job submit --name once --gpus 1 -- true")

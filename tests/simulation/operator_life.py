@@ -78,9 +78,7 @@ class BusySite(Site):
 
 @contextmanager
 def without(*checks):
-    """Disable these safety checks, so that a command signs its change without them, as an older
-    version does.
-    """
+    """Disable these safety checks, so that a command skips them as it would in an older version."""
     originals = {check: patch(check, lambda *_: []) for check in checks}
     yield
     for check, original in originals.items():
@@ -500,9 +498,9 @@ def replacement_enforces_when_the_recovery_ends():
 
 
 def exit_codes_match_the_hardware(fault):
-    """Commands that run in rack r02 change the power of r01, while its node n3 has this fault.
+    """An operator in rack r02 changes the power of rack r01, whose node n3 has the given fault.
 
-    Each exit code must agree with the GPUs' true limits.
+    Each command's exit code must agree with whether the GPUs' limits really changed.
     """
     site = BusySite("r02", "r01", "r01", observing=["n3"] * (fault == "observing"))
     life, is_absent = site.life, fault in ("dead", "partitioned")

@@ -142,8 +142,8 @@ class Rack(CordedRacks):
             self.bounds["budget"] = watts, peak_watts
 
     def bound_by(self, name, mean_watts, watts):
-        """Check the rack's draw against these lower limits, once the agents have had time to meet
-        them.
+        """Start checking the rack's draw against lower limits, once the agents have had time to
+        meet them.
         """
 
         async def later():
@@ -170,9 +170,9 @@ class Rack(CordedRacks):
             await trio.sleep(1)
 
     def minute_ratio(self, end=None):
-        """Return the load's mean over the minute before `end`, as a fraction of the allowed mean.
+        """Return the highest load of the rack or any breaker in the minute before `end`.
 
-        Of the rack and its breakers, the highest fraction counts.
+        The load is the minute's mean, as a fraction of the allowed mean.
         """
         minute = [second.loads for second in self.seconds[:end][-60:]]
         return max(

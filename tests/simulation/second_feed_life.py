@@ -361,8 +361,9 @@ def previews(folder):
 
 
 def commands(folder):
-    """`power budget set` configures a second feed and its circuits, and `--lost-feed` rehearses the
-    loss of a feed.
+    """`power budget set` lets a rack use its second power feed.
+
+    `power limit add --lost-feed` then rehearses the loss of a feed.
     """
     racks = FedRacks(folder)
     racks.meter()
@@ -572,8 +573,9 @@ def busway_forecast(folder):
 
 
 def stated_fallback_forecast(folder):
-    """If the operator states the budget for a lost feed in watts, as for a generator, every
-    forecast for a second feed keeps within it.
+    """An operator states the watts that remain after a feed is lost, such as a generator's output.
+
+    Every prediction of `power capacity --second-feed` must respect that figure.
     """
     racks = FedRacks(folder)
     racks.meter()

@@ -89,8 +89,10 @@ class Racks(Row):
 
 
 def freed_watts(racks):
-    """A job migrates because that frees watts for the other jobs of its rack, although its own gain
-    in speed is too small to justify a move.
+    """A job migrates out of a rack that is short of power, although it gains too little speed
+    itself.
+
+    The move is justified by the watts that it frees for the rack's other jobs.
     """
     racks.start(3500, 3500)
     before, after = racks.move_one_job([3, 1])
@@ -106,8 +108,9 @@ def older_destination(racks):
 
 
 def both_short(racks):
-    """With both racks short of power, a migration slows the destination's jobs as the audit log
-    predicts, and no job moves back.
+    """Both racks are short of power, and a job migrates from one to the other.
+
+    The jobs there slow down as much as the audit log predicted, and no job moves back.
     """
     # Without the rate limits, only the gain decides whether a job moves again.
     policy.COOL_DOWN_SECONDS = policy.HOUR_SECONDS = 1.0

@@ -1,5 +1,6 @@
-"""Tests how the agents divide a rack's power under generated demand, which they must estimate from
-sensors.
+"""Tests how simulated agents divide a rack's budget as the GPUs' load changes.
+
+The agents do not know the true demand, and must estimate it from their sensors.
 """
 
 import json

@@ -1,4 +1,7 @@
-"""Through fan failures and repairs on a busy machine, changes stay bounded and no job starves."""
+"""Fans fail and are repaired repeatedly on a busy simulated machine.
+
+GPU limits must not change too often, and no job may be stopped again and again.
+"""
 
 import random
 from dataclasses import replace

@@ -1,5 +1,7 @@
-"""Runs the breaker benchmark (`tests.benchmarks.breakers`) on a few generated sites, and proves
-that its checks can fail.
+"""On a few randomly wired sites, the budgets that esnode derives overload no breaker.
+
+This is a short run of `tests.benchmarks.breakers`. It also proves that its checks detect an
+injected bug.
 """
 
 from itertools import product

@@ -1,5 +1,6 @@
-"""Compares each job's speed with that under fixed GPU limits, in simulated racks with imperfect
-sensors.
+"""Jobs that alternate between work and pauses run as fast under esnode as under fixed GPU limits.
+
+The racks are simulated, with imperfect sensors.
 """
 
 import json

@@ -12,8 +12,9 @@ from tests.support.harness.slow_cases import seeds, slow_cases
 
 NODES = 16
 UNSERVED_RATIO_MAX = 0.07
-"""The most power that a busy node may still be short of 80 s after the last fault, as a fraction of
-the budget.
+"""How far a busy node's cap may still be below what it should get, 80 s after the last fault.
+
+The value is a fraction of the budget.
 """
 SEEDS_MAX = 8
 

@@ -1,4 +1,7 @@
-"""The scenarios of `python -m simulations.power`: their figures, reports and exit codes."""
+"""Tests the scenarios of the rack power simulator, `python -m simulations.power`.
+
+The tests cover the figures that they measure, their reports and their exit codes.
+"""
 
 import json
 

@@ -138,8 +138,8 @@ def test_every_minute_holds_at_every_level_when_all_idle_nodes_wake(fault, load,
 @pytest.mark.slow
 @pytest.mark.parametrize("is_mean", [False, True])
 def test_limit_on_the_borrowers_rack_holds_while_other_racks_have_room(is_mean):
-    """A rack stays within its own temporary limit, although other racks of the row have watts to
-    lend. The lower budget after a lost feed is an example of such a limit.
+    """A rack stays within its own temporary power limit, although other racks of its row have spare
+    watts.
     """
     trace = trace_of(130, 700, 700, 120, 120, 120, 120)
     layout = layout_of(trace)

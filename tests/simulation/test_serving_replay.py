@@ -1,5 +1,6 @@
-"""Tests the simulation `replay serving`: its model of inference servers, its inputs, and its
-results on generated requests.
+"""Tests the simulation of inference servers under a power budget (`replay serving`).
+
+The tests cover its model of a server, its input files, and its results on generated requests.
 """
 
 import json

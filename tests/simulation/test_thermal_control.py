@@ -10,9 +10,9 @@ from esnode.drivers.simulated.machine import FaultInjected
 from tests.support.harness.thermal_bench import ThermalBench, run_disturbances
 
 HELD_SECONDS_MAX = 20.0
-"""The longest time for which a GPU may be in its own thermal slowdown.
+"""The longest time for which a GPU may be so hot that it throttles itself.
 
-A heat sink has a time constant of 20 to 30 s, and three readings that are 5 s apart take 10 s.
+A heat sink has a time constant of 20 to 30 s, and the agent needs three readings, which take 10 s.
 """
 
 CHANGES_PER_HOUR_MAX = 100

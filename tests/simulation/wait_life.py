@@ -111,9 +111,10 @@ def earlier_sweep(lab):
 
 
 def library_and_changes(lab):
-    """If two jobs have one name, the Python library waits for both.
+    """Two jobs on different nodes have the same name.
 
-    A command that changes a job picks the one on the local node.
+    Waiting for that name through the Python library waits for both. A command that changes a job
+    picks the one on the local node.
     """
     remote, local = lab.submit("n2", "fold"), lab.submit("n1", "fold")
     preview = lab.run("n1", "job time 1h fold --dry-run").stdout
@@ -222,9 +223,9 @@ def result_from_another_node(lab):
 
 
 def wait_inside_a_job(lab):
-    """`job wait` inside a job does not wait for that job.
+    """A job that runs `job wait` does not wait for itself.
 
-    With a pattern, it also skips the job's earlier runs.
+    If it waits for a name pattern, earlier jobs with its own name are ignored too.
     """
     lab.end(lab.submit("n1", "train-then-eval"), is_failure=True)
     own = os.environ["ESNODE_JOB_ID"] = lab.submit("n1", "train-then-eval")

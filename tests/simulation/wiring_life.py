@@ -337,8 +337,10 @@ def membership(folder):
 
 
 def feeds_and_banks(folder):
-    """The budgets protect two feeds with different line-to-line wiring, and a PDU bank with its own
+    """A rack's two power feeds are wired between pairs of lines, and one PDU bank has its own
     breaker.
+
+    The budgets must protect all of these circuits.
     """
     rack = WiredRack(folder, 4)
     rack.load(1.0, "n1", "n2", "n3", "n4")
