@@ -1,9 +1,11 @@
-"""`python -m tests.benchmarks.allocation`: work under a budget, against static caps.
+"""`python -m tests.benchmarks.allocation`: the work done under a budget, compared with fixed
+limits.
 
-Replays every trace of a folder at four budgets, without and with a peak. With `--agents`, real
-agents play the named traces instead, and are compared with the replay. With `--meters`, the replay
-runs behind several meters, and is compared with an ideal one. With `--sources`, it runs with node
-meters, with only a rack PDU, and without any meter.
+It simulates every recording of GPU demand in a folder at four budgets, without and with a peak.
+
+`--agents` runs real agents on the named recordings, and compares them with the simulation.
+`--meters` compares several realistic meters with an ideal one. `--sources` compares racks that have
+node meters, only a rack PDU, or no meter.
 """
 
 import argparse

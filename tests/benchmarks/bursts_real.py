@@ -32,9 +32,9 @@ BEHIND_POINTS_MAX = 1.0
 
 
 def meter_line(samples):
-    """Fit a straight line from the GPUs' draw to the servers' true draw.
+    """Fit a straight line that converts the GPUs' draw to the whole server's draw.
 
-    These servers draw more than the nodes of a simulated replay.
+    The fit is needed because these servers draw more than those of the pure simulation.
     """
     machines = [machine for by_name in samples.values() for machine in by_name.values()]
     gpu_watts = [

@@ -1,7 +1,8 @@
 """`python -m tests.benchmarks.driver_load`: real agents on the stand-in NVML library.
 
-`cost` compares NVML calls and CPU time with 0.4.0, side by side, under a budget with a steady load.
-`defects FOLDER` plays 70 s of four demand traces with a slow disk or a slow driver on every node.
+`cost` compares the NVML calls and CPU time with those of release 0.4.0, under a budget and a steady
+load. `defects FOLDER` runs 70 s of four recorded workloads, with a slow disk or a slow driver on
+every node.
 """
 
 import argparse

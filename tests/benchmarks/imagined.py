@@ -1,6 +1,6 @@
-"""A node in accelerated time: real host readings, simulated GPUs, the real agent and tables.
+"""A node whose clock runs faster than real time, with real host readings and simulated GPUs.
 
-It has no threads and no server, and computes its ticks without waiting between them.
+It runs the agent's real code without threads or a server, and never waits between readings.
 """
 
 from pathlib import Path

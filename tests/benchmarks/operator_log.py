@@ -1,6 +1,7 @@
-"""CPU time of one `budget set` on the first day, and after years of hourly changes.
+"""Measures the CPU time of one `power budget set` as the log of operator commands grows.
 
-python -m tests.benchmarks.operator_log
+It compares a new cluster with one that has had hourly changes for years. Run `python -m
+tests.benchmarks.operator_log`.
 """
 
 import resource

@@ -12,9 +12,9 @@ SEEDS = 20
 
 
 def predecessor_cause(snapshots, has_pod_event):
-    """Return the root cause that esnode-core, the predecessor, would name.
+    """Return the root cause that esnode-core, the earlier program that esnode replaces, would name.
 
-    Real pod events replace its test of the load average.
+    Where esnode-core guessed pod events from the load average, this uses the real events.
     """
     has_loss = False
     for before, now in pairwise(snapshots):

@@ -54,9 +54,9 @@ def bounds_of(form, rating):
 
 
 class TwoFeedRack(TraceRack):
-    """A rack whose agents know from the start which lower budget applies after a lost feed.
+    """A simulated rack that is configured from the start with a lower budget for a lost power feed.
 
-    They can therefore keep an overload short.
+    Its agents can therefore end an overload quickly.
     """
 
     def __init__(self, fallback, *arguments, **options):

@@ -1,7 +1,8 @@
-"""`python -m tests.benchmarks.shadow_mode TRACE...`: the predicted gain against the real one.
+"""`python -m tests.benchmarks.shadow_mode TRACE...`: checks the gain that shadow mode predicts.
 
-Real agents play the start of a demand trace twice: in shadow mode, after which `esnode report`
-predicts, and then enforcing. The real work is scored from the limits that the GPUs had.
+Real agents run the start of a recorded workload twice. The first run is in shadow mode, after which
+`esnode report` predicts a gain. The second enforces the budget, and its real gain is computed from
+the GPUs' limits.
 """
 
 import argparse
@@ -48,7 +49,11 @@ class ShadowRack(NvmlRack):
 
 
 def write_excerpt(source, target, seconds):
-    """Write the start of a trace with every second node, since traces group nodes by workload."""
+    """Write a shorter copy of a recorded workload, with only its start and every second node.
+
+    Taking every second node keeps the mix of jobs, because a recording lists similar nodes
+    together.
+    """
     trace = read_demand_trace(source)
     kept = [at for columns in list(trace.nodes.values())[::2] for at in columns]
     with target.open("w", newline="") as file:

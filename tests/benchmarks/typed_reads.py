@@ -1,10 +1,9 @@
-"""Counts the reads by key in the views and the library, and how many of them mypy checks.
+"""Counts how many dictionary reads in esnode's output code and library are checked by mypy.
 
-    python -m tests.benchmarks.typed_reads [--list]
+Run `python -m tests.benchmarks.typed_reads [--list]`.
 
 A read is `value["key"]` or `value.get("key")`, with a literal key. It is checked if `value` is a
-`TypedDict`. A read of a map whose values have a type, such as `dict[str, int]`, is not a read of
-a document's field, and is counted apart.
+`TypedDict`. Reads of a plain mapping, such as `dict[str, int]`, are counted separately.
 """
 
 import argparse

@@ -78,8 +78,8 @@ def browsers(port, pages):
 
 
 def cut_seconds(rack):
-    """Lower the budget, and return the time from its record in the operator log until a GPU's limit
-    has fallen.
+    """Lower the budget, and return the time from the agent storing that command until a GPU's limit
+    falls.
     """
     log = rack.state_dir("gpu-01") / "operator.log"
 

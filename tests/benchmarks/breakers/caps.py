@@ -1,8 +1,7 @@
-"""Computes the node caps that a set of power budgets allows.
+"""Computes the caps that nodes can get under a set of overlapping power budgets.
 
-All watts count from each node's power floor, which is its draw at the lowest limits. A `Room` is
-one budget: the portion of each node's draw that counts against it, and the watts that its nodes
-share.
+All watts count from each node's draw at its lowest limits. A `Room` describes one budget: the watts
+that its nodes share, and the fraction of each node's draw that counts against it.
 """
 
 from typing import NamedTuple

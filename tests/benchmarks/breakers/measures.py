@@ -29,12 +29,14 @@ class Result:
     refusal: str = ""
     has_fault: bool = False
     protected: tuple[tuple[float, str], ...] = ()
-    """The loaded breakers for which esnode reports no wiring fault, as (worst current over the
-    allowed current, name).
+    """The breakers that esnode claims to protect, each as a pair of a load ratio and a name.
+
+    The ratio is the worst current that the budgets permit, divided by the allowed current.
     """
     exposed: tuple[tuple[float, str], ...] = ()
-    """The breakers for which esnode reports a wiring fault, as (worst current over the allowed
-    current, name).
+    """The breakers that esnode reports as unprotected, each as a pair of a load ratio and a name.
+
+    The ratio is the worst current that the budgets permit, divided by the allowed current.
     """
     comparison_count: int = 0
     rises: tuple[str, ...] = ()
@@ -191,9 +193,10 @@ def stated_by_cords(rack):
 
 
 def binding_ratios(rack):
-    """Return the highest breaker current of a busy rack, as a fraction of the continuous rating.
+    """Return the highest breaker current of a busy rack, as a fraction of its continuous rating.
 
-    The first figure is after the worst allowed failures, and the second without any.
+    There are two figures: after the worst failure that the wiring must tolerate, and without a
+    failure.
     """
     site = Site(racks=(rack,))
     watts = _busy_draws(site, plan_of(site))

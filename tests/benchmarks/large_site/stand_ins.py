@@ -83,7 +83,9 @@ class StandIns:
         self.send(one, [messages.Application(channel=channel, priority=0, payload=payload)])
 
     def follow_log(self):
-        """Follow the operator log in the agent's own files, which costs the agent nothing."""
+        """Learn the operator's commands by reading the real agent's files, which costs the agent no
+        CPU time.
+        """
         files = [self.site.state / name for name in ("operator.log", "limits.log")]
         if self.seen == (seen := [path.stat().st_size for path in files if path.exists()]):
             return

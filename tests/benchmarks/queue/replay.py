@@ -1,6 +1,6 @@
-"""Replays job submissions on simulated nodes, ordered by the agents' own `plan_queue`.
+"""Simulates job submissions on a cluster, with the agents' real code for ordering the queue.
 
-Only the messages are modelled: what each scheduler knows, and how late.
+Only the messages between nodes are modelled: what each node knows, and how late it learns it.
 """
 
 import heapq
@@ -196,9 +196,11 @@ class Replay(ABC):
         return [(self.nodes[turn.owner].job_of(turn), turn) for turn in turns if turn.node]
 
     def note_backfill(self, job: Submission, turn: Turn, turns: Sequence[Turn]) -> None:
-        """If a job is backfilled, record when the job that waits for those GPUs was due to start.
+        """If this job takes GPUs that are held for a waiting job, record when the waiting job was
+        due to start.
 
-        That time comes from the node's true state, and not from the plan.
+        That time comes from the node's true state, and not from the scheduler's possibly outdated
+        view.
         """
         self.backfills = [backfill for backfill in self.backfills if backfill.job != job]
         if turn.is_backfill:
@@ -431,7 +433,7 @@ class QueuePerNode(Replay):
         return False
 
     def _accepts(self, node: Node, job: Submission) -> bool:
-        """Whether the node would start the job, if it competed in that node's own queue."""
+        """Whether the node would start another node's job, if that job waited in its own queue."""
         visitor = QueueReport(groups=(_group([job], 1, self.now),))
         plan = plan_queue({node.name: node.report, "visitor": visitor}, SUBMISSION_ORDER)
         return any(turn.is_start and turn.owner == "visitor" for turn in plan.turns)
