@@ -64,8 +64,9 @@ def _build_tree(folder, tests_version, code_version):
 
 
 def _selection(tree, version):
-    """Return the pytest arguments that select a release's test files, without the tests whose
-    different result is accepted.
+    """Return the pytest arguments that select a release's tests.
+
+    Tests that are known to give a different, accepted result with newer code are left out.
     """
     paths = {path for pattern in SETTINGS["files"] for path in tree.glob(pattern)}
     files = {str(path.relative_to(tree)) for path in paths}

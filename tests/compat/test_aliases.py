@@ -1,4 +1,7 @@
-"""Old import paths and names behave like the originals, and the project does not use them."""
+"""Import paths and names that have been renamed still work under their old spelling.
+
+esnode's own code uses only the new spellings.
+"""
 
 import ast
 import importlib

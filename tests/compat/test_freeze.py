@@ -1,4 +1,7 @@
-"""`cluster freeze` in a rack in which one agent still runs an earlier release."""
+"""`cluster freeze`, which fixes a rack's GPU limits, names any agent that is too old to obey it.
+
+That agent still applies later operator commands.
+"""
 
 from contextlib import ExitStack
 

@@ -1,4 +1,7 @@
-"""Released agents can read a gossiped node state that also lists the node's health conditions."""
+"""Nodes now include their health conditions in gossip.
+
+Agents of earlier releases can still read it.
+"""
 
 from cluster.rack.conditions import Condition, ConditionKind
 from cluster.rack.model import NodeState

@@ -1,6 +1,7 @@
-"""Launch scripts and checkpoints of 0.9.0 and 0.10.0 keep the hash seed that they were made with.
+"""A training job that was started under 0.9.0 or 0.10.0 keeps its `PYTHONHASHSEED` after an
+upgrade.
 
-The hook of 0.9.0 set no `PYTHONHASHSEED`, and that of 0.10.0 set one for every job.
+Release 0.9.0 did not set that variable, and 0.10.0 set it for every job.
 """
 
 import json

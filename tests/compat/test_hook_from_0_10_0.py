@@ -1,4 +1,6 @@
-"""The present training hook and that of 0.10.0 can each read all files that the other stores."""
+"""A training job that was saved under release 0.10.0 resumes under this version, and
+the reverse.
+"""
 
 import contextlib
 import json

@@ -1,6 +1,4 @@
-"""Training state that the hook saved resumes after an upgrade from 0.8.0, and after a rollback to
-it.
-"""
+"""A training job that was saved under release 0.8.0 resumes under this version, and the reverse."""
 
 import contextlib
 

@@ -1,6 +1,4 @@
-"""The present training hook and that of 0.9.0 can each resume a training run that
-the other saved.
-"""
+"""A training job that was saved under release 0.9.0 resumes under this version, and the reverse."""
 
 import contextlib
 

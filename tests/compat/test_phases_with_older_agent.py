@@ -1,5 +1,5 @@
-"""A rack's phases get budgets, and are then rewired, while one of its agents is of
-release 0.6.0.
+"""An agent of release 0.6.0 obeys the budget of its phase, also after its node moves to another
+phase.
 """
 
 from contextlib import ExitStack

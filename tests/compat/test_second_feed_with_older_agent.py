@@ -1,4 +1,7 @@
-"""A node of a rack that uses its second feed is rolled back to 0.7.0, and a feed then fails."""
+"""A rack draws more than one power feed can carry, and one of its agents is rolled back to 0.7.0.
+
+The rack must then stay within one feed's ratings until that agent is upgraded.
+"""
 
 from contextlib import ExitStack
 

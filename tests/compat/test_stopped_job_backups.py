@@ -1,4 +1,9 @@
-"""Agents before 0.7.0 cannot keep a stopped job's backup, and must never start such a job."""
+"""Nodes back up their jobs' descriptions on peers, but agents before 0.7.0 do not know stopped
+jobs.
+
+Such an agent must never start a stopped job from its backup, and does not count as holding that
+backup.
+"""
 
 from contextlib import ExitStack
 

@@ -158,8 +158,9 @@ def test_stored_confirmations_keep_the_cap_while_a_member_stays_off(rack):
 
 @pytest.fixture(scope="module")
 def servers(tmp_path_factory, release):
-    """Yield two fork servers for training scripts: one with the training hook of 0.6.0, and one
-    with the present hook.
+    """Yield two servers that run training scripts.
+
+    One uses the old release's code for saving and resuming, and the other uses the current code.
     """
     old_hook = tmp_path_factory.mktemp("old-hook")
     release.python("-m", "esnode", "instrument", "--install", str(old_hook))

@@ -206,8 +206,9 @@ def test_job_that_saved_under_the_release_resumes_after_the_upgrade(rack):
 
 @pytest.fixture(scope="module")
 def servers(tmp_path_factory, release):
-    """Yield two fork servers for training scripts: one with the training hook of 0.7.0, and one
-    with the present hook.
+    """Yield two servers that run training scripts.
+
+    One uses the old release's code for saving and resuming, and the other uses the current code.
     """
     old_hook = tmp_path_factory.mktemp("old-hook")
     release.python("-m", "esnode", "instrument", "--install", str(old_hook))
