@@ -1,1 +1,3 @@
-"""Packages, playbook, manifests and monitoring against the real programs."""
+"""Tests the packages, Ansible playbook, Kubernetes manifests and monitoring files with the real
+tools.
+"""

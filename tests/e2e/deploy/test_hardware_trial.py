@@ -1,4 +1,7 @@
-"""The manual's hardware trial, run from the deb under systemd on simulated GPUs."""
+"""Runs the manual's procedure for trying esnode on real hardware, here on simulated GPUs.
+
+esnode is installed from the Debian package, under systemd.
+"""
 
 import json
 import re

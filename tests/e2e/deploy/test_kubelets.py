@@ -145,8 +145,9 @@ class Rack:
 
 
 def install(rack):
-    """Follow steps 3 to 6 of the manual, and run a GPU pod that tolerates all taints
-    on each node.
+    """Install esnode by steps 3 to 6 of the Kubernetes manual, and start a GPU pod on each node.
+
+    These pods tolerate all taints.
     """
     for node in NODES[:2]:
         rack.label(node, "esnode/rack=r01", "gpu=true")

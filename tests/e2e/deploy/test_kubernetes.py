@@ -1,4 +1,7 @@
-"""The manifests and the chart on a real API server, with their containers run as processes."""
+"""Tests the Kubernetes manifests and the Helm chart on a real API server.
+
+Their containers run as local processes.
+"""
 
 import json
 import subprocess

@@ -1,4 +1,7 @@
-"""The deb on a real kernel: a budget and jobs through an upgrade, a reboot and a power loss."""
+"""The Debian package keeps a power cap and its jobs through an upgrade, a reboot and a power loss.
+
+It runs in a virtual machine with a real kernel.
+"""
 
 import json
 import re

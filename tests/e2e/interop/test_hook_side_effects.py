@@ -1,4 +1,6 @@
-"""A training run that is never stopped ends the same with the hook as without it."""
+"""esnode's code for saving and resuming does not change the results of a training that is never
+stopped.
+"""
 
 import contextlib
 

@@ -38,10 +38,11 @@ LEFT_OUT = re.compile(
     r"node_(uname|scrape|time_seconds|boot|pressure_irq|os_|netstat_TcpExt_TCP(OFO|Rcv)|watchdog|"
     r"nf_conntrack_entries$|dmi)"
 )
-"""The node_exporter metrics that are not compared.
+"""The node_exporter metrics that are not compared with esnode's.
 
 Some do not come from the recorded `/proc` and `/sys`, and some are newer than Debian's
-node_exporter. Two have files that were recorded on different machines or hold control characters.
+node_exporter. For two, the recorded files are unusable: they come from different machines, or hold
+control characters.
 """
 DEVICES_WITH_TWO_CHIPS = ("ieee80211_phy0", "platform_asus_nb_wmi")
 """Devices with two hwmon chips. node_exporter gives both chips one name, and drops one of them."""

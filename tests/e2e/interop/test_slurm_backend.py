@@ -1,4 +1,7 @@
-"""The Slurm back end against a real Slurm: odd jobs, administrators and crashes."""
+"""Tests the code that lists, drains and migrates Slurm jobs, against a real Slurm.
+
+The tests cover unusual jobs, an administrator's own drains, and crashes of the agent.
+"""
 
 import sys
 

@@ -1,4 +1,4 @@
-"""The hook saves and resumes real Trainer, Lightning and plain PyTorch programs."""
+"""esnode saves and resumes real Hugging Face Trainer, Lightning and plain PyTorch programs."""
 
 import contextlib
 import json
@@ -26,7 +26,10 @@ both_frameworks = pytest.mark.parametrize(
 ALL_STEPS = list(range(1, 21))
 """The step numbers of a whole training run. On one rank, an epoch has 12 steps."""
 LONGER = "--steps=32"
-"""A longer run, because several ranks take up to 20 steps to answer a save request."""
+"""The option for a longer training run.
+
+With several processes, a training can take up to 20 steps to answer a request to save.
+"""
 
 
 @pytest.fixture(scope="module")

@@ -1,4 +1,6 @@
-"""A real agent under a budget, while every NVML call blocks."""
+"""A GPU driver whose calls all block is not mistaken for a hardware fault, and the limits stay in
+force.
+"""
 
 from contextlib import ExitStack
 

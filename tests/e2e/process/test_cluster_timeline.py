@@ -1,4 +1,6 @@
-"""The merged timeline of real agents."""
+"""The cluster's timeline of events, merged from real agents, shows no repeated event or false
+failure.
+"""
 
 import json
 import signal

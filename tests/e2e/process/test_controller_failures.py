@@ -1,4 +1,7 @@
-"""Exceptions in the controllers of a real agent."""
+"""One of a real agent's control loops raises an exception.
+
+A less important loop is reported and restarted, and a critical one ends the agent.
+"""
 
 import sys
 

@@ -1,4 +1,7 @@
-"""A Python in FIPS mode, imitated as RHEL 9 has it: BLAKE2b takes no digest size."""
+"""On a Python in FIPS mode, the agent serves metrics, and cluster features give one clear error.
+
+The test imitates RHEL 9, on which the hash BLAKE2b accepts no digest size.
+"""
 
 import pytest
 

@@ -1,4 +1,7 @@
-"""Real agents, one of them without root rights: every view agrees on which GPUs are free."""
+"""An agent without root rights cannot run other users' jobs, so its GPUs are not shown as free.
+
+All commands must agree on that.
+"""
 
 import json
 import os

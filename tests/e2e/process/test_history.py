@@ -1,4 +1,7 @@
-"""The metrics history of a real agent: commands, exports, and failures of disk and clients."""
+"""Tests the metrics history that a real agent stores.
+
+The tests cover querying and exporting it, and failures of the disk or of a client.
+"""
 
 import csv
 import json

@@ -1,4 +1,7 @@
-"""A job that cannot run is reported at its submission, and while it waits."""
+"""A job that no node can run is refused when it is submitted.
+
+A waiting job shows why it cannot start.
+"""
 
 import json
 import signal

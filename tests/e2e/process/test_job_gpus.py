@@ -1,4 +1,7 @@
-"""A job stays on its GPUs under real launchers, and a process that uses others is reported."""
+"""A job uses only its own GPUs, even under launchers such as DeepSpeed that choose GPUs themselves.
+
+If one of its processes uses another GPU anyway, esnode reports that.
+"""
 
 import json
 import subprocess
@@ -33,8 +36,9 @@ def machine(tmp_path_factory):
 
 @pytest.fixture(scope="module")
 def deepspeed(tmp_path_factory):
-    """Install DeepSpeed's launcher apart from the training environment, where it would affect
-    Trainer.
+    """Install DeepSpeed's launcher in its own virtual environment.
+
+    In the shared training environment, it would change the behaviour of Hugging Face's Trainer.
     """
     python = training_environment().program("python")
     folder = tmp_path_factory.mktemp("deepspeed")

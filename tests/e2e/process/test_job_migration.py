@@ -1,4 +1,4 @@
-"""Real agents migrate a real job, even when they are killed at each journal record."""
+"""Real agents migrate a real job, even if an agent is killed at any step of the migration."""
 
 import json
 import signal

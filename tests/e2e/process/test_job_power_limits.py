@@ -1,4 +1,7 @@
-"""A job's own power limit, in real agents on simulated GPUs."""
+"""A job can ask for a power limit on its own GPUs.
+
+Tests that with real agents on simulated GPUs.
+"""
 
 import signal
 from contextlib import ExitStack

@@ -1,4 +1,4 @@
-"""Submissions to a long queue are scheduled in batches."""
+"""A job that fits the free GPUs starts, even if it is submitted behind a long queue."""
 
 import httpx
 import pytest

@@ -1,4 +1,7 @@
-"""A real agent serves esnode-core's control routes over TCP, with a token."""
+"""A real agent serves the device and task API of esnode-core, the earlier program that it replaces.
+
+Over TCP, that API needs a token.
+"""
 
 import http.client
 import json

@@ -1,4 +1,6 @@
-"""The node overview under a real systemd and journald."""
+"""The overview of a node shows its service's state and warnings, read from a real systemd and
+journald.
+"""
 
 import os
 import sys

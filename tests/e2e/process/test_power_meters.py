@@ -1,4 +1,8 @@
-"""Real agents under a budget, with snmpd as the PDUs of the A and B feeds."""
+"""Real agents read a rack's two PDUs over SNMP, and lower their caps if those show an unexpected
+load.
+
+They also cope with losing a PDU, or the only agent that reads it.
+"""
 
 import re
 import signal

@@ -1,4 +1,7 @@
-"""Six real agents on three phases, with one site file and only their PDU's address as settings."""
+"""Six real agents keep each of three phases within its breaker's rating.
+
+Their only configuration is one site file and their PDU's address.
+"""
 
 import shutil
 import signal

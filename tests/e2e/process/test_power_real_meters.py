@@ -1,4 +1,8 @@
-"""Real agents behind a lagging ACPI meter and a slow `ipmitool`, on the stand-in NVML library."""
+"""Real agents keep their budget although their power meters are slow.
+
+One node has a lagging ACPI meter, and another a slow `ipmitool`. The GPUs are on the stand-in NVML
+library.
+"""
 
 import json
 from contextlib import ExitStack

@@ -1,4 +1,6 @@
-"""Commands and the queue's order, for jobs on another node than the user's."""
+"""A user can cancel stopped jobs by name or by state from any node, and not only from the job's
+own.
+"""
 
 import json
 from contextlib import ExitStack

@@ -1,6 +1,7 @@
-"""Every route as each role, with real users and two root agents.
+"""Calls every API route as each kind of user, on two real agents that run as root.
 
-The expected rights are written out here, so that a wrong row of the table fails the test.
+The expected rights are written out here, so that a mistake in the agent's own table of access rules
+fails the test.
 """
 
 import json

@@ -1,4 +1,7 @@
-"""The pages "One machine" and "Jobs", with a root agent, real sudo and two ordinary users."""
+"""Follows the manual's pages "One machine" and "Jobs" with real sudo and two ordinary users.
+
+Each user can run and read only their own jobs.
+"""
 
 import json
 import re

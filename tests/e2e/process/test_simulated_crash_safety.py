@@ -1,4 +1,7 @@
-"""The simulated machine outlives every process that uses it, however that process ends."""
+"""The simulated hardware keeps its state in a file that several processes share.
+
+That state stays consistent if they write at once, or if one is killed at any instant.
+"""
 
 import os
 import signal
