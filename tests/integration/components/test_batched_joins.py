@@ -1,4 +1,6 @@
-"""Nodes that join at the same time are admitted in one batch, with one signature."""
+"""A member admits nodes that ask to join at the same time together, and signs only once for them
+all.
+"""
 
 from pathlib import Path
 

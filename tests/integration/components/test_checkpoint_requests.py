@@ -1,4 +1,7 @@
-"""One checkpoint request is in flight per attempt, and signals reach the process that saves."""
+"""The agent asks a job to save a checkpoint only once at a time.
+
+Its signals reach the process that saves before the job's workers and wrapper scripts.
+"""
 
 import sys
 

@@ -100,7 +100,7 @@ async def test_job_transferred_during_restore_is_not_started_here(
 
 
 class TransferringAdapter(MemoryJobs):
-    """An adapter that transfers the job to another node at the moment of its start."""
+    """A fake job runner that migrates the job to another node at the very moment of its start."""
 
     def __init__(self, journal: JobJournal) -> None:
         super().__init__()

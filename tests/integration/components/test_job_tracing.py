@@ -1,4 +1,7 @@
-"""Tracing a migrated job from node to node, until a node does not answer."""
+"""To find a job that has migrated, a node follows it from each node to the next.
+
+If one of them does not answer, the search stops there and says so.
+"""
 
 from collections.abc import Mapping
 from types import SimpleNamespace
@@ -18,7 +21,9 @@ NAMES = {ONE: "n1", TWO: "n2", THREE: "n3"}
 
 
 class Nodes:
-    """One node's view of its peers, which answer from their own job tables."""
+    """A fake connection from one node to its peers, each of which answers from its own list of
+    jobs.
+    """
 
     def __init__(self, own: NodeId, job_tables: Mapping[NodeId, JobTable]) -> None:
         self._own, self._job_tables = own, job_tables
@@ -49,7 +54,7 @@ def standing(own: NodeId, job_tables: Mapping[NodeId, JobTable]) -> OwnershipMon
 
 
 def left(to: NodeId, epoch: int) -> JobTable:
-    """Return the job table of a node that has handed the job over to `to`."""
+    """Return the list of jobs of a node whose job has migrated to the node `to`."""
     handed = HandedOver(
         job=JOB, epoch=epoch + 1, at_unix_seconds=NOW, to_node=to.hex(), to_name=NAMES[to]
     )

@@ -1,4 +1,8 @@
-"""A node's behaviour when its budget is removed, and when it is set again."""
+"""When a node's budget is removed, its GPUs get their default limits back, unless other limits
+apply.
+
+Also tests setting a budget again.
+"""
 
 import pytest
 

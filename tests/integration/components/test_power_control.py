@@ -1,4 +1,4 @@
-"""Rack power control with real cluster hosts on loopback, and in-memory devices."""
+"""Two nodes keep a rack's budget with their real power control and networking, on fake GPUs."""
 
 from contextlib import AsyncExitStack
 from pathlib import Path

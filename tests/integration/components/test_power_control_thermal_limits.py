@@ -1,4 +1,4 @@
-"""Thermal limits on a node that is also capped by a rack budget."""
+"""A limit that cools a hot GPU never lets the node exceed its share of the rack's budget."""
 
 from dataclasses import dataclass, field
 from pathlib import Path

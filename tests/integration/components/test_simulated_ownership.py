@@ -1,4 +1,7 @@
-"""`sudo esnode simulated` must leave the machine's files to the agent's user."""
+"""`sudo esnode simulated` changes the simulated hardware's files, which must keep their owner.
+
+Otherwise, an agent that runs as an ordinary user could no longer write them.
+"""
 
 import os
 import tempfile

@@ -1,5 +1,7 @@
-"""A request to save and stop waits for every training process of a job, with and
-without cgroups.
+"""When a job is asked to save and stop, the agent waits until every training process of it has
+saved.
+
+That holds with and without cgroups.
 """
 
 import os
