@@ -1,4 +1,6 @@
-"""The cache of verified signatures saves work, and stays bounded under untrusted input."""
+"""A signature that has been verified is not verified again, and the cache for that has a bounded
+size.
+"""
 
 from cluster.base.signatures import _CACHE_MAX, CachingVerifier
 

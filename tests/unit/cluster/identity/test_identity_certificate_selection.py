@@ -1,4 +1,4 @@
-"""Which certificate applies when a node has several."""
+"""A node can have several certificates, such as after a renewal. Tests which of them applies."""
 
 from dataclasses import replace
 

@@ -1,4 +1,7 @@
-"""Enrolment from `cluster init` to certificate renewal, and the limits of an invite."""
+"""Tests how a node gets its certificate, from `cluster init` through joining to renewal.
+
+Also tests the limits that an invite token puts on that certificate.
+"""
 
 from dataclasses import replace
 

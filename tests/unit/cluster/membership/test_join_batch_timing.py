@@ -1,4 +1,7 @@
-"""How long a join request waits for others to share its batch."""
+"""A member delays a join request briefly, to admit several nodes at once.
+
+Tests how long it waits.
+"""
 
 import pytest
 

@@ -1,4 +1,6 @@
-"""The cluster state that a node restores after a restart."""
+"""A node stores the cluster's members and its own incarnation number, and restores them after a
+restart.
+"""
 
 from dataclasses import replace
 from pathlib import Path

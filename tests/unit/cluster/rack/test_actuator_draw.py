@@ -1,5 +1,6 @@
-"""If a node draws more than the cap that its hardware accepted, the rack must count the higher
-draw.
+"""A node's hardware may accept a cap and still draw more.
+
+The rack must then count the higher draw.
 """
 
 from cluster.rack.actuator import (

@@ -1,4 +1,7 @@
-"""How the nodes of a gang, which run one synchronous job, divide their watts."""
+"""Nodes that run one synchronous training job are called a gang.
+
+Tests how they redistribute watts among themselves, without taking any from other nodes.
+"""
 
 import random
 
@@ -20,7 +23,9 @@ def rank(need_watts, model="beef"):
 
 
 def target_watts(*demands):
-    """Exchange the nodes' reports twice, and return their shares of 3,000 W."""
+    """Let nodes with these demands exchange their reports twice, and return each one's part of
+    3,000 W.
+    """
     reports = {}
     for node, demand in 2 * list(zip(NODES, demands, strict=True)):
         reports[node] = balanced_demand(demand, node, reports) if demand.gpu_model else demand

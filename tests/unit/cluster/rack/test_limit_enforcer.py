@@ -22,9 +22,9 @@ TENTH = SHARES_TOTAL // 10
 
 
 class Observer:
-    """The node A, which has confirmed a temporary power limit.
+    """The node A, which follows a temporary power limit and judges whether the rack meets it.
 
-    Its peers B and C send reports, but have missed the limit.
+    Its peers B and C report their shares of the budget, but have not heard of the limit.
     """
 
     def __init__(self):

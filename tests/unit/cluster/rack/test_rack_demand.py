@@ -1,4 +1,4 @@
-"""A node's power demand, as estimated from its draw and its cap."""
+"""Tests how a node estimates the watts that it would use, from its present draw and its cap."""
 
 from dataclasses import replace
 

@@ -1,4 +1,7 @@
-"""The emergency throttle that follows when a meter shows a rack above its budget."""
+"""If a meter shows that a rack is above its budget, the nodes lower their caps at once.
+
+Tests the size of that emergency throttle, and how it spreads to the other nodes.
+"""
 
 from random import Random
 

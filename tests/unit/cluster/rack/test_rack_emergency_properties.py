@@ -1,4 +1,8 @@
-"""Invariants of the emergency throttle and of demand, for any measurements and messages."""
+"""Property tests of the emergency throttle, which lowers caps when a meter shows an overload.
+
+For example, it never raises a cap and always ends. Also checks the bounds of a node's estimated
+demand.
+"""
 
 from random import Random
 

@@ -1,4 +1,4 @@
-"""Weighted max-min fair division of a rack's shares among its nodes."""
+"""A rack's budget is divided among its nodes by weighted max-min fairness. Tests that division."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""Invariants of the fair division of shares, for any demands."""
+"""Property tests of how a rack's budget is divided among its nodes, for any demands."""
 
 from itertools import pairwise
 from random import Random
@@ -211,7 +211,9 @@ def test_matching_moves_the_surplus_in_few_transfers(
 
 
 def filled_by_floats(total: float, claimed: list[ShareClaim]) -> list[float]:
-    """An independent reference: weighted max-min fairness, by bisection of the water level."""
+    """Compute a weighted max-min fair division by bisection, as a check that is independent of
+    esnode's code.
+    """
     low, high = 0.0, max(bound / weight for weight, _, bound in claimed) + 1
     for _ in range(200):
         level = (low + high) / 2

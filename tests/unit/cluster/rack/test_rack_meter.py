@@ -1,4 +1,8 @@
-"""A rack's total draw names the nodes that are missing, and rejects implausible meters."""
+"""A rack's total draw is the sum of its nodes' reports.
+
+A node that does not report is listed as missing, and not counted as zero. An impossibly high
+reading is rejected.
+"""
 
 import pytest
 

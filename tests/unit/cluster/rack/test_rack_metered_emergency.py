@@ -1,4 +1,7 @@
-"""Emergency throttling in a closed loop with a lagging rack meter."""
+"""A rack's meter reports an overload with a delay, and the nodes react with an emergency throttle.
+
+They must throttle once, by the right amount, and end the throttle when the overload ends.
+"""
 
 from random import Random
 

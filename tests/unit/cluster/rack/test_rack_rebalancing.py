@@ -1,4 +1,6 @@
-"""The transfers that a node proposes, given its peers' reports."""
+"""From its peers' reports of their demand, a node decides how many of its watts to give to each
+peer.
+"""
 
 from collections.abc import Sequence
 from dataclasses import replace

@@ -1,4 +1,4 @@
-"""Invariants of rebalancing, for any reports from the nodes."""
+"""Property tests of how nodes give watts to each other, for any reports of their demand."""
 
 from hypothesis import given, settings
 from hypothesis import strategies as some
@@ -17,7 +17,10 @@ NOW = 50.0
 
 @some.composite
 def racks(draw: some.DrawFn) -> list[AccountReport]:
-    """Generate a whole rack's reports, with shares that sum to the total and arbitrary demands."""
+    """Generate the power reports of a rack's nodes.
+
+    Their shares add up to the whole budget, and their demands are arbitrary.
+    """
     count = draw(some.integers(2, 10))
     cuts = sorted(
         draw(some.lists(some.integers(0, SHARES_TOTAL), min_size=count - 1, max_size=count - 1))

@@ -1,4 +1,4 @@
-"""The encoding of node states and rack summaries, and how a rack sums its nodes."""
+"""Tests the encoding of a node's gossiped status, and how a rack's summary adds up its nodes."""
 
 from dataclasses import replace
 

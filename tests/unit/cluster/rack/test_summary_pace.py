@@ -1,4 +1,6 @@
-"""How often a rack's summary is broadcast."""
+"""In a large cluster, a rack gossips its readings only rarely, but a change in its protection at
+once.
+"""
 
 import pytest
 

@@ -1,4 +1,6 @@
-"""An inference server's own latency, from its metrics to `report` and `why`."""
+"""The latency that an inference server reports in its metrics appears in `esnode report` and
+`esnode why`.
+"""
 
 import sqlite3
 from contextlib import closing

@@ -1,4 +1,4 @@
-"""How GPU time, energy and speed are divided among workloads."""
+"""Tests how a GPU's time and energy are charged to the jobs that used it."""
 
 from dataclasses import replace
 

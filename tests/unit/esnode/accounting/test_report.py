@@ -1,4 +1,6 @@
-"""Merging and paging the usage of several nodes, and printing it."""
+"""Tests how `esnode report` fetches the GPU usage of several nodes in pages, merges it and prints
+it.
+"""
 
 import csv
 import io

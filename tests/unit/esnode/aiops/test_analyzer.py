@@ -1,4 +1,6 @@
-"""Which slowdowns count as incidents, and which cause each is given."""
+"""Tests which drops in a job's speed the agent reports as incidents, and which root
+cause it names.
+"""
 
 import msgspec
 import pytest

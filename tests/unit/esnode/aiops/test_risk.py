@@ -1,4 +1,7 @@
-"""Tests a GPU's failure risk score, its persistence, and its effect on job placement."""
+"""Each GPU has a score for its risk of failure, computed from its past errors.
+
+Tests that score, that it survives a restart, and that jobs use a risky GPU last.
+"""
 
 import pytest
 import trio

@@ -1,4 +1,7 @@
-"""The agent writes its address file as soon as the state directory becomes writable."""
+"""The agent writes its address to a file, through which local commands find it.
+
+If the state directory is not writable at the start, it does so as soon as it is.
+"""
 
 from pathlib import Path
 

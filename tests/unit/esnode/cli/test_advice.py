@@ -1,4 +1,8 @@
-"""Advice fits the situation, and a wrong guess at a command leads to the right one."""
+"""Tests the advice that commands print.
+
+It must name the real reason why a job is slow or waits. A mistyped or guessed command gets a
+pointer to the right one.
+"""
 
 import pytest
 from click.shell_completion import ShellComplete

@@ -1,4 +1,4 @@
-"""`esnode audit`: tail and verify, over files alone."""
+"""`esnode audit tail` and `audit verify` read the audit log's files directly, without an agent."""
 
 import json
 from pathlib import Path

@@ -1,4 +1,6 @@
-"""The checks of `esnode diagnostics` that do not involve collectors."""
+"""Tests the checks of `esnode diagnostics` for things such as ports, kernel modules and
+directories.
+"""
 
 import socket
 from pathlib import Path

@@ -1,4 +1,6 @@
-"""`esnode config` and the metric sets."""
+"""Tests `esnode config`, which shows and changes settings, including which sets of metrics are
+served.
+"""
 
 import json
 import tomllib

@@ -1,4 +1,4 @@
-"""`esnode diagnostics` names an agent that SELinux has left in systemd's domain."""
+"""`esnode diagnostics` warns if the agent runs in systemd's own SELinux domain."""
 
 import os
 from contextlib import closing

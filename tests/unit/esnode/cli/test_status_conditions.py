@@ -1,4 +1,4 @@
-"""Node conditions in `esnode status` and the console."""
+"""Tests how `esnode status` and the console show a node's health problems."""
 
 from dataclasses import replace
 

@@ -1,4 +1,6 @@
-"""Tests the alerts that `esnode why` prints below its explanation of a rack."""
+"""`esnode why` lists a rack's alerts below its explanation, with one line for each
+kind of alert.
+"""
 
 from esnode.cli._why_place import _alert_lines
 

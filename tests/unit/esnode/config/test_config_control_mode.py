@@ -1,4 +1,6 @@
-"""`control_mode` is the default of every controller's mode."""
+"""The setting `control_mode` sets the default mode, such as "observe", of every
+automatic feature.
+"""
 
 import pytest
 from click.testing import CliRunner

@@ -1,4 +1,6 @@
-"""`[[drivers]]` tables."""
+"""Tests the `[[drivers]]` tables of the configuration file, which describe external
+power meters.
+"""
 
 import random
 import re

@@ -1,4 +1,7 @@
-"""The URLs of the `socket` setting."""
+"""The setting `socket` may be an `ssh://` URL.
+
+Tests how it is parsed, and which URLs are refused.
+"""
 
 import shlex
 

@@ -1,4 +1,7 @@
-"""The modes of the automatic controllers, and esnode-core's settings for them."""
+"""By default, every automatic feature only observes.
+
+The flags of esnode-core, the earlier program that esnode replaces, still turn on enforcement.
+"""
 
 from pathlib import Path
 

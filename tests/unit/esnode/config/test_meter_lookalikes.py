@@ -1,4 +1,7 @@
-"""Meter values that look right but would be read as something else."""
+"""Some values in a meter's configuration look right, but would be read as something else.
+
+They are refused, and the error shows the right form.
+"""
 
 import pytest
 

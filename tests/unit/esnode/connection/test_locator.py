@@ -1,4 +1,6 @@
-"""Which agent `open_endpoint` selects."""
+"""Tests which agent a command talks to, given its options, the environment and the state
+directories.
+"""
 
 from contextlib import closing
 from importlib import import_module

@@ -1,4 +1,7 @@
-"""The relay protocol, with both ends in this process."""
+"""Commands reach a remote agent through a relay that runs over SSH.
+
+Tests the relay's protocol, with both ends in this process.
+"""
 
 import io
 import json

@@ -1,4 +1,4 @@
-"""Keys and content of the console, through Textual's pilot."""
+"""Tests the console's key bindings and content, with the test driver of the Textual framework."""
 
 import copy
 import re

@@ -1,4 +1,7 @@
-"""Tests which automatic actions `cluster freeze` pauses, and how the status shows that."""
+"""`cluster freeze` fixes the GPU limits for maintenance, and also pauses migrations and policies.
+
+Tests which automatic actions it pauses, and how the status shows that.
+"""
 
 import pytest
 

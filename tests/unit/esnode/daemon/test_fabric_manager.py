@@ -1,4 +1,7 @@
-"""Jobs wait for Fabric Manager's unit where NVML cannot tell whether the fabric is ready."""
+"""GPU jobs need NVIDIA's Fabric Manager to be running.
+
+If NVML cannot tell whether it is ready, jobs wait until its systemd unit is active.
+"""
 
 from dataclasses import replace
 from types import SimpleNamespace

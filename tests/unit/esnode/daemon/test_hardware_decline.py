@@ -1,4 +1,6 @@
-"""Hardware that stays worse than it was earlier in this boot raises a health condition."""
+"""The agent warns if a part, such as a PCIe link, stays slower than it was earlier
+since the boot.
+"""
 
 import re
 

@@ -1,4 +1,7 @@
-"""Restarts and failure reports of controllers, in virtual time."""
+"""If one of the agent's control loops fails, it is reported and restarted with a backoff.
+
+Only the failure of a critical loop ends the agent.
+"""
 
 import pytest
 import trio

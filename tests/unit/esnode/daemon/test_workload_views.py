@@ -1,4 +1,4 @@
-"""Every view names the same holder of a GPU, for each kind of workload."""
+"""All commands name the same job or pod as the user of a GPU, for each kind of workload."""
 
 import os
 from dataclasses import replace

@@ -1,4 +1,6 @@
-"""Tests the polling of several devices whose driver calls share one thread."""
+"""The agent polls several devices from one thread, and a device that hangs must not block the
+others.
+"""
 
 import threading
 

@@ -1,4 +1,7 @@
-"""Files of sysfs that stay open between two reads."""
+"""To save CPU time, the agent keeps sysfs files open between reads.
+
+Their number must stay bounded.
+"""
 
 import os
 import resource

@@ -1,4 +1,6 @@
-"""The cluster status document that an agent builds from its own view."""
+"""Tests the JSON behind `cluster status`, which an agent builds from what it knows
+about its peers.
+"""
 
 from dataclasses import replace
 from types import SimpleNamespace

@@ -1,4 +1,8 @@
-"""Tests the cluster service's addresses, joining, control socket and events."""
+"""Tests how the agent connects to its cluster.
+
+The tests cover name resolution, the address that it advertises, joining, the control socket and
+events.
+"""
 
 import os
 import socket

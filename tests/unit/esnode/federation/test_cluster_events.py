@@ -1,4 +1,8 @@
-"""Cluster events have their original time. Old records and clean stops cause no failure event."""
+"""A cluster event carries the time at which it happened.
+
+A node that joins does not report old events as new, and a clean restart is not reported as a
+failure.
+"""
 
 from types import SimpleNamespace
 

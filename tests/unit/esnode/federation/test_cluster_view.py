@@ -1,4 +1,4 @@
-"""Building the cluster view by querying peers, which may be slow, silent or wrong."""
+"""To answer `cluster status`, an agent queries its peers, which may be slow, silent or wrong."""
 
 from dataclasses import replace
 

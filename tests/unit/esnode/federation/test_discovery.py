@@ -1,4 +1,4 @@
-"""The metrics endpoint that a node advertises."""
+"""A node tells its peers the address of its metrics endpoint, for Prometheus' service discovery."""
 
 import pytest
 

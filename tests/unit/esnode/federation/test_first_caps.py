@@ -1,4 +1,7 @@
-"""Caps above a budget are critical, unless the nodes are just setting their first caps."""
+"""If a rack's caps exceed its budget, the alert is critical.
+
+It is only a warning while the nodes are still applying the rack's first budget.
+"""
 
 from dataclasses import replace
 

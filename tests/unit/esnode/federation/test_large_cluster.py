@@ -1,4 +1,7 @@
-"""In a cluster of 100 racks: which nodes are asked, what summaries prove, and what is shown."""
+"""In a cluster of 100 racks, a status query asks as few nodes as it can.
+
+It relies on a rack's gossiped summary only if that is recent and shows no problem.
+"""
 
 import json
 from dataclasses import replace

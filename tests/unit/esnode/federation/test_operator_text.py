@@ -1,4 +1,4 @@
-"""The text that describes operator records."""
+"""Tests the text with which the log of signed operator commands is shown to users."""
 
 from dataclasses import replace
 

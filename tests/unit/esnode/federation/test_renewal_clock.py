@@ -1,4 +1,7 @@
-"""Certificate renewal when the issuer's clock is wrong."""
+"""A certificate issued by a node with a wrong clock may not be valid at present.
+
+It must not replace a node's current certificate.
+"""
 
 from types import SimpleNamespace
 

@@ -1,4 +1,6 @@
-"""Merging the timelines of several nodes."""
+"""When the event timelines of several nodes are merged, an event that several saw appears only
+once.
+"""
 
 from esnode.history.timeline import Event, merge
 

@@ -1,4 +1,7 @@
-"""A host name finds its node, or the error names that node."""
+"""A user may give a machine's host name in place of its node name.
+
+Listings accept that. Commands that change something refuse it, and state the node name to use.
+"""
 
 import pytest
 

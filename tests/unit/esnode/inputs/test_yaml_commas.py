@@ -1,4 +1,7 @@
-"""Commas inside YAML flow collections."""
+"""In YAML such as `{budget: 20,000}`, the comma would split the number.
+
+That must never pass silently.
+"""
 
 import pytest
 from hypothesis import given

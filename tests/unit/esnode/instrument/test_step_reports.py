@@ -1,5 +1,7 @@
-"""The agent accepts only well-formed reports of training steps, and only from the process that it
-asked.
+"""A training process reports its steps to the agent, which treats these messages as untrusted
+input.
+
+A process can report only for its own PID.
 """
 
 import json

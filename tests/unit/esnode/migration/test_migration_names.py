@@ -1,4 +1,4 @@
-"""Resolving a destination by name or ID."""
+"""The destination of a migration can be given as a node's name or as a unique prefix of its ID."""
 
 from types import SimpleNamespace
 from typing import Any

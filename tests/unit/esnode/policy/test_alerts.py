@@ -1,4 +1,4 @@
-"""Webhook delivery."""
+"""Alerts are sent to a webhook with a bounded number of retries, from a bounded queue."""
 
 import json
 from functools import partial

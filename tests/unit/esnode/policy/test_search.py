@@ -1,5 +1,6 @@
-"""Tests the search for a GPU's most efficient power limit, on measured sweeps of limit against
-speed.
+"""Tests the search for a GPU's most efficient power limit.
+
+The test data are real measurements of a workload's speed and draw at each limit.
 """
 
 import json

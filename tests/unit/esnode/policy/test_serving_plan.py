@@ -1,4 +1,7 @@
-"""Tests which GPUs keep watts ready for a model server's bursts, and how users configure that."""
+"""An idle inference server can keep a high GPU limit, to be ready for a burst of requests.
+
+Tests which GPUs do so, and how users configure that.
+"""
 
 import random
 from types import SimpleNamespace

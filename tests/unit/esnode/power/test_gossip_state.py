@@ -1,4 +1,7 @@
-"""A node rounds its own draw as gossip does, so that it agrees with its peers."""
+"""Gossip rounds a node's draw.
+
+The node rounds its own figure in the same way, to agree with its peers.
+"""
 
 from types import SimpleNamespace
 

@@ -1,5 +1,5 @@
-"""A jump of the wall clock never shortens a temporary power limit that is in force, and never hides
-another one.
+"""A jump of the wall clock never shortens an operator's temporary power limit, nor hides a
+scheduled one.
 """
 
 from types import SimpleNamespace

@@ -1,4 +1,7 @@
-"""Each row of the boot state table in `docs/power-safety.md` gives its documented mode."""
+"""What a node finds at its boot decides whether it caps its GPUs and whether jobs may start.
+
+Tests each row of the table for this in `docs/power-safety.md`.
+"""
 
 import pytest
 

@@ -1,4 +1,6 @@
-"""The agent's readiness agrees with what `esnode power gate` reads from the status document."""
+"""The agent and `esnode power gate` agree on whether the node's cap is in force, so that jobs may
+start.
+"""
 
 from itertools import product
 

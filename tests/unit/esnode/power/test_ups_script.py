@@ -1,4 +1,7 @@
-"""`docs/examples/ups-limit.sh` when notifications overlap."""
+"""The example script `ups-limit.sh` limits a rack's power while its UPS is on battery.
+
+If two notifications from the UPS overlap, the later one wins.
+"""
 
 import os
 import subprocess

@@ -1,5 +1,6 @@
-"""An idle agent takes a snapshot only when a reading changes, and its controllers run after each
-snapshot.
+"""To save CPU time, an idle agent processes its readings only when one has changed.
+
+Its control loops run after each such update, and never in between.
 """
 
 import pytest

@@ -1,4 +1,6 @@
-"""A state file that cannot be loaded is never lost."""
+"""A state file that the agent cannot read, or that has a newer format, is never overwritten or
+deleted.
+"""
 
 from pathlib import Path
 

@@ -1,4 +1,6 @@
-"""Which GPUs a scheduler's job holds."""
+"""Tests how the agent maps the GPUs that a scheduler has allocated to a job onto the driver's
+indexes.
+"""
 
 from dataclasses import replace
 

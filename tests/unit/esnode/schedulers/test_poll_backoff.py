@@ -1,4 +1,7 @@
-"""The scheduler service polls less often after timeouts."""
+"""If Slurm or Kubernetes times out, the agent polls it less often.
+
+Other errors do not change the interval.
+"""
 
 from itertools import pairwise
 from types import SimpleNamespace

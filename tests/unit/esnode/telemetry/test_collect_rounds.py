@@ -1,4 +1,4 @@
-"""Sources are read in rounds at fixed times, however long each read takes."""
+"""Each collector runs at fixed times, which do not drift however long a read takes."""
 
 import pytest
 import trio

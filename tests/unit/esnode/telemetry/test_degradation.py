@@ -1,4 +1,6 @@
-"""The thresholds at which degradation flags are raised, and the score that counts them."""
+"""Tests the thresholds at which the agent flags a node as degraded, and the score that counts those
+flags.
+"""
 
 from dataclasses import replace
 

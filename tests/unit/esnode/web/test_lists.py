@@ -1,4 +1,4 @@
-"""The lists of GPUs, jobs and events, local times, and a rack's week."""
+"""Tests the web view's lists of GPUs, jobs and events, and its page for a rack's last week."""
 
 import pytest
 from hypothesis import given

@@ -1,4 +1,7 @@
-"""The web view on stand-in documents: hostile text, large clusters, caching and charts."""
+"""Tests the web view with fake API responses.
+
+The tests cover the escaping of users' text, large clusters, caching and charts.
+"""
 
 import re
 import subprocess

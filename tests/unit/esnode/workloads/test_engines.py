@@ -1,4 +1,8 @@
-"""Draining and probing model servers that run with their default settings."""
+"""esnode checks whether a model server is ready, and waits for its requests to end before it stops
+it.
+
+Both must work with the server's default settings.
+"""
 
 import threading
 from dataclasses import replace

@@ -1,4 +1,6 @@
-"""Which jobs can be resumed, and which details an ended job exposes."""
+"""Tests which ended jobs `job resume` accepts, and which details of a failed job other users can
+see.
+"""
 
 from dataclasses import replace
 

@@ -16,9 +16,10 @@ TENTH = 10**8
 
 
 def given(bench: Bench) -> tuple[BenchNode, BenchNode, Grant]:
-    """Begin a transfer of watts.
+    """Begin a transfer of watts between two nodes.
 
-    Return the donor, the recipient, and the grant message, which was sent but not delivered.
+    Return the donor, the recipient, and the donor's message, which has been sent but not yet
+    delivered.
     """
     donor, recipient, *_ = bench.nodes
     assert donor.give(recipient, TENTH)

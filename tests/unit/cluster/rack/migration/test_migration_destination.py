@@ -164,9 +164,10 @@ def test_only_its_own_migration_cancels_a_reservation(source, epoch, is_released
 
 @pytest.mark.parametrize(("source", "epoch"), [(SOURCE_ID, 3), (OTHER, 4)])
 def test_only_its_own_migration_stages_a_checkpoint(source, epoch) -> None:
-    """A destination accepts a checkpoint only from the migration that reserved the job.
+    """A node that receives a migrating job accepts its checkpoint only from the migration that it
+    expects.
 
-    No node may supply the checkpoint of another node's job.
+    Otherwise, any node could supply the checkpoint for another node's job.
     """
     stage = Stage(
         job=JOB, epoch=epoch, digest=bytes(32), manifest_bytes=1, data_bytes=1, entries_count=1,

@@ -54,7 +54,10 @@ def test_every_migration_ends_once_faults_stop(choices: list[int]) -> None:
 
 
 def _after_a_calm_round(state: MigrationModelState) -> MigrationModelState:
-    """Run one round without faults: restart all nodes, finish all writes, deliver all messages."""
+    """Run the simulated migration for one round without faults.
+
+    All nodes restart, all disk writes finish, and all messages are delivered.
+    """
     for what in ("restart", "write", "end", "stage", "arrive"):
         for event in [candidate for candidate in WORLD.events(state) if candidate[0] == what]:
             if event in WORLD.events(state):

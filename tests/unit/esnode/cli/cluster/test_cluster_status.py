@@ -1,4 +1,4 @@
-"""`esnode cluster status`, `members`, `rack` and `events` against documents of an agent."""
+"""Tests `esnode cluster status`, `members`, `rack` and `events` for given responses of an agent."""
 
 import json
 from collections.abc import Iterator

@@ -1,4 +1,4 @@
-"""`cluster events --since` with numbers that are not event IDs."""
+"""`cluster events --since` does not mistake a date or a Unix time for an event ID."""
 
 import pytest
 from click.testing import CliRunner

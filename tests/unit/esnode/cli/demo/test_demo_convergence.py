@@ -1,4 +1,6 @@
-"""When the demo considers its cluster formed."""
+"""The demo treats its cluster as formed even if a node is briefly suspected while
+the agents start.
+"""
 
 from pathlib import Path
 

@@ -1,4 +1,4 @@
-"""`esnode cluster jobs` against documents of an agent."""
+"""Tests the output of `esnode cluster jobs` for given responses of an agent."""
 
 import json
 import time

@@ -1,4 +1,7 @@
-"""The text that explains a node's placement score."""
+"""esnode scores each node to decide where a job should run.
+
+Tests the text that explains such a score.
+"""
 
 import pytest
 

@@ -1,4 +1,7 @@
-"""A submission names the true cause of a common mistake, and passes on only the user's settings."""
+"""`job submit` names the true cause of common mistakes, such as a script with Windows line endings.
+
+A job that submits another passes on only the settings that its user chose.
+"""
 
 import os
 import sys

@@ -1,4 +1,7 @@
-"""The reason that `esnode power gate` reports when its timeout expires."""
+"""When `esnode power gate` times out waiting for a node's cap, it reports the right reason.
+
+It blames the agent only if a whole request went unanswered.
+"""
 
 import importlib
 from types import SimpleNamespace

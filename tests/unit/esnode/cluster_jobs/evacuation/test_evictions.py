@@ -1,5 +1,6 @@
-"""The same limits on migrations apply whatever causes them, and whichever scheduler
-runs the job.
+"""A policy or a faulty GPU can trigger a migration, of esnode's own job or of another scheduler's.
+
+The same rate limits apply in all these cases.
 """
 
 import msgspec

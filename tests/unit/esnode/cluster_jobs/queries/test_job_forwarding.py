@@ -1,4 +1,7 @@
-"""Authorization and deduplication of forwarded job requests."""
+"""A node forwards a user's request about a job to the node that runs the job.
+
+That node must check who may make the request, and execute a repeated request only once.
+"""
 
 import contextlib
 import random

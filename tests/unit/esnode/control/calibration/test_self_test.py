@@ -1,4 +1,7 @@
-"""Each check of the self-test passes on a sound machine, and fails on one with that defect."""
+"""The hardware self-test checks a machine's GPUs and power meter.
+
+Each check must pass on a healthy machine, and fail on one with the matching defect.
+"""
 
 import dataclasses
 import random

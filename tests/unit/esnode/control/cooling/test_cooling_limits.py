@@ -60,7 +60,7 @@ async def begin(folder: Path, device: MemoryDevice) -> Bench:
 
 
 def kept_watts(bench: Bench) -> int | None:
-    """Return the thermal ceiling that would be saved for the next agent."""
+    """Return the power limit for cooling that the agent would save for its next start."""
     kept = SavedGpuThermalState(
         gpu="gpu0",
         level="hot",

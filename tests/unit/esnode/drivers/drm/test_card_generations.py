@@ -1,4 +1,5 @@
-"""Each generation of AMD's and Intel's cards, with the limit files that its owners report.
+"""Power limits work on each generation of AMD's and Intel's cards, with the sysfs files that real
+ones have.
 
 The figures of the A380, the B580, the Radeons and the APU are from the sysfs snapshots that the
 project LACT has collected. Those of the B60 are from nvtop's issue 493.

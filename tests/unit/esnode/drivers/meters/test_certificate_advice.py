@@ -1,4 +1,4 @@
-"""The advice for a meter's certificate fits the reason for its refusal."""
+"""If a meter's TLS certificate is refused, the advice in the error fits the reason."""
 
 import ssl
 

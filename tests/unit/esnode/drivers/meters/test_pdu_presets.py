@@ -1,4 +1,7 @@
-"""PDU presets on the tables of each product line."""
+"""esnode has presets with the SNMP OIDs of common PDUs.
+
+Each must read all of its vendor's product lines.
+"""
 
 import pytest
 
@@ -10,7 +13,9 @@ VERTIV_AVAILABLE, VERTIV_TOTAL, VERTIV_PHASE = (
 
 
 def readings(preset, columns):
-    """Return the first table with a value, as the client does."""
+    """Return the readings of the first of a preset's SNMP tables that has a value, as the real
+    client does.
+    """
 
     def walk(column):
         return {str(index): value for index, value in enumerate(columns.get(column, ()), start=1)}

@@ -1,4 +1,4 @@
-"""Simulated GPUs replay measured power sweeps."""
+"""A simulated GPU can follow measurements of a real GPU's draw and speed at each power limit."""
 
 import gzip
 

@@ -1,4 +1,4 @@
-"""Removal of job directories, without touching other files."""
+"""Removing a job's directory deletes everything in it, and never follows a link out of it."""
 
 import os
 from pathlib import Path

@@ -1,4 +1,7 @@
-"""Responses and authorization of the checkpoint server."""
+"""Tests the server from which a migrating job's new node downloads its checkpoint.
+
+It must return exactly the requested bytes, and only to the node that holds the right token.
+"""
 
 from dataclasses import replace
 from pathlib import Path

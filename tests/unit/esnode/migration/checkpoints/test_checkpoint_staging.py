@@ -1,4 +1,7 @@
-"""Disk quota and garbage collection of the staging area."""
+"""A downloaded checkpoint waits in a staging directory.
+
+Tests that directory's disk quota and cleanup.
+"""
 
 import os
 from collections.abc import Callable

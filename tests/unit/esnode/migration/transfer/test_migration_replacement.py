@@ -1,4 +1,7 @@
-"""A model server's replacement takes over, or else the original keeps serving."""
+"""A model server migrates by starting a second copy on another node.
+
+The original stops only once that copy is ready, and keeps serving if the copy fails.
+"""
 
 import random
 from collections.abc import Callable

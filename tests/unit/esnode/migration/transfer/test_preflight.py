@@ -1,4 +1,8 @@
-"""The checks before a job is stopped, with the real probe process and real directories."""
+"""Before a job is stopped for a migration, esnode checks that the destination can see its
+checkpoint.
+
+These tests use real directories, and the real process that inspects them.
+"""
 
 import json
 import os

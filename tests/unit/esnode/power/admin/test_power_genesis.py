@@ -1,4 +1,7 @@
-"""The rack file that creates a budget: its syntax, the resulting command, and its errors."""
+"""Tests the file from which `esnode power genesis` creates a rack's budget.
+
+The tests cover its syntax, the resulting command, and its errors.
+"""
 
 import tomllib
 from collections.abc import Sequence

@@ -1,4 +1,4 @@
-"""The stated breakers and phases are compared with those that the PDU itself reports."""
+"""The breaker ratings and phases in the site file are compared with those that the PDU reports."""
 
 import pytest
 

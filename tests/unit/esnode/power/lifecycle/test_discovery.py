@@ -1,4 +1,6 @@
-"""Without a budget, an idle agent polls GPU limits only after telemetry shows a change."""
+"""On a node without a budget, an idle agent rereads the GPU limits only after its metrics show a
+change.
+"""
 
 from math import inf
 from types import SimpleNamespace

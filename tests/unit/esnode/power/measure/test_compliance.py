@@ -1,4 +1,6 @@
-"""Whether devices obey their limits, judged by their draw, also while the limits change."""
+"""The agent checks from a device's draw whether it obeys its power limit, even while that limit
+changes.
+"""
 
 import random
 

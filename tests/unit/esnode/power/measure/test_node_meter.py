@@ -1,4 +1,6 @@
-"""The check of a node's meter against its devices' draw."""
+"""The agent compares a node's power meter with its devices' draw, and distrusts implausible
+readings.
+"""
 
 import random
 

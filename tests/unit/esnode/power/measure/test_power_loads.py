@@ -1,5 +1,5 @@
-"""Tests a node's total draw, and the readings from which the agent learns the draw of the parts
-that it cannot cap.
+"""Tests how the agent computes a node's total draw, and learns the draw of parts that it cannot
+cap.
 """
 
 from dataclasses import replace
@@ -217,9 +217,10 @@ def test_gpu_is_unlimitable_only_if_its_driver_says_so(
 
 @pytest.mark.parametrize(("limit", "draw"), [(450, 450), (700, 690)])
 def test_a_cap_that_meets_the_demand_does_not_throttle(limit, draw):
-    """A cap that meets a node's demand does not throttle its GPU.
+    """A node whose cap equals its stated demand does not have its GPU throttled.
 
-    The meter shows 100 W of non-GPU load, but the cap reserves 400 W for it.
+    That must hold although the cap sets aside 400 W for fans and CPUs, of which the meter shows
+    only 100 W.
     """
     devices = PowerDevices(settle_seconds=2.0, rest_watts=400, efficiency=EXACT)
     devices.record_discovery(

@@ -1,5 +1,6 @@
-"""Tests the watts that a node asks for while a policy or an administrator holds its GPU below the
-maximum limit.
+"""A policy or an administrator may hold a GPU below its maximum power limit.
+
+Tests how many watts the node then asks its rack for.
 """
 
 from types import SimpleNamespace

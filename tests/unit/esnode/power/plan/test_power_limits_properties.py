@@ -123,9 +123,9 @@ def test_cap_holds_while_device_limits_are_redistributed(seed: int) -> None:
 
 
 def test_raise_leaves_room_for_a_device_that_cannot_be_limited() -> None:
-    """Raising one device's limit leaves room for a device that cannot be limited.
+    """One of a node's devices, here a CPU, refuses all power limits, so it may draw its maximum.
 
-    That device counts at its maximum while another device's reduction settles.
+    When watts move between two GPUs, the node's total must stay within its cap despite that device.
     """
     devices = PowerDevices(
         settle_seconds=SETTLE_SECONDS,

@@ -1,4 +1,6 @@
-"""A device counts as refusing higher power limits only after it has refused several of them."""
+"""A device that rejects a higher power limit is retried, and is marked as faulty only after several
+tries.
+"""
 
 import pytest
 

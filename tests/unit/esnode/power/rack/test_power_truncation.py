@@ -1,4 +1,6 @@
-"""Gossiped power state is truncated to fit its datagram, and keeps the most important parts."""
+"""If a node's power status is too large for one gossip datagram, the least important parts are
+dropped.
+"""
 
 from cluster.base.ids import NodeId
 from cluster.base.structs import replace

@@ -1,4 +1,4 @@
-"""An estimated draw is marked in each view, whatever its source."""
+"""Wherever a power draw is an estimate and not a measurement, every command marks it as such."""
 
 import re
 from dataclasses import replace

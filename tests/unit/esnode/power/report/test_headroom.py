@@ -1,5 +1,7 @@
-"""A rack's reported headroom separates the watts that jobs can use from those that are held in
-reserve.
+"""A rack's headroom is the part of its budget that it does not draw.
+
+The status divides it into watts that jobs could use, and watts that are set aside, as for an
+unreachable node.
 """
 
 from cluster.rack.rows import AccountReport, PowerDemand

@@ -1,4 +1,6 @@
-"""A rack's power document claims only what is known, and never shows an unknown value as 0."""
+"""The JSON of a rack's power status claims only what is known, and never shows an unknown value as
+0.
+"""
 
 from dataclasses import replace
 

@@ -1,4 +1,6 @@
-"""Another rack's power status has only what its own nodes have reported."""
+"""When a node shows another rack's power status, it uses only what that rack's nodes
+have reported.
+"""
 
 from collections.abc import Mapping
 from dataclasses import replace

@@ -1,4 +1,6 @@
-"""Cords, banks and busways: how they are written, and the budgets that follow from them."""
+"""Tests how power cords, PDU banks and busways are written in the site file, and the resulting
+budgets.
+"""
 
 import json
 from types import SimpleNamespace

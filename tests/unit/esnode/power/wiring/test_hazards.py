@@ -1,4 +1,6 @@
-"""A lasting wiring hazard appears in the status, and not only in a preview."""
+"""If a rack's wiring puts a breaker at risk, the status keeps saying so after the budget has been
+set.
+"""
 
 from types import SimpleNamespace
 

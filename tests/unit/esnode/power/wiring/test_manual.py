@@ -1,4 +1,7 @@
-"""The manual's site files and the shipped alert rules agree with the model."""
+"""The manual's example site files give the budgets that the manual states.
+
+The shipped alert rule also fires for each kind of unprotected breaker.
+"""
 
 import re
 

@@ -1,4 +1,6 @@
-"""GPU allocations, as queried from a kubelet and read from a scheduler's files."""
+"""The agent learns which pod or job has each GPU from the kubelet, or from files that a scheduler
+writes.
+"""
 
 import ctypes
 import os

@@ -1,4 +1,7 @@
-"""With front ends and disaggregated inference workers, each generated token counts once."""
+"""An inference service may consist of a front end and several workers, which all report metrics.
+
+Each generated token must still be counted only once.
+"""
 
 import pytest
 

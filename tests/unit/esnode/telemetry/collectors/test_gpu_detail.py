@@ -1,4 +1,7 @@
-"""The infrequent GPU reading: which GPUs are read, and which metrics follow from it."""
+"""The agent reads GPU details, such as NVLink and MIG data, less often than the basic values.
+
+Tests which GPUs it reads them for, and the metrics that follow.
+"""
 
 from collections.abc import Mapping
 from dataclasses import replace

@@ -36,7 +36,9 @@ def kernel_files(total):
 
 
 def flags_raised(folder, seconds, rates):
-    """Return the kinds of flag that a host raises while it has these rates."""
+    """Return the kinds of warning that a host raises while its kernel counters rise
+    at these rates.
+    """
     root, pipeline = root_of(folder), TelemetryPipeline(PipelineSettings())
     collectors = DiskCollector(root), MemoryCollector(root), NetworkCollector(root)
     kinds = set()

@@ -47,7 +47,9 @@ class Bmc:
         return ProcessOutcome(exit_status=0 if output else 1, output=output, errors="failed")
 
     def collect(self, seconds):
-        """Read as the scheduler does, and return the node's draw after each read."""
+        """Poll the BMC at the agent's usual interval for `seconds`, and return the node's draw
+        after each poll.
+        """
         draws, end = [], self.now + seconds
         while self.now < end:
             started = self.now

@@ -1,4 +1,4 @@
-"""States that esnode does not know are shown instead of dropped."""
+"""If a RAID array or a systemd unit is in a state that esnode does not know, it is still shown."""
 
 import pytest
 

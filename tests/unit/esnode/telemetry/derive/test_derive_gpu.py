@@ -1,4 +1,7 @@
-"""Each GPU's derived counters, and how they last through gaps and faults."""
+"""Tests the totals that the agent computes for each GPU, such as its energy and its throttled time.
+
+They must stay correct through gaps in the readings and through GPU faults.
+"""
 
 from dataclasses import replace
 

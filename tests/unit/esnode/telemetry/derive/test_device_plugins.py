@@ -1,4 +1,6 @@
-"""Device IDs of each vendor's Kubernetes device plugin and DRA driver."""
+"""The GPU IDs that each vendor's Kubernetes device plugin or DRA driver uses are matched to the
+right GPU.
+"""
 
 import pytest
 

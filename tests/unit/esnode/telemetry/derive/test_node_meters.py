@@ -1,4 +1,6 @@
-"""Node power from ipmitool output and hwmon trees, in each vendor's dialect."""
+"""The node's power draw is found in the ipmitool output and the hwmon files of each
+server vendor.
+"""
 
 import pytest
 

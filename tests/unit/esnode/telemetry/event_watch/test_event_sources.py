@@ -1,4 +1,6 @@
-"""The tasks that read events leak no file on a failure, and report a hang."""
+"""The tasks that read GPU and kernel events leave no file open when they fail, and report it if
+they hang.
+"""
 
 import os
 from pathlib import Path

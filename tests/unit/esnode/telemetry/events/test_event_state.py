@@ -1,4 +1,6 @@
-"""The event history, the faults that still need action, and what survives a restart."""
+"""Tests the list of past GPU events, and which of them still count as faults, also
+after a restart.
+"""
 
 from dataclasses import replace
 

@@ -1,4 +1,4 @@
-"""A job that keeps crashing its node is held, and one that makes progress is not."""
+"""If a job's node crashes three times while the job makes no progress, the job is put on hold."""
 
 import pytest
 

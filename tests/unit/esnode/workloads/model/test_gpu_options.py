@@ -1,4 +1,7 @@
-"""Options that would override a job's GPUs are corrected or refused."""
+"""A job's command may have options that choose GPUs.
+
+esnode rewrites them to name the job's own GPUs, or refuses them.
+"""
 
 import shlex
 

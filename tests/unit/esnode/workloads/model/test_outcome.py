@@ -1,4 +1,7 @@
-"""How the end of an attempt sets the job's result, its reason and any lost progress."""
+"""When a job's process ends, esnode decides whether the job has succeeded, failed or is requeued.
+
+Tests that decision, the reason shown, and how much progress is reported as lost.
+"""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""A job counts as able to resume from a checkpoint only on evidence."""
+"""esnode calls a job able to resume from a checkpoint only if it has seen evidence of that."""
 
 import pytest
 

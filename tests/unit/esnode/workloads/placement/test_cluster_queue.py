@@ -1,4 +1,7 @@
-"""The local scheduler follows the cluster's queue order."""
+"""A node starts its own queued jobs only in the order of the whole cluster's queue.
+
+For example, it keeps a free GPU for an earlier job of another node.
+"""
 
 import json
 from dataclasses import replace

@@ -1,4 +1,6 @@
-"""Time limits, cancellation, and requirements that a node can never meet."""
+"""Tests a job's time limit and cancellation, and requests for hardware that a node
+does not have.
+"""
 
 import json
 import random

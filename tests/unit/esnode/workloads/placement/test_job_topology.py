@@ -1,4 +1,6 @@
-"""Grouping GPUs into islands, from each one's topology path to the others."""
+"""GPUs that are all linked to each other form a group, which is computed from the driver's topology
+data.
+"""
 
 from collections.abc import Callable, Mapping
 

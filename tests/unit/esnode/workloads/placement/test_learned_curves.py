@@ -1,4 +1,6 @@
-"""Measurements of a job change the speed that placement and migration predict for it."""
+"""Once a job's speed and draw have been measured, esnode uses them to predict its speed on other
+nodes.
+"""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""A script's `docker run` gets only GPUs of its job."""
+"""If a job's script calls `docker run`, the container gets only that job's GPUs."""
 
 import os
 import shlex

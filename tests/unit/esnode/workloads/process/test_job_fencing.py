@@ -1,4 +1,7 @@
-"""Fencing, which shuts out an outdated copy of a job, stops that copy from writing output."""
+"""After a job has moved to another node, an old copy of it may still be running.
+
+A mechanism called fencing stops that copy from writing to the job's output files.
+"""
 
 import io
 import resource

@@ -1,4 +1,7 @@
-"""`checkpoint.resume_args` are added only when they will find this job's checkpoint."""
+"""`checkpoint.resume_args` are command-line arguments that make a job resume from its checkpoint.
+
+They are added only once the job has saved one.
+"""
 
 import os
 import shlex

@@ -1,4 +1,6 @@
-"""Placement's performance curves match the simulated GPUs and the data sheets."""
+"""The speeds that job placement expects of each GPU model match the simulator and
+the data sheets.
+"""
 
 import pytest
 

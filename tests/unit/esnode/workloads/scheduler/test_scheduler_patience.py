@@ -1,4 +1,6 @@
-"""A job with `patience` waits for much faster GPUs, but no longer than it has stated."""
+"""A job's setting `patience` lets it wait for much faster GPUs, but no longer than
+the stated time.
+"""
 
 from dataclasses import replace
 
