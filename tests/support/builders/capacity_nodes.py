@@ -1,4 +1,4 @@
-"""Builds nodes and rack layouts as the input of power capacity predictions."""
+"""Builds nodes and racks as test input for the predictions of `esnode power capacity`."""
 
 from cluster.rack.ledger.commands import Slot
 from cluster.rack.ledger.layout import Layout
