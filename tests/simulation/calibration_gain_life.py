@@ -1,11 +1,14 @@
-"""The printed gains of a calibration and of a peak against the real ones, in virtual time.
+"""esnode prints how much speed a calibration or a peak would gain.
 
-The simulated servers differ from the forecast's straight line: their non-GPU draw is constant, or
-grows with the cube of the fans' speed. Whole agents record a load, and two commands print their
-advice, first without a budget and then under it. The run then follows each piece of advice.
+This checks that against the real gain.
 
-Run as a program, because the sandbox cannot be undone:
-`python -m tests.simulation.calibration_gain_life MODEL LOAD`. The last line is the result.
+The simulated servers do not follow the straight line that the prediction assumes: their non-GPU
+draw is constant, or grows with the cube of the fans' speed. Real agents record a load on a virtual
+clock, and two commands print their advice, first without a budget and then under it. The run then
+follows each piece of advice.
+
+Run `python -m tests.simulation.calibration_gain_life MODEL LOAD` in its own process, because it
+permanently replaces the clock, threads and network. The last line is the result.
 """
 
 import json
@@ -32,7 +35,11 @@ from tests.simulation.operator_life import BusySite
 from tests.simulation.row_life import SEED
 
 SERVERS = {key: part for key, part in PARTS.items() if not part.is_workstation_card}
-"""A workstation has no meter, so no gain of a calibration is printed for it."""
+"""The server models to test.
+
+Workstations are left out: they have no power meter, so esnode predicts no gain from calibrating
+them.
+"""
 LOADS = {"steady": (0.8,), "full": (1.0,), "varied": (0.9, 0.9, 0.3, 0.7)}
 """The GPUs' load in each phase. The second node is one phase ahead of the first."""
 NAMES = ("n1", "n2")
@@ -40,7 +47,7 @@ _PHASE_SECONDS = 30
 _RECORD_PHASES = 12
 _SCORED_PHASES = 4
 _LIMIT_RATIO = 0.6
-"""The strict budget leaves each GPU about this part of its maximum."""
+"""Under the budget without a peak, each GPU gets about this fraction of its maximum power limit."""
 _GAIN = r"(?:(?!- Allow).)*?gain (at most|about) (-?\d+) points? of speed(?: \((-?\d+) to (\d+)\))?"
 
 
@@ -77,7 +84,10 @@ class ModelRack(BusySite):
         )
 
     def play(self, phases_count):
-        """Run the load, and return its speed in percent, on the forecast's curve."""
+        """Run the load, and return its speed in percent of uncapped.
+
+        The speed is computed from the GPUs' limits, with the same curve that the prediction uses.
+        """
         done = possible = 0.0
         for phase in range(phases_count):
             for ahead, name in enumerate(NAMES):
@@ -109,7 +119,10 @@ class ModelRack(BusySite):
         )
 
     def printed_gains(self, budget_watts):
-        """Return what each command prints for each remedy: its wording, figure and range."""
+        """Return the gain in speed that each command predicts for a calibration and for a peak.
+
+        Each item has the command's wording, its figure and its range.
+        """
         outputs = {
             "capacity": self.run("n1", f"power capacity r01 --budget {budget_watts}W --wide"),
             "preview": self.keyed("n1", f"power budget set r01 {budget_watts + 1}W --dry-run"),
@@ -123,7 +136,7 @@ class ModelRack(BusySite):
         ]
 
     def calibrate(self):
-        """Set the reserve that a calibration measures at full load."""
+        """Configure the non-GPU draw that a calibration at full load would measure."""
         gpu_watts = self.gpus_count * self.part.limit_max_watts
         other_watts = self.gpus_count * self.part.chassis_share_watts
         inlet_watts = (gpu_watts + other_watts) / SUPPLY_EFFICIENCY_RATIO
@@ -134,7 +147,10 @@ class ModelRack(BusySite):
 
 
 def measure(model, load):
-    """Return the printed gains, and the real gain of each remedy in points."""
+    """Return the gains that esnode predicts for a calibration and for a peak, and the real gains.
+
+    All are in percentage points of speed.
+    """
     rack = ModelRack(model, load)
     rack.play(_RECORD_PHASES)
     budget_watts = rack.strict_budget_watts()

@@ -1,4 +1,7 @@
-"""Printed gains and bounds hold on every simulated server, under steady and varied load."""
+"""esnode predicts how much speed a calibration or a peak would gain.
+
+These predictions must hold on every simulated server model, under steady and varied load.
+"""
 
 import json
 

@@ -1,5 +1,7 @@
-"""The capacity estimate from Prometheus scrapes agrees with a replay of the agents' power
-allocation.
+"""`power capacity` predicts the jobs' speed from Prometheus data.
+
+Its prediction must agree with a simulation that runs the agents' real power control on the same
+load.
 """
 
 import pytest
