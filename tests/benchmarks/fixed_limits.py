@@ -1,7 +1,7 @@
-"""The baseline of the benchmarks: the best fixed GPU limit, as the product's forecast finds it.
+"""Computes the baseline of the benchmarks: the best fixed GPU limit, chosen with hindsight.
 
-That limit keeps a fully busy rack within the peak, and every minute of one known demand within the
-budget. It leaves the same margin as esnode.
+That limit keeps a fully busy rack within the peak. For one known workload, it also keeps every
+minute's mean within the budget. It leaves the same safety margin as esnode.
 """
 
 from bisect import bisect_left
@@ -18,7 +18,9 @@ from simulations.power.trace_rack import node_watts
 
 
 def best_fixed_limit(trace, budget_watts, meter=None):
-    """Return the best limit for every GPU of a trace, under a budget with the usual peak."""
+    """Return the best fixed limit for all GPUs of a recorded workload, under a budget with the
+    usual peak.
+    """
     return _best_limit(true_demands(trace, meter), budget_watts)
 
 
@@ -36,7 +38,7 @@ def _best_limit(nodes, budget_watts):
 
 
 def layout_of(nodes):
-    """Return a rack layout with one budget slot for each node, and the default safety margin."""
+    """Return the description of a rack that has these nodes and the default safety margin."""
     slots = tuple(
         Slot(name=name, node_id=name, floor_watts=round(node.floor_watts))
         for name, node in nodes.items()
@@ -45,9 +47,10 @@ def layout_of(nodes):
 
 
 def true_demands(trace, meter=None):
-    """Return every row of a trace as the forecast's input, by node.
+    """Convert a recorded workload to the input of the capacity prediction, by node, without
+    sampling it.
 
-    The default `meter` is that of the replay's nodes.
+    `meter` converts the GPUs' draw to a node's, and defaults to that of the simulated nodes.
     """
     seconds = trace.step_seconds
     gpus = [

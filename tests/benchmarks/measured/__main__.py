@@ -35,9 +35,10 @@ from tests.benchmarks.scoring import slowdown_percent, tally_work
 
 
 class Result(NamedTuple):
-    """The result of one case.
+    """The result of one workload at one share of GPUs in use.
 
-    The dictionaries' keys are set-ups or baselines; slowdowns are percent.
+    Each dictionary has an entry for every esnode configuration or baseline. Slowdowns are in
+    percent.
     """
 
     workload: str
@@ -45,9 +46,10 @@ class Result(NamedTuple):
     budget_watts: int
     slowdowns: dict[str, float]
     behind_points: dict[str, float]
-    """The worst extra slowdown of any job.
+    """The most that any job is slower than with fixed limits, in percentage points.
 
-    The baseline is the best fixed limit for a budget with a peak, and tuned caps for a strict one.
+    A budget with a peak is compared with the best fixed limit, and one without a peak with tuned
+    caps.
     """
     highest_minute_ratio: float
     highest_ratio: float

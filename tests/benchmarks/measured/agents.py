@@ -1,8 +1,10 @@
-"""`python -m tests.benchmarks.measured.agents FOLDER`: follow the advice on a strict budget.
+"""`python -m tests.benchmarks.measured.agents FOLDER`: follow the advice on a budget without a
+peak.
 
-Four real agents play recorded demand in real time, behind a stand-in NVML library and late, noisy
-meters. A second program resets every GPU's limit every 15 s. The run sets a budget in plain watts,
-and then takes both ways out with the commands that esnode prints. It lasts about 20 minutes.
+Four real agents run a recorded workload in real time, behind a stand-in NVML library and late,
+noisy meters. A second program resets every GPU's limit every 15 s. The run sets the budget, and
+then follows both suggestions that esnode prints: to calibrate, and to allow a peak. It lasts about
+20 minutes.
 """
 
 import argparse
@@ -34,8 +36,9 @@ LOADING_SECONDS = 5
 LOADING_WATTS = 110
 RAISE_PERIOD_SECONDS = 15
 UNDO_SECONDS_MAX = 1.5
-"""The time allowed to undo another program's reset: the longest pause between polls,
-and a write.
+"""The time that an agent may take to undo another program's change of a GPU limit.
+
+It covers the longest pause between two polls, and one write.
 """
 BEHIND_POINTS_MAX = 1.0
 _GAIN = r"gain ((at most|about) (\d+) points? of speed(?: \((-?\d+) to (\d+)\))?)"
@@ -53,7 +56,7 @@ class ConfiguredRack(NvmlRack):
         return (*super().flags_of(name), f"--config={self.config_file(name)}")
 
     def follow(self, command, exit_codes=(0,)):
-        """Run a printed command on the first node."""
+        """Run a command that esnode has suggested, on the first node."""
         _, *words = shlex.split(command)
         first = self.names[0]
         options = (f"--state-dir={self.state_dir(first)}", f"--config={self.config_file(first)}")
@@ -107,7 +110,11 @@ def second_writer(rack, watts=H100.limit_max_watts):
 
 
 def play(rack, label, budget_watts):
-    """Return the slowdown, the longest time above the budget, and the highest minute's ratio."""
+    """Run the recorded workload, and return three figures.
+
+    They are the slowdown, the longest time above the budget, and the highest minute's mean as a
+    fraction of the budget.
+    """
     rack.wait_for_gates()
     # As in the replays, jobs load before they work. A job that is throttled in its first second
     # counts as busy for five minutes, which would decide the whole run by chance.
@@ -161,7 +168,10 @@ def calibrate(rack, advice):
 
 
 def is_as_stated(points, advice, way_out):
-    """Whether a measured gain agrees with the bound, range or figure that the advice states."""
+    """Whether a measured gain in speed agrees with esnode's prediction.
+
+    The prediction may be an upper bound, a range or a single figure.
+    """
     text, wording, stated, low, high = re.search(f"{way_out}.*?{_GAIN}", advice).groups()
     print(f"{way_out}: gained {points:.1f} points; stated: {text}", flush=True)
     if wording == "at most":

@@ -22,7 +22,10 @@ from tests.benchmarks.queue.trace import GPUS_PER_NODE
 USE_PERCENTS = (50, 75, 100)
 SET_UPS = ("strict", "calibrated", "peak")
 FULL_RACK_SLOWDOWN_PERCENT = 4.0
-"""A workload's budget is the one at which the best fixed limit costs its full rack this much."""
+"""The slowdown from which each workload's budget is derived.
+
+The budget is chosen so that the best fixed limit slows a fully used rack by this much.
+"""
 _CALIBRATION_MARGIN_RATIO = 1.05
 
 
@@ -43,7 +46,9 @@ class Case(NamedTuple):
 
 
 def calibrated_rest_watts() -> int:
-    """Return what a calibration measures on the replay's nodes, with its default margin."""
+    """Return the non-GPU draw that a calibration would measure on the simulated nodes, with its
+    margin.
+    """
     gpu_watts = GPUS_PER_NODE * H100.limit_max_watts
     load_watts = inlet_watts(gpu_watts, GPUS_PER_NODE) / EFFICIENCY.wall_watts(1)
     return ceil(_CALIBRATION_MARGIN_RATIO * (load_watts - gpu_watts))

@@ -1,9 +1,11 @@
-"""`python -m tests.benchmarks.measured.low_reserve FOLDER`: real agents with too low a reserve.
+"""`python -m tests.benchmarks.measured.low_reserve FOLDER`: agents that underestimate fans and
+CPUs.
 
-Four real agents play recorded, bursty demand under a strict budget, with half the reserve that
-their servers need. They first learn the rest from their meters. For ten more minutes, a second
-program then raises every GPU's limit every 15 s. Halfway through, each agent is killed and
-restarted. The true wall draw must keep the budget between the raises. The run lasts 17 minutes.
+Four real agents run a recorded, bursty workload under a budget without a peak. They are configured
+with half of what their fans and CPUs draw, and first learn the rest from their meters. For ten more
+minutes, a second program then raises every GPU's limit every 15 s. Halfway through, each agent is
+killed and restarted. The true draw must stay within the budget between the raises. The run lasts 17
+minutes.
 """
 
 import argparse
@@ -23,13 +25,22 @@ from tests.support.harness.nvml_racks import IDLE_WATTS
 REST_WATTS = 900
 HALF_SECONDS = 300
 LEARNING_STEPS = ((700, 45), (IDLE_WATTS, 35), (700, 50), (IDLE_WATTS, 40), (700, 150))
-"""Each GPU's demand and its seconds. The changes show the agents how late their meters are."""
+"""The load during the first phase, as pairs of each GPU's watts and a duration in seconds.
+
+From these changes, the agents learn the delay of their meters.
+"""
 RAISED_WATTS = 697
-"""No agent chooses this limit under the budget, so it marks a raise that is not undone yet."""
+"""The GPU limit that the interfering program sets.
+
+No agent would choose this value, so a GPU that has it has not been corrected yet.
+"""
 
 
 class RecordedRack(ConfiguredRack):
-    """A rack whose `draws_watts` has its true draw at each step, or None during a raise."""
+    """A rack that records its true draw at each step in `draws_watts`.
+
+    The entry is None while another program's higher GPU limits are in force.
+    """
 
     def __init__(self, *arguments):
         self.draws_watts = []

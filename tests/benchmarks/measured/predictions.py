@@ -1,4 +1,7 @@
-"""The predictions of `esnode power capacity` for a case, from uncapped readings 5 s apart."""
+"""Computes what `esnode power capacity` would predict for a benchmark case.
+
+Its input is one reading of each uncapped GPU every 5 s.
+"""
 
 from typing import NamedTuple
 
@@ -15,11 +18,11 @@ from tests.benchmarks.fixed_limits import layout_of
 
 
 class Predicted(NamedTuple):
-    """The predicted slowdowns and gains, by set-up."""
+    """The predicted slowdowns and gains in speed, for each configuration of esnode."""
 
     slowdowns: dict[str, float]
     gains: dict[str, StatedGain]
-    """The gains over a strict budget with the default reserve."""
+    """The predicted gains in speed over a budget without a peak and without a calibration."""
 
 
 def _metered_other_draw(node):

@@ -43,7 +43,10 @@ _CLIENT_RUNS = (
 class Workload(NamedTuple):
     recordings: Sequence[Recording]
     places: Sequence[int] = ()
-    """The GPU count of each job slot. If empty, one job has all GPUs in use, and never ends."""
+    """The number of GPUs in each group that runs one job at a time.
+
+    If this is empty, one job has all GPUs in use, and never ends.
+    """
 
 
 class _Job(NamedTuple):
@@ -88,7 +91,10 @@ def read_run_times(folder: Path) -> list[int]:
 
 
 def _schedule(workload: Workload, gpus_in_use: int, run_times: list[int], rng) -> list[_Job]:
-    """Return the jobs. Their run times follow the trace from a random job on."""
+    """Return the jobs to simulate.
+
+    Their run times come from the public job trace, from a random start.
+    """
     numbers = count(rng.randrange(len(run_times)))
     free_seconds = [0.0] * len(workload.places)
     jobs = []
