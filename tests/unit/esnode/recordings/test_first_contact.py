@@ -1,4 +1,6 @@
-"""What a site sees when it first runs `esnode power capacity` on a log of its own."""
+"""Tests the output and errors that a new user gets from `esnode power capacity` on their own power
+logs.
+"""
 
 import random
 import re

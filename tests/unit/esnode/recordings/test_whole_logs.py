@@ -1,4 +1,7 @@
-"""An estimate covers every GPU of a log or says what it left out, and a refusal is true."""
+"""`power capacity --file` uses every GPU in a power log, or says which ones it left out.
+
+If it refuses a log, the reason that it gives is true.
+"""
 
 import pytest
 

@@ -1,4 +1,6 @@
-"""A gain, a bound or an error range is stated only as far as the record supports it."""
+"""esnode states a predicted gain, an upper bound or an error range only if its recorded data
+support it.
+"""
 
 import pytest
 
@@ -20,7 +22,11 @@ FULL = OtherDraw(600, is_at_full_load=True)
 
 
 def readings(other=LIGHT, slope=1.25, watts=650, **more):
-    """Two nodes whose meters read the same at this load, whatever slope was fitted."""
+    """Return the recorded data of two nodes under a constant load.
+
+    `slope` is the assumed ratio of a node's draw to its GPU's draw. It does not change the meter's
+    reading at this load.
+    """
     demand = node(*[watts] * 60)
     (gpu,) = demand.gpus
     gpu = replace(gpu, steps=[step._replace(seconds=5.0) for step in gpu.steps])

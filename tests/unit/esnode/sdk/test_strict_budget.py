@@ -1,5 +1,6 @@
-"""The preview of a budget without a peak states what it costs in speed, and both remedies with
-their conditions.
+"""The preview of a budget without a peak says how much that slows jobs.
+
+It also names the two ways to regain speed, a calibration and a peak, and when each of them applies.
 """
 
 import pytest

@@ -1,4 +1,7 @@
-"""An estimate's first sentence calls added nodes a gain only if they beat fixed limits."""
+"""`power capacity` predicts how many nodes could be added to a rack.
+
+Its first sentence calls that a gain only if fixed GPU limits would allow fewer.
+"""
 
 import pytest
 

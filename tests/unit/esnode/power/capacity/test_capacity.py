@@ -1,4 +1,8 @@
-"""The capacity model: demand under a cap, sampling of history, and the prediction."""
+"""Tests the model behind `power capacity`.
+
+It infers what capped GPUs would have drawn, samples their history, and predicts their speed under a
+budget.
+"""
 
 import random
 from math import inf
@@ -75,8 +79,8 @@ def test_demand_is_between_the_draw_and_the_maximum(samples):
 
 
 def held(draws, *, times_ms=None, jobs=None, highest_watts=700, **options):
-    """Return the power demand that an agent would assume for these GPU draws, which are a minute
-    apart by default.
+    """Return the watts that an agent assumes a GPU wants, given its draws, which are a minute apart
+    by default.
     """
     pairs = zip(draws, jobs or [""] * len(draws), strict=True)
     samples = [GpuSample(watts, highest_watts, job=job) for watts, job in pairs]

@@ -1,4 +1,4 @@
-"""The forecast's speeds, and its baseline: the best fixed limits."""
+"""Tests the job speeds that `power capacity` predicts, for esnode and for the best fixed limits."""
 
 from math import inf
 
@@ -19,7 +19,10 @@ from tests.support.builders.cluster_known import node_id
 
 RACK = layout(node_id(1), node_id(2))
 PEAKED = Setting(RACK, 2500, 3000)
-"""A budget with a peak. Tuned caps are 400 W, and equal limits within the peak are 600 W."""
+"""A budget with a peak.
+
+Fixed, equal GPU limits would be 400 W within the budget, and 600 W within the peak.
+"""
 
 
 def rack(*draws):

@@ -1,4 +1,6 @@
-"""How a job's departure or arrival changes the speed of the other jobs in its rack."""
+"""When a job leaves or enters a capped rack, esnode predicts how the rack's other jobs change in
+speed.
+"""
 
 import pytest
 from hypothesis import given

@@ -1,5 +1,6 @@
-"""The forecast lets nodes burst together whenever the agents would, which is while each minute's
-mean stays within the budget.
+"""With a peak, all nodes may burst at once as long as each minute's mean stays within the budget.
+
+The capacity prediction must allow exactly the bursts that the agents would.
 """
 
 from statistics import fmean
@@ -25,7 +26,7 @@ from tests.support.builders.cluster_known import node_id
 NODE_IDS = [node_id(number) for number in range(1, 5)]
 PEAKED = Setting(layout(*NODE_IDS), 5000, 5750)
 HELD_WATTS = 395
-"""The GPU limit at which meter feedback keeps a fully busy rack within its budget."""
+"""The GPU limit that the agents settle on in a fully busy rack, by following their meters."""
 PEAK_WATTS = 550
 """The GPU limit that the rack's peak allows."""
 SHORT_BURSTS = 4 * [120] + 2 * [700]

@@ -1,4 +1,7 @@
-"""Predictions under several budgets, and for the busiest period and the slowest job."""
+"""Tests capacity predictions for a rack that is also under its row's or site's budget.
+
+Also tests the predicted slowdown of the busiest period and of the slowest job.
+"""
 
 import pytest
 

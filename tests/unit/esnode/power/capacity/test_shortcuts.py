@@ -1,4 +1,4 @@
-"""Neither the cache nor the search that speed up a capacity report changes any result."""
+"""`power capacity` uses a cache and a search to run faster. Neither may change any result."""
 
 from itertools import product
 from math import inf

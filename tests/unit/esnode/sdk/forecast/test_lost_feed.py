@@ -1,4 +1,7 @@
-"""No node is offered whose floor does not fit once a feed is lost."""
+"""`power capacity` predicts how many nodes could be added to a rack with two power feeds.
+
+It never suggests more than one feed could carry with all their limits at the lowest.
+"""
 
 import pytest
 
@@ -20,7 +23,9 @@ RATING = Rating(12 * FLOOR_WATTS, 15 * FLOOR_WATTS)
 
 
 def with_fallback(slots, floors_count):
-    """Return a setting with a feed lost, in which this many floors fit."""
+    """Return a rack's budget after a lost power feed, which fits this many nodes at their lowest
+    limits.
+    """
     return under_fallback(Setting(slots, 20_000), round((floors_count + 0.5) * FLOOR_WATTS), None)
 
 

@@ -1,4 +1,6 @@
-"""A budget's preview is based on the last minutes of each GPU's present work."""
+"""The preview of a budget predicts a slowdown from the last minutes of the job that each GPU runs
+now.
+"""
 
 from math import inf
 from statistics import fmean
@@ -93,7 +95,10 @@ def test_late_meter_does_not_misjudge_the_node_under_a_young_job(job, delay, win
 
 
 def previewed(monkeypatch, draws, **device):
-    """Return the slowdown under a budget of 400 W per GPU. The last draw is the present one."""
+    """Return the slowdown that the preview predicts for a budget of 400 W per GPU.
+
+    `draws` are the GPU's readings over time, ending with the present one.
+    """
     *earlier, present = draws
     gpu = {"kind": "gpu", "device": "gpu", "draw_watts": present, "held_by": "vendor"}
     gpu |= {"minimum_watts": 200, "maximum_watts": 700, **device}
