@@ -49,7 +49,9 @@ def board_with(*numbers: int) -> SnapshotCache:
 
 
 def standalone_cluster_parts(folder: Path) -> tuple[ClusterService, ClusterView]:
-    """Return the cluster service and view of an agent that has joined no cluster."""
+    """Return the components that serve the cluster status, for an agent that has
+    joined no cluster.
+    """
     cluster_service = ClusterService(state_folder=folder, config=Config(), agent_version="0.0.0")
     return cluster_service, ClusterView(cluster_service)
 

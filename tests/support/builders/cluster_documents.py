@@ -1,4 +1,6 @@
-"""Builds an agent's cluster status documents, for tests of the views."""
+"""Builds the JSON that an agent serves as its cluster status, for tests of the commands that print
+it.
+"""
 
 from collections.abc import Mapping
 from typing import Any

@@ -1,4 +1,4 @@
-"""Builds one agent's view of its cluster, for tests of the status documents."""
+"""Builds what one agent knows about its cluster, as input for tests of the cluster status."""
 
 from cluster.base._members import MemberState
 from cluster.base.ids import NodeId, NodeName, RackId

@@ -17,7 +17,7 @@ SPEC = JobSpec(name="train", command=("secret-command",), checkpoint="app")
 
 
 def job(spec: JobSpec = SPEC, **changes: object) -> Job:
-    """Return a queued job at epoch 1."""
+    """Return a queued job that has never moved to another node."""
     owner = Owner(uid=1000, gid=1000, user="ml")
     queued = Job(id=JOB, epoch=1, came_epoch=1, phase=Phase.QUEUED, spec=spec, owner=owner)
     return replace(queued, **changes)

@@ -1,4 +1,6 @@
-"""Builds a node's view of its rack's power, and the resulting power document."""
+"""Builds what a node knows about its rack's power, and the power status that it
+serves as a result.
+"""
 
 import json
 from collections.abc import Mapping

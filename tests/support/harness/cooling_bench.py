@@ -228,7 +228,7 @@ class CoolingBench:
             nursery.cancel_scope.cancel()
 
     async def run(self, seconds: float) -> None:
-        """Advance the clock by `seconds`, with one tick per second."""
+        """Advance the clock by `seconds`, and give the agent one reading per second."""
         life = self.life_now
         until = self.world.now_seconds + seconds
         while self.world.now_seconds < until:

@@ -133,7 +133,11 @@ def process_tree(pid: int) -> list[int]:
 
 
 class ForkServer:
-    """Runs one script at a time, in a Python that has loaded the hook and the frameworks."""
+    """Runs training scripts one at a time, each in a fork of a Python that has already imported
+    PyTorch.
+
+    That Python has also loaded esnode's code for saving and resuming.
+    """
 
     def __init__(
         self, training: TrainingEnvironment, folder: Path, hook_folder: Path | None = None
@@ -251,7 +255,9 @@ class HookedJob:
         return self._start([str(script), *arguments], self.folder, variables, pauses)
 
     def undisturbed(self, script: Path, *arguments: str, inputs: Sequence[str] = ()) -> Attempt:
-        """Run a script to its end in another folder, with the hook switched off."""
+        """Run a script to its end in another folder, without esnode's code for
+        saving and resuming.
+        """
         folder = self.folder / f"undisturbed-{len(self.attempts)}"
         folder.mkdir()
         for name in inputs:

@@ -109,7 +109,7 @@ def founded_log() -> OperatorsLog:
 
 def budget(watts: int, settles: Iterable[SignedRecord] = ()) -> BudgetSet:
     """Return the command for a new budget, which leaves these watts above the nodes'
-    power floors.
+    lowest draws.
     """
     return BudgetSet(
         domain_id=DOMAIN_ID,
@@ -146,7 +146,7 @@ class BenchNode:
         self.take(self.ledger.start(NOW))
 
     def take(self, effects: Iterable[Effect]) -> None:
-        """Handle the ledger's output: queue its disk writes, and record its messages and alarms."""
+        """Queue the disk writes that the node has requested, and record its messages and alarms."""
         for effect in effects:
             if isinstance(effect, AppendEntry):
                 self.waiting.append(effect)
@@ -156,7 +156,7 @@ class BenchNode:
                 self.alarms.append(effect.line)
 
     def persist_one(self) -> LedgerEntry:
-        """Complete the ledger's oldest pending disk write."""
+        """Complete the node's oldest pending disk write."""
         keep = self.waiting.pop(0)
         self.disk.append(keep.entry)
         entry, effects = self.ledger.confirm_persisted(keep.number, NOW)
@@ -164,7 +164,7 @@ class BenchNode:
         return entry
 
     def persist_all(self) -> None:
-        """Complete all pending disk writes of the ledger, and any that it requests in turn."""
+        """Complete all of the node's pending disk writes, and any further ones that these cause."""
         while self.waiting:
             self.persist_one()
 
@@ -180,13 +180,13 @@ class BenchNode:
         self.take(self.ledger.apply_config(config, NOW, is_kept=is_kept))
 
     def bound(self, watts: int | None) -> None:
-        """Tell the ledger the highest power cap that may currently be in force in the node's
+        """Tell the node's budget accounting the highest cap that may now be in force in its
         hardware.
         """
         self.take(self.ledger.set_bound(watts, NOW))
 
     def receive(self, sender: NodeId, message: Message) -> None:
-        """Deliver a message to the ledger."""
+        """Deliver a peer's message to this node."""
         self.take(self.ledger.receive(sender, message, NOW))
 
     def give(self, to: NodeId, watts: int) -> bool:

@@ -21,7 +21,9 @@ _Message = TypeVar("_Message")
 
 
 class BenchNode:
-    """One node's power ledger, the entries that it has persisted, and its undelivered messages."""
+    """One node's account of its share of the power budget, with its disk and its undelivered
+    messages.
+    """
 
     def __init__(self, bench: "Bench", name: str, signer: Signer) -> None:
         self.bench, self.name, self.signer = bench, name, signer
@@ -35,9 +37,7 @@ class BenchNode:
         self.ledger: Ledger
 
     def start(self, *, state: LedgerState | None = None, may_found: bool = True) -> None:
-        """Start or restart the node's power ledger from its disk, or from `state` if
-        that is given.
-        """
+        """Start or restart the node from its disk, or from `state` if that is given."""
         empty = LedgerState(node_id=self.id, domain_id=DOMAIN_ID)
         self.waiting, self.sent = [], []
         self.ledger = Ledger(
@@ -51,7 +51,7 @@ class BenchNode:
         self.take(self.ledger.start(self.now))
 
     def take(self, effects: Sequence[Effect]) -> None:
-        """Queue the disk writes and messages that the ledger has requested."""
+        """Queue the disk writes and messages that the node has requested."""
         for effect in effects:
             match effect:
                 case AppendEntry():
@@ -64,7 +64,7 @@ class BenchNode:
     # -- the disk ---------------------------------------------------------------------------------
 
     def persist_one(self) -> LedgerEntry:
-        """Complete the ledger's oldest pending disk write."""
+        """Complete the node's oldest pending disk write."""
         keep = self.waiting.pop(0)
         self.log.append(keep.entry)
         entry, effects = self.ledger.confirm_persisted(keep.number, self.now)
@@ -72,7 +72,7 @@ class BenchNode:
         return entry
 
     def persist_all(self) -> list[LedgerEntry]:
-        """Complete all pending disk writes of the ledger."""
+        """Complete all of the node's pending disk writes."""
         kept = []
         while self.waiting:
             kept.append(self.persist_one())
@@ -80,34 +80,33 @@ class BenchNode:
 
     @property
     def written(self) -> list[type[LedgerEntry]]:
-        """Return the types of the ledger entries that wait to be written to disk."""
+        """Return the types of the entries that the node is waiting to write to its disk."""
         return [type(keep.entry) for keep in self.waiting]
 
     # -- inputs -----------------------------------------------------------------------------------
 
     def apply_commands(self, count: int | None = None) -> None:
-        """Apply this many of the operator's signed commands to the node's power ledger, by default
-        all.
-        """
+        """Apply this many of the operator's signed commands on this node, by default all."""
         self.received = self.bench.desk.count if count is None else count
         config = self.bench.desk.domain_configs(self.received)[DOMAIN_ID]
         self.take(self.ledger.apply_config(config, self.now))
 
     def bounded(self, watts: int | None) -> None:
-        """Tell the ledger the highest power cap that may currently be in force in the node's
+        """Tell the node's budget accounting the highest cap that may now be in force in its
         hardware.
         """
         self.take(self.ledger.set_bound(watts, self.now))
 
     def is_low(self) -> None:
-        """Tell the node's power ledger that the hardware's limits now fit the node's share of the
+        """Tell the node's budget accounting that its hardware's limits now fit its share of the
         budget.
         """
         self.bounded(self.ledger.allowance_watts)
 
     def give(self, to: "BenchNode", shares: int) -> bool:
-        """Begin a transfer of budget shares to another node, and return whether the
-        ledger agreed.
+        """Begin to transfer a part of this node's budget share to another node.
+
+        Return whether it began.
         """
         is_begun, effects = self.ledger.reserve(to.id, shares, self.now)
         self.take(effects)
@@ -119,7 +118,7 @@ class BenchNode:
         self.take(self.ledger.advance(self.now))
 
     def receive(self, sender: "BenchNode", message: Message) -> None:
-        """Deliver a message to the ledger."""
+        """Deliver a peer's message to this node."""
         self.take(self.ledger.receive(sender.id, message, self.now))
 
     # -- outputs ----------------------------------------------------------------------------------
@@ -130,17 +129,17 @@ class BenchNode:
 
     @property
     def view(self) -> LedgerView:
-        """The ledger's summary of this node's shares of the budget."""
+        """A summary of this node's share of the budget."""
         return self.ledger.view()
 
     @property
     def ledger_state(self) -> LedgerState:
-        """The state that the ledger has persisted."""
+        """The node's account of its budget share, as it is on disk."""
         return self.ledger.state
 
 
 class Bench:
-    """The ledgers of nodes that divide 3,000 W, and start with equal shares."""
+    """Simulated nodes that trade shares of 3,000 W, and start with equal shares."""
 
     def __init__(self, count: int = 3, *, strangers: int = 0, dynamic_watts: int = 3000) -> None:
         self.keys = KeyedHashKeyring()

@@ -64,15 +64,13 @@ class RackBench:
         self.draws = []
         """The rack's draw in each second."""
         self.caps = []
-        """The sum of all nodes' caps after each write, including the watts of their
-        power floors.
-        """
+        """The sum of all nodes' caps at the wall, after each write of a cap."""
         for server in self.servers.values():
             self.perform(server, server.power.start(NOW))
         self.publish()
 
     def publish(self):
-        """Deliver the operator log to the nodes that can be reached."""
+        """Deliver the operator's signed commands to the nodes that can be reached."""
         configs = {DOMAIN_ID: self.log.domain_config}
         for server in self._connected():
             self.perform(server, server.power.apply_configs(configs, self.now))

@@ -20,7 +20,10 @@ FAULT = "fault"
 
 
 def arm(jobs_folder: Path, kind: str, when: str) -> Path:
-    """Make the agent die at its next record of this kind. Return the file that it then deletes."""
+    """Make the agent die when it next writes this kind of entry to its job journal.
+
+    Return the file that the agent deletes when that happens.
+    """
     path = jobs_folder / FAULT
     path.with_name(f"{FAULT}.new").write_text(f"{kind} {when}")
     path.with_name(f"{FAULT}.new").rename(path)
