@@ -98,8 +98,8 @@ def raise_limits(rack, gpus, watts, count):
 def second_writer_under_a_strict_budget(folder):
     """Another program keeps raising the GPU limits of one node, under a budget without a peak.
 
-    That node holds back watts to allow for this. A peer that is slowed as a result names the node
-    as the cause.
+    The status on other nodes names that node. It distinguishes raises that the node's cap covers
+    from raises above that cap.
     """
     rack = BusyRack(folder, "one-pdu", 2, 20)
     rack.sign("n1", "power budget set r01 11.5kW")

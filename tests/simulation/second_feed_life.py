@@ -332,7 +332,7 @@ def previews(folder):
     """The preview of a budget that uses both power feeds states only what is known.
 
     Watts set aside for a future node count as load, but that node is not expected to react to a
-    lost feed. The meter's delay is stated only after enough readings.
+    lost feed. Until the meters have given enough readings, the preview asks to be repeated.
     """
     racks = FedRacks(folder)
     racks.meter()

@@ -24,7 +24,9 @@ REFERENCE = SHARED / "bench" / "serving_model.py"
 
 @pytest.fixture
 def inputs(tmp_path):
-    """Write the replay's inputs: steady chat, code requests in 15 s bursts, and steady training."""
+    """Write the simulation's input: steady chat requests, code requests in 15 s bursts, and steady
+    training.
+    """
     rng = random.Random(1)
     for name, rate, prompt, output in (("chat", 5, 1100, 200), ("code", 20, 2000, 30)):
         times = sorted(rng.uniform(0, 300) for _ in range(300 * rate))

@@ -1,5 +1,6 @@
-"""Tests `esnode power site` and the Helm chart's reconciler, with real agents on a
-virtual clock.
+"""Tests applying a site file with real agents on a virtual clock.
+
+It is applied by hand with `esnode power site`, or automatically, as the Helm chart does.
 """
 
 import pytest

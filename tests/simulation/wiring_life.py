@@ -396,8 +396,8 @@ def shadow_mode(folder):
 
 
 def reconcile(folder):
-    """The Helm chart's reconciler creates a budget for each phase, and adds new nodes to these
-    budgets.
+    """`power reconcile`, which the Helm chart runs, creates a budget for each phase and adds new
+    nodes to it.
     """
     rack = WiredRack(folder, 3)
     server = rack.life.servers["n1"]
