@@ -58,7 +58,9 @@ class VirtualTimeNode:
             self._driver.set_load(gpu.uuid, (number % 10) / 10)
 
     def tick(self, seconds: float = 1.0) -> MetricsView:
-        """Advance the clock, take a reading, and return the resulting metrics view."""
+        """Advance the clock, take a reading, and return the data from which
+        `/metrics` is rendered.
+        """
         self.now_seconds += seconds
         if self._ticks % HOST_INTERVAL_TICKS == 0:
             self._collect_host()

@@ -1,4 +1,4 @@
-"""Measures the rendering of `/metrics` against prometheus_client, and over very many ticks."""
+"""Measures how fast `/metrics` is rendered, compared with prometheus_client and over a long run."""
 
 import os
 import tempfile

@@ -1,4 +1,7 @@
-"""Compares the hook's resume of training scripts with the framework's own, and with releases."""
+"""Compares how this version of esnode resumes training scripts with other methods.
+
+These are the training framework's own resume, and earlier releases of esnode.
+"""
 
 import argparse
 import collections

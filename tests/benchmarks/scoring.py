@@ -1,4 +1,4 @@
-"""Scores the GPU limits of a replay by how much they slow all work, and each job."""
+"""Scores the GPU limits of a simulated run by how much they slow all work, and each job."""
 
 from collections import Counter
 from typing import NamedTuple

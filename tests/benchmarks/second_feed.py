@@ -30,7 +30,10 @@ FORMS = {"ordinary": "unused", "within-rating": "within the rating", "overload":
 command-line value.
 """
 NOTICE_SECONDS = 3.0
-"""The delay from a feed's loss until agents lower their budget: a meter poll, gossip and a tick."""
+"""The delay from a feed's loss until the agents lower their budget.
+
+It covers one poll of the meter, gossip, and one cycle of power control.
+"""
 SETTLED_SECONDS = 10.0
 GENERATED_SECONDS = 1200
 LOSS_COUNT = 3

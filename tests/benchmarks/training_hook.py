@@ -29,7 +29,10 @@ WARM_UP_STEPS = 4
 
 
 def measure(job: HookedJob, script: Path, steps_count: int) -> list[float]:
-    """Return the mean milliseconds per step: wall and CPU in the hook, and in its threads."""
+    """Return the mean milliseconds that esnode's training hook adds to a step.
+
+    They are its wall time and CPU time in the training thread, and the CPU time of its own threads.
+    """
     job.variables["TIMED_SCRIPT"] = str(script)
     attempt = job.start(
         PROGRAMS / "timed_steps.py",

@@ -1,6 +1,6 @@
-"""`python -m tests.benchmarks.queue replay FOLDER`, `idle`, `cost` or `cancel`.
+"""Benchmarks of the cluster's job queue. See docs/benchmarks.md.
 
-See docs/benchmarks.md.
+Run `python -m tests.benchmarks.queue` with `replay FOLDER`, `idle`, `cost` or `cancel`.
 """
 
 import argparse
@@ -45,9 +45,9 @@ def backfill_figures(replay: Replay) -> dict[str, float]:
 
 
 def figures(replay: Replay, baseline: Replay) -> dict[str, float]:
-    """Return the figures of a replay.
+    """Return the statistics of one simulated run of the job queue.
 
-    A job's loss is how much longer it waited than in `baseline`.
+    A job's loss is how much longer it waited than in the run `baseline`.
     """
     starts = replay.starts
     last_seconds = max(job.at_seconds for job in starts)

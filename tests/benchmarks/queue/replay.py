@@ -131,7 +131,10 @@ def _group(jobs: Sequence[Submission], listed_count: int, now: float) -> Group:
 
 
 class Replay(ABC):
-    """The virtual clock and the nodes of a replay. A subclass reacts to each change of a node."""
+    """The virtual clock and the nodes of a queue simulation.
+
+    Each subclass is one scheduling policy.
+    """
 
     def __init__(self, jobs: Sequence[Submission], node_count: int, seed: int) -> None:
         self.now = 0.0
