@@ -127,7 +127,9 @@ def _struct_parameter(struct, name, defaults):
 
 
 def describe(name, value):
-    """One line of the list: `name`, `name(a,*,b=)` or `name(a) async`."""
+    """Return the line that describes one Python name, such as `name`, `name(a,*,b=)` or `name(a)
+    async`.
+    """
     signature = signature_of(value)
     if signature is None:
         return name
