@@ -41,7 +41,9 @@ def agent(folder, name):
 
 
 def flickering_pdus():
-    """Run PDUs whose totals vary slightly, because a constant total would count as frozen."""
+    """Run PDUs whose readings vary slightly, because the agent would take a constant one for a
+    stuck meter.
+    """
     bodies = itertools.cycle([json.dumps(reading(2000 + step)).encode()] for step in range(97))
     return linked_pdus(0, 2500) | {"PowerEquipment/RackPDUs/1/Metrics": lambda: next(bodies)}
 

@@ -16,7 +16,7 @@ pytestmark = pytest.mark.process
 FLAGS = ("--hardware=simulated:h100x8", "--scrape-interval=200ms", "--collect-deadline=400ms")
 ALL_UP = dict.fromkeys(range(8), 1.0)
 FRESH_SECONDS = 1.5
-"""The highest expected age of a reading: a tick takes 1 s, and a read 200 ms."""
+"""The highest expected age of a reading: the agent reads once a second, and a read takes 200 ms."""
 
 
 @pytest.fixture

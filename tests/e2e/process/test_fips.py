@@ -1,4 +1,5 @@
-"""On a Python in FIPS mode, the agent serves metrics, and cluster features give one clear error.
+"""On a Python in FIPS mode, a standalone agent serves metrics, and cluster features give one clear
+error.
 
 The test imitates RHEL 9, on which the hash BLAKE2b accepts no digest size.
 """

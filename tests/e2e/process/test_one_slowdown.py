@@ -41,7 +41,9 @@ class Rack(PowerRack):
         return int(re.search(r"Expected slowdown at the present load: (\d+)%", text)[1])
 
     def job_slowdowns(self):
-        """Return the percent by which each view of running jobs says that each job is slower."""
+        """Return each job's slowdown in percent, as each of the commands that show
+        it reports it.
+        """
         listed = {job["name"]: job for job in self.document("jobs")["jobs"]}
         reported = {row["name"]: row for row in self.document("report")["rows"]}
         page = self.agents[ONE].get("/?view=jobs", Accept="text/html").text
@@ -67,7 +69,7 @@ def assert_within_a_point(figures):
 
 
 def assert_agreement(rack_slowdowns, job_slowdowns):
-    """Assert that all views give the same slowdowns.
+    """Assert that all commands report the same slowdowns.
 
     Both jobs demand the same power, so the rack's slowdown is their mean.
     """

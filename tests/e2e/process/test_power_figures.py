@@ -120,7 +120,10 @@ def read_commands(rack, views, *, power_code, cluster_code):
 
 
 def compare_views(rack, *, power_code, cluster_code=0, reporting=()):
-    """Wait until all views agree; return the figures, and what two of the views printed."""
+    """Wait until all commands and API routes report the same figures for the rack.
+
+    Return the figures, and the output of two of the commands.
+    """
     agent, result = rack.agents[BUSY], {}
 
     def agree():

@@ -1,6 +1,6 @@
-"""Three real agents' web view in Chromium, behind a proxy, agrees with every other view.
+"""The web view of three real agents shows the same figures as the commands and the API.
 
-`WEB_SCREENSHOTS=DIR` keeps pictures.
+It runs in Chromium, behind a proxy. `WEB_SCREENSHOTS=DIR` keeps pictures.
 """
 
 import json
