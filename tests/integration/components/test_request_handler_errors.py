@@ -1,4 +1,6 @@
-"""An exception in a request handler stops neither the stream server nor the cluster host."""
+"""If a node's handler for a peer's request raises an exception, the node keeps
+serving its peers.
+"""
 
 from collections.abc import Iterable
 from pathlib import Path
