@@ -39,7 +39,10 @@ FAULTS = ("supervisor", "main", "halt supervisor", "halt main")
 
 
 def break_one(agent: AgentProcess, job: str, fault: str) -> bool:
-    """Kill or suspend a job's supervisor or main process. Return whether that process existed."""
+    """Kill or suspend a job's main process, or the helper process that watches it.
+
+    Return whether that process existed.
+    """
     try:
         document = json.loads((folder_of(agent, job) / "state.json").read_text())
         one = document["supervisor" if "supervisor" in fault else "main"]
