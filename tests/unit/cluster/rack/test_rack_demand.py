@@ -16,7 +16,7 @@ from cluster._aliases._retired.demand import (
 IDLE = PowerSample(
     draw_watts=3000.0, cap_watts=6000.0, is_capped=False, floor_watts=2000, maximum_watts=4000
 )
-"""A node that draws 1 kW more than its power floor, and far less than its cap."""
+"""A node that draws 1 kW more than its minimum, and far less than its cap."""
 NEAR_CAP = replace(IDLE, draw_watts=3000.0, cap_watts=3000.0, is_capped=None)
 HELD_BACK = replace(NEAR_CAP, is_capped=True, room_watts=1500.0)
 

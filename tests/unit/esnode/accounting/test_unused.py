@@ -23,8 +23,8 @@ class Bench(UsageNode):
         self.run(1, IDLE_WATTS, step=0)
 
     def run(self, count, watts, *jobs, step=1, is_utilization_known=True, limit=700.0):
-        """Run `count` steps at this GPU draw, and return what the views then say about the first
-        job's use of its GPU.
+        """Run `count` steps at this GPU draw, and return what esnode then reports about the first
+        job's GPU use.
         """
         for _ in range(count):
             snapshot = self.step(step, watts, *jobs, limit=limit)

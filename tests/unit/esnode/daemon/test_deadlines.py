@@ -91,7 +91,9 @@ def test_reported_round_trip_time_is_that_of_the_link():
 
 
 class TimedSupervisor(loop.JobSupervisor):
-    """A job supervisor's timers, with a clock that jumps and without processes or files."""
+    """The timers of the process that watches and stops a job, on a fake clock and without a real
+    job.
+    """
 
     def __init__(self, monkeypatch, **stop):
         self.now, self.fence, self.starts, self.killed_at = 0.0, 1, [], None

@@ -119,7 +119,9 @@ def charged_names(agent):
 
 
 async def views(agent):
-    """Return how each view, such as the job list and the drain plan, names the GPU's holder."""
+    """Return the name under which each output, such as the job list or a drain's preview, shows the
+    GPU's user.
+    """
     node = agent.node
     migration = node.migration
     steps = await _plan_local(migration.scheduler, migration.plan_scheduler_drain)

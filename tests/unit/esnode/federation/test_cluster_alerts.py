@@ -1,4 +1,4 @@
-"""The list behind `esnode cluster alerts`."""
+"""Tests how an agent builds the alerts that `esnode cluster alerts` prints."""
 
 import re
 from dataclasses import replace

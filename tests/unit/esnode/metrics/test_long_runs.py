@@ -1,4 +1,4 @@
-"""An agent's memory does not grow over many ticks."""
+"""An agent's memory does not grow over many readings and scrapes."""
 
 import gc
 import tracemalloc

@@ -1,4 +1,8 @@
-"""`esnode power join`, `retire`, `status`, `explain`, `gate`, and agents that cannot answer."""
+"""Tests the commands that add a node to a budget, remove it, or show its power status.
+
+These are `esnode power join`, `retire`, `status`, `explain` and `gate`. Also tests their errors if
+the agent cannot answer.
+"""
 
 import json
 from collections.abc import Iterator

@@ -49,7 +49,10 @@ def migration_only():
 
 
 def run(watch, seconds, margin):
-    """Tick for `seconds`, with this thermal margin on GPU 0. GPU 1 is warm, but needs no action."""
+    """Report for `seconds` that GPU 0 is this far below its highest temperature.
+
+    GPU 1 is warm, but needs no action.
+    """
     gpus = gpu(0, temperature_margin_celsius=margin), gpu(1, temperature_margin_celsius=6.0)
     for _ in range(seconds):
         watch.tick(machine(*gpus), (watch.now or 0.0) + 1)

@@ -43,7 +43,9 @@ JOB = ProcessAttributes(
 def after_restart(
     held: Guardrails, *, now: float, elapsed: float, leases: tuple[Lease, ...] = ()
 ) -> Guardrails:
-    """Save the guardrails, and load them as a new process whose clock reads `now`."""
+    """Save the state of the limits on automatic actions, and load it as a restarted agent would at
+    `now`.
+    """
     document = json.loads(json.dumps(encode_guardrail_state(held.state, leases, 200.0)))
     memory, _ = decode_guardrail_state(document, now=now, elapsed_seconds=elapsed)
     return Guardrails(

@@ -26,9 +26,9 @@ from esnode.power.admin.reserved_slots import next_slot_command, plan_first_budg
 from tests.support.builders.power_documents import RACK, Log, founded, machine, node_id
 
 DECLARED = DeclaredRack(rack="r01", budget_watts=20_000, nodes=4)
-"""A rack's entry in the site file, which says that the rack is to have four nodes.
+"""The operator's wanted state of a rack, which is to have four nodes.
 
-The budget from `founded()` has three nodes, a fixed load, and the unused slot u41.
+The budget from `founded()` has three nodes, a fixed load, and an unused place named u41.
 """
 
 

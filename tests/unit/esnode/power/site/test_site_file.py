@@ -1,6 +1,6 @@
 """Tests how the site file is parsed, and the errors for invalid files.
 
-Also tests the encoding of the signed command that stores the file's contents in the cluster.
+Also tests the encoding of the signed command that stores which budget the file gives a rack or row.
 """
 
 import contextlib
