@@ -48,7 +48,10 @@ _RECORD_PHASES = 12
 _SCORED_PHASES = 4
 _LIMIT_RATIO = 0.6
 """Under the budget without a peak, each GPU gets about this fraction of its maximum power limit."""
-_GAIN = r"(?:(?!- Allow).)*?gain (at most|about) (-?\d+) points? of speed(?: \((-?\d+) to (\d+)\))?"
+_GAIN = re.compile(
+    r"- (?:Calibrate|Allow a peak.*?--peak (?P<peak>\d+)W).*? gain "
+    r"(?P<wording>at most|about) (-?\d+) points? of speed(?: \((-?\d+) to (\d+)\))?"
+)
 
 
 class ModelRack(BusySite):
@@ -128,11 +131,14 @@ class ModelRack(BusySite):
             "preview": self.keyed("n1", f"power budget set r01 {budget_watts + 1}W --dry-run"),
         }
         return [
-            {"command": command, "remedy": remedy, "wording": found[1]}
-            | {"figures": [int(figure) for figure in found.groups()[1:] if figure]}
+            {
+                "command": command,
+                "peak_ratio": found["peak"] and round(int(found["peak"]) / budget_watts, 2),
+                "wording": found["wording"],
+                "figures": [int(figure) for figure in found.groups()[2:] if figure],
+            }
             for command, outcome in outputs.items()
-            for remedy in ("Calibrate", "Allow a peak")
-            if (found := re.search(f"- {remedy}{_GAIN}", " ".join(outcome.output.split())))
+            for found in _GAIN.finditer(" ".join(outcome.output.split()))
         ]
 
     def calibrate(self):
@@ -159,12 +165,15 @@ def measure(model, load):
     rack.play(_SCORED_PHASES)
     strict = rack.settled_speed()
     printed += [gain | {"record": "capped"} for gain in rack.printed_gains(budget_watts)]
-    rack.sign("n1", f"power budget set r01 {budget_watts}W --peak {round(1.25 * budget_watts)}W")
-    real = {"Allow a peak": rack.settled_speed() - strict}
+    real_points = {}
+    for ratio in sorted({gain["peak_ratio"] for gain in printed} - {None}):
+        peak_watts = round(ratio * budget_watts)
+        rack.sign("n1", f"power budget set r01 {budget_watts}W --peak {peak_watts}W")
+        real_points[ratio] = rack.settled_speed() - strict
     rack.sign("n1", f"power budget set r01 {budget_watts}W")
     rack.calibrate()
-    real["Calibrate"] = rack.settled_speed() - strict
-    return {"printed": printed, "real": real}
+    real_points[None] = rack.settled_speed() - strict
+    return [gain | {"real_points": real_points[gain["peak_ratio"]]} for gain in printed]
 
 
 def main(*arguments):

@@ -20,16 +20,16 @@ CAPPED_ERROR_POINTS = 6
 def test_printed_gains_hold(model, load):
     done = run_life("tests.simulation.calibration_gain_life", model, load)
     assert done.returncode == 0, done.stderr
-    result = json.loads(done.stdout.splitlines()[-1])
+    gains = json.loads(done.stdout.splitlines()[-1])
 
-    print(model, load, result)
-    assert len(result["printed"]) == 8  # two remedies, by two commands, for two records
-    for gain in result["printed"]:
-        real_points = result["real"][gain["remedy"]]
+    print(model, load, json.dumps(gains))
+    assert len(gains) == 8  # two remedies, by two commands, for two records
+    for gain in gains:
+        real_points = gain["real_points"]
         points, *stated_range = gain["figures"]
         if gain["wording"] == "at most":
             assert real_points <= points, gain
         else:
-            assert gain["remedy"] != "Calibrate" or load == "full", gain
+            assert gain["peak_ratio"] or load == "full", gain
             low, high = stated_range or (points - CAPPED_ERROR_POINTS, points + CAPPED_ERROR_POINTS)
             assert low <= real_points <= high, gain

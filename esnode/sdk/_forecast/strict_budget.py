@@ -20,7 +20,7 @@ from cluster.rack._feeds import BREAKER_RATIO
 from esnode.power.capacity._calibration import freed_watts_max
 from esnode.power.capacity._domain_part import Setting
 from esnode.power.capacity._forecast import Forecast, forecast, gain_over
-from esnode.power.capacity._outlook import _propose_peak, with_lower_reserves
+from esnode.power.capacity._outlook import with_lower_reserves
 from esnode.power.capacity._prediction_cache import PredictionCache
 from esnode.power.capacity._premises import with_meter_slope
 from esnode.power.capacity.demand import _SLOPE_MAX, _SLOPE_MIN
@@ -77,7 +77,7 @@ def strict_cost(
 ) -> StrictCost | None:
     """Return None for a budget that has a peak, costs next to nothing, or is below the floors.
 
-    Without the breakers' full rating, the peak is the one that `power capacity` would propose.
+    Without the breakers' full rating, the peak is the usual 1.25 times the budget.
     """
     if setting.peak_watts or setting.budget_watts < setting.layout.lowest_budget_watts:
         return None
@@ -94,17 +94,13 @@ def strict_cost(
     if has_work and uncalibrated:
         calibration_gain = _calibration_gain(strict, uncalibrated, is_error_known=is_error_known)
 
-    def peaked(watts: int) -> Forecast:
-        return forecast(setting._replace(peak_watts=watts), demands, cache=cache)
-
     peak_watts = rating_watts or round(BREAKER_RATIO * setting.budget_watts)
     # Beside a fallback, a peak would rely on the agents' reaction to a lost feed.
     has_room = peak_watts > setting.budget_watts and setting.burst_peak_watts == inf
     peak_gain = None
     if has_work and has_room:
-        if not rating_watts:
-            peak_watts = _propose_peak(setting.budget_watts, lambda watts: peaked(watts).planned)
-        peak_gain = _peak_gain(peaked(peak_watts), strict, is_error_known=is_error_known)
+        peaked = forecast(setting._replace(peak_watts=peak_watts), demands, cache=cache)
+        peak_gain = _peak_gain(peaked, strict, is_error_known=is_error_known)
     return StrictCost(
         full_load_slowdown_ratio=slowdown_ratio,
         has_work=has_work,
@@ -145,10 +141,15 @@ def strict_advice(
             f"{step} {cost.calibration_gain or ''}"
         )
     if cost.peak_watts:
+        step = peak_step.replace("{watts}", str(cost.peak_watts))
+        excess = f"no contract or PDU alarm forbids seconds above {setting.budget_watts:,} W"
+        # An assumed rating is only an example. A lower peak may gain as much.
         lines.append(
-            f"- Allow a peak, if the breakers are rated for {cost.peak_watts:,} W and no contract "
-            f"or PDU alarm forbids seconds above {setting.budget_watts:,} W: "
-            f"{peak_step.replace('{watts}', str(cost.peak_watts))}."
+            f"- Allow a peak, if the breakers are rated for {cost.peak_watts:,} W and {excess}: "
+            f"{step}."
+            if rating_watts
+            else f"- Allow a peak, up to the breakers' full rating, if {excess}. For the usual "
+            f"rating of {BREAKER_RATIO:g} times the budget, {step}."
         )
         if not is_metered(known_demands(readings)):
             lines[-1] += " A fully busy rack gains only with a power meter."

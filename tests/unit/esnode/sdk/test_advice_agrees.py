@@ -1,7 +1,5 @@
 """The advice on a strict budget agrees between commands, and with the lines around it."""
 
-import re
-
 import pytest
 
 from esnode.power.capacity.demand import _fit_settled_meter
@@ -16,14 +14,16 @@ def preview(setting, nodes):
     )
 
 
-@pytest.mark.parametrize("watts", [500, 550, 650])
-def test_preview_and_capacity_propose_the_same_peak(watts):
-    nodes = readings(watts=watts)
-    document = describe_capacity("r01", STRICT.layout, STRICT.budget_watts, None, nodes, 0)
+def test_only_the_lowest_adequate_peak_reads_as_the_rating_that_is_needed():
+    document = describe_capacity("r01", STRICT.layout, STRICT.budget_watts, None, readings(), 0)
+    lowest_watts = document["outlook"]["peak_watts"]
 
-    text = " ".join([*preview(STRICT, nodes), *document["strict_budget_advice"]])
+    example = preview(STRICT, readings())[-1]
 
-    assert re.findall(r"--peak (\d+)W", text) == 2 * [str(document["outlook"]["peak_watts"])]
+    assert f"rated for {lowest_watts:,} W" in document["strict_budget_advice"][-1]
+    assert lowest_watts < 3375
+    assert "rated for" not in example
+    assert "For the usual rating of 1.25 times the budget, add `--peak 3375W`" in example
 
 
 def test_two_gains_are_said_to_overlap():

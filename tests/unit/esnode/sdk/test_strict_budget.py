@@ -51,8 +51,8 @@ def test_busy_metered_rack_is_told_the_cost_and_both_gains():
     assert "If every GPU demanded its maximum power, work would run 16% slower" in cost
     assert "`esnode power calibrate --apply -- LOAD_COMMAND`" in calibration
     assert "the budget stays strict" in calibration
-    assert "rated for 2,970 W and no contract or PDU alarm forbids seconds above 2,700 W" in peak
-    assert "`esnode power budget set r01 2700W --peak 2970W`" in peak
+    assert "full rating, if no contract or PDU alarm forbids seconds above 2,700 W" in peak
+    assert "`esnode power budget set r01 2700W --peak 3375W`" in peak
     assert "would gain at most" in calibration
     assert "would gain about" in peak
 
