@@ -1,11 +1,13 @@
 """Computes the baseline of the benchmarks: the best fixed GPU limit, chosen with hindsight.
 
 That limit keeps a fully busy rack within the peak. For one known workload, it also keeps every
-minute's mean within the budget. It leaves the same safety margin as esnode.
+minute's mean within the budget. It leaves the same safety margin as esnode, and sets aside the same
+reserve for fans and CPUs.
 """
 
 from bisect import bisect_left
 
+from cluster.base.structs import replace
 from cluster.rack.ledger.commands import Slot
 from cluster.rack.ledger.layout import Layout
 from esnode.drivers.simulated.parts import H100
@@ -22,6 +24,24 @@ def best_fixed_limit(trace, budget_watts, meter=None):
     usual peak.
     """
     return _best_limit(true_demands(trace, meter), budget_watts)
+
+
+def metered_fixed_limit(trace, budget_watts):
+    """Return the best limit for every GPU if, as for tuned caps, a meter replaces the reserve."""
+    nodes = {name: _without_reserve(node) for name, node in true_demands(trace).items()}
+    return _best_limit(nodes, budget_watts)
+
+
+def _without_reserve(node):
+    base_watts, slope = node.meter
+    lowest_watts = base_watts + slope * sum(gpu.lowest_watts for gpu in node.gpus)
+    highest_watts = base_watts + slope * sum(gpu.highest_watts for gpu in node.gpus)
+    return replace(
+        node,
+        floor_watts=round(lowest_watts),
+        lowest_watts=lowest_watts,
+        highest_watts=highest_watts,
+    )
 
 
 def fixed_limit_budget(trace, limit_watts):

@@ -1,7 +1,8 @@
 """`python -m tests.benchmarks.measured FOLDER`: esnode against fixed limits, on recorded demand.
 
 FOLDER holds public recordings of GPU power; `tests/benchmarks/README.md` says how to fill it. Each
-workload runs with 50, 75 and 100% of its rack's GPUs in use, under one budget.
+workload runs under one budget: with a share of its rack's GPUs in use that varies around 75%, and
+with a constant 50, 75 and 100%.
 
 The demand is recorded. These are assumed:
 
@@ -26,8 +27,8 @@ from esnode.readings._speed_curves import DEFAULT
 from simulations.driver import run_all
 from simulations.power.trace_node import inlet_watts
 from simulations.replay import demand_score
-from tests.benchmarks.fixed_limits import best_fixed_limit
-from tests.benchmarks.measured.cases import SET_UPS, USE_PERCENTS, build_cases, replay
+from tests.benchmarks.fixed_limits import best_fixed_limit, metered_fixed_limit
+from tests.benchmarks.measured.cases import SET_UPS, USES, build_cases, replay
 from tests.benchmarks.measured.predictions import Predicted, predict
 from tests.benchmarks.measured.racks import GPUS
 from tests.benchmarks.measured.recordings import MissingRecording
@@ -42,7 +43,7 @@ class Result(NamedTuple):
     """
 
     workload: str
-    use_percent: int
+    use: str
     budget_watts: int
     slowdowns: dict[str, float]
     behind_points: dict[str, float]
@@ -66,7 +67,8 @@ def run_case(case, cache):
     trace, budget_watts = case.trace, case.budget_watts
     limits = {set_up: replay(case, set_up, cache) for set_up in SET_UPS}
     limits["tuned"] = list(demand_score.tuned_static_limits(trace, budget_watts))
-    limits["fixed"] = case.fixed(best_fixed_limit(trace, budget_watts))
+    limits["fixed"] = case.fixed(metered_fixed_limit(trace, budget_watts))
+    limits["reserved"] = case.fixed(best_fixed_limit(trace, budget_watts))
     tallies = {name: tally_work(trace, rows) for name, rows in limits.items()}
 
     def behind_points(set_up, baseline):
@@ -80,7 +82,7 @@ def run_case(case, cache):
     minute_watts = demand_score.highest_minute_watts(trace, limits["peak"], REALISTIC)
     return Result(
         workload=case.workload,
-        use_percent=case.use_percent,
+        use=case.use,
         budget_watts=budget_watts,
         slowdowns={
             name: slowdown_percent(tally.speed_ratio(DEFAULT)) for name, tally in tallies.items()
@@ -99,7 +101,7 @@ def run_case(case, cache):
 
 def table_row(result):
     cells = (
-        f"`{result.workload}` | {result.use_percent}%",
+        f"`{result.workload}` | {result.use}",
         *(f"{result.slowdowns[name]:.1f}" for name in ("peak", "fixed")),
         f"{result.behind_points['peak']:+.1f}",
         *(f"{result.slowdowns[name]:.1f}" for name in ("strict", "calibrated", "tuned")),
@@ -109,10 +111,10 @@ def table_row(result):
 
 
 def print_summary(results):
-    for percent in USE_PERCENTS:
-        rows = [result.slowdowns for result in results if result.use_percent == percent]
+    for use in USES:
+        rows = [result.slowdowns for result in results if result.use == use]
         means = (f"{name} {fmean(row[name] for row in rows):.1f}" for name in rows[0])
-        print(f"Mean slowdown with {percent}% in use: {', '.join(means)}")
+        print(f"Mean slowdown with {use} use: {', '.join(means)}")
     budgets = {result.workload: f"{result.budget_watts:,} W" for result in results}
     print("Budgets:", ", ".join(f"{name} {watts}" for name, watts in budgets.items()))
     print(
@@ -129,7 +131,7 @@ def check_predictions(results):
     errors = []
     gains_count = 0
     for result in results:
-        name = f"{result.workload} at {result.use_percent}%"
+        name = f"{result.workload} at {result.use}"
         slowdowns = result.slowdowns
         for set_up, predicted in result.predicted.slowdowns.items():
             errors.append(slowdowns[set_up] - predicted)

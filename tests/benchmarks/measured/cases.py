@@ -20,18 +20,22 @@ from tests.benchmarks.measured.racks import GPUS, build_demand, read_run_times, 
 from tests.benchmarks.queue.trace import GPUS_PER_NODE
 
 USE_PERCENTS = (50, 75, 100)
+VARYING = "varying"
+USES = {VARYING: (75, 100, 75, 50), **{f"{percent}%": (percent,) for percent in USE_PERCENTS}}
+"""The share of GPUs in use, in each of a case's equal phases. The full rack comes last."""
 SET_UPS = ("strict", "calibrated", "peak")
 FULL_RACK_SLOWDOWN_PERCENT = 4.0
 """The slowdown from which each workload's budget is derived.
 
-The budget is chosen so that the best fixed limit slows a fully used rack by this much.
+The budget is chosen so that the best fixed limit that keeps a reserve for fans and CPUs slows a
+fully used rack by this much.
 """
 _CALIBRATION_MARGIN_RATIO = 1.05
 
 
 class Case(NamedTuple):
     workload: str
-    use_percent: int
+    use: str
     seed: int
     budget_watts: int
     trace: DemandTrace
@@ -71,17 +75,18 @@ def build_cases(folder: Path, names: list[str] | None, seed: int) -> list[Case]:
         if names and name not in names:
             continue
         traces = {
-            percent: build_demand(workload, percent, run_times, 100 * seed + number)
-            for percent in USE_PERCENTS
+            use: build_demand(workload, percents, run_times, 100 * seed + number)
+            for use, percents in USES.items()
         }
-        budget_watts = budget_of(traces[100])
+        budget_watts = budget_of(traces["100%"])
         cases += [Case(name, use, seed, budget_watts, trace) for use, trace in traces.items()]
     return cases
 
 
 def replay(case: Case, set_up: str, cache: Path | None = None) -> list[list[int]]:
     """Return the limits that the agents set."""
-    file = cache and cache / f"{case.workload}-{case.use_percent}-{case.seed}-{set_up}.json"
+    use = case.use.removesuffix("%")
+    file = cache and cache / f"{case.workload}-{use}-{case.seed}-{set_up}.json"
     if file and file.exists():
         return json.loads(file.read_text())
     limits = TraceRack(

@@ -3,12 +3,13 @@
 A rack has four nodes of 8 GPUs, divided into *places* that each run one job at a time. Jobs always
 wait in a queue. The next one starts in a random free place whenever that keeps the share of GPUs
 in use. It lasts as long as the next job of Alibaba's openb trace, and begins at a random moment of
-a random recording.
+a random recording. The share is either constant, or changes in equal phases. When it falls, the
+newest jobs end early.
 """
 
 import random
 from collections.abc import Sequence
-from itertools import accumulate, count
+from itertools import accumulate, count, pairwise
 from pathlib import Path
 from typing import NamedTuple
 
@@ -90,21 +91,29 @@ def read_run_times(folder: Path) -> list[int]:
     return [seconds for _, _, seconds in read_pods(folder) if seconds]
 
 
-def _schedule(workload: Workload, gpus_in_use: int, run_times: list[int], rng) -> list[_Job]:
-    """Return the jobs to simulate.
+def _schedule(workload: Workload, phases: Sequence[int], run_times: list[int], rng) -> list[_Job]:
+    """Return the jobs to simulate. `phases` has the number of GPUs in use in each phase.
 
     Their run times come from the public job trace, from a random start.
     """
     numbers = count(rng.randrange(len(run_times)))
-    free_seconds = [0.0] * len(workload.places)
+    places = list(enumerate(workload.places))
+    free_seconds = [0.0] * len(places)
+    phase_seconds = SECONDS / len(phases)
     jobs = []
     now = 0.0
     while now < SECONDS:
-        places = list(enumerate(workload.places))
-        room = gpus_in_use - sum(size for place, size in places if free_seconds[place] > now)
+        phase = int(now // phase_seconds)
+        room = phases[phase] - sum(size for place, size in places if free_seconds[place] > now)
+        running = [index for index, job in enumerate(jobs) if job.end_seconds > now]
+        if room < 0 and running:
+            newest = jobs[running[-1]] = jobs[running[-1]]._replace(end_seconds=now)
+            free_seconds[newest.place] = now
+            continue
         fitting = [place for place, size in places if free_seconds[place] <= now and size <= room]
         if not fitting:
-            now = min(seconds for seconds in free_seconds if seconds > now)
+            events = (*free_seconds, (phase + 1) * phase_seconds)
+            now = min(seconds for seconds in events if seconds > now)
             continue
         place = rng.choice(fitting)
         end_seconds = now + run_times[next(numbers) % len(run_times)]
@@ -115,17 +124,30 @@ def _schedule(workload: Workload, gpus_in_use: int, run_times: list[int], rng) -
     return jobs
 
 
+def _in_step(recording: Recording, phases: Sequence[int]) -> tuple[list[int], list[_Job]]:
+    """Return the places and jobs of one run, which further jobs join in step while use is high."""
+    counts = sorted(set(phases))
+    places = [high - low for low, high in pairwise([0, *counts, GPUS])]
+    phase_seconds = SECONDS / len(phases)
+    jobs = [
+        _Job(place, start_seconds, start_seconds + phase_seconds, recording, start_seconds)
+        for phase, gpus_in_use in enumerate(phases)
+        for start_seconds in [phase * phase_seconds]
+        for place in range(counts.index(gpus_in_use) + 1)
+    ]
+    return places, jobs
+
+
 def build_demand(
-    workload: Workload, use_percent: int, run_times: list[int], seed: int
+    workload: Workload, use_percents: Sequence[int], run_times: list[int], seed: int
 ) -> DemandTrace:
-    """Return the demand of a rack with this share of its GPUs in use."""
-    gpus_in_use = GPUS * use_percent // 100
+    """Return the demand of a rack with these shares of its GPUs in use, one after another."""
+    phases = [GPUS * percent // 100 for percent in use_percents]
     places = workload.places
     if places:
-        jobs = _schedule(workload, gpus_in_use, run_times, random.Random(seed))
+        jobs = _schedule(workload, phases, run_times, random.Random(seed))
     else:
-        places = (gpus_in_use, GPUS - gpus_in_use)
-        jobs = [_Job(0, 0.0, SECONDS, workload.recordings[0], 0.0)]
+        places, jobs = _in_step(workload.recordings[0], phases)
     first_gpus = list(accumulate(places, initial=0))
     seconds = [STEP_SECONDS * step for step in range(round(SECONDS / STEP_SECONDS))]
     rows = [[UNUSED_WATTS] * GPUS for _ in seconds]
