@@ -1,4 +1,4 @@
-"""Machines as their owners have described them, mostly in public reports."""
+"""Tests the agent on stand-ins for real machines, built from their owners' public bug reports."""
 
 import re
 from contextlib import asynccontextmanager

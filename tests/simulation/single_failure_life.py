@@ -234,10 +234,10 @@ def _time_out_hung_calls():
 
 
 def measure(folder, wiring, count, failure, amperes_per_node=AMPERES_PER_NODE):
-    """Simulate one failure, and return the rack's work and its breakers' currents.
+    """Simulate one failure, and return the GPUs' speed and the breakers' currents.
 
-    The work is in percentage points above that under the highest safe fixed GPU limits. The
-    currents are fractions of the breakers' ratings.
+    The speed is a gain in percentage points over the highest safe fixed GPU limits. The currents
+    are fractions of the breakers' ratings.
     """
     rack = BusyRack(folder, wiring, int(count), int(amperes_per_node))
     # Fixed limits cannot react, so they must allow for a lost PDU.

@@ -34,9 +34,9 @@ class Observer:
         self.enforcer.set_limits((rack_limit(LIMIT_WATTS, Period(0, 600), 0.0),), 0.0, 0.0)
 
     def is_met(self, tenths, own_level_watts):
-        """Advance one second, in which A, B and C report their shares of the budget in tenths.
+        """Return whether node A considers the rack's temporary power limit met, a second later.
 
-        Return whether A considers the limit met.
+        In that second, nodes A, B and C report how many tenths of the budget each holds.
         """
         self.now += 1
         own, *peers = (

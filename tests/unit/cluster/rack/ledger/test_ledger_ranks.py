@@ -17,7 +17,7 @@ from tests.support.harness.ledger_benches import Bench, BenchNode
 
 
 def hand_over(sender: BenchNode, to: BenchNode) -> None:
-    """Deliver the sender's messages for one node, and keep them for other recipients."""
+    """Deliver the sender's messages that are addressed to one node. All messages stay queued."""
     for node_id, message in list(sender.sent):
         if node_id == to.id:
             to.receive(sender, message)

@@ -45,9 +45,9 @@ def test_unusable_reading_is_unknown(watts, devices_watts, options, problem):
 
 
 def fast_meter(check, devices_watts):
-    """Give the meter check 20 s of readings from a meter without delay.
+    """Feed `check` 20 s of readings from a node's power meter that has no delay.
 
-    The last has the devices at this draw.
+    At the last reading, the GPUs and CPUs draw `devices_watts`.
     """
     rng = random.Random(1)
     for now in range(20):

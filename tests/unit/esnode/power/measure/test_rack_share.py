@@ -20,8 +20,7 @@ SEEDS = range(4)
 
 
 def reported_slope(first_second, seed):
-    """Make two nodes busy in turn, and return the watts at the wall per GPU watt that one of them
-    learns.
+    """Make two nodes busy in turn, and return one node's estimate of wall watts per GPU watt.
 
     That node reads the PDU from `first_second` on.
     """

@@ -38,7 +38,7 @@ class Gpu:
             self.coming = None
 
     def may_draw_watts(self, now: float) -> int:
-        """Return the device's highest limit within the settling time."""
+        """Return the GPU's highest power limit of the last seconds, at which it may still draw."""
         ends = [at for at, _ in self.limits[1:]] + [now + 1.0]
         showing = zip(self.limits, ends, strict=True)
         return max(watts for (_, watts), end in showing if end > now - SETTLE_SECONDS)
