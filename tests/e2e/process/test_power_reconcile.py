@@ -1,7 +1,7 @@
 """`esnode power reconcile` adds new nodes to a rack's budget automatically, here with real agents.
 
-If two nodes compete for one free place, only one gets it. `budget set --keep-cut` does not undo a
-budget that an operator has lowered.
+If the budget has room for one more node and two compete, only one is added. `budget set --keep-cut`
+does not raise a budget again that an operator has lowered.
 """
 
 import subprocess
