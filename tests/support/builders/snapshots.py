@@ -15,6 +15,8 @@ from esnode.metrics import (
     RackPowerStats,
 )
 from esnode.metrics.model import AiopsStats, HistoryStats, PolicyStats
+from esnode.readings._fabric_start import FabricManagerStart
+from esnode.readings._ignoring.entries import IgnoredConditions
 from esnode.readings.events import GpuFault
 from esnode.readings.host import Absence
 from esnode.readings.sample import SourceStatus
@@ -194,6 +196,9 @@ HEALTH = HealthState(
 )
 
 
+IGNORED_FLAG = DegradationFlag(kind="disk_busy", subject="sdz", detail="busy 95% of the time")
+
+
 def rich_snapshot() -> Snapshot:
     return Snapshot(
         taken_at_seconds=NOW_SECONDS,
@@ -229,8 +234,12 @@ def rich_snapshot() -> Snapshot:
         gpus=(*(gpu_state(index) for index in range(7)), LOST_GPU),
         app=APP_STATE,
         faults=(GpuFault(gpu=LOST_GPU.uuid, line="Xid 79: reboot the node", is_lost=True),),
-        health=HEALTH,
+        health=replace(HEALTH, ignored_flags=(IGNORED_FLAG,)),
         tags=(("row", "7"), ("remark", AWKWARD)),
+        ignored=IgnoredConditions(
+            entries=("disk_busy:sdz",), gpu_indices=((gpu_state(0).uuid, 0),)
+        ),
+        fabric_manager_start=FabricManagerStart(began_at_seconds=1.0, ended_at_seconds=20.0),
     )
 
 
