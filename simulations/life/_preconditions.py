@@ -284,6 +284,15 @@ def _stopped(life: Cluster, arguments: _Arguments) -> _Steps:
     yield from ()
 
 
+def _faultless(life: Cluster, arguments: _Arguments) -> _Steps:
+    """Ends the node's lasting defects, and repairs its meter."""
+    node = arguments["node"]
+    hardware = life.servers[node].hardware
+    yield from [f"defect {node} {kind}" for kind in sorted(hardware.defects.active)]
+    if METER_LOST in hardware.gpus[-1].faults:
+        yield f"node-meter {node} ok"
+
+
 def _changed_meter(life: Cluster, arguments: _Arguments) -> _Steps:
     """Breaks a meter that works, and repairs one that is lost, on a node without other faults."""
     faults = {name: server.hardware.gpus[-1].faults for name, server in life.servers.items()}
@@ -342,6 +351,7 @@ _NEEDS: Mapping[str, tuple[Callable[[Cluster, _Arguments], _Steps], ...]] = {
     "shutdown": (_budget, _worked),
     "switch-mode": (_ledger,),
     "wire": (_running,),
+    "ignore-fault": (_running, _faultless),
     "spread": (_running, _after("wire {node} apart 0 15", lambda life, node: life.circuits)),
     **dict.fromkeys(("cable", "interrupt-cabling"), (_running, _busy)),
     "second-feed": (_running, _busy),
