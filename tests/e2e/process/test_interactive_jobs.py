@@ -293,7 +293,9 @@ def test_short_job_uses_held_gpus_and_cannot_be_extended_beyond_the_holders_star
     assert "has already run" in run(rack, "job", "time", "0.01s", "fill-long", code=1)
     assert "time left: 1 h" in run(rack, "jobs")
     assert "4 jobs cancelled" in run(rack, "job", "cancel", "fill-*")
-    assert run(rack, "job", "wait", "fill-*", code=1).count("cancelled") == 4
+    *results, summary = run(rack, "job", "wait", "fill-*", code=1).splitlines()
+    assert "".join(results).count("cancelled") == 4
+    assert summary == "waited for 4 jobs: 0 succeeded, 4 cancelled"
     assert not ended(rack, "fill-wide")["attempt"]
 
 
