@@ -2,7 +2,8 @@
 
 Each case runs real agents on a virtual clock, as `tests.simulation.pairs_life` describes. The
 default cases are the pairs that have failed before, each fault with too few watts reserved for fans
-and CPUs, and a seeded sample of the other pairs. They took 33 minutes on two cores, beside other work.
+and CPUs, and a seeded sample of the other pairs.
+They took 33 minutes on two cores, beside other work.
 """
 
 import argparse
