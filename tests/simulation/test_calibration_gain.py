@@ -24,6 +24,10 @@ def test_printed_gains_hold(model, load):
 
     print(model, load, json.dumps(gains))
     assert len(gains) == 8  # two remedies, by two commands, for two records
+    if load == "steady":  # then the present load is also the recorded one
+        for record in ("uncapped", "capped"):
+            calibrations = (g for g in gains if g["record"] == record and not g["peak_ratio"])
+            assert len({tuple(gain["figures"]) for gain in calibrations}) == 1, gains
     for gain in gains:
         real_points = gain["real_points"]
         points, *stated_range = gain["figures"]

@@ -37,13 +37,16 @@ _AMPLE_SPEED_RATIO = 0.985
 """Caps that leave more than this fraction of the speed leave nothing to gain."""
 _CASES = {
     "uncalibrated": "Without calibration",
-    "calibrated": "If calibration confirms the meters",
     "metered": "With a rack or node meters, if the nodes' other parts draw typical power",
     "unmetered": "Without a rack or node meters",
     "limits_kept": "With the present GPU limits kept",
     "never_capped": "If the GPUs with a flat draw were not capped",
 }
-"""The words for each alternative premise in `outlook["alternatives"]`."""
+"""The words for the premises in `outlook["alternatives"]` that are shown.
+
+`calibrated` is not among them. It extends the meters' lines to full load, which can miss either
+way, so the advice on a strict budget states only a bound for that gain.
+"""
 
 
 def percent(ratio: float | None) -> str:
@@ -316,10 +319,11 @@ def _premises(outlook: CapacityOutlook) -> Iterator[str]:
     premises = []
     caveat = ""
     if outlook.get("is_after_calibration"):
-        premises.append("after calibration, as the meters suggest")
+        premises.append("after calibration")
+        caveat += " The calibrated reserve is estimated from the meters, and may turn out higher."
     if outlook.get("are_limits_lifted"):
         premises.append("with the present GPU limits lifted")
-        caveat = " Demand above those limits is estimated."
+        caveat += " Demand above those limits is estimated."
     if premises:
         yield f"These results apply {', and '.join(premises)}.{caveat}"
 
@@ -372,6 +376,8 @@ def _nodes_that_fit(document: RackCapacity) -> Iterator[str]:
 def _alternatives(outlook: CapacityOutlook) -> Iterator[str]:
     """Yield the speeds under each other premise, and the added nodes if they differ."""
     for case in outlook.get("alternatives", ()):
+        if case["case"] not in _CASES:
+            continue
         speeds = ((speed_of(case, key), name) for key, name in NAMES.items())
         text = ", ".join(
             f"{percent(ratio)} with {name}" for ratio, name in speeds if ratio is not None

@@ -172,6 +172,7 @@ def describe_capacity(
         rating_watts=rating_watts or best.peak_watts,  # one document proposes one peak
         peak_step=peak_command(name, budget_watts, has_breaker=bool(rating_watts)),
         is_in_force=present is not None,
+        load="recorded",
         cache=cache,
     )
     if lost_feed.rating is not None:

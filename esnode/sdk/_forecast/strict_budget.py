@@ -13,7 +13,7 @@ import shlex
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from math import ceil, floor, inf
-from typing import NamedTuple
+from typing import Literal, NamedTuple
 
 from cluster.base.ids import NodeId
 from cluster.rack._feeds import BREAKER_RATIO
@@ -39,7 +39,7 @@ _LEAST_RECOVERED_RATIO = 0.5
 
 
 class StatedGain(NamedTuple):
-    """A gain for the recorded load, in whole points. A figure is None if it is not known.
+    """A gain of speed, in whole points. A figure is None if it is not known.
 
     Without `points`, the gain is only an upper bound. Without `high_points`, its error is unknown.
     """
@@ -53,7 +53,7 @@ class StatedGain(NamedTuple):
         bound = "at most" if self.points is None else "about"
         plural = "" if count == 1 else "s"
         spread = "" if self.low_points is None else f" ({self.low_points} to {self.high_points})"
-        return f"The recorded load would gain {bound} {count} point{plural} of speed{spread}."
+        return f"{bound} {count} point{plural} of speed{spread}"
 
 
 class StrictCost(NamedTuple):
@@ -119,13 +119,19 @@ def strict_advice(
     rating_watts: int | None = None,
     peak_step: str,
     is_in_force: bool,
+    load: Literal["present", "recorded"] = "present",
     cache: PredictionCache | None = None,
 ) -> list[str]:
     """Return the cost of a strict budget and its ways out, a line each; empty if there is no cost.
 
     `peak_step` tells the reader how to set a peak, and may contain `{watts}`. `is_in_force` says
-    that the rack is capped now.
+    that the rack is capped now. `load` says what the `readings` cover: the jobs that run now, or a
+    whole period. Their gains differ if the work has changed.
     """
+
+    def sentence(gain: StatedGain | None) -> str:
+        return f"The {load} load would gain {gain}." if gain else ""
+
     cost = strict_cost(setting, readings, rating_watts, cache)
     if cost is None:
         return []
@@ -138,7 +144,7 @@ def strict_advice(
         step = _calibration_step(setting, readings.values(), is_in_force=is_in_force)
         lines.append(
             "- Calibrate that reserve, which is an uncalibrated default; the budget stays strict. "
-            f"{step} {cost.calibration_gain or ''}"
+            f"{step} {sentence(cost.calibration_gain)}"
         )
     if cost.peak_watts:
         step = peak_step.replace("{watts}", str(cost.peak_watts))
@@ -153,7 +159,7 @@ def strict_advice(
         )
         if not is_metered(known_demands(readings)):
             lines[-1] += " A fully busy rack gains only with a power meter."
-        lines[-1] += f" {cost.peak_gain or ''}"
+        lines[-1] += f" {sentence(cost.peak_gain)}"
         if cost.peak_gain and cost.calibration_gain:
             lines[-1] += " The two gains overlap."
     if len(lines) > 1 and not cost.has_work:

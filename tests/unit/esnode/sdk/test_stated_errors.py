@@ -47,8 +47,28 @@ def test_calibration_gain_is_a_bound_that_does_not_depend_on_the_fitted_slope():
         str(strict_cost(STRICT, readings(slope=slope)).calibration_gain) for slope in (1, 1.6)
     }
 
-    assert "would gain at most" in text
+    assert text.startswith("at most")
     assert "(" not in text
+
+
+def test_capacity_states_no_other_gain_of_a_calibration_than_the_bound():
+    document = describe_capacity("r01", STRICT.layout, 2700, None, readings(), 0)
+
+    text = " ".join(render_capacity(document).split())
+
+    assert "calibrated" in {case["case"] for case in document["outlook"]["alternatives"]}
+    assert "The recorded load would gain at most" in text
+    assert "If calibration" not in text
+
+
+def test_results_that_assume_a_calibration_say_that_its_reserve_is_estimated():
+    budget_watts = STRICT.layout.lowest_budget_watts - 50
+
+    text = render_capacity(
+        describe_capacity("r01", STRICT.layout, budget_watts, None, readings(), 0)
+    )
+
+    assert "estimated from the meters, and may turn out higher" in " ".join(text.split())
 
 
 def test_calibration_gain_has_a_range_after_full_load():

@@ -53,7 +53,7 @@ def test_busy_metered_rack_is_told_the_cost_and_both_gains():
     assert "the budget stays strict" in calibration
     assert "full rating, if no contract or PDU alarm forbids seconds above 2,700 W" in peak
     assert "`esnode power budget set r01 2700W --peak 3375W`" in peak
-    assert "would gain at most" in calibration
+    assert "The present load would gain at most" in calibration
     assert "would gain about" in peak
 
 
