@@ -338,16 +338,26 @@ def _methods(document: RackCapacity) -> list[Method]:
 def _table(document: RackCapacity) -> tuple[list[str], list[list[str]]]:
     """Return the header and the cells of the table of node counts."""
     rows = document["outlook"]["rows"]
-    best = max(rows, key=lambda row: row["total_work_nodes"] or 0)
-    has_choice = sum(not row["missing_watts"] for row in rows) > 1
+    fallback = document.get("fallback")
     methods = _methods(document)
+
+    def exceeds_fallback(row: CapacityRow) -> bool:
+        if not fallback:
+            return False
+        room = fallback["added_nodes_max"]
+        return room is None or row["added_nodes"] > room
+
+    fitting = [row for row in rows if not (row["missing_watts"] or exceeds_fallback(row))]
+    best = max(fitting, key=lambda row: row["total_work_nodes"] or 0, default=None)
 
     def remark(row: CapacityRow) -> str:
         if row["missing_watts"]:
             return f"floors do not fit: {row['missing_watts']:,} W missing"
+        if exceeds_fallback(row):
+            return "floors exceed the fallback"
         if document["enforcement_problem"] and not row["added_nodes"]:
             return "not enforced now"
-        return "most work" if row is best and has_choice else ""
+        return "most work" if row is best and len(fitting) > 1 else ""
 
     cells = [
         [

@@ -57,11 +57,16 @@ from esnode.runtime.times import utc_text
 from esnode.sdk._forecast.capacity_feeds import compare_forms
 from esnode.sdk._forecast.demand import NodeReading, known_demands
 from esnode.sdk._forecast.lost_feed import LostFeed, fitting_counts, under_budgets
-from esnode.sdk._forecast.strict_budget import drain_command, peak_command, strict_advice
+from esnode.sdk._forecast.strict_budget import AFTER_CALIBRATION, peak_command, strict_advice
 
 _ROWS_MAX = 17
 _DRAWS_MAX = 400
 _NO_FALLBACK = LostFeed()
+_CALIBRATION = (
+    "`esnode power calibrate --self-test --apply` on one node of each kind, after `esnode cluster "
+    'drain NODE`. For about half an hour, that node needs `power_control = "enforce"`, no GPU '
+    f"caps, and a circuit that carries its full load. {AFTER_CALIBRATION}"
+)
 _PAIRS: tuple[tuple[Method, Method], ...] = (
     ("strict", "static"),
     ("strict", "tuned_static"),
@@ -138,8 +143,10 @@ def describe_capacity(
         all_feeds = setting._replace(layout=best.layout)
         fallback = _describe_fallback(lost_feed, all_feeds, best.demands, added or 0)
     method: Method = "peak" if expected.has_peak else "strict"
-    sizes = _describe_sizes(layout, budget_watts, expected, busy, added, method)
-    is_error_known = not is_idle and all(reading.is_error_known for reading in nodes)
+    sizes = _describe_sizes(layout, budget_watts, expected, busy, added, method, lost_feed)
+    # The measured error covers neither an assumed load nor an estimated reserve.
+    is_assumed = is_idle or outlook["is_after_calibration"]
+    is_error_known = not is_assumed and all(reading.is_error_known for reading in nodes)
     document: RackCapacity = {
         "schema": "esnode.power_capacity/1",
         "rack": rack,
@@ -217,7 +224,14 @@ def _describe_sizes(
     busy: Comparison,
     added: int | None,
     method: Method,
+    lost_feed: LostFeed,
 ) -> RackSizes:
+    def nodes_that_fit(name: Method) -> int | None:
+        nodes = expected.nodes_at_full_speed(name)
+        if nodes is None or not lost_feed.watts:
+            return nodes
+        return min(nodes, lost_feed.nodes_max(layout, budget_watts))
+
     fitting = fitting_counts(layout, budget_watts)
     counts = range((len(fitting) if added is None else added) + 1)
     shown = {*spread(counts, _ROWS_MAX), *(count for count in fitting[-1:] if count in counts)}
@@ -225,7 +239,7 @@ def _describe_sizes(
         "rows": [
             _row(layout, budget_watts, expected, busy, count, method) for count in sorted(shown)
         ],
-        "nodes_that_fit": {name: expected.nodes_at_full_speed(name) for name in get_args(Method)},
+        "nodes_that_fit": {name: nodes_that_fit(name) for name in get_args(Method)},
     }
 
 
@@ -327,7 +341,7 @@ def _describe_outlook(
     # List the operator's steps, in order.
     steps = []
     if must_calibrate:
-        steps.append(f"Run {_calibration_step(readings, uncalibrated)}")
+        steps.append(f"Run {_CALIBRATION}")
     if chosen_method == "peak" and unmetered:
         steps.append(
             "Unless every node has a power meter, configure the rack's PDU as a meter with "
@@ -354,15 +368,14 @@ def _describe_outlook(
             'On every node, set `power_raise_limits = true` along with `power_control = "enforce"`.'
         )
     if can_calibrate and not must_calibrate:
-        step = _calibration_step(readings, uncalibrated)
-        steps.append(f"Later, to check the default reserve, run {step}")
+        steps.append(f"Later, to check the default reserve, run {_CALIBRATION}")
 
     return best, {
         "is_after_calibration": must_calibrate,
         "are_limits_lifted": "limits_kept" in alternatives,
         "peak_watts": best.peak_watts,
         "method": shown_method,
-        **_describe_sizes(best.layout, budget_watts, best, busy, added, shown_method),
+        **_describe_sizes(best.layout, budget_watts, best, busy, added, shown_method, lost_feed),
         "growth_speed_ratio": GROWTH_SPEED_RATIO,
         "added_nodes": _added_nodes(best, lost_feed, limit_watts),
         "gains": [gain for pair in _PAIRS if (gain := _describe_gain(best, *pair))],
@@ -384,15 +397,6 @@ def _describe_outlook(
             for case, other in alternatives.items()
         ],
     }
-
-
-def _calibration_step(readings: Mapping[NodeId, NodeReading], uncalibrated: Demands) -> str:
-    return (
-        "`esnode power calibrate --self-test --apply` on one node of each kind, after "
-        f"{drain_command(readings[key] for key in uncalibrated)}, and give the printed settings to "
-        'the others. For about half an hour, that node needs `power_control = "enforce"`, no GPU '
-        "caps, and a circuit that carries its full load."
-    )
 
 
 def _added_nodes(outlook: Outlook, lost_feed: LostFeed, limit_watts: int) -> dict[Method, int]:

@@ -105,6 +105,17 @@ class LostFeed:
         )
         return max(counts, default=None)
 
+    def nodes_max(self, layout: Layout, limit_watts: int) -> int:
+        """Return how many nodes in all have floors that fit, which can be fewer than at present."""
+        present = len(node_slots(layout))
+        if (added := self.added_nodes_max(layout, limit_watts)) is not None:
+            return present + added
+        watts = self.caps_watts(limit_watts)
+        fewer = (
+            nodes for nodes in range(present) if spare_watts(layout, watts, nodes - present) >= 0
+        )
+        return max(fewer, default=0)
+
 
 def fitting_counts(layout: Layout, budget_watts: int) -> list[int]:
     """Return the numbers of added nodes whose floors fit a budget."""

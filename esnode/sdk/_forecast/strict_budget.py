@@ -30,6 +30,10 @@ from esnode.sdk._forecast.demand import NodeReading, known_demands
 
 NOTABLE_RATIO = 0.02
 """A strict budget that slows a fully busy rack by less than this gets no advice."""
+AFTER_CALIBRATION = (
+    "Give the printed settings to the others, restart the agents, and run "
+    "`esnode cluster undrain NODE`."
+)
 _WORK_SECONDS_MIN = 120
 """Fans and meters follow a load late, so a shorter record of work supports no gain."""
 _ERROR_POINTS = 2.0
@@ -250,18 +254,12 @@ def _calibration_step(
         demands = [node.demand for node in nodes if node.demand]
         needed_watts = max(demand.highest_watts - demand.floor_watts for demand in demands)
         fits = needed_watts <= setting.layout.spare_watts(setting.budget_watts)
-        when = "while the other nodes are idle" if fits else "outside this budget"
+        when = "while the other nodes are idle" if fits else "outside this budget and its caps"
     return (
-        f"On one node of each kind, {when}, run {drain_command(nodes)} and `esnode power calibrate "
-        "--apply -- LOAD_COMMAND`, which must load all GPUs and the CPUs for 25 minutes. Give the "
-        "printed settings to the others, and restart the agents."
+        f"On one node of each kind, {when}, run `esnode cluster drain NODE` and `esnode power "
+        "calibrate --apply -- LOAD_COMMAND`, which must load all GPUs and the CPUs for 25 minutes. "
+        f"{AFTER_CALIBRATION}"
     )
-
-
-def drain_command(uncalibrated: Iterable[NodeReading]) -> str:
-    """Return the command that prepares one of these nodes for a calibration."""
-    name = min(reading.name for reading in uncalibrated)
-    return f"`esnode cluster drain {shlex.quote(name)}`"
 
 
 def _has_node_meter(reading: NodeReading) -> bool:

@@ -5,7 +5,7 @@ import pytest
 from esnode.power.capacity.demand import _fit_settled_meter
 from esnode.sdk._forecast.capacity_document import describe_capacity
 from esnode.sdk._forecast.strict_budget import strict_advice, strict_cost
-from tests.unit.esnode.sdk.test_stated_errors import STRICT, readings
+from tests.unit.esnode.sdk.test_stated_errors import IDS, STRICT, readings
 
 
 def preview(setting, nodes):
@@ -34,8 +34,21 @@ def test_two_gains_are_said_to_overlap():
 def test_calibration_step_says_how_to_drain_and_what_to_load():
     _, step, _ = preview(STRICT, readings())
 
-    assert "`esnode cluster drain n`" in step
+    assert "`esnode cluster drain NODE`" in step
     assert "the CPUs for 25 minutes" in step
+
+
+@pytest.mark.parametrize("budget_watts", [STRICT.budget_watts, 1900])
+def test_every_step_that_drains_a_node_returns_it_to_service(budget_watts):
+    nodes = readings()
+    nodes[IDS[0]] = readings(watts=70)[IDS[0]]  # an idle node makes esnode worth recommending
+    document = describe_capacity("r01", STRICT.layout, budget_watts, None, nodes, 0)
+
+    lines = [*document["outlook"]["recommendation"]["steps"], *preview(STRICT, nodes)]
+    draining = [line for line in lines if "cluster drain" in line]
+
+    assert len(draining) == 2
+    assert all("restart the agents, and run `esnode cluster undrain NODE`" in s for s in draining)
 
 
 def test_budget_below_the_floors_gets_no_advice():

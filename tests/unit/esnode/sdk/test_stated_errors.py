@@ -71,6 +71,15 @@ def test_results_that_assume_a_calibration_say_that_its_reserve_is_estimated():
     assert "estimated from the meters, and may turn out higher" in " ".join(text.split())
 
 
+def test_speeds_that_assume_a_calibration_have_no_error_range():
+    budget_watts = STRICT.layout.lowest_budget_watts - 50
+
+    document = describe_capacity("r01", STRICT.layout, budget_watts, None, readings(), 0)
+
+    assert document["outlook"]["is_after_calibration"]
+    assert document["speed_error_points"] is None
+
+
 def test_calibration_gain_has_a_range_after_full_load():
     gain = strict_cost(STRICT, readings(FULL)).calibration_gain
 

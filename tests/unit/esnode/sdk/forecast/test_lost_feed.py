@@ -5,6 +5,7 @@ It never suggests more than one feed could carry with all their limits at the lo
 
 import pytest
 
+from esnode.cli.power.capacity_screen import render_capacity
 from esnode.power._wiring.ratings import Rating
 from esnode.power.capacity._domain_part import NO_BURSTS, Setting
 from esnode.sdk._forecast.capacity_document import describe_capacity
@@ -93,3 +94,28 @@ def test_rated_fallback_keeps_the_full_rating_as_its_peak():
     lost_feed = LostFeed(watts=4000, rating=Rating(4000, 5000))
 
     assert lost_feed.after(Setting(RACK, 5000, 6250)) == Setting(RACK, 4000, 5000, NO_BURSTS)
+
+
+def with_planned_fallback(floors_count):
+    """Return the capacity of a rack whose budget has room for more nodes than its fallback."""
+    lost_feed = LostFeed(watts=with_fallback(RACK, floors_count).budget_watts)
+    readings = {key: NodeReading(name="n", demand=demand) for key, demand in DEMANDS.items()}
+    return describe_capacity("r01", RACK, *RATING, readings, 3, lost_feed=lost_feed)
+
+
+@pytest.mark.parametrize("floors_count", [0, 2, 3, 4])
+def test_nodes_that_fit_at_a_lower_speed_also_fit_the_fallback(floors_count):
+    document = with_planned_fallback(floors_count)
+
+    for sizes in (document, document["outlook"]):
+        assert set(sizes["nodes_that_fit"].values()) - {None} == {floors_count}
+
+
+def test_table_marks_the_rows_whose_floors_exceed_the_fallback():
+    lines = render_capacity(with_planned_fallback(4)).splitlines()
+
+    rows = {line.split()[0]: line for line in lines if line.strip()[:2] in ("4 ", "5 ", "6 ")}
+
+    assert rows["4"].endswith("most work")
+    assert rows["5"].endswith("floors exceed the fallback")
+    assert rows["6"].endswith("floors exceed the fallback")
