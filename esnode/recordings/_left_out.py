@@ -4,33 +4,78 @@ An estimate that misses GPUs promises room which the rack does not have, so each
 """
 
 import re
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 
 from esnode.inputs.errors import shortened, shortened_list
 from esnode.recordings._log_columns import SEVERAL_GPUS_ADVICE
+from esnode.recordings._plausibility import names_other_load
+from esnode.recordings._wandb import is_statistic, metric_of
 
+POWER_WORD = re.compile(r"power|pwr|watt|draw|[\W_][mk]?w\W?$", re.IGNORECASE)
+# The index must end a word: `GPU 8-pin` and `GPU 12V` are supply rails.
+_GPU_INDEX = re.compile(r".*gpu[ #_.]?([0-9]{1,2})(?:[ _./:].*)?", re.IGNORECASE)
 _INDEX_MAX = 64
 """A higher number is an ID, and says nothing about the number of GPUs."""
 
 
-def is_twin(name: str, read_names: Iterable[str]) -> bool:
-    """Whether a column is named like one that was read, apart from numbers and punctuation."""
-    return _letters(name) in set(map(_letters, read_names))
+def possible_gpu_columns(
+    unread_names: Sequence[str],
+    read_names: Sequence[str],
+    read_indexes: Collection[str],
+    *,
+    is_chosen: bool,
+) -> list[str]:
+    """Return the unread columns that may belong to further GPUs.
+
+    `read_indexes` are those in the names that were read. `is_chosen` means that the user had to
+    pick the draw's column, so the names of other GPUs' columns follow no known pattern.
+    """
+    read_forms = set(map(_letters, read_names))
+    read_metrics = set(filter(None, map(metric_of, read_names)))
+    shown_indexes = {*read_indexes, *filter(None, map(_index_of, unread_names))}
+
+    def may_be_gpu(name: str) -> bool:
+        if is_statistic(name) or metric_of(name) in read_metrics:  # a copy of another column
+            return False
+        if _letters(name) in read_forms:
+            # Beside `power0` and `power1`, `power` is their total. Beside `power.1`, it is GPU 0.
+            return "0" not in read_indexes or any(map(str.isdigit, name))
+        index = _index_of(name)
+        if index in read_indexes:
+            return False
+        if index and len(shown_indexes) > 1:
+            return True
+        is_draw = bool(POWER_WORD.search(name)) and not names_other_load(name)
+        return is_draw and is_chosen and len(read_names) == 1
+
+    return list(filter(may_be_gpu, unread_names))
 
 
 def _letters(name: str) -> str:
     return re.sub(r"[\W\d_]+", "", name.lower())
 
 
+def _index_of(name: str) -> str:
+    return str(int(found[1])) if (found := _GPU_INDEX.fullmatch(name)) else ""
+
+
 def unread_columns_warning(read_names: Sequence[str], unread_names: Sequence[str]) -> str:
-    """Name the columns that may be the draws of further GPUs."""
-    read, unread = (
-        shortened_list([shortened(name, 30) for name in names], is_literal=True)
-        for names in (read_names, unread_names)
-    )
+    """Name the columns that may belong to further GPUs."""
+    read, unread = (_listed(list(map(shortened, names))) for names in (read_names, unread_names))
     return (
         f"Only {read} {'was' if len(read_names) == 1 else 'were'} read, and not {unread}. If those "
-        f"are more GPUs, this estimate is too low: {SEVERAL_GPUS_ADVICE}."
+        f"are more GPUs, this estimate is too high: {SEVERAL_GPUS_ADVICE}."
+    )
+
+
+def stated_count_warning(stated_count: int, read_count: int) -> str:
+    """Compare a log's own count of GPUs with those read of the largest node; empty if it agrees."""
+    if stated_count <= read_count:
+        return ""
+    return (
+        f"A log says that its node has {stated_count} GPUs, but no node has readings of more than "
+        f"{read_count}. If GPUs are missing, or one reading is their sum, this estimate is wrong: "
+        "record each GPU's draw."
     )
 
 
@@ -45,8 +90,8 @@ def missing_gpu_warnings(
     keys = (key for by_node in (read, unread) for gpus in by_node.values() for key in gpus)
     indexes = {int(key) for key in keys if re.fullmatch("[0-9]{1,2}", key)}
     highest = max(indexes, default=0)
-    # Some tools count from 1.
-    if highest <= _INDEX_MAX and (skipped := sorted(set(range(1, highest)) - indexes)):
+    first = 1 if 1 in indexes else 0  # some tools count from 1
+    if highest <= _INDEX_MAX and (skipped := sorted(set(range(first, highest)) - indexes)):
         yield (
             f"The recording has GPU {highest}, but no GPU {_listed(list(map(str, skipped)))}. "
             f"{effect}"

@@ -27,6 +27,8 @@ QUANTITIES = {
     "min_limit": Quantity.LOWEST_LIMIT,
     "max_limit": Quantity.HIGHEST_LIMIT,
 }
+GPU_ROLES = {"gpu", "uuid", "series"}
+"""A column with one of these roles says which GPU a row is about."""
 METRICS = {name.lower(): quantity for name, quantity in metrics.GPU_METRICS.items()}
 _ROLES = {
     "time": (
@@ -153,8 +155,6 @@ def parse_columns(text: str) -> tuple[list[str], list[tuple[str, str]]]:
     """Parse `--columns` into the names of all columns, or else into pairs of role and column."""
     items = [item.strip() for item in text.split(",")] if text else []
     if "=" not in text:
-        if sum(item.lower() == "power" for item in items) > 1:
-            raise BadValue(f"names power more than once; {SEVERAL_GPUS_ADVICE}")
         return items, []
     pairs = []
     for item in items:
@@ -168,7 +168,7 @@ def parse_columns(text: str) -> tuple[list[str], list[tuple[str, str]]]:
 
 def missing_column(what: str, role: str, header: Sequence[str]) -> BadDocument:
     """Return the error for a column that was not found."""
-    found = shortened_list([shortened(cell, 30) for cell in header], 8, is_literal=True)
+    found = shortened_list(list(map(shortened, header)), 8, is_literal=True)
     return BadDocument(f"has no column {what}; pass --columns {role}=NAME with one of: {found}")
 
 

@@ -30,10 +30,12 @@ from esnode.inputs.errors import BadDocument, BadValue, shortened, shortened_lis
 from esnode.recordings import RecordingError, metrics
 from esnode.recordings import _log_columns as columns
 from esnode.recordings._labels import normalized
-from esnode.recordings._left_out import is_twin, unread_columns_warning
+from esnode.recordings._late_keys import late_keys
+from esnode.recordings._left_out import POWER_WORD, possible_gpu_columns, unread_columns_warning
 from esnode.recordings._line_index import IsWanted, LineIndex
 from esnode.recordings._log_files import LogFile
 from esnode.recordings._plausibility import names_gpu, names_other_load, other_loads_error
+from esnode.recordings._wandb import groups_warning, is_statistic
 from esnode.recordings._wide_columns import WideColumn, legend_columns, named_columns
 from esnode.recordings.csv_cells import _AmbiguousDate, parse_cell_time, parse_cell_watts
 from esnode.recordings.metrics import Labels, Quantity
@@ -60,16 +62,11 @@ _CLOCK_LENGTH = len("hh:mm")
 # The formats that an error can suggest for --time-format.
 _DATE_FORMATS = ("%d/%m/%Y", "%m/%d/%Y", "%d-%m-%Y", "%m-%d-%Y", "%d/%m/%y", "%m/%d/%y", "%d %b %Y")
 _CLOCK_FORMATS = ("%H:%M:%S", "%H:%M:%S.%f", "%H:%M", "%I:%M:%S %p", "%I:%M %p")
-_POWER_WORD = re.compile(r"power|pwr|watt|draw|[\W_][mk]?w\W?$", re.IGNORECASE)
 _OTHER_QUANTITY = re.compile(r"mem|util|temp|clock|clk|fan|percent|%", re.IGNORECASE)
-_STATISTIC = re.compile(r"__(MIN|MAX)$")
-"""Weights & Biases repeats each series with these endings."""
 _PREFIX = re.compile(r"\S+: ")
 """pdsh and clush put the node's name before each line."""
 _LABELS = {"model", "series", "__name__", *(name.lower() for name in metrics.KNOWN_LABELS)}
 _LIMIT_ROLES = {*columns.QUANTITIES} - {"power"}
-_GPU_ROLES = {"gpu", "uuid", "series"}
-"""A column with one of these roles says which GPU a row is about."""
 
 
 class LogOptions(NamedTuple):
@@ -114,6 +111,7 @@ class LogTable:
         self._torn: dict[int, BadDocument] = {}
         self._messages: set[int] = set()
         """The lines that hold no reading, such as a driver's error."""
+        self._has_only_messages = False
         self._index: LineIndex | None = None
         """Set after a whole pass, if each row has its date and its GPU without the earlier rows."""
         self._has_dates = True
@@ -137,7 +135,7 @@ class LogTable:
                 ]
             # An *ordered* log names no GPU, so only a row's position in its round identifies the
             # GPU.
-            self._is_ordered = not (self._wide or _GPU_ROLES & {*names})
+            self._is_ordered = not (self._wide or columns.GPU_ROLES & {*names})
             if not (self._times or options.interval_ms or self._header[0].startswith("#")):
                 error = columns.missing_column("with a time", "time", self._header)
                 raise BadDocument(f"{error}. If there is none, pass --interval")
@@ -165,7 +163,9 @@ class LogTable:
                 names = columns.column_names(header, renames)
                 roles = {"time", "date", "power", "gpu"} & {*names}
                 is_prose = delimiter == _SPACES and (len(roles) < 2 or "," in line)
-                if len(cells) == len(header) and roles and not is_prose and (is_data or not given):
+                is_known = roles or (not is_data and named_columns(header, [], renames))
+                is_header = is_known and not is_prose and (is_data or not given)
+                if is_header and len(cells) == len(header):
                     # A header line is skipped. A first line of data, or of JSON, is read again as a
                     # row.
                     is_header_line = header is cells
@@ -186,6 +186,9 @@ class LogTable:
                 f"{columns.RECORD_COMMAND}"
             )
         _, (delimiter, skipped, header, names) = max(candidates)
+        if delimiter == _JSON:
+            header = [*header, *late_keys(header, self._file.lines(), renames)]
+            names = columns.column_names(header, renames)
         self._line = max(1, skipped)
         return delimiter, skipped, header, names
 
@@ -240,8 +243,8 @@ class LogTable:
         # column has a draw, or if a column identifies each row's GPU.
         if "power" in self._names and self._names.index("power") not in draws:
             is_chosen = any(role == "power" for role, _ in renames)
-            if is_chosen or not draws or _GPU_ROLES & {*self._names}:
-                self._check_draw_column()
+            if is_chosen or not draws or columns.GPU_ROLES & {*self._names}:
+                self._choose_draw_column()
                 return []
 
         # No column is named like `gpu0_power_w`, so try Grafana's series names.
@@ -269,42 +272,46 @@ class LogTable:
         draw = self._header[self._names.index("power")] if "power" in self._names else ""
         return bool({"gpu", "uuid"} & {*self._names} or (draw and not names_other_load(draw)))
 
-    def _check_draw_column(self) -> None:
-        """Refuse a long log with several draws in a row, or whose draw is not a GPU's."""
-        names = [name for at, name in enumerate(self._header) if self._names[at] == "power"]
-        if len(names) > 1:
+    def _choose_draw_column(self) -> None:
+        """Settle on a long log's only draw. Refuse several GPUs in a row, or another load."""
+        first, *others = (at for at, name in enumerate(self._names) if name == "power")
+        if columns.GPU_ROLES & {*self._names}:  # a row is one GPU, so further draws repeat it
+            for at in others:
+                self._names[at] = ""
+            return
+        given, _ = columns.parse_columns(self._options.columns)
+        if others or [name.lower() for name in given].count("power") > 1:
             raise BadDocument(
-                f"--columns selects {len(names)} columns as power; {columns.SEVERAL_GPUS_ADVICE}"
+                f"--columns selects several columns as power; {columns.SEVERAL_GPUS_ADVICE}"
             )
-        if names_other_load(names[0]) and not _GPU_ROLES & {*self._names}:
-            raise other_loads_error(names)
+        if names_other_load(self._header[first]):
+            raise other_loads_error([self._header[first]])
 
     def _warn_of_unread_draws(self) -> None:
-        """Warn of the columns that are not read, but may be the draws of further GPUs."""
+        """Warn of the columns that may stand for more GPUs than are read."""
+        if not self._wide and columns.GPU_ROLES & {*self._names}:
+            return
         _, renames = columns.parse_columns(self._options.columns)
         read = [self._header[at] for at in self._draws]
         used = {*self._times, *self._labels, *self._draws, *(at for at, _ in self._wide)}
-        # If the user had to pick a single GPU's column, the others' names follow no known pattern.
-        is_one_chosen = (
-            any(role == "power" for role, _ in renames)
-            and len(read) == 1
-            and bool(self._wide or not _GPU_ROLES & {*self._names})
-        )
         unread = [
             name
             for at, name in enumerate(self._header)
             if at not in used and self._names[at] not in _LIMIT_ROLES
-            if not _STATISTIC.search(name)
-            if is_twin(name, read) or (is_one_chosen and _POWER_WORD.search(name))
         ]
-        if unread:
-            self.warnings[unread_columns_warning(read, unread)] = None
+        indexes = {metrics.index_of(dict(labels)) for _, (_, labels) in self._wide}
+        is_chosen = any(role == "power" for role, _ in renames)
+        if possible := possible_gpu_columns(unread, read, indexes, is_chosen=is_chosen):
+            self.warnings[unread_columns_warning(read, possible)] = None
+        if warning := groups_warning(read):
+            self.warnings[warning] = None
 
     def _legend_columns(self, rows: Sequence[list[str]], taken: set[int]) -> list[WideColumn]:
         """Read the columns that are not `taken` as Grafana's series names, or raise why not."""
         if {"gpu", "uuid"} & {*self._names}:
             raise self._missing_draw()
-        taken = {*taken, *self._times, *self._labels}
+        statistics = (at for at, name in enumerate(self._header) if is_statistic(name))
+        taken = {*taken, *self._times, *self._labels, *statistics}
         found, errors = legend_columns(
             {at: name for at, name in enumerate(self._header) if name and at not in taken}
         )
@@ -334,7 +341,7 @@ class LogTable:
             return self._missing_draw()
         loads = [self._header[at] for at in draws if names_other_load(self._header[at])]
         # Beside other quantities, a bare `cpu` is more likely a utilization than a draw.
-        if loads and (draws == ignored or any(map(_POWER_WORD.search, loads))):
+        if loads and (draws == ignored or any(map(POWER_WORD.search, loads))):
             return other_loads_error(loads)
         unnamed = [at for at in draws if not names_other_load(self._header[at])]
         return errors[unnamed[0]] if unnamed else self._missing_draw()
@@ -342,10 +349,11 @@ class LogTable:
     def _possible_draws(self, positions: Iterable[int]) -> list[str]:
         """Return the names among these columns that could be a GPU's draw."""
         names = (self._header[at] for at in positions if self._names[at] not in columns.QUANTITIES)
-        return [name for name in names if _POWER_WORD.search(name) and not names_other_load(name)]
+        return [name for name in names if POWER_WORD.search(name) and not names_other_load(name)]
 
     def _missing_draw(self) -> BadDocument:
         names = self._possible_draws(range(len(self._header))) or self._header
+        names = [name for name in names if not is_statistic(name)]
         error = columns.missing_column("power.draw", "power", names)
         return BadDocument(
             f"{error}. If none is a GPU's draw, record that with {columns.RECORD_COMMAND}"
@@ -354,7 +362,7 @@ class LogTable:
     @cached_property
     def names_gpus(self) -> bool:
         """Whether the columns say that the draws are those of GPUs."""
-        if not self._wide and _GPU_ROLES & {*self._names}:
+        if not self._wide and columns.GPU_ROLES & {*self._names}:
             return True
         return any(names_gpu(self._header[at]) for at in self._draws)
 
@@ -364,6 +372,18 @@ class LogTable:
         if self._wide:
             return [at for at, (quantity, _) in self._wide if quantity is Quantity.DRAW]
         return [at for at, name in enumerate(self._names) if name == "power"]
+
+    @cached_property
+    def stated_gpu_count(self) -> int:
+        """The node's GPUs according to CodeCarbon's `gpu_count` or nvidia-smi's `count`, or 0."""
+        is_nvidia_smi = any(name.startswith("power.draw") for name in self._header)
+        names = ("gpu_count", "count") if is_nvidia_smi else ("gpu_count",)
+        if not (positions := [at for at, name in enumerate(self._names) if name in names]):
+            return 0
+        with self._located():
+            rows = list(islice(self._cells(), _PREAMBLE_LINES))
+        cells = (row[at] for row in rows if len(row) == len(self._header) for at in positions)
+        return max((int(cell) for cell in cells if re.fullmatch("[0-9]{1,2}", cell)), default=0)
 
     @property
     def skipped_warning(self) -> str:
@@ -484,9 +504,14 @@ class LogTable:
         # A short log stays below `_TORN_COUNT_MAX` even if much of it is unreadable.
         if self._torn and 2 * len(self._torn) > row_count:
             self._refuse()
-        if self._messages and not row_count:
+        self._has_only_messages = bool(self._messages) and not row_count
+
+    def require_rows(self) -> None:
+        """Raise `RecordingError` if a whole pass has found lines, but no row among them."""
+        if self._has_only_messages:
             self._line = min(self._messages)
-            raise self._unreadable_line_error()
+            with self._located():
+                raise self._unreadable_line_error()
 
     def _unreadable_line_error(self) -> BadDocument:
         """Explain the current line of a log in which no line is a row."""

@@ -7,7 +7,7 @@ the individual samples within those windows.
 """
 
 from bisect import bisect_right
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Callable, Sequence
 from itertools import pairwise
 from pathlib import Path
@@ -17,6 +17,7 @@ from esnode.power.capacity._track import Track, windows_of
 from esnode.power.capacity.sampling import STEP_MS_MIN, window_ms_for
 from esnode.recordings import RecordingError, metrics
 from esnode.recordings._labels import origin_of, value_of
+from esnode.recordings._left_out import stated_count_warning
 from esnode.recordings._log_files import LogFile, node_names
 from esnode.recordings._log_table import LogOptions, LogTable, SeriesKey, quantity_of
 from esnode.recordings._plausibility import DrawCheck
@@ -71,6 +72,8 @@ class LogSource:
         self._scans = {table: self._scan(table) for table in tables}
         self._origin = files[0].path if len(files) == 1 else f"{len(files)} files"
         if not any(self._scans.values()):
+            for table in tables:  # beside usable logs, such a log is only left out
+                table.require_rows()
             when = " after --since and before --until" if self._has_rows(tables) else ""
             raise RecordingError(f"{self._origin}: has no readings{when}")
         self._nodes = node_names({table.path: self._periods(table) for table in tables})
@@ -157,14 +160,7 @@ class LogSource:
         gaps = []
         gpus = set()
         for table, scan in self._scans.items():
-            if not scan and is_selected(
-                labels := self._labels(table, (Quantity.DRAW, frozenset()))
-            ):
-                series.add(Quantity.DRAW, {**labels, "gpu": "0"}, ())  # reported as left out
-            for key in table.series_with_blanks - scan.keys():
-                labels = self._labels(table, key)
-                if is_selected(labels) and (metrics.uuid_of(labels) or metrics.index_of(labels)):
-                    series.add(Quantity.DRAW, labels, ())  # reported as left out
+            self._add_unread(table, series, is_selected)
             for key, scanned in scan.items():
                 if is_selected(labels := self._labels(table, key)):
                     scanned.check.require_plausible(
@@ -185,6 +181,10 @@ class LogSource:
                     gpus.add((metrics.node_of(labels, series.node_labels), gpu))
         if not tracks:
             return
+        stated_count = max(table.stated_gpu_count for table in tables)
+        read_count = max(Counter(node for node, _ in gpus).values())
+        if warning := stated_count_warning(stated_count, read_count):
+            series.warnings[warning] = None
 
         # The sampling interval is the median gap, rounded to whole seconds.
         window_ms = window_ms_for(round(median_low(gaps or [0]), -3))
@@ -215,6 +215,34 @@ class LogSource:
             if table.skipped_warning:
                 series.warnings[table.skipped_warning] = None
             series.round_sizes.update(table.round_sizes.values())
+
+    def _add_unread(
+        self, table: LogTable, series: SeriesSet, is_selected: Callable[[Labels], bool]
+    ) -> None:
+        """Add a log's GPUs that have no reading, so that they are reported as left out."""
+        scan = self._scans[table]
+        if not scan and is_selected(labels := self._labels(table, (Quantity.DRAW, frozenset()))):
+            read_nodes = {self._nodes[other.path] for other, found in self._scans.items() if found}
+            if self._nodes[table.path] not in read_nodes:
+                series.add(Quantity.DRAW, {**labels, "gpu": "0"}, ())
+            elif not self._has_rows([table]):
+                series.warnings[
+                    f"{table.path} has no readings. If it is another node's log, this estimate is "
+                    "too high."
+                ] = None
+
+        # A row without the node's name, in a log that names nodes, is an event and not a GPU.
+        names_nodes = any(map(_names_node, scan))
+        for key in table.series_with_blanks - scan.keys():
+            labels = self._labels(table, key)
+            is_gpu = metrics.uuid_of(labels) or metrics.index_of(labels)
+            if is_gpu and is_selected(labels) and (_names_node(key) or not names_nodes):
+                series.add(Quantity.DRAW, labels, ())
+
+
+def _names_node(key: SeriesKey) -> bool:
+    _, labels = key
+    return bool(origin_of(dict(labels), metrics.NODE_LABELS))
 
 
 def _require_names(path: str, label_sets: Sequence[Labels]) -> None:

@@ -12,6 +12,7 @@ from typing import NamedTuple
 
 from esnode.inputs.errors import BadDocument
 from esnode.recordings import _log_columns as columns
+from esnode.recordings._wandb import metric_of
 from esnode.recordings.metrics import Labels, Quantity
 
 # Both patterns split a name into the text before the GPU's index, the index, and the text after it.
@@ -19,8 +20,6 @@ from esnode.recordings.metrics import Labels, Quantity
 # number of one or two digits (`power_3`).
 _MARKED = re.compile(r"(.*)(?:gpu|card)[ #_.]?([0-9]{1,2})(?![0-9])(.*)", re.IGNORECASE)
 _NUMBERED = re.compile(r"(.*?\D)([0-9]{1,2})((?:\D.*)?)")
-_WANDB_SECTION = re.compile(r"(^| - )system$")
-"""Weights & Biases names a column `RUN - system/gpu.0.powerWatts`. Each run counts as a node."""
 _SEPARATORS = " _.-:/|,"
 
 
@@ -100,14 +99,14 @@ def legend_columns(legends: Mapping[int, str]) -> tuple[list[WideColumn], dict[i
 
 def _split(cell: str, renames: Sequence[tuple[str, str]] = ()) -> _Name | None:
     """Remove the GPU's index from a name, and its node if the rest has a role without it."""
+    if metric := metric_of(cell):
+        return _Name(*metric)
     marked = _MARKED.fullmatch(cell)
     if not (found := marked or _NUMBERED.fullmatch(cell)):
         return None
 
     # The pattern's groups are the text before the index, the index, and the text after it.
     before = found[1].strip(_SEPARATORS)
-    if marked:
-        before = _WANDB_SECTION.sub("", before)
     after = found[3].strip(_SEPARATORS)
     gpu = str(int(found[2]))
 
