@@ -57,16 +57,16 @@ from esnode.runtime.times import utc_text
 from esnode.sdk._forecast.capacity_feeds import compare_forms
 from esnode.sdk._forecast.demand import NodeReading, known_demands
 from esnode.sdk._forecast.lost_feed import LostFeed, fitting_counts, under_budgets
-from esnode.sdk._forecast.strict_budget import AFTER_CALIBRATION, peak_command, strict_advice
+from esnode.sdk._forecast.strict_budget import (
+    after_calibration,
+    node_to_calibrate,
+    peak_command,
+    strict_advice,
+)
 
 _ROWS_MAX = 17
 _DRAWS_MAX = 400
 _NO_FALLBACK = LostFeed()
-_CALIBRATION = (
-    "`esnode power calibrate --self-test --apply` on one node of each kind, after `esnode cluster "
-    'drain NODE`. For about half an hour, that node needs `power_control = "enforce"`, no GPU '
-    f"caps, and a circuit that carries its full load. {AFTER_CALIBRATION}"
-)
 _PAIRS: tuple[tuple[Method, Method], ...] = (
     ("strict", "static"),
     ("strict", "tuned_static"),
@@ -341,7 +341,7 @@ def _describe_outlook(
     # List the operator's steps, in order.
     steps = []
     if must_calibrate:
-        steps.append(f"Run {_CALIBRATION}")
+        steps.append(f"Run {_calibration_step(readings, uncalibrated)}")
     if chosen_method == "peak" and unmetered:
         steps.append(
             "Unless every node has a power meter, configure the rack's PDU as a meter with "
@@ -368,7 +368,8 @@ def _describe_outlook(
             'On every node, set `power_raise_limits = true` along with `power_control = "enforce"`.'
         )
     if can_calibrate and not must_calibrate:
-        steps.append(f"Later, to check the default reserve, run {_CALIBRATION}")
+        step = _calibration_step(readings, uncalibrated)
+        steps.append(f"Later, to check the default reserve, run {step}")
 
     return best, {
         "is_after_calibration": must_calibrate,
@@ -397,6 +398,16 @@ def _describe_outlook(
             for case, other in alternatives.items()
         ],
     }
+
+
+def _calibration_step(readings: Mapping[NodeId, NodeReading], uncalibrated: Demands) -> str:
+    name = node_to_calibrate(readings[key] for key in uncalibrated)
+    return (
+        f"`esnode power calibrate --self-test --apply` on one node of each kind, such as {name}, "
+        f"after `esnode cluster drain {name}`. For about half an hour, that node needs "
+        '`power_control = "enforce"`, no GPU caps, and a circuit that carries its full load. '
+        f"{after_calibration(name)}"
+    )
 
 
 def _added_nodes(outlook: Outlook, lost_feed: LostFeed, limit_watts: int) -> dict[Method, int]:

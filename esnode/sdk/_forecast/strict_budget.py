@@ -30,10 +30,6 @@ from esnode.sdk._forecast.demand import NodeReading, known_demands
 
 NOTABLE_RATIO = 0.02
 """A strict budget that slows a fully busy rack by less than this gets no advice."""
-AFTER_CALIBRATION = (
-    "Give the printed settings to the others, restart the agents, and run "
-    "`esnode cluster undrain NODE`."
-)
 _WORK_SECONDS_MIN = 120
 """Fans and meters follow a load late, so a shorter record of work supports no gain."""
 _ERROR_POINTS = 2.0
@@ -255,10 +251,25 @@ def _calibration_step(
         needed_watts = max(demand.highest_watts - demand.floor_watts for demand in demands)
         fits = needed_watts <= setting.layout.spare_watts(setting.budget_watts)
         when = "while the other nodes are idle" if fits else "outside this budget and its caps"
+    name = node_to_calibrate(nodes)
     return (
-        f"On one node of each kind, {when}, run `esnode cluster drain NODE` and `esnode power "
-        "calibrate --apply -- LOAD_COMMAND`, which must load all GPUs and the CPUs for 25 minutes. "
-        f"{AFTER_CALIBRATION}"
+        f"On one node of each kind, such as {name}, {when}, run `esnode cluster drain {name}` and "
+        "`esnode power calibrate --apply -- LOAD_COMMAND`, which must load all GPUs and the CPUs "
+        f"for 25 minutes. {after_calibration(name)}"
+    )
+
+
+def node_to_calibrate(uncalibrated: Iterable[NodeReading]) -> str:
+    """Return one node's name, quoted for a shell. Only a node with a meter lowers its reserve."""
+    node = min(uncalibrated, key=lambda reading: (not _has_node_meter(reading), reading.name))
+    return shlex.quote(node.name)
+
+
+def after_calibration(name: str) -> str:
+    """Return the steps that apply a calibration, and return its node to service."""
+    return (
+        "Give the printed settings to the others, restart the agents, and run "
+        f"`esnode cluster undrain {name}`."
     )
 
 

@@ -2,6 +2,7 @@
 
 import pytest
 
+from cluster.base.structs import replace
 from esnode.power.capacity.demand import _fit_settled_meter
 from esnode.sdk._forecast.capacity_document import describe_capacity
 from esnode.sdk._forecast.strict_budget import strict_advice, strict_cost
@@ -34,7 +35,7 @@ def test_two_gains_are_said_to_overlap():
 def test_calibration_step_says_how_to_drain_and_what_to_load():
     _, step, _ = preview(STRICT, readings())
 
-    assert "`esnode cluster drain NODE`" in step
+    assert "`esnode cluster drain n`" in step
     assert "the CPUs for 25 minutes" in step
 
 
@@ -48,7 +49,20 @@ def test_every_step_that_drains_a_node_returns_it_to_service(budget_watts):
     draining = [line for line in lines if "cluster drain" in line]
 
     assert len(draining) == 2
-    assert all("restart the agents, and run `esnode cluster undrain NODE`" in s for s in draining)
+    assert all(
+        "restart the agents, and run `esnode cluster undrain n`" in line for line in draining
+    )
+
+
+def test_calibration_step_names_a_node_that_has_a_meter():
+    nodes = readings()
+    first = nodes[IDS[0]]
+    nodes[IDS[0]] = replace(first, name="a", demand=replace(first.demand, meter=None))
+
+    assert (
+        "such as n, before you set the budget, run `esnode cluster drain n`"
+        in (preview(STRICT, nodes)[1])
+    )
 
 
 def test_budget_below_the_floors_gets_no_advice():
