@@ -554,6 +554,7 @@ def busway_forecast(folder):
     rack = racks.run("n1", "power capacity r02 --add 0 --second-feed --json").document
     shown = racks.text("power capacity r02 --add 0 --second-feed")
     assert "with a feed lost" in shown.partition("All feeds")[0]
+    assert "with all feeds assume that the budgets of row:a" in " ".join(rack["warnings"])
 
     racks.states["pdu-a"] = "lost"
     racks.wait(60)

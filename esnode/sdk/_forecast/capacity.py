@@ -183,6 +183,11 @@ def read_capacity(
             f"The prediction includes the present budgets of {shortened_list(sorted(inner))}, "
             "which added nodes would share"
         )
+    if others and lost_feed.rating and (with_second_feed or note):
+        notes.append(
+            "The results with all feeds assume that the budgets of "
+            f"{shortened_list(others)} leave room for them"
+        )
     warnings = [f"{line}." for line in (*notes, *parts.take_unread_notes())]
     warnings += restriction_warnings(power_documents(readings).values())
     return {**document, "is_part_assumed": bool(note), "warnings": warnings}
