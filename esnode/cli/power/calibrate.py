@@ -130,7 +130,7 @@ def calibrate(
     First run `esnode cluster drain NODE`. COMMAND must keep every GPU busy, and load the CPUs as
     your heaviest job does, until it is stopped after up to 25 minutes. The agent steps the GPU
     limits down and up, never above the node's cap, and checks that they are obeyed. Ctrl-C stops
-    the load and restores the limits.
+    the load and restores the limits. Afterwards, run `esnode cluster undrain NODE`.
 
     The reserve is lowered only after at least five minutes of full load, which a --hold below 20s
     omits. The self-test adds several minutes. Without COMMAND, it runs a built-in PyTorch load.

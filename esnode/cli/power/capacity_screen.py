@@ -37,7 +37,10 @@ _MEANINGS: dict[Method, str] = {
     "static": "Equal, fixed GPU limits that keep the budget even if fans and CPUs draw their most",
     "strict": "The same guarantee (a strict budget), but unused watts move to busy GPUs",
     "tuned_static": "Equal, fixed GPU limits, raised until a fully busy rack draws the budget",
-    "best_fixed": "Fixed limits that use the peak; they keep the budget only for this demand",
+    "best_fixed": (
+        "Fixed limits that use the peak, less a reserve for fans and CPUs; they keep the budget "
+        "only for this demand"
+    ),
     "peak": "The draw may briefly reach {peak}; each minute's mean stays within the budget",
 }
 _FEED_FORMS = {
