@@ -50,7 +50,7 @@ class ModbusClient:
 
     def close(self) -> None:
         """Close the connection."""
-        self._client.close()  # type: ignore[no-untyped-call]
+        self._client.close()
 
     def _read_point(self, point: PointSpec) -> Point:
         client = self._client
@@ -59,8 +59,10 @@ class ModbusClient:
         count = struct.calcsize(DATA_TYPES[point.encoding][0]) // 2
         response = read(int(point.address), count=count, device_id=options.slave_id)
         if response.isError():
+            # Only error responses have this field, and their class differs between versions.
+            code = response.exception_code  # type: ignore[attr-defined]
             advice = "check slave_id, register_type and the address, which starts at 0"
-            return make_point(point, None, f"Modbus exception {response.exception_code}; {advice}")
+            return make_point(point, None, f"Modbus exception {code}; {advice}")
         if len(response.registers) != count:
             return make_point(point, None, "the response has the wrong length")
         words = response.registers[::-1] if options.is_low_word_first else response.registers
