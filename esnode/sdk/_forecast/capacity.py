@@ -101,7 +101,7 @@ def read_capacity(
         if has_budget and domain is None:
             advice = "see `esnode cluster status`"
             raise Rejected(f"no node of rack {rack} responded; {advice}")
-        layout = layout_of(domain) if domain else _proposed_layout(rack, machines)
+        layout = layout_of(domain) if domain else _proposed_layout(endpoint, rack, machines)
         if layout.portions.is_partial:
             raise InvalidRequest(
                 f"{rack} carries only a part of each node; predict its rack, which includes it"
@@ -235,9 +235,14 @@ def _other_budgets(name: str, domains: Sequence[DomainSummary]) -> list[str]:
     return sorted((racks | above) - {name})
 
 
-def _proposed_layout(rack: str, machines: Sequence[InventoryNode]) -> Layout:
+def _proposed_layout(
+    endpoint: AgentEndpoint, rack: str, machines: Sequence[InventoryNode]
+) -> Layout:
     """Return the slots that `power budget set` would create."""
-    proposal = propose(rack, machines, read_local_bounds(None))
+    # Without its own power document, the queried node's floor would be a guess.
+    is_own = any(node.is_queried and node.rack == rack for node in machines)
+    power = fetch(endpoint, NODE_POWER) if is_own else None
+    proposal = propose(rack, machines, read_local_bounds(power))
     slots = (
         Slot(name=slot.slot.name, floor_watts=slot.slot.floor_watts, node_id=slot.machine.node_id)
         for slot in proposal.slots

@@ -94,6 +94,12 @@ def test_capacity_without_a_budget_needs_one_and_assumes_full_load_if_idle(rack)
     assert [row["nodes"] for row in document["rows"]] == [1, 2, 3]
 
 
+def test_capacity_without_a_budget_uses_the_reported_floor_of_the_queried_node(rack):
+    own, remote = (rack.capacity("r02", "--budget=3kW", on=name) for name in (OTHER, ONE))
+
+    assert own["rows"][-1]["missing_watts"] == remote["rows"][-1]["missing_watts"] > 0
+
+
 @pytest.mark.slow
 def test_capacity_of_all_racks_names_those_that_are_left_out(rack):
     text = rack.run("power", "capacity", "--by=rack", code=1)
