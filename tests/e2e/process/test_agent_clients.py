@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 from pathlib import Path
 
+import psutil
 import pytest
 
 from esnode.api.listener import WRITE_STALL_SECONDS
@@ -202,8 +203,12 @@ def test_slow_senders_do_not_delay_other_requests(agent: AgentProcess) -> None:
     assert_well(agent)
 
 
-def open_files(agent: AgentProcess) -> int:
-    return len(os.listdir(f"/proc/{agent.pid}/fd"))
+def descriptor_for(agent: AgentProcess, client: socket.socket) -> Path | None:
+    """Return the agent's file descriptor for a client's connection, as its link in /proc."""
+    for connection in psutil.Process(agent.pid).net_connections("tcp"):
+        if connection.raddr == client.getsockname():
+            return Path(f"/proc/{agent.pid}/fd/{connection.fd}")
+    return None
 
 
 def stalled_reader(agent: AgentProcess, path: bytes) -> socket.socket:
@@ -256,14 +261,15 @@ def test_stalled_readers_use_little_memory_and_delay_nothing(
 @pytest.mark.slow
 def test_a_client_that_never_reads_is_dropped_in_the_end(tmp_path: Path) -> None:
     with running_agent(tmp_path, "--hardware=simulated:h100x8") as agent:
-        time.sleep(0.5)  # until the previous request's connection has closed
-        before = open_files(agent)
         with stalled_reader(agent, b"/metrics") as client:
             client.sendall(SCRAPE * 100)
-            wait_until(lambda: open_files(agent) > before, seconds=30, why="it is connected")
+            # A count of open files would vary with the machine's cgroups, which the agent reads.
+            wait_until(lambda: descriptor_for(agent, client), seconds=30, why="it is connected")
+            descriptor = descriptor_for(agent, client)
+            target = os.path.realpath(descriptor)
 
             wait_until(
-                lambda: open_files(agent) <= before,
+                lambda: os.path.realpath(descriptor) != target,
                 seconds=WRITE_STALL_SECONDS + 15,
                 why="it is dropped",
             )
