@@ -19,6 +19,10 @@ pytestmark = [pytest.mark.process, pytest.mark.slow]
 NEW, OLD = "gpu-01", "gpu-02"
 
 
+def guarantees(rack):
+    return {rack.power(name)["currencies"][0]["guarantee"] for name in rack.names}
+
+
 def test_new_agent_follows_the_pdu_beside_an_older_one(tmp_path):
     (tmp_path / "release").mkdir()
     release = install(tmp_path / "release", "0.6.0")
@@ -30,6 +34,10 @@ def test_new_agent_follows_the_pdu_beside_an_older_one(tmp_path):
         assert release.is_running(rack.start(OLD, **release.environment))
         wait_until(lambda: rack.draw_sources()[0] == "rack_meter", seconds=120, why="the PDU")
         rack.run(*SET_BUDGET, *PEAK, "--yes")
+        # The limits below can also occur in the first seconds, before both caps are confirmed.
+        wait_until(
+            lambda: guarantees(rack) == {"minute"}, seconds=120, why="the caps are confirmed"
+        )
         for name in rack.names:
             rack.load(name, 1.0)
 
@@ -42,9 +50,9 @@ def test_new_agent_follows_the_pdu_beside_an_older_one(tmp_path):
             seconds=240,
             why="only the new agent uses its unused reserve",
         )
+        assert guarantees(rack) == {"minute"}
         for name in rack.names:
             power = rack.power(name)
-            assert power["currencies"][0]["guarantee"] == "minute"
             assert (power["rack_meter"]["state"], power["cap"]["throttle_watts"]) == ("ok", 0)
 
         rack.agents[OLD].end()
