@@ -127,8 +127,10 @@ def _fit_settled_meter(
         recent_watts = (totals[index + 1] - totals[middle]) / (index + 1 - middle)
         return abs(recent_watts - earlier_watts) > _CHANGE_RATIO * highest_gpu_watts
 
-    # A load that keeps changing passes the test for moments, at which the meter still lags.
-    runs = (list(run) for has_ramp, run in groupby(range(len(times)), is_ramp) if not has_ramp)
-    lasting = (run for run in runs if times[run[-1]] - times[run[0]] >= _SETTLED_MS_MIN)
-    settled = [readings[times[index]] for run in lasting for index in run]
+    runs = [list(run) for has_ramp, run in groupby(range(len(times)), is_ramp) if not has_ramp]
+    # One change of the load leaves at most two runs, which a short record may cut off. A load that
+    # keeps changing passes the test for many moments, at which the meter still lags.
+    if len(runs) > 2:
+        runs = [run for run in runs if times[run[-1]] - times[run[0]] >= _SETTLED_MS_MIN]
+    settled = [readings[times[index]] for run in runs for index in run]
     return fit_meter(*zip(*(settled or readings.values()), strict=True))

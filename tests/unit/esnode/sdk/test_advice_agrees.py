@@ -93,3 +93,12 @@ def test_late_meter_is_fitted_to_the_mean_of_a_load_that_keeps_changing():
     base_watts, slope = _fit_settled_meter(pairs, 5600)
 
     assert base_watts + slope * 4075 == pytest.approx(2500 + 1.06 * 4075, rel=0.01)
+
+
+@pytest.mark.parametrize("seconds", range(45, 125, 10))
+def test_short_record_of_a_steady_load_is_fitted_without_the_late_meters_first_readings(seconds):
+    pairs = {1000 * second: (522, 392 if second < 10 else 875) for second in range(0, seconds, 5)}
+
+    base_watts, slope = _fit_settled_meter(pairs, 700)
+
+    assert base_watts + slope * 522 == pytest.approx(875)
