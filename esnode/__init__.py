@@ -6,7 +6,7 @@ _shadowing.check_cluster_package()
 
 from cluster import _compat  # noqa: E402  # after the check
 
-__version__ = "0.11.0"
+__version__ = "0.12.0"
 
 
 _compat.register(

@@ -1,12 +1,11 @@
 """Generate `frozen/VERSION-exit-codes.txt`, the exit codes of a release's commands.
 
-    python -m tests.compat.exit_codes 0.7.0
+    python -m tests.compat.exit_codes 0.11.0
 
 The released agents are taken through a series of states, and the released commands run in each.
 The file has one `[section]` per state, and one `CODE COMMAND` per line.
 """
 
-import itertools
 import json
 import signal
 import sys
@@ -118,28 +117,9 @@ def read_exit_codes(version):
     }
 
 
-def _is_released(command, interfaces):
-    """Whether the release has this command and its options.
-
-    Words that contain `no-such-` are deliberately invalid, and are ignored here.
-    """
-    words = [word for word in command.split() if "no-such-" not in word]
-    words = list(itertools.takewhile(lambda word: word != "--", words))
-    for length in range(len(words), -1, -1):
-        path = " ".join(("command", "esnode", *words[:length]))
-        if path in interfaces:
-            break
-    is_group = any(title.startswith(f"{path} ") for title in interfaces)
-    rest = words[length:]
-    if rest and not rest[0].startswith("--") and (is_group or "$1=" not in interfaces[path]):
-        return False
-    options = {entry.removesuffix("=") for entry in interfaces[path]}
-    return all(word in options for word in rest if word.startswith("--"))
-
-
 def _generate(scratch, version):
     (scratch / "release").mkdir()
-    release, interfaces = install(scratch / "release", version), read_frozen(version)
+    release = install(scratch / "release", version)
     with ExitStack() as stack:
         rack = ScriptedRack(scratch, stack, release)
         for state in rack.states():
@@ -147,8 +127,7 @@ def _generate(scratch, version):
                 time.sleep(SETTLE_SECONDS)  # until transient warnings have cleared
             yield f"[{state}]"
             for command in (*HEALTH_CHECKS, *OTHER_COMMANDS[state]):
-                if _is_released(command, interfaces):
-                    yield f"{rack.exit_code(command)} {command}"
+                yield f"{rack.exit_code(command)} {command}"
 
 
 if __name__ == "__main__":

@@ -34,7 +34,6 @@ CONTAINER_JOBS = {
     "container with two GPUs": _CONTAINER | _BOTH_GPUS,
     "container with two GPUs in PCI order": _CONTAINER | _BOTH_GPUS | _PCI_ORDER,
 }
-_WITHOUT_CONTAINERS = ("0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0")
 _FROM_THE_ENGINE = ("HOME", "HOSTNAME", "PATH", "TERM", "container")
 _FROM_THE_TEST_MACHINE = ("LC_CTYPE", "PYTHONPATH")
 """Job variables that come from the test machine, and are ignored.
@@ -116,9 +115,8 @@ def _generate(scratch, version):
         (scratch / name).mkdir()
     with job_environments(scratch, release=install(scratch / "release", version)) as found:
         kinds = {kind: found.of_process(kind) for kind in PROCESS_JOBS}
-        if version not in _WITHOUT_CONTAINERS:
-            with container_engine(scratch / "engine") as engine:
-                kinds |= {kind: found.of_container(kind, engine) for kind in CONTAINER_JOBS}
+        with container_engine(scratch / "engine") as engine:
+            kinds |= {kind: found.of_container(kind, engine) for kind in CONTAINER_JOBS}
     for kind, variables in kinds.items():
         yield f"[{kind}]"
         yield from (f"{name}={value}" for name, value in sorted(variables.items()))

@@ -1,6 +1,6 @@
 """Generate `frozen/VERSION-json.txt`, the key paths of a release's JSON documents.
 
-    python -m tests.compat.json_keys 0.2.0
+    python -m tests.compat.json_keys 0.11.0
 
 The documents come from a rack that has a budget, jobs, a migration, a policy, history and faults.
 `/status` depends on the host, so it is built from the snapshot in which every field is set.
@@ -18,7 +18,7 @@ from pathlib import Path
 
 import httpx
 
-from tests.compat.interfaces import EARLY_LISTS, FROZEN, read_frozen
+from tests.compat.interfaces import FROZEN, read_frozen
 from tests.compat.racks import ONE, THREE, TWO, UpgradingRack
 from tests.compat.release import install
 from tests.support.harness.agents import REPOSITORY, run_esnode
@@ -41,14 +41,10 @@ COMMANDS = (
     f"cluster drain {TWO} --dry-run", "config show", "control plan", "job explain counter",
     "policy history", "policy lint profile.yaml", "policy plan profile.yaml", "policy status",
     "power explain", "power gate", "power status", "profiles", "simulated history",
-    "simulated show", "why counter", "xid 79",
+    "simulated show", "why counter", "xid 79", "cluster alerts", "gpus", "jobs", "power capacity",
+    "power limit list", "power limit report {limit}", "report", "power site status", "racks",
 )  # fmt: skip
 """Read-only commands that build their own document instead of printing a route's."""
-COMMANDS_OF_0_3_0 = (
-    "cluster alerts", "gpus", "jobs", "power capacity", "power limit list",
-    "power limit report {limit}", "report",
-)  # fmt: skip
-COMMANDS_OF_0_4_0 = ("power site status", "racks")
 
 
 def key_paths(value, prefix="$"):
@@ -132,10 +128,7 @@ def _generate(scratch, version):
     frozen = read_frozen(version)
     routes = {*frozen["routes tcp"], *frozen["routes socket"]}
     sources = [r for r in routes if r.startswith("GET ") and r[4:] not in NOT_DOCUMENTS]
-    commands = COMMANDS if version == "0.2.0" else (*COMMANDS, *COMMANDS_OF_0_3_0)
-    if version not in EARLY_LISTS:
-        commands += COMMANDS_OF_0_4_0
-    sources += [f"esnode {command}" for command in commands]
+    sources += [f"esnode {command}" for command in COMMANDS]
     for name in "rab":
         (scratch / name).mkdir()
     release = install(scratch / "r", version)

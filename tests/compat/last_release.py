@@ -18,7 +18,7 @@ import tomllib
 from pathlib import Path
 
 from tests.architecture.source_files import PACKAGES
-from tests.compat.release import COMMITS
+from tests.compat.release import COMMITS, LAST_RELEASE
 from tests.support.harness.agents import REPOSITORY
 
 SETTINGS = tomllib.loads(Path(__file__).with_suffix(".toml").read_text())
@@ -81,7 +81,7 @@ def _selection(tree, version):
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__, allow_abbrev=False)
-    parser.add_argument("--tests", choices=COMMITS, default=list(COMMITS)[-1])
+    parser.add_argument("--tests", choices=COMMITS, default=LAST_RELEASE)
     parser.add_argument("--code", choices=COMMITS, help="default: this checkout")
     options, arguments = parser.parse_known_args()
 

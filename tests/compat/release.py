@@ -31,12 +31,10 @@ COMMITS = {
     "0.8.0": "c5f75d10",
     "0.9.0": "048ae233",
     "0.10.0": "87c320fa",
+    "0.11.0": "8c42f34b",
 }
-BEFORE_0_7_0 = list(COMMITS)[: list(COMMITS).index("0.7.0")]
-"""The releases before 0.7.0.
-
-Scripts for them need the settings that the changelog of 0.8.0 lists.
-"""
+LAST_RELEASE = list(COMMITS)[-1]
+"""The release whose documented interfaces must keep working."""
 
 
 @dataclass(frozen=True)

@@ -1,9 +1,8 @@
-"""Every interface of every release still works. Additions are allowed."""
+"""Every documented interface of the last release still works. Additions are allowed."""
 
 import importlib
 import inspect
 import re
-import sys
 from functools import reduce
 
 import click
@@ -12,16 +11,13 @@ import pytest
 
 from esnode.cli import cli
 from tests.compat import interfaces
-from tests.compat.release import COMMITS
+from tests.compat.release import LAST_RELEASE
 from tests.support.harness.agents import running_agent, wait_until
 
-UNAVAILABLE = ("dnp3py", "gufo", "paho", "pymodbus") if sys.version_info >= (3, 15) else ()
-"""Modules that cannot be imported, on the Python versions for which `dev` omits `meters`."""
 
-
-@pytest.fixture(scope="module", params=COMMITS)
-def frozen(request):
-    return interfaces.read_frozen(request.param)
+@pytest.fixture(scope="module")
+def frozen():
+    return interfaces.read_frozen(LAST_RELEASE)
 
 
 def sections(frozen, kind):
@@ -71,12 +67,7 @@ def signature_break(entry, value):
 def test_python_names_and_signatures(frozen):
     broken = []
     for module_name, entries in sections(frozen, "python"):
-        try:
-            module = importlib.import_module(module_name)
-        except ModuleNotFoundError as error:
-            if str(error.name).partition(".")[0] in UNAVAILABLE:
-                continue
-            raise
+        module = importlib.import_module(module_name)
         for entry in entries:
             *owners, name = re.split("[( ]", entry)[0].split(".")
             try:

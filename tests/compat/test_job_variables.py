@@ -1,4 +1,4 @@
-"""A job gets every variable that a release gave it, in the same form. Additions are allowed."""
+"""A job gets every variable that the last release gave it, in the same form."""
 
 import json
 import tempfile
@@ -14,70 +14,48 @@ from tests.compat.job_variables import (
     read_job_variables,
 )
 from tests.compat.racks import ONE, TWO, UpgradingRack
-from tests.compat.release import BEFORE_0_7_0, COMMITS
+from tests.compat.release import LAST_RELEASE
 from tests.support.harness.agents import wait_until
 from tests.support.harness.container_engine import container_engine
 from tests.support.harness.forked_commands import forked_commands
 
 pytestmark = pytest.mark.process
 
-SUPERSEDED = {("0.1.0", "two GPUs in PCI order", "CUDA_VISIBLE_DEVICES")}
-"""The one environment variable of a job whose value may differ from that under release 0.1.0.
 
-Later releases put GPU indexes into this job's `CUDA_VISIBLE_DEVICES`.
-"""
-with_each_setting = pytest.mark.parametrize(
-    ("flags", "versions"),
-    [
-        pytest.param((), [v for v in COMMITS if v not in BEFORE_0_7_0], id="default"),
-        pytest.param(("--job-cuda-visible-devices=uuids",), BEFORE_0_7_0, id="uuids"),
-    ],
-)
+def check_against_the_release(found):
+    """Assert that jobs still get every environment variable that the last release gave them.
 
-
-def check_against_releases(found, versions):
-    """Assert that jobs still get every environment variable that these releases gave them.
-
-    `found` has the variables that the current code sets, by kind of job.
+    `found` has the variables that the current code sets, by kind of job. Additions are allowed.
     """
-    expected = [
-        (version, kind, name, value)
-        for version in versions
-        for kind, variables in read_job_variables(version).items()
-        if kind in found
-        for name, value in variables.items()
-        if (version, kind, name) not in SUPERSEDED
-    ]
-    assert {kind for _, kind, _, _ in expected} == found.keys()
+    released = read_job_variables(LAST_RELEASE)
     assert not [
-        f"{version}, {kind}: {name} was {value!r}, and is {found[kind].get(name)!r}"
-        for version, kind, name, value in expected
-        if found[kind].get(name) != value
+        f"{kind}: {name} was {value!r}, and is {variables.get(name)!r}"
+        for kind, variables in found.items()
+        for name, value in released[kind].items()
+        if variables.get(name) != value
     ]
     for kind, variables in found.items():
         uuids = "" if kind == "no GPU" else "<UUID of GPU 0>,<UUID of GPU 1>"
         assert variables["ESNODE_JOB_GPU_UUIDS"] == uuids
 
 
-@with_each_setting
-def test_process_gets_the_variables_of_each_release(tmp_path, flags, versions):
-    with job_environments(tmp_path, *flags) as jobs, forked_commands():
+def test_process_gets_the_variables_of_the_last_release(tmp_path):
+    with job_environments(tmp_path) as jobs, forked_commands():
         found = {kind: jobs.of_process(kind) for kind in PROCESS_JOBS}
 
-    check_against_releases(found, versions)
+    check_against_the_release(found)
 
 
 @pytest.mark.slow
-@with_each_setting
-def test_container_gets_the_variables_of_each_release(tmp_path, flags, versions):
+def test_container_gets_the_variables_of_the_last_release(tmp_path):
     with (
         tempfile.TemporaryDirectory() as folder,
         container_engine(Path(folder)) as engine,
-        job_environments(tmp_path, *flags) as jobs,
+        job_environments(tmp_path) as jobs,
     ):
         found = {kind: jobs.of_container(kind, engine) for kind in CONTAINER_JOBS}
 
-    check_against_releases(found, versions)
+    check_against_the_release(found)
 
 
 @pytest.mark.slow

@@ -11,11 +11,11 @@ from esnode.readings.older_agents import decode_event
 from esnode.readings.schemas._job_spec import SpecDocument
 from esnode.workloads._model.ids import make_job_id
 from esnode.workloads._model.spec import KEYS
-from tests.compat.interfaces import FROZEN, read_frozen
+from tests.compat.interfaces import read_frozen
 from tests.compat.json_keys import documents, key_paths
 from tests.compat.openapi import checked_status, operations, violations
 from tests.compat.racks import eventually
-from tests.compat.release import COMMITS
+from tests.compat.release import LAST_RELEASE
 from tests.support.builders.profiles import policy, profile_text
 
 pytestmark = pytest.mark.xdist_group("json_keys")
@@ -28,11 +28,6 @@ def test_key_paths_generalize_lists_and_data_keys():
     }  # fmt: skip
 
 
-def test_every_release_since_0_2_0_has_frozen_keys():
-    for version in list(COMMITS)[1:]:
-        assert read_frozen(f"{version}-json")
-
-
 @pytest.fixture(scope="module")
 def found(tmp_path_factory):
     with documents(tmp_path_factory.mktemp("rack")) as found:
@@ -42,10 +37,8 @@ def found(tmp_path_factory):
 @pytest.mark.slow
 @pytest.mark.process
 def test_released_key_paths_remain(found):
-    missing = {}
-    for file in FROZEN.glob("*-json.txt"):
-        for source, paths in read_frozen(file.stem).items():
-            missing.setdefault(source, set()).update(paths)
+    released = read_frozen(f"{LAST_RELEASE}-json")
+    missing = {source: set(paths) for source, paths in released.items()}
     assert missing
 
     def all_were_seen():

@@ -6,13 +6,14 @@ Both the stored lists of interfaces and the installed copies come from the relea
 import pytest
 
 from tests.compat import interfaces
+from tests.compat.release import LAST_RELEASE, install
 from tests.support.harness.agents import running_agent
 
 
 @pytest.mark.slow
-def test_the_list_is_that_of_the_release(each_release):
-    text = (interfaces.FROZEN / f"{each_release.version}.txt").read_text()
-    assert interfaces.generate(each_release).splitlines() == text.splitlines()
+def test_the_list_is_that_of_the_release(tmp_path):
+    text = (interfaces.FROZEN / f"{LAST_RELEASE}.txt").read_text()
+    assert interfaces.generate(install(tmp_path, LAST_RELEASE)).splitlines() == text.splitlines()
 
 
 @pytest.mark.process

@@ -1,30 +1,12 @@
-"""Some additions break older agents or programs, and these tests detect them.
-
-They are a new JSON key that is required, and a new field in a named tuple that callers unpack.
-"""
+"""A new JSON key must be optional, because agents of the last release do not send it."""
 
 import copy
-import importlib
-from contextlib import suppress
-from functools import reduce
 
 import pytest
 
 from tests.compat.interfaces import read_frozen
 from tests.compat.openapi import DESCRIPTION
-from tests.compat.release import COMMITS
-
-TYPED_RELEASES = list(COMMITS)[list(COMMITS).index("0.4.0") :]
-"""The releases whose JSON responses are checked for required keys.
-
-Agents before 0.4.0 are left out, because they omit keys that later releases already require.
-"""
-GROWN_TUPLES = {"KindTraits": "0.6.0", "MeterContext": "0.6.0", "DemandStep": "0.8.0"}
-"""For each named tuple that has grown, the release in which it last gained a field.
-
-Programs that unpack it at its earlier length are already broken, and no length would suit both them
-and later programs.
-"""
+from tests.compat.release import LAST_RELEASE
 
 
 def missing_keys(description, schema, path, sent):
@@ -49,9 +31,9 @@ def missing_keys(description, schema, path, sent):
     return missing
 
 
-def newly_required(description, version):
+def newly_required(description):
     found = []
-    for source, sent in read_frozen(f"{version}-json").items():
+    for source, sent in read_frozen(f"{LAST_RELEASE}-json").items():
         method, _, route = source.partition(" ")
         if method == "GET":
             content = description["paths"][route]["get"]["responses"]["200"]["content"]
@@ -60,9 +42,8 @@ def newly_required(description, version):
     return sorted(found)
 
 
-@pytest.mark.parametrize("version", TYPED_RELEASES)
-def test_keys_that_a_release_does_not_send_are_optional(version):
-    assert newly_required(DESCRIPTION, version) == [], "declare these keys as NotRequired"
+def test_keys_that_the_last_release_does_not_send_are_optional():
+    assert newly_required(DESCRIPTION) == [], "declare these keys as NotRequired"
 
 
 @pytest.mark.parametrize("name", ["GpuRow", "GpuHealthRow"])
@@ -70,32 +51,6 @@ def test_new_required_key_is_found(name):
     description = copy.deepcopy(DESCRIPTION)
     description["components"]["schemas"][name]["required"].append("fan_ratio")
 
-    found = newly_required(description, TYPED_RELEASES[-1])
+    found = newly_required(description)
 
     assert {key.rpartition(".")[2] for key in found} == {"fan_ratio"}
-
-
-def changed_tuples(version):
-    """Yield the named tuples that a caller of this release can no longer unpack."""
-    for title, entries in read_frozen(version).items():
-        kind, _, module = title.partition(" ")
-        for entry in entries if kind == "python" else ():
-            name, _, parameters = entry.partition("(")
-            if not parameters:
-                continue
-            with suppress(ModuleNotFoundError):  # an optional extra; `test_interfaces` judges it
-                value = reduce(getattr, name.split("."), importlib.import_module(module))
-                is_named_tuple = isinstance(value, type) and hasattr(value, "_fields")
-                if is_named_tuple and len(value._fields) != len(parameters.split(",")):
-                    yield name
-
-
-@pytest.mark.parametrize("version", COMMITS)
-def test_released_tuples_keep_their_length(version):
-    later = list(COMMITS)[list(COMMITS).index(version) + 1 :]
-
-    assert [name for name in changed_tuples(version) if GROWN_TUPLES.get(name) not in later] == []
-
-
-def test_grown_tuple_is_found():
-    assert "DemandStep" in changed_tuples("0.7.0")
