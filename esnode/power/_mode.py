@@ -23,13 +23,15 @@ CAP_NOT_ENFORCED = (
     "unprotected until the node enforces a cap or is retired"
 )
 _FLOOR_TOO_LOW = (
-    "this node cannot be capped below {lowest} W, but its slot's floor is {floor} W; raise it with "
-    "`esnode power slot set {slot} {suggested}W`"
+    "this node cannot be capped below {lowest} W, but its slot's floor is {floor} W{advice} "
+    "it with `esnode power slot set {slot} {suggested}W`"
 )
-_METER_MAY_BE_WRONG = (
+_CHECK_METER_FIRST = (
     ". Its meter has raised its reserve. If that meter is wrong, correct `ipmi_power_sensor` or "
-    "disable the meter, which discards the learned reserve"
+    "disable the meter, which discards the learned reserve. If it is right, the floor is too low; "
+    "raise"
 )
+"""A higher floor would make a wrong meter's error permanent, so that advice comes last."""
 CANNOT_PERSIST = "the node cannot persist its state"
 
 
@@ -159,13 +161,13 @@ def governed_fault(facts: NodeFacts) -> str:
     if not facts.cap_problem:
         return ""
     if facts.lowest_watts and facts.floor_watts and not facts.device_fault:
-        fault = _FLOOR_TOO_LOW.format(
+        return _FLOOR_TOO_LOW.format(
+            advice=_CHECK_METER_FIRST if facts.reserve_source == "metered" else "; raise",
             lowest=facts.lowest_watts,
             floor=facts.floor_watts,
             slot=facts.slot_arguments,
             suggested=suggested_floor_watts(facts.lowest_watts, facts.reserve_source),
         )
-        return fault + _METER_MAY_BE_WRONG if facts.reserve_source == "metered" else fault
     return facts.device_fault
 
 

@@ -520,8 +520,8 @@ class PowerGovernor:
     @property
     def meter_problem(self) -> str:
         """Why this node's own meter is unusable under a peak; empty if it has none."""
-        meter = self._link.meter
-        return meter.problem if meter.source and self._has_peak else ""
+        meter = self._deps.demand_estimator.tracker.meter
+        return meter.verdict.problem if meter.source and self._has_peak else ""
 
     @property
     def has_reading_gap(self) -> bool:

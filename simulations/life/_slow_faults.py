@@ -14,8 +14,9 @@ from simulations.life.server import CURRENT, Server
 
 _frozen: set[str] = set()
 _step_watts: dict[str, float] = {}
+_wrong_watts: dict[str, float] = {}
 _shown_watts: dict[str, float] = {}
-"""All three are by the server's name."""
+"""All four are by the server's name."""
 
 
 def freeze_meter(server: Server, *, is_frozen: bool) -> None:
@@ -33,6 +34,12 @@ def coarsen_meter(server: Server, step_watts: float) -> None:
     _step_watts[server.name] = step_watts
 
 
+def falsify_meter(server: Server, watts: float) -> None:
+    """Let a server's meter show these watts, whatever the server draws; 0 ends that."""
+    install_meters()
+    _wrong_watts[server.name] = watts
+
+
 @cache
 def install_meters() -> None:
     """Put the faults between every simulated meter and its agent."""
@@ -43,7 +50,7 @@ def install_meters() -> None:
         if name not in _frozen or name not in _shown_watts:
             step = _step_watts.get(name)
             _shown_watts[name] = round(watts / step) * step if step else watts
-        return _shown_watts[name]
+        return _wrong_watts.get(name) or _shown_watts[name]
 
     read = patch("esnode.drivers.simulated.driver:SimulatedGpus.chassis_power_watts", read_meter)
 

@@ -2,17 +2,16 @@
 
 Each case runs real agents on a virtual clock, as `tests.simulation.pairs_life` describes. The
 default cases are the pairs that have failed before, each fault with too few watts reserved for fans
-and CPUs, and a seeded sample of the other pairs.
-They took 33 minutes on two cores, beside other work.
+and CPUs, each fault of a meter with each kind of restart, and a seeded sample of the other pairs.
 """
 
 import argparse
 import random
 import sys
-from itertools import permutations
+from itertools import permutations, product
 
 from simulations.driver import run_all
-from tests.simulation.pair_disturbances import DISTURBANCES, SETUPS
+from tests.simulation.pair_disturbances import DISTURBANCES, METER_FAULTS, RESTARTS, SETUPS
 from tests.simulation.pair_verdicts import (
     FAILED_BEFORE,
     fault_of,
@@ -27,6 +26,9 @@ _ON_ALL_NODES = ("bursts", "meter-frozen", "meter-coarse", "meter-lost")
 
 They do most harm that way, because no healthy node has spare watts to make up for another's excess.
 """
+_SETTING_THE_LOAD = ("meter-frozen-low", "meter-frozen-high", "meter-spike")
+"""Faults of a meter that need a certain load, and so are combined only with restarts."""
+_COMBINABLE = tuple(name for name in DISTURBANCES if name not in _SETTING_THE_LOAD)
 _EXCLUSIVE = (
     {"fans", "hot"},
     {"step", "bursts"},
@@ -50,8 +52,19 @@ def low_reserve_cases():
     The cases alternate between the budget modes.
     """
     return [
-        f"{_MODES[number % 2]}:low-reserve+{_word(name)}"
-        for number, name in enumerate(DISTURBANCES)
+        f"{_MODES[number % 2]}:low-reserve+{_word(name)}" for number, name in enumerate(_COMBINABLE)
+    ]
+
+
+def meter_restart_cases():
+    """Return each fault of a meter, combined with each kind of restart. These last 25 minutes.
+
+    They run under a peak, where the meters decide the caps. A frozen meter also gets time to drop
+    out of the readings that a new agent replays.
+    """
+    return [
+        f"peak:{fault}{'+pause=270' * ('frozen' in fault)}+{restart}"
+        for fault, restart in product(METER_FAULTS, RESTARTS)
     ]
 
 
@@ -63,7 +76,7 @@ def sampled_cases(seed, count):
     rng = random.Random(seed)
     pairs = [
         pair
-        for pair in permutations((*SETUPS, *DISTURBANCES), 2)
+        for pair in permutations((*SETUPS, *_COMBINABLE), 2)
         if pair[1] not in SETUPS and not any(group >= {*pair} for group in _EXCLUSIVE)
     ]
     cases = []
@@ -80,7 +93,12 @@ def main():
     parser.add_argument("--sample", type=int, default=50, help="the number of sampled pairs (50)")
     parser.add_argument("--jobs", type=int, default=2)
     options = parser.parse_args()
-    default = (*FAILED_BEFORE, *low_reserve_cases(), *sampled_cases(options.seed, options.sample))
+    default = (
+        *FAILED_BEFORE,
+        *low_reserve_cases(),
+        *meter_restart_cases(),
+        *sampled_cases(options.seed, options.sample),
+    )
     cases = options.cases or list(dict.fromkeys(default))
 
     print(

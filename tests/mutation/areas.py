@@ -42,6 +42,7 @@ AREAS = {
     "reserve": Area(
         modules=(
             "esnode.power.measure._frozen_meter",
+            "esnode.power.measure.node_meter_check",
             "esnode.power.measure.uncapped_estimate",
             "esnode.power.plan._reserve_learner",
             "esnode.power.plan.draw_feedback",

@@ -7,7 +7,12 @@ from itertools import count
 
 from esnode.drivers.simulated import machine
 from simulations.life import maintenance_operations
-from simulations.life._slow_faults import coarsen_meter, freeze_meter, set_uncapped_load
+from simulations.life._slow_faults import (
+    coarsen_meter,
+    falsify_meter,
+    freeze_meter,
+    set_uncapped_load,
+)
 from simulations.life.hardware import MODEL
 from simulations.life.server import REST_WATTS_PER_GPU, Server
 
@@ -16,6 +21,7 @@ COOL_WATTS = 200
 `fans` begins.
 """
 HIGHEST_WATTS = MODEL.limit_max_watts
+SPIKE_WATTS = 4000
 
 
 def lasting(begin, end):
@@ -39,10 +45,11 @@ def restart(rack, node, seconds=5, stop=Server.stop):
 
 def reboot(rack, node, seconds=40):
     """Power the node off and on again. Its load returns once the agent lets jobs start."""
+    is_busy = any(gpu.load.ratio for gpu in node.hardware.gpus)
     yield from restart(rack, node, seconds, Server.power_off)
     while not (node.agent and rack.is_open(node.name)):
         yield
-    rack.load(1.0, node.name)
+    rack.load(float(is_busy), node.name)
 
 
 def dead_agent(rack, node):
@@ -95,6 +102,30 @@ def pulses(rack, node, idle_seconds, busy_seconds):
             return rack.load(1.0, node.name)
 
 
+def frozen_meter(rack, node, before_ratio=1.0, after_ratio=1.0):
+    """Freeze a node's meter at one load, and then change to another."""
+    if before_ratio != 1:
+        rack.load(before_ratio, node.name)
+        rack.wait(60)
+    freeze_meter(node, is_frozen=True)
+    if before_ratio != after_ratio:
+        rack.load(after_ratio, node.name)
+    while (yield):
+        pass
+    freeze_meter(node, is_frozen=False)
+    if after_ratio != 1:
+        rack.load(1.0, node.name)
+
+
+def meter_spike(rack, node, seconds=10):
+    """Let an idle node's meter show far too much, until just before the next disturbance begins."""
+    rack.load(0.0, node.name)
+    for second in count():
+        falsify_meter(node, SPIKE_WATTS + second % 7 if 55 - seconds <= second < 55 else 0)
+        if not (yield):
+            return rack.load(1.0, node.name)
+
+
 def temporary_limit(rack, _, percent=15, options=""):
     watts = round(rack.budget_watts * (1 - percent / 100))
     command = f"power limit add r01 --to {watts}W --for 1h --reason test --wait 0s --json {options}"
@@ -120,9 +151,10 @@ DISTURBANCES = {
     "reboot": reboot,
     "partition": lambda rack, node: switch(rack.life.network, "isolated", {node.host}, set()),
     "meter-lost": gpu_fault(machine.METER_LOST, 0),
-    "meter-frozen": lambda _, node: lasting(
-        lambda: freeze_meter(node, is_frozen=True), lambda: freeze_meter(node, is_frozen=False)
-    ),
+    "meter-frozen": frozen_meter,
+    "meter-frozen-low": lambda rack, node: frozen_meter(rack, node, before_ratio=0.2),
+    "meter-frozen-high": lambda rack, node: frozen_meter(rack, node, after_ratio=0.0),
+    "meter-spike": meter_spike,
     "meter-coarse": lambda _, node, watts=200: lasting(
         lambda: coarsen_meter(node, watts), lambda: coarsen_meter(node, 0)
     ),
@@ -153,8 +185,11 @@ DISTURBANCES = {
 """The faults and load changes that can be injected, by name.
 
 `fans` raises the fans' draw up to the watts that the agents set aside for fans, and `hot` raises it
-beyond that. Both affect all nodes.
+beyond that. Both affect all nodes. `meter-frozen-low` freezes a meter before the load rises, and
+`meter-frozen-high` before the work ends.
 """
+METER_FAULTS = (*(name for name in DISTURBANCES if name.startswith("meter-")), "pdu-lost")
+RESTARTS = ("restart", "crash", "reboot")
 SETUPS = ("low-reserve", "late-meter", "pdu", "no-node-meters")
 """The adverse conditions that hold from the start of a run.
 

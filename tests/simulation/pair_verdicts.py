@@ -22,6 +22,9 @@ FAILED_BEFORE = (
     "strict:step@n1+refuse",
     "strict:disk-full+step=60@n1",
     "peak:fans=240",
+    "peak:meter-frozen-low+pause=270+restart",
+    "strict:meter-frozen-high+pause=240+reboot",
+    "strict:meter-spike",
 )
 """The cases that have failed before. The tests before a release repeat them."""
 PEER_LOSS_POINTS_MAX = {
@@ -34,9 +37,19 @@ PEER_LOSS_POINTS_MAX = {
 Each value is one point more than n1 loses when n2 has no fault.
 """
 
+RESERVE_GAIN_WATTS_MAX = 60
+"""A reserve may end this far above its usual value, unless the fans really draw more."""
+
 _LOWER_BOUND = {"cut", "limit", "mean-limit"}
 _NO_AGENT = {"dead", "restart", "crash"}
-_NO_READING = {"dead", "meter-lost", "no-node-meters", "meter-frozen"}
+_NO_READING = {
+    "dead",
+    "meter-lost",
+    "no-node-meters",
+    "meter-frozen",
+    "meter-frozen-low",
+    "meter-frozen-high",
+}
 
 
 def measure(case):
@@ -79,6 +92,9 @@ def fault_of(result):
         return f"still exceeded a bound in its last minute, as {result['last_status']}"
     if result["points_lost"][0] > PEER_LOSS_POINTS_MAX.get(case, 100):
         return f"the healthy node lost {result['points_lost'][0]} points"
+    has_wrong_readings = names & {"meter-frozen-high", "meter-spike"} and "hot" not in names
+    if has_wrong_readings and result["reserve_gained_watts"] > RESERVE_GAIN_WATTS_MAX:
+        return f"wrong readings still raise a reserve by {result['reserve_gained_watts']} W"
     if result["healed_seconds"] is None:
         return f"did not recover: {result['last_state']}"
     return "; ".join(result["errors"]) or None

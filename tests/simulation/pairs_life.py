@@ -3,7 +3,8 @@
     python -m tests.simulation.pairs_life strict:low-reserve+bursts@all [--trace]
 
 A case is a mode, and disturbances in the order in which they begin, a minute apart. They strike n2,
-unless `@n1` or `@all` follows, and end together. `step=60@n1` sets a parameter. The modes are:
+unless `@n1` or `@all` follows, and end together. `step=60@n1` sets a parameter, and
+`pause=270` delays the next disturbance by that many seconds more. The modes are:
 
 - `strict` and `peak`: two servers of four H100s, under a budget in watts.
 - `wired`: four servers of six H100s in the README's rack. The currents of all breakers are judged
@@ -37,7 +38,13 @@ from simulations.life.cluster import Cluster
 from simulations.life.sandbox import patch
 from simulations.life.server import REST_WATTS_PER_GPU
 from tests.simulation.cords_life import CONTINUOUS_RATIO, CordedRacks
-from tests.simulation.pair_disturbances import COOL_WATTS, DISTURBANCES, SETUPS
+from tests.simulation.pair_disturbances import (
+    COOL_WATTS,
+    DISTURBANCES,
+    METER_FAULTS,
+    RESTARTS,
+    SETUPS,
+)
 from tests.simulation.row_life import SEED
 from tests.simulation.single_failure_life import (
     _time_out_hung_calls,
@@ -54,6 +61,8 @@ CUT_SECONDS = 10
 that sets it.
 """
 TOGETHER_SECONDS = 240
+RESTART_TOGETHER_SECONDS = 1500
+"""A new agent is cautious for 700 s, which hides what it has forgotten about a faulty meter."""
 
 
 class Load(NamedTuple):
@@ -202,6 +211,14 @@ class Rack(CordedRacks):
         blamed = domain["verdict"].get("cause", {}).get("nodes", ())
         return " ".join(words + [f"cause={name}" for name in blamed])
 
+    def reserves_watts(self):
+        """Return what each running agent sets aside for fans and CPUs, by the node's name."""
+        return {
+            name: writer.devices.chassis.rest_watts
+            for name, node in self.life.servers.items()
+            if (writer := node.agent and node.agent.power.limits.writer)
+        }
+
     def describe(self):
         watts = self.seconds[-1].loads["rack"].value
         text = f"{len(self.seconds) - 60:4} s {watts:5.0f} W {self.minute_ratio():.3f}"
@@ -261,18 +278,24 @@ class Run:
 
 def play(folder, case, heal_seconds, is_traced):
     mode, parts = parse_case(case)
-    rack = Rack(folder, mode, {name for name, _, _ in parts})
+    names = {name for name, _, _ in parts}
+    rack = Rack(folder, mode, names)
     indexes = range(len(rack.life.servers))
     usual_speeds = [rack.speed_percent(index) for index in indexes]
     usual_status = rack.status()
+    usual_reserves = rack.reserves_watts()
 
     run = Run(rack, is_traced)
     for part in parts:
-        if part[0] not in SETUPS:
+        if part[0] == "pause":
+            run.advance(int(part[1]))
+        elif part[0] not in SETUPS:
             run.begin(*part)
             run.advance(60)
-    run.advance(TOGETHER_SECONDS - 60)
+    is_long = names & {*METER_FAULTS} and names & {*RESTARTS}
+    run.advance((RESTART_TOGETHER_SECONDS if is_long else TOGETHER_SECONDS) - 60)
     last_status, ended = rack.status(), len(rack.seconds)
+    last_reserves = rack.reserves_watts()
     if is_traced and rack.life.servers["n1"].agent:
         print(rack.run("n1", "power status").output, file=sys.__stdout__, flush=True)
 
@@ -296,6 +319,9 @@ def play(folder, case, heal_seconds, is_traced):
         "reported_while_over": run.reported_seconds,
         "points_lost": [round(a - b) for a, b in zip(usual_speeds, lowest_speeds, strict=True)],
         "last_status": last_status,
+        "reserve_gained_watts": max(
+            last_reserves.get(name, watts) - watts for name, watts in usual_reserves.items()
+        ),
         "healed_seconds": len(rack.seconds) - ended if is_healed else None,
         "last_state": rack.describe(),
         "errors": sorted({str(one)[-160:] for one in rack.life.violations})[:2],

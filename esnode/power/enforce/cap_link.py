@@ -18,7 +18,6 @@ Invariant: the core learns of a cap only from a poll of the devices, never from 
 """
 
 from collections.abc import Callable
-from dataclasses import field
 
 from cluster.base.structs import dataclass, replace
 from cluster.rack.actuator import Actuator
@@ -27,7 +26,6 @@ from cluster.rack.power_effects import Effect, SetCap
 from cluster.rack.regulator import BudgetControl
 from cluster.rack.rows import PowerDemand
 from esnode.power.enforce.cap_writer import CapWriter
-from esnode.power.measure.node_meter_check import NodeMeterCheck
 from esnode.power.plan._policy import CapPolicy
 from esnode.power.plan.draw_feedback import NodeDrawTracker
 from esnode.power.plan.node_demand import NodeDemandEstimator
@@ -79,7 +77,6 @@ class CapLink:
     """Receives each request, with the inlet caps in force before and after it."""
     estimator: NodeDemandEstimator | None = None
     """None if the caller reports the demand."""
-    meter: NodeMeterCheck = field(default_factory=NodeMeterCheck)
     pending: SetCap | None = None
     """The request that the next step writes."""
     has_disk_error: Callable[[], bool] = lambda: False
@@ -134,7 +131,7 @@ class CapLink:
         """
         in_force_watts = self._above_floor(await self.writer.poll())
         self._rebalanced_seconds = self.clock()
-        is_resumed = self.estimator and self.clock() < self.estimator.tracker._resumes_until_seconds
+        is_resumed = self.estimator and self.clock() < self.estimator.tracker.resumes_until_seconds
         if is_resumed and in_force_watts is not None:
             self.power._resume_cap(in_force_watts)
         self.execute(self.power.handle_poll(in_force_watts, self.clock()))
@@ -179,7 +176,6 @@ class CapLink:
         )
         self._report_demand(self.estimator)
         tracker = self.estimator.tracker
-        self.meter = tracker.meter
         if self.poll_delay_seconds and (
             # The limits may have to change, so end the longer pause between polls.
             self.writer.devices.chassis.rest_watts > chassis_before.rest_watts or self._has_burst()

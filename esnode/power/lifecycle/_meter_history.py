@@ -16,7 +16,7 @@ import trio
 
 from esnode.power.measure.node_estimate.estimator import DevicesDraw
 from esnode.power.measure.node_estimate.history import _GAP_SECONDS_MAX
-from esnode.power.measure.node_meter_check import NodeMeterCheck, _MeterInput
+from esnode.power.measure.node_meter_check import MeterInput, NodeMeterCheck
 from esnode.power.plan.draw_feedback import NodeDrawTracker
 from esnode.readings.snapshot import NodePower
 from esnode.runtime._thread_pools import thread_pool
@@ -54,10 +54,9 @@ class MeterHistory(msgspec.Struct, kw_only=True):
 
 def history_of(check: NodeMeterCheck, boot_id: str) -> MeterHistory:
     """Return the readings of the present meter and devices; none if the meter is distrusted."""
-    if not check._recent or check.problem:
+    if not check.recent or check.verdict.problem:
         return MeterHistory()
-    last = check._recent[-1]
-    assert isinstance(last.names, tuple)
+    last = check.recent[-1]
     return MeterHistory(
         boot_id=boot_id,
         source=last.meter.source,
@@ -74,7 +73,7 @@ def history_of(check: NodeMeterCheck, boot_id: str) -> MeterHistory:
                 devices.range_watts,
                 None if devices.limit_watts == inf else devices.limit_watts,
             )
-            for now, meter, devices, names, _ in check._recent
+            for now, meter, devices, names, _ in check.recent
             if (meter.source, names) == (last.meter.source, last.names)
         ],
     )
@@ -87,26 +86,27 @@ def resume(tracker: NodeDrawTracker, history: MeterHistory, boot_id: str, now: f
     last_seconds = history.readings[-1].at_seconds
     if not 0 <= now - last_seconds <= _GAP_SECONDS_MAX:
         return False
-    tracker._resume_until(last_seconds + _GAP_SECONDS_MAX)
+    tracker.resumes_until_seconds = last_seconds + _GAP_SECONDS_MAX
     return True
 
 
 def replayed(history: MeterHistory) -> NodeMeterCheck:
     """Return a check that has seen these readings."""
     check = NodeMeterCheck()
-    check._replay(_input_of(history, reading) for reading in history.readings)
+    check.replay(_input_of(history, reading) for reading in history.readings)
     return check
 
 
 def adopt(tracker: NodeDrawTracker, check: NodeMeterCheck) -> None:
     """Continue with `check`, after the readings that this agent has taken meanwhile."""
-    taken = tracker.meter._recent
-    if not taken or taken[0].now - check._recent[-1].now <= _GAP_SECONDS_MAX:
-        check._replay(taken)
+    taken = tracker.meter.recent
+    if not taken or taken[0].now - check.recent[-1].now <= _GAP_SECONDS_MAX:
+        check.replay(taken)
+        check.inherit(tracker.meter.held_values)
         tracker.meter = check
 
 
-def _input_of(history: MeterHistory, reading: _Reading) -> _MeterInput:
+def _input_of(history: MeterHistory, reading: _Reading) -> MeterInput:
     meter = NodePower(
         power_watts=reading.meter_watts,
         source=history.source,
@@ -120,7 +120,7 @@ def _input_of(history: MeterHistory, reading: _Reading) -> _MeterInput:
         range_watts=reading.devices_range_watts,
         limit_watts=inf if reading.devices_limit_watts is None else reading.devices_limit_watts,
     )
-    return _MeterInput(reading.at_seconds, meter, devices, history.devices, history.highest_watts)
+    return MeterInput(reading.at_seconds, meter, devices, history.devices, history.highest_watts)
 
 
 async def keep_meter_history(

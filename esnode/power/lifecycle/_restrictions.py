@@ -1,8 +1,8 @@
 """Carries through a restart the restrictions that no operator record or ledger holds.
 
-They are the emergency cuts, what a lost meter last showed, the learned reserve, failed supplies,
-and the time by which a temporary limit was running. All of them only lower a cap, and each ends by
-its usual rule after it is restored.
+They are the emergency cuts, what a lost meter last showed, the distrust of a meter, the learned
+reserve, failed supplies, and the time by which a temporary limit was running. All of them only
+lower a cap, and each ends by its usual rule after it is restored.
 """
 
 from typing import Annotated
@@ -15,6 +15,7 @@ from esnode.power._mode import Budget
 from esnode.power._wiring.supply_faults import SupplyFaults
 from esnode.power.dependencies import PowerDependencies
 from esnode.power.measure._chassis import LearnedReserve, NodeChassis
+from esnode.power.measure.meter_verdict import HeldValue
 from esnode.power.rack._limit_clock import ClockMemory
 from esnode.power.rack._meter_memory import MeterMemory
 from esnode.runtime._beat import next_snapshot
@@ -43,6 +44,8 @@ class Restrictions(msgspec.Struct, kw_only=True):
     clock: ClockMemory | None = None
     meters: MeterMemory = msgspec.field(default_factory=MeterMemory)
     node: NodeFindings | None = None
+    node_meter_values: tuple[HeldValue, ...] = ()
+    rack_meter_values: tuple[HeldValue, ...] = ()
 
 
 async def keep_restrictions(
@@ -62,6 +65,9 @@ async def keep_restrictions(
         )
     deps._cuts_ppm.update(stored.cuts_ppm)
     deps.meters._restore(stored.meters)
+    tracker = deps.demand_estimator.tracker
+    tracker.meter.inherit(stored.node_meter_values)
+    tracker.rack_share.meter.inherit(stored.rack_meter_values)
     if stored.clock is not None:
         deps.rack_state._limit_clock.restore(stored.clock, boot_id)
     if stored.node and deps._meter_settings.issuperset(stored.node.meter_settings):
@@ -70,7 +76,7 @@ async def keep_restrictions(
             chassis.inherit_reserve(stored.node.reserve)
     elif stored.node:
         # `keep_meter_history` replays the old meter's readings, which would prove its load again.
-        deps.demand_estimator.tracker.reserve_learner.ignore_readings_before(deps.clock())
+        tracker.reserve_learner.ignore_readings_before(deps.clock())
     task_status.started()
 
     saved_outline = None
@@ -90,6 +96,9 @@ async def keep_restrictions(
             # The agent does not know its budgets yet, so the file knows better.
             present = msgspec.structs.replace(stored)
         present.node = _node_findings(deps, chassis)
+        if deps.facts.budget is not Budget.NONE:
+            present.node_meter_values = tracker.meter.held_values
+            present.rack_meter_values = tracker.rack_share.meter.held_values
         outline = _outline(present, deps)
         has_risen = _reserve_watts(present) > _RESERVE_STEP_RATIO * _reserve_watts(stored)
         if outline != saved_outline or has_risen or deps.clock() >= due_seconds:
@@ -122,5 +131,8 @@ def _outline(present: Restrictions, deps: PowerDependencies) -> object:
         present.clock and present.clock.running,
         tuple(present.meters.loads),
         present.node and (present.node.meter_settings, present.node.supplies),
+        present.node and present.node.reserve and present.node.reserve.jump is None,
+        present.node_meter_values,
+        present.rack_meter_values,
         tuple(deps.meters.alarms(is_throttled=False)),
     )

@@ -35,6 +35,15 @@ class _Module(NamedTuple):
 _Watts = Annotated[int, msgspec.Meta(ge=0, le=1_000_000)]
 
 
+class ReserveJump(msgspec.Struct, frozen=True, kw_only=True):
+    """A sudden rise of the reserve that may come from wrong readings. Field names are stored."""
+
+    earlier_watts: _Watts
+    """The reserve before the rise."""
+    devices_watts: _Watts
+    """The devices' highest draw at which the meter has shown more than that."""
+
+
 class LearnedReserve(msgspec.Struct, frozen=True, kw_only=True):
     """An uncapped load above the configured or default reserve. Field names are stored."""
 
@@ -43,6 +52,7 @@ class LearnedReserve(msgspec.Struct, frozen=True, kw_only=True):
     gpus: tuple[str, ...]
     configured_watts: int | None
     """The `power_rest_watts` under which the load was learned."""
+    jump: ReserveJump | None = None
 
 
 class NodeChassis(UncappedLoadBound):
@@ -62,6 +72,8 @@ class NodeChassis(UncappedLoadBound):
         """The default reserve, which is read many times per tick and changes with the devices."""
         self.busy_watts = 0.0
         """The devices' draw at which the learned reserve must still cover the fans."""
+        self.jump: ReserveJump | None = None
+        """The last rise, until later readings have confirmed or withdrawn it."""
         self._gpus: frozenset[str] = frozenset()
         self._inherited: LearnedReserve | None = None
         """The last agent's reserve, until this agent has found its GPUs."""
@@ -80,6 +92,7 @@ class NodeChassis(UncappedLoadBound):
             busy_watts=round(self.busy_watts),
             gpus=tuple(sorted(self._gpus)),
             configured_watts=self.nominal_watts if self.is_configured else None,
+            jump=self.jump,
         )
 
     def inherit_reserve(self, learned: LearnedReserve) -> None:
@@ -90,8 +103,9 @@ class NodeChassis(UncappedLoadBound):
     def limit_learned_reserve(self, watts: int) -> None:
         """Forget any learned load above these watts, or above the configured reserve."""
         self._inherited = None
+        self.jump = None
         if self.is_reserve_learned:
-            self.rest._set_learned(min(self.rest.seen_watts, max(watts, self.nominal_watts)))
+            self.rest.set_learned(min(self.rest.seen_watts, max(watts, self.nominal_watts)))
 
     def _adopt_inherited(self, gpus: frozenset[str]) -> None:
         """Apply the last agent's reserve, unless the GPUs were replaced."""
@@ -102,8 +116,9 @@ class NodeChassis(UncappedLoadBound):
         # A GPU can be missing from either list, because it did not answer at the time.
         if gpus.issubset(learned.gpus) or gpus.issuperset(learned.gpus):
             self._gpus |= frozenset(learned.gpus)
-            self.rest._set_learned(max(self.rest.seen_watts, learned.watts))
+            self.rest.set_learned(max(self.rest.seen_watts, learned.watts))
             self.busy_watts = learned.busy_watts
+            self.jump = learned.jump
 
     def record_devices(self, ranges: Ranges) -> None:
         """Scale the default bound to the devices. Large GPUs are added by `for_devices`."""

@@ -75,6 +75,11 @@ class FreezeDetector:
         self._patience_seconds = inf
         """How long the present value may last; infinite if it may last for ever."""
 
+    @property
+    def patience_seconds(self) -> float | None:
+        """How long a working meter may repeat the present value; None if it may do so for ever."""
+        return None if self._patience_seconds == inf else self._patience_seconds
+
     def silence_ratio(self, now: float) -> float:
         """Return the age of the present value, as a multiple of the longest plausible one.
 

@@ -16,7 +16,8 @@ from typing import NamedTuple
 
 from cluster.base.ids import NodeId
 from esnode.power.measure._rack_sample import RackMember, RackSample
-from esnode.power.measure.node_estimate.estimator import DevicesDraw, DrawEstimate
+from esnode.power.measure.meter_verdict import MeterVerdict
+from esnode.power.measure.node_estimate.estimator import DevicesDraw
 from esnode.power.measure.node_meter_check import NodeMeterCheck
 
 _RESERVE_RATIO_MIN = 0.3
@@ -46,7 +47,7 @@ class RackShare:
     """Yields this node's line only while the rack's meter is fresh and plausible."""
 
     def __init__(self) -> None:
-        self._check = NodeMeterCheck(subject="rack", steady_ratio=_STEADY_RATIO)
+        self.meter = NodeMeterCheck(subject="rack", steady_ratio=_STEADY_RATIO)
         self._distrusted_until_seconds = -inf
         self._fault = ""
         self.problem = _NO_METER
@@ -62,7 +63,8 @@ class RackShare:
             self.problem = _NO_METER if sample is None else sample.problem
             return None
         members = sample.members
-        estimate = self._estimate(sample, now)
+        verdict = self._judge(sample, now)
+        estimate = verdict.draw
 
         # A total that is implausible, or below the least that the members can draw, discredits the
         # meter for `_DISTRUST_SECONDS`.
@@ -74,11 +76,11 @@ class RackShare:
             self._distrusted_until_seconds = now + _DISTRUST_SECONDS
             self._fault = _TOO_LOW
         is_distrusted = now < self._distrusted_until_seconds
-        self.problem = sample.problem or (self._fault if is_distrusted else self._check.problem)
+        self.problem = sample.problem or (self._fault if is_distrusted else verdict.problem)
         if self.problem or estimate is None:
             return None
 
-        slope = self._check.estimator.fit.slope
+        slope = self.meter.estimator.fit.slope
         base_watts = _own_base_watts(members, sample.own_id, estimate.watts, slope)
 
         # The members share the estimate's uncertainty in proportion to their reserves.
@@ -90,10 +92,10 @@ class RackShare:
     @property
     def preview_slope(self) -> float:
         """Inlet watts for each watt of the GPUs, as far as the readings have shown it."""
-        return self._check.estimator._preview_slope
+        return self.meter.estimator.preview_slope
 
-    def _estimate(self, sample: RackSample, now: float) -> DrawEstimate | None:
-        """Estimate the rack's draw, treating the whole rack as one node with one meter."""
+    def _judge(self, sample: RackSample, now: float) -> MeterVerdict:
+        """Judge the rack's meter, treating the whole rack as one node with one meter."""
         members = sample.members.values()
         maximum_watts = sum(member.gpu_maximum_watts for member in members)
         devices = DevicesDraw(
@@ -101,10 +103,10 @@ class RackShare:
             age_seconds=_READING_AGE_SECONDS + fmean(member.age_seconds for member in members),
             range_watts=(_LOWEST_LIMIT_RATIO * maximum_watts, maximum_watts),
         )
-        return self._check.estimate(
+        return self.meter.judge(
             sample.reading,
             devices,
-            names=frozenset(sample.members),
+            names=tuple(sorted(map(str, sample.members))),
             highest_watts=round(maximum_watts + sum(member.reserve_watts for member in members)),
             now=now,
         )

@@ -11,17 +11,17 @@ from functools import partial
 from math import inf
 from typing import NamedTuple
 
+from msgspec.structs import replace
+
 from esnode.power.measure._frozen_meter import FreezeDetector
-from esnode.power.measure.node_estimate.estimator import (
-    _STEADY_RATIO,
-    DevicesDraw,
-    DrawEstimate,
-    DrawEstimator,
-)
+from esnode.power.measure.meter_verdict import HeldValue, MeterState, MeterVerdict
+from esnode.power.measure.node_estimate.estimator import STEADY_RATIO, DevicesDraw, DrawEstimator
 from esnode.power.measure.supply import Chassis
 from esnode.readings.power import METER_AGE_SECONDS_MAX
 from esnode.readings.snapshot import NodePower, PowerState
 
+LATE_METER_SECONDS = 65.0
+"""Most meters show a change of the load within this time, even those that average a minute."""
 _HIGHEST_RATIO = 1.5
 """A reading above this multiple of the highest possible draw is a fault."""
 _STUCK_RATIO = 0.1
@@ -34,34 +34,35 @@ _RESERVE_RATE = 0.1
 """The weight of each reading in the mean of the unused reserve."""
 _RESERVE_STEP_RATIO = 0.025
 """Each change of the reserve moves shares, so small ones are ignored."""
-_BELOW_DEVICES = "shows less than the devices alone draw"
-_STUCK = "does not follow the devices' draw"
-_FROZEN = "has stopped changing, although it used to waver"
 _FROZEN_SILENCE_RATIO = 2.0
-"""A value that is merely suspect raises no alarm, because a working meter soon changes it."""
+"""A value is suspect once it has outlasted its patience, and frozen after this multiple of it."""
 _RECENT_TICKS = 300
 """Five minutes, which cover the mean and the lag of all but the slowest meters."""
+_FAULTS = (MeterState.TOO_HIGH, MeterState.BELOW_DEVICES, MeterState.STUCK)
 
 
-class _MeterInput(NamedTuple):
-    """The arguments of one call of `estimate`."""
+class MeterInput(NamedTuple):
+    """The arguments of one call of `judge`."""
 
     now: float
     meter: NodePower
     devices: DevicesDraw
-    names: object
+    names: tuple[str, ...]
     highest_watts: int
 
 
 class NodeMeterCheck:
-    """Gives an estimate of the draw only while the meter is fresh and plausible.
+    """Gives one verdict on a meter in each tick.
 
     A meter is faulty if it shows more than the node can draw, less than its devices alone, or
-    ignores their changes. It is then distrusted for a minute, and `problem` says why. A frozen
-    meter is distrusted until its value changes.
+    ignores their changes. It is then distrusted until its value changes, and for a minute longer.
+    A frozen meter is trusted again as soon as its value changes.
+
+    The estimator starts over when the meter or the devices change, and in each new agent.
+    `held_values` carries the distrust through all of those.
     """
 
-    def __init__(self, *, subject: str = "node", steady_ratio: float = _STEADY_RATIO) -> None:
+    def __init__(self, *, subject: str = "node", steady_ratio: float = STEADY_RATIO) -> None:
         """`subject` is what the meter measures. `DrawEstimator` explains `steady_ratio`."""
         self._subject = subject
         self._new_estimator = partial(DrawEstimator, steady_ratio=steady_ratio)
@@ -71,22 +72,38 @@ class NodeMeterCheck:
         """The meter that the estimator has been fitted to."""
         self._partial_source = ""
         """A meter that stayed below the devices, and so covers only part of the node."""
-        self._devices: object = None
-        """Identifies the devices that the estimator has been fitted to."""
+        self._devices: tuple[str, ...] | None = None
+        """The devices that the estimator has been fitted to."""
         self._plausible_seconds: float | None = None
         self._mean_reserve = 0.0
         self._reserve = 0
         self._distrusted_until_seconds = -inf
-        self._fault = ""
-        self._recent: deque[_MeterInput] = deque(maxlen=_RECENT_TICKS)
+        self._fault = MeterState.TRUSTED
+        self._held: dict[str, HeldValue] = {}
+        """By the meter's source, because another meter can stand in for a while."""
+        self._shown: tuple[str, float] | None = None
+        self._shown_since_seconds = 0.0
+        """When this check first saw the present source and value."""
+        self.recent: deque[MeterInput] = deque(maxlen=_RECENT_TICKS)
         """The latest inputs, from which a restarted agent learns the meter again."""
-        self.problem = ""
-        """Completes "the node meter ..."; empty while the meter can be used."""
+        self.verdict = MeterVerdict(subject=subject)
 
     @property
-    def is_outdated(self) -> bool:
-        """Whether the meter is distrusted because its readings may describe an earlier load."""
-        return self.problem in (_BELOW_DEVICES, _STUCK, _FROZEN)
+    def held_values(self) -> tuple[HeldValue, ...]:
+        """What the next agent must know about the values that the meters keep showing."""
+        return tuple(self._held.values())
+
+    def inherit(self, held_values: Iterable[HeldValue]) -> None:
+        """Continue with the `held_values` of an earlier check."""
+        self._held |= {held.source: held for held in held_values}
+
+    def refit(self) -> None:
+        """Start a new fit in the next tick, because the devices' total has changed its meaning."""
+        self._devices = None
+        self.recent.clear()
+        self._held = {
+            source: replace(held, devices_range_watts=None) for source, held in self._held.items()
+        }
 
     def select(self, power: PowerState) -> NodePower | None:
         """Return the meter to follow. Telemetry rejects a meter that lags a rise; this does not."""
@@ -97,68 +114,38 @@ class NodeMeterCheck:
             return node
         return lagging
 
-    def read(
-        self, meter: NodePower | None, devices_watts: float | None, highest_watts: int, now: float
-    ) -> float | None:
-        """Return the estimated draw, given the total draw of devices that never change."""
-        devices = None if devices_watts is None else DevicesDraw(watts=devices_watts)
-        estimate = self.estimate(meter, devices, highest_watts=highest_watts, now=now)
-        return None if estimate is None else estimate.watts
-
-    def estimate(
+    def judge(
         self,
         meter: NodePower | None,
         devices: DevicesDraw | None,
         *,
-        names: object = None,
+        names: tuple[str, ...] = (),
         highest_watts: int,
         now: float,
-    ) -> DrawEstimate | None:
-        """Process one tick's readings. `names` identifies the devices that the total covers.
-
-        Return the estimate, or None if there is none yet, the meter's value is suspect, or the
-        meter is unusable. In the last case, `problem` says why.
-        """
+    ) -> MeterVerdict:
+        """Process one tick's readings. `names` are the devices that the total covers."""
         # A modelled draw is not a meter reading.
         if meter is not None and meter.is_estimated:
             meter = None
         if meter is not None and devices is not None:
-            self._recent.append(_MeterInput(now, meter, devices, names, highest_watts))
-        source = self.source if meter is None else meter.source
+            self.recent.append(MeterInput(now, meter, devices, names, highest_watts))
         if devices is not None:
-            if (source, names) != (self.source, self._devices):
-                # The devices' history stays valid under another meter, but not for other devices.
-                history = self.estimator.history if names == self._devices else None
-                self.estimator = self._new_estimator(history)
-                self._freeze = FreezeDetector(self.estimator)
-                self.source = source
-                self._devices = names
-            self.estimator.record_devices(devices, now)
+            self._record_devices(devices, names, meter.source if meter else self.source, now)
         if meter is None:
-            self.problem = "is missing or does not answer"
+            state = MeterState.MISSING
         elif meter.age_seconds > METER_AGE_SECONDS_MAX:
-            self.problem = f"has no reading from the last {METER_AGE_SECONDS_MAX:.0f} s"
+            state = MeterState.STALE
         elif devices is None:
-            self.problem = "cannot be checked while a device's draw is unknown"
+            state = MeterState.UNCHECKED
         else:
-            # Only a fault that lasts discredits the meter, and then for `_DISTRUST_SECONDS`.
-            fault = self._record(meter, devices.watts, highest_watts, now)
-            if not fault:
-                self._plausible_seconds = now
-            elif self._is_fault_lasting(now):
-                self._distrusted_until_seconds = now + _DISTRUST_SECONDS
-                self._fault = fault
-            self.problem = self._fault if now < self._distrusted_until_seconds else ""
-            if (silence_ratio := self._freeze.silence_ratio(now)) > 1:
-                if silence_ratio > _FROZEN_SILENCE_RATIO:
-                    self.problem = self.problem or _FROZEN
-                return None
-        return None if self.problem else self.estimator.estimate(now)
+            state = self._judge_value(meter, devices.watts, highest_watts, now)
+        self.verdict = self._verdict_of(state, now)
+        return self.verdict
 
-    def _replay(self, inputs: Iterable[_MeterInput]) -> None:
+    def replay(self, inputs: Iterable[MeterInput]) -> None:
         """Process earlier inputs, oldest first."""
         for now, meter, devices, names, highest_watts in inputs:
-            self.estimate(meter, devices, names=names, highest_watts=highest_watts, now=now)
+            self.judge(meter, devices, names=names, highest_watts=highest_watts, now=now)
 
     def reserve_watts(
         self, draw_watts: float | None, devices_watts: float | None, chassis: Chassis
@@ -171,24 +158,124 @@ class NodeMeterCheck:
                 self._reserve = round(self._mean_reserve)
         return self._reserve
 
+    def _record_devices(
+        self, devices: DevicesDraw, names: tuple[str, ...], source: str, now: float
+    ) -> None:
+        if (source, names) != (self.source, self._devices):
+            # The devices' history stays valid under another meter, but not for other devices.
+            history = self.estimator.history if names == self._devices else None
+            self.estimator = self._new_estimator(history)
+            self._freeze = FreezeDetector(self.estimator)
+            self.source = source
+            self._devices = names
+        self.estimator.record_devices(devices, now)
+
+    def _verdict_of(self, state: MeterState, now: float) -> MeterVerdict:
+        estimator = self.estimator
+        if state is not MeterState.TRUSTED:
+            return MeterVerdict(state=state, subject=self._subject)
+        if (draw := estimator.estimate(now)) is None:
+            return MeterVerdict(state=MeterState.STARTING, subject=self._subject)
+        return MeterVerdict(
+            state=state,
+            subject=self._subject,
+            draw=draw,
+            evidence=estimator.evidence,
+            period_seconds=estimator.reach_seconds,
+        )
+
+    def _judge_value(
+        self, meter: NodePower, devices_watts: float, highest_watts: int, now: float
+    ) -> MeterState:
+        """Record a fresh reading, and combine the detectors with what is known about its value."""
+        held = self._held_value(meter, now)
+        if held.state is not MeterState.TRUSTED and self.estimator.fit.last is None:
+            fault = None  # a new fit must not start from a value that describes another load
+        else:
+            fault = self._record(meter, devices_watts, highest_watts, now)
+        shown_seconds = now - self._shown_since_seconds
+        is_unanswered = self._has_missed_change(held)
+        if held.state in _FAULTS:
+            fault = held.state
+        elif is_unanswered and shown_seconds > LATE_METER_SECONDS:
+            fault = fault or MeterState.STUCK
+
+        # Only a fault that lasts discredits the meter.
+        verdict_on_value = held.state
+        if fault is None:
+            self._plausible_seconds = now
+        elif held.state in _FAULTS or self._is_fault_lasting(now):
+            self._distrusted_until_seconds = now + _DISTRUST_SECONDS
+            self._fault = verdict_on_value = fault
+
+        silence_ratio = max(
+            self._freeze.silence_ratio(now), shown_seconds / (held.patience_seconds or inf)
+        )
+        if verdict_on_value in (MeterState.TRUSTED, MeterState.SUSPECT) and silence_ratio > 1:
+            is_frozen = silence_ratio > _FROZEN_SILENCE_RATIO
+            verdict_on_value = MeterState.FROZEN if is_frozen else MeterState.SUSPECT
+        self._hold(held, verdict_on_value, shown_seconds)
+
+        if now < self._distrusted_until_seconds:
+            return self._fault
+        if is_unanswered and verdict_on_value is MeterState.TRUSTED:
+            return MeterState.SUSPECT
+        return verdict_on_value
+
+    def _held_value(self, meter: NodePower, now: float) -> HeldValue:
+        """Return what is known about the meter's value. A new value starts with a clean record."""
+        if self._shown != (meter.source, meter.power_watts):
+            self._shown = meter.source, meter.power_watts
+            self._shown_since_seconds = now
+        held = self._held.get(meter.source)
+        if held is None or held.watts != meter.power_watts:
+            self._held.pop(meter.source, None)
+            return HeldValue(source=meter.source, watts=meter.power_watts)
+        return held
+
+    def _hold(self, held: HeldValue, state: MeterState, shown_seconds: float) -> None:
+        """Record a value that lasts. Each change of a record costs a write to the disk."""
+        if held.source not in self._held:
+            if state is not MeterState.STUCK and shown_seconds <= METER_AGE_SECONDS_MAX:
+                return
+            held = replace(
+                held,
+                devices=self._devices or (),
+                devices_range_watts=self.estimator.described_range_watts(),
+            )
+        patience_seconds = held.patience_seconds or self._freeze.patience_seconds
+        self._held[held.source] = replace(held, state=state, patience_seconds=patience_seconds)
+
+    def _has_missed_change(self, held: HeldValue) -> bool:
+        """Whether the devices' draw changed before their history began, and the value did not.
+
+        The estimator finds every later change itself.
+        """
+        if held.devices_range_watts is None or held.devices != self._devices:
+            return False
+        lowest_watts, highest_watts = held.devices_range_watts
+        draws = self.estimator.history.since(-inf)
+        moved_watts = max(min(draws) - highest_watts, lowest_watts - max(draws))
+        return moved_watts > _STUCK_RATIO * held.watts
+
     def _is_fault_lasting(self, now: float) -> bool:
         return self._plausible_seconds is None or now - self._plausible_seconds >= _FAULT_SECONDS
 
     def _record(
         self, meter: NodePower, devices_watts: float, highest_watts: int, now: float
-    ) -> str:
+    ) -> MeterState | None:
         """Record a reading, and return the meter's fault, if any."""
         estimator = self.estimator
         if meter.power_watts > _HIGHEST_RATIO * highest_watts:
-            return f"shows more than the {self._subject} can draw"
+            return MeterState.TOO_HIGH
         estimator.record_meter(meter, now)
         estimate = estimator.estimate(now)
         if estimate is not None and max(estimate.watts, meter.power_watts) < devices_watts:
             if estimate.high_watts < devices_watts and self._is_fault_lasting(now):
                 self._partial_source = meter.source
-            return _BELOW_DEVICES
+            return MeterState.BELOW_DEVICES
         if meter.source == self._partial_source and meter.power_watts < devices_watts:
-            return _BELOW_DEVICES
+            return MeterState.BELOW_DEVICES
         if estimator.unanswered_watts(now) > _STUCK_RATIO * meter.power_watts:
-            return _STUCK
-        return ""
+            return MeterState.STUCK
+        return None

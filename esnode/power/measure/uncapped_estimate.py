@@ -71,7 +71,7 @@ class UncappedLoadEstimator:
         if devices_watts is not None:
             # `load_watts` rounds down, so one watt is added to keep an upper bound.
             least_watts = most_watts = efficiency.load_watts(draw_watts) + 1 - devices_watts
-        self._observe_range(
+        self.observe_range(
             least_watts=least_watts,
             most_watts=most_watts,
             excess_watts=None if cap_watts is None else draw_watts - cap_watts,
@@ -79,7 +79,7 @@ class UncappedLoadEstimator:
             now=now,
         )
 
-    def _observe_range(
+    def observe_range(
         self,
         *,
         least_watts: float,
@@ -94,14 +94,15 @@ class UncappedLoadEstimator:
         self._last_seconds = now
         most_watts = max(0.0, least_watts, most_watts)
         if least_watts >= self._learned:
-            self._set_learned(least_watts)
+            self.set_learned(least_watts)
         elif most_watts < self._learned:
             fall_ratio = -math.expm1(-elapsed / FALL_SECONDS)
-            self._set_learned(self._learned + (most_watts - self._learned) * fall_ratio)
+            self.set_learned(self._learned + (most_watts - self._learned) * fall_ratio)
         if excess_watts is not None:
             self._integrate(excess_watts, cap_watts, elapsed)
 
-    def _set_learned(self, load_watts: float) -> None:
+    def set_learned(self, load_watts: float) -> None:
+        """Replace the learned term."""
         self._learned = load_watts
         self._margin = MARGIN_RATIO * load_watts
 

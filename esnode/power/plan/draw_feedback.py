@@ -15,10 +15,10 @@ from typing import TYPE_CHECKING
 from cluster.rack.meter import AGE_SECONDS_MAX
 from esnode.power.measure._rack_share import NodeLine, RackShare
 from esnode.power.measure.node_estimate.estimator import DevicesDraw
-from esnode.power.measure.node_meter_check import NodeMeterCheck
+from esnode.power.measure.node_meter_check import LATE_METER_SECONDS, NodeMeterCheck
 from esnode.power.measure.snapshot_loads import NodeDraw, node_draw
 from esnode.power.measure.supply import Chassis
-from esnode.power.plan._reserve_learner import LATE_METER_SECONDS, ReserveLearner
+from esnode.power.plan._reserve_learner import ReserveLearner
 from esnode.power.plan.device_limits import PowerDevices
 from esnode.readings._feedback import RACK_METER, UNCONFIRMED, FeedbackSource
 from esnode.readings.schemas.power import NodeMeterStatus
@@ -37,7 +37,7 @@ class NodeDrawTracker:
 
     `observe` returns the most likely draw, for display, and sets two figures for control:
     `feedback_watts`, which errs upwards, and `bound_watts`, which uses no meter. `meter` checks the
-    node's own meter, `reserve_learner` corrects the reserve by it, and `_rack_share` takes the
+    node's own meter, `reserve_learner` corrects the reserve by it, and `rack_share` takes the
     node's part of the rack's meter.
     """
 
@@ -48,9 +48,9 @@ class NodeDrawTracker:
         self.feedback_source: FeedbackSource | None = None
         self.rack_sample: RackSample | None = None
         """The caller sets this before each snapshot; None if the rack has no meter."""
-        self._resumes_until_seconds = -inf
+        self.resumes_until_seconds = -inf
         """Until then, the last agent's readings of the meter still justify the cap that it left."""
-        self._rack_share = RackShare()
+        self.rack_share = RackShare()
         self._line: NodeLine | None = None
         """The node's draw as a linear function of its GPUs' draw, according to the rack's meter."""
         self._cpu_watts = 0.0
@@ -68,9 +68,6 @@ class NodeDrawTracker:
         """The limits of the CPUs that report no draw."""
         self._lost_gpus: set[str] = set()
         self.reserve_learner = ReserveLearner()
-
-    def _resume_until(self, seconds: float) -> None:
-        self._resumes_until_seconds = seconds
 
     def observe(
         self, snapshot: Snapshot, devices: PowerDevices, *, is_settled: bool, now: float
@@ -91,7 +88,7 @@ class NodeDrawTracker:
         draws |= lost
         if not self._lost_gpus <= lost.keys():
             # That fit would miss up to the whole draw of a GPU that has returned.
-            self.meter = NodeMeterCheck()
+            self.meter.refit()
         self._lost_gpus = set(lost)
         # A CPU's energy counter can be unreadable. The meter then shows that CPU as other load.
         unread = [part for part in parts if part.range.device not in draws]
@@ -102,7 +99,7 @@ class NodeDrawTracker:
         reading = self.meter.select(snapshot.power)
         is_measured = reading is not None and not reading.is_estimated
         self._reading_watts = round(reading.power_watts) if reading and is_measured else None
-        estimate = self.meter.estimate(
+        verdict = self.meter.judge(
             reading,
             total,
             names=tuple(name for name in devices.names if name in draws),
@@ -118,11 +115,11 @@ class NodeDrawTracker:
         was_unconfirmed = self._is_unconfirmed
         self._is_unconfirmed = False
         self.unconfirmed_watts = None
-        if estimate is None or total is None:
+        if verdict.draw is None or total is None:
             return self._observe_unmetered(snapshot, devices, total, gpu_watts, now)
 
         self.reserve_learner.observe(
-            self.meter.estimator,
+            verdict,
             devices,
             total,
             unread_watts=unread_watts,
@@ -137,8 +134,8 @@ class NodeDrawTracker:
         self.bound_watts = chassis.efficiency.wall_watts(
             total.watts + unread_watts + chassis.rest_watts
         )
-        metered_watts = estimate.watts
-        estimate = estimate.within(self.bound_watts)
+        metered_watts = verdict.draw.watts
+        estimate = verdict.draw.within(self.bound_watts)
         # The fit alone can overshoot after a rise, so only a reading can begin this state.
         threshold_watts = self._explained_watts(chassis, now - LATE_METER_SECONDS)
         is_read = was_unconfirmed or (reading is not None and reading.power_watts > threshold_watts)
@@ -146,7 +143,7 @@ class NodeDrawTracker:
         self._is_unconfirmed = is_unconfirmed
         # Blame the reserve only if no load that this meter may still be showing explains it.
         if is_unconfirmed and metered_watts > self._explained_watts(
-            chassis, now - self.meter.estimator._reach_seconds
+            chassis, now - verdict.period_seconds
         ):
             self.unconfirmed_watts = round(metered_watts)
         self._set_feedback("node_meter", estimate.high_watts, total, chassis)
@@ -172,7 +169,7 @@ class NodeDrawTracker:
         now: float,
     ) -> NodeDraw:
         """Without a usable node meter, follow the rack's meter, or else the whole reserve."""
-        line = self._rack_share.update(self.rack_sample, now)
+        line = self.rack_share.update(self.rack_sample, now)
         self._line = line
         if total is None or total.age_seconds > AGE_SECONDS_MAX:
             self.feedback_source = None
@@ -214,7 +211,7 @@ class NodeDrawTracker:
         The whole reserve overstates it, and would make a working rack meter look too low.
         """
         draw = node_draw(snapshot, devices.devices_watts, devices.rest, devices.efficiency)
-        if total is None or not self.meter.is_outdated:
+        if total is None or not self.meter.verdict.state.is_outdated:
             return draw
         # Added to its peers' present draws, an old reading would put the rack over budget.
         bound = devices.efficiency.wall_watts(total.watts + self._unread_watts + devices.rest.watts)
@@ -227,7 +224,7 @@ class NodeDrawTracker:
     @property
     def rack_meter_problem(self) -> str:
         """Completes "the rack meter ..."; empty if the node uses that meter or its own."""
-        return "" if self.feedback_source == "node_meter" else self._rack_share.problem
+        return "" if self.feedback_source == "node_meter" else self.rack_share.problem
 
     def tuned_cap_watts(self, devices: PowerDevices, draw_watts: int, now: float) -> int | None:
         """Return the cap under which busy devices would draw this much; None without feedback."""
@@ -245,6 +242,7 @@ class NodeDrawTracker:
     def describe_meter(self, devices: PowerDevices, now: float) -> NodeMeterStatus:
         """Return what the readings have shown about the meter."""
         estimator = self.meter.estimator
+        problem = self.meter.verdict.problem
         chassis = devices.chassis
         timing = estimator.timing
         parts = devices.parts()
@@ -259,7 +257,7 @@ class NodeDrawTracker:
         # The unused reserve is the budgeted draw at full load, minus the draw that the meter's fit
         # predicts there.
         unused_reserve_watts = None
-        if not self.meter.problem and delay is not None:
+        if not problem and delay is not None:
             full_load_watts = sum(part.range.maximum_watts for part in parts) + chassis.rest_watts
             # `predict` returns a level and its error, so the sum is a high estimate.
             high_watts = sum(estimator.fit.predict(busy_watts, now))
@@ -268,7 +266,7 @@ class NodeDrawTracker:
             )
         status: NodeMeterStatus = {
             "source": self.meter.source or None,
-            "problem": self.meter.problem or None,
+            "problem": problem or None,
             "period_seconds": None if period is None else round(period, 1),
             "delay_seconds": delay,
             "noise_ratio": None if period is None else round(estimator.fit.noise_ratio, 3),
@@ -276,9 +274,9 @@ class NodeDrawTracker:
             "reading_watts": self._reading_watts,
         }
         if self.feedback_source == RACK_METER and self._line:
-            status["rack_meter_slope"] = round(self._rack_share.preview_slope, 3)
-        elif estimator.fit.last is not None and not self.meter.problem:
-            base_watts, slope = estimator._preview_line(self._gpu_watts, now)
+            status["rack_meter_slope"] = round(self.rack_share.preview_slope, 3)
+        elif estimator.fit.last is not None and not problem:
+            base_watts, slope = estimator.preview_line(self._gpu_watts, now)
             status["base_watts"], status["slope"] = round(base_watts), round(slope, 3)
         return status
 

@@ -30,7 +30,20 @@ class MeteredServer:
         self.other_watts, self.fans_ratio, self.now = TRUE_WATTS, fans_ratio, 0
         self.has_meter = True
         self.is_frozen, self.lost, self._shown_watts = False, (), 0.0
-        self.devices = PowerDevices(settle_seconds=2.0, rest_watts=rest_watts)
+        self.wrong_watts = 0
+        """If not 0, the meter shows about this much, whatever the server draws."""
+        self.limit_watts, self.idle_gpus = LIMIT_WATTS, ()
+        self._rest_watts = rest_watts
+        self._start_agent()
+        self.sources = []
+        for seconds, watts in ((40, IDLE_WATTS), (33, LIMIT_WATTS), (37, IDLE_WATTS)):
+            self.run(seconds, watts)
+        self.run(150)
+
+    def _start_agent(self, learned=None):
+        self.devices = PowerDevices(settle_seconds=2.0, rest_watts=self._rest_watts)
+        if learned:
+            self.devices.node_chassis.inherit_reserve(learned)
         self.devices.record_discovery(
             LimitRange(device=name, kind="gpu", minimum_watts=200, maximum_watts=700)
             for name in NAMES
@@ -38,17 +51,19 @@ class MeteredServer:
         for name in NAMES:
             self.devices.external_writers.record_write(name, LIMIT_WATTS, 0.0)
         self.tracker = NodeDrawTracker()
-        self.sources = []
-        for seconds, watts in ((40, IDLE_WATTS), (33, LIMIT_WATTS), (37, IDLE_WATTS)):
-            self.run(seconds, watts)
-        self.run(150)
+
+    def crash(self):
+        """Replace the agent with one that knows only what is stored at once."""
+        held_values = self.tracker.meter.held_values
+        self._start_agent(self.devices.node_chassis.learned_reserve())
+        self.tracker.meter.inherit(held_values)
 
     @property
     def reserve_watts(self):
         return self.devices.chassis.rest_watts
 
     def poll(self, **limits):
-        polled = dict.fromkeys(NAMES, LIMIT_WATTS) | dict.fromkeys(self.lost) | limits
+        polled = dict.fromkeys(NAMES, self.limit_watts) | dict.fromkeys(self.lost) | limits
         self.devices.record_poll(
             [
                 EnforcedLimit(device=name, enforced_watts=watts, requested_watts=watts)
@@ -62,13 +77,19 @@ class MeteredServer:
             self.now += 1
             self.poll()
             working = [name for name in NAMES if name not in self.lost]
-            fans_watts = self.other_watts - self.fans_ratio * 4 * (LIMIT_WATTS - gpu_watts)
+            draws = {name: IDLE_WATTS if name in self.idle_gpus else gpu_watts for name in NAMES}
+            fans_watts = self.other_watts - self.fans_ratio * (
+                4 * LIMIT_WATTS - sum(draws.values())
+            )
             fans_watts = self._fans.draw_watts(fans_watts, self.now)
-            true_watts = (len(working) * gpu_watts + fans_watts) / 0.92
+            true_watts = (sum(draws[name] for name in working) + fans_watts) / 0.92
             reading_watts = self.meter.read(true_watts, self.now)
             if not self.is_frozen:
                 self._shown_watts = reading_watts
-            snapshot = snapshot_of(working, gpu_watts, self._shown_watts)
+            shown_watts = self.wrong_watts + self.now % 7 if self.wrong_watts else self._shown_watts
+            snapshot = snapshot_of(
+                {name: draws[name] for name in working}, shown_watts, self.limit_watts
+            )
             if not self.has_meter:
                 snapshot = replace(snapshot, power=PowerState())
             self.devices.record_loads(device_loads(snapshot), self.now)
@@ -86,7 +107,7 @@ class MeteredServer:
             self.run(15)
 
 
-def snapshot_of(names, gpu_watts, meter_watts):
+def snapshot_of(draws, meter_watts, limit_watts):
     gpus = tuple(
         GpuState(
             uuid=name,
@@ -95,12 +116,12 @@ def snapshot_of(names, gpu_watts, meter_watts):
             reading=GpuReading(
                 identity=GpuIdentity(uuid=name, index=index, name="H100", vendor="nvidia"),
                 power_instant_watts=gpu_watts,
-                power_limit_enforced_watts=LIMIT_WATTS,
+                power_limit_enforced_watts=limit_watts,
                 power_limit_min_watts=200,
                 power_limit_max_watts=700,
             ),
         )
-        for index, name in enumerate(names)
+        for index, (name, gpu_watts) in enumerate(draws.items())
     )
     meter = NodePower(power_watts=meter_watts, source="dcmi", is_estimated=False, age_seconds=0.0)
     return Snapshot(taken_at_seconds=0.0, sequence=0, gpus=gpus, power=PowerState(node=meter))

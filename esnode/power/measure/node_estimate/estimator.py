@@ -48,7 +48,7 @@ _EARLY_POINTS = 12
 """Up to this many first readings are matched again after each new one."""
 _NOISE_CHANGE_RATIO = 1.5
 """The line is fitted again when the noise has changed by this factor."""
-_STEADY_RATIO = 0.05
+STEADY_RATIO = 0.05
 """The devices are steady while they move by less than this part of the meter's value."""
 _IDLE_RATIO = 0.75
 """Devices below this part of their lowest limits are idle, so their load has not just risen."""
@@ -95,11 +95,24 @@ class DrawEstimate:
 class LoadEvidence:
     """What the last reading shows about load besides the devices, however the meter lags."""
 
+    at_seconds: float
+    reading_watts: float
     low_watts: float
     """The node drew at least this much, allowing for noise."""
     likely_watts: float
     devices_watts: float
     """The most that the devices drew at any time that the reading may describe."""
+    matched_watts: float
+    """What the devices most likely drew in the period that the reading describes."""
+    high_watts: float | None
+    """The node drew at most this much; None if the reading may predate the devices' history."""
+    slope: float
+
+    def high_watts_at(self, devices_watts: float) -> float | None:
+        """Extend `high_watts` along the fitted line, to a draw of the devices near the matched."""
+        if self.high_watts is None:
+            return None
+        return self.high_watts + self.slope * (devices_watts - self.matched_watts)
 
 
 class _Reading(NamedTuple):
@@ -117,7 +130,7 @@ class DrawEstimator:
     """
 
     def __init__(
-        self, history: DrawHistory | None = None, *, steady_ratio: float = _STEADY_RATIO
+        self, history: DrawHistory | None = None, *, steady_ratio: float = STEADY_RATIO
     ) -> None:
         """Pass the `history` of an earlier estimator of the same devices.
 
@@ -157,7 +170,7 @@ class DrawEstimator:
         if self._earlier_load and self._rose_seconds < self.timing.changed_seconds:
             before_watts = self.history.mean_watts(self.timing.changed_seconds + SKEW_SECONDS, 0)
             rise_watts = devices.watts - before_watts
-            if rise_watts > _STEADY_RATIO * self._meter_watts:
+            if rise_watts > STEADY_RATIO * self._meter_watts:
                 self._rose_seconds = now
 
     def record_meter(self, meter: NodePower, now: float) -> None:
@@ -186,7 +199,7 @@ class DrawEstimator:
             self._add_reading(*self._pending.popleft())
 
     @property
-    def _preview_slope(self) -> float:
+    def preview_slope(self) -> float:
         """The slope with which to predict the draw at another load.
 
         The fit assumes that the devices drew their first sample before the history. If the history
@@ -201,9 +214,9 @@ class DrawEstimator:
             self._recorded_fit = _fit_of(points, self._noise)
         return self._recorded_fit.slope
 
-    def _preview_line(self, gpu_watts: float, now: float) -> tuple[float, float]:
+    def preview_line(self, gpu_watts: float, now: float) -> tuple[float, float]:
         """Return the base and slope of the node's draw over its GPUs', which draw this now."""
-        slope = self._preview_slope
+        slope = self.preview_slope
         present_watts, _ = self.fit.predict(self._devices.watts, now)
         return present_watts - slope * gpu_watts, slope
 
@@ -247,12 +260,25 @@ class DrawEstimator:
         is_unknown = self.timing.delay_seconds is None or self.timing.is_period_assumed
         self._is_early &= len(self._points) < _EARLY_POINTS and is_unknown
 
-        # The evidence is a cautious lower estimate of the load, so it never exceeds the reading.
-        level, error = self.fit.predict(self._points[-1].devices.watts, at_seconds)
-        self.evidence = LoadEvidence(
-            low_watts=min(watts, level - LOW_DEVIATIONS * error),
-            likely_watts=min(watts, level - error),
-            devices_watts=self._peak_devices_watts(at_seconds),
+        self.evidence = self._evidence_of(self._points[-1])
+
+    def _evidence_of(self, point: MeterPoint) -> LoadEvidence:
+        matched = point.devices
+        level, error = self.fit.predict(matched.watts, point.at_seconds)
+        # If the meter is stuck, a repeated value makes every rise of the devices look like a fall
+        # of the other load. Only the devices' draw at the value's first appearance is known.
+        unshown_watts = max(0.0, matched.watts - self._present.matched_watts)
+        high_watts = level + error + self.fit.slope * unshown_watts
+        return LoadEvidence(
+            at_seconds=point.at_seconds,
+            reading_watts=point.meter_watts,
+            # The lower estimates are cautious, so they never exceed the reading.
+            low_watts=min(point.meter_watts, level - LOW_DEVIATIONS * error),
+            likely_watts=min(point.meter_watts, level - error),
+            devices_watts=self._peak_devices_watts(point.at_seconds),
+            matched_watts=matched.watts,
+            high_watts=high_watts if matched.unknown_ratio <= _RECORDED_RATIO else None,
+            slope=self.fit.slope,
         )
 
     def _was_loaded_at_start(self) -> bool:
@@ -315,24 +341,23 @@ class DrawEstimator:
         return history.peak_watts(since)
 
     @property
-    def _reach_seconds(self) -> float:
+    def reach_seconds(self) -> float:
         """How old the load may be that the meter's present value describes."""
         timing = self.timing
         return timing.longest_seconds + (timing.period_seconds or timing.longest_seconds)
 
-    def _upper_watts(self, devices_watts: float, now: float) -> float | None:
-        """Return a high estimate of the node's draw while its devices draw this much.
-
-        Return None while the readings may describe a time before the history.
-        """
-        last = self.fit.last
-        if last is None or last.devices.unknown_ratio > _RECORDED_RATIO:
+    def described_range_watts(self) -> tuple[float, float] | None:
+        """Return the devices' lowest and highest draw that the meter's value may describe."""
+        if self.fit.last is None:
             return None
-        level, error = self.fit.predict(devices_watts, now)
-        # If the meter is stuck, a repeated value makes every rise of the devices look like a fall
-        # of the other load. Only the devices' draw at the value's first appearance is known.
-        unshown_watts = max(0.0, last.devices.watts - self._present.matched_watts)
-        return level + error + self.fit.slope * unshown_watts
+        appeared_seconds = self.timing.changed_seconds
+        if self.timing.delay_seconds is None:
+            draws = self.history.between(appeared_seconds - self.reach_seconds, appeared_seconds)
+        else:
+            draws = [self._present.matched_watts]
+        # The meter may have been ahead of the devices' readings.
+        draws.append(self.history.mean_watts(appeared_seconds + SKEW_SECONDS, 0))
+        return min(draws), max(draws)
 
     def unanswered_watts(self, now: float) -> float:
         """Return how far the devices have moved for longer than the meter takes to show it."""

@@ -87,6 +87,10 @@ class DrawHistory:
         """Return the samples since a time, and the one before."""
         return self._watts[self._index_before(seconds) :]
 
+    def between(self, start_seconds: float, end_seconds: float) -> list[float]:
+        """Return the samples of a period, and those just before and after it."""
+        return self._watts[self._index_before(start_seconds) : self._index_before(end_seconds) + 2]
+
     def peak_watts(self, since_seconds: float) -> float:
         """Return the most that the devices may have drawn since a time.
 

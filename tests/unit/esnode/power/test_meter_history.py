@@ -21,14 +21,14 @@ def feed(tracker, second):
         age_seconds=0.0,
     )
     devices = DevicesDraw(watts=devices_watts, range_watts=(1600, 5600))
-    return tracker.meter.estimate(meter, devices, names=("gpu",), highest_watts=9000, now=second)
+    return tracker.meter.judge(meter, devices, names=("gpu",), highest_watts=9000, now=second)
 
 
 async def run_agent(folder, boot_id, now, seconds=()):
     tracker = NodeDrawTracker()
     async with trio.open_nursery() as nursery:
         await nursery.start(keep_meter_history, tracker, folder, boot_id, now)
-        while tracker._resumes_until_seconds > now and not tracker.meter.source:  # noqa: ASYNC110
+        while tracker.resumes_until_seconds > now and not tracker.meter.source:  # noqa: ASYNC110
             await trio.sleep(0.01)  # the replay runs in a thread
         for second in seconds:
             feed(tracker, second)
@@ -66,4 +66,4 @@ async def test_readings_that_do_not_lead_up_to_the_start_are_ignored(
     tracker = await run_agent(tmp_path, boot_id, now)
 
     assert tracker.meter.estimator.fit.last is None
-    assert tracker._resumes_until_seconds < now
+    assert tracker.resumes_until_seconds < now

@@ -18,6 +18,7 @@ from esnode.power.enforce.cap_writer import CapWriter
 from esnode.power.gate import PowerGate
 from esnode.power.lifecycle._meter_history import adopt, history_of, replayed
 from esnode.power.lifecycle._restrictions import keep_restrictions
+from esnode.power.measure.meter_verdict import HeldValue, MeterState
 from esnode.power.plan.device_limits import PowerDevices
 from esnode.power.rack.ledger_store import LedgerStore
 from esnode.power.report.audit import PowerAudit
@@ -80,7 +81,7 @@ async def crashed(tmp_path, monkeypatch):
     monkeypatch.setattr("esnode.power.lifecycle._restrictions.next_snapshot", next_snapshot)
     async with trio.open_nursery() as nursery:
         agent = await Agent(tmp_path).start(nursery)
-        agent.devices.rest._set_learned(1200)
+        agent.devices.rest.set_learned(1200)
         faulty = snapshot_with(IpmiReading(supplies=(FAILED,)))
         agent.deps._supply_faults = latest_supply_faults(None, faulty)
         await agent.wait_until_stored("1200")
@@ -123,6 +124,24 @@ async def test_restart_with_another_meter_learns_nothing_from_the_old_meters_rea
     server.run(30)
 
     assert server.reserve_watts == CONFIGURED_WATTS
+
+
+async def test_distrust_of_the_nodes_and_the_racks_meter_survives_a_crash(crashed):
+    held = HeldValue(source="dcmi", watts=1900.0, state=MeterState.STUCK)
+    rack_held = HeldValue(source="pdu-a", watts=8000.0, state=MeterState.FROZEN)
+    async with trio.open_nursery() as nursery:
+        agent = await Agent(crashed).start(nursery)
+        agent.deps.demand_estimator.tracker.meter.inherit([held])
+        agent.deps.demand_estimator.tracker.rack_share.meter.inherit([rack_held])
+        await agent.wait_until_stored("pdu-a")
+        nursery.cancel_scope.cancel()
+
+    async with trio.open_nursery() as nursery:
+        tracker = (await Agent(crashed).start(nursery)).deps.demand_estimator.tracker
+        nursery.cancel_scope.cancel()
+
+    assert tracker.meter.held_values == (held,)
+    assert tracker.rack_share.meter.held_values == (rack_held,)
 
 
 async def test_reserve_waits_for_a_late_driver(crashed, nursery):
@@ -190,4 +209,6 @@ def test_node_that_its_learned_reserve_keeps_from_working_names_the_remedy():
         reserve_source="metered",
     )
 
-    assert "correct `ipmi_power_sensor` or disable the meter" in governed_fault(facts)
+    fault = governed_fault(facts)
+
+    assert 0 < fault.find("correct `ipmi_power_sensor` or disable") < fault.find("power slot set")

@@ -5,6 +5,7 @@ The agent distrusts it if its readings used to be noisy, but not if a constant v
 
 import pytest
 
+from esnode.power.measure.meter_verdict import MeterState
 from tests.support.builders.metered_server import IDLE_WATTS, LIMIT_WATTS, TRUE_WATTS, MeteredServer
 
 RIGHT_WATTS = 1260
@@ -25,11 +26,11 @@ def test_frozen_meter_under_steady_gpus_is_dropped_and_then_named(seed):
     server.run(90)
     assert server.sources[-1] == "reserve"
     server.run(90)
-    assert server.tracker.meter.problem == FROZEN
+    assert server.tracker.meter.verdict.problem == FROZEN
 
     server.is_frozen = False
     server.run(15)
-    assert (server.sources[-1], server.tracker.meter.problem) == ("node_meter", "")
+    assert (server.sources[-1], server.tracker.meter.verdict.problem) == ("node_meter", "")
 
 
 def test_second_freeze_is_noticed_soon_after_a_long_one():
@@ -91,7 +92,7 @@ def test_noisy_meter_may_be_steady_on_an_idle_node():
     server.is_frozen = True
     server.run(400, IDLE_WATTS)
 
-    assert server.tracker.meter.problem == ""
+    assert server.tracker.meter.verdict.problem == ""
 
 
 def test_fans_that_follow_the_load_late_are_not_taken_for_noise():
@@ -104,3 +105,100 @@ def test_fans_that_follow_the_load_late_are_not_taken_for_noise():
     server.run(400)
 
     assert set(server.sources[50:]) == {"node_meter"}
+
+
+def frozen_under_load(sensors="realistic", before_watts=LIMIT_WATTS):
+    server = server_with(sensors)
+    server.run(100, before_watts)
+    server.is_frozen = True
+    server.run(40, before_watts)
+    return server
+
+
+def return_gpu(server, gpu_watts):
+    server.lost = ("gpu3",)
+    server.run(20, gpu_watts)
+    server.lost = ()
+
+
+@pytest.mark.parametrize("sensors", ["realistic", "period=10,mean=10,step=14"])
+@pytest.mark.parametrize("forget", [lambda server, _: server.crash(), return_gpu])
+@pytest.mark.parametrize(("before", "after"), [(130, LIMIT_WATTS), (LIMIT_WATTS, IDLE_WATTS)])
+def test_distrust_outlasts_the_estimator_until_the_value_changes(sensors, forget, before, after):
+    server = frozen_under_load(sensors, before)
+    server.run(330, after)
+
+    forget(server, after)
+    server.run(1200, after)
+
+    assert set(server.sources[-1200:]) == {"reserve"}
+    assert server.tracker.meter.verdict.state is MeterState.STUCK
+    assert server.reserve_watts == RIGHT_WATTS
+
+    server.is_frozen = False
+    server.run(75, after)
+    assert server.sources[-1] == "node_meter"
+    assert server.tracker.meter.verdict.draw.watts == pytest.approx(
+        (4 * after + TRUE_WATTS) / 0.92, rel=0.03
+    )
+
+
+def test_stuck_meter_stays_distrusted_when_the_load_returns_to_what_it_shows():
+    server = frozen_under_load("period=10,mean=10,step=14")
+    server.run(100, IDLE_WATTS)
+
+    server.run(600)
+
+    assert server.tracker.meter.verdict.state is MeterState.STUCK
+
+
+@pytest.mark.parametrize(("before", "after"), [(130, LIMIT_WATTS), (LIMIT_WATTS, IDLE_WATTS)])
+def test_value_that_ignores_a_change_while_the_agent_is_down_is_stuck(before, after):
+    server = frozen_under_load("period=10,mean=10,step=14", before)
+
+    server.crash()
+    server.run(60, after)
+    assert server.tracker.meter.verdict.state is MeterState.SUSPECT
+    server.run(900, after)
+
+    assert set(server.sources[-960:]) == {"reserve"}
+    assert server.tracker.meter.verdict.state is MeterState.STUCK
+    assert server.reserve_watts == RIGHT_WATTS
+
+
+@pytest.mark.parametrize("frozen_seconds", [0, 40, 300])
+def test_next_agent_knows_that_a_frozen_meter_used_to_waver(frozen_seconds):
+    server = frozen_under_load()
+    server.run(frozen_seconds)
+
+    server.crash()
+    server.run(240)
+
+    assert server.tracker.meter.verdict.problem == FROZEN
+
+
+@pytest.mark.parametrize(
+    "sensors", ["ideal", "period=10,mean=10,step=200", "period=60,mean=60,step=1,noise=1%"]
+)
+@pytest.mark.parametrize("steady_seconds", [35, 50, 400])
+def test_next_agent_trusts_a_working_meter_that_repeats_its_value(sensors, steady_seconds):
+    server = server_with(sensors)
+    server.run(steady_seconds, IDLE_WATTS)
+
+    server.crash()
+    for _ in range(300):
+        server.run(1, IDLE_WATTS)
+        assert server.tracker.meter.verdict.problem == ""
+
+    # The slowest meter may show the earlier load for one more period.
+    assert set(server.sources[-240:]) == {"node_meter"}
+
+
+def test_wrong_values_that_keep_changing_are_not_stored():
+    server = server_with("realistic")
+
+    server.wrong_watts = 30_000
+    server.run(60)
+
+    assert server.tracker.meter.verdict.state is MeterState.TOO_HIGH
+    assert server.tracker.meter.held_values == ()

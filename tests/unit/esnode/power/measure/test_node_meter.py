@@ -6,6 +6,7 @@ import random
 
 import pytest
 
+from esnode.power.measure.node_estimate.estimator import DevicesDraw
 from esnode.power.measure.node_meter_check import NodeMeterCheck
 from esnode.readings.snapshot import NodePower
 
@@ -16,14 +17,16 @@ def read(check, watts, devices_watts, now, *, age_seconds=0.5, is_estimated=Fals
     meter = NodePower(
         power_watts=watts, source="dcmi", is_estimated=is_estimated, age_seconds=age_seconds
     )
-    return check.read(meter, devices_watts, HIGHEST_WATTS, now)
+    devices = None if devices_watts is None else DevicesDraw(watts=devices_watts)
+    draw = check.judge(meter, devices, highest_watts=HIGHEST_WATTS, now=now).draw
+    return None if draw is None else draw.watts
 
 
 def test_plausible_reading_is_used():
     check = NodeMeterCheck()
 
     assert read(check, 5000, 3000, 0) == 5000
-    assert check.problem == ""
+    assert check.verdict.problem == ""
 
 
 @pytest.mark.parametrize(
@@ -41,7 +44,7 @@ def test_unusable_reading_is_unknown(watts, devices_watts, options, problem):
     check = NodeMeterCheck()
 
     assert read(check, watts, devices_watts, 0, **options) is None
-    assert problem in check.problem
+    assert problem in check.verdict.problem
 
 
 def fast_meter(check, devices_watts):
@@ -84,6 +87,6 @@ def test_stuck_meter_is_distrusted_for_a_minute():
 
     assert readings[0] == pytest.approx(7400, rel=0.03)
     assert readings[-1] is None
-    assert "does not follow" in check.problem
+    assert "does not follow" in check.verdict.problem
     assert [read(check, 7000 + now, 4000, now) for now in range(36, 95)] == [None] * 59
     assert read(check, 7096, 4000, 96) == pytest.approx(7096, rel=0.005)

@@ -492,7 +492,7 @@ def test_rise_right_after_the_start_is_not_underestimated(step_second):
         )
 
     assert node.estimator.draw.watts >= 0.98 * (BUSY + 1500)
-    assert not node.estimator.tracker.meter.problem
+    assert not node.estimator.tracker.meter.verdict.problem
 
 
 @pytest.mark.parametrize(
