@@ -8,6 +8,7 @@ from esnode._instrument.esnode_hook import state_folder
 from esnode._instrument.esnode_hook.environment import RESUME_ARGUMENTS, hook_environment
 from esnode._instrument.esnode_hook.formats import EXIT_CODE, PLAIN_LOOP, STATE_FOLDER
 from esnode._instrument.esnode_hook.hash_seed import should_set_hash_seed
+from esnode._instrument.esnode_hook.record_fields import has_unfinished_training
 from esnode._instrument.esnode_hook.request_file import write_request
 from esnode._instrument.esnode_hook.resume_arguments import choose as choose_resume_arguments
 from esnode._instrument.installation import install
@@ -20,6 +21,7 @@ __all__ = [
     "STATE_FOLDER",
     "HookStatus",
     "choose_resume_arguments",
+    "has_unfinished_training",
     "hook_environment",
     "install",
     "read_reports",

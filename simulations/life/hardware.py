@@ -356,6 +356,9 @@ class HardwareAccess:
         process = self._reachable(job.id)
         return process is None or process.saving_until_seconds == inf
 
+    def abandon_stop(self, job: Job) -> None:
+        """Do nothing, because a simulated job has no shell."""
+
     def saved_at_unix_seconds(self, job: Job) -> float | None:
         """Return None."""
         return None

@@ -26,6 +26,7 @@ pytestmark = [pytest.mark.process, pytest.mark.slow]
 
 JOB_SEED = str(zlib.crc32(b"run1"))
 DEFAULT = "export PYTHONHASHSEED=${PYTHONHASHSEED:-42}"
+UNUSED_DEFAULT = f'if [ "$DETERMINISTIC" = 1 ]; then {DEFAULT}; fi'
 ENDLESS_LOOP = """
 import itertools, os, pathlib, sys, time
 
@@ -80,8 +81,19 @@ def run_attempts(folder, versions, script):
         ("0.10.0 new new", DEFAULT, JOB_SEED),
         ("new new", DEFAULT, "42"),
         ("new 0.10.0 new", "", JOB_SEED),
+        ("0.11.0 new 0.11.0", "", JOB_SEED),
+        ("new 0.11.0 new", UNUSED_DEFAULT, JOB_SEED),
+        ("new new", UNUSED_DEFAULT, JOB_SEED),
     ],
-    ids=["default-from-0.9.0", "default-from-0.10.0", "default", "no-default"],
+    ids=[
+        "default-from-0.9.0",
+        "default-from-0.10.0",
+        "default",
+        "no-default",
+        "rollback",
+        "unused-default-rollback",
+        "unused-default",
+    ],
 )
 def test_training_with_labels_from_a_set_repeats_no_step(tmp_path, versions, first_line, seed):
     script = f"{first_line}\nexec python {PROGRAMS / 'trainer_labels.py'}"

@@ -5,9 +5,10 @@ from __future__ import annotations
 import contextlib
 from typing import TYPE_CHECKING
 
-from . import checkpoint_files, state_folder
+from . import checkpoint_files, record_fields, state_folder
 from .evidence import COMMAND_LINE
 from .formats import RECORD_FILE
+from .messages import log
 from .resume_record import load_records
 
 if TYPE_CHECKING:
@@ -26,11 +27,17 @@ def after_interruption(settings: Settings) -> None:
 def after_success(settings: Settings, *, is_whole_job: bool) -> None:
     """Remove the command's checkpoints, and the job's folder if no other command needs it.
 
-    A Slurm job may run several commands, at once or one after another.
+    A Slurm job may run several commands, at once or one after another. Nothing is removed if one
+    of the command's trainings was not seen to end: a shell script may have hidden its failure.
     """
     with contextlib.suppress(OSError):
         records = load_records(settings)
         own_records = [record for record in records if record.call.launcher == settings.launcher]
+        judged = records if is_whole_job else own_records
+        if any(record_fields.is_unfinished(vars(record.call)) for record in judged):
+            log("the command succeeded, but a training did not finish; its checkpoint is kept")
+            after_interruption(settings)
+            return
         own_command_lines = {
             record.call.evidence.required.get(COMMAND_LINE) for record in own_records
         }

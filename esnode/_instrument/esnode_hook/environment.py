@@ -20,7 +20,12 @@ REPORT_FOLDER = "ESNODE_JOB_HOOK_REPORTS"
 RESUME_ARGUMENTS = "ESNODE_JOB_HOOK_RESUME_ARGUMENTS"
 """The arguments that the agent has added to the command, as a JSON list."""
 SETS_HASH_SEED = "ESNODE_JOB_HOOK_SETS_HASH_SEED"
-"""0 if `PYTHONHASHSEED` was left to the job. The hook records that for the next attempt."""
+"""1 if esnode has set `HASH_SEED` for the whole job. The hook records that for the next attempt."""
+IN_PROCESS = "in_process"
+"""Says that a Python takes the job's seed by itself. After a rollback, 0.11.0 reads this as 1."""
+HASH_SEED = "PYTHONHASHSEED"
+AVOIDS_LINKS = "ESNODE_JOB_HOOK_AVOIDS_LINKS"
+"""Set if a migration copies the job's files: it refuses a file with a hard link elsewhere."""
 
 # Set by `esnode instrument` only.
 RUN = "ESNODE_JOB_HOOK_RUN"
@@ -40,7 +45,8 @@ def hook_environment(
     python_path: str | None,
     report_folder: str | None = None,
     hash_seed: str | None = None,
-    sets_hash_seed: bool = True,
+    sets_hash_seed: bool = False,
+    avoids_links: bool = False,
 ) -> dict[str, str]:
     """Return the variables to add to a job's environment.
 
@@ -60,13 +66,17 @@ def hook_environment(
         ATTEMPT: "" if attempt is None else str(attempt),
         REQUEST_FILE: request_file or "",
         REPORT_FOLDER: report_folder or "",
+        AVOIDS_LINKS: "1" if avoids_links else "",
     }
     if checkpoint_folder:
-        variables[SETS_HASH_SEED] = str(int(sets_hash_seed))
+        variables[SETS_HASH_SEED] = "1" if sets_hash_seed else IN_PROCESS
     if checkpoint_folder and sets_hash_seed:
-        import zlib  # not at the top: every Python of the job imports this module
-
-        # `list(set(labels))` follows Python's hash seed, and would be other data in each attempt.
-        job_seed = zlib.crc32(job_id.encode(errors="backslashreplace"))
-        variables["PYTHONHASHSEED"] = hash_seed or str(job_seed)
+        variables[HASH_SEED] = hash_seed or job_hash_seed(job_id)
     return variables
+
+
+def job_hash_seed(job_id: str) -> str:
+    """Return the hash seed that all attempts of a job share."""
+    import zlib  # not at the top: every Python of the job imports this module
+
+    return str(zlib.crc32(job_id.encode(errors="backslashreplace")))

@@ -250,10 +250,10 @@ class _Run:
             "noted_paths": huggingface_paths.noted_paths(self._trainer),
         }
 
-    def best_checkpoint(self) -> str | None:
-        """Return the path of the checkpoint with the best metric."""
+    def best_checkpoints(self) -> list[str]:
+        """Return the path of the checkpoint with the best metric, if there is one."""
         best: str | None = self._trainer.state.best_model_checkpoint
-        return best
+        return [best] if best else []
 
     def loaders(self) -> list[Any]:
         """Return the training loader."""

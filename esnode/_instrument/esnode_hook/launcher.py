@@ -65,7 +65,7 @@ def run_command(
         message = f"Cannot write a temporary folder: {error}. Set TMPDIR to a writable folder."
         raise UsageError(message) from None
     with temporary:
-        variables = _variables(command, identity, checkpoint_folder, hook_folder, folder)
+        variables = _variables(identity, checkpoint_folder, hook_folder, folder)
         return _run(command, variables, folder, resume_words)
 
 
@@ -174,7 +174,6 @@ def _usable_folder(checkpoint: str) -> Path:
 
 
 def _variables(
-    command: list[str],
     identity: JobIdentity,
     checkpoint_folder: Path | None,
     hook_folder: Path,
@@ -203,9 +202,7 @@ def _variables(
             python_path=os.environ.get("PYTHONPATH"),
             report_folder=str(folder),
             hash_seed=os.environ.get("PYTHONHASHSEED"),
-            sets_hash_seed=should_set_hash_seed(
-                command, Path.cwd(), os.environ, checkpoint_folder, identity.job_id
-            ),
+            sets_hash_seed=should_set_hash_seed(checkpoint_folder, identity.job_id),
         ),
         environment.RUN: identity.run or os.urandom(8).hex(),
         environment.LAUNCHER_FOLDER: str(folder),

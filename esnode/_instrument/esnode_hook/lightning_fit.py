@@ -391,10 +391,15 @@ class _Fit:
             rows = []
         return {"csv_rows": rows, "metrics": []}  # the hook of 0.7.0 requires the second key
 
-    def best_checkpoint(self) -> str | None:
-        """Return the path of the checkpoint with the best monitored score."""
-        callback = self._trainer.checkpoint_callback
-        return str(callback.best_model_path) if getattr(callback, "monitor", None) else None
+    def best_checkpoints(self) -> list[str]:
+        """Return the checkpoints that the callbacks keep for a monitored score."""
+        paths = [
+            str(path)
+            for callback in self._trainer.checkpoint_callbacks
+            if getattr(callback, "monitor", None)
+            for path in (callback.best_model_path, *getattr(callback, "best_k_models", ()))
+        ]
+        return list(dict.fromkeys(paths))
 
     def loaders(self) -> list[Any]:
         """Return the training loaders."""

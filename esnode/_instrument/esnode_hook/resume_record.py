@@ -17,7 +17,7 @@ from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from . import checkpoint_files, dictionary_order
+from . import best_models, checkpoint_files, dictionary_order
 from .evidence import Evidence
 from .files import read_document, replace_file
 from .formats import RECORD_FILE, RESUME_SCHEMA
@@ -28,6 +28,7 @@ if TYPE_CHECKING:
 CLAIM_PREFIX = "claim-"
 STATE_PREFIX = "state-"
 _KEPT_FOLDER = "not-loaded"
+_LEFTOVER_PREFIXES = ("save-", STATE_PREFIX, best_models.PREFIX)
 
 
 @dataclass
@@ -50,7 +51,9 @@ class Checkpoint:
     next_batch: str | None = None
     """A hash of the batch that followed, if the attempt got that far."""
     best: dict[str, Any] | None = None
-    """The `path`, `files` and `fingerprint` of the script's best checkpoint at that time."""
+    """The script's best checkpoint at that time, as `best_models` describes it."""
+    other_best: list[dict[str, Any]] = field(default_factory=list)
+    """The best by other metrics, and the runners-up. 0.11.0 did not write this."""
     coverage: dict[str, Any] | None = None
     """The fields of `call_state.Coverage`. 0.10.0 did not write this."""
 
@@ -80,7 +83,7 @@ class Call:
     """The call's return value, which is returned again if the finished call is repeated."""
     checkpoints: list[Checkpoint] = field(default_factory=list)
     """Newest first: at most one of the hook and one of the script."""
-    sets_hash_seed: bool | None = None
+    sets_hash_seed: bool | str | None = None
     """The choice of the run that last made this call; see `hash_seed`."""
 
 
@@ -150,12 +153,14 @@ class ResumeRecord:
             raise
         if inside:
             self._remove_intact(own)
-        self.remove_leftovers(("save-", STATE_PREFIX, CLAIM_PREFIX))
+        self.remove_leftovers((*_LEFTOVER_PREFIXES, CLAIM_PREFIX))
 
-    def remove_leftovers(self, prefixes: tuple[str, ...] = ("save-", STATE_PREFIX)) -> None:
+    def remove_leftovers(self, prefixes: tuple[str, ...] = _LEFTOVER_PREFIXES) -> None:
         """Remove interrupted saves and superseded checkpoints from the call's folder."""
         kept = {part for entry in self.call.checkpoints for part in Path(entry.path).parts}
         kept.update(entry.state for entry in self.call.checkpoints if entry.state)
+        for entry in self.call.checkpoints:
+            kept.update(map(best_models.kept_name, filter(None, (entry.best, *entry.other_best))))
         for path in self.folder.iterdir():
             if path.name.startswith(prefixes) and path.name.partition(".")[0] not in kept:
                 checkpoint_files.remove(path)

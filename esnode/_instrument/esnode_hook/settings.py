@@ -10,7 +10,7 @@ import os
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
-from . import checkpoint_files, environment, formats, state_folder
+from . import checkpoint_files, environment, formats, seed_restart, state_folder
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -29,8 +29,10 @@ class Settings(NamedTuple):
     request_file: Path | None
     report_folder: Path | None
     """On the node's own disk; see `process_reports`."""
-    sets_hash_seed: bool = True
-    """The choice for this attempt; see `hash_seed`."""
+    sets_hash_seed: bool | str = True
+    """True if esnode has set the job's hash seed, and `IN_PROCESS` if this process has taken it."""
+    avoids_links: bool = False
+    """See `environment.AVOIDS_LINKS`."""
 
     @property
     def launcher(self) -> str:
@@ -78,8 +80,15 @@ def read_settings(variables: Mapping[str, str] = os.environ) -> Settings | None:
         run=f"{run}/{restarts}",
         request_file=_path(variables, environment.REQUEST_FILE),
         report_folder=_path(variables, environment.REPORT_FOLDER),
-        sets_hash_seed=variables.get(environment.SETS_HASH_SEED) != "0",
+        sets_hash_seed=_hash_seed_choice(variables),
+        avoids_links=bool(variables.get(environment.AVOIDS_LINKS)),
     )
+
+
+def _hash_seed_choice(variables: Mapping[str, str]) -> bool | str:
+    if variables.get(environment.SETS_HASH_SEED) == "1":
+        return True
+    return environment.IN_PROCESS if seed_restart.has_job_seed else False
 
 
 def _path(variables: Mapping[str, str], variable: str) -> Path | None:

@@ -10,7 +10,7 @@ from __future__ import annotations
 import importlib
 import os
 
-from . import environment, python_random
+from . import environment, python_random, seed_restart
 from .import_watcher import after_import, around_package_imports
 
 # For each framework's module, the hook's module that adds saving and resuming to it.
@@ -23,6 +23,8 @@ _ADAPTERS = {
 
 def start() -> None:
     """Watch for the frameworks' imports."""
+    if os.environ.get(environment.CHECKPOINT_FOLDER):
+        seed_restart.restart_if_unseeded()
     after_import("torch.optim.optimizer", lambda module: _apply(".step_counter", module))
     for name in _ADAPTERS:
         after_import(name, _patch)

@@ -95,7 +95,11 @@ class Supervisor:
     def _stop(self, number: int) -> None:
         """Have the job save and exit. If it cannot, pass the signal on to the command."""
         self._stop_signal = number
+        # A running shell would start its next command as soon as its training has saved and exited.
+        shells = process_tree.shells_above(self._training_pids())
+        process_tree.send_signal(shells, signal.SIGSTOP)
         if not self._request_save():
+            process_tree.send_signal(shells[::-1], signal.SIGCONT)
             is_warning = number == signal.SIGUSR1 and self._exit_code is None
             reason = self._why_to_run_on() if is_warning else ""
             if reason:
@@ -110,8 +114,14 @@ class Supervisor:
         self._pass_signals()
         if not self._has_saved():
             self._signal_command(number)
+            process_tree.send_signal(shells[::-1], signal.SIGCONT)
             return
         self._end_leftovers()
+
+    def _training_pids(self) -> list[int]:
+        reports = process_reports.read_reports(self._folder)
+        training = [report for report in reports if report.is_alive and report.state == "training"]
+        return [int(report.path.stem) for report in training if report.path.stem.isdecimal()]
 
     def _request_save(self) -> bool:
         """Write the request, and return whether a process is training and will answer it.
@@ -142,7 +152,9 @@ class Supervisor:
         """End launchers and shells, which have nothing left to save."""
         for number in (signal.SIGTERM, signal.SIGKILL):
             self._signal_command(number)
-            process_tree.send_signal(process_tree.descendants(), number)
+            leftovers = process_tree.descendants()
+            process_tree.send_signal(leftovers, number)
+            process_tree.send_signal(leftovers[::-1], signal.SIGCONT)
             deadline = time.monotonic() + _LEFTOVERS_SECONDS
             while self._has_children and time.monotonic() < deadline:
                 self._next_signals(_POLL_SECONDS)

@@ -23,10 +23,17 @@ import functools
 import os
 import sys
 import time
-from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 
-from . import checkpoint_files, evidence, job_notes, older_records, python_random, random_weights
+from . import (
+    best_models,
+    checkpoint_files,
+    evidence,
+    job_notes,
+    older_records,
+    python_random,
+    random_weights,
+)
 from .call_matching import claim_record, discard_series, is_known_only_by_counter, upgrade_records
 from .call_state import CallState, Coverage
 from .caveats import Caveats
@@ -42,6 +49,7 @@ from .volatile import Volatile
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
+    from pathlib import Path
 
     from .resume_record import Checkpoint, ResumeRecord
 
@@ -73,8 +81,8 @@ class Adapter(Protocol):
     def details(self) -> dict[str, Any]:
         """Return JSON that a resume needs beside the checkpoint. Called on all ranks."""
 
-    def best_checkpoint(self) -> str | None:
-        """Return the path of the checkpoint that the script regards as its best."""
+    def best_checkpoints(self) -> list[str]:
+        """Return the checkpoints that the script keeps for their scores, its best one first."""
 
     def loaders(self) -> list[Any]:
         """Return the training loaders."""
@@ -617,13 +625,10 @@ class TrainingCall:
             self._resume_warnings.append(
                 f"the newer {self.present_path(recorded[0].path)} is missing or has changed"
             )
-        if best := checkpoint.best:
-            path = self.present_path(best["path"])
-            found = checkpoint_files.fingerprint(Path(path), best["files"])
-            if found is None:
-                self._resume_warnings.append(f"the best checkpoint so far, {path}, is missing")
-            elif found != best["fingerprint"]:
-                return None, f"its best checkpoint {path} has been overwritten"
+        put_back = functools.partial(best_models.put_back, self._settings, record.folder)
+        if problem := checkpoint.best and put_back(checkpoint.best):
+            return None, problem
+        self._resume_warnings += filter(None, map(put_back, checkpoint.other_best))
         return checkpoint, ""
 
     def _restart(self, reason: str) -> None:
@@ -678,14 +683,19 @@ class TrainingCall:
         details = {**self._adapter.details(), "top": top}
 
         def add(record: ResumeRecord) -> None:
-            best = self._describe_best()
+            paths = self._adapter.best_checkpoints()
+            best = [
+                best_models.keep(self._settings, record.folder, path, is_own_save=is_own)
+                for path in paths
+            ]
             record.add(
                 path,
                 step,
                 is_own=is_own,
                 details=details,
                 state=state,
-                best=best,
+                best=next(iter(best), None),
+                other_best=list(filter(None, best[1:])),
                 coverage=coverage and coverage._asdict(),
             )
             self.wants_batch = self.has_saved = True
@@ -695,13 +705,6 @@ class TrainingCall:
                     older_records.write_copy(self._settings, self._older_identity, newest)
 
         self._on_first_rank(add)
-
-    def _describe_best(self) -> dict[str, Any] | None:
-        path = self._adapter.best_checkpoint()
-        if not path or not (names := checkpoint_files.file_names(Path(path))):
-            return None
-        fingerprint = checkpoint_files.fingerprint(Path(path), names)
-        return {"path": self.stored_path(path), "files": names, "fingerprint": fingerprint}
 
     def _digester(self) -> Digester:
         return Digester(Volatile(self._began_unix_seconds, [self._adapter.subject().folder]))

@@ -37,6 +37,9 @@ INCOMPLETE = "progress may be lost: the job failed or was killed while writing i
 FAILED_SAVES = (NOT_SAVED, INCOMPLETE)
 """The losses that a job with `checkpoint.class: app` does not expect."""
 RESUME_UNKNOWN = "saved when it was last stopped; only --instrument can confirm a resume"
+UNFINISHED_TRAINING = (
+    "a training did not finish, and its checkpoint is kept; `esnode job resume` continues it"
+)
 NOT_STARTED = "the job had not started yet"
 START_RETRY_SECONDS = 10.0
 """Retry delay after a temporary start failure."""
@@ -77,6 +80,8 @@ class AttemptEnd:
     checkpoint: CheckpointOutcome | None = None
     is_time_up: bool = False
     training: TrainingProgress | None = None
+    has_unfinished_training: bool = False
+    """The training hook has a checkpoint of a training that it did not see end."""
     warning: str = ""
     """Added to the reason of a job that has ended."""
     run_seconds: float | None = None
@@ -125,6 +130,8 @@ def attempt_end_record(job: Job, end: AttemptEnd, *, now_unix_seconds: float) ->
     reason = _joined(_end_reason(job, end), loss)
     if has_oom_kill and not (end.is_oom_cause and job.stop is None):  # a stop has its own reason
         reason = _joined(reason, OOM_WARNING)
+    if result is Result.SUCCEEDED and end.has_unfinished_training:
+        reason = _joined(reason, UNFINISHED_TRAINING)
     return Ended(
         job=job.id,
         epoch=job.epoch,

@@ -84,6 +84,10 @@ class AttemptStatus:
     """The hook is active, or a process handles the checkpoint signal; None if not examined."""
     save_failure: str = ""
     """Why the last checkpoint request has failed, as `is_saved` found."""
+    holds_shells: bool = False
+    """The job's wrapping shells are suspended, because it was asked to save for a stop."""
+    has_unfinished_training: bool = False
+    """The hook has a checkpoint of a training that it did not see end; set once it is over."""
     run_seconds: float | None = None
     """How long the attempt has been seen running. Suspends, clock steps and outages add nothing."""
     exited_unix_seconds: float | None = None
@@ -142,6 +146,10 @@ class Adapter(Protocol):
 
     def is_saved(self, job: Job) -> bool:
         """Return whether the requested save is over, or there is none to wait for."""
+        ...
+
+    def abandon_stop(self, job: Job) -> None:
+        """Deal with the shells of `holds_shells`, because no stop has followed the request."""
         ...
 
     def saved_at_unix_seconds(self, job: Job) -> float | None:

@@ -7,13 +7,15 @@ the state file of the job's supervisor process, and an *attempt* is one start of
 
 A request is persisted before it is sent, so an exit that follows is attributed to the request even
 if the agent restarts in between. One request is in flight, and all callers await it. The job's
-files are inspected, never changed. Every call blocks.
+files are inspected, never changed. While a job saves for a stop, its wrapping shells are suspended;
+see `shell_hold`. Every call blocks.
 """
 
 import contextlib
 import os
 import signal
 import time
+from collections.abc import Sequence
 from pathlib import Path
 
 import msgspec
@@ -27,6 +29,7 @@ from esnode.workloads._model.job import Job
 from esnode.workloads._model.outcome import CheckpointOutcome
 from esnode.workloads._process import launch, processes
 from esnode.workloads._process.containers.container import Container
+from esnode.workloads._process.shell_hold import ShellHold, have_crashed, is_crash, plan_hold
 from esnode.workloads._process.signal_handlers import JobProcess, flatten, process_tree, recipients
 from esnode.workloads._process.training_hook import is_in_loop, progress_of
 
@@ -66,6 +69,10 @@ class _Request(msgspec.Struct, frozen=True, kw_only=True):
     """The hook was asked to continue after saving."""
     at_monotonic_seconds: float | None = None
     """None if written by a version before 0.7.0."""
+    hold: ShellHold | None = None
+    """The shells that were suspended for this request, until they are released."""
+    have_savers_crashed: bool | None = None
+    """How the signalled processes have exited, if their shell could not pass that on."""
 
     def age_seconds(self, state: launch.SupervisorState | None = None) -> float:
         """Return the time until now, or until an ended attempt's exit, whatever the wall clock."""
@@ -113,7 +120,7 @@ class Checkpointer:
         """Ask the hook, or else signal the processes that handle the checkpoint signal."""
         if self._is_in_flight(state, keep_running=keep_running):
             return
-        if not self._ask_hook(keep_running=keep_running):
+        if not self._ask_hook(state, keep_running=keep_running):
             self._signal(state)
 
     def _is_in_flight(self, state: launch.SupervisorState | None, *, keep_running: bool) -> bool:
@@ -138,13 +145,16 @@ class Checkpointer:
         answer_age_seconds = unix_seconds() - (self._answered_unix_seconds or 0.0)
         return has_exited or 0 <= answer_age_seconds < _SHARED_ANSWER_SECONDS
 
-    def _ask_hook(self, *, keep_running: bool) -> bool:
+    def _ask_hook(self, state: launch.SupervisorState | None, *, keep_running: bool) -> bool:
         """Send the request to the hook; return whether the hook will answer it."""
         if self._hook is None:
             return False
         self._hook.forget_dead_trainings()
         if not any(status.state == "exited" or is_in_loop(status) for status in self._statuses()):
             return False
+        tree = () if keep_running else self._tree(state)
+        inner_pids = self._hook.training_pids()
+        savers = [process.pid for process in flatten(tree) if process.inner_pid in inner_pids]
         now = unix_seconds()
         request = _Request(
             epoch=self._job.epoch,
@@ -156,8 +166,9 @@ class Checkpointer:
             saved_before_unix_seconds=None,
             hook_request=f"{self._job.history.attempts}-{now:.6f}",
             keeps_running=keep_running,
+            hold=plan_hold(tree, savers),
         )
-        self._store(request)
+        self._begin(request)
         try:
             self._hook.request(request.hook_request, then_exit=not keep_running)
         except OSError:  # a full state disk
@@ -170,13 +181,73 @@ class Checkpointer:
     def _has_hook_exited(self) -> bool:
         return any(status.state == "exited" for status in self._statuses())
 
-    def _store(self, request: _Request) -> None:
-        request = msgspec.structs.replace(request, at_monotonic_seconds=monotonic_seconds())
-        self._request = request
+    def _begin(self, request: _Request) -> None:
+        """Persist a request that is about to be sent, and suspend its shells."""
+        hold = request.hold
+        # The shells of an earlier request stay suspended, because their saver may have exited.
+        if self._request is not None and (earlier := self._request.hold):
+            hold = earlier.joined(hold) if hold else earlier
+        self._store(request, hold=hold, at_monotonic_seconds=monotonic_seconds())
         self.failure = ""
         self._answered_unix_seconds = None
+        if hold:
+            self._send(hold.shells, signal.SIGSTOP)
+
+    def _store(self, request: _Request, **changes: object) -> None:
+        self._request = msgspec.structs.replace(request, **changes)
         with contextlib.suppress(CredentialsError):  # a full state disk must not prevent a save
-            replace_file(self._folder / REQUEST_FILE, msgspec.json.encode(request))
+            replace_file(self._folder / REQUEST_FILE, msgspec.json.encode(self._request))
+
+    def _send(self, targets: Sequence[tuple[int, int]], number: signal.Signals) -> None:
+        if self._container is None:
+            processes.signal_all(targets, number)
+        else:
+            pids = [pid for pid, ticks in targets if processes.is_alive(pid, ticks)]
+            self._container.send_signal(pids, number)
+
+    @property
+    def holds_shells(self) -> bool:
+        """Whether shells of the job are suspended for a request."""
+        return self._request is not None and self._request.hold is not None
+
+    def abandon_stop(self, state: launch.SupervisorState | None) -> bool:
+        """Release the suspended shells if no stop has followed the request, once its save is over.
+
+        Return whether the job must be stopped all the same, because its savers have exited.
+        """
+        request = self._request
+        if request is None or request.hold is None or state is None or state.phase == "stopping":
+            return False
+        is_late = not 0 <= request.age_seconds() < self._spec.checkpoint_timeout_seconds
+        if not (self.may_stop(state) or self.failure or is_late):
+            return False
+        if request.hook_request and self._hook is not None:
+            with contextlib.suppress(OSError):  # a late answer must not end the training
+                self._hook.withdraw_request()
+        if self._have_savers_exited(request):
+            return True
+        self._release(request.hold)
+        return False
+
+    def stop_held_shells(self) -> None:
+        """Signal and release a container's suspended shells. A supervisor does that for others."""
+        request = self._request
+        if request is not None and request.hold is not None:
+            if self._have_savers_exited(request):
+                self._send(request.hold.shells, signal.Signals[f"SIG{self._spec.stop_signal}"])
+            self._release(request.hold)
+
+    def _have_savers_exited(self, request: _Request) -> bool:
+        if request.hook_request:
+            return self._has_hook_exited()
+        return bool(request.signalled) and not any(
+            processes.is_alive(*process) for process in request.signalled
+        )
+
+    def _release(self, hold: ShellHold) -> None:
+        assert self._request is not None
+        self._send(hold.ancestors, signal.SIGCONT)
+        self._store(self._request, hold=None)
 
     def _signal(self, state: launch.SupervisorState | None) -> None:
         """Persist a checkpoint request, and then send the checkpoint signal."""
@@ -195,7 +266,7 @@ class Checkpointer:
         targets = tuple((process.pid, process.start_ticks) for process in recipients(tree, number))
         if self._request is not None and self._request.signalled and not targets:
             return  # the job is exiting in response to the previous request
-        self._store(
+        self._begin(
             _Request(
                 epoch=self._job.epoch,
                 attempt=self._job.attempt,
@@ -204,12 +275,10 @@ class Checkpointer:
                 handlers_count=handlers_count,
                 ready_before=_version(self._ready),
                 saved_before_unix_seconds=self._last_write(),
+                hold=plan_hold(tree, [pid for pid, _ in targets]),
             )
         )
-        if self._container is None:
-            processes.signal_all(targets, number)
-        else:
-            self._container.send_signal([pid for pid, _ in targets], number)
+        self._send(targets, number)
 
     def _tree(self, state: launch.SupervisorState | None) -> tuple[JobProcess, ...]:
         if state is None or not _is_running(state):
@@ -226,7 +295,15 @@ class Checkpointer:
         is_over = self._is_over(self._request, state)
         if is_over and self._answered_unix_seconds is None:
             self._answered_unix_seconds = unix_seconds()
+        if is_over:
+            self._note_exits(self._request)
         return is_over
+
+    def _note_exits(self, request: _Request) -> None:
+        if request.hold and request.signalled and request.have_savers_crashed is None:
+            crashed = have_crashed(request.signalled)
+            if crashed is not None:
+                self._store(request, have_savers_crashed=crashed)
 
     def _is_over(self, request: _Request, state: launch.SupervisorState | None) -> bool:
         if request.hook_request and self._hook is not None:
@@ -234,7 +311,7 @@ class Checkpointer:
         if self._is_ready(request):
             return True
         if request.signalled:
-            return not any(processes.is_alive(*process) for process in request.signalled)
+            return self._have_savers_exited(request)
         if state is None:
             return False
         # The job saves on the stop signal or periodically. Let a save in progress finish.
@@ -275,12 +352,7 @@ class Checkpointer:
         ended = state.ended_unix_seconds or unix_seconds()
         written = self._last_write()
         is_ready = self._is_ready(request)
-        # Launchers such as torchrun exit with 1 after a clean stop of their workers.
-        has_crashed = (
-            state.exit_reason == "killed"
-            or state.exit_signal in (signal.SIGKILL, signal.SIGSEGV, signal.SIGABRT, signal.SIGBUS)
-            or (state.exit_code == 1 and request.handlers_count == 1)
-        )
+        has_crashed = _has_crashed(request, state)
 
         # Without a ready file, a new file counts as a save only if some process handles the signal.
         has_new_file = written not in (None, request.saved_before_unix_seconds)
@@ -377,6 +449,18 @@ class Checkpointer:
                     if is_data and file.fd > 2 and Path(file.path).is_relative_to(folder):
                         return True
         return False
+
+
+def _has_crashed(request: _Request, state: launch.SupervisorState) -> bool:
+    """Return whether an ended attempt has failed, or was killed, during its save."""
+    if request.have_savers_crashed is not None:
+        return request.have_savers_crashed
+    if state.exit_reason == "killed":
+        return True
+    if state.exit_signal is not None:
+        return is_crash(-state.exit_signal)
+    # Launchers such as torchrun exit with 1 after a clean stop of their workers.
+    return request.handlers_count == 1 and is_crash(state.exit_code or 0)
 
 
 def _is_running(state: launch.SupervisorState | None) -> bool:

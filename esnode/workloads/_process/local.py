@@ -289,8 +289,11 @@ class LocalProcesses:
             checkpointer.refresh(state)
             outcome = checkpointer.outcome(state)
         is_over = state.phase == "ended" or not is_supervised
+        has_unfinished_training = False
         if is_over and saves and job.spec is not None and job.spec.is_instrumented:
-            launch.training_hook(job, folder).put_back_state()
+            hook = launch.training_hook(job, folder)
+            hook.put_back_state()
+            has_unfinished_training = hook.has_unfinished_training()
         exited_unix_seconds = _last_seen_unix_seconds(folder, state) if is_over else None
         return AttemptStatus(
             is_supervised=is_supervised,
@@ -315,6 +318,8 @@ class LocalProcesses:
             training=None if checkpointer is None else checkpointer.training,
             saves_on_request=checkpointer is not None and checkpointer.saves_on_request,
             save_failure="" if checkpointer is None else checkpointer.failure,
+            holds_shells=checkpointer is not None and checkpointer.holds_shells,
+            has_unfinished_training=has_unfinished_training,
             run_seconds=_run_seconds(job, state, exited_unix_seconds),
             exited_unix_seconds=exited_unix_seconds,
             exited_monotonic_seconds=state.written_monotonic_seconds if is_over else None,
@@ -341,6 +346,11 @@ class LocalProcesses:
     def is_saved(self, job: Job) -> bool:
         """Return whether the requested save is over, or there is none to wait for."""
         return self._checkpointer(job).may_stop(self._state(job))
+
+    def abandon_stop(self, job: Job) -> None:
+        """Release the shells that wait for a stop. If the job has saved and exited, stop them."""
+        if self._checkpointer(job).abandon_stop(self._state(job)):
+            self.stop(job)
 
     def saved_at_unix_seconds(self, job: Job) -> float | None:
         """Return when this attempt last saved, and update what `look` says about saving.
@@ -374,6 +384,8 @@ class LocalProcesses:
         container = self._container(job.id)
         if container and not container.stop(signal.Signals[f"SIG{job.spec.stop_signal}"]):
             self.kill(job)
+        elif container and job.spec.checkpoint == "app":
+            self._checkpointer(job).stop_held_shells()
 
     def kill(self, job: Job) -> None:
         """Kill all of the job's processes."""

@@ -304,10 +304,17 @@ class JobRunner:
                 self._stopping = trio.CancelScope()
                 self._stopping_for = stop.purpose
                 nursery.start_soon(self._stop_attempt, stop.purpose, self._stopping)
+            if stop is None and self.seen and self.seen.holds_shells and not self._expects_stop():
+                await self._in_thread(lambda: self._deps.adapter.abandon_stop(self.job))
             # Poll young attempts more often, so that short jobs free their resources quickly.
             pause = min(POLL_SECONDS, (trio.current_time() - started_at) * POLL_AGE_RATIO)
             with trio.move_on_after(FAST_POLL_SECONDS if stop else max(pause, FAST_POLL_SECONDS)):
                 await self._woken.wait()
+
+    def _expects_stop(self) -> bool:
+        """Whether the job is saving, or has just saved. A migration then records its stop."""
+        age_seconds = trio.current_time() - self._saved_at_seconds
+        return bool(self.waiting_for) or age_seconds <= SAVED_JUST_NOW_SECONDS
 
     async def _wake_at_exit(self, supervisor_pid: int) -> None:
         """Spare the next job the wait for the next poll, once this one has exited by itself."""
@@ -549,5 +556,6 @@ def _end_of(status: AttemptStatus, job: Job, *, is_new_boot: bool = False) -> At
         has_oom_kill=status.is_out_of_memory,
         is_oom_cause=is_oom_cause,
         training=status.training,
+        has_unfinished_training=status.has_unfinished_training,
         exited_monotonic_seconds=status.exited_monotonic_seconds,
     )

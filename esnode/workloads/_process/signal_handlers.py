@@ -25,6 +25,8 @@ class JobProcess:
     """One process of a job, with its descendants."""
 
     pid: int
+    inner_pid: int
+    """The pid in the process's own PID namespace."""
     start_ticks: int
     handled: frozenset[int]
     children: tuple["JobProcess", ...]
@@ -49,7 +51,11 @@ def subtree(root_pid: int) -> tuple[JobProcess, ...]:
     def children(parent: int) -> tuple[JobProcess, ...]:
         return tuple(
             JobProcess(
-                pid=pid, start_ticks=ticks, handled=_handled(pid, status), children=children(pid)
+                pid=pid,
+                inner_pid=int(status.get("NSpid", str(pid)).split()[-1]),
+                start_ticks=ticks,
+                handled=_handled(pid, status),
+                children=children(pid),
             )
             for pid, status in by_parent.pop(parent, ())
             if (ticks := start_ticks(pid)) is not None

@@ -71,6 +71,10 @@ class OnSimulatedGpus:
         """Delegate to the wrapped adapter."""
         return self._adapter.is_saved(job)
 
+    def abandon_stop(self, job: Job) -> None:
+        """Delegate to the wrapped adapter."""
+        self._adapter.abandon_stop(job)
+
     def saved_at_unix_seconds(self, job: Job) -> float | None:
         """Delegate to the wrapped adapter."""
         return self._adapter.saved_at_unix_seconds(job)

@@ -51,12 +51,7 @@ class TrainingHook:
         is_resumed = self._spec.checkpoint == "app"
         with file_access_as(self._job.owner):
             sets_hash_seed = is_resumed and _instrument.should_set_hash_seed(
-                self._spec.command,
-                self._workdir,
-                own,
-                self._checkpoints,
-                self._job.id,
-                last_environment,
+                self._checkpoints, self._job.id, last_environment
             )
         return _instrument.hook_environment(
             hook_folder=self._folder / HOOK_FOLDER,
@@ -68,6 +63,7 @@ class TrainingHook:
             report_folder=str(self._folder / REPORT_FOLDER),
             hash_seed=own.get("PYTHONHASHSEED"),
             sets_hash_seed=sets_hash_seed,
+            avoids_links=not self._spec.workdir,
         )
 
     def request(self, request_id: str, *, then_exit: bool) -> None:
@@ -93,6 +89,12 @@ class TrainingHook:
             found = [] if status is None else [status]
         return [status for status in found if status.attempt == self._job.history.attempts]
 
+    def training_pids(self) -> set[int]:
+        """Return the pid of each process in its training loop, as that process sees it."""
+        reports = _instrument.read_reports(self._folder / REPORT_FOLDER)
+        names = (path.stem for path, report in reports.items() if is_in_loop(report))
+        return {int(name) for name in names if name.isdecimal()}
+
     def forget_dead_trainings(self) -> None:
         """Drop the reports of processes that crashed earlier: a stop does not lose their work."""
         reports = _instrument.read_reports(self._folder / REPORT_FOLDER)
@@ -110,10 +112,16 @@ class TrainingHook:
             if status is None or (status.attempt or 0) <= self._job.history.attempts:
                 _instrument.state_folder.put_back(self._checkpoints, self._job.id)
 
-    def remove_state(self) -> None:
-        """Remove the hook's checkpoints, once the job has succeeded."""
+    def has_unfinished_training(self) -> bool:
+        """Return whether a training has a checkpoint, and was not seen to end."""
         with file_access_as(self._job.owner):
-            _instrument.remove_state(self._checkpoints, self._job.id)
+            return _instrument.has_unfinished_training(self._checkpoints, self._job.id)
+
+    def remove_state(self) -> None:
+        """Remove the hook's checkpoints after the job's success, unless a resume needs them."""
+        if not self.has_unfinished_training():
+            with file_access_as(self._job.owner):
+                _instrument.remove_state(self._checkpoints, self._job.id)
 
 
 def is_in_loop(status: HookStatus) -> bool:

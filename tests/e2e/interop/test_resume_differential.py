@@ -11,7 +11,8 @@ from dataclasses import replace
 
 import pytest
 
-from esnode._instrument import read_reports
+from esnode._instrument import has_unfinished_training, read_reports
+from esnode._instrument.esnode_hook.environment import AVOIDS_LINKS
 from tests.support.builders.training_scripts import generate
 from tests.support.harness.agents import wait_until
 from tests.support.harness.differential import (
@@ -405,9 +406,42 @@ def test_data_that_setup_loads_is_evidence(job):
 
 
 @slow
-def test_best_checkpoint_that_is_gone_is_reported(job):
+@pytest.mark.parametrize("avoids_links", ["", "1"], ids=["links", "copies"])
+@pytest.mark.parametrize("name", ["lightning_best", "trainer_early_stop"])
+def test_best_model_survives_a_script_that_empties_its_folder(job, name, avoids_links):
+    script = PROGRAMS / f"{name}.py"
+    job.variables[AVOIDS_LINKS] = avoids_links
+    first = job.stopped_after("step 7", script)
+    links_counts = {path.stat().st_nlink for path in job.folder.glob("out/**/*") if path.is_file()}
+    for path in job.folder.glob("out/[!.]*"):
+        shutil.rmtree(path) if path.is_dir() else path.unlink()
+
+    second = job.start(script).finish()
+
+    undisturbed = job.undisturbed(script)
+    assert len(first.steps + second.steps) == len(undisturbed.steps)
+    assert second.weights == undisturbed.weights != []
+    assert job.status().warnings == ()
+    assert links_counts == ({1} if avoids_links else {1, 2})
+
+
+@slow
+def test_training_starts_over_if_its_best_model_is_gone(job):
     job.stopped_after("step 5", LIGHTNING_CASES)
     shutil.rmtree(job.folder / "out" / "lightning_logs")
+    for kept in job.folder.glob("out/.esnode/*/*/best-*"):
+        kept.unlink()
 
-    assert len(job.start(LIGHTNING_CASES).finish().steps) == 10
-    assert "the best checkpoint so far" in job.status().warnings[0]
+    assert len(job.start(LIGHTNING_CASES).finish().steps) == 15
+    assert "a training started over: its best checkpoint" in job.status().warnings[0]
+
+
+@pytest.mark.parametrize("script", [LIGHTNING_CASES, PROGRAMS / "trainer_early_stop.py"])
+def test_checkpoint_is_needed_until_the_training_ends(job, script):
+    job.stopped_after("step 2", script)
+    job.killed_after("step 5", script)
+    assert has_unfinished_training(job.folder / "out", job.id)
+
+    assert "resumed at step" in job.start(script).finish().output
+
+    assert not has_unfinished_training(job.folder / "out", job.id)

@@ -172,6 +172,28 @@ def test_checkpoint_signal_reaches_the_saver_below_a_wrapper(jobs, engine, tmp_p
     assert jobs.adapter.is_saved(job)
 
 
+def test_wrapper_in_a_container_runs_only_its_trap_after_a_save(jobs, engine, tmp_path):
+    saver = "trap 'touch /out/last.pt; exit' USR1; echo started; while sleep 0.1; do :; done"
+    job = start(
+        *(jobs, engine, "--rm", f"--volume={tmp_path}:/out"),
+        script=f"trap 'echo trapped; exit' TERM; sh -c \"{saver}\"; echo published",
+        workdir=str(tmp_path),
+        checkpoint={"class": "app"},
+    )
+
+    def saves_on_request():
+        jobs.adapter.saved_at_unix_seconds(job)
+        return jobs.look(job).saves_on_request
+
+    wait_until(saves_on_request, seconds=120, why="the container's processes are found")
+    jobs.adapter.checkpoint(job)
+    wait_until(lambda: jobs.adapter.is_saved(job), seconds=120, why="the save")
+    jobs.adapter.stop(job)
+
+    assert jobs.wait_for_end(job, seconds=120).checkpoint.is_saved
+    assert jobs.output(job).split() == ["started", "trapped"]
+
+
 def test_user_without_access_to_the_engine_gets_none(jobs, engine):
     with pytest.raises(StartRefused, match=r"(?i)permission denied"):
         jobs.start("docker", *RUN, IMAGE, "env", environment=engine.variables, uid=NOBODY)

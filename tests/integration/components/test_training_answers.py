@@ -4,6 +4,7 @@ saved.
 That holds with and without cgroups.
 """
 
+import json
 import os
 import sys
 from pathlib import Path
@@ -12,6 +13,7 @@ import pytest
 
 from cluster.base.structs import replace
 from esnode._instrument import STATE_FOLDER
+from esnode._instrument.esnode_hook.formats import RESUME_SCHEMA
 from esnode.workloads._model.records import Result
 from tests.support.harness.agents import wait_until
 from tests.support.harness.job_processes import bench
@@ -66,6 +68,7 @@ def test_stop_waits_for_the_slowest_training(jobs, pair):
     assert not jobs.adapter.is_saved(pair)
     jobs.path(pair, "work/other.slow").unlink()
     wait_until(lambda: jobs.adapter.is_saved(pair), seconds=60, why="both saves")
+    jobs.adapter.stop(pair)
     outcome = jobs.wait_for_end(pair).checkpoint
     assert "other saved" in jobs.output(pair)
     assert (outcome.caused_exit, outcome.is_saved) == (True, True)
@@ -99,6 +102,7 @@ def test_one_failed_save_keeps_all_trainings_running_and_can_be_retried(jobs, pa
     jobs.path(pair, "work/other.full").unlink()
     jobs.adapter.checkpoint(pair)
     wait_until(lambda: jobs.adapter.is_saved(pair), seconds=60, why="the second request")
+    jobs.adapter.stop(pair)
     assert jobs.wait_for_end(pair).checkpoint.is_saved
 
 
@@ -127,3 +131,16 @@ def test_default_of_the_job_s_shell_command_decides_the_hash_seed(jobs):
     job = jobs.start("sh", "-c", line, checkpoint={"class": "app"}, instrument=True)
 
     jobs.wait_for_output(job, "seed 42 is used")
+
+
+def test_success_keeps_the_checkpoint_of_a_training_that_was_not_seen_to_end(jobs):
+    record = {"schema": RESUME_SCHEMA, "checkpoints": [{"step": 14}], "is_finished": False}
+    call = f"{STATE_FOLDER}/$ESNODE_JOB_ID/call"
+    script = f"mkdir -p {call}; echo '{json.dumps(record)}' >{call}/resume.json; false | tee log"
+    job = jobs.bash(script, checkpoint={"class": "app"}, instrument=True)
+    status = jobs.wait_for_end(job)
+
+    jobs.adapter.clean(replace(job, result=Result.SUCCEEDED))
+
+    assert (status.exit_code, status.has_unfinished_training) == (0, True)
+    assert jobs.path(job, f"work/{STATE_FOLDER}/{job.id}/call/resume.json").exists()

@@ -10,7 +10,10 @@ import generated_parts as parts
 import torch
 import transformers
 
-Path("hash-seed").write_text(os.environ.get("PYTHONHASHSEED", "none"))
+AT_START = dict(
+    entry.partition("=")[::2] for entry in Path("/proc/self/environ").read_text().split("\0")
+)
+Path("hash-seed").write_text(AT_START.get("PYTHONHASHSEED", "none"))
 os.environ["PYTHONHASHSEED"] = "7"  # a common line, without an effect on this process
 LABELS = list({f"label{number}" for number in range(parts.ROWS)})
 

@@ -104,6 +104,7 @@ def test_hash_seed_is_left_alone_if_it_is_set_or_nothing_resumes(folder, own, ex
         request_file=None,
         python_path=None,
         hash_seed=own,
+        sets_hash_seed=True,
     )
 
     assert variables.get("PYTHONHASHSEED") == expected

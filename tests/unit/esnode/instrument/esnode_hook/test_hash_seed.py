@@ -1,102 +1,92 @@
-"""esnode sets `PYTHONHASHSEED` for a training job, so that sets keep their order when it resumes.
+"""Every attempt of a training job has one hash seed, so that sets keep their order when it resumes.
 
-It does not if the job's script sets its own default, or if the job has already saved without that
-seed.
+A default that a launch script gives to Python wins, and a job that has saved keeps its seed.
 """
 
 import json
 import os
-import shlex
 import subprocess
 import sys
 
 import pytest
-from hypothesis import given
-from hypothesis import strategies as st
 
-from esnode._instrument import install
+from esnode._instrument import hook_environment, install
 from esnode._instrument.esnode_hook import formats, state_folder
-from esnode._instrument.esnode_hook.environment import SETS_HASH_SEED
+from esnode._instrument.esnode_hook.environment import IN_PROCESS, SETS_HASH_SEED, job_hash_seed
 from esnode._instrument.esnode_hook.hash_seed import should_set_hash_seed
 
 DEFAULT = "export PYTHONHASHSEED=${PYTHONHASHSEED:-42}"
+JOB_SEED = job_hash_seed("job1")
+TRAIN = f"{sys.executable} -c 'print(hash(\"label\"))'"
 
 
-def sets_seed(folder, command, files):
-    for name, text in files.items():
-        (folder / name).parent.mkdir(parents=True, exist_ok=True)
-        (folder / name).write_text(text)
-        (folder / name).chmod(0o755)
-    variables = {"PATH": str(folder / "bin"), "HOME": str(folder / "home")}
-    return should_set_hash_seed(command, folder, variables, folder / "out", "job1")
+@pytest.fixture
+def run_job(tmp_path):
+    install(tmp_path / "hook")
+    variables = {"PATH": os.defpath} | hook_environment(
+        hook_folder=tmp_path / "hook",
+        checkpoint_folder=str(tmp_path / "out"),
+        job_id="job1",
+        attempt=1,
+        request_file=None,
+        python_path=None,
+    )
+
+    def run(script, *, is_hooked=True):
+        environment = variables if is_hooked else {"PATH": os.defpath}
+        command = ["bash", "-c", script]
+        return subprocess.check_output(command, cwd=tmp_path, env=environment, text=True)
+
+    return run
 
 
-@pytest.mark.parametrize(
-    ("lines", "has_default"),
-    [
-        (f"{DEFAULT}\nTRAIN", True),
-        ('export OMP_NUM_THREADS=1 PYTHONHASHSEED="${PYTHONHASHSEED-42}"\nTRAIN', True),
-        (': "${PYTHONHASHSEED:=42}"\nexport PYTHONHASHSEED\nTRAIN', True),
-        ('if [ -z "$PYTHONHASHSEED" ]; then export PYTHONHASHSEED=42; fi\nTRAIN', True),
-        ("[[ -v PYTHONHASHSEED ]] || declare -x PYTHONHASHSEED=42\nTRAIN", True),
-        ("SEED=${PYTHONHASHSEED:-42}\nexport A=1 \\\n  PYTHONHASHSEED=$SEED\nTRAIN", True),
-        ("PYTHONHASHSEED=${PYTHONHASHSEED:-42} \\\n  TRAIN", True),
-        ("set -a\nPYTHONHASHSEED=${PYTHONHASHSEED:-42}\nTRAIN", True),
-        (f"echo starting && {DEFAULT}  # for repeatable runs\nTRAIN", True),
-        (f"# {DEFAULT}\nTRAIN", False),
-        ('echo "PYTHONHASHSEED=${PYTHONHASHSEED:-42} on $HOSTNAME"\nTRAIN', False),
-        ("PYTHONHASHSEED=42 true\nTRAIN", False),
-        ("PYTHONHASHSEED=${PYTHONHASHSEED:-42}\nTRAIN", False),
-        ('export PYTHONHASHSEED="$PYTHONHASHSEED"\nTRAIN', False),
-        ("export MY_PYTHONHASHSEED=${MY_PYTHONHASHSEED:-42}\nTRAIN", False),
-    ],
-)
-def test_default_is_recognized_if_bash_passes_it_to_the_program(tmp_path, lines, has_default):
-    script = lines.replace("TRAIN", "env")
-    printed = subprocess.check_output(["bash", "-c", script], env={"PATH": os.defpath}, text=True)
-
-    assert ("PYTHONHASHSEED=42" in printed.splitlines()) == has_default
-    assert sets_seed(tmp_path, ["bash", "run.sh"], {"run.sh": script}) != has_default
-    assert sets_seed(tmp_path, ["bash", "-c", script], {}) != has_default
+def hash_under(seed):
+    return subprocess.check_output(TRAIN, shell=True, env={"PYTHONHASHSEED": seed}, text=True)
 
 
 @pytest.mark.parametrize(
-    ("command", "files"),
+    ("lines", "seed"),
     [
-        ("./train", {"train": f"#!/usr/bin/env bash\n{DEFAULT}"}),
-        ("train", {"bin/train": f"#!/bin/sh\n{DEFAULT}"}),
-        ("bash -eu train", {"train": DEFAULT}),
-        ("bash 'my runs/a b.sh'", {"my runs/a b.sh": DEFAULT}),
-        ("srun --ntasks=1 conda run bash run.sh", {"run.sh": DEFAULT}),
-        ("bash -c 'cd exp && ./run.sh'", {"exp/run.sh": DEFAULT}),
-        ("bash -c '. ~/settings; python train.py'", {"home/settings": DEFAULT}),
-        ("bash -c 'source ${HOME}/env.sh; python train.py'", {"home/env.sh": DEFAULT}),
-        ("bash s/run.sh", {"s/run.sh": 'source "$(dirname "$0")/env.sh"', "s/env.sh": DEFAULT}),
-        ("bash s/run.sh", {"s/run.sh": '. "$ROOT/lib/env.sh"', "lib/env.sh": DEFAULT}),
-        ("make train", {"Makefile": "export PYTHONHASHSEED ?= 42\ntrain:\n\tpython train.py"}),
+        ("TRAIN", JOB_SEED),
+        (f'if [ "$DETERMINISTIC" = 1 ]; then {DEFAULT}; fi\nTRAIN', JOB_SEED),
+        ("export PYTHONHASHSEED=${PYTHONHASHSEED:-}\nTRAIN", JOB_SEED),
+        ("PYTHONHASHSEED=${PYTHONHASHSEED:-42} true\nTRAIN", JOB_SEED),
+        ("PYTHONHASHSEED=${PYTHONHASHSEED:-42}\nTRAIN", JOB_SEED),
+        (f"{DEFAULT}\nTRAIN", "42"),
+        ("PYTHONHASHSEED=${PYTHONHASHSEED:-42} TRAIN", "42"),
+        ('NAME=PYTHON; eval "export ${NAME}HASHSEED=\\${${NAME}HASHSEED:-42}"\nTRAIN', "42"),
     ],
 )
-def test_default_is_found_in_the_scripts_that_the_command_runs(tmp_path, command, files):
-    assert not sets_seed(tmp_path, shlex.split(command), files)
+def test_python_has_the_job_s_seed_unless_a_default_reaches_it(run_job, lines, seed):
+    assert run_job(lines.replace("TRAIN", TRAIN)) == hash_under(seed)
 
 
-def test_mention_in_python_code_is_no_default(tmp_path):
-    code = f'#!/usr/bin/env python\n"""Run: {DEFAULT}"""\nos.environ["PYTHONHASHSEED"] = "42"'
-    files = {"train.py": code, "run.sh": "python train.py; bash run.sh", "other.sh": DEFAULT}
+@pytest.mark.parametrize(("first_line", "seed"), [(DEFAULT, "42"), ("", JOB_SEED)])
+def test_script_below_a_python_launcher_can_apply_its_default(tmp_path, run_job, first_line, seed):
+    (tmp_path / "run.sh").write_text(f"{first_line}\n{TRAIN}")
 
-    assert sets_seed(tmp_path, ["bash", "run.sh"], files)
-    assert sets_seed(tmp_path, ["python", "-c", 'os.environ["PYTHONHASHSEED"] = "42"'], {})
+    printed = run_job(f"{sys.executable} -c 'import os; os.system(\"sh run.sh\")'")
 
-
-def test_pipe_that_the_command_names_is_not_opened(tmp_path):
-    os.mkfifo(tmp_path / "run.sh")
-
-    assert sets_seed(tmp_path, ["bash", "run.sh"], {})
+    assert printed == hash_under(seed)
 
 
-@given(st.lists(st.text("ab/.~${}()'\" \n\0#;\\", max_size=40), min_size=1, max_size=4))
-def test_any_command_without_the_variable_gets_the_seed(tmp_path_factory, command):
-    assert sets_seed(tmp_path_factory.getbasetemp() / "absent", command, {})
+def test_restart_for_the_seed_is_invisible_to_the_program(tmp_path, run_job):
+    (tmp_path / "torchrun").write_text(
+        f"#!{sys.executable} -u\n"
+        "import os, sys\n"
+        "print(sys.argv, sys.executable, sys.prefix, sys.flags.utf8_mode, sys.stdin.read())\n"
+        "print(open('/proc/self/comm').read(), os.read(7, 9), os.getenv('PYTHONHASHSEED'))\n"
+    )
+    (tmp_path / "torchrun").chmod(0o755)
+    script = "echo input | ./torchrun '' 'a b' 7<torchrun"
+
+    assert run_job(script) == run_job(script, is_hooked=False)
+
+
+def test_program_that_loads_the_hook_late_does_not_run_twice(run_job):
+    program = "print(1, flush=True); import site; site.main(); print(2)"
+
+    assert run_job(f"{sys.executable} -S -c '{program}'") == "1\n2\n"
 
 
 def record(saved_at=1.0, run="1/0", **fields):
@@ -107,25 +97,25 @@ def record(saved_at=1.0, run="1/0", **fields):
 
 @pytest.mark.parametrize("place", [state_folder.inside, state_folder.beside])
 @pytest.mark.parametrize(
-    ("records", "with_default", "without_default"),
+    ("records", "is_set"),
     [
-        ([record()], False, False),
-        ([record(sorted_hashes={})], True, True),
-        ([record(sorted_hashes={}, sets_hash_seed=False)], False, False),
-        ([record(sorted_hashes={}, sets_hash_seed=True)], True, True),
-        ([record(), record(2.0, "2/0", sorted_hashes={})], True, True),
-        ([record(sets_hash_seed=False), record(sets_hash_seed=True)], False, True),
-        ([record(None, sorted_hashes={})], False, True),
-        (["{", record(checkpoints=[3]), record("soon")], False, True),
+        pytest.param([record()], False, id="0.9.0"),
+        pytest.param([record(sorted_hashes={})], True, id="0.10.0"),
+        pytest.param([record(sorted_hashes={}, sets_hash_seed=False)], False, id="unset"),
+        pytest.param([record(sorted_hashes={}, sets_hash_seed=True)], True, id="set"),
+        pytest.param([record(sorted_hashes={}, sets_hash_seed=IN_PROCESS)], False, id="process"),
+        pytest.param([record(), record(2.0, "2/0", sorted_hashes={})], True, id="newest"),
+        pytest.param([record(sets_hash_seed=False), record(sets_hash_seed=True)], False, id="two"),
+        pytest.param([record(None, sorted_hashes={})], False, id="unsaved"),
+        pytest.param(["{", record(checkpoints=[3]), record("soon")], False, id="damaged"),
     ],
-    ids=["0.9.0", "0.10.0", "unset", "set", "newest", "two-commands", "unsaved", "damaged"],
 )
-def test_saved_job_keeps_its_choice(tmp_path, place, records, with_default, without_default):
-    top = place(tmp_path / "out") / "job1"
-    files = {top / f"training-{number}/resume.json": text for number, text in enumerate(records)}
+def test_saved_job_keeps_its_choice(tmp_path, place, records, is_set):
+    for number, text in enumerate(records):
+        (folder := place(tmp_path / "out") / "job1" / f"training-{number}").mkdir(parents=True)
+        (folder / formats.RECORD_FILE).write_text(text)
 
-    assert sets_seed(tmp_path, ["sh", "-c", DEFAULT], files) == with_default
-    assert sets_seed(tmp_path, ["python", "train.py"], files) == without_default
+    assert should_set_hash_seed(tmp_path / "out", "job1") == is_set
 
 
 def test_esnode_instrument_leaves_the_seed_to_a_script_s_default(tmp_path):
@@ -151,6 +141,8 @@ NEW_NOTE = {"began.json": {"schema": formats.NOTES_SCHEMA, "sets_hash_seed": Tru
         pytest.param(OLD_LOOP, "last.pt", {}, False, id="loop of 0.9.0"),
         pytest.param(OLD_LOOP, "last.pt", {"PYTHONHASHSEED": "7"}, True, id="loop of 0.10.0"),
         pytest.param(OLD_LOOP, "last.pt", {SETS_HASH_SEED: "0"}, False, id="loop failed since"),
+        pytest.param({}, "last.pt", {SETS_HASH_SEED: "1"}, True, id="own save under 0.11.0"),
+        pytest.param({}, "last.pt", {SETS_HASH_SEED: IN_PROCESS}, False, id="own save"),
         pytest.param(OLD_LOOP, "last.pt", None, True, id="loop without a stored environment"),
         pytest.param({}, "last.pt", {}, False, id="own save under 0.9.0"),
         pytest.param({}, "last.pt", {"PYTHONHASHSEED": "7"}, True, id="own save under 0.10.0"),
@@ -168,8 +160,7 @@ def test_program_without_a_record_keeps_the_seed_of_its_last_attempt(
     (tmp_path / "out" / saved).touch()
     for name, fields in documents.items():
         (folder / name).write_text(json.dumps(fields))
-    command = ["sh", "-c", DEFAULT]
 
-    found = should_set_hash_seed(command, tmp_path, {}, tmp_path / "out", "job1", last_environment)
+    found = should_set_hash_seed(tmp_path / "out", "job1", last_environment)
 
     assert found == is_set

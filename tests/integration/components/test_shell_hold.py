@@ -1,0 +1,173 @@
+"""After a save for a stop, the shell script around a training runs no further command."""
+
+import os
+import signal
+import subprocess
+import sys
+
+import psutil
+import pytest
+
+from esnode._instrument import install
+from esnode.workloads._process.local import LocalProcesses
+from tests.support.harness.agents import wait_until
+from tests.support.harness.job_processes import bench
+
+TRAINING = """
+import itertools, os, pathlib, signal, sys, time
+
+def save(*_):
+    print("saving")
+    while os.path.exists("slow"):
+        time.sleep(0.02)
+    if os.path.exists("full"):
+        raise OSError("disk full")
+    os.system("mkdir -p out && echo weights >out/last.pt")
+    print("saved")
+
+def save_and_exit(*_):
+    save()
+    sys.exit(0)
+
+def save_and_continue(*_):
+    save()
+    pathlib.Path("checkpoint_ready").touch()
+
+if sys.argv[1] != "hook":
+    signal.signal(signal.SIGUSR1, save_and_exit if sys.argv[1] == "signal" else save_and_continue)
+for step in itertools.takewhile(lambda _: not os.path.exists("finish"), itertools.count()):
+    if sys.argv[1] == "hook":
+        sys.modules["esnode_hook"].checkpoint_if_requested(step, save)
+    if step == 1:
+        print("training")
+    time.sleep(0.02)
+"""
+NEXT = "echo published; rm -r out"
+WRAPPERS = {
+    "next line": f'"$@"; {NEXT}',
+    "log filter": f'"$@" | tee log; {NEXT}',
+    "shell as a log filter": f'"$@" | while read -r line; do echo "$line"; done; {NEXT}',
+    "nested": f'sh -c \'"$@"; {NEXT}\' - "$@"; {NEXT}',
+    "background": f'"$@" & wait; {NEXT}',
+    "launcher": f'timeout 600 "$@"; {NEXT}',
+}
+
+
+@pytest.fixture
+def jobs(tmp_path):
+    with bench(tmp_path / "jobs") as jobs:
+        yield jobs
+
+
+def start(jobs, wrapper, style, **checkpoint):
+    command = ("bash", "-c", wrapper, "-", sys.executable, "-c", TRAINING, style)
+    job = jobs.start(
+        *command, checkpoint={"class": "app", **checkpoint}, instrument=style == "hook"
+    )
+    jobs.wait_for_output(job, "training")
+    return job
+
+
+def save(jobs, job):
+    jobs.adapter.checkpoint(job)
+    wait_until(lambda: jobs.adapter.is_saved(job), seconds=60, why="the save")
+
+
+def is_suspended(pid):
+    return psutil.Process(pid).status() == psutil.STATUS_STOPPED
+
+
+@pytest.mark.parametrize("style", ["hook", "signal"])
+@pytest.mark.parametrize("name", WRAPPERS)
+def test_no_command_follows_a_save_for_a_stop(jobs, name, style):
+    job = start(jobs, WRAPPERS[name], style)
+    save(jobs, job)
+    jobs.wait_for_output(job, "saved")
+    assert is_suspended(jobs.main_pid(job))
+
+    jobs.adapter.stop(job)
+
+    status = jobs.wait_for_end(job)
+    assert (status.end, status.checkpoint.is_saved) == ("stopped", True)
+    assert "published" not in jobs.output(job)
+    assert jobs.path(job, "work/out/last.pt").read_text() == "weights\n"
+
+
+@pytest.mark.parametrize("style", ["hook", "signal"])
+@pytest.mark.parametrize("trap", ["trap 'cp -r out copy' EXIT", "trap 'cp -r out copy; exit' TERM"])
+def test_trap_runs_after_the_save(jobs, trap, style):
+    job = start(jobs, f'{trap}; "$@"; {NEXT}', style)
+    save(jobs, job)
+
+    jobs.adapter.stop(job)
+
+    jobs.wait_for_end(job)
+    assert "published" not in jobs.output(job)
+    assert jobs.path(job, "work/copy/last.pt").read_text() == "weights\n"
+
+
+def test_crash_during_the_save_is_reported_although_the_shell_hides_it(jobs):
+    job = start(jobs, f'trap "touch half.pt" EXIT; "$@"; {NEXT}', "signal")
+    jobs.path(job, "work/full").touch()
+    save(jobs, job)
+
+    jobs.adapter.stop(job)
+
+    assert jobs.wait_for_end(job).checkpoint.is_incomplete
+
+
+@pytest.mark.parametrize(
+    ("style", "obstacle"), [("hook", "full"), ("hook", "slow"), ("continue", "none")]
+)
+def test_script_runs_to_its_end_after_an_abandoned_stop(jobs, style, obstacle):
+    job = start(jobs, '"$@"; echo "published after code $?"', style, timeout="1s")
+    jobs.path(job, f"work/{obstacle}").touch()
+    jobs.adapter.checkpoint(job)
+    jobs.wait_for_output(job, "saving")
+
+    def is_released():
+        jobs.adapter.abandon_stop(job)
+        return not jobs.look(job).holds_shells
+
+    wait_until(is_released, seconds=60, why="the release of the shell")
+    jobs.path(job, f"work/{obstacle}").unlink()
+    jobs.path(job, "work/finish").touch()
+
+    assert jobs.wait_for_end(job).end == "exited"
+    assert "published after code 0" in jobs.output(job)
+
+
+@pytest.mark.parametrize("style", ["hook", "signal"])
+def test_restarted_agent_stops_the_shell_of_a_training_that_has_exited(jobs, style):
+    job = start(jobs, WRAPPERS["next line"], style)
+    jobs.path(job, "work/slow").touch()
+    jobs.adapter.checkpoint(job)
+    jobs.wait_for_output(job, "saving")
+    jobs.adapter = LocalProcesses(jobs.folder, jobs.groups)
+    jobs.adapter.abandon_stop(job)
+    assert is_suspended(jobs.main_pid(job))
+    jobs.path(job, "work/slow").unlink()
+
+    def has_ended():
+        jobs.adapter.abandon_stop(job)
+        return jobs.look(job).is_ended
+
+    wait_until(has_ended, seconds=60, why="the end")
+    assert jobs.look(job).checkpoint.caused_exit
+    assert "published" not in jobs.output(job)
+
+
+def test_esnode_instrument_holds_a_shell_that_the_scheduler_does_not_signal(tmp_path):
+    install(tmp_path / "hook")
+    wrapper = f"trap 'echo trap' EXIT; \"$@\"; {NEXT}"
+    launcher = [sys.executable, "-S", "hook", "--checkpoint=out", "--job-id=run1", "--"]
+    command = [*launcher, "bash", "-c", wrapper, "-", sys.executable, "-uc", TRAINING, "hook"]
+
+    with subprocess.Popen(
+        command, cwd=tmp_path, env={"PATH": os.defpath}, stdout=subprocess.PIPE, text=True
+    ) as process:
+        assert process.stdout.readline() == "training\n"
+        process.send_signal(signal.SIGTERM)
+        printed = process.stdout.read()
+
+    assert (process.returncode, printed) == (143, "saving\nsaved\ntrap\n")
