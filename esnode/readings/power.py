@@ -112,6 +112,12 @@ class IpmiReading:
     """Names of the sensors without a reading."""
     missing_supplies: tuple[str, ...] = ()
     """Status sensors of the empty bays that should hold a supply."""
+    unpaired_supplies: tuple[str, ...] = ()
+    """Those of `missing_supplies` that were never seen filled, and so may be spare bays."""
+    clear_supply_sensors: tuple[str, ...] = ()
+    """The supply sensors that answer without a fault, even if they name no healthy state."""
+    is_supply_list_complete: bool = False
+    """Whether the BMC listed all its supply sensors, without an error."""
     total_sensors: tuple[str, ...] = ()
     """The sensors named by `ipmi_power_sensor`, whose sum is the node's draw."""
     total_age_seconds: float | None = None
@@ -127,4 +133,5 @@ class ChassisPowerReading:
     """The total power draw of a simulated machine."""
 
     power_watts: float
-    failed_supplies: tuple[SupplyReading, ...] = ()
+    supply: SupplyReading | None = None
+    """The one supply sensor that the simulated machine has."""

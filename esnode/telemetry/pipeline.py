@@ -253,9 +253,12 @@ def _flag_name(flag: DegradationFlag) -> str:
 
 
 def _bmc_reading(reading: Reading, now: float) -> IpmiReading | None:
-    """Return the BMC's reading, with the failed supplies of a simulated machine."""
+    """Return the BMC's reading, with a simulated supply as on a BMC that names only faults."""
     ipmi = reading.ipmi.fresh(now) if reading.ipmi else None
     chassis = reading.chassis.fresh(now) if reading.chassis else None
-    if chassis and chassis.failed_supplies:
-        return replace(ipmi or IpmiReading(), supplies=chassis.failed_supplies)
+    supply = chassis.supply if chassis else None
+    if supply and not supply.is_ok:
+        return replace(ipmi or IpmiReading(), supplies=(supply,))
+    if supply and reading.ipmi is None:
+        return IpmiReading(clear_supply_sensors=(supply.sensor,))
     return ipmi

@@ -409,7 +409,7 @@ def _chassis(hardware: Hardware) -> object:
     from esnode.telemetry.collectors.chassis import ChassisCollector
 
     driver = hardware._simulated_meter
-    return ChassisCollector(driver, driver.failed_supplies)
+    return ChassisCollector(driver, driver.supply)
 
 
 def _app_collector(config: Config) -> object:

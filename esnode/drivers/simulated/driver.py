@@ -348,12 +348,11 @@ class SimulatedGpus:
             raise DriverUnavailable("the chassis meter does not answer (simulated fault)")
         return self._meter.read(chassis_power_watts(machine), machine.at_seconds)
 
-    def failed_supplies(self) -> tuple[SupplyReading, ...]:
-        """Return the failed power supplies, as a BMC lists them. Raises `DriverUnavailable`."""
-        if not any(_SUPPLY_FAILED in gpu.faults for gpu in self._now().gpus):
-            return ()
-        state = "Presence detected, Failure detected"
-        return (SupplyReading(sensor="PS2 Status", is_ok=False, state=state),)
+    def supply(self) -> SupplyReading:
+        """Return the sensor of the supply that can fail. Raises `DriverUnavailable`."""
+        is_ok = not any(_SUPPLY_FAILED in gpu.faults for gpu in self._now().gpus)
+        state = "Presence detected" if is_ok else "Presence detected, Failure detected"
+        return SupplyReading(sensor="PS2 Status", is_ok=is_ok, state=state)
 
     def boot_id(self) -> str:
         """Return the simulated machine's boot ID.

@@ -18,14 +18,9 @@ from esnode.power._wiring.electrical import (
 from esnode.power._wiring.ids import is_circuit_domain
 from esnode.power._wiring.loads import Load
 from esnode.power._wiring.model import Wiring
-from esnode.readings.power import IpmiReading
+from esnode.readings.power import IpmiReading, SupplyReading
 
 _STILL_WORKING = {"presence detected", "predictive failure"}
-
-
-def has_supply_fault(ipmi: IpmiReading) -> bool:
-    """Whether the BMC reports any supply as faulty or missing."""
-    return bool(ipmi.missing_supplies) or not all(supply.is_ok for supply in ipmi.supplies)
 
 
 def excess_failures(wiring: Wiring, rack: str, node_name: str, ipmi: IpmiReading) -> str:
@@ -76,21 +71,26 @@ def derating_ratios(
 
 def _failed_count(ipmi: IpmiReading, cord_count: int | None) -> int:
     """Count supplies, not sensors: a BMC can have several for each, and one for the redundancy."""
-    of_group = [supply for supply in ipmi.supplies if "redundan" in supply.state.lower()]
+    of_group = [supply for supply in ipmi.supplies if is_of_group(supply)]
     own = [supply for supply in ipmi.supplies if supply not in of_group]
-    failed = _bays(
+    failed = bays_of(
         supply.sensor
         for supply in own
         if not (supply.is_ok or set(supply.state.lower().split(", ")) <= _STILL_WORKING)
     )
-    empty_count = len(_bays(ipmi.missing_supplies) - failed)
+    empty_count = len(bays_of(ipmi.missing_supplies) - failed)
     if cord_count is not None:  # a chassis can have more bays than the site has cords
-        installed_count = len(_bays(supply.sensor for supply in own))
+        installed_count = len(bays_of(supply.sensor for supply in own))
         empty_count = min(empty_count, max(0, cord_count - installed_count))
     is_redundancy_lost = any(not supply.is_ok for supply in of_group)
     return max(len(failed) + empty_count, int(is_redundancy_lost))
 
 
-def _bays(sensors: Iterable[str]) -> set[tuple[str, ...]]:
+def is_of_group(supply: SupplyReading) -> bool:
+    """Whether a sensor describes the redundancy of all supplies, and not one of them."""
+    return "redundan" in supply.state.lower()
+
+
+def bays_of(sensors: Iterable[str]) -> set[tuple[str, ...]]:
     """Identify each sensor's supply by the numbers in its name, as in ``PS2 Status``."""
     return {tuple(re.findall(r"\d+", sensor)) for sensor in sensors}

@@ -22,17 +22,17 @@ class ChassisCollector:
     name = "chassis"
 
     def __init__(
-        self, meter: ChassisMeter, failed_supplies: Callable[[], tuple[SupplyReading, ...]] = tuple
+        self, meter: ChassisMeter, supply: Callable[[], SupplyReading | None] = lambda: None
     ) -> None:
         self._meter = meter
-        self._failed_supplies = failed_supplies
+        self._supply = supply
 
     def read(self) -> ChassisPowerReading:
         """Read the meter; raise `CollectFailed` if it is unavailable."""
         try:
             return ChassisPowerReading(
                 power_watts=self._meter.chassis_power_watts(),
-                failed_supplies=self._failed_supplies(),
+                supply=self._supply(),
             )
         except DriverUnavailable as error:
             raise CollectFailed(str(error)) from None

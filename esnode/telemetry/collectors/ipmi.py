@@ -2,6 +2,7 @@
 
 from collections.abc import Callable, Sequence
 
+from cluster.base.structs import replace
 from esnode.drivers.ipmi import (
     DCMI_COMMAND,
     SENSORS_COMMAND,
@@ -14,7 +15,12 @@ from esnode.drivers.ipmi import (
     parse_dcmi,
     parse_sensors,
 )
-from esnode.drivers.ipmi_supplies import SUPPLIES_COMMAND, _missing_supplies, parse_supply_states
+from esnode.drivers.ipmi_supplies import (
+    SUPPLIES_COMMAND,
+    clear_sensors,
+    missing_supplies,
+    parse_supply_states,
+)
 from esnode.readings.host import Absence
 from esnode.readings.power import DcmiPowerReading, IpmiReading, SupplyReading
 from esnode.runtime.clock import monotonic_seconds
@@ -53,8 +59,7 @@ class IpmiCollector:
         """Query DCMI power, then power supplies, then the other sensors.
 
         Raises:
-            CollectFailed: ipmitool or the device is missing, the BMC hangs, or both the power and
-                sensor queries fail while no supply has failed.
+            CollectFailed: ipmitool or the device is missing, the BMC hangs, or every query fails.
         """
         absent: list[Absence] = []
         dcmi_outcome, dcmi_error = self.run_command(DCMI_COMMAND)
@@ -71,8 +76,7 @@ class IpmiCollector:
             # Skip the sensor query, which is much slower.
             raise CollectFailed(dcmi_error)
         self.records.refresh()
-        supply_absences: list[Absence] = []
-        supplies, missing = self._read_supplies(supply_absences)
+        supplies = self._read_supplies()
         sensors_outcome, sensors_error = self.records.run(SENSORS_COMMAND)
         # Output truncated by an error or timeout is still usable.
         table = parse_sensors(sensors_outcome.output)
@@ -81,34 +85,47 @@ class IpmiCollector:
             absent.append(Absence(what="sensors", reason=reason))
         if table is None and not sensors_outcome.is_overdue:
             self.records.expire()
-        has_fault = missing or not all(supply.is_ok for supply in supplies)
-        if dcmi is None and table is None and not has_fault:
+        # The supplies alone are worth a reading, because they can show a fault or its repair.
+        has_supplies = (
+            supplies.supplies or supplies.missing_supplies or supplies.clear_supply_sensors
+        )
+        if dcmi is None and table is None and not has_supplies:
             raise CollectFailed("; ".join(dict.fromkeys(absence.reason for absence in absent)))
-        return IpmiReading(
+        return replace(
+            supplies,
             dcmi=dcmi,
             power_sensors=table.power_sensors if table else (),
             sensors=table.sensors if table else (),
-            supplies=supplies,
-            missing_supplies=missing,
             total_sensors=self._total_sensors,
             zero_sensors=table.zero_sensors if table else (),
             unread_sensors=table.unread_sensors if table else (),
-            absent=(*absent, *supply_absences, *(table.absent if table else ())),
+            absent=(*absent, *supplies.absent, *(table.absent if table else ())),
         )
 
-    def _read_supplies(
-        self, absent: list[Absence]
-    ) -> tuple[tuple[SupplyReading, ...], tuple[str, ...]]:
-        """Return the installed supplies, and the empty bays that should hold one."""
+    def _read_supplies(self) -> IpmiReading:
+        """Return a reading of the power supplies alone."""
         outcome, error = self.records.run(SUPPLIES_COMMAND)
-        states = list(parse_supply_states(outcome.output))
-        absent.extend(state for state in states if isinstance(state, Absence))
+        text = outcome.output
+        if error:
+            text = text[: text.rfind("\n") + 1]  # a line that is cut off may have lost its fault
+        states = list(parse_supply_states(text))
+        absent = [state for state in states if isinstance(state, Absence)]
         supplies = tuple(state for state in states if isinstance(state, SupplyReading))
-        if not supplies:
+        if error or not supplies:
             reason = error or "the BMC reports no power supply status"
             absent.append(Absence(what="supplies", reason=reason))
-        missing = () if error else _missing_supplies(outcome.output, self._filled_bays)
-        return supplies, missing
+        if error:
+            return IpmiReading(supplies=supplies, absent=tuple(absent))
+        missing = missing_supplies(text, self._filled_bays)
+        clear = clear_sensors(text)
+        return IpmiReading(
+            supplies=supplies,
+            missing_supplies=missing,
+            unpaired_supplies=tuple(name for name in missing if name not in self._filled_bays),
+            clear_supply_sensors=clear,
+            is_supply_list_complete=bool(supplies or clear),
+            absent=tuple(absent),
+        )
 
     def run_command(
         self, arguments: Sequence[str], deadline_seconds: float | None = None

@@ -249,6 +249,9 @@ IPMI = IpmiReading(
     total_call_seconds=0.2,
     unread_sensors=("PS3 Input Power",),
     missing_supplies=("PS4 Status",),
+    unpaired_supplies=("PS4 Status",),
+    clear_supply_sensors=("PS1 Status",),
+    is_supply_list_complete=True,
     zero_sensors=(
         PowerSensorReading(
             chip="bmc", sensor="PS2", label="PS2", power_watts=0.0, chip_driver="ipmi", entity="10"

@@ -21,7 +21,7 @@ from esnode.cli.status import _problem_lines
 from esnode.control.conditions import ConditionMonitor
 from esnode.control.status_conditions import telemetry_conditions
 from esnode.daemon._assembly.migration import _excluded_gpus
-from esnode.drivers.ipmi_supplies import _missing_supplies
+from esnode.drivers.ipmi_supplies import missing_supplies
 from esnode.drivers.nvml import NvmlDriver
 from esnode.drivers.nvml.faults import explain_unavailable
 from esnode.federation.node_state import digest
@@ -62,9 +62,7 @@ def conditions(**parts):
 
 
 def supply_faults(text, seen):
-    ipmi = IpmiReading(
-        supplies=parse_supplies(text), missing_supplies=_missing_supplies(text, seen)
-    )
+    ipmi = IpmiReading(supplies=parse_supplies(text), missing_supplies=missing_supplies(text, seen))
     return [one.subject for one in conditions(ipmi=ipmi) if one.kind == "supply_fault"]
 
 

@@ -8,7 +8,7 @@ from types import SimpleNamespace
 import pytest
 
 from cluster.rack._unmet import UnmetKind
-from esnode.drivers.ipmi_supplies import _missing_supplies, parse_supply_states
+from esnode.drivers.ipmi_supplies import missing_supplies, parse_supply_states
 from esnode.power._unmet.node import NodeEvidence, check_node, first_fault
 from esnode.power._wiring.electrical import rack_rating
 from esnode.power._wiring.supplies import derating_ratios, excess_failures
@@ -27,7 +27,7 @@ def bmc(*states, name="PS{} Status", more=()):
     ]
     text = "\n".join((*lines, *more))
     supplies = tuple(one for one in parse_supply_states(text) if isinstance(one, SupplyReading))
-    return IpmiReading(supplies=supplies, missing_supplies=_missing_supplies(text, set()))
+    return IpmiReading(supplies=supplies, missing_supplies=missing_supplies(text, set()))
 
 
 REDUNDANCY = "PS Redundancy | 77h | ok | 7.1 | Redundancy Lost"
