@@ -15,6 +15,7 @@ from esnode.workloads._inventory.gpu_contexts import no_other_work, none_left
 from esnode.workloads._inventory.metering import JobMeter
 from esnode.workloads._model.job import Job, Owner
 from esnode.workloads._model.journal import JobJournal
+from esnode.workloads._model.spec import JobSpec
 from esnode.workloads._placement.cluster_hooks import ClusterHooks
 from esnode.workloads._placement.decisions import JobScheduler, PreemptionGuardrails, QueueStanding
 from esnode.workloads._process.adapters import Adapter
@@ -41,6 +42,10 @@ async def _skip_backup(job: Job) -> None:
 async def _skip_confirmation(job: Job) -> bool:
     """Confirm at once; without peers, no backup could start the job again."""
     return True
+
+
+async def _no_peers_job(spec: JobSpec, owner: Owner) -> str:
+    return ""
 
 
 async def _no_groups() -> Sequence[Group]:
@@ -116,6 +121,8 @@ class WorkloadDependencies:
     """Waits briefly for a peer to store that the job is stopped; returns whether one has."""
     peer_groups: Callable[[], Awaitable[Sequence[Group]]] = _no_groups
     """Asks the peers for their waiting jobs."""
+    peers_job_with_checkpoint: Callable[[JobSpec, Owner], Awaitable[str]] = _no_peers_job
+    """Asks the peers for a job of this user that needs the same checkpoint directory."""
     first_passed: Callable[[Job, Sequence[Group]], tuple[float, Group] | None] = (
         lambda job, peer_groups: None
     )
@@ -132,4 +139,5 @@ class WorkloadDependencies:
         self.wait_for_queue = hooks.wait_for_queue
         self.limits_of = hooks.limits_of
         self.peer_groups = hooks.peer_groups
+        self.peers_job_with_checkpoint = hooks.peers_job_with_checkpoint
         self.is_migrating = hooks.is_migrating

@@ -22,6 +22,7 @@ from esnode.power.gate import PowerGate, WorkloadGate
 from esnode.readings.schemas._jobs import JobExplanation
 from esnode.readings.snapshot import Snapshot
 from esnode.runtime._beat import until_snapshot
+from esnode.runtime._user_folders import check_user_files, files_deadline
 from esnode.runtime.clock import monotonic_seconds
 from esnode.runtime.user_directory import _UserNames
 from esnode.workloads._inventory.current import Inventory
@@ -32,6 +33,8 @@ from esnode.workloads._inventory.metering import JobMeter
 from esnode.workloads._inventory.stray_processes import stray_process
 from esnode.workloads._inventory.usage_store import load_usage, persist_usage
 from esnode.workloads._inventory.workloads import OWN
+from esnode.workloads._model.caller import caller_process
+from esnode.workloads._model.conflicts import checkpoint_directory, job_with_checkpoint
 from esnode.workloads._model.ids import JobId, make_job_id
 from esnode.workloads._model.job import HELD, InvalidJobTransition, Job, Owner, Phase
 from esnode.workloads._model.journal import JobJournal, JournalUnusable
@@ -56,6 +59,7 @@ from esnode.workloads._model.user_limits import (
 from esnode.workloads._placement.decisions import PreemptionRequest, ScheduledStart
 from esnode.workloads._placement.own_report import user_of
 from esnode.workloads._process.adapters import Adapter, JobAllocation
+from esnode.workloads._process.file_versions import present_file_variables
 from esnode.workloads._process.terminal import DISCONNECTED, TerminalContacts
 from esnode.workloads.dependencies import JobRefused, WorkloadDependencies
 from esnode.workloads.document import JobView, _stop_loss
@@ -78,6 +82,7 @@ _SHUTDOWN_SECONDS = 120.0
 _CONFIRM_SECONDS = 3.0
 """The wait for the ends of exited jobs to be persisted; otherwise the next agent does that."""
 _SHUTDOWN_POLL_SECONDS = 0.1
+_FILES_SECONDS = 5.0
 
 T = TypeVar("T")
 
@@ -407,6 +412,9 @@ class WorkloadManager:
         await self._check_open()
         if reason := why_over_limits(spec, user_of(owner), limits):
             raise JobRefused(f"job not submitted: {reason}")
+        needs_own_checkpoint = caller_process(dict(spec.environment)).needs_own_checkpoint
+        directory = checkpoint_directory(spec) if needs_own_checkpoint else ""
+        peers_job = await self.deps.peers_job_with_checkpoint(spec, owner) if directory else ""
         submitted = Submitted(
             job=job_id,
             epoch=1,
@@ -418,8 +426,16 @@ class WorkloadManager:
             user=owner.user,
             waits_since_unix_seconds=now,
         )
+
+        def checked_records() -> list[AnyRecord]:
+            """Runs under the journal's lock, so that two concurrent submissions see each other."""
+            own_job = directory and job_with_checkpoint(self.job_table, directory, owner.uid)
+            if (other := own_job or peers_job) and other != job_id:
+                raise JobRefused(_checkpoint_in_use(directory, other))
+            return [submitted]
+
         try:
-            await self.deps.journal.add(submitted)
+            await self.deps.journal.add_made(checked_records)
         except StorageError as failed:
             raise JobRefused(f"job not submitted: {failed}") from None
         except InvalidJobTransition:
@@ -532,17 +548,17 @@ class WorkloadManager:
         return job
 
     async def resume(self, job_id: JobId, *, by: str, may_restart: bool = False) -> Job:
-        """Queue a stopped or failed job again; persisted when this returns.
+        """Queue a stopped or failed job again, with its present files; persisted on return.
 
         Raises:
             JobRefused: the job cannot be resumed.
         """
         await self._check_open()
+        files = await _present_files(self.find(job_id))
         now = self.deps.unix_clock()
+        record_of = partial(resume_record, may_restart=may_restart, file_variables=files)
         try:
-            await self.deps.journal.add_made(
-                lambda: [resume_record(self.find(job_id), by, now, may_restart=may_restart)]
-            )
+            await self.deps.journal.add_made(lambda: [record_of(self.find(job_id), by, now)])
         except StorageError as failed:
             raise JobRefused(f"Job {job_id} was not resumed: {failed}") from None
         job = self.find(job_id)
@@ -771,6 +787,25 @@ class WorkloadManager:
         is_over = job.phase is Phase.ENDED and job.result is not None
         self.event_counts[str(job.result) if is_over else kind] += 1
         self.deps.notify(kind, job, line)
+
+
+def _checkpoint_in_use(directory: str, job_id: str) -> str:
+    return (
+        f"job not submitted: job {job_id} needs the checkpoint directory {directory}, and the new "
+        "job would resume from its files. Choose another --checkpoint, or cancel that job. To "
+        "share the directory on purpose, add `--workdir .`"
+    )
+
+
+async def _present_files(job: Job) -> dict[str, str] | None:
+    """Record the files of a job that is to be resumed. Raises `JobRefused`."""
+    if job.spec is None or not job.is_resumable:
+        return None
+    if not caller_process(dict(job.spec.environment)).scripts:
+        return None
+    with files_deadline(_FILES_SECONDS):
+        return await check_user_files(present_file_variables, job.spec, job.owner)
+    raise JobRefused(f"Job {job.id} was not resumed: the folder of its script does not answer.")
 
 
 def _repeated_submission(job: Job, spec: JobSpec, owner: Owner) -> Job:

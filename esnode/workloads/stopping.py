@@ -13,6 +13,7 @@ from esnode.workloads._model.records import (
     StopPurpose,
     StopRequested,
 )
+from esnode.workloads._model.stored_scripts import HELD_FOR_CHANGE
 from esnode.workloads.dependencies import JobRefused
 
 
@@ -93,7 +94,14 @@ def stop_record(
     )
 
 
-def resume_record(job: Job, by: str, now_unix_seconds: float, *, may_restart: bool) -> Resumed:
+def resume_record(
+    job: Job,
+    by: str,
+    now_unix_seconds: float,
+    *,
+    may_restart: bool,
+    file_variables: dict[str, str] | None = None,
+) -> Resumed:
     """Return the record that queues an ended job again.
 
     Raises:
@@ -108,11 +116,17 @@ def resume_record(job: Job, by: str, now_unix_seconds: float, *, may_restart: bo
         how = "has succeeded" if job.result is Result.SUCCEEDED else "was cancelled"
         raise JobRefused(f"{name} {how} and cannot be resumed. Submit it again.")
     assert job.spec is not None
-    if job.history.attempts and not job.spec.may_run_again and not may_restart:
+    is_held_for_change = job.is_start_refused and HELD_FOR_CHANGE in job.reason
+    has_run = job.history.attempts > is_held_for_change
+    if has_run and not job.spec.may_run_again and not may_restart:
         raise JobRefused(
             f"{name} has no checkpoint and is not idempotent. To run its command again, use "
             "`esnode job resume --restart`."
         )
     return Resumed(
-        job=job.id, epoch=job.epoch, at_unix_seconds=now_unix_seconds, reason=f"resumed by {by}"
+        job=job.id,
+        epoch=job.epoch,
+        at_unix_seconds=now_unix_seconds,
+        reason=f"resumed by {by}",
+        file_variables=file_variables,
     )

@@ -22,6 +22,7 @@ from esnode.inputs._host_names import host_name_hint
 from esnode.inputs.errors import shortened_list
 from esnode.migration._transfer.admission import FILES_SECONDS, JobAdmission
 from esnode.migration._transfer.job_wire import (
+    MigratingJob,
     decode_job,
     encode_for_check,
     why_newer_agent_is_needed,
@@ -30,6 +31,7 @@ from esnode.runtime._user_folders import check_user_files, files_deadline
 from esnode.workloads._model.job import Owner
 from esnode.workloads._model.spec import JobSpec
 from esnode.workloads._placement.requirements import is_selected, missing_files, missing_hardware
+from esnode.workloads._process.file_versions import first_other_version
 
 if TYPE_CHECKING:
     from cluster.base.ids import NodeId
@@ -123,7 +125,10 @@ class FeasibilityChecker:
         await self._admission.resolve_user(job.owner.uid)
         if refusal := self._admission.why_not_as(job.owner):
             return json_parts(_Verdict(refusal))
-        return json_parts(await self._own_verdict(job.spec, job.paths))
+        verdict = await self._own_verdict(job.spec, job.paths)
+        if job.versions and not verdict.reason:
+            verdict = await _compare_files(job)
+        return json_parts(verdict)
 
     async def check(
         self,
@@ -252,6 +257,14 @@ class FeasibilityChecker:
         with files_deadline(FILES_SECONDS):
             return _Verdict(await check_user_files(missing_files, spec, paths))
         return _Verdict("checking the job's files timed out", is_certain=False)
+
+
+async def _compare_files(job: MigratingJob) -> _Verdict:
+    with files_deadline(FILES_SECONDS):
+        path = await check_user_files(first_other_version, job.versions, job.owner)
+        # Shown in public job lists, so it must not name the file.
+        return _Verdict(path and "it has another version of the job's script or configuration")
+    return _Verdict("checking the job's files timed out", is_certain=False)
 
 
 def _failed(error: PeerRequestFailed, spec: JobSpec) -> _Verdict:

@@ -1,8 +1,8 @@
 """Finds out whether a command uses the current directory.
 
-`esnode job submit -- COMMAND` ties a job to the submitter's directory only if the command needs
-files there. Any other job can run on any node. The test is a heuristic: it collects every word of
-the command that could be a relative path, and keeps those that exist.
+A job file, a container, or a command in a read-only directory is tied to that directory only if it
+needs files there. The test is a heuristic: it collects every word of the command that could be a
+relative path, and keeps those that exist.
 """
 
 import contextlib
@@ -16,7 +16,7 @@ from itertools import pairwise
 from esnode.workloads._model.container_command import ContainerCommand, container_command
 from esnode.workloads._process.runnable import _SHELLS, local_scripts, missing_script
 
-_INTERPRETER = re.compile(r"python[\d.]*|(ba|da|z)?sh|torchrun|accelerate|deepspeed|Rscript|julia")
+INTERPRETER = re.compile(r"python[\d.]*|(ba|da|z)?sh|torchrun|accelerate|deepspeed|Rscript|julia")
 _PYPROJECT = ("pyproject.toml",)
 _PROJECT_FILES = {
     "make": ("Makefile", "makefile", "GNUmakefile"),
@@ -78,7 +78,7 @@ def absent_script(command: Sequence[str], folder: str) -> str | None:
     # In `python -m tool out.py`, the interpreter already has a program, and the missing path is
     # merely an argument of that program.
     before = command[: list(command).index(script)]
-    is_interpreter = _INTERPRETER.fullmatch(os.path.basename(command[0]))
+    is_interpreter = INTERPRETER.fullmatch(os.path.basename(command[0]))
     has_program = any(
         word in ("-m", "-c", "--module") or os.path.isfile(os.path.join(folder, word))
         for word in before[1:]

@@ -4,7 +4,7 @@ from collections.abc import Iterator, Sequence
 
 from esnode._fetch import fetch
 from esnode.client import AgentEndpoint, AgentRefused, AgentUnreachable
-from esnode.readings._job_states import OPEN_PHASES, Phase
+from esnode.readings._job_states import Phase
 from esnode.readings._routes.migration import JOB_TRACE
 from esnode.readings.schemas._jobs import JobConflict
 
@@ -12,28 +12,21 @@ _TRACE_SECONDS = 2.0
 
 
 def conflict_warnings(endpoint: AgentEndpoint, conflicts: Sequence[JobConflict]) -> Iterator[str]:
-    """Yield a warning for each waiting job whose files changed, and one for a shared directory."""
-    is_directory_named = False
+    """Yield a warning for each waiting job that will read a changed file."""
     for conflict in conflicts:
-        if is_directory_named and not conflict["changed_files"]:
+        if not conflict["changed_files"]:
             continue
         try:
             phase = _present_phase(endpoint, conflict)
         except (AgentRefused, AgentUnreachable):
             return  # the job is submitted, and a dead node must not delay the command further
         job = f"job {conflict['id']} ({conflict['name']})"
-        if conflict["changed_files"] and phase in (Phase.QUEUED, Phase.HANDED):
+        if phase in (Phase.QUEUED, Phase.HANDED):
             yield (
                 f"{job} still waits, and will get the changed "
-                f"{', '.join(conflict['changed_files'])} too, because a job reads its files when "
-                "it starts. Give each job its own copy, or pass the values as arguments."
-            )
-        if conflict["shared_directory"] and phase in OPEN_PHASES and not is_directory_named:
-            is_directory_named = True
-            yield (
-                f"{job} also uses {conflict['shared_directory']}, so the jobs can overwrite each "
-                "other's files. Submit them with --private-workdir, or with `--workdir .` if they "
-                "are to share the directory."
+                f"{', '.join(conflict['changed_files'])} too, because only the script that a "
+                "command runs is stored. Give each job its own copy, or pass the values as "
+                "arguments."
             )
 
 

@@ -7,21 +7,22 @@ of one training must instead meet at the same port, and the submitting job's is 
 import contextlib
 import os
 
-from esnode.cli.job._caller_environment import caller_environment
 from esnode.cli.job._command_files import launch_code
 from esnode.readings.schemas._job_spec import SpecDocument
+from esnode.workloads._model.container_command import container_command
 from esnode.workloads._model.several_nodes import must_share_port
 from esnode.workloads._process.ports import assigned_variables
 
 
-def add_shared_port(document: SpecDocument, *, takes_all: bool) -> None:
-    """Add the port variables that a part's scripts read, or with `takes_all` all of them."""
+def add_shared_port(document: SpecDocument, *, fills_container: bool) -> None:
+    """Add the submitting job's port variables, if the new job is one part of a training."""
+    command = document["command"]
     names = assigned_variables(os.environ)
+    if container := None if fills_container else container_command(command):
+        names = tuple(name for name in names if name in container.values("-e", "--env"))
     if not names:
         return
-    command = document["command"]
-    passed = caller_environment(command, takes_all=takes_all, keeps_ports=True).passed
-    environment = {name: passed[name] for name in names if name in passed} | document["environment"]
+    environment = {name: os.environ[name] for name in names} | document["environment"]
     code = ""
     with contextlib.suppress(OSError), contextlib.chdir(document.get("workdir", os.curdir)):
         code = launch_code(command)

@@ -1,6 +1,6 @@
 """Says at a submission how the job will differ from the same command in the caller's shell.
 
-Apart from the directory and the variables, these are heuristics on the command and its own scripts.
+Apart from the directory, these are heuristics on the command and its own scripts.
 They only add notes.
 """
 
@@ -10,11 +10,10 @@ import stat
 from collections.abc import Iterator, Sequence
 
 from cluster.base import system
-from esnode.cli.job._caller_environment import left_out_variables
 from esnode.cli.job._command_files import launch_code, script_texts
 from esnode.cli.job._sbatch import ignored_note
 from esnode.display.text import one_line
-from esnode.inputs.errors import shortened, shortened_list
+from esnode.inputs.errors import shortened
 from esnode.workloads._model.caller import caller_process
 from esnode.workloads._model.container_command import container_command
 from esnode.workloads._model.gpu_options import _without_comments
@@ -24,7 +23,6 @@ from esnode.workloads._process.ports import PORT_VARIABLE
 
 _LINE_CHARACTERS_MAX = 2000
 """Bounds the time of the patterns on a script with embedded data."""
-_NAMES_MAX = 20
 _NEEDS_TERMINAL = re.compile(
     r"((ba|da|z|k|c|tc|fi)?sh|i?python[\d.]*|R|julia|node|tmux|screen)( +(-[il]+|--login))*"
     r"|(vim?|nvim|nano|emacs|less|h?top|nvtop|nvitop|watch|gdb|cuda-gdb|ollama +run)( .*)?"
@@ -69,16 +67,13 @@ _UNWRAPPED_APPTAINER = (
 
 
 def directory_note(spec: JobSpec) -> str:
-    """Say where the job's files go, if that may be a directory that is deleted."""
+    """Say that the job's files do not go to the caller's directory, if so."""
     if spec.workdir or container_command(spec.command):
         return ""
-    deleted = "a private directory, which is deleted 7 days after the job ends"
-    if directory := caller_process(dict(spec.environment)).directory:
-        return (
-            f"the job runs in {directory}. On a node without it, the job gets {deleted}; "
-            "`--workdir .` excludes such nodes."
-        )
-    return f"the job runs in {deleted}. To keep its files, submit it with `--workdir DIR`."
+    return (
+        "the job runs in a private directory on its node; `esnode job show` prints the path. "
+        "To choose a directory, add `--workdir DIR`."
+    )
 
 
 def shell_differences(spec: JobSpec) -> Iterator[str]:
@@ -147,9 +142,6 @@ def _without_terminal(spec: JobSpec, line: str, text: str) -> Iterator[str]:
             f"the job ends when its command exits, and then stops what `{code}` has started. "
             "Run the program in the foreground, or `wait` for it."
         )
-    if not is_container and (names := left_out_variables(spec.command, dict(spec.environment))):
-        listed = shortened_list(names, _NAMES_MAX, is_literal=True)
-        yield f"the job does not get your {listed}. If it needs any, add `--env NAME` or --env-all."
 
 
 def _changed_home() -> str:

@@ -13,6 +13,7 @@ from esnode.cli.job._command_files import shell_code
 from esnode.cli.job._shell_differences import _LINE_CHARACTERS_MAX, _START, _quoted
 from esnode.workloads._model.gpu_options import _without_comments
 from esnode.workloads._model.spec import JobSpec
+from esnode.workloads._model.variable_names import with_real_names
 
 
 class _Function(NamedTuple):
@@ -41,7 +42,6 @@ _FUNCTIONS = (
         'source "$SPACK_ROOT/share/spack/setup-env.sh"',
     ),
 )
-_MODULE = _Function("module +(?:load|add)", r"/init/\w*sh|/etc/profile", "source /etc/profile")
 _IS_INTERACTIVE = re.compile(r"\b(ba|z)sh +(-\w+ +){0,3}-[a-z]*i[a-z]*\b")
 _READS_BASHRC = re.compile(r"\.bashrc\b|\.bash_profile\b|\bbash +(-[a-z]*l[a-z]*|--login)\b")
 _RETURNS_EARLY = re.compile(r'case "?\$-"? in|(\$-|\$\{?PS1).{0,80}\breturn\b')
@@ -60,8 +60,10 @@ def missing_functions(spec: JobSpec) -> Iterator[str]:
         return
     if _READS_BASHRC.search(code):
         code += "\n" + _bashrc_of_a_script()
-    lacks_module = "MODULEPATH" in os.environ and "BASH_ENV" not in dict(spec.environment)
-    for function in (*_FUNCTIONS, _MODULE) if lacks_module else _FUNCTIONS:
+    variables = with_real_names(dict(spec.environment))
+    for function in _FUNCTIONS:
+        if f"BASH_FUNC_{function.call.partition(' ')[0]}%%" in variables:
+            continue  # the user has exported it
         if not re.search(function.definition, code) and (call := _first_call(function, scripts)):
             yield (
                 f"{call} needs a function of your interactive shell, so the job may run in the "

@@ -4,7 +4,6 @@ import os
 
 from esnode.display._queue import limit_text
 from esnode.readings.schemas._jobs import JobDocument
-from esnode.workloads._model.caller import caller_process
 from esnode.workloads._model.container_command import container_command
 from esnode.workloads._model.references import expanded_path
 from esnode.workloads._model.spec import JobSpec
@@ -36,8 +35,7 @@ def summary_line(spec: JobSpec, document: JobDocument, *, has_chosen_gpus: bool)
 def _directory(spec: JobSpec) -> str:
     if container_command(spec.command):
         return "its container"
-    directory = spec.workdir or caller_process(dict(spec.environment)).directory
-    return _from_home(directory) if directory else "a private directory"
+    return _from_home(spec.workdir) if spec.workdir else "a private directory"
 
 
 def _from_home(path: str) -> str:

@@ -1,8 +1,7 @@
 """Applies the options of ``esnode job submit``, and the caller's context, to a spec.
 
-Only a command that uses files of the current directory is tied to that directory. Any other job can
-be placed on nodes without a shared file system, and gets a private directory there. A job for a
-remote agent takes nothing from this machine's files or environment.
+A command runs in the caller's directory, with the caller's variables. A job for a remote agent
+takes nothing from this machine's files or environment.
 """
 
 import os
@@ -34,7 +33,8 @@ from esnode.workloads._model.gpu_options import (
     container_choice_in_script,
     uncorrectable_choice,
 )
-from esnode.workloads._model.spec_values import RESERVED
+from esnode.workloads._model.spec_values import RESERVED, VARIABLE_NAME
+from esnode.workloads._model.variable_names import with_encoded_names
 from esnode.workloads.supervisor._scripts import (
     WINDOWS_LINE_ENDS,
     has_windows_line_ends,
@@ -53,7 +53,9 @@ def command_document(command: Sequence[str], options: SubmitOptions) -> SpecDocu
     return {"name": name[:63].strip("._-") or "job", "command": list(command)}
 
 
-def apply_options(document: SpecDocument, options: SubmitOptions) -> None:
+def apply_options(
+    document: SpecDocument, options: SubmitOptions, *, is_job_file: bool = False
+) -> None:
     """Override a spec document with the command-line options."""
     if options["name"]:
         document["name"] = options["name"]
@@ -66,11 +68,8 @@ def apply_options(document: SpecDocument, options: SubmitOptions) -> None:
     if options.get("interactive"):
         document["interactive"] = True
     is_local = not _is_for_remote_agent()
+    _apply_directories(document, options, is_local=is_local, is_job_file=is_job_file)
     _apply_environment(document, options, is_local=is_local)
-    _apply_directories(document, options, is_local=is_local)
-    if is_local:
-        takes_all = options.get("env_all", False) or document.get("interactive", False)
-        add_shared_port(document, takes_all=takes_all)
     if (log_path := options.get("log_path")) is not None:
         document.setdefault("logs", {})["copy"] = _log_path(log_path, document, is_local=is_local)
     if options.get("instrument"):
@@ -94,12 +93,10 @@ def apply_options(document: SpecDocument, options: SubmitOptions) -> None:
             note(warning)
 
 
-def _apply_directories(document: SpecDocument, options: SubmitOptions, *, is_local: bool) -> None:
-    """Set the working directory and the checkpoint, whose path is relative to it.
-
-    Without a working directory from the option or the spec, the job runs in the current directory
-    if its command uses files there, and otherwise in a private one.
-    """
+def _apply_directories(
+    document: SpecDocument, options: SubmitOptions, *, is_local: bool, is_job_file: bool
+) -> None:
+    """Set the working directory and the checkpoint, whose path is relative to it."""
     workdir = options.get("workdir")
     saves_to = options.get("checkpoint")
     checkpoint = document.setdefault("checkpoint", {})
@@ -111,7 +108,8 @@ def _apply_directories(document: SpecDocument, options: SubmitOptions, *, is_loc
         # The checkpoint directory: from the option, else from the spec; false if there is none.
         own_folder = saves_to or (checkpoint.get("class") == "app" and checkpoint.get("path", "."))
         local_paths = local_references(document["command"], own_folder=own_folder or None)
-        if (local_paths or document.get("interactive")) and is_local:
+        needs_directory = local_paths or document.get("interactive")
+        if is_local and (needs_directory or not (is_job_file or _stays_private(document, options))):
             workdir = os.curdir
         elif local_paths and not options.get("is_forced"):
             advice = "copy it to the node and add `--workdir DIR`, or submit anyway with --force"
@@ -131,6 +129,17 @@ def _apply_directories(document: SpecDocument, options: SubmitOptions, *, is_loc
     is_private = "workdir" not in document and not os.path.isabs(saves_to or "")
     if has_app_checkpoint and not is_private and (workdir or saves_to):
         checkpoint["shared"] = True
+
+
+def _stays_private(document: SpecDocument, options: SubmitOptions) -> bool:
+    """Whether a command that uses no file of the current directory gets a private one."""
+    # A container writes to its own file system, and to the paths that it mounts.
+    if options.get("private_defaults") or container_command(document["command"]):
+        return True
+    try:
+        return not os.access(os.getcwd(), os.W_OK)
+    except FileNotFoundError:  # the directory was deleted
+        return True
 
 
 def _warn_of_own_choice(command: Sequence[str]) -> None:
@@ -178,22 +187,35 @@ def _apply_gpu_models(document: SpecDocument, texts: Sequence[str]) -> None:
 def _apply_environment(document: SpecDocument, options: SubmitOptions, *, is_local: bool) -> None:
     given = document.get("environment", {}) | dict(map(_variable, options.get("env", ())))
     if not is_local:
-        document["environment"] = given
+        document["environment"] = with_encoded_names(given)
         return
-    caller = caller_environment(document["command"], takes_all=options.get("env_all", False))
-    document["environment"] = caller.passed | given
+    fills_container = options.get("env_all", False)
+    caller = caller_environment(
+        document["command"],
+        keeps_directory=_is_current_directory(document.get("workdir")),
+        fills_container=fills_container,
+    )
+    document["environment"] = with_encoded_names(caller.passed | given)
+    add_shared_port(document, fills_container=fills_container)
     if document.get("interactive"):
-        return  # the terminal carries the other variables, and stores none
-    if taken := [name for name in caller.named_by_script if name not in given]:
-        note(
-            f"note: the job gets your {', '.join(taken)}, which its script names. Values are "
-            f"stored on disk and sent to other nodes; to keep one back, `unset {taken[0]}` first."
-        )
-    if missed := [name for name in caller.secrets if name not in given]:
+        return  # the terminal carries the withheld variables, and stores none
+    if missed := [one_line(name) for name in caller.secrets if name not in given]:
         note(
             f"note: secrets are not passed to the job: {', '.join(missed)}. "
             f"If it needs one, add `--env {missed[0]}`."
         )
+    if missed := [one_line(name) for name in caller.oversized if name not in given]:
+        note(
+            f"note: these variables are too large to pass to the job: {', '.join(missed)}. "
+            "If it needs one, write the value to a file."
+        )
+
+
+def _is_current_directory(path: str | None) -> bool:
+    try:
+        return path is not None and os.path.samefile(path, os.curdir)
+    except OSError:
+        return False
 
 
 def _log_path(path: str, document: SpecDocument, *, is_local: bool) -> str:
@@ -347,6 +369,8 @@ def _is_for_remote_agent() -> bool:
 
 def _variable(text: str) -> tuple[str, str]:
     name, has_value, value = text.partition("=")
+    if not VARIABLE_NAME.fullmatch(name) and name not in os.environ:
+        fail(f"--env: {shortened(name)!r} is not a variable's name.", code=EXIT_USAGE)
     if not has_value and name not in os.environ:
         fail(f"--env: {name!r} is not set in your environment. Use NAME=VALUE.", code=EXIT_USAGE)
     return name, value if has_value else os.environ[name]

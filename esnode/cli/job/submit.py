@@ -183,12 +183,12 @@ _unsupported = partial(click.option, hidden=True, expose_value=False, callback=_
     "--chdir",
     "workdir",
     metavar="DIR",
-    help="Run in DIR, on a node that has it. Default: the current directory, where it exists.",
+    help="Run in DIR, on a node that has it. Default: the current directory.",
 )
 @click.option(
     "--private-workdir",
     is_flag=True,
-    help="Run in a new, empty directory, which is deleted 7 days after the job ends.",
+    help="Run in a new, empty directory, which migrates with the job. Needs no shared storage.",
 )
 @click.option(
     "--private-defaults",
@@ -205,7 +205,11 @@ _unsupported = partial(click.option, hidden=True, expose_value=False, callback=_
     metavar="NAME[=VALUE]",
     help="Set an environment variable, or pass on your own. Repeatable.",
 )
-@click.option("--env-all", is_flag=True, help="Pass on all your variables, except secrets.")
+@click.option(
+    "--env-all",
+    is_flag=True,
+    help="Pass your variables, except secrets, into a container too. Other jobs always get them.",
+)
 @click.option(
     "--checkpoint",
     metavar="DIR",
@@ -264,7 +268,7 @@ def submit(
       esnode job submit train.yaml
       esnode job submit --gpus 2 --name sweep -- python sweep.py --fast
       esnode job submit --gpus 1 --interactive
-      esnode job submit --gpus 1 --workdir . --instrument --checkpoint out -- python train.py
+      esnode job submit --gpus 1 --instrument --checkpoint out -- python train.py
     """
     words = _after_dashes(file, command)
     if given.get("interactive") and not words and file is None:
@@ -486,15 +490,9 @@ def _build_spec(document: SpecDocument, given: SubmitOptions, file: str | None) 
     from esnode.cli.job.options import apply_options
     from esnode.workloads._model.spec_parser import SpecRefused, spec_of
 
-    apply_options(document, given)
+    apply_options(document, given, is_job_file=file is not None)
     if _is_of_this_machine(click.get_current_context()):
-        # A job file has its own key for the directory, whose default is a private one.
-        may_use_directory = file is None and not given.get("private_workdir")
-        add_caller_process(
-            document,
-            may_use_directory=may_use_directory,
-            has_private_defaults=given.get("private_defaults", False),
-        )
+        add_caller_process(document, given)
     where = file or "command line"
     try:
         return spec_of(document)

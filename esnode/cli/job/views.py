@@ -371,16 +371,13 @@ def _facts_of_untraced(
 
 
 def _pending_changes(ctx: click.Context, job: ShownJob) -> list[tuple[str, str]]:
-    """Compare a waiting job's files here, because the agent must not read a user's files."""
-    from esnode.cli.job._caller_process import changed_since_submission
+    """Compare a waiting job's files here, where the user has probably edited them."""
+    from esnode.cli.job._caller_process import pending_changes
 
     spec = job.get("spec")
     if not spec or job["result"] or job["state"] in LIVE_STATES or is_remote(ctx):
         return []
-    return [
-        ("warning", f"{path} has changed since the submission; the job will get the new version")
-        for path in changed_since_submission(spec)
-    ]
+    return [("warning", line) for line in pending_changes(spec)]
 
 
 def _brief_facts(job: ShownJob) -> list[tuple[str, str]]:

@@ -21,6 +21,7 @@ from esnode._cluster_jobs.evacuation.local_restarts import LocalRestarts
 from esnode._cluster_jobs.queries.free_gpus import FreeGpus
 from esnode._cluster_jobs.queries.gpu_listing import GPU_LIST_RPC, GpuLister
 from esnode._cluster_jobs.queries.listing import LISTING, JobLister
+from esnode._cluster_jobs.queue.checkpoint_users import CHECKPOINT_USER_RPC, CheckpointUsers
 from esnode._cluster_jobs.queue.cluster_scheduler import CAPACITY_RPC, ClusterScheduler
 from esnode._cluster_jobs.queue.feasibility import FEASIBILITY_RPC, FeasibilityChecker
 from esnode._cluster_jobs.queue.queue_exchange import QUEUE_RPC, QueueExchange
@@ -219,7 +220,10 @@ def make_migration_service(
         _free_gpus=free_gpus,
     )
     _connect_queue(migration, exchange, peers)
+    checkpoint_users = CheckpointUsers(work, peers)
+    cluster.rpc_handlers[CHECKPOINT_USER_RPC] = checkpoint_users.answer
     hooks = ClusterHooks(
+        peers_job_with_checkpoint=checkpoint_users.find_on_peers,
         excluded_gpus=partial(_excluded_gpus, monitor),
         why_held_back=migration.why_held_back,
         speed_elsewhere=scheduler.pace_elsewhere,

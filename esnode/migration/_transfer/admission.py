@@ -24,6 +24,7 @@ from esnode.workloads._model.job import Job, Owner, Phase
 from esnode.workloads._model.spec import JobSpec
 from esnode.workloads._placement.local_scheduler import LocalScheduler
 from esnode.workloads._placement.machine import resource_request_of
+from esnode.workloads._process.file_versions import first_other_version
 from esnode.workloads._process.runnable import why_not_runnable
 from esnode.workloads.manager import WorkloadManager
 from esnode.workloads.scheduler.filters import usable_gpus
@@ -52,9 +53,9 @@ class LocalAccounts:
 class JobAdmission:
     """Decides whether this node accepts a remote job, and reserves capacity for it.
 
-    A check has two halves. `resolve_user`, `check_files` and `check_disk_space` may block, so they
-    run first, in threads, and cache their results. `why_never` and `why_no_place` then decide from
-    those caches without waiting.
+    A check has two halves. `resolve_user` and the `check_` methods may block, so they run first, in
+    threads, and cache their results. `why_never` and `why_no_place` then decide from those caches
+    without waiting.
     """
 
     work: WorkloadManager
@@ -73,6 +74,8 @@ class JobAdmission:
     """Missing-file errors, by job digest."""
     _disk_space_errors: dict[bytes, str] = field(default_factory=dict)
     """Disk space errors, by job digest."""
+    _version_errors: dict[bytes, str] = field(default_factory=dict)
+    """Errors about files that differ from the source's, by job digest."""
     _refused_users: dict[int, tuple[str, float]] = field(default_factory=dict)
     """By UID, the name of each user without a matching account, and the time of the refusal."""
 
@@ -100,6 +103,26 @@ class JobAdmission:
         with files_deadline(FILES_SECONDS):
             reason = await check_user_files(why_not_runnable, decoded.spec, decoded.paths)
         _remember(self._file_errors, work, reason)
+
+    async def check_versions(self, work: bytes) -> None:
+        """Compare the job's files with the source's, before that stops the job; cache the result.
+
+        Call `check_files` first, which looks up the user.
+        """
+        try:
+            decoded = decode_job(work)
+        except Malformed:
+            return
+        if not decoded.versions or self.why_not_as(decoded.owner):
+            return  # this node reads no files as a user whose jobs it rejects
+        reason = "comparing the job's files on the destination timed out"
+        with files_deadline(FILES_SECONDS):
+            path = await check_user_files(first_other_version, decoded.versions, decoded.owner)
+            reason = path and (
+                f"{path} is missing or has other content on the destination; copy it there, or "
+                "use shared storage"
+            )
+        _remember(self._version_errors, work, reason)
 
     async def check_disk_space(self, work: bytes) -> None:
         """Check for checkpoint disk space before the source stops the job; cache the result."""
@@ -129,11 +152,17 @@ class JobAdmission:
     async def preflight(self, source: NodeId, work: bytes) -> str:
         """Return why a reservation would fail even with free capacity; empty if it would not."""
         await self.check_files(work)
+        await self.check_versions(work)
         await self.check_disk_space(work)
         return self._why_refused(source, work)
 
     def _why_refused(self, source: NodeId, work: bytes) -> str:
-        return self.why_never(source, work) or self._disk_space_errors.get(digest_of(work), "")
+        digest = digest_of(work)
+        return (
+            self.why_never(source, work)
+            or self._version_errors.get(digest, "")
+            or self._disk_space_errors.get(digest, "")
+        )
 
     def why_no_place(self, job: str, giver: NodeId, work: bytes) -> str:
         """Reserve capacity for a job; return the reason on failure, else an empty string."""

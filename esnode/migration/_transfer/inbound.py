@@ -110,6 +110,7 @@ class InboundMigrations:
         if isinstance(request, Reserve | Commit):
             await self.admission.check_files(request.work)
         if isinstance(request, Reserve):
+            await self.admission.check_versions(request.work)
             await self.admission.check_disk_space(request.work)
         async with self._lock:
             self.arrivals.advance(self.clock())

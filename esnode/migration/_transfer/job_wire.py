@@ -9,7 +9,8 @@ a JSON object, and is called `work` in the migration messages.
 
 import json
 import math
-from dataclasses import asdict
+from dataclasses import asdict, field
+from functools import partial
 from typing import Any
 
 from cluster.base.errors import Malformed
@@ -23,12 +24,14 @@ from cluster.rack.migration.messages import (
 from esnode.readings.older_agents import _is_spec_rejection
 from esnode.runtime._user_folders import check_user_files
 from esnode.runtime.decoding import convert
+from esnode.workloads._model.caller import FILES_MAX, caller_process
 from esnode.workloads._model.container_command import container_command
 from esnode.workloads._model.ids import JobId
 from esnode.workloads._model.job import Job, Owner, Phase
 from esnode.workloads._model.records import JobHistory
 from esnode.workloads._model.spec import JobSpec, newest_field
 from esnode.workloads._model.spec_parser import SpecRefused, document_of, spec_of
+from esnode.workloads._process.file_versions import Versions, acceptable_versions
 from esnode.workloads._process.runnable import PATHS_MAX, named_paths
 
 MOVES_MAX = 8
@@ -63,6 +66,8 @@ class MigratingJob:
     """No node has free capacity, so the destination should preempt for this job."""
     history: JobHistory | None = None
     """None if the source's agent is older than 0.3.0."""
+    versions: Versions = field(default_factory=dict)
+    """The versions of the job's files that the destination may have."""
 
 
 def encode_job(
@@ -72,6 +77,7 @@ def encode_job(
     saved_bytes: int | None = None,
     *,
     is_room_wanted: bool = False,
+    versions: Versions | None = None,
 ) -> bytes:
     """Encode a job for migration; `paths` are its required files. Raises `JobTooLarge`."""
     assert job.spec is not None
@@ -92,13 +98,24 @@ def encode_job(
         "saved_bytes": saved_bytes,
         **({"history": asdict(job.history)} if job.history.attempts else {}),
         **({"room_wanted": True} if is_room_wanted else {}),
+        **({"versions": versions} if versions else {}),
     }
     return _encoded(document)
 
 
-async def encode_for_check(spec: JobSpec, owner: Owner, saved_bytes: int | None = None) -> bytes:
+async def versions_of(spec: JobSpec, owner: Owner, *, has_run: bool) -> Versions:
+    """Read the job's files on this node. The caller must use `files_deadline`."""
+    if not caller_process(dict(spec.environment)).files:
+        return {}
+    return await check_user_files(partial(acceptable_versions, spec, owner, has_run=has_run))
+
+
+async def encode_for_check(
+    spec: JobSpec, owner: Owner, saved_bytes: int | None = None, *, has_run: bool = False
+) -> bytes:
     """Encode a job without its arguments and environment; empty if it is too large."""
     paths = await check_user_files(named_paths, spec)
+    versions = await versions_of(spec, owner, has_run=has_run)
     environment = tuple(pair for pair in spec.environment if pair[0] == "PATH")
     command = spec.command[:1]
     if container := container_command(spec.command):
@@ -106,7 +123,7 @@ async def encode_for_check(spec: JobSpec, owner: Owner, saved_bytes: int | None 
     reduced = replace(spec, name="check", command=command, environment=environment)
     job = Job(id=JobId("0"), epoch=1, phase=Phase.QUEUED, spec=reduced, owner=owner)
     try:
-        return encode_job(job, 0.0, paths, saved_bytes)
+        return encode_job(job, 0.0, paths, saved_bytes, versions=versions)
     except JobTooLarge:
         return b""
 
@@ -182,6 +199,7 @@ def decode_job(data: bytes) -> MigratingJob:
             saved_bytes=_size(document.get("saved_bytes")),
             is_room_wanted=document.get("room_wanted") is True,
             history=_history(document["history"]) if "history" in document else None,
+            versions=_versions(document.get("versions", {})),
         )
     except (ValueError, KeyError, TypeError, ArithmeticError, RecursionError):
         raise Malformed("malformed job") from None
@@ -227,6 +245,11 @@ def _history(value: object) -> JobHistory:
         evidence = replace(evidence, summary=summary, verdict_reason=reason)
         history = replace(history, checkpoint=evidence)
     return replace(history, progress_lost=printable(history.progress_lost[:REASON_CHARACTERS_MAX]))
+
+
+def _versions(value: object) -> Versions:
+    versions = convert(value, dict[str, tuple[str, ...]], ValueError)
+    return {_path(path): versions[path] for path in list(versions)[:FILES_MAX]}
 
 
 def _id(value: object) -> int:

@@ -17,6 +17,7 @@ import trio
 from cluster.base._standard_dataclass import dataclass
 from cluster.base.errors import Malformed
 from cluster.base.ids import NodeId
+from cluster.rack.migration.causes import Cause
 from cluster.rack.migration.effects import MigrationPlan, MigrationStep
 from esnode.federation.peers import MigrationPeers
 from esnode.migration._transfer._failures import FailedMigrations
@@ -25,7 +26,7 @@ from esnode.migration._transfer.checkpoint_receiver import (
     why_not_transferable,
 )
 from esnode.migration._transfer.counters import MigrationCounters
-from esnode.migration._transfer.job_wire import JobTooLarge, encode_job
+from esnode.migration._transfer.job_wire import JobTooLarge, encode_job, versions_of
 from esnode.migration._transfer.outbound import (
     BY,
     CheckpointProvider,
@@ -35,8 +36,10 @@ from esnode.migration._transfer.outbound import (
 from esnode.migration._transfer.ownership import departure_of
 from esnode.migration._transfer.replicas import ReplacementJobs, may_overlap
 from esnode.runtime._user_folders import check_user_files, files_deadline
+from esnode.workloads._model.caller import caller_process
 from esnode.workloads._model.ids import JobId
 from esnode.workloads._model.job import Job, Phase
+from esnode.workloads._process.file_versions import Versions, first_lost_script
 from esnode.workloads._process.runnable import named_paths
 from esnode.workloads.dependencies import JobRefused
 from esnode.workloads.manager import WorkloadManager
@@ -55,12 +58,27 @@ FAULT_SECONDS = 5.0
 RESUMED = "resumed"
 """The cause of a migration resumed after a restart; the original cause is in its reason."""
 
+_URGENT_CAUSES = (Cause.DRAIN.word, Cause.FAULT.word, Cause.HEAT.word)
+"""A job leaves for these causes even if it must then wait for `job resume`."""
+
 _NOT_HERE = {
     Phase.GONE: "the job has migrated to {to}",
     Phase.HANDED: "the job is being handed to {to}",
     Phase.ENDED: "the job has ended",
 }
 EXPIRED = "the destination's certificate has expired; see `esnode cluster alerts`"
+
+
+async def _check_restartable(job: Job) -> None:
+    """Raise `JobRefused` if the job would be held after the move."""
+    assert job.spec is not None
+    if not caller_process(dict(job.spec.environment)).scripts:
+        return
+    if await check_user_files(first_lost_script, job.spec, job.owner):
+        raise JobRefused(
+            f"job {job.id} cannot migrate: its script was deleted, or was edited and is too large "
+            "to store. Restore the script, or stop and resume the job to run the present files"
+        )
 
 
 def why_immovable(job: Job) -> str:
@@ -196,14 +214,16 @@ class OutboundManager:
         from cluster.rack.migration.source import MigrationSource
 
         assert job.spec is not None
-        paths = await self._paths_of(job)
+        paths, versions = await self._files_of(job, cause)
         saved_bytes = await self.checkpoint_of.expected_bytes(job)
         current = self.work.job_table.get(job.id) or job  # it may have changed during the I/O
         if refusal := self.refusal_reason(current):
             raise JobRefused(f"job {job.id} cannot migrate: {refusal}")
         try:
             now = self.unix_clock()
-            work = encode_job(job, now, paths, saved_bytes, is_room_wanted=is_room_wanted)
+            work = encode_job(
+                job, now, paths, saved_bytes, is_room_wanted=is_room_wanted, versions=versions
+            )
         except JobTooLarge as large:
             raise JobRefused(f"job {job.id} cannot migrate: {large}") from None
         spec = job.spec
@@ -221,10 +241,15 @@ class OutboundManager:
         )
         return self._begin(MigrationSource(plan), by, cause)
 
-    async def _paths_of(self, job: Job) -> tuple[str, ...]:
+    async def _files_of(self, job: Job, cause: str) -> tuple[tuple[str, ...], Versions]:
+        """Return the files that the destination must have. Raises `JobRefused`."""
         assert job.spec is not None
         with files_deadline(PATHS_SECONDS):
-            return await check_user_files(named_paths, job.spec)
+            has_run = bool(job.history.attempts)
+            versions = await versions_of(job.spec, job.owner, has_run=has_run)
+            if job.is_live and cause not in _URGENT_CAUSES:
+                await _check_restartable(job)
+            return await check_user_files(named_paths, job.spec), versions
         raise JobRefused(
             f"job {job.id} cannot migrate: checking the paths in its command timed out"
         )

@@ -155,7 +155,9 @@ class PreflightClient:
 async def _encode(job: Job, saved_bytes: int | None) -> str:
     assert job.spec is not None
     with files_deadline(FILES_SECONDS):
-        work = await encode_for_check(job.spec, job.owner, saved_bytes)
+        work = await encode_for_check(
+            job.spec, job.owner, saved_bytes, has_run=bool(job.history.attempts)
+        )
         if not work:
             raise CheckpointRefused("the job spec is too large for migration")
         return work.decode()

@@ -133,7 +133,7 @@ class JobConflict(JobIdentity):
     changed_files: list[str]
     """The waiting job's files that had other content at the new submission."""
     shared_directory: str | None
-    """The new job's directory, if the earlier job got the same one by default."""
+    """Null. Agents before 0.12.0 give the directory that both jobs got by default."""
 
 
 class JobDocument(JobSummary):

@@ -15,7 +15,12 @@ _DIRECTORY = "JOB_DIRECTORY_FOR_ESNODE"
 _FILES = "JOB_FILES_FOR_ESNODE"
 _SEVERAL_NODES = "JOB_SEVERAL_NODES_FOR_ESNODE"
 _OUTSIDE_SESSION = "JOB_OUTSIDE_SESSION_FOR_ESNODE"
-CALLER_VARIABLES = (_UMASK, _LIMITS, _DIRECTORY, _FILES, _SEVERAL_NODES, _OUTSIDE_SESSION)
+_SCRIPTS = "JOB_SCRIPTS_FOR_ESNODE"
+_OWN_CHECKPOINT = "JOB_OWN_CHECKPOINT_FOR_ESNODE"
+FILE_VARIABLES = (_FILES, _SCRIPTS)
+CALLER_VARIABLES = (
+    _UMASK, _LIMITS, _DIRECTORY, *FILE_VARIABLES, _SEVERAL_NODES, _OUTSIDE_SESSION, _OWN_CHECKPOINT,
+)  # fmt: skip
 FILES_MAX = 32
 _FILES_CHARACTERS_MAX = 4096
 """The spec must still fit into a migration's message."""
@@ -32,13 +37,20 @@ class CallerProcess(NamedTuple):
     limits: Mapping[str, int]
     """Soft limits by name, as in `LIMIT_OPTIONS`."""
     directory: str | None
-    """Replaces the private directory on a node where the user can write to it."""
+    """Replaces the private directory on a node where the user can write to it.
+
+    Only jobs from 0.8.0 to 0.11.0 have it. Later submissions set the spec's `workdir`.
+    """
     files: Mapping[str, str] = {}
     """The checksums of the command's scripts and configuration files, by absolute path."""
     has_several_nodes: bool = False
     """The command or its scripts start one part of a training on several nodes."""
     uses_outside_session: bool = False
     """The command or its scripts address a tmux or screen session that they do not start."""
+    scripts: Mapping[str, str] = {}
+    """The `files` that the command runs, each packed; empty for one that is too large to store."""
+    needs_own_checkpoint: bool = False
+    """The submission is refused if another job needs the same checkpoint directory."""
 
     def variables(self) -> dict[str, str]:
         """Return the variables that `caller_process` reads."""
@@ -46,10 +58,21 @@ class CallerProcess(NamedTuple):
             _UMASK: f"{self.umask:03o}",
             _LIMITS: ",".join(f"{name}={value}" for name, value in self.limits.items()),
             **({_DIRECTORY: self.directory} if self.directory else {}),
-            **({_FILES: _encode_files(self.files)} if self.files else {}),
+            **self.file_variables(),
             **({_SEVERAL_NODES: "1"} if self.has_several_nodes else {}),
             **({_OUTSIDE_SESSION: "1"} if self.uses_outside_session else {}),
+            **({_OWN_CHECKPOINT: "1"} if self.needs_own_checkpoint else {}),
         }
+
+    def file_variables(self) -> dict[str, str]:
+        """Return the variables for `files` and `scripts`."""
+        files = _encode_files(self.files)
+        scripts = "".join(
+            f"{self.scripts[path]}:{quote(path)},"
+            for path in _decode_files(files)
+            if path in self.scripts
+        )
+        return {name: text for name, text in ((_FILES, files), (_SCRIPTS, scripts)) if text}
 
 
 def caller_process(environment: Mapping[str, str]) -> CallerProcess:
@@ -57,11 +80,16 @@ def caller_process(environment: Mapping[str, str]) -> CallerProcess:
     umask = environment.get(_UMASK, "")
     limits = re.findall(r"(?:^|,)([A-Z]+)=(-1|[0-9]{1,18})(?=,|$)", environment.get(_LIMITS, ""))
     directory = environment.get(_DIRECTORY, "")
+    files = _decode_files(environment.get(_FILES, ""))
+    entries = (entry.partition(":") for entry in environment.get(_SCRIPTS, "").split(","))
+    scripts = {unquote(path): packed for packed, _, path in entries}
     return CallerProcess(
         umask=int(umask, 8) if re.fullmatch("[0-7]{3}", umask) else PRIVATE_UMASK,
         limits={name: int(value) for name, value in limits if name in LIMIT_OPTIONS},
         directory=directory if directory.startswith("/") else None,
-        files=_decode_files(environment.get(_FILES, "")),
+        files=files,
+        scripts={path: packed for path, packed in scripts.items() if path in files},
+        needs_own_checkpoint=environment.get(_OWN_CHECKPOINT) == "1",
         has_several_nodes=environment.get(_SEVERAL_NODES) == "1",
         uses_outside_session=environment.get(_OUTSIDE_SESSION) == "1",
     )

@@ -25,6 +25,7 @@ from esnode.workloads._model.records import (
     StopRequested,
 )
 from esnode.workloads._model.resume_verdict import resume_verdict
+from esnode.workloads._model.stored_scripts import HELD_FOR_CHANGE
 
 MACHINE_RESTARTED = "the job's node rebooted"
 SHUT_DOWN = "the job's node shut down"
@@ -198,7 +199,7 @@ def _result(job: Job, end: AttemptEnd) -> Result | None:
     if end.is_fenced:
         return Result.STOPPED
     if end.is_refused:
-        return Result.FAILED
+        return Result.STOPPED if HELD_FOR_CHANGE in end.reason else Result.FAILED
     if end.is_own and end.exit_code == 0:
         return Result.SUCCEEDED  # even if a stop was requested
     if stop is not None and stop.purpose in (StopPurpose.REQUEUE, StopPurpose.MOVE):

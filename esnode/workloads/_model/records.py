@@ -185,6 +185,8 @@ class Resumed(Record):
 
     kind: ClassVar[str] = "resumed"
     reason: str
+    file_variables: dict[str, str] | None = None
+    """Replace the spec's record of the job's scripts and configuration files."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

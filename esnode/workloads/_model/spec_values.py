@@ -11,7 +11,7 @@ from esnode.inputs.names import fold_name
 from esnode.inputs.scalars import scalar_text
 
 _NAME = re.compile(r"[a-z0-9]([a-z0-9._-]{0,61}[a-z0-9])?", re.ASCII)
-_VARIABLE = re.compile(r"[A-Za-z_][A-Za-z0-9_]*", re.ASCII)
+VARIABLE_NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_]*", re.ASCII)
 SIGNALS = ("TERM", "INT", "HUP", "QUIT", "USR1", "USR2", "KILL")
 RESERVED_PREFIX = "ESNODE_"
 RESERVED = ("CUDA_VISIBLE_DEVICES", "NVIDIA_VISIBLE_DEVICES", "ROCR_VISIBLE_DEVICES")
@@ -150,7 +150,7 @@ def parse_environment(value: object) -> tuple[tuple[str, str], ...]:
         raise BadValue("is not a mapping of names to strings")
     pairs = []
     for name, text in value.items():
-        if not isinstance(name, str) or not _VARIABLE.fullmatch(name):
+        if not isinstance(name, str) or not VARIABLE_NAME.fullmatch(name):
             raise BadValue(f"contains an invalid variable name: {shortened(repr(name))}")
         if name.startswith(RESERVED_PREFIX) or name in RESERVED:
             raise BadValue(f"sets {name}, which the agent sets")

@@ -46,6 +46,7 @@ from esnode.workloads._model.records import (
 )
 from esnode.workloads._model.spec import KEYS, PRIORITY_MAX, JobSpec, SpecKey
 from esnode.workloads._model.spec_parser import SpecRefused, document_of, plain_value, spec_of
+from esnode.workloads._model.submitted_files import with_file_variables
 from esnode.workloads._model.time_limits import LIMIT_SECONDS_MAX
 
 T = TypeVar("T", Job, Owner, StopRequested, CheckpointEvidence)
@@ -169,6 +170,8 @@ def _apply_record(job: Job | None, record: AnyRecord) -> Job | None:
         case Resumed():
             if not job.is_resumable:
                 raise InvalidJobTransition(f"job {job.id} cannot be resumed")
+            if job.spec is not None and record.file_variables is not None:
+                job = replace(job, spec=with_file_variables(job.spec, record.file_variables))
             return replace(
                 job,
                 phase=Phase.QUEUED,

@@ -6,6 +6,7 @@ from cluster.base.structs import dataclass
 from cluster.rack.migration._queue_rules import UserLimits
 from esnode.workloads._model.ids import JobId
 from esnode.workloads._model.job import Job, Owner
+from esnode.workloads._model.spec import JobSpec
 from esnode.workloads.scheduler._queue_report import Group
 from esnode.workloads.scheduler.patience import NodeSpeed
 
@@ -26,4 +27,5 @@ class ClusterHooks:
     wait_for_queue: Callable[[], Awaitable[None]]
     limits_of: Callable[[Owner], UserLimits]
     is_migrating: Callable[[Job], bool]
+    peers_job_with_checkpoint: Callable[[JobSpec, Owner], Awaitable[str]]
     peer_groups: Callable[[], Awaitable[Sequence[Group]]]

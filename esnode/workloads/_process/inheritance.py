@@ -1,18 +1,17 @@
 """Decides what an attempt takes from the user's shell, as far as this node allows. Calls block."""
 
-import os
-import subprocess
 from collections.abc import Mapping
 from math import inf
 from pathlib import Path
 from typing import NamedTuple
 
 from cluster.base import system
+from esnode.runtime._user_folders import FolderHung
 from esnode.workloads._model.caller import LIMIT_OPTIONS, UNLIMITED, caller_process
 from esnode.workloads._model.job import Job, Owner
 from esnode.workloads._process.adapters import AdapterFailed
+from esnode.workloads._process.user_access import is_writable
 
-_CHECK_SECONDS = 20.0
 _AMPLE_FILES_COUNT = 65536
 """Editors and containers raise the limit far beyond any need, so this many files get no note."""
 
@@ -76,23 +75,7 @@ def _size(limit: int) -> float:
 
 
 def _is_writable(directory: str, owner: Owner) -> bool:
-    """Ask as the job's user, with all of that user's groups. NFS may deny root."""
-    if os.geteuid() != 0 or owner.uid == 0:
-        return os.path.isdir(directory) and os.access(directory, os.W_OK | os.X_OK)
     try:
-        done = subprocess.run(
-            ["/bin/sh", "-c", 'cd "$0" && test -w .', directory],
-            stdin=subprocess.DEVNULL,
-            stdout=subprocess.DEVNULL,
-            stderr=subprocess.DEVNULL,
-            cwd="/",
-            env={},
-            user=owner.uid,
-            group=owner.gid,
-            extra_groups=owner.groups,
-            timeout=_CHECK_SECONDS,
-            check=False,
-        )
-    except subprocess.TimeoutExpired:
+        return is_writable(directory, owner)
+    except FolderHung:
         raise AdapterFailed("the file system of the job's directory does not answer") from None
-    return done.returncode == 0

@@ -43,6 +43,7 @@ from esnode.workloads._model.references import expanded_path
 from esnode.workloads._model.script_arguments import code_with_arguments
 from esnode.workloads._model.several_nodes import spans_several_nodes
 from esnode.workloads._model.spec import JobSpec, saving_seconds
+from esnode.workloads._model.variable_names import with_real_names
 from esnode.workloads._process.adapters import JobAllocation, StartRefused
 from esnode.workloads._process.containers.arguments import run_arguments
 from esnode.workloads._process.gpu_environment import gpu_environment
@@ -223,6 +224,7 @@ def launch_document(
         "nice": 0,
         "umask": caller.umask,
         "files": dict(caller.files),
+        "scripts": dict(caller.scripts),
         "socket_directories": sorted(set((sockets or {}).values())),
         "limits": dict(inherited.limits),
         "notes": list(inherited.notes),
@@ -295,7 +297,7 @@ def _environment(
         "LOGNAME": job.owner.user or str(job.owner.uid),
         "PWD": workdir,
         **({} if spec.is_interactive else _OUTPUT_VARIABLES),
-        **dict(spec.environment),
+        **with_real_names(dict(spec.environment)),
         **allocated,
         "ESNODE_JOB_ID": job.id,
         "ESNODE_JOB_NAME": spec.name,

@@ -22,8 +22,9 @@ PATHS_MAX = 32
 _SHELLS = ("sh", "bash", "dash", "zsh")
 _BEFORE_A_SCRIPT = (*_SHELLS, "python", "python3", "source", "exec", "&&", ";")
 """The word after one of these is taken for a script."""
-_SCRIPT_SUFFIXES = (".py", ".sh", ".bash", ".sbatch", ".slurm", ".R", ".jl", ".js", ".pl", ".ipynb")
-_OWN_FILES = ("cd", "pushd", "cp", "ln", "git", "tar", "unzip", "curl", "wget", "rsync", "tee", ">")
+SCRIPT_SUFFIXES = (".py", ".sh", ".bash", ".sbatch", ".slurm", ".R", ".jl", ".js", ".pl", ".ipynb")
+FETCHING_PROGRAMS = ("cp", "ln", "git", "tar", "unzip", "curl", "wget", "rsync")
+_OWN_FILES = ("cd", "pushd", *FETCHING_PROGRAMS, "tee", ">")
 """After one of these words, a shell command finds or fetches its scripts by itself."""
 
 
@@ -37,10 +38,10 @@ def local_scripts(command: Sequence[str], folder: str) -> list[str]:
 def missing_script(command: Sequence[str], folder: str) -> str | None:
     """Return the first script of a command if its name is relative and it is not in `folder`."""
     for name in _script_names(command):
-        if os.path.isfile(os.path.join(folder, name)) and name.endswith(_SCRIPT_SUFFIXES):
+        if os.path.isfile(os.path.join(folder, name)) and name.endswith(SCRIPT_SUFFIXES):
             break
         is_literal = name in command and re.fullmatch(r"[\w.][\w./-]*", name)
-        is_script = name.endswith(_SCRIPT_SUFFIXES) or "/" in name
+        is_script = name.endswith(SCRIPT_SUFFIXES) or "/" in name
         if is_literal and is_script and not os.path.exists(os.path.join(folder, name)):
             return name
     return None
@@ -62,7 +63,7 @@ def _script_names(command: Sequence[str]) -> Iterator[str]:
             lexer.whitespace_split = True
             with contextlib.suppress(ValueError):  # unbalanced quotes: the shell will report them
                 yield from _script_names(list(lexer))
-        elif word.endswith(_SCRIPT_SUFFIXES) or os.path.basename(before) in _BEFORE_A_SCRIPT:
+        elif word.endswith(SCRIPT_SUFFIXES) or os.path.basename(before) in _BEFORE_A_SCRIPT:
             yield word
 
 

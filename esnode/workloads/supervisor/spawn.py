@@ -46,6 +46,8 @@ def exec_job(launch: dict[str, Any], cgroup: Cgroup, output: int, told: int) -> 
             from esnode.workloads.supervisor import _submitted_files  # likewise
 
             changes_record = _open_record(_submitted_files.CHANGED_FILE)
+            step = ""
+            _submitted_files.restore_scripts(launch)
         step = f"user {launch['uid']}"
         _take_user(launch)
         step = str(launch["workdir"])

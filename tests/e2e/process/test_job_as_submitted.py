@@ -1,14 +1,12 @@
-"""A queued job runs the script and settings that its user submitted, or warns that they have
-changed.
-
-Submission scripts that were written for releases 0.7.0 and 0.8.0 still work.
-"""
+"""A job runs the script that its user submitted, in the user's directory and environment."""
 
 import json
 import os
+import random
 import re
 import shutil
 import subprocess
+import sys
 import tempfile
 from contextlib import ExitStack
 
@@ -22,6 +20,14 @@ from tests.support.harness.power_racks import NAMES
 pytestmark = [pytest.mark.process, pytest.mark.xdist_group("as-submitted")]
 
 HERE, THERE = NAMES[:2]
+TRAINING = """
+import multiprocessing, settings
+def rate():
+    return RATE
+if __name__ == "__main__":
+    with multiprocessing.get_context("spawn").Pool(1) as workers:
+        print(__file__, settings.SEED, rate(), workers.apply(rate))
+"""
 
 
 @pytest.fixture(scope="module")
@@ -70,27 +76,94 @@ def user(rack, tmp_path):
 
 
 @pytest.mark.parametrize("node", [HERE, pytest.param(THERE, marks=pytest.mark.slow)])
-def test_a_script_that_is_edited_while_its_job_waits_is_named(user, tmp_path, node):
-    busy, _ = user.submit("--gpus=2", "--workdir=.", "--", "sh", "-c", user.wait_for_go, node=node)
+def test_a_script_that_is_edited_while_its_job_waits_runs_as_submitted(user, tmp_path, node):
+    busy, _ = user.submit("--gpus=2", "--", "sh", "-c", user.wait_for_go, node=node)
     user.wait_for(busy, "running", node)
-    script = tmp_path / "run.sh"
-    script.write_text("echo trains with 0.1")
-    first, no_warnings = user.submit("--gpus=1", "--", "bash", "run.sh", node=node)
-
-    script.write_text("echo trains with 0.01")
-    second, (warning,) = user.submit("--gpus=1", "--", "bash", "run.sh", node=node)
-    assert f"{script} has changed since the submission" in user.job("show", first).stdout
+    script = tmp_path / "train.py"
+    (tmp_path / "settings.py").write_text("import os\nSEED = os.environ['SEED']")
+    jobs = []
+    for rate, seed in ("0.1", "11"), ("0.01", "12"):
+        script.write_text(TRAINING.replace("RATE", rate))
+        user.variables["SEED"] = seed
+        job, warnings = user.submit("--gpus=1", "--", sys.executable, "train.py", node=node)
+        jobs.append(job)
+        assert not warnings
+    first, second = jobs
+    assert "the job will run the submitted version" in user.job("show", first).stdout
     assert "has changed" not in user.job("show", second).stdout
     (tmp_path / "go").touch()
 
-    assert not no_warnings
-    assert f"job {first} (bash) still waits, and will get the changed {script}" in warning
-    assert f"'{script}' has changed since the submission" in user.final_log(first, node)
-    assert f"warning     {script} changed" in user.job("show", first).stdout
-    assert user.final_log(second, node) == "trains with 0.01\n"
-    assert json.loads(user.job("show", "--json", second).stdout)["changed_files"] == []
-    script.write_text("echo the others have ended")
-    assert user.submit("--", "bash", "run.sh")[1] == []
+    assert user.final_log(first, node).splitlines() == [
+        f"esnode: '{script}' has changed since the submission; the job runs the submitted version",
+        f"{script} 11 0.1 0.1",
+    ]
+    assert user.final_log(second, node) == f"{script} 12 0.01 0.01\n"
+    assert json.loads(user.job("show", "--json", first).stdout)["changed_files"] == []
+    assert script.read_text() == TRAINING.replace("RATE", "0.01")
+
+
+def test_a_resumed_job_takes_the_files_as_they_are_at_the_resume(user, tmp_path):
+    busy, _ = user.submit("--gpus=2", "--", "sh", "-c", user.wait_for_go)
+    user.wait_for(busy, "running")
+    (tmp_path / "run.sh").write_text("echo submitted")
+    job, _ = user.submit("--gpus=1", "--", "bash", "run.sh")
+    user.job("stop", job)
+
+    (tmp_path / "run.sh").write_text("echo corrected")
+    user.job("resume", job)
+    (tmp_path / "run.sh").write_text("echo edited for the next job")
+    (tmp_path / "go").touch()
+
+    assert user.final_log(job).splitlines()[1:] == ["corrected"]
+
+
+def test_a_job_whose_edited_script_is_too_large_to_store_is_held(user, tmp_path):
+    busy, _ = user.submit("--gpus=2", "--", "sh", "-c", user.wait_for_go)
+    user.wait_for(busy, "running")
+    data = random.Random(0).randbytes(50_000).hex()
+    (tmp_path / "run.sh").write_text(f"echo submitted # {data}")
+    job, _ = user.submit("--gpus=1", "--", "bash", "run.sh")
+    (tmp_path / "run.sh").write_text(f"echo edited # {data}")
+    (tmp_path / "go").touch()
+
+    user.wait_for(job, "stopped")
+    assert "too large to store. To run the present files" in user.job("show", job).stdout
+    user.job("resume", job)
+    assert user.final_log(job) == "edited\n"
+
+
+def test_a_waiting_job_is_named_if_its_configuration_changes(user, tmp_path):
+    busy, _ = user.submit("--gpus=2", "--", "sh", "-c", user.wait_for_go)
+    user.wait_for(busy, "running")
+    (tmp_path / "a.yaml").write_text("rate: 0.1")
+    first, _ = user.submit("--gpus=1", "--", "cat", "a.yaml")
+    (tmp_path / "a.yaml").write_text("rate: 0.01")
+
+    _, (warning,) = user.submit("--", "cat", "a.yaml")
+
+    assert f"job {first} (cat) still waits, and will get the changed {tmp_path}/a.yaml" in warning
+
+
+@pytest.mark.parametrize("node", [HERE, THERE])
+def test_a_checkpoint_directory_that_another_job_needs_is_refused(rack, user, tmp_path, node):
+    words = ("--checkpoint=ckpt", "--", "sh", "-c", user.wait_for_go)
+    first, _ = user.submit(*words, node=node)
+    user.wait_for(first, "running", node)
+
+    def submit_again(*options):
+        state = f"--state-dir={rack.state_dir(HERE)}"
+        with forked_commands():
+            return run_esnode(tmp_path, state, "job", "submit", *options, *words[:1], "--", "true")
+
+    refused = submit_again()
+    assert refused.returncode == 1
+    assert f"job {first} needs the checkpoint directory {tmp_path}/ckpt" in refused.stderr
+    for option in "--workdir=.", "--private-workdir", "--instrument":
+        assert submit_again("--wait", option).returncode == 0
+    user.job("stop", first)
+    assert submit_again().returncode == 1
+    user.job("cancel", first)
+    assert submit_again().returncode == 0
 
 
 @pytest.mark.slow
@@ -156,9 +229,7 @@ def test_a_sweep_has_the_results_of_its_release(user, tmp_path, variables, node,
     (tmp_path / "go").touch()
 
     assert [user.final_log(job, node) for job in jobs] == results
-    first, second = jobs.values()
-    assert not first
-    assert [f"also uses {tmp_path}" in line for line in second] == ([] if variables else [True])
+    assert not any(jobs.values())
 
 
 def test_two_jobs_of_one_training_get_the_same_port(user, tmp_path):

@@ -153,6 +153,42 @@ def test_destination_without_the_jobs_files_is_refused(rack: MovingRack, tmp_pat
 
 
 @pytest.mark.slow
+@needs_root
+def test_a_node_with_its_own_home_takes_a_job_only_if_it_has_the_same_files(
+    rack: MovingRack, tmp_path: Path
+) -> None:
+    """The second node has a copy of one project, an older copy of another, and lacks the third."""
+    home, own_home = tmp_path / "home", tmp_path / "home-of-two"
+    projects = {"same": "sleep 280", "older": "echo older", "absent": None}
+    for name, text in projects.items():
+        for top, script in (home, "sleep 280"), (own_home, text):
+            if script:
+                (top / name).mkdir(parents=True)
+                (top / name / "run.sh").write_text(script)
+    restart(rack, TWO, within=(*private_mounts(f"mount --bind {own_home} {home}"), *FAULTY))
+
+    def run(project: str, *words: str) -> str:
+        done = run_esnode(home / project, f"--state-dir={rack.state_dir(ONE)}", "job", *words)
+        return done.stdout + done.stderr
+
+    script = ("--", "bash", "run.sh")
+    wait_until(
+        lambda: "another version" in run("older", "submit", f"--node={TWO}", *script),
+        seconds=60,
+        why="the refusal",
+    )
+    assert "workdir is missing" in run("absent", "submit", f"--node={TWO}", "--", "touch", "model")
+    copy = run("same", "submit", "--parsable", f"--node={TWO}", *script).split()[0]
+    rack.wait_for(copy, TWO)
+
+    nodes = f"--node={ONE},{TWO}"
+    job = run("older", "submit", "--parsable", "--preemptible", nodes, *script).split()[0]
+    rack.wait_for(job, ONE)
+    assert "run.sh is missing or has other content" in run("older", "migrate", job, "--to", TWO)
+    assert rack.job(ONE, job)["attempt"] == 1
+
+
+@pytest.mark.slow
 def test_drained_node_loses_its_jobs_and_gets_none_until_undrained(
     rack: MovingRack,
 ) -> None:

@@ -13,6 +13,9 @@ from pathlib import Path
 import pytest
 
 from esnode.workloads._model.caller import CallerProcess
+from esnode.workloads._model.job import Owner
+from esnode.workloads._model.submitted_files import file_variables
+from esnode.workloads._process.user_access import read_as
 from esnode.workloads.supervisor._submitted_files import checksum
 from tests.support.harness.agents import needs_root, wait_until
 from tests.support.harness.job_processes import NOBODY, bench, is_alive
@@ -37,6 +40,54 @@ def public():
 def submitted(path):
     path.write_text("rate: 0.1")
     return CallerProcess(0o022, {}, None, {str(path): checksum(str(path))}).variables()
+
+
+def submitted_script(path, text):
+    path.write_text(text)
+    path.chmod(0o755)
+    return file_variables({str(path): path.read_bytes()}, [str(path)], {})
+
+
+def test_a_restart_runs_the_submitted_script_and_reads_what_the_job_wrote(jobs, public):
+    script = public / "run.sh"
+    text = "#!/bin/bash\ncd $(dirname $0); cat state.json; echo 2 > state.json; echo 'exit' > new\n"
+    text += "[ -e edited ] && exit; touch edited; mv new run.sh; chmod +x run.sh; exit 1"
+    (public / "state.json").write_text("1\n")
+    restart = {"policy": "on-failure", "maximum": 1, "backoff": "0.1s"}
+
+    job = jobs.bash(str(script), environment=submitted_script(script, text), restart=restart)
+
+    assert jobs.wait_for_end(job).exit_code == 0
+    first, note, second = jobs.output(job).splitlines()
+    assert (first, second) == ("1", "2")
+    assert note.endswith("the job runs the submitted version")
+
+
+@needs_root
+def test_only_the_job_sees_the_submitted_script_and_only_as_its_user(jobs, public):
+    script = public / "run.sh"
+    environment = submitted_script(script, "#!/bin/sh\nid -u; stat -c '%u %a' $0; sleep 280")
+    script.write_text("edited")
+
+    job = jobs.bash(str(script), uid=NOBODY, workdir="/", environment=environment)
+
+    wait_until(lambda: "700" in jobs.output(job), seconds=30, why="the output")
+    assert jobs.output(job).splitlines()[1:] == [str(NOBODY), f"{NOBODY} 700"]
+    assert script.read_text() == "edited"
+
+
+@needs_root
+def test_the_agent_reads_no_file_that_the_jobs_user_could_not(public):
+    (public / "a").write_text("text")
+    user = Owner(uid=NOBODY, gid=NOBODY)
+    assert read_as(user, str(public / "a")) == b"text"
+
+    os.chown(public / "a", 0, 4242)
+    (public / "a").chmod(0o640)
+    os.mkfifo(public / "pipe")
+
+    assert read_as(user, str(public / "a")) is read_as(user, str(public / "pipe")) is None
+    assert read_as(Owner(uid=NOBODY, gid=NOBODY, groups=(4242,)), str(public / "a")) == b"text"
 
 
 def test_files_are_compared_again_at_a_restart(jobs, public):

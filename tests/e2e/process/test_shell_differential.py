@@ -24,8 +24,8 @@ from tests.support.harness.peer_processes import free_port
 pytestmark = [pytest.mark.process, pytest.mark.xdist_group("shell-differential")]
 
 CASES = DEVELOPED_WITH | CHOSEN_AFTERWARDS
-QUICK = ("umask", "open files", "torchrun twice", "variable of a module")
-NO_DIFFERENCE = ("the job runs in", "the job is unprotected", "the job gets your")
+QUICK = ("umask", "open files", "torchrun twice", "variable of a module", "exported function")
+NO_DIFFERENCE = ("the job is unprotected",)
 JOB_ID = re.compile(r"\((\w{26})\): ")
 AS_A_SERVICE = ("sh", "-c", 'umask 077; ulimit -Sn 512; ulimit -Ss 8192; exec "$@"', "sh")
 
@@ -72,10 +72,6 @@ class User:
         outputs = set(map(self._job_output, printed)) if as_job else set(printed)
         results = {shell.returncode == 0 for shell, _ in shells}
         notes = re.findall(r"(?m)^(?:note|warning|esnode): (.*)", printed[0]) if as_job else []
-        if copies > 1 and (other := JOB_ID.search(printed[1])):
-            # A copy is warned of the other if that one was accepted before its own reply.
-            shared = rf"job {other[1]} \(.*\) also uses {re.escape(str(self._project))},"
-            notes = [note for note in notes if not re.match(shared, note)]
         return (results, outputs, self._files()), notes
 
     def _start(self, line, variables):
@@ -146,7 +142,7 @@ def test_a_job_does_what_the_shell_does_or_its_submission_says_why_not(user, nam
         assert all(note.startswith(case.advice) for note in others), others
 
 
-def test_job_show_names_the_private_files_that_will_be_deleted(user):
+def test_job_show_names_the_files_in_a_private_directory(user):
     agent = user.agent
     with forked_commands():
         for name, options in ("kept", ()), ("private", ("--private-workdir",)):

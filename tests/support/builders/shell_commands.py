@@ -135,12 +135,10 @@ DEVELOPED_WITH = {
     ),
     "server twice": Case("RUN vllm serve org/model", "fixed port", is_twice=True),
     "deepspeed in a script": Case("RUN bash zero.sh", "--master_port", is_twice=True),
-    "variable of a module": Case("DATA_ROOT=/data RUN python3 uses_module.py", "DATA_ROOT"),
+    "variable of a module": Case("DATA_ROOT=/data RUN python3 uses_module.py"),
     "variable of a script": Case("SEED=3 RUN bash sourced.sh"),
     "script by its absolute path": Case("SEED=3 RUN bash $PWD/sourced.sh"),
-    "exported function": Case(
-        "prepare() { echo ready; }; export -f prepare; RUN bash function.sh", "function prepare"
-    ),
+    "exported function": Case("prepare() { echo ready; }; export -f prepare; RUN bash function.sh"),
     "other home": Case("HOME=$PWD RUN sh -c 'echo ~'", "--env HOME"),
     "redirected input": Case("RUN wc -l < prompts.txt", "no standard input"),
     "process substitution": Case("RUN cat <(echo a)", "only in your shell"),

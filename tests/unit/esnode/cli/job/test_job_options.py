@@ -5,9 +5,12 @@ import os
 
 import click
 import pytest
+from hypothesis import given
+from hypothesis import strategies as st
 
 from esnode.cli.job.options import apply_options, command_document
 from esnode.workloads._model.spec_parser import spec_of
+from esnode.workloads._model.variable_names import with_encoded_names, with_real_names
 from esnode.workloads._process.runnable import named_paths, why_not_runnable
 
 
@@ -17,16 +20,17 @@ def project(tmp_path, monkeypatch):
     for name in ("train.py", "run", "out.txt", "bin/python", "bin/mytool"):
         (tmp_path / name).touch(0o755)
     monkeypatch.chdir(tmp_path)
-    for name in list(os.environ):
-        if not name.startswith("PYTEST"):
-            monkeypatch.delenv(name)
+    for name in os.environ.keys() - {"PYTEST_CURRENT_TEST"}:
+        monkeypatch.delenv(name)
     monkeypatch.setenv("PATH", "bin:/bin")
 
 
-def spec(*command, **options):
+def spec(*command, is_job_file=False, **options):
     options = {"name": None, "gpus": None, "priority": None, "preemptible": False, **options}
     document = command_document(command, options)
-    apply_options(document, options)
+    with pytest.MonkeyPatch.context() as patch:
+        patch.delenv("PYTEST_CURRENT_TEST")
+        apply_options(document, options, is_job_file=is_job_file)
     return spec_of(document)
 
 
@@ -51,8 +55,9 @@ def spec(*command, **options):
 def test_a_command_that_uses_a_local_file_runs_in_the_callers_directory_with_the_callers_path(
     tmp_path, command
 ):
-    job = spec(*command)
-    assert (job.workdir, job.environment) == (str(tmp_path), (("PATH", f"{tmp_path}/bin:/bin"),))
+    for job in spec(*command), spec(*command, is_job_file=True):
+        assert job.workdir == str(tmp_path)
+        assert job.environment == (("PATH", f"{tmp_path}/bin:/bin"),)
 
 
 @pytest.mark.parametrize(
@@ -67,9 +72,16 @@ def test_a_command_that_uses_a_local_file_runs_in_the_callers_directory_with_the
         ("bash", "-c", "echo 'unbalanced"),
     ],
 )
-def test_other_commands_are_tied_to_no_directory_and_get_the_callers_path(tmp_path, command):
-    job = spec(*command)
-    assert (job.workdir, job.environment) == (None, (("PATH", f"{tmp_path}/bin:/bin"),))
+def test_other_commands_run_in_the_callers_directory_unless_a_private_one_is_meant(
+    tmp_path, monkeypatch, command
+):
+    assert spec(*command).workdir == (None if command[0] == "docker" else str(tmp_path))
+    for choice in "is_job_file", "private_workdir", "private_defaults":
+        assert spec(*command, **{choice: True}).workdir is None
+
+    monkeypatch.setattr(os, "access", lambda path, mode: mode != os.W_OK)
+    assert spec(*command).workdir is None
+    assert spec("python", "train.py").workdir == str(tmp_path)
 
 
 def test_a_program_that_only_the_callers_path_has_is_found():
@@ -134,34 +146,93 @@ def test_a_command_that_may_work_is_submitted_without_a_note(capsys, command):
     assert capsys.readouterr().err == ""
 
 
-def test_a_local_checkpoint_directory_does_not_take_away_the_private_directory(tmp_path):
+def test_a_checkpoint_is_in_the_callers_directory_unless_the_job_has_a_private_one(tmp_path):
     (tmp_path / "ckpt").mkdir()
 
     job = spec("mytool", "--save", "ckpt", checkpoint="ckpt")
+    of_a_file = spec("mytool", "--save", "ckpt", checkpoint="ckpt", is_job_file=True)
 
-    assert (job.workdir, job.checkpoint_is_shared) == (None, False)
+    assert (job.workdir, job.checkpoint_is_shared) == (str(tmp_path), True)
+    assert (of_a_file.workdir, of_a_file.checkpoint_is_shared) == (None, False)
 
 
-def test_variables_that_select_an_environment_are_passed_and_secrets_are_named(monkeypatch, capsys):
+def test_all_variables_are_passed_but_those_of_the_login_and_secrets_are_named(monkeypatch, capsys):
     passed = {"HF_HOME": "/cache", "NCCL_DEBUG": "INFO", "TOKENIZERS_PARALLELISM": "false"}
+    passed |= {"SEED": "11", "WINDOW_SIZE": "512", "WINDOW": "8", "PYTHONPATH": ":bin"}
     secrets = {"HF_TOKEN": "hf_abc", "UV_INDEX_URL": "https://ada:abc@index.example/simple"}
-    others = {"CUDA_VISIBLE_DEVICES": "0", "SSH_AUTH_SOCK": "/s", "PYTHONPATH": "bin:"}
+    others = {"CUDA_VISIBLE_DEVICES": "0", "SSH_AUTH_SOCK": "/s", "PAGER": "less"}
     for name, value in (passed | secrets | others).items():
         monkeypatch.setenv(name, value)
 
     environment = dict(spec("true").environment)
 
-    assert environment.pop("PYTHONPATH") == environment.pop("PATH").removesuffix(":/bin")
+    del environment["PATH"]
     assert environment == passed
     noted = capsys.readouterr().err
     assert "HF_TOKEN, UV_INDEX_URL" in noted
     assert "abc" not in noted
 
 
+def test_a_relative_library_path_still_leads_to_the_callers_files(tmp_path, monkeypatch):
+    monkeypatch.setenv("PYTHONPATH", "bin:")
+
+    assert ("PYTHONPATH", f"{tmp_path}/bin") in spec("true", private_workdir=True).environment
+
+
+def test_a_container_gets_the_callers_variables_only_on_request(monkeypatch):
+    monkeypatch.setenv("SEED", "11")
+
+    assert "SEED" not in dict(spec("docker", "run", "image").environment)
+    assert ("SEED", "11") in spec("docker", "run", "image", env_all=True).environment
+
+
+@pytest.mark.parametrize(
+    ("body", "is_passed"),
+    [
+        ('eval "$(modulecmd bash "$@")"', True),
+        ('local key=$1; curl -H "Authorization: Bearer $TOKEN" "$key"', True),
+        ("export HF_TOKEN=abc; train", False),
+        ("login --with ghp_abcdefghijklmnopqrstuvwxyz; train", False),
+    ],
+)
+def test_an_exported_function_is_passed_unless_it_holds_a_secret(
+    monkeypatch, capsys, body, is_passed
+):
+    name, value = "BASH_FUNC_module%%", f"() {{  {body}\n}}"
+    monkeypatch.setenv(name, value)
+
+    environment = dict(spec("true").environment)
+
+    assert all(map(str.isidentifier, environment))  # which an agent of 0.11.0 requires
+    assert with_real_names(environment).get(name) == (value if is_passed else None)
+    assert (name in capsys.readouterr().err) is not is_passed
+    assert with_real_names(dict(spec("true", env=(name,)).environment))[name] == value
+
+
+@given(st.dictionaries(st.text(), st.just("")))
+def test_any_name_of_a_variable_survives_its_encoding(variables):
+    assert with_real_names(with_encoded_names(variables)) == variables
+
+
+def test_an_encoded_name_cannot_set_a_variable_of_the_agent():
+    name = f"JOB_VARIABLE_{b'CUDA_VISIBLE_DEVICES'.hex().upper()}_FOR_ESNODE"
+
+    assert with_real_names({name: "0"}) == {name: "0"}
+
+
+def test_oversized_variables_are_named_and_do_not_prevent_the_submission(monkeypatch, capsys):
+    sizes = {"HUGE": 40_000, "LARGEST": 31_000} | {f"PART_{n}": 30_000 for n in range(5)}
+    for name, size in sizes.items():
+        monkeypatch.setenv(name, "x" * size)
+
+    assert sizes.keys() - dict(spec("true").environment).keys() == {"HUGE", "LARGEST"}
+    assert "too large to pass to the job: HUGE, LARGEST." in capsys.readouterr().err
+
+
 SECRET_NAMES = (
     "DB_PASS", "MYSQL_PWD", "GITHUB_PAT", "OPENAI_APIKEY", "SLACK_WEBHOOK_URL", "SSH_PASSPHRASE",
     "AZURE_STORAGE_CONNECTION_STRING", "NGC_APIKEY", "SSHPASS", "SENTRY_DSN", "MYPW",
-    "WANDB_KEY2", "VLLM_LOGIN",
+    "WANDB_KEY2", "VLLM_LOGIN", "BW_SESSION", "OP_SESSION_team", "AUTHORIZATION",
 )  # fmt: skip
 
 
@@ -173,32 +244,21 @@ SECRET_NAMES = (
         ("OPENAI_ACCOUNT", "sk-abcdefghijklmnopqrstuvwxyz"),
     ],
 )
-def test_a_secret_that_the_script_names_stays_behind(tmp_path, monkeypatch, capsys, name, value):
-    (tmp_path / "train.py").write_text(f'os.environ["{name}"]')
+def test_a_secret_stays_behind(monkeypatch, capsys, name, value):
     monkeypatch.setenv(name, value)
 
     assert dict(spec("python", "train.py").environment).keys() == {"PATH"}
     assert f"secrets are not passed to the job: {name}." in capsys.readouterr().err
 
 
-@pytest.mark.parametrize("name", ["NCCL_IB_PKEY", "NCCL_P2P_BYPASS", "BASH_ENV", "MODULEPATH"])
+@pytest.mark.parametrize(
+    "name", ["NCCL_IB_PKEY", "NCCL_P2P_BYPASS", "BASH_ENV", "GIT_AUTHOR_NAME", "SESSION"]
+)
 def test_an_ordinary_setting_is_passed_without_a_note(monkeypatch, capsys, name):
     monkeypatch.setenv(name, "1")
 
     assert (name, "1") in spec("true").environment
     assert capsys.readouterr().err == ""
-
-
-def test_each_variable_taken_for_the_script_is_named(tmp_path, monkeypatch, capsys):
-    (tmp_path / "train.py").write_text('os.environ["VAULT_ID"], os.getenv("data_dir")')
-    for name in ("VAULT_ID", "data_dir", "HF_HOME"):
-        monkeypatch.setenv(name, "abc")
-
-    spec("python", "train.py")
-
-    noted = capsys.readouterr().err
-    assert "the job gets your VAULT_ID, data_dir, which" in noted
-    assert "abc" not in noted
 
 
 def test_a_launcher_that_wants_more_gpus_than_the_job_has_is_refused(capsys):
@@ -221,16 +281,6 @@ def test_a_script_that_gives_docker_its_indexes_gets_a_warning(tmp_path, capsys)
     spec("bash", "run.sh", gpus=2)
 
     assert "Give the container the GPUs in $ESNODE_JOB_GPU_UUIDS" in capsys.readouterr().err
-
-
-def test_variables_that_the_script_names_are_passed(tmp_path, monkeypatch):
-    (tmp_path / "train.py").write_text('os.environ["MAX_TOKENS"]')
-    (tmp_path / "Makefile").write_text("train:\n\techo $(LR)")
-    for name in ("LR", "MAX_TOKENS"):
-        monkeypatch.setenv(name, "1")
-
-    assert dict(spec("python", "train.py").environment).keys() == {"MAX_TOKENS", "PATH"}
-    assert dict(spec("make").environment).keys() == {"LR", "PATH"}
 
 
 @pytest.mark.parametrize(

@@ -3,6 +3,7 @@ otherwise.
 """
 
 import os
+import random
 import shlex
 
 import pytest
@@ -11,11 +12,13 @@ from hypothesis import strategies as st
 
 from esnode.cli.job import _shell_differences
 from esnode.cli.job._caller_process import add_caller_process
+from esnode.cli.job._run_scripts import run_scripts
 from esnode.cli.job._shell_differences import directory_note, shell_differences
 from esnode.cli.job._shell_functions import missing_functions
 from esnode.cli.job.options import apply_options, command_document
 from esnode.workloads._model.caller import caller_process
 from esnode.workloads._model.spec_parser import spec_of
+from esnode.workloads._model.stored_scripts import unpack
 
 
 class WithoutPytest(dict):
@@ -38,7 +41,7 @@ def spec(command, **given):
     options = {"name": None, "gpus": 1, "priority": None, "preemptible": False, **given}
     document = command_document(shlex.split(command), options)
     apply_options(document, options | {"is_forced": True})
-    add_caller_process(document, may_use_directory=True)
+    add_caller_process(document, options)
     return spec_of(document)
 
 
@@ -97,22 +100,15 @@ def test_an_ordinary_script_gets_no_note(tmp_path, text):
     assert notes_for_script(tmp_path, text) == []
 
 
-def test_all_variables_can_be_passed_but_no_secret():
-    os.environ |= {"DATA_ROOT": "/data", "MY_TOKEN": "abc"}
-
-    (note,) = shell_differences(spec("true"))
-    with_all = spec("true", env_all=True)
-
-    assert "does not get your DATA_ROOT, MY_TOKEN." in note
-    assert {"DATA_ROOT", "MY_TOKEN", "SSH_AUTH_SOCK"} & dict(with_all.environment).keys() == {
-        "DATA_ROOT"
-    }
+def test_the_submission_says_when_a_job_gets_a_private_directory():
+    assert "runs in a private directory" in directory_note(spec("tool", private_defaults=True))
+    assert directory_note(spec("tool", checkpoint="out")) == ""
 
 
-def test_the_submission_says_when_files_may_be_deleted(tmp_path):
-    assert f"runs in {tmp_path}. On a node without it" in directory_note(spec("tool"))
-    assert "runs in a private directory" in directory_note(spec("tool", checkpoint="out"))
-    assert directory_note(spec("tool", workdir=".")) == ""
+def test_an_exported_function_gets_no_warning():
+    os.environ |= {"BASH_FUNC_conda%%": "() { :; }"}
+
+    assert not any(missing_functions(spec("bash -c 'conda activate vision'")))
 
 
 @pytest.mark.parametrize(
@@ -124,7 +120,7 @@ def test_the_submission_says_when_files_may_be_deleted(tmp_path):
         ("pyenv activate vision", True),
         ("workon vision", True),
         ("spack load cuda", True),
-        ("module load cuda", True),
+        ("module load cuda", False),
         ("source ~/.bashrc; conda activate vision", True),
         ("source ~/.bashrc; nvm use 20", False),
         ("source /opt/conda/etc/profile.d/conda.sh; conda activate vision", False),
@@ -171,6 +167,58 @@ def test_the_submission_records_the_files_that_the_job_reads(tmp_path, command, 
     files = caller_process(dict(spec(command, **options).environment)).files
 
     assert files.keys() == {str(tmp_path / name) for name in expected}
+
+
+@pytest.mark.parametrize(
+    ("command", "expected"),
+    [
+        ("python -u a.py --template b.py a.yaml", ["a.py"]),
+        ("env A=1 torchrun --nproc-per-node 2 a.py", ["a.py"]),
+        ("uv run python a.py", ["a.py"]),
+        ("python -m a", ["a.py"]),
+        ("python -m torch.distributed.run a.py", ["a.py"]),
+        ("./plain a.py", ["plain"]),
+        ("bash plain", ["plain"]),
+        ("bash -lc 'python a.py | tee log; cd sub && python b.py'", ["a.py", "sub/b.py"]),
+        ("bash -e -o pipefail -c 'python a.py\npython b.py'", ["a.py", "b.py"]),
+        ("bash plain -c b.py", ["plain"]),
+        # The job may write these.
+        ("python -m black a.py", []),
+        ("tool --output a.py", []),
+        ("python -c pass a.py", []),
+        ("sh -c 'python a.py > b.py && python b.py'", ["a.py"]),
+        ("sh -c 'python a.py --out=b.py && python b.py'", ["a.py"]),
+        ("sh -c 'git pull && python a.py'", []),
+    ],
+)
+def test_the_scripts_that_the_command_runs_are_stored(tmp_path, command, expected):
+    (tmp_path / "sub").mkdir()
+    for name in ("a.py", "b.py", "a.yaml", "plain", "sub/b.py"):
+        (tmp_path / name).write_text(f"#!/bin/sh\n# {name}")
+
+    caller = caller_process(dict(spec(command).environment))
+
+    stored = {path: unpack(text, caller.files[path]) for path, text in caller.scripts.items()}
+    assert stored == {str(tmp_path / name): (tmp_path / name).read_bytes() for name in expected}
+
+
+def test_a_large_script_is_not_stored_so_that_its_job_can_still_move(tmp_path):
+    (tmp_path / "a.py").write_bytes(random.Random(0).randbytes(20_000))
+
+    assert all(caller_process(dict(spec("python a.py").environment)).scripts.values())
+    os.environ["LARGE"] = "x" * 20_000
+    scripts = caller_process(dict(spec("python a.py").environment)).scripts
+    assert scripts == {str(tmp_path / "a.py"): ""}
+
+
+@settings(suppress_health_check=[HealthCheck.function_scoped_fixture])
+@given(st.lists(st.sampled_from(["sh ", "-c ", "-m ", "cd ", "python ", "a.py", *"~/ ';\n>="])))
+def test_any_command_can_be_searched_for_scripts(tmp_path, parts):
+    (tmp_path / "a.py").touch()
+    text = "".join(parts)
+
+    for command in ["sh", "-c", text], ["python", *text.split(" ")]:
+        assert set(run_scripts(command)) <= {str(tmp_path / "a.py")}
 
 
 @settings(suppress_health_check=[HealthCheck.function_scoped_fixture])

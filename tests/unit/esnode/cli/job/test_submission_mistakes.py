@@ -102,19 +102,19 @@ def test_job_passes_on_a_port_only_if_its_user_chose_it(monkeypatch, variables, 
 _READS_PORT = "python -c 'pass' --port $MASTER_PORT"
 _LAUNCH = "torchrun --master_port $MASTER_PORT"
 _ONE_OR_MORE = f"N=1; if [ -f hosts ]; then N=$(wc -l < hosts); fi; {_LAUNCH} --nnodes $N"
+_PORTS = ["MASTER_PORT", "PET_MASTER_PORT"]
 _RANK = ("RANK=1", "WORLD_SIZE=2")
 
 
 @pytest.mark.parametrize(
     ("script", "options", "inherited"),
     [
-        (_READS_PORT, {"env": _RANK}, ["MASTER_PORT"]),
-        ("true", {"env": _RANK, "env_all": True}, ["MASTER_PORT", "PET_MASTER_PORT"]),
-        (f"{_LAUNCH} --nnodes 2 --node_rank $1", {}, ["MASTER_PORT"]),
-        (f"{_LAUNCH} --nnodes $(wc -l < hosts) --node_rank $1", {}, ["MASTER_PORT"]),
-        (f"{_ONE_OR_MORE} --node_rank $NODE_RANK", {"env": ["NODE_RANK=0"]}, ["MASTER_PORT"]),
-        ("torchrun --nnodes 2", {"env_all": True}, ["MASTER_PORT", "PET_MASTER_PORT"]),
-        ("torchrun --nnodes 2", {}, []),
+        (_READS_PORT, {"env": _RANK}, _PORTS),
+        ("true", {"env": _RANK, "env_all": True}, _PORTS),
+        (f"{_LAUNCH} --nnodes 2 --node_rank $1", {}, _PORTS),
+        (f"{_LAUNCH} --nnodes $(wc -l < hosts) --node_rank $1", {}, _PORTS),
+        (f"{_ONE_OR_MORE} --node_rank $NODE_RANK", {"env": ["NODE_RANK=0"]}, _PORTS),
+        ("torchrun --nnodes 2", {}, _PORTS),
         (_ONE_OR_MORE, {}, []),
         (f"{_LAUNCH} --nnodes 1 --node_rank 0", {"env_all": True}, []),
         (_READS_PORT, {"env": ("RANK=0", "WORLD_SIZE=1")}, []),

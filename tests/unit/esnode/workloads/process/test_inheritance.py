@@ -24,6 +24,7 @@ from esnode.workloads._model.job import Owner
 from esnode.workloads._model.outside_sessions import uses_outside_session
 from esnode.workloads._model.script_arguments import code_with_arguments
 from esnode.workloads._model.several_nodes import spans_several_nodes
+from esnode.workloads._model.stored_scripts import pack
 from esnode.workloads._process import ports
 from esnode.workloads._process.adapters import JobAllocation
 from esnode.workloads._process.inheritance import inherit
@@ -126,9 +127,13 @@ def test_a_port_is_given_only_if_it_is_free_and_no_other_job_has_it(monkeypatch)
         st.none() | st.text().map("/{}".format),
         st.dictionaries(st.text(max_size=50).map("/{}".format), st.just("0123abcd"), max_size=5),
         st.booleans(),
-    )
+        scripts=st.just({}),
+    ),
+    st.binary().map(pack) | st.just(""),
 )
-def test_the_callers_process_survives_its_encoding(caller):
+def test_the_callers_process_survives_its_encoding(caller, packed):
+    caller = caller._replace(scripts=dict.fromkeys(list(caller.files)[:2], packed))
+
     assert caller_process(caller.variables()) == caller
 
 
