@@ -15,6 +15,7 @@ Every increase of a counter goes to some consumer, so the consumers add up to th
 """
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from statistics import fmean
 from typing import TYPE_CHECKING, NamedTuple
 
 import msgspec
@@ -229,7 +230,7 @@ class UsageMeter:
         self.measured = set()
         for workload, consumer in consumers:
             gpu_readings = [readings[uuid] for uuid in workload.gpus if uuid in readings]
-            draw_ratio = self._draws.ratio(gpu_readings[0].identity.uuid) if gpu_readings else None
+            draw_ratio = self._draws.mean_ratio(gpu.identity.uuid for gpu in gpu_readings)
             job = workload.job
             # A curve learned for this workload overrides the job's curve, which overrides the
             # estimate from the readings.
@@ -275,7 +276,8 @@ class UsageMeter:
                 if context.limit_source(gpu.identity.uuid) == "policy":
                     # The saving is the uncapped power needed for the same work, minus the draw.
                     uncapped_watts = draw_ratio * (gpu.power_limit_max_watts or 0.0)
-                    saved_watts[consumer] = uncapped_watts * speed.ratio - (gpu.power_watts or 0.0)
+                    draw_watts = fmean(reading.power_watts or 0.0 for reading in gpu_readings)
+                    saved_watts[consumer] = uncapped_watts * speed.ratio - draw_watts
         self._optimizer_joules = dict(context.optimizer_joules)
         return saved_watts
 

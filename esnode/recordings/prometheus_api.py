@@ -28,6 +28,10 @@ _SPLIT_MS_MIN = 1000
 _PASTED_SUFFIX = re.compile(r"/(graph|query|api/v1(/\w+)?)?/*$")
 # Words in a server's error which suggest that a smaller query could succeed.
 _LIMIT_ERROR = re.compile(r"too many|exceed|limit|timed out", re.IGNORECASE)
+_THANOS_PARAMETERS = {"max_source_resolution": "0s", "partial_response": "false"}
+"""Thanos would otherwise pick downsampled data by a query's step, so that a coarse query finds
+periods that have no raw samples. It would also leave out the nodes of a store that is down.
+"""
 
 
 class _QueryTooLarge(RecordingError):
@@ -75,6 +79,7 @@ class PrometheusApi:
         """Without credentials."""
         # The keys are the server's warnings; the dictionary serves as an ordered set.
         self.warnings: dict[str, None] = {}
+        self._parameters = _THANOS_PARAMETERS
         request_headers = dict(headers or {})
         if token:
             request_headers["Authorization"] = f"Bearer {token}"
@@ -171,6 +176,9 @@ class PrometheusApi:
     def _request(self, method: str, path: str, query: Mapping[str, Any]) -> Any:
         """Return the `data` of a successful response, or raise the error that fits."""
         status, location, document = self._send(method, path, query)
+        if status == 400 and any(name in str(document) for name in self._parameters):
+            self._parameters = {}  # most servers ignore a parameter that they do not know
+            status, location, document = self._send(method, path, query)
 
         # Retry while the server is busy, but do not repeat a query that has timed out.
         for seconds in _RETRY_SECONDS:
@@ -216,6 +224,7 @@ class PrometheusApi:
         """Return the status, the target of a redirect, and the body if it is a JSON object."""
         url = f"{self.url}/api/v1/{path}"
         body = bytearray()
+        query = {**query, **self._parameters}
         form, parameters = (query, None) if method == "POST" else (None, query)
         try:
             with self._client.stream(method, url, data=form, params=parameters) as response:

@@ -1,6 +1,6 @@
 """Cluster-wide job listing, with bounded concurrency, timeouts and a short cache."""
 
-from collections.abc import Awaitable, Callable, Collection
+from collections.abc import Awaitable, Callable, Collection, Iterable
 from dataclasses import field
 
 import trio
@@ -97,8 +97,8 @@ class JobLister:
     """Returns the backups of the jobs on these nodes and on removed nodes."""
     curves: LearnedCurves = field(default_factory=LearnedCurves)
     """How each workload's speed depends on its power limit."""
-    uncapped_ratio: Callable[[str], float | None] = lambda uuid: None
-    """Returns the draw of a GPU without a cap, as a fraction of its maximum limit."""
+    uncapped_ratio: Callable[[Iterable[str]], float | None] = lambda uuids: None
+    """Returns the mean draw of some GPUs without a cap, as a fraction of their maximum limit."""
     own_limit: Callable[[str], int | None] = lambda uuid: None
     """Returns the limit that a GPU's job asked for."""
     limit_source: Callable[[str], str] = lambda uuid: ""
@@ -178,7 +178,7 @@ class JobLister:
 
         # A curve that was learned for this workload overrides the estimate from the readings.
         own_curve = workload and self.curves.own_curve_of(workload, readings)
-        draw_ratio = self.uncapped_ratio(row.gpu_uuids[0])
+        draw_ratio = self.uncapped_ratio(row.gpu_uuids)
         curve = (
             own_curve.curve
             if own_curve

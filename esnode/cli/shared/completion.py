@@ -81,7 +81,8 @@ class _SettingCompleter(click.types.StringParamType):
         return [CompletionItem(name) for name in sorted(names) if name.startswith(incomplete)]
 
 
-TYPES: dict[str, click.ParamType[Any]] = {
+# The annotation is quoted, because `ParamType` takes no argument before click 8.4.
+TYPES: "dict[str, click.ParamType[Any]]" = {
     **dict.fromkeys(("rack", "racks", "rack_id"), NameCompleter("racks")),
     **dict.fromkeys(("assignment", "setting"), _SettingCompleter()),
     "job": NameCompleter("jobs"),

@@ -188,7 +188,7 @@ def make_migration_service(
         clock=boottime_seconds,
         held_jobs=recovery.held_jobs,
         curves=local_scheduler.curves,
-        uncapped_ratio=power.uncapped_draws.ratio,
+        uncapped_ratio=power.uncapped_draws.mean_ratio,
         own_limit=power.limits.job_limit_watts,
         limit_source=power.limit_source,
     )

@@ -5,7 +5,8 @@ budget's effect need that figure, so the agent keeps a running mean from the tim
 processes ran unthrottled.
 """
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
+from statistics import fmean
 
 from esnode.readings.gpu import SW_POWER_CAP, GpuReading
 from esnode.readings.snapshot import Snapshot
@@ -61,6 +62,11 @@ class UncappedDraws:
         """Return the draw as a part of the GPU's maximum limit; None if it was never seen."""
         _, ratio = self._known.get(uuid, (None, None))
         return ratio
+
+    def mean_ratio(self, uuids: Iterable[str]) -> float | None:
+        """Return the mean `ratio` of a job's GPUs, without those that were never seen uncapped."""
+        ratios = [ratio for uuid in uuids if (ratio := self.ratio(uuid)) is not None]
+        return fmean(ratios) if ratios else None
 
 
 def _is_busy(reading: GpuReading) -> bool:

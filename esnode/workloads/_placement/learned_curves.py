@@ -79,10 +79,10 @@ class LearnedCurves:
         }
 
     def observe(self, snapshot: Snapshot, running: Iterable[Job]) -> None:
-        """Track the uncapped draw of each job's first GPU."""
+        """Track the uncapped draw of each job's GPUs."""
         self._draws.observe(snapshot)
         self._gpus = [gpu.reading for gpu in snapshot.gpus if gpu.reading]
-        self._draw_ratios = {job.id: self._draws.ratio(job.gpus[0]) for job in running if job.gpus}
+        self._draw_ratios = {job.id: self._draws.mean_ratio(job.gpus) for job in running}
 
     def learn_paces(self, snapshot: Snapshot, workloads: Iterable[Workload]) -> None:
         """Record the speeds of the workloads that report steps or tokens."""
@@ -95,7 +95,7 @@ class LearnedCurves:
                 continue
             self._levels[workload.key] = pace.levels
             if pace.levels and pace.levels != recorded.get(workload.key):
-                ratio = self._draws.ratio(workload.gpus[0])
+                ratio = self._draws.mean_ratio(workload.gpus)
                 assumed = running_curve(workload.job, gpus, ratio, self.site)
                 self.runs.update(workload, pace, gpus, assumed)
             if workload.job and (record := self.runs.find(workload, gpus)) and record.curve:

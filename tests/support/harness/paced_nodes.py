@@ -106,7 +106,7 @@ class PacedNode:
             peers=None,
             clock=None,
             curves=self.curves,
-            uncapped_ratio=self.draws.ratio,
+            uncapped_ratio=self.draws.mean_ratio,
         )
         row = lister._with_usage(listed(JobView(job=self.job)))
         return decode_job_list(encode_job_list([row], 0))[0][0]

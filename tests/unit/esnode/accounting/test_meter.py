@@ -183,3 +183,24 @@ def test_processes_outside_any_job_are_charged_to_their_users():
 
     charged = {bucket.consumer.user: usage.gpu_seconds for bucket, usage in meter.pending.items()}
     assert charged == pytest.approx({"1001": 2, "1002": 1})
+
+
+@pytest.mark.parametrize("demands", [(690, 560), (560, 690)])
+def test_speed_follows_from_the_mean_uncapped_draw_of_a_jobs_gpus(demands):
+    bench = Bench()
+
+    def observe(limit):
+        snapshot = bench.step(1, min(limit, demands[0]), slurm("1"), limit=limit)
+        (workload,) = bench.workloads(snapshot)
+        (first,) = snapshot.gpus
+        second = bench.step(0, min(limit, demands[1]), slurm("1"), limit=limit).gpus[0].reading
+        second = replace(second, identity=replace(second.identity, uuid="second", index=1))
+        gpus = first, replace(first, uuid="second", reading=second)
+        workloads = [replace(workload, gpus=(GPU, "second"))]
+        bench.meter.observe(replace(snapshot, gpus=gpus), workloads, bench.context())
+
+    observe(700)
+    observe(400)
+
+    (speed,) = bench.meter.speeds.values()
+    assert speed.ratio == pytest.approx(replay_curve(625 / 700).work_ratio(4 / 7))
