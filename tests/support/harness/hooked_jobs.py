@@ -237,6 +237,8 @@ class HookedJob:
         self.server = server
         self._request_file = folder / "request.json"
         self.attempts: list[Attempt] = []
+        self.earlier_attempts_count = 0
+        """Of a job whose folder is from a recording."""
 
     def start(self, script: Path, *arguments: str, pauses: tuple[str, ...] = ()) -> Attempt:
         """Start the job's next attempt, with no artificial delay in its training steps."""
@@ -247,7 +249,7 @@ class HookedJob:
             hook_folder=self.server.hook_folder,
             checkpoint_folder=str(self.folder / "out"),
             job_id=self.id,
-            attempt=len(self.attempts) + 1,
+            attempt=self.earlier_attempts_count + len(self.attempts) + 1,
             request_file=str(self._request_file),
             python_path=None,
             report_folder=str(self.report_folder),
