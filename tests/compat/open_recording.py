@@ -13,7 +13,7 @@ from functools import partial
 from pathlib import Path
 
 from tests.compat.racks import UpgradingRack
-from tests.compat.recorded_state import stored_facts
+from tests.compat.recorded_state import releases_since, stored_facts
 from tests.support.harness.agents import eventually
 from tests.support.harness.power_racks import NAMES, PowerRack
 
@@ -25,6 +25,12 @@ def check_facts(agent, version, expected):
     found = stored_facts(agent, version)
     for name in found.keys() & GROWING:
         found[name] = sorted((Counter(found[name]) & Counter(expected[name])).elements())
+    if version not in releases_since("0.3.0"):
+        # These releases served a migrated job's arrival as the time of its submission.
+        found, expected = (
+            facts | {"jobs": [json.loads(job)[:-1] for job in facts["jobs"]]}
+            for facts in (found, expected)
+        )
     lost = {name: (found[name], old) for name, old in expected.items() if found[name] != old}
     assert not lost, lost
 

@@ -27,10 +27,8 @@ STEPS_COUNT = 12
 NAMESPACES = ("unshare", "--map-root-user", "--net", "--mount", "--time", "--fork", "--kill-child")
 
 
-def slow_but_the_last(versions):
-    return [
-        pytest.param(one, marks=() if one == LAST_RELEASE else pytest.mark.slow) for one in versions
-    ]
+def case(version, *more):
+    return pytest.param(version, *more, marks=() if version == LAST_RELEASE else pytest.mark.slow)
 
 
 def unpack(folder, version):
@@ -52,7 +50,7 @@ def open_in_the_recorded_boot(folder, version):
     return subprocess.run(command, cwd=REPOSITORY, capture_output=True, text=True, check=False)
 
 
-@pytest.mark.parametrize("version", slow_but_the_last(COMMITS))
+@pytest.mark.parametrize("version", [case(version) for version in COMMITS])
 def test_state_directories_open_whole(tmp_path_factory, version):
     folder = tmp_path_factory.mktemp("state")
     unpack(folder, version)
@@ -82,8 +80,16 @@ def server(tmp_path_factory):
 
 
 @pytest.mark.xdist_group("recorded-trainings")
-@pytest.mark.parametrize("framework", FRAMEWORKS)
-@pytest.mark.parametrize("version", slow_but_the_last(releases_since("0.6.0")))
+@pytest.mark.parametrize(
+    ("version", "framework"),
+    [
+        case(version, framework)
+        for version in releases_since("0.6.0")
+        for framework in FRAMEWORKS
+        # That hook knew a Lightning run by its absolute folder, which a recording does not keep.
+        if (version, framework) != ("0.6.0", "lightning")
+    ],
+)
 def test_saved_training_continues_at_its_step(server, tmp_path, version, framework):
     unpack(tmp_path, version)
     with closing(HookedJob(server, tmp_path / framework)) as job:
