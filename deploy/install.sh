@@ -185,7 +185,8 @@ uninstall_esnode() {
     finish "Uninstalled esnode. Kept /etc/esnode and /var/lib/esnode*; power limits stay until a reboot."
 }
 
-UNITS='esnode-gate.service esnode.service esnode-power.socket esnode-power.service esnode-shutdown.service'
+UNITS='esnode-gate.service esnode-slurm-gate.service esnode.service esnode-power.socket
+    esnode-power.service esnode-shutdown.service'
 LINKS='bin/esnode bin/esnode-core share/man/man1/esnode.1.gz share/bash-completion/completions/esnode
     share/zsh/site-functions/_esnode share/fish/vendor_completions.d/esnode.fish'
 MARKER=.installed-archive

@@ -211,14 +211,15 @@ case $action in
         echo "To let a user submit jobs, run: sudo usermod -aG esnode-users USER" ;;
     upgrade)
         prepare
-        # Creates the alias esnode-core.service, which releases before 0.3.0 did not have.
+        # Creates the links that the earlier release did not have, such as that of Slurm's gate.
         if [ "$(systemctl is-enabled esnode.service 2> /dev/null)" = enabled ]; then enable_agent; fi
         is_masked || if_running try-restart esnode.service || warn_of_failed_start ;;
     remove)
         rm -f $logind_settings
         # Disable the gate first: stopping it would also stop the services that require it.
         systemctl --quiet disable esnode-gate.service esnode.service
-        if_running stop esnode-gate.service esnode.service esnode-power.socket esnode-power.service esnode-shutdown.service
+        if_running stop esnode-gate.service esnode-slurm-gate.service esnode.service esnode-power.socket \
+            esnode-power.service esnode-shutdown.service
         if is_wheel; then delete_units; fi ;;
     *) die "usage: service.sh install|upgrade|remove|allow-jobs" 2 ;;
 esac

@@ -61,14 +61,17 @@ def test_the_deb_caps_through_the_helper_and_leaves_only_state(host, packages):
     assert sorted(host.run(FIND_FILES).split()) == KEPT_FILES
 
 
-def test_the_gate_holds_slurmd_until_the_cap_is_in_force(host, packages):
+@pytest.mark.parametrize("gate", ["esnode-slurm-gate", "esnode-gate"])
+def test_the_gate_holds_slurmd_until_the_cap_is_in_force(host, packages, gate):
     host.run(f"dpkg -i {host.upload(packages.deb)}")
     cap(host)
     host.run("cat > /etc/systemd/system/slurmd.service", input="[Service]\nExecStart=sleep 1h\n")
     host.run("systemctl stop esnode esnode-power.socket; systemctl mask esnode-power.socket")
 
-    host.run("systemctl enable esnode-gate; systemctl start --no-block slurmd")
-    host.wait_for("journalctl -u esnode-gate | grep 'cannot connect to the power helper'")
+    if gate == "esnode-gate":  # the other is on by default
+        host.run("systemctl mask esnode-slurm-gate; systemctl enable esnode-gate")
+    host.run("systemctl start --no-block slurmd")
+    host.wait_for(f"journalctl -u {gate} | grep 'cannot connect to the power helper'")
     assert host.unit("slurmd", "MainPID") == "0"
 
     host.run("systemctl unmask esnode-power.socket; systemctl start esnode-power.socket")
