@@ -12,7 +12,7 @@ from cluster.rack.conditions import Condition, ConditionKind
 from esnode.readings.hardware import NvmeReading
 from esnode.readings.snapshot import Snapshot
 from esnode.telemetry._gpu_problems import detected_problems
-from esnode.telemetry._memory_repairs import is_repair_precautionary
+from esnode.telemetry._memory_repairs import is_flag_unfounded, is_repair_precautionary
 
 
 def hardware_conditions(snapshot: Snapshot) -> Iterator[Condition]:
@@ -77,6 +77,12 @@ def _wear(snapshot: Snapshot) -> Iterator[tuple[str, str]]:
             yield (
                 gpu.uuid,
                 f"GPU {gpu.index} replaces memory with corrected errors at its next reset",
+            )
+        elif is_flag_unfounded(gpu, snapshot):
+            yield (
+                gpu.uuid,
+                f"GPU {gpu.index} reports unrepairable memory, as all GPUs here do, but has never "
+                "had a memory error",
             )
 
 

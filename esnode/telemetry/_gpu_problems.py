@@ -8,6 +8,7 @@ from cluster.rack.conditions import KIND_TRAITS, Condition, ConditionKind, KindT
 from esnode.readings._ignoring.entries import entry_of
 from esnode.readings.events import GpuFault
 from esnode.readings.snapshot import GpuState, Snapshot
+from esnode.telemetry._memory_repairs import is_flag_unfounded
 from esnode.telemetry.events.remedies import FAULT_REMEDIES, Remedy
 from esnode.telemetry.events.xids import explain_action
 
@@ -92,7 +93,7 @@ def _gpu_faults(snapshot: Snapshot) -> Iterator[GpuProblem]:
         for fault in with_pending_recovery((), snapshot.gpus)
     }
     for gpu in snapshot.gpus:
-        if reason := _memory_fault(gpu):
+        if reason := _memory_fault(gpu, snapshot):
             state_reasons[gpu.uuid] = reason
             messages[gpu.uuid] = f"GPU {gpu.uuid}: {reason}"
     indices = {gpu.uuid: str(gpu.index) for gpu in snapshot.gpus if gpu.index is not None}
@@ -119,12 +120,12 @@ def _entries_of_fault(uuid: str, snapshot: Snapshot) -> tuple[str, ...]:
     return tuple(entry_of(kind, uuid) for kind in kinds)
 
 
-def _memory_fault(gpu: GpuState) -> str:
+def _memory_fault(gpu: GpuState, snapshot: Snapshot) -> str:
     if gpu.reading is None:
         return ""
     if gpu.reading.is_remap_failed:
         return "memory row remapping failed"
-    if gpu.detail and gpu.detail.is_memory_unrepairable:
+    if gpu.detail and gpu.detail.is_memory_unrepairable and not is_flag_unfounded(gpu, snapshot):
         return "unrepairable memory; replace the GPU"
     has_errors = gpu.has_new_ecc_errors or any(
         count.errors_total

@@ -197,3 +197,26 @@ async def test_gpu_that_is_at_its_limit_when_the_agent_starts_is_critical(agent_
 
     async with agent_on(machine) as (agent, _):
         assert agent.node.thermal_monitor.decisions[0].state_name == "critical"
+
+
+@pytest.mark.parametrize(
+    ("values", "states"),
+    [
+        ({}, ["idle", "idle"]),
+        ({"ecc.1.1": 1}, ["idle", "faulty"]),
+        ({"remapped_rows_uncorrected": 1}, ["idle", "faulty"]),
+        ({"unrepairable_memory": 0}, ["faulty", "idle"]),
+    ],
+)
+async def test_unrepairable_flag_of_all_gpus_needs_an_error_to_close_one(
+    agent_on, autojump_clock, values, states
+):
+    """All GPUs of a Vera Rubin tray set the flag."""
+    machine = machine_of("GB200")
+    for gpu in machine.gpus:
+        gpu["unrepairable_memory"] = 1
+    machine.gpus[1] |= values
+
+    async with agent_on(machine) as (agent, _):
+        assert list(agent.gpu_states().values()) == states
+        assert len(agent.free_gpus()) == states.count("idle")

@@ -19,7 +19,7 @@ from typing import Literal, TypedDict
 
 from esnode.control.calibration._readings import DISK, EXIT, Phase, Reading, Readings
 from esnode.control.calibration.analysis import Result
-from esnode.power.measure.compliance import _STANDARD_ERRORS, _is_near_minimum
+from esnode.power.measure.compliance import _STANDARD_ERRORS, _allows, _is_near_minimum
 from esnode.power.measure.demand._gang_balance import CLOCK_EXPONENT
 from esnode.power.measure.node_meter_check import _STUCK_RATIO
 from esnode.power.measure.settling import ERROR_RATIO
@@ -174,7 +174,9 @@ def _check_settling(readings: Readings, result: Result | None) -> Finding:
             limit = phase.limit_watts(gpu)
             allowed = limit * (1 + ERROR_RATIO)
             if phase.level_ratio == 0 and phase.mode == "memory":
-                if not _is_near_minimum(limit, draw):
+                # The steps have shown what this GPU draws at its lowest limit, and accepted that.
+                is_as_before = _allows(result.gpus[gpu].low_draw_watts or 0, draw)
+                if not (is_as_before or _is_near_minimum(limit, draw, maximum_watts=0)):
                     return False, f"a GPU drew {draw:.0f} W at {limit} W under memory-bound load"
                 allowed = max(allowed, draw * (1 + ERROR_RATIO))
                 settled = next(sample for sample in samples if sample.draw_watts <= allowed)
@@ -335,7 +337,13 @@ def _check_clocks(readings: Readings, result: Result | None) -> Finding:
     relevant_ratios: list[float] = []
     for gpu, fastest in enumerate(readings.clock_max_megahertz):
         demand = curve[0].draw_watts(gpu)
-        points = _clocks_by_limit(curve[1:], gpu, demand)
+        # A limit that the GPU cannot reach says nothing about its clock.
+        least_watts = result.gpus[gpu].low_draw_watts or 0
+        points = [
+            (watts, clock)
+            for watts, clock in _clocks_by_limit(curve[1:], gpu, demand)
+            if _allows(watts, least_watts)
+        ]
         if not (points and fastest):
             return None, "a GPU reported no clock at a limit well below its draw"
         # The lowest and the highest limit in watts, each with its clock in MHz.

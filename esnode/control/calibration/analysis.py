@@ -21,6 +21,7 @@ from esnode.power.measure.compliance import _allows, _floor_share_watts, _is_nea
 from esnode.power.measure.settling import ERROR_RATIO
 from esnode.power.measure.supply import Chassis, Efficiency
 from esnode.power.plan.split import NodePart, floor_watts
+from esnode.readings.limits import LimitRange
 from esnode.readings.schemas.power import NodeMeterStatus
 
 AVERAGE_SECONDS = 1.0
@@ -146,7 +147,7 @@ def analyze(
 
     `rest` in a name means the node's non-GPU draw: the meter's reading minus the GPUs' draw.
     """
-    gpus = [_analyze_gpu(steps, gpu, watts) for gpu, watts in lowest_limits(parts).items()]
+    gpus = [_analyze_gpu(steps, part.range) for part in parts if part.range.kind == "gpu"]
     highest_rest_watts, _ = _rest_watts(steps)
     meter_problem = _meter_problem(steps)
     is_fitted = any(step.is_rest_fitted for step in steps)
@@ -226,12 +227,13 @@ def lowest_limits(parts: Sequence[NodePart]) -> Mapping[str, int]:
     }
 
 
-def _analyze_gpu(steps: Sequence[Step], gpu: str, lowest_watts: int) -> GpuResult:
+def _analyze_gpu(steps: Sequence[Step], limits: LimitRange) -> GpuResult:
     """Decide whether a GPU obeyed its limits, and how fast.
 
     The verdict is "unknown" without readings, "rejected" if the lowest limit was not written,
     "exceeded" if a step's mean draw was above its limit, and otherwise "obeyed".
     """
+    gpu, lowest_watts = limits.device, limits.minimum_watts
     if not all(step.steady_watts(gpu) for step in steps):
         return GpuResult(uuid=gpu, verdict="unknown", lowest_limit_watts=lowest_watts)
     low_steps = [step for step in steps if step.is_low]
@@ -241,7 +243,8 @@ def _analyze_gpu(steps: Sequence[Step], gpu: str, lowest_watts: int) -> GpuResul
     reachable_watts = float(lowest_watts)
     responds = high_watts >= _RESPONSE_RATIO_MIN * low_watts
     misses_limit = not _allows(lowest_watts, low_watts)
-    if misses_limit and responds and _is_near_minimum(lowest_watts, low_watts):
+    is_near = _is_near_minimum(lowest_watts, low_watts, limits.maximum_watts)
+    if misses_limit and responds and is_near:
         # Some GPUs cannot quite reach their lowest limit. If the draw does respond to the limit,
         # the GPU is measured against the draw that it reaches.
         reachable_watts = low_watts

@@ -44,7 +44,7 @@ CHANGE_RATIO = 0.02
 HOLDS_MAX = 3
 """A step is extended to at most this many hold times while the limits change."""
 LOADED_RATIO = 1.2
-"""A GPU must draw this multiple of its lowest limit, or that limit proves nothing."""
+"""A GPU must draw this multiple of its lowest limit and of its idle draw, to prove that limit."""
 
 
 class Experiment:
@@ -196,9 +196,9 @@ class Experiment:
     def _unloaded_gpus(self, limits: list[EnforcedLimit]) -> Iterator[str]:
         """Yield the cause for each GPU that draws too little to test its lowest limit."""
         by_gpu = {limit.device: limit for limit in limits}
-        for gpu, lowest_watts in self._lowest.items():
+        for gpu in self._lowest:
             limit = by_gpu.get(gpu)
-            needed = LOADED_RATIO * lowest_watts
+            needed = LOADED_RATIO * self._writer.devices.least_draw_watts(gpu)
             if limit is None or (draw := self._draw(limit)) is None:
                 yield f"{gpu} does not report its draw; see `esnode diagnostics`"
             elif draw < needed:

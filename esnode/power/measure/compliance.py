@@ -49,6 +49,12 @@ _BUSY_RATIO = 0.7
 """Ripple is measured over the latest run of readings above this part of the limit."""
 _NEAR_MINIMUM_RATIO = 1.4
 """A healthy device may draw up to this multiple of its lowest limit (rule 6)."""
+_IDLE_RATIO_MAX = 0.25
+"""Or this part of its highest limit, which a large GPU can need without any work.
+
+Source: NVIDIA's recording of a Vera Rubin tray, whose GPUs have limits of 200 to 2,300 W, and idle
+at up to 414 W with their lowest clock.
+"""
 _LOWEST_DRAW_SECONDS = 60.0
 _TAIL_SECONDS = 4.0
 """A sensor's average may still be falling this long after the settle time."""
@@ -87,6 +93,7 @@ class _DeviceState:
     driver_mean_seconds: float = -inf
     """When the driver last reported its own average."""
     minimum_watts: int = 0
+    maximum_watts: int = 0
     lowest_draw_watts: int | None = None
     """What the device counts at, if it cannot reach its lowest limit."""
     lowest_draw_seconds: float = -inf
@@ -168,11 +175,17 @@ class ComplianceMonitor:
         self._states: dict[str, _DeviceState] = {}
 
     def record_limit(
-        self, device: str, watts: int | None, now: float, minimum_watts: int = 0
+        self,
+        device: str,
+        watts: int | None,
+        now: float,
+        minimum_watts: int = 0,
+        maximum_watts: int = 0,
     ) -> None:
         """Record the limit that a device reports; None if unknown."""
         state = self._states.setdefault(device, _DeviceState())
         state.minimum_watts = minimum_watts or state.minimum_watts
+        state.maximum_watts = maximum_watts or state.maximum_watts
         limit_watts = inf if watts is None else watts
         if state.limit_watts != limit_watts:
             state.record_limit(limit_watts, now)
@@ -220,7 +233,7 @@ class ComplianceMonitor:
         state.late_count += 1
         if state.late_count < ALARM_READINGS or _allows(state.limit_watts, mean):
             return ""
-        if _is_near_minimum(state.minimum_watts, mean):
+        if _is_near_minimum(state.minimum_watts, mean, state.maximum_watts):
             # Rule 6: the device is healthy, but cannot draw less.
             state.alarm_watts = None
             may_be_tail = at_seconds - since < self._settle_seconds + _TAIL_SECONDS
@@ -277,9 +290,9 @@ def _allows(limit_watts: float, draw_watts: float) -> bool:
     return draw_watts <= limit_watts * (1.0 + ERROR_RATIO)
 
 
-def _is_near_minimum(minimum_watts: float, draw_watts: float) -> bool:
+def _is_near_minimum(minimum_watts: float, draw_watts: float, maximum_watts: float) -> bool:
     """Whether a healthy device may draw this much at its lowest limit."""
-    return draw_watts <= _NEAR_MINIMUM_RATIO * minimum_watts
+    return draw_watts <= max(_NEAR_MINIMUM_RATIO * minimum_watts, _IDLE_RATIO_MAX * maximum_watts)
 
 
 def _counted_watts(lowest_draw_watts: float) -> int:

@@ -282,3 +282,15 @@ def test_speed_curve_is_rejected_or_rises_to_full_speed(pairs):
 def test_step_line_round_trips_and_other_output_gives_no_invalid_time(seconds, other):
     assert parse_step(b"step %.6g pin\r\n" % seconds) == (pytest.approx(seconds, 1e-5), "pin")
     assert 0 < (parse_step(b"step " + other) or (1,))[0] <= 1e6
+
+
+def test_gpu_that_needs_twice_its_lowest_limit_is_measured_from_that_draw():
+    """These are the figures of a Vera Rubin tray."""
+    node = Node(highest=2300, site_limit=2300, least_draw=414, demand=2300, rest=1400)
+    node.clock_curve = tuple((ratio * 2300 / 700, clock) for ratio, clock in node.clock_curve)
+
+    results = node.check()
+
+    assert node.result.gpus[0].verdict == "obeyed"
+    assert node.result.measured.floor_watts >= (414 + 1400) / 0.92
+    assert "fails" not in results.values(), results
