@@ -202,6 +202,8 @@ class FailureDetector:
             self._pending_pings.pop(next(iter(self._pending_pings)))
         nonce = self._rng.getrandbits(64)
         self._pending_pings[nonce] = PendingPing(target=member.node_id, sent_seconds=now)
+        if member.pings_since_refusal is not None:
+            member.pings_since_refusal += 1
         self._outbox.send(member.address, [self._ping(nonce, member), *claims(member), *extra])
         return nonce
 
@@ -266,6 +268,11 @@ class FailureDetector:
     def handle_port_unreachable(self, address: Address, now: float) -> None:
         """Handle ICMP port unreachable. It is evidence only for an outstanding probe."""
         self.answered_seconds = now  # the host is reachable, so this node is not isolated
+        for nonce, pending in list(self._pending_pings.items()):
+            member = self._members.get(pending.target)
+            if member is not None and member.address == address:
+                member.pings_since_refusal = 0
+                del self._pending_pings[nonce]
         probe = self._round
         if probe is not None and probe.address == address and not probe.is_refused:
             probe.is_refused = True

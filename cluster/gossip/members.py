@@ -111,6 +111,8 @@ class Member:
     """Whether the member signed conflicting statements with its current version."""
     misses_count: int = 0
     """Consecutive direct probes without an ack."""
+    pings_since_refusal: int | None = None
+    """The reconnect attempts since the host last answered port unreachable, if it ever has."""
     round_trips: RttEstimator = field(default_factory=RttEstimator)
     flaps: FlapScore = field(default_factory=FlapScore)
     synced_seconds: float = -math.inf
@@ -132,6 +134,11 @@ class Member:
     def is_live(self) -> bool:
         """Whether the member is live: alive or suspect."""
         return self.status in (MemberState.ALIVE, MemberState.SUSPECT)
+
+    @property
+    def is_refusing(self) -> bool:
+        """Whether the member's machine runs without its agent. One reply may be lost or pending."""
+        return not self.is_live and self.pings_since_refusal in (0, 1, 2)
 
     def reported_status(self, now: float, settings: GossipSettings) -> MemberState:
         """Return the reported status, which may be degraded."""

@@ -44,6 +44,8 @@ class MemberView:
     state: bytes | None = field(repr=False)
     state_age_seconds: float | None
     state_version: Version
+    is_refusing: bool = False
+    """The member is not live, but its machine answers with port unreachable."""
 
     # Every view builds one instance per member. A row in the alias tables would translate the
     # keywords of each, which makes a gossip simulation measurably slower.
@@ -135,6 +137,7 @@ def view_member(member: Member, settings: GossipSettings, now: float) -> MemberV
         state=member.state_body,
         state_age_seconds=_age(member.state_seconds, now),
         state_version=member.state_version,
+        is_refusing=member.is_refusing,
     )
 
 

@@ -57,6 +57,8 @@ class UnmetKind(StrEnum):
     GPU_LOST = "gpu_lost"
     CPUS_UNCAPPED = "cpus_uncapped"
     LIMITS_CONTESTED = "limits_contested"
+    NODE_SILENT = "node_silent"
+    FLOOR_OUTDATED = "floor_outdated"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

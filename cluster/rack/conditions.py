@@ -52,6 +52,7 @@ class ConditionKind(StrEnum):
     WIRING_MISMATCH = "wiring_mismatch"
     CONTROLLER_FAILING = "controller_failing"
     HTTP_UNAVAILABLE = "http_unavailable"
+    SERVICE_UNAVAILABLE = "service_unavailable"
     CLOCK_OFFSET = "clock_offset"
     REBOOT_LOOP = "reboot_loop"
     ALERT_UNDELIVERED = "alert_undelivered"
@@ -106,6 +107,8 @@ class KindTraits(NamedTuple):
     """Set if running jobs move away."""
     event_kind: str = ""
     """Set if the timeline shows the start and the end as a fault."""
+    is_agent_fault: bool = False
+    """Whether a part of the agent does not work, so that `esnode diagnostics` fails."""
 
 
 _K = ConditionKind
@@ -144,7 +147,10 @@ KIND_TRAITS: dict[str, KindTraits] = {
     ),
     _K.RACK_OVER_BUDGET: KindTraits(_CRITICAL, "The rack is over its budget", has_flag=False),
     _K.CLUSTER_FAULT: KindTraits(
-        _CRITICAL, "The node's cluster membership is impaired", is_cluster_warning=True
+        _CRITICAL,
+        "The node's cluster membership is impaired",
+        is_cluster_warning=True,
+        is_agent_fault=True,
     ),
     _K.POWER_BUDGET_EXCEEDED: KindTraits(
         _CRITICAL, "The node exceeds its continuous budget", is_cluster_warning=True
@@ -177,9 +183,17 @@ KIND_TRAITS: dict[str, KindTraits] = {
     _K.USERS_REFUSED: KindTraits(
         _WARNING, "The node refuses the jobs of the cluster's users", is_cluster_warning=True
     ),
-    _K.CONTROLLER_FAILING: KindTraits(_WARNING, "A controller is failing", is_cluster_warning=True),
+    _K.CONTROLLER_FAILING: KindTraits(
+        _WARNING, "A controller is failing", is_cluster_warning=True, is_agent_fault=True
+    ),
     _K.HTTP_UNAVAILABLE: KindTraits(
-        _WARNING, "The agent cannot serve its listen address", is_cluster_warning=True
+        _WARNING,
+        "The agent cannot serve its listen address",
+        is_cluster_warning=True,
+        is_agent_fault=True,
+    ),
+    _K.SERVICE_UNAVAILABLE: KindTraits(
+        _WARNING, "A part of the agent cannot start", is_cluster_warning=True, is_agent_fault=True
     ),
     _K.CLOCK_OFFSET: KindTraits(_WARNING, "The node's clock is wrong", is_cluster_warning=True),
     _K.REBOOT_LOOP: KindTraits(_WARNING, "The node keeps rebooting", is_cluster_warning=True),
@@ -187,7 +201,7 @@ KIND_TRAITS: dict[str, KindTraits] = {
         _WARNING, "Alerts do not reach a receiver", is_cluster_warning=True
     ),
     _K.SCHEDULER_UNAVAILABLE: KindTraits(
-        _WARNING, "Slurm or Kubernetes is unavailable", is_cluster_warning=True
+        _WARNING, "Slurm or Kubernetes is unavailable", is_cluster_warning=True, is_agent_fault=True
     ),
     _K.POWER_BRAKE: KindTraits(
         _WARNING,

@@ -56,7 +56,8 @@ In order of precedence, a setting comes from:
 4. the default
 
 The TOML file is `--config FILE` or `ESNODE_CONFIG`, else `./esnode.toml`, else
-`/etc/esnode/esnode.toml`, else `~/.config/esnode/esnode.toml`. `esnode config show` prints every
+`/etc/esnode/esnode.toml`, else `~/.config/esnode/esnode.toml`. A file that is not named
+counts only if you or root own it. `esnode config show` prints every
 value and its origin, with secrets masked. `esnode config set KEY=VALUE` edits the file and
 preserves comments.
 

@@ -287,6 +287,7 @@ tests:
       - {series: 'esnode_node_condition{kind="clock_offset",severity="warning"}', values: 1x20}
       - {series: 'esnode_node_condition{kind="reboot_loop",severity="warning"}', values: 1x20}
       - {series: 'esnode_node_condition{kind="alert_undelivered",severity="warning"}', values: 1x20}
+      - {series: 'esnode_node_condition{kind="service_unavailable",severity="warning"}', values: 1x20}
       - {series: 'esnode_node_condition{kind="gpu_ecc",severity="warning"}', values: 1x20}
       - {series: 'esnode_node_condition{kind="resource_low",severity="warning"}', values: 1x20}
       - {series: 'esnode_node_condition{kind="gpus_released",severity="warning"}', values: 1x20}
@@ -316,6 +317,7 @@ tests:
           - {value: 1, labels: 'ALERTS{alertstate="firing",alertname="EsnodeClockOffset",severity="warning",kind="clock_offset"}'}
           - {value: 1, labels: 'ALERTS{alertstate="firing",alertname="EsnodeRebootLoop",severity="warning",kind="reboot_loop"}'}
           - {value: 1, labels: 'ALERTS{alertstate="firing",alertname="EsnodeAlertsUndelivered",severity="warning",kind="alert_undelivered"}'}
+          - {value: 1, labels: 'ALERTS{alertstate="firing",alertname="EsnodeServiceUnavailable",severity="warning",kind="service_unavailable"}'}
           - {value: 1, labels: 'ALERTS{alertstate="firing",alertname="EsnodeGpuMemoryErrors",severity="warning",kind="gpu_ecc"}'}
           - {value: 1, labels: 'ALERTS{alertstate="firing",alertname="EsnodeResourceLow",severity="warning",kind="resource_low"}'}
           - {value: 1, labels: 'ALERTS{alertstate="firing",alertname="EsnodeGpusReleased",severity="warning",kind="gpus_released"}'}

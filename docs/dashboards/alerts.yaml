@@ -77,14 +77,14 @@ groups:
         # The other faults give grade C, and so fire EsnodeRackUnprotected.
         expr: |
           max by (cluster_id, currency, kind) (
-            esnode_rack_power_unmet_condition{severity="warning", kind=~"above_rating|above_static_slot|.*_unstated|outside_circuit|circuit_unbounded|change_incomplete|supplies_failed|pdu_mismatch"}
+            esnode_rack_power_unmet_condition{severity="warning", kind=~"above_rating|above_static_slot|.*_unstated|outside_circuit|circuit_unbounded|change_incomplete|supplies_failed|pdu_mismatch|pdu_loss_uncovered|cpus_uncapped|floor_outdated|node_silent"}
             * on (job, instance) group_left (cluster_id) esnode_cluster_info
           ) == 1
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "The budgets of {{ $labels.currency }} do not protect a breaker: {{ $labels.kind }}."
-          runbook: Run `esnode power status` in the rack. Lower the budget, repair the failed supplies, state the present wiring, or apply the site file again.
+          runbook: Run `esnode power status` in the rack. It names the nodes and the remedy.
 
       - alert: EsnodeRackGuaranteeAtRisk
         expr: |
@@ -412,6 +412,14 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The {{ $labels.subject }} controller of {{ $labels.instance }} does not act ({{ $labels.kind }})."
+          runbook: Run `esnode status` on the node.
+
+      - alert: EsnodeServiceUnavailable
+        expr: esnode_node_condition{kind="service_unavailable"} == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The agent of {{ $labels.instance }} has a part that cannot start: {{ $labels.subject }}."
           runbook: Run `esnode status` on the node.
 
       - alert: EsnodeAlertsUndelivered

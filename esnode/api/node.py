@@ -158,9 +158,10 @@ def _add_health(app: App, snapshots: SnapshotCache, power: PowerController | Non
             is_open, reason = power_gate_of(power)
             if not is_open:
                 return json_response(Readiness(status="gate-closed", reason=reason), 503)
-        assert snapshots.latest is not None
+        latest = snapshots.latest
+        assert latest is not None
         return json_response(
-            Readiness(status="ok", healthy=is_healthy(snapshots.latest.snapshot)), 200
+            Readiness(status="ok", healthy=is_healthy(latest.snapshot, latest.conditions)), 200
         )
 
 

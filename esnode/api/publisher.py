@@ -110,6 +110,7 @@ class SnapshotPublisher:
                 unix_seconds=now,
                 uptime_seconds=now - self._started_at,
                 dropped_series=self._dropped.now,
+                conditions=conditions,
             )
             described_conditions = [condition.describe() for condition in conditions]
             return {**status, "conditions": described_conditions, **self._more_status()}
@@ -121,6 +122,7 @@ class SnapshotPublisher:
                 unix_seconds=now,
                 expose=lambda: self._expose(snapshot),
                 describe=describe_status,
+                conditions=conditions,
             )
         )
 

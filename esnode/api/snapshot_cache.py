@@ -8,10 +8,11 @@ readings is also an *event* of the `/events` stream, and gets the next number.
 
 import json
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 
 import trio
 
+from cluster.rack.conditions import Condition
 from esnode.metrics import Exposition
 from esnode.readings.snapshot import Snapshot
 
@@ -30,10 +31,12 @@ class CachedSnapshot:
         unix_seconds: float,
         expose: Callable[[], Exposition],
         describe: Callable[[], dict[str, object]],
+        conditions: Sequence[Condition] = (),
     ) -> None:
         self.number = number
         """The event number; it does not advance on ticks without new readings."""
         self.snapshot = snapshot
+        self.conditions = conditions
         self.unix_seconds = unix_seconds
         self._expose = expose
         self._describe = describe

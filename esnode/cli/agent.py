@@ -12,9 +12,9 @@ from esnode.cli.shared.context import (
     EXIT_DEGRADED,
     EXIT_USAGE,
     add_config_options,
-    config_or_exit,
     fail,
     read_config,
+    read_valid_part,
     remember_options,
     socket_option,
     wants_color,
@@ -68,8 +68,6 @@ def agent(ctx: click.Context, /, live: bool, **options: Any) -> None:
     remember_options(ctx.find_root(), options)
     if socket_option(ctx):
         require_local(ctx, "runs on this machine")
-    loaded = config_or_exit(ctx)
-    require_cluster_hash_of_member(ctx)
     # Nearly all objects created at start-up stay alive; collecting took a sixth of the start time.
     gc.disable()
     gc.set_threshold(700)  # the default, which `main` raises for short commands
@@ -88,14 +86,23 @@ def agent(ctx: click.Context, /, live: bool, **options: Any) -> None:
         quiet = replace(loaded.config, log_level="error")
         return replace(loaded, config=quiet) if live else loaded
 
-    try:
+    def run(loaded: LoadedConfig) -> None:
+        require_cluster_hash_of_member(ctx, loaded.config)
         run_agent(
             as_shown(loaded),
             reload=lambda: as_shown(read_config(ctx)),
             environment=dict(os.environ),
             show=show,
         )
+
+    try:
+        try:
+            run(read_config(ctx))
+        except ConfigError as error:
+            from esnode.daemon.invalid_config import protect_budget
+
+            protect_budget(error, read_valid_part(ctx), dict(os.environ), run)
     except ConfigError as error:
-        fail(str(error), code=EXIT_USAGE)
+        fail(*error.problems, code=EXIT_USAGE)
     except (ListenError, StateInUse) as error:
         fail(str(error), code=EXIT_DEGRADED)

@@ -22,6 +22,7 @@ from esnode.config.load import (
     SYSTEM_FILE,
     ConfigError,
     LoadedConfig,
+    distrusted_file,
     find_file,
     load,
     simulated_hardware_file,
@@ -275,6 +276,8 @@ def _file_to_edit(names: Iterable[str]) -> Path:
             file.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
         return file
     is_system = system.user_id() == 0 and SYSTEM_FILE.parent.is_dir()
+    if not is_system and (file := distrusted_file(Path.cwd())):
+        raise ConfigError([f"{file} belongs to another user; to edit it, name it with --config"])
     return SYSTEM_FILE if is_system else Path.cwd() / FILE_NAME
 
 

@@ -14,7 +14,7 @@ import click
 import trio
 
 from cluster.base.structs import replace
-from cluster.rack.conditions import ConditionKind
+from cluster.rack.conditions import KIND_TRAITS, ConditionKind
 from esnode import __version__
 from esnode.cli._ignored_conditions import ignore_checks, ignored_gpus
 from esnode.cli.checks import Check, system_checks
@@ -228,8 +228,11 @@ def check_agent(url: "str | AgentEndpoint") -> Iterator[Check]:
     else:
         yield Check(subject="agent", state="ok", detail=f"{shown} answers, version {version}")
     for condition in document.get("conditions", ()):
-        if condition["kind"] == ConditionKind.HTTP_UNAVAILABLE:
-            yield Check(subject="  listen address", state="broken", detail=condition["message"])
+        traits = KIND_TRAITS.get(condition["kind"])
+        if traits is not None and traits.is_agent_fault:
+            is_http = condition["kind"] == ConditionKind.HTTP_UNAVAILABLE
+            part = "listen address" if is_http else condition["subject"] or condition["kind"]
+            yield Check(subject=f"  {part}", state="broken", detail=condition["message"])
         elif condition["kind"] == ConditionKind.FAILED_SOURCE:
             if condition["subject"].startswith("meter "):  # the collectors follow below
                 yield Check(

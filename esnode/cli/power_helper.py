@@ -8,9 +8,10 @@ from pathlib import Path
 import click
 
 from cluster.base.structs import replace
-from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_USAGE, config_or_exit, fail
-from esnode.cli.shared.options import as_owner_of, state_folder
+from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_USAGE, fail, read_valid_part
+from esnode.cli.shared.options import as_owner_of
 from esnode.cli.shared.remote import require_local_option
+from esnode.config.load import state_directory
 
 _LISTEN_DESCRIPTOR = 3
 """Source: sd_listen_fds(3)."""
@@ -44,9 +45,11 @@ def power_helper(ctx: click.Context, journal_dir: Path) -> None:
             code=EXIT_USAGE,
         )
     require_local_option(ctx, "is a service of the node")
-    state = state_folder(ctx)
+    # The agent reports a mistake in the configuration, and still needs its limits written.
+    config = read_valid_part(ctx).config
+    state = state_directory(config, os.environ)
     # The default directory depends on the user, who may change below.
-    config = replace(config_or_exit(ctx).config, state_dir=str(state))
+    config = replace(config, state_dir=str(state))
     hardware = Hardware(config, os.environ)
     hardware.access.is_wanted = True  # the agent applies enable_gpu, which it can reload
     with contextlib.ExitStack() as stack:

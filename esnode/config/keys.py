@@ -348,7 +348,8 @@ class Config(WorkKeys):
         WATTS,
         "Maximum non-GPU draw (fans, CPUs, memory, drives), as load on the power supplies. "
         "Default: 200 W plus 300 W per GPU, plus 0.8 W for each watt of a GPU's maximum above "
-        "700 W. A workstation with one CPU and up to four cards that have their own fans gets "
+        "700 W, plus the CPUs that accept no power limit. "
+        "A workstation with one CPU and up to four cards that have their own fans gets "
         "450 W plus 25 W per card, less 300 W if its CPU has a power limit. "
         "A higher metered draw raises this value; a lower one never reduces it.",
     )

@@ -8,11 +8,12 @@ import difflib
 import os
 import re
 from collections.abc import Collection, Iterator, Mapping, Sequence
+from dataclasses import field
 from pathlib import Path
 from typing import Any, NamedTuple
 
 from cluster.base import system
-from cluster.base.structs import dataclass
+from cluster.base.structs import dataclass, replace
 from esnode.config.keys import KEYS, TABLES, Config
 from esnode.config.scheduler_keys import foreign_job_classes
 from esnode.config.schema import Key, Parser
@@ -90,6 +91,10 @@ class LoadedConfig:
     file: Path | None
     warnings: tuple[str, ...] = ()
     """One line for each ``ESNODE_*`` variable that was ignored."""
+    written: Mapping[str, object] = field(default_factory=dict, repr=False)
+    """The unparsed value of each setting that is set. As `flags`, they give the same `config`."""
+    problems: tuple[str, ...] = ()
+    """The mistakes because of which these settings stand in for the configured ones."""
 
     def dormant_keys_in_use(self) -> tuple[str, ...]:
         """Return the keys that are set but have no effect."""
@@ -106,6 +111,8 @@ _DEFAULT = Origin(source="default", where="")
 def find_file(flag: str | None, environment: Mapping[str, str], directory: Path) -> Path | None:
     """Find the file: `--config`, `ESNODE_CONFIG`, the working directory, /etc, then the user's.
 
+    A file in the working or the home directory counts only if the caller or root owns it.
+
     Raises:
         ConfigError: an explicitly named file is missing or not a regular file.
     """
@@ -118,9 +125,27 @@ def find_file(flag: str | None, environment: Mapping[str, str], directory: Path)
                 raise ConfigError([f"{setting}: no file {path}; create it or name another"])
             return path
     for candidate in (directory / FILE_NAME, SYSTEM_FILE, user_file(environment)):
-        if candidate and os.path.isfile(candidate):  # unlike Path.is_file, returns False on EACCES
+        # Unlike Path.is_file, os.path.isfile returns False on EACCES.
+        if candidate and os.path.isfile(candidate) and _is_trusted(candidate):
             return candidate
     return None
+
+
+def distrusted_file(directory: Path) -> Path | None:
+    """Return the working directory's file, if `find_file` passes over it because of its owner."""
+    file = directory / FILE_NAME
+    return file if os.path.isfile(file) and not _is_trusted(file) else None
+
+
+def _is_trusted(file: Path) -> bool:
+    """Whether a file that nobody has named may configure this process.
+
+    Settings name programs and sockets, so another user's file would act with the caller's rights.
+    The owner of a link chooses its target, and so counts too.
+    """
+    if file == SYSTEM_FILE or system.IS_WINDOWS:
+        return True
+    return {file.lstat().st_uid, file.stat().st_uid} <= {system.user_id(), 0}
 
 
 def user_file(environment: Mapping[str, str]) -> Path | None:
@@ -134,7 +159,7 @@ def user_file(environment: Mapping[str, str]) -> Path | None:
 
 def load(
     *,
-    flags: Mapping[str, str],
+    flags: Mapping[str, object],
     environment: Mapping[str, str],
     file: Path | None,
 ) -> LoadedConfig:
@@ -143,7 +168,25 @@ def load(
     Raises:
         ConfigError: lists all errors, in the order file, environment, flags.
     """
+    loaded, are_overrides_valid = _merge(flags, environment, file)
+    if loaded.problems:
+        raise ConfigError(loaded.problems, loaded if are_overrides_valid else None)
+    return loaded
+
+
+def load_valid_part(
+    *, flags: Mapping[str, str], environment: Mapping[str, str], file: Path | None
+) -> LoadedConfig:
+    """Like `load`, but leave each invalid setting at its default."""
+    return _merge(flags, environment, file)[0]
+
+
+def _merge(
+    flags: Mapping[str, object], environment: Mapping[str, str], file: Path | None
+) -> tuple[LoadedConfig, bool]:
+    """Return the valid settings with the problems, and whether flags and variables are valid."""
     parsed: dict[str, Any] = {}
+    chosen: dict[str, tuple[Parser, object]] = {}
     origins: dict[str, Origin] = dict.fromkeys(KEYS, _DEFAULT)
     file_errors: list[str] = []
     errors: dict[str, list[str]] = {"file": file_errors, "environment": [], "flag": []}
@@ -157,19 +200,23 @@ def load(
             errors[origin.source].append(f"{label}: {_display_value(KEYS[name], raw)} {error}")
         else:
             origins[name] = origin
+            chosen[name] = parse, raw
     typos, warnings = _unknown_variables(environment)
     override_errors = [*errors["environment"], *typos, *errors["flag"]]
     problems = [*file_errors, *override_errors, *_apply_legacy_modes(parsed, origins)]
     _apply_control_mode(parsed, origins)
+    # An older name of a setting can have a parser of its own, as for another unit.
+    spellings = {setting: name for name, setting in reversed(_file_names().items())}
     loaded = LoadedConfig(
-        config=Config(**parsed), origins=origins, file=file, warnings=tuple(warnings)
+        config=Config(**parsed),
+        origins=origins,
+        file=file,
+        warnings=tuple(warnings),
+        written={spellings[name, parse]: raw for name, (parse, raw) in chosen.items()},
     )
     # Settings are checked against each other only if each is valid by itself.
     problems = problems or _cross_key_errors(loaded.config) + _meter_errors(loaded)
-    if problems:
-        valid_settings = None if override_errors else loaded
-        raise ConfigError(first_errors(problems), valid_settings)
-    return loaded
+    return replace(loaded, problems=tuple(first_errors(problems))), not override_errors
 
 
 def _expand_home(path: str, environment: Mapping[str, str]) -> str:
@@ -241,7 +288,7 @@ class _Candidate(NamedTuple):
 
 
 def _candidates(
-    flags: Mapping[str, str],
+    flags: Mapping[str, object],
     environment: Mapping[str, str],
     file: Path | None,
     problems: list[str],

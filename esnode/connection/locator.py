@@ -158,7 +158,23 @@ class AgentLocator:
         url = self.url(known=known)
         if self._agent_url or self._environment.get("ESNODE_AGENT"):
             return url_endpoint(url)
-        return _local_query_endpoint(url, self.local_control)
+        return self.local_control() if self._prefers_socket(url) else url_endpoint(url)
+
+    def _prefers_socket(self, url: str) -> bool:
+        """Whether to read the local agent that listens at `url` through its control socket.
+
+        The socket identifies the caller, who then gets the names that the port may hide. A
+        certificate also rarely names the loopback address.
+        """
+        from esnode.runtime._socket_access import admits_this_user
+        from esnode.runtime.state_dir import announced_address
+
+        try:
+            folder = self._folder(self._load_config())
+        except InvalidTarget:
+            return False
+        is_same_agent = url.startswith("https:") or announced_address(folder) == url
+        return is_same_agent and admits_this_user(folder / "agent.sock")
 
     def url(self, *, known: str | None = None) -> str:
         """Return `--agent`, `ESNODE_AGENT`, or the local agent's announced or configured address.
@@ -218,19 +234,6 @@ class AgentLocator:
         return self._remote[target]
 
 
-def _local_query_endpoint(url: str, find_control: Callable[[], AgentEndpoint]) -> AgentEndpoint:
-    """Return the endpoint for reads from the local agent that listens at `url`.
-
-    A certificate rarely names the loopback address, so an agent with HTTPS is read through its
-    control socket, if this user may open that.
-    """
-    if url.startswith("https:"):
-        control = find_control()
-        if os.access(str(control.socket_path), os.W_OK):
-            return control
-    return url_endpoint(url)
-
-
 def _may_be_another_agent(loaded: LoadedConfig) -> bool:
     """Whether the caller chose a state directory, and the configured port does not go with it."""
     state_source = loaded.origins["state_dir"].source
@@ -241,9 +244,12 @@ def _may_be_another_agent(loaded: LoadedConfig) -> bool:
 
 
 def _not_announced(folder: Path) -> AgentNotFound:
+    from esnode.runtime.gate_socket import read_gate_reason
     from esnode.runtime.state_dir import has_agent
 
     if has_agent(folder):
+        if reason := read_gate_reason(folder):
+            return AgentNotFound(f"the agent in {folder} has no address: {reason}")
         return AgentNotFound(
             f"the agent in {folder} has not written its address: it is still starting, or "
             "the disk is full; pass --agent URL"

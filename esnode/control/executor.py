@@ -179,6 +179,10 @@ class ActionExecutor:
             task_status.started()
             await self._watch()
 
+    def start_problem(self) -> str:
+        """Say why no controller may act, if the guardrails' state could not be loaded."""
+        return f"No automatic action can run: {self.error}" if self._is_file_newer else ""
+
     async def _restore_state(self) -> None:
         """Load the state file and the pauses, and audit the actions that a restart interrupted."""
         while True:

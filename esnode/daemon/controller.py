@@ -22,6 +22,8 @@ class Controller:
     """Returns the controller's figures for `/metrics`, during a scrape."""
     conditions: Callable[[], Iterable[Condition]] = tuple
     """Returns the node conditions that the controller reports, on each tick."""
+    problem: Callable[[], str] = str
+    """Returns why the controller cannot do its job, with the remedy; empty if it can, or starts."""
     reports_started: bool = False
     """`run` takes trio's `task_status`, and later controllers wait for it."""
     is_advisory: bool = False

@@ -121,12 +121,18 @@ class Insights:
         if self.aiops:
             by_name["aiops"] = advisory(run=self.aiops.run, observe=self.aiops.observe)
         if self.recorder:
-            by_name["history"] = advisory(run=self.recorder.run, observe=self.recorder.observe)
+            by_name["history"] = advisory(
+                run=self.recorder.run, observe=self.recorder.observe, problem=self._history_problem
+            )
         if self.demand:
             by_name["demand"] = advisory(run=self.demand.run, observe=self.demand.observe)
         if self._minutes:
             by_name["minutes"] = advisory(run=self._minutes.run, observe=self._minutes.observe)
         return by_name
+
+    def _history_problem(self) -> str:
+        error = self.recorder.stats().error if self.recorder else ""
+        return f"The metrics history is not recorded: {error}" if error else ""
 
     def add_routes(self, app: App) -> None:
         """Add the read-only routes, and the web view that renders them."""

@@ -33,6 +33,7 @@ from esnode.daemon._assembly.observations import gossiped_state
 from esnode.daemon._collection import CollectionLoop, needs_every_second
 from esnode.daemon._listening import Listener, open_or_substitute, open_when_usable
 from esnode.daemon._readiness import NOTIFY_VARIABLE, SystemdReadiness
+from esnode.daemon.config_keeper import ConfigKeeper
 from esnode.daemon.controller import Controller
 from esnode.power._departure import Stop
 from esnode.readings.snapshot import Snapshot
@@ -103,7 +104,6 @@ class Node:
         self._show = show
         self._state: StateDirectory | None = None
         """None until the state directory is locked."""
-        self._state_error = ""
         self._event_number = 0
         self._last_read_at = -1.0
         self._requested_stop: Stop | None = None
@@ -117,7 +117,8 @@ class Node:
         self._collectors._call_after_rounds(self._beat.note_readings)
         self._components = components = Components(lambda: self.config, environment, clock)
         self._collection_loop = CollectionLoop(components, self._collectors)
-        self._controllers = make_controllers(components, self._own_state)
+        keeper = ConfigKeeper(components.state_folder, components.power, lambda: self._loaded)
+        self._controllers = make_controllers(components, self._own_state, keeper)
         self._endpoints = make_endpoints(
             components, settings=lambda: replace(self._loaded, config=self.config)
         )
@@ -270,22 +271,23 @@ class Node:
             self._state = StateDirectory(self._components.state_folder)
         except StateUnusable as error:
             # Telemetry needs no state: an agent in a read-only container still serves.
-            if str(error) != self._state_error:
+            if str(error) != self._components.state_problem:
                 log.warning("state_dir_unusable", detail=str(error))
             self.cluster_service.explain_unusable(str(error))
-            self.work.error = self._state_error = str(error)
+            self.work.error = self._components.state_problem = str(error)
 
     async def _wait_for_state(self, nursery: trio.Nursery, ready: trio.Event) -> None:
         """Fail closed until the state directory is usable, then start the controllers."""
         async with trio.open_nursery() as waiting:
-            waiting.start_soon(self.power.run_without_state, self._state_error)
+            reason = f"the state directory is unusable: {self._components.state_problem}"
+            waiting.start_soon(self.power.run_failing_closed, reason)
             while self._state is None:
                 await trio.sleep(_STATE_RETRY_SECONDS)
                 with contextlib.suppress(StateInUse):
                     self._lock_state_folder()
             waiting.cancel_scope.cancel()
         log.info("state_dir_usable")
-        self.work.error = self._state_error = ""
+        self.work.error = self._components.state_problem = ""
         self._endpoints.releasing.restore()
         self.events._use_state()
         await self._start_controllers(nursery)
@@ -444,9 +446,9 @@ def run_agent(
         log.warning("key_has_no_effect", key=name)
     for warning in loaded.warnings:
         log.warning("variable_ignored", detail=warning)
-    readiness = SystemdReadiness()
     environment = {name: value for name, value in environment.items() if name != NOTIFY_VARIABLE}
     node = Node(loaded, reload=reload, environment=environment, show=show)
+    readiness = SystemdReadiness()
     # Exclude start-up objects from garbage collection, at the cost of about 0.5 MiB.
     gc.freeze()
     gc.enable()  # `esnode agent` disables it during imports

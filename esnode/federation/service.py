@@ -157,6 +157,11 @@ class ClusterService:
                 with trio.move_on_after(wait_seconds):
                     await self._changed.wait()
 
+    def start_problem(self) -> str:
+        """Say why this member is out of its cluster, while its start is retried."""
+        is_retrying = self.trouble_code == UNAVAILABLE
+        return f"The node is out of its cluster: {self.error}" if is_retrying else ""
+
     def _note_start(self) -> None:
         """A member whose identity is still to be read must not say that it is in no cluster."""
         folder = node_folder(self._folder)
@@ -188,7 +193,8 @@ class ClusterService:
                 return float("inf")
             await self._run_host(keys)
         except (BindError, StorageError, CredentialsError) as error:
-            self._set_error(str(error), code=UNAVAILABLE, is_error=True)
+            setting = "cluster_bind: " if isinstance(error, BindError) else ""
+            self._set_error(f"{setting}{error}", code=UNAVAILABLE, is_error=True)
             return RETRY_SECONDS
         finally:
             is_removed = self.host is not None and self.host.withdrawn is not None

@@ -7,11 +7,11 @@ from typing import TypedDict, cast
 import psutil
 
 from esnode import __version__
-from esnode.client import AgentRefused, AgentUnreachable, fetch, socket_endpoint
-from esnode.connection.locator import _local_query_endpoint
+from esnode.client import AgentRefused, AgentUnreachable, fetch, socket_endpoint, url_endpoint
 from esnode.display.text import duration, size
 from esnode.overview.deadline import ProbeFailed, run_tool
 from esnode.overview.model import Check, Section, Target
+from esnode.runtime._socket_access import admits_this_user
 from esnode.runtime.clock import boottime_seconds, monotonic_seconds
 from esnode.runtime.state_dir import ADDRESS_NAME, announced_address, has_agent
 
@@ -67,7 +67,10 @@ def read_health(target: Target) -> Section[Check]:
     url = announced_address(target.state_dir)
     if url is None:
         return Section()
-    endpoint = _local_query_endpoint(url, lambda: socket_endpoint(target.state_dir / "agent.sock"))
+    socket = target.state_dir / "agent.sock"
+    # A certificate rarely names the loopback address.
+    needs_socket = url.startswith("https:") and admits_this_user(socket)
+    endpoint = socket_endpoint(socket) if needs_socket else url_endpoint(url)
     try:
         fetch(endpoint, "/healthz")
     except (AgentRefused, AgentUnreachable) as error:

@@ -510,7 +510,7 @@ class PowerController:
             marker_problem=deps.budget_marker.problem,
             meter_problem=self.governor.feedback_problem if self.governor else "",
             unconfirmed_watts=deps.demand_estimator.tracker.unconfirmed_watts,
-            uncapped_cpus=(writer and writer.devices._uncapped_cpus) or "",
+            outdated_floor=writer.devices.outdated_floor if writer else None,
             failed_supplies=self._failed_supplies,
             pdu_conflicts=deps.meters._pdu_conflicts,
             clock_offset=self._clock_offset,
@@ -615,18 +615,22 @@ class PowerController:
     def _record_disk_error(self, error: str) -> None:
         self._disk_error = error
 
-    async def run_without_state(self, error: str) -> None:
-        """Keep the gate closed until cancelled, and the limits lowest if a budget may apply."""
+    async def run_failing_closed(self, reason: str, has_state: bool = False) -> None:
+        """Keep the gate closed until cancelled, and the limits lowest if a budget may apply.
+
+        With a state directory, the next agent learns that this one has set those limits.
+        """
         deps = self.deps
         store = deps.ledger_store
-        reason = f"the state directory is unusable: {error}"
         deps.record(hold_reason=reason)
         try:
             has_ledger = await store.in_thread(store.may_hold_shares)
             await deps.budget_marker.load()
             if has_ledger or self._hold.may_require_budget:
-                await self._discovery.discover()
                 async with trio.open_nursery() as nursery:
+                    if has_state:
+                        await self._load_originals(nursery)
+                    await self._discovery.discover()
                     nursery.start_soon(self._discovery_loop)
                     await self._hold.hold(reason)
             await trio.sleep_forever()

@@ -1,7 +1,9 @@
 """Which groups may open the control socket, and why a user cannot."""
 
 import os
+import stat
 import struct
+from contextlib import suppress
 from pathlib import Path
 
 from cluster.base import system
@@ -45,6 +47,25 @@ def _acl_for(group_id: int) -> bytes:
         (_ACL_OTHER, 0, _ACL_UNDEFINED_ID),
     )
     return _ACL_HEADER + b"".join(_ACL_ENTRY.pack(*entry) for entry in entries)
+
+
+def admits_this_user(socket: Path) -> bool:
+    """Whether the agent will answer this process on its control socket."""
+    try:
+        status = socket.stat()
+    except OSError:
+        return False
+    if not status.st_mode & stat.S_IWOTH:
+        return os.access(socket, os.W_OK)
+    # Without ACLs, anyone can open the file, and the agent checks the groups.
+    if os.geteuid() in (0, status.st_uid):
+        return True
+    own_groups = (os.getegid(), *os.getgroups())
+    for name in (USERS_GROUP, GROUP):
+        with suppress(KeyError):
+            if system.find_group(name).gr_gid in own_groups:
+                return True
+    return False
 
 
 def why_denied(socket: Path) -> str:

@@ -137,6 +137,7 @@ _NEXT_STEPS = {
     "controller-failing": "Read the log of {node}. Report it with `esnode diagnostics --bundle`.",
     "http-unavailable": "Run `esnode status` on {node}, and free the port or repair the "
     "certificate that it names. The agent needs no restart.",
+    "service-unavailable": "Run `esnode status` on {node}, and remove the cause that it names.",
     "clock-offset": "Run `timedatectl` on {node} and on a node that it names, and correct the "
     "clock that is wrong.",
     "reboot-loop": "Read the end of `journalctl -b -1` on {node}. `esnode jobs` shows a job "

@@ -109,6 +109,8 @@ class WorkloadManager:
 
     def __init__(self, means: WorkloadDependencies) -> None:
         self.deps = means
+        self.start_problem = ""
+        """Why no job can start, while a step of this manager's start fails."""
         self.error = "the job journal is not loaded yet"
         """Why jobs cannot be accepted or started; empty if healthy."""
         self.notes: list[str] = []
@@ -228,7 +230,7 @@ class WorkloadManager:
             for job in self._live():
                 log.info("job_adopted", job=job.id, name=job.name)
                 self._start_runner(job, None, await load_usage(self.folder_of(job.id)))
-            self.error = ""
+            self.error = self.start_problem = ""
             self.started.set()
             nursery.start_soon(run_retention, deps.journal, deps.unix_clock, self.runners)
             nursery.start_soon(persist_usage, deps.meter, self._live, self.folder_of)
@@ -321,6 +323,7 @@ class WorkloadManager:
                 if self.error != str(unusable):
                     log.error("jobs_unusable", detail=str(unusable))
                 self.error = str(unusable)
+                self.start_problem = f"No job can start: {unusable}"
                 await trio.sleep(READ_AGAIN_SECONDS)
 
     def tick(self, snapshot: Snapshot) -> None:

@@ -12,6 +12,7 @@ from pathlib import Path
 from statistics import fmean
 
 from esnode.drivers.simulated.machine import CLEAR, LimitSet
+from esnode.power._departure import Stop
 from simulations.life.hardware import Hardware
 from simulations.life.invariants import limit_watts, wall_watts
 from simulations.life.sandbox import patch
@@ -195,16 +196,53 @@ def lost_feed_with_unwatched_bank(folder):
 
 
 def uncovered_pdu_loss(folder):
-    """The servers have too few spare cords to survive the loss of a PDU.
+    """An earlier release has signed a budget that does not allow for the loss of a PDU.
 
-    `power site status` shows that, although it is only a notice and no warning.
+    The caps stay, the status fails, and repeating the command repairs the budget.
     """
     racks = CordedRacks(folder, {"n1": "r01", "n2": "r02"})
-    racks.sign(
-        "n1", "power budget set r01 --breaker 32A --volts 400 --phases 3 --pdus 2 --cords 4+2"
-    )
-    racks.until(lambda: "pdu_loss_uncovered" in racks.run("n2", "power site status").output)
-    print(racks.run("n1", "power site status").output)
+    command = "power budget set r01 --breaker 16A --volts 400 --phases 3 --pdus 2 --cords 4+2"
+    signing = patch("esnode.power._wiring.table:_allowing_for_lost_pdu", lambda wiring: wiring)
+    racks.sign("n1", command)
+    racks.until(lambda: "the loss of one PDU" in racks.run("n2", "power site status").output)
+    status = racks.run("n1", "power status")
+    assert (status.exit_code, "partly enforced" in status.output) == (1, True), status.output
+    assert racks.is_open("n1")
+    earlier_watts = racks.life.config("rack:r01").budget_watts
+
+    patch("esnode.power._wiring.table:_allowing_for_lost_pdu", signing)
+    racks.sign("n1", command)
+
+    racks.until(lambda: racks.run("n1", "power status").exit_code == 0)
+    one_pdu_watts = 0.8 * 3**0.5 * 400 * 16
+    assert racks.life.config("rack:r01").budget_watts <= one_pdu_watts < earlier_watts
+
+
+def silent_node(folder):
+    """A node that has crashed may come back without its cap. One that has shut down is off."""
+    rack = CordedRacks(folder, {"n1": "r01", "n2": "r01", "n3": "r01"})
+    rack.sign("n1", "power budget set r01 9kW")
+
+    def protection():
+        domain = rack.run("n1", "power status --json").document["currencies"][0]
+        silent = (one for one in domain["unmet_conditions"] if one["kind"] == "node_silent")
+        return domain["verdict"]["protection"], [name for one in silent for name in one["nodes"]]
+
+    rack.until(lambda: protection() == ("enforced", []))
+    rack.life.servers["n3"].stop(Stop.MACHINE)
+    for name in ("n2", "n3"):
+        rack.life.servers[name].power_off()
+    rack.wait(50)
+    assert protection() == ("enforced", [])
+    limit_watts = rack.limit("n1")
+
+    rack.wait(20)
+    assert protection() == ("partly_enforced", ["n2"])
+    assert rack.run("n1", "power status").exit_code == 1
+    assert (rack.limit("n1"), rack.is_open("n1")) == (limit_watts, True)
+
+    rack.life.start(rack.life.servers["n2"])
+    rack.until(lambda: protection() == ("enforced", []))
 
 
 def static_slot(folder):
@@ -251,6 +289,7 @@ SCENARIOS = (
     bank_raised_by_an_earlier_release,
     lost_feed_with_unwatched_bank,
     uncovered_pdu_loss,
+    silent_node,
     static_slot,
 )
 

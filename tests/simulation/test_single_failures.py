@@ -37,6 +37,7 @@ def test_one_failure_costs_only_its_own_work(case):
     [
         "lost_gpu",
         "static_slot",
+        "silent_node",
         *slow_cases(
             [
                 "isolated_node_dies",

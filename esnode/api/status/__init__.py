@@ -4,9 +4,10 @@ The document keeps the field names of esnode-core, the predecessor of esnode. An
 omitted or null, never 0. An *absence* is a value that a collector cannot provide, with the reason.
 """
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from types import MappingProxyType
 
+from cluster.rack.conditions import Condition, ConditionKind
 from esnode import __version__
 from esnode.api.status.gpu import describe_absence, describe_driver, describe_gpu
 from esnode.metrics.host import swap_used_bytes
@@ -48,6 +49,7 @@ def describe(
     unix_seconds: float,
     uptime_seconds: float | None,
     dropped_series: Mapping[str, int] = MappingProxyType({}),
+    conditions: Sequence[Condition] = (),
 ) -> SnapshotStatus:
     """Return the document. `dropped_series` counts series over the limit, by metric family."""
     document: SnapshotStatus = {
@@ -55,7 +57,7 @@ def describe(
         "agent_version": __version__,
         "hostname": hostname,
         "tags": dict(snapshot.tags),
-        "healthy": is_healthy(snapshot),
+        "healthy": is_healthy(snapshot, conditions),
         "uptime_seconds": uptime_seconds,
         "last_scrape_unix_ms": int(unix_seconds * 1000),
         "last_errors": _errors(snapshot, unix_seconds),
@@ -84,11 +86,13 @@ def describe(
     return document
 
 
-def is_healthy(snapshot: Snapshot) -> bool:
-    """Return whether every collector and GPU responds, or its failure is ignored.
+def is_healthy(snapshot: Snapshot, conditions: Sequence[Condition] = ()) -> bool:
+    """Return whether every collector, GPU and part of the agent works, or its failure is ignored.
 
     Degradation is reported separately.
     """
+    if any(condition.kind == ConditionKind.SERVICE_UNAVAILABLE for condition in conditions):
+        return False
     ignored = snapshot.ignored
     losses = snapshot.gpu_inventory.lost if snapshot.gpu_inventory else ()
     if not all(ignored.covers_lost_gpu(loss.what) for loss in losses):

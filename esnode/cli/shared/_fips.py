@@ -1,12 +1,14 @@
 """Refuses cluster membership on a Python whose FIPS mode forbids the cluster protocol's hash."""
 
 import hashlib
+import os
 
 import click
 
 from esnode.cli.shared.context import EXIT_USAGE, fail
-from esnode.cli.shared.options import state_folder
 from esnode.cli.shared.remote import is_remote
+from esnode.config import Config
+from esnode.config.load import state_directory
 
 
 def require_cluster_hash(ctx: click.Context) -> None:
@@ -20,13 +22,13 @@ def require_cluster_hash(ctx: click.Context) -> None:
         )
 
 
-def require_cluster_hash_of_member(ctx: click.Context) -> None:
+def require_cluster_hash_of_member(ctx: click.Context, config: Config) -> None:
     """Like `require_cluster_hash`, but an agent outside a cluster may start without it."""
     if _has_cluster_hash():
         return
     from esnode.sdk._membership.enrolment import is_current_member
 
-    if is_current_member(state_folder(ctx)):
+    if is_current_member(state_directory(config, os.environ)):
         require_cluster_hash(ctx)
 
 

@@ -15,8 +15,10 @@ from esnode.config.load import (
     ConfigError,
     LoadedConfig,
     agent_folder,
+    distrusted_file,
     find_file,
     load,
+    load_valid_part,
     simulated_hardware_file,
 )
 
@@ -29,6 +31,7 @@ EXIT_UNREACHABLE = 3
 EXIT_NOT_ALLOWED = 4
 EXIT_ISOLATED = 5
 
+_OWNER_REPORTED = "esnode.config_owner_reported"
 _ERRORS_REPORTED = "esnode.config-told"
 """Key in the click context's `meta`: whether the configuration's errors have been printed."""
 _LOCATOR = "esnode.locator"
@@ -95,7 +98,23 @@ def read_config(ctx: click.Context) -> LoadedConfig:
     root_options: dict[str, Any] = ctx.find_root().obj or {}
     environment = dict(os.environ)
     file = find_file(root_options.get("config_file"), environment, Path.cwd())
+    is_named = root_options.get("config_file") or environment.get("ESNODE_CONFIG")
+    ignored = None if is_named or ctx.resilient_parsing else distrusted_file(Path.cwd())
+    if ignored and not ctx.meta.setdefault(_OWNER_REPORTED, False):
+        ctx.meta[_OWNER_REPORTED] = True
+        echo(f"esnode: ignored: {ignored} belongs to another user; name it with --config", err=True)
     return load(flags=flags_given(ctx), environment=environment, file=file)
+
+
+def read_valid_part(ctx: click.Context) -> LoadedConfig:
+    """Load the settings that are valid, for a service on which a power budget relies."""
+    root_options: dict[str, Any] = ctx.find_root().obj or {}
+    environment = dict(os.environ)
+    try:
+        file = find_file(root_options.get("config_file"), environment, Path.cwd())
+    except ConfigError:
+        file = None
+    return load_valid_part(flags=flags_given(ctx), environment=environment, file=file)
 
 
 def config_or_exit(ctx: click.Context) -> LoadedConfig:

@@ -74,6 +74,8 @@ class Components:
         self.hardware = Hardware(config, environment)
         self.listen_problem = ""
         """Why the listen address is not being served; empty while it is."""
+        self.state_problem = ""
+        """Why the state directory is unusable; otherwise empty."""
         self._build_guardrails(config)
         self._build_power_and_cluster(config)
         self._build_jobs(config)

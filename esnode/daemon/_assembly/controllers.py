@@ -21,6 +21,7 @@ from esnode.daemon._assembly.observations import node_conditions, observe_power
 from esnode.daemon._hardware_decline import DeclineMonitor
 from esnode.daemon._reboots import RebootMonitor
 from esnode.daemon._resources.monitor import ResourceMonitor
+from esnode.daemon.config_keeper import ConfigKeeper
 from esnode.daemon.controller import Controller
 from esnode.federation._clock_check import CLOCK_RPC, ClockCheck
 from esnode.federation.cluster_peers import ClusterPeers
@@ -35,12 +36,12 @@ advisory = partial(Controller, is_advisory=True)
 
 
 def make_controllers(
-    components: Components, own_state: Callable[[Snapshot], NodeState]
+    components: Components, own_state: Callable[[Snapshot], NodeState], keeper: ConfigKeeper
 ) -> dict[str, Controller]:
     """Return the controllers by name. `own_state` builds what this node gossips."""
 
     def observe_conditions(snapshot: Snapshot) -> None:
-        conditions = node_conditions(components, controllers.values(), snapshot)
+        conditions = node_conditions(components, controllers, snapshot)
         components.condition_monitor.update(conditions, snapshot.ignored)
 
     controllers = {
@@ -51,7 +52,9 @@ def make_controllers(
             run=components.cluster.run,
             observe=lambda snapshot: components.cluster.publish(partial(own_state, snapshot)),
             status=lambda: cluster_stats(components.cluster),
+            problem=components.cluster.start_problem,
         ),
+        "configuration": advisory(run=keeper.run, problem=keeper.problem),
         **_optional_controllers(components),
     }
     if not system.IS_LINUX:
@@ -77,6 +80,7 @@ def _local_controllers(components: Components) -> dict[str, Controller]:
             status=lambda: replace(
                 count_control(executor.guardrails, executor.now), policy=policies.stats()
             ),
+            problem=executor.start_problem,
             reports_started=True,
         ),
         # These four restore their limits before the power controller writes any.
@@ -128,7 +132,10 @@ def _power_and_job_controllers(components: Components) -> dict[str, Controller]:
         ),
         "limit-recorder": advisory(run=limit_recorder.run, conditions=limit_recorder.conditions),
         "jobs": Controller(
-            run=work.run, observe=work.tick, status=lambda: count_jobs(work, migration)
+            run=work.run,
+            observe=work.tick,
+            status=lambda: count_jobs(work, migration),
+            problem=lambda: work.start_problem,
         ),
         "clock-check": advisory(run=clocks.run, conditions=clocks.conditions),
         "reboots": advisory(run=reboots.run, conditions=reboots.conditions),

@@ -40,7 +40,7 @@ def make_kubernetes_controllers(
     if config.kubernetes_invites_path:
         joiner = Joiner(config, client, cluster, state_folder)
         controllers["join"] = Controller(
-            run=joiner.run, conditions=joiner.conditions, is_advisory=True
+            run=joiner.run, conditions=joiner.conditions, problem=joiner.problem, is_advisory=True
         )
     if config.kubernetes_gate_taint:
         taint = GateTaint(NodeApi(client), config.kubernetes_gate_taint, power, cluster)

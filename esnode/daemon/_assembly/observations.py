@@ -4,7 +4,7 @@ A *condition* is a named fact about the node, such as a GPU fault or a drain. Th
 shown in the node's status and gossiped to its peers.
 """
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 
 from cluster.base.structs import replace
 from cluster.rack.conditions import Condition, ConditionKind
@@ -30,7 +30,7 @@ _DRAINS = (ConditionKind.DRAINED, ConditionKind.SCHEDULER_DRAINED)
 
 
 def node_conditions(
-    components: Components, controllers: Iterable[Controller], snapshot: Snapshot
+    components: Components, controllers: Mapping[str, Controller], snapshot: Snapshot
 ) -> Iterator[Condition]:
     """Yield the conditions that telemetry and the controllers report."""
     # Failing controllers come first, so that they are reported even if a later source raises.
@@ -40,7 +40,14 @@ def node_conditions(
     if (user := components.hardware.access.released_by) is not None:
         message = f"The GPUs were released by {user}: esnode cannot cap them or start jobs on them"
         yield Condition.of(ConditionKind.GPUS_RELEASED, message)
-    for controller in controllers:
+    # Without a state directory no controller starts. That is no fault where nobody has named one,
+    # as in a read-only container that only exports metrics.
+    if components.state_problem and components.current_config().state_dir is not None:
+        message = f"The agent serves only telemetry: {components.state_problem}"
+        yield Condition.of(ConditionKind.SERVICE_UNAVAILABLE, message, "state_dir")
+    for name, controller in controllers.items():
+        if problem := controller.problem():
+            yield Condition.of(ConditionKind.SERVICE_UNAVAILABLE, problem, name)
         yield from controller.conditions()
     yield from components.insights._conditions()
     yield from components.freeze_monitor.conditions()

@@ -81,12 +81,12 @@ def make_power_controller(
         release_reason=lambda: hardware.access.refusal,
         demand_estimator=NodeDemandEstimator(priority=config.power_priority),
         rack_state=RackStateCache(release_of=release_of),
-        budget_marker=_make_marker(hardware, state_folder, environment),
+        budget_marker=make_marker(hardware, state_folder, environment),
     )
     return PowerController(deps, _make_hardware(config, hardware, state_folder, deps))
 
 
-def _make_marker(
+def make_marker(
     hardware: Hardware, state_folder: Path, environment: Mapping[str, str]
 ) -> BudgetMarker:
     if not system.IS_LINUX:
@@ -150,6 +150,8 @@ def _make_hardware(
         efficiency=Efficiency(points=((0, config.power_supply_efficiency),)),
         may_exceed_originals=config.power_raise_limits,
         may_be_workstation=deps.settings.may_be_workstation,
+        # A simulated machine's CPUs are part of its other load.
+        socket_count=0 if hardware.is_simulated else _count_sockets(Path(config.sysfs_path)),
     )
 
     def report_notice(notice: DeviceNotice) -> None:

@@ -37,6 +37,10 @@ class Traits(NamedTuple):
 
 
 _REQUIRE_BUDGET = "`esnode config set power_budget_racks={rack}` there, and restart the agent."
+_RAISE_FLOOR = (
+    "Run the `esnode power slot set` command that `esnode power explain {node}` prints, or measure "
+    "the node's reserve with `esnode power calibrate`."
+)
 TRAITS: dict[str, Traits] = {
     UnmetKind.KEY_CONTESTED: Traits(
         Effect.BLOCKS_WORK,
@@ -183,11 +187,10 @@ TRAITS: dict[str, Traits] = {
         "--breaker ...`. `esnode power meter test` there shows them.",
     ),
     UnmetKind.PDU_LOSS_UNCOVERED: Traits(
-        Effect.RISK,
-        "if a PDU loses power, more supplies fail than the stated cords allow, and the other "
-        "breakers can trip",
-        "State the cords as a plain number, such as 6 for 4+2, in the site file or with --cords. "
-        "That allows for a lost PDU, and lowers the budget.",
+        Effect.EXPOSES_BREAKER,
+        "the budget does not allow for the loss of one PDU, so the other breakers can then trip",
+        "Run `esnode power site apply` with the site file again, or repeat `esnode power budget "
+        "set {rack} --breaker ... --pdus N --cords ...`. That lowers the budget.",
     ),
     UnmetKind.WIRING_UNUSUAL: Traits(
         Effect.RISK,
@@ -214,11 +217,23 @@ TRAITS: dict[str, Traits] = {
         "run `esnode power calibrate -- LOAD_COMMAND`.",
     ),
     UnmetKind.CPUS_UNCAPPED: Traits(
-        Effect.RISK,
-        "its CPUs accept no power limit, and the default reserve adds nothing for them, so busy "
-        "CPUs can take the node above its cap",
-        "Set power_rest_watts there to the figure that `esnode power status` names on that node, "
-        "or measure it with `esnode power calibrate -- LOAD_COMMAND`.",
+        Effect.EXPOSES_BREAKER,
+        "its CPUs accept no power limit, and its slot's floor has no room for them, so busy CPUs "
+        "can take the rack above its budget",
+        _RAISE_FLOOR,
+    ),
+    UnmetKind.FLOOR_OUTDATED: Traits(
+        Effect.EXPOSES_BREAKER,
+        "its slot's floor has no room for the fans that GPUs above 700 W need, so busy GPUs can "
+        "take the rack above its budget",
+        _RAISE_FLOOR,
+    ),
+    UnmetKind.NODE_SILENT: Traits(
+        Effect.EXPOSES_BREAKER,
+        "a node has been silent for over a minute, so its machine may have been reinstalled, and "
+        "may run without a cap",
+        "Start its agent. If the machine is off or was reinstalled, run `esnode cluster recover "
+        "{node} --powered-off`. With power_budget_racks, a reinstalled node stays capped.",
     ),
     UnmetKind.CLOCK_OFFSET: Traits(
         Effect.RISK,

@@ -21,6 +21,14 @@ class Finding(NamedTuple):
     """Only the node itself knows this; gossip carries the kind."""
 
 
+class OutdatedFloor(NamedTuple):
+    """A slot's floor that has no room for the node's whole default reserve."""
+
+    needed_watts: int
+    is_for_cpus: bool
+    """Whether CPUs without a power limit are among the loads that it leaves out."""
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NodeEvidence:
     """The inputs of `check_node`. An empty text means that nothing is wrong."""
@@ -50,8 +58,7 @@ class NodeEvidence:
     meter_problem: str = ""
     unconfirmed_watts: int | None = None
     """What the node's meter suggests, while neither the reserve nor recent load explains it."""
-    uncapped_cpus: str = ""
-    """Set if CPUs accept no limit, and the reserve has no allowance for them."""
+    outdated_floor: OutdatedFloor | None = None
     clock_offset: str = ""
     failed_supplies: str = ""
     """Set if more power supplies have failed than the rack's wiring allows."""
@@ -93,8 +100,9 @@ def check_node(node: NodeEvidence) -> Iterator[Finding]:
         yield Finding(UnmetKind.CLOCK_OFFSET, node.clock_offset)
     if node.meter_problem:
         yield Finding(UnmetKind.NODE_METER, node.meter_problem)
-    if node.uncapped_cpus:
-        yield Finding(UnmetKind.CPUS_UNCAPPED, node.uncapped_cpus)
+    if outdated := node.outdated_floor:
+        kind = UnmetKind.CPUS_UNCAPPED if outdated.is_for_cpus else UnmetKind.FLOOR_OUTDATED
+        yield Finding(kind, f"it needs a floor of {outdated.needed_watts:,} W")
     if node.unconfirmed_watts is not None:
         detail = f"the meter suggests about {node.unconfirmed_watts:,} W for the whole node"
         yield Finding(UnmetKind.RESERVE_TOO_LOW, detail)

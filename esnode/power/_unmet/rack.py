@@ -36,6 +36,8 @@ class RackNodeFacts:
     is_older_agent: bool = False
     is_reporting: bool = True
     """If not, the findings are the last that the node reported."""
+    may_be_reinstalled: bool = False
+    """The node has been silent for long, and nothing shows that it is off or still capped."""
     is_observing: bool = False
     has_slot: bool = True
     slot_name: str = ""
@@ -196,6 +198,20 @@ def _findings(node: RackNodeFacts) -> Iterator[Finding]:
         yield Finding(UnmetKind.FLOOR_TOO_LOW, f"{floor:,} W, but it needs {needed:,.0f} W")
 
 
+def _silent_nodes(rack: RackFacts) -> Iterator[UnmetCondition]:
+    """Report the nodes whose last cap may be gone, unless the rack's meter sees their draw."""
+    is_metered = rack.meter is not None and rack.meter.get("watts") is not None
+    names = sorted(node.name for node in rack.nodes if node.may_be_reinstalled)
+    if names and not is_metered:
+        yield UnmetCondition(
+            kind=UnmetKind.NODE_SILENT,
+            nodes=tuple(names),
+            problem=TRAITS[UnmetKind.NODE_SILENT].problem,
+            remedy=_remedy(UnmetKind.NODE_SILENT, rack.rack, names),
+            is_fault=True,
+        )
+
+
 def _meter_conditions(rack: RackFacts) -> Iterator[UnmetCondition]:
     if rack.meter is None or rack.meter["state"] in _WORKING_METER_STATES:
         return
@@ -211,5 +227,6 @@ def _meter_conditions(rack: RackFacts) -> Iterator[UnmetCondition]:
 
 _SOURCES: tuple[Callable[[RackFacts], Iterator[UnmetCondition]], ...] = (
     _node_conditions,
+    _silent_nodes,
     _meter_conditions,
 )

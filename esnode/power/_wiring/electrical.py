@@ -129,6 +129,16 @@ def survives_lost_pdu(wiring: Wiring, cords: Cords) -> bool:
     return spare_count(wiring, cords) >= _most_on_one_pdu(wiring, cords)
 
 
+def covering_lost_pdu(wiring: Wiring, cords: Cords) -> Cords:
+    """Return the cords with at least as many spares as lose power with one PDU.
+
+    A load whose cords are all on one PDU goes off with it, and moves nothing to the others.
+    """
+    on_one_pdu = _most_on_one_pdu(wiring, cords)
+    is_covered = on_one_pdu == cords.count or survives_lost_pdu(wiring, cords)
+    return cords if is_covered else replace(cords, spare_count=on_one_pdu)
+
+
 def _most_on_one_pdu(wiring: Wiring, cords: Cords) -> int:
     if cords.outlets:
         return max(Counter(outlet.pdu for outlet in cords.outlets).values())

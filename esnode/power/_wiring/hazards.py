@@ -4,15 +4,13 @@ from collections.abc import Collection, Iterator
 
 from esnode.inputs.errors import shortened_list
 from esnode.power._wiring.busway import Busway
-from esnode.power._wiring.electrical import survives_lost_pdu
+from esnode.power._wiring.electrical import covering_lost_pdu
 from esnode.power._wiring.model import Cords, Wiring
 
 
 def is_exposed_to_lost_pdu(wiring: Wiring, cords: Cords | None) -> bool:
     """Whether a lost PDU moves more load to the others than their budgets count."""
-    if cords is None or len({outlet.pdu for outlet in cords.outlets} or wiring.pdus) < 2:
-        return False
-    return not survives_lost_pdu(wiring, cords)
+    return cords is not None and covering_lost_pdu(wiring, cords) != cords
 
 
 def probable_rack_mistakes(wiring: Wiring, equipment: Collection[str]) -> Iterator[str]:

@@ -21,7 +21,7 @@ from esnode.power._wiring.cords_table import (
     read_pdus,
     read_plugs,
 )
-from esnode.power._wiring.electrical import circuit_rating
+from esnode.power._wiring.electrical import circuit_rating, covering_lost_pdu
 from esnode.power._wiring.model import (
     BANK_CHARACTERS_MAX,
     FEED_CHARACTERS_MAX,
@@ -127,12 +127,25 @@ def read_cabling(breaker: Breaker | None, values: Mapping[str, object]) -> State
         wiring = replace(wiring, banks=read_equal_banks(banks))
     if "plugs" in values:
         wiring = replace(wiring, plugs=read_plugs(values["plugs"], wiring))
+    wiring = _allowing_for_lost_pdu(wiring)
     check_wiring(wiring)
     for circuit in wiring.circuits:
         with errors_prefixed(circuit.label):
             resolve_budget(circuit.allowance, circuit_rating(wiring, circuit))
     keys = {*values, "breaker"} if breaker else values.keys()
     return StatedWiring(wiring=wiring, keys=frozenset(WIRING_KEYS).intersection(keys))
+
+
+def _allowing_for_lost_pdu(wiring: Wiring) -> Wiring:
+    """Raise the stated spares, which come from a data sheet that does not know the PDUs.
+
+    The command signs the result, so that agents of every release derive the same budgets from it.
+    """
+    return replace(
+        wiring,
+        cords=wiring.cords and covering_lost_pdu(wiring, wiring.cords),
+        plugs=tuple((name, covering_lost_pdu(wiring, cords)) for name, cords in wiring.plugs),
+    )
 
 
 def read_busway_wiring(values: Mapping[str, object]) -> StatedWiring:

@@ -373,13 +373,19 @@ def _explain_draw(cap: CapStatus) -> list[str]:
 def _explain_lowest_cap(document: NodePowerStatus, cap: CapStatus, name: str) -> list[str]:
     """Explain the node's floor, and why its cap cannot go lower."""
     sentences = []
+    slot = _own_slot(document)
+    needed = cap.get("needed_floor_watts")
     if parts := cap.get("floor_parts"):
         is_low = is_reserve_contradicted(document)
-        sentences.append(explain_floor([name], parts, _own_slot(document), is_reserve_low=is_low))
-    if needed := cap.get("needed_floor_watts"):
         sentences.append(
-            "The reserve for fans and CPUs may be too small for GPUs above 700 W. Run `esnode "
-            f"power calibrate`, or raise the slot's floor to {watts_text(needed)}."
+            explain_floor([name], parts, None if needed else slot, is_reserve_low=is_low)
+        )
+    if needed and slot:
+        rack, slot_name, _ = slot
+        sentences.append(
+            "That reserve leaves out CPUs without a power limit, or the fans of GPUs above 700 W, "
+            f"because the slot has no room for them. Run `esnode power slot set {rack} {slot_name} "
+            f"--floor {needed}W`, or measure the reserve with `esnode power calibrate`."
         )
     lowest = cap.get("lowest_watts")
     target_watts = cap.get("wanted_watts")

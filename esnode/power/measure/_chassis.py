@@ -14,7 +14,8 @@ from typing import Annotated, NamedTuple
 import msgspec
 
 from cluster.base.structs import replace
-from esnode.power.measure._reserve import default_reserve_watts, is_workstation
+from esnode.power._unmet.node import OutdatedFloor
+from esnode.power.measure._reserve import default_reserve_watts, is_workstation, uncapped_cpus_watts
 from esnode.power.measure.supply import Chassis, Efficiency, round_up
 from esnode.power.measure.uncapped_bound import (
     MODULE_CPU_WATTS_PER_GPU,
@@ -30,6 +31,13 @@ _CPU_ZONE = "-rapl"
 class _Module(NamedTuple):
     name: str
     limit_watts: int | None
+
+
+class _Extras(NamedTuple):
+    """What the default reserve adds to the allowance by the number of GPUs."""
+
+    large_gpus_watts: int = 0
+    cpus_watts: int = 0
 
 
 _Watts = Annotated[int, msgspec.Meta(ge=0, le=1_000_000)]
@@ -59,17 +67,23 @@ class NodeChassis(UncappedLoadBound):
     """Adapts the bound on uncapped load to a node's devices."""
 
     def __init__(
-        self, configured_watts: int | None, efficiency: Efficiency, *, may_be_workstation: bool
+        self,
+        configured_watts: int | None,
+        efficiency: Efficiency,
+        *,
+        may_be_workstation: bool,
+        socket_count: int = 0,
     ) -> None:
         super().__init__(configured_watts, efficiency)
         self._may_be_workstation = may_be_workstation
+        self._socket_count = socket_count
         self._modules: dict[str, _Module] = {}
         """The module of each GPU that is part of a superchip."""
         self._uncapped_cpu_watts: dict[str, int] = {}
         """The firmware's limit of each CPU that accepts no other."""
         self._default_inputs: object = None
-        self._default_watts = 0
-        """The default reserve, which is read many times per tick and changes with the devices."""
+        self._cached_extras = _Extras()
+        """They are read many times per tick, and change with the devices."""
         self.busy_watts = 0.0
         """The devices' draw at which the learned reserve must still cover the fans."""
         self.jump: ReserveJump | None = None
@@ -132,7 +146,7 @@ class NodeChassis(UncappedLoadBound):
 
     def reserve_source(self, ranges: Ranges, rest_watts: int) -> str:
         """Return the `FloorParts.reserve_source` of the reserve in use."""
-        if rest_watts > self.nominal_watts + self._extra_reserve_watts(ranges):
+        if rest_watts > self.nominal_watts + sum(self._extras(ranges)):
             return "metered"
         if self.is_configured:
             return "configured"
@@ -152,24 +166,6 @@ class NodeChassis(UncappedLoadBound):
         if _CPU_ZONE in entry.device and entry.requested_watts:
             self._uncapped_cpu_watts[entry.device] = entry.requested_watts
 
-    def uncapped_cpus(self, ranges: Ranges, rest_watts: int) -> str | None:
-        """Name the watts of the CPUs that cannot be capped, and a reserve that covers them.
-
-        The floor counts a CPU that has a limit on top of the default reserve. Adding these as well
-        would park or slow the nodes of existing budgets, so the operator decides.
-        """
-        cpus = [watts for cpu, watts in self._uncapped_cpu_watts.items() if cpu not in ranges]
-        if self.is_configured or not cpus:
-            return None
-        if len(cpus) == 1 and self._may_be_workstation and is_workstation(ranges.values()):
-            return None  # a workstation's default has an allowance for its CPU
-        needed_watts = self.nominal_watts + self._extra_reserve_watts(ranges) + sum(cpus)
-        subject = "1 CPU" if len(cpus) == 1 else f"{len(cpus)} CPUs"
-        return (
-            f"{subject} with a locked or disabled power limit can draw {sum(cpus):,} W; "
-            f"power_rest_watts = {max(needed_watts, rest_watts)} covers that"
-        )
-
     def module_watts(self, device: str) -> int | None:
         """Return the limit of a device's module, if any."""
         module = self._modules.get(device)
@@ -178,8 +174,7 @@ class NodeChassis(UncappedLoadBound):
     def for_devices(self, ranges: Ranges, floor_watts: int | None) -> Chassis:
         """Return the chassis of a node with these devices, in a slot with this floor."""
         chassis = self.chassis
-        extra = self._extra_reserve_watts(ranges)
-        if extra and not self.needed_floor_watts(ranges, floor_watts):
+        if extra := self._fitting_extra_watts(ranges, floor_watts):
             scaled = self.nominal_watts + extra + self.rest.surplus_watts
             chassis = replace(chassis, rest_watts=max(chassis.rest_watts, scaled))
         if not (modules := self._module_limits()):
@@ -202,25 +197,43 @@ class NodeChassis(UncappedLoadBound):
             limits[module] = max(watts, limits.get(module, 0))
         return limits
 
-    def _extra_reserve_watts(self, ranges: Ranges) -> int:
-        """Return what the default reserve adds for GPUs above 700 W. Modules have no big fans."""
+    def _extras(self, ranges: Ranges) -> _Extras:
+        """Return the additions to a default reserve. A module has no big fans, and caps its CPU."""
         if self.is_configured:
-            return 0
-        inputs = (tuple(ranges.values()), tuple(self._modules))
+            return _Extras()
+        devices = tuple(ranges.values())
+        firmware = [watts for cpu, watts in self._uncapped_cpu_watts.items() if cpu not in ranges]
+        inputs = (devices, tuple(self._modules), firmware)
         if inputs != self._default_inputs:
             self._default_inputs = inputs
-            self._default_watts = default_reserve_watts(
-                *inputs, may_be_workstation=self._may_be_workstation
+            default_watts = default_reserve_watts(
+                devices, self._modules, may_be_workstation=self._may_be_workstation
             )
-        return self._default_watts - self.nominal_watts
+            cpus_watts = uncapped_cpus_watts(devices, firmware, self._socket_count)
+            self._cached_extras = _Extras(
+                default_watts - self.nominal_watts, 0 if self._modules else cpus_watts
+            )
+        return self._cached_extras
 
-    def needed_floor_watts(self, ranges: Ranges, floor_watts: int | None) -> int | None:
-        """Return the floor that the scaled reserve needs, if the slot's is lower; otherwise None.
+    def _floor_watts(self, ranges: Ranges, extra_watts: int) -> int:
+        load_watts = sum(entry.minimum_watts for entry in ranges.values()) + extra_watts
+        return round_up(self._efficiency.wall_watts(load_watts + self.nominal_watts))
 
-        Such a slot was sized before the reserve was scaled, so it keeps the unscaled reserve.
+    def _fitting_extra_watts(self, ranges: Ranges, floor_watts: int | None) -> int:
+        """Return the additions for which a slot has room.
+
+        The reserve is not signed, and one above the slot's floor would park the node. A slot that
+        an earlier release has sized therefore keeps that release's reserve.
         """
-        if floor_watts is None or not (extra := self._extra_reserve_watts(ranges)):
+        extras = self._extras(ranges)
+        for watts in filter(None, (sum(extras), extras.large_gpus_watts)):
+            if floor_watts is None or self._floor_watts(ranges, watts) <= floor_watts:
+                return watts
+        return 0
+
+    def outdated_floor(self, ranges: Ranges, floor_watts: int | None) -> OutdatedFloor | None:
+        """Return the floor that the whole default reserve needs, if the node counts less."""
+        extras = self._extras(ranges)
+        if self.for_devices(ranges, floor_watts).rest_watts >= self.nominal_watts + sum(extras):
             return None
-        load_watts = sum(entry.minimum_watts for entry in ranges.values()) + extra
-        needed = round_up(self._efficiency.wall_watts(load_watts + self.nominal_watts))
-        return needed if needed > floor_watts else None
+        return OutdatedFloor(self._floor_watts(ranges, sum(extras)), extras.cpus_watts > 0)

@@ -21,6 +21,10 @@ _WORKSTATION_CPU_WATTS = 300
 """Estimates that total 500 W with two cards. A Threadripper with two cards had about 300 W of other
 load (mitchross/talos-argocd-proxmox, pull request 1845).
 """
+_SERVER_CPU_WATTS = 400
+"""For a CPU whose firmware names no limit. A Xeon 8480 has a TDP of 350 W, an EPYC 9654 360 W."""
+_SOCKETS_MAX = 2
+"""GPU servers have no more, whereas a virtual machine can show a socket for each core."""
 
 
 def is_workstation(devices: Collection[LimitRange]) -> bool:
@@ -52,3 +56,19 @@ def default_reserve_watts(
         extra_reserve_watts(gpu.maximum_watts) for gpu in gpus if gpu.device not in superchips
     )
     return REST_BASE_WATTS + REST_PER_GPU_WATTS * len(gpus) + sum(extras)
+
+
+def uncapped_cpus_watts(
+    devices: Collection[LimitRange], firmware_watts: Collection[int], socket_count: int
+) -> int:
+    """Return what a server's default reserve adds for the CPUs that accept no power limit.
+
+    The floor counts a CPU with a limit on top of the reserve, so one without must count too.
+    `firmware_watts` has the fixed limits of those CPUs that show one.
+    """
+    limited_count = sum(device.kind == "cpu" for device in devices)
+    known_count = limited_count + len(firmware_watts)
+    if is_workstation(devices) and max(known_count, socket_count) <= 1:
+        return 0  # its reserve has an allowance for one CPU
+    unknown_count = max(0, min(socket_count, _SOCKETS_MAX) - known_count)
+    return sum(firmware_watts) + _SERVER_CPU_WATTS * unknown_count

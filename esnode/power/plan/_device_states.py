@@ -31,6 +31,7 @@ from collections.abc import Collection, Iterable, Mapping
 from typing import TYPE_CHECKING, NamedTuple
 
 from cluster.base.structs import replace
+from esnode.power._unmet.node import OutdatedFloor
 from esnode.power.measure._chassis import NodeChassis
 from esnode.power.measure._idle_draws import IdleDraws
 from esnode.power.measure.compliance import _floor_share_watts, _is_near_minimum
@@ -81,6 +82,7 @@ class DeviceStates:
         *,
         may_exceed_originals: bool,
         may_be_workstation: bool = True,
+        socket_count: int = 0,
     ) -> None:
         self.originals: OriginalLimits | None = None
         """Set once the persisted records are loaded."""
@@ -88,7 +90,7 @@ class DeviceStates:
         self.settle_seconds = settle_seconds
         self.efficiency = efficiency
         self.node_chassis = NodeChassis(
-            rest_watts, efficiency, may_be_workstation=may_be_workstation
+            rest_watts, efficiency, may_be_workstation=may_be_workstation, socket_count=socket_count
         )
         self.idle_draws = IdleDraws()
         self.external_writers = external_writers
@@ -229,11 +231,6 @@ class DeviceStates:
         return (*lost, *self.unlisted, *uncounted, *unreadable)
 
     @property
-    def _uncapped_cpus(self) -> str | None:
-        """Describes the CPUs that accept no limit, unless the reserve allows for them."""
-        return self.node_chassis.uncapped_cpus(self._ranges, self.chassis.rest_watts)
-
-    @property
     def is_rest_configured(self) -> bool:
         """Whether an operator set `power_rest_watts`."""
         return self.node_chassis.is_configured
@@ -300,9 +297,14 @@ class DeviceStates:
         return self.node_chassis.for_devices(self._ranges, self.policy.slot_floor_watts)
 
     @property
+    def outdated_floor(self) -> OutdatedFloor | None:
+        """Set while the slot's floor has no room for the whole default reserve."""
+        return self.node_chassis.outdated_floor(self._ranges, self.policy.slot_floor_watts)
+
+    @property
     def needed_floor_watts(self) -> int | None:
-        """The floor that the scaled reserve needs, if the slot's is lower; otherwise None."""
-        return self.node_chassis.needed_floor_watts(self._ranges, self.policy.slot_floor_watts)
+        """The floor that the default reserve needs, if the slot's is lower; otherwise None."""
+        return outdated.needed_watts if (outdated := self.outdated_floor) else None
 
     @property
     def lowest_watts(self) -> int:
@@ -326,11 +328,17 @@ class DeviceStates:
             "reserve_source": self.node_chassis.reserve_source(self._ranges, chassis.rest_watts),
         }
 
+    def least_draw_watts(self, device: str) -> float:
+        """Return a device's lowest limit, or its idle draw if that is higher and plausible."""
+        limits = self._ranges[device]
+        idle = self.idle_draws.watts(device) or 0.0
+        is_plausible = _is_near_minimum(limits.minimum_watts, idle, limits.maximum_watts)
+        return max(limits.minimum_watts, idle if is_plausible else 0.0)
+
     def _with_idle_draw(self, part: NodePart) -> NodePart:
-        """Raise a device's minimum to cover an idle draw that is slightly above it."""
+        """Raise a device's minimum to cover an idle draw that is above it."""
         minimum = self._ranges[part.range.device].minimum_watts
-        idle = self.idle_draws.watts(part.range.device)
-        if idle is None or idle <= minimum or not _is_near_minimum(minimum, idle):
+        if (idle := self.least_draw_watts(part.range.device)) <= minimum:
             return part
         watts = max(part.range.minimum_watts, _floor_share_watts(minimum, idle))
         highest = max(watts, part.range.maximum_watts)
@@ -451,8 +459,10 @@ class DeviceStates:
                 self._reductions[poll.device] = [
                     reduction for reduction in reductions if reduction.watts < upper_watts
                 ]
-            minimum = self._ranges[poll.device].minimum_watts
-            self.draws.compliance.record_limit(poll.device, poll.reported_watts, now, minimum)
+            reach = self._ranges[poll.device]
+            self.draws.compliance.record_limit(
+                poll.device, poll.reported_watts, now, reach.minimum_watts, reach.maximum_watts
+            )
             self.draws.compliance.record_driver_mean(poll.device, poll.mean_draw_watts, now)
         self.draws.record_poll(polls, now)
         is_readable = {gpu: self.upper_bound_watts(gpu) is not None for gpu in self.gpu_names}

@@ -49,6 +49,7 @@ class PowerDevices(DeviceViews):
         efficiency: Efficiency = EFFICIENCY,
         may_exceed_originals: bool = False,
         may_be_workstation: bool = True,
+        socket_count: int = 0,
     ) -> None:
         """`rest_watts` is the configured maximum uncapped load, if any."""
         writers = ExternalWriters(settle_seconds=max(settle_seconds, SETTLE_SECONDS))
@@ -59,6 +60,7 @@ class PowerDevices(DeviceViews):
             writers,
             may_exceed_originals=may_exceed_originals,
             may_be_workstation=may_be_workstation,
+            socket_count=socket_count,
         )
         self._cached_split = lru_cache(maxsize=2)(split)
         """`split` depends only on its immutable arguments, which repeat under a steady load."""

@@ -117,6 +117,8 @@ class RackStateCache:
         self._departed: set[NodeId] = set()
         self._unanswering: set[NodeId] = set()
         """The members of this rack that do not answer the failure detector's probes."""
+        self._refusing: set[NodeId] = set()
+        """Those of them whose machine runs, because it refuses the probes."""
         self._closed_gates: dict[NodeId, tuple[str, str]] = {}
         """Name and reason of nodes that reported a closed gate while they could not gossip."""
         self.own_id: NodeId | None = None
@@ -276,6 +278,10 @@ class RackStateCache:
                 self._unanswering.discard(member.node_id)
             else:
                 self._unanswering.add(member.node_id)
+            if member.is_refusing:
+                self._refusing.add(member.node_id)
+            else:
+                self._refusing.discard(member.node_id)
             if member.state == self._states.get(member.node_id):
                 # A steady node repeats its state, which is then as fresh as its last report.
                 if member.state and (last := self._rack_peers.get(member.node_id)):
@@ -420,6 +426,9 @@ class RackStateCache:
                 highest_watts=state.power_highest_watts,
                 has_left=node_id in self._departed,
                 reading_age_seconds=_reading_age_seconds(state),
+                is_shut_down=ConditionKind.AGENT_STOPPED in state.flags
+                and node_id not in self._refusing
+                and node_id not in self._departed,  # a former member is not probed
                 is_off=node_id in retired and node_id in self._unanswering,
             )
             for node_id, (name, state, at) in self._rack_peers.items()

@@ -15,11 +15,13 @@ from cluster.rack.ledger.domain_config import DomainConfig
 from esnode.power._unmet.node import Finding
 from esnode.power._unmet.rack import RackFacts, RackNodeFacts
 from esnode.power._wiring.conditions import WiredNode, WiringFacts, wiring_conditions
-from esnode.power.report.status import PowerStatus
+from esnode.power.report.status import PeerPowerReport, PowerStatus
 
 _WIRING_KINDS = (UnmetKind.SUPPLIES_FAILED, UnmetKind.PDU_MISMATCH)
 _METER_ERROR_RATIO = 1.03
 """A node that is capped at its slot can read this much higher. The default margin covers that."""
+_SILENT_SECONDS = 60.0
+"""A restart of the agent or a short partition ends sooner."""
 
 
 def rack_facts(
@@ -69,6 +71,7 @@ def rack_facts(
                 findings=findings,
                 is_older_agent=report.checks is None,
                 is_reporting=is_reporting,
+                may_be_reinstalled=node_id in floors and _may_be_reinstalled(report),
                 is_observing=report.is_observing,
                 has_slot=node_id in floors,
                 slot_name=slot_names.get(node_id, ""),
@@ -98,3 +101,13 @@ def rack_facts(
         meter=to_builtins(status.rack_meter),
         wiring=wiring_conditions(wiring),
     )
+
+
+def _may_be_reinstalled(report: PeerPowerReport) -> bool:
+    """Whether a machine may have lost its budget marker, and run with its default limits.
+
+    A node with `power_budget_racks` would fail closed, and one in shadow mode has no cap to lose.
+    """
+    if report.is_observing or (report.checks is not None and report.checks.requires_budget):
+        return False
+    return (report.age_seconds or 0.0) > _SILENT_SECONDS and not report.is_shut_down

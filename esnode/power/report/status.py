@@ -121,6 +121,8 @@ class PeerPowerReport:
     """The node's lowest enforceable cap."""
     highest_watts: float | None = None
     work: WorkDigest | None = None
+    is_shut_down: bool = False
+    """The agent announced its stop, and its address does not answer, not even with a refusal."""
     is_off: bool = False
     """An operator has declared the node off, and it answers no probe, so this report is obsolete.
     """

@@ -46,6 +46,7 @@ DIAGNOSES: dict[str, Parts] = {
     _K.INVITE_EXPIRING: Parts.ANY,
     _K.ALERT_UNDELIVERED: Parts.ANY,
     _K.HTTP_UNAVAILABLE: Parts.NONE,
+    _K.SERVICE_UNAVAILABLE: Parts.ANY,
     _K.SCHEDULER_UNAVAILABLE: Parts.NONE,
 }
 """The kinds that can be ignored."""

@@ -59,6 +59,11 @@ class Joiner:
         """Return a warning if the invite of this node's rack is about to expire."""
         return [self._expiry] if self._expiry else []
 
+    def problem(self) -> str:
+        """Say why a node that is in no cluster has failed to join one."""
+        is_outside = self._error and self._cluster.host is None
+        return f"The node cannot join its cluster: {self._error}" if is_outside else ""
+
     async def run(self) -> None:
         """Run until cancelled."""
         while True:

@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import Any
 
 import httpx
+import psutil
 import pytest
 import trustme
 
@@ -25,6 +26,7 @@ from tests.support.harness.agents import (
     private_mounts,
     run_esnode,
     running_agent,
+    started_agent,
     wait_until,
 )
 from tests.support.harness.power_racks import PowerRack, boottime_seconds
@@ -45,6 +47,8 @@ def rack(tmp_path: Path) -> Iterator[PowerRack]:
         rack.create_budget()
         heads = rack.state_dir(NODE) / "heads"
         wait_until(heads.exists, seconds=30, why="the peer's address is stored")
+        settings = rack.state_dir(NODE) / "last-valid-config.json"
+        wait_until(settings.exists, seconds=30, why="the configuration is stored")
         rack.agents.pop(NODE).end(signal.SIGKILL)
         simulate(rack, "reboot")
         yield rack
@@ -422,3 +426,52 @@ def test_recovered_node_that_boots_again_fails_closed(rack: PowerRack) -> None:
         lambda: 0 < rack.cap(NODE) <= rack.floor_watts, seconds=30, why="the cap is at the floor"
     )
     assert not rack.power(NODE)["gate"]["is_open"]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("mistake", ['scrape_intervall = "5s"', "scrape_interval = 5 s"])
+def test_node_is_capped_although_its_configuration_is_invalid(rack: PowerRack, mistake) -> None:
+    (rack.folder / "broken.toml").write_text(mistake)
+
+    rack.start(NODE, ESNODE_CONFIG="broken.toml")
+
+    wait_recovered(rack)
+    assert not is_lowest(rack)
+    for command in ("status", "diagnostics"):
+        output = " ".join(rack.run(command, on=NODE, code=1).split())
+        assert "invalid, so the last valid one applies: broken.toml:1" in output
+    assert (rack.state_dir(NODE) / "last-valid-config.json").stat().st_mode & 0o077 == 0
+
+
+def test_node_without_a_valid_configuration_holds_its_lowest_limits(rack: PowerRack) -> None:
+    (rack.state_dir(NODE) / "last-valid-config.json").unlink()
+    variables = {"ESNODE_SCRAPE_INTERVAL": "often"}
+
+    with started_agent(rack.folder, *rack.flags_of(NODE), name=NODE, **variables) as agent:
+        wait_within_budget(rack)
+        gate = rack.run("power", "gate", "--timeout=1s", on=NODE, code=1, with_stderr=True)
+        assert "the configuration is invalid: ESNODE_SCRAPE_INTERVAL" in gate
+        assert "ESNODE_SCRAPE_INTERVAL" in rack.run("status", on=NODE, code=3, with_stderr=True)
+        assert psutil.Process(agent.pid).net_connections("inet") == []
+        agent.end()
+        assert agent.process.returncode == 0
+
+    rack.start(NODE)
+    wait_recovered(rack)
+    rack.load(NODE, 1.0)
+    wait_until(lambda: not is_lowest(rack), seconds=30, why="the limits rise again")
+
+
+@pytest.mark.slow
+def test_node_that_was_shut_down_is_reported_once_its_machine_answers(rack: PowerRack) -> None:
+    """On loopback, the port of a stopped agent is refused, like that of a reinstalled machine."""
+    rack.start(NODE)
+    wait_recovered(rack)
+    rack.agents.pop(NODE).end(signal.SIGUSR1)
+
+    def protection():
+        return rack.power(PEER)["currencies"][0]["verdict"]["protection"]
+
+    assert protection() == "enforced"
+    wait_until(lambda: protection() == "partly_enforced", seconds=90, why="the verdict")
+    assert "esnode cluster recover gpu-02" in " ".join(rack.run("power", "status", code=1).split())

@@ -5,10 +5,9 @@ A test supplies each reading, and advances the clock.
 
 from dataclasses import replace
 from pathlib import Path
-from types import SimpleNamespace
 from typing import Any
 
-from esnode.config import Config
+from esnode.config import Config, LoadedConfig
 from esnode.daemon.node import Node
 from esnode.readings.gpu import GpuInventory, GpuReading
 from esnode.readings.gpu_detail import GpuDetail
@@ -35,7 +34,8 @@ class TickedAgent:
     """An agent with one GPU."""
 
     def __init__(self, folder: Path, **settings: Any) -> None:
-        loaded: Any = SimpleNamespace(config=Config(state_dir=str(folder), **settings))
+        config = Config(state_dir=str(folder), **settings)
+        loaded = LoadedConfig(config=config, origins={}, file=None)
         self.now = 1000.0
         self.node: Any = Node(loaded, reload=lambda: loaded, environment={}, clock=lambda: self.now)
         self.node._components.lasting_conditions._clock = lambda: self.now

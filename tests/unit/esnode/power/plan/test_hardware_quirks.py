@@ -5,8 +5,6 @@ These must not distort the watts that the node asks for, nor its lowest possible
 
 import pytest
 
-from esnode.drivers.limits.rapl import RaplLimits
-from esnode.power._unmet.node import NodeEvidence, check_node, first_fault
 from esnode.power.capacity.demand import GpuSample
 from esnode.power.measure.snapshot_loads import device_loads
 from esnode.power.plan.device_limits import PowerDevices
@@ -87,40 +85,21 @@ def test_recorded_flag_of_an_idle_gpu_is_no_hidden_demand():
     assert GpuSample(120, 225, True).is_capped(350)
 
 
-def server_with_locked_cpus(tmp_path, limit_watts=350, rest_watts=None):
-    for number in (0, 1):
-        zone = tmp_path / f"class/powercap/intel-rapl:{number}"
-        zone.mkdir(parents=True)
-        files = {
-            "name": f"package-{number}",
-            "enabled": 0,
-            "constraint_0_name": "long_term",
-            "constraint_0_max_power_uw": 350_000_000,
-            "constraint_0_power_limit_uw": limit_watts * 1_000_000,
-        }
-        for name, value in files.items():
-            (zone / name).write_text(f"{value}\n")
-    rapl = RaplLimits(str(tmp_path))
-    devices = PowerDevices(settle_seconds=2.0, rest_watts=rest_watts)
-    devices.record_discovery(gpu_range(f"gpu{index}") for index in range(4))
-    devices.record_poll(map(rapl.enforced, rapl.discover().devices), 0.0)
-    return devices
+def test_gpus_that_idle_at_twice_their_lowest_limit_are_healthy_and_within_the_floor():
+    """These are the figures of a Vera Rubin tray."""
+    devices = PowerDevices(settle_seconds=2.0, rest_watts=1400)
+    draws = {"idle-0": 394, "idle-1": 414, "ignores-its-limit": 2200}
+    devices.record_discovery(
+        LimitRange(device=name, kind="gpu", minimum_watts=200, maximum_watts=2300) for name in draws
+    )
+    for second in range(12):
+        polls = (
+            EnforcedLimit(device=name, enforced_watts=200, requested_watts=200, draw_watts=watts)
+            for name, watts in draws.items()
+        )
+        devices.record_poll(polls, second)
+        devices.idle_draws.observe(reading(name, watts, 0.0) for name, watts in draws.items())
 
-
-@pytest.mark.parametrize("limit_watts", [350, 4095])
-def test_locked_cpus_are_named_with_a_reserve_that_covers_them(tmp_path, limit_watts):
-    devices = server_with_locked_cpus(tmp_path, limit_watts)
-
-    findings = list(check_node(NodeEvidence(uncapped_cpus=devices._uncapped_cpus)))
-
-    assert [finding.detail for finding in findings] == [
-        "2 CPUs with a locked or disabled power limit can draw 700 W; "
-        "power_rest_watts = 2100 covers that"
-    ]
-    # A rack that works under its signed floors keeps working.
-    assert first_fault(findings) == ""
-    assert devices.floor_parts["reserve_watts"] == 1400
-
-
-def test_configured_reserve_is_taken_to_cover_locked_cpus(tmp_path):
-    assert server_with_locked_cpus(tmp_path, rest_watts=1600)._uncapped_cpus is None
+    (alarm,) = devices.draws.compliance.alarms
+    assert alarm.startswith("ignores-its-limit")
+    assert 394 + 414 + 200 <= devices.floor_parts["gpus_watts"] <= 1.03 * (394 + 414) + 200

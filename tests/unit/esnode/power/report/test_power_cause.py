@@ -6,6 +6,7 @@ It does not blame a node for other slowdowns.
 import pytest
 
 from cluster.base.structs import replace
+from cluster.rack._unmet import NodeChecks
 from cluster.rack._work import NamedJob, WorkDigest
 from esnode._web.headline import rack_headline, work_of
 from esnode.display._verdict import work_lines
@@ -31,7 +32,7 @@ def verdict(*, work=SLOW, age_seconds=0.5, shares=None, **report):
 
 
 def test_dead_node_is_named_with_its_watts_and_the_remedy():
-    dead = verdict(age_seconds=120.0)
+    dead = verdict(age_seconds=120.0, checks=NodeChecks(requires_budget=True))
 
     slowdown, remedy = work_lines(dead)
     headline = rack_headline({"r01": dead})
@@ -43,6 +44,18 @@ def test_dead_node_is_named_with_its_watts_and_the_remedy():
     assert headline.level == "warning"
     assert headline.text == "Rack r01 is protected, but gpu-02 is not reporting"
     assert dead["reason"] == "not reporting, last known cap assumed: gpu-02"
+
+
+@pytest.mark.parametrize(
+    ("report", "protection"),
+    [
+        ({"age_seconds": 50.0}, "enforced"),
+        ({"age_seconds": 70.0}, "partly_enforced"),
+        ({"age_seconds": 70.0, "is_shut_down": True}, "enforced"),
+    ],
+)
+def test_silent_node_may_have_been_reinstalled(report, protection):
+    assert verdict(**report)["protection"] == protection
 
 
 def test_node_without_a_confirmed_cap_is_named():

@@ -39,8 +39,9 @@ def notices(signed, *, is_planned=False):
 @pytest.mark.parametrize(
     ("stated", "kinds"),
     [
-        ((BREAKER, "pdus = 2", 'cords = "4+2"'), ["pdu_loss_uncovered"]),
-        ((BREAKER, "pdus = 2", 'cords = "5+1"', 'plugs.n1 = "in turn"'), ["pdu_loss_uncovered"]),
+        ((BREAKER, "pdus = 2", 'cords = "4+2"'), []),
+        ((BREAKER, "pdus = 2", 'cords = "5+1"', 'plugs.n1 = "in turn"'), []),
+        ((BREAKER, "pdus = 2", "cords = 1"), []),
         ((BREAKER, "pdus = 2", "cords = 6"), []),
         ((BREAKER, "pdus = 3", 'cords = "4+2"'), []),
         ((BREAKER, 'cords = "4+2"'), []),
@@ -52,7 +53,25 @@ def test_preview_and_status_have_the_same_notices(stated, kinds):
     signed = SignedWiring(wiring=wiring_of(*stated))
 
     assert notices(signed) == notices(signed, is_planned=True) == kinds
-    assert ("not cover a lost feed" in coverage_text(signed)) == ("pdu_loss_uncovered" in kinds)
+    assert "not cover a lost feed" not in coverage_text(signed)
+
+
+@pytest.mark.parametrize(
+    ("stated", "spare_count"),
+    [
+        (("pdus = 2", 'cords = "4+2"'), 3),
+        (("pdus = 2", 'cords = "2+4"'), 4),
+        (("pdus = 3", 'cords = "5+1"'), 2),
+        (('cords = "4+2"',), 2),
+        (("pdus = 2", 'cords = "5+1"', 'plugs.n1 = "in turn"'), 3),
+        (("pdus = 2", 'plugs.n1 = { outlets = "a.L1-L2, b.L1-L2", may_fail = 0 }'), 1),
+        (("pdus = 2", 'plugs.n1 = { outlets = "a.L1-L2, a.L2-L3", may_fail = 0 }'), 0),
+    ],
+)
+def test_signed_spares_allow_for_the_loss_of_one_pdu(stated, spare_count):
+    wiring = wiring_of(BREAKER, *stated)
+
+    assert (wiring.plugged_cords(["n1"]) or wiring.cords).spare_count == spare_count
 
 
 def test_busway_that_assumes_ideal_power_is_a_notice_of_its_racks():

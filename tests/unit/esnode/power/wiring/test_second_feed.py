@@ -72,7 +72,7 @@ def test_feeds_allow_a_stated_budget_and_peak_above_the_rating(keys, budget, pea
         (FEEDS + "budget = 21615\npdus = 3\ncords = 6", "lists 2 meters, but the wiring has 3"),
         (FEEDS + "budget = 21615\ncords = 6", "every cord on one PDU"),
         ('feeds = "a,b,c,d"\nbudget = 21615\npdus = 4\ncords = 4', "2 or 3 meters"),
-        (FEEDS + 'budget = 9000\npdus = 2\ncords = "5+1"', "cords of a node do not allow"),
+        (FEEDS + "budget = 7000\npdus = 2\ncords = 1", "cords of a node do not allow"),
         (FEEDS + 'budget = 7000\npdus = 2\nplugs.n1 = "a.L1"', "cords of n1 do not allow"),
     ],
 )
