@@ -1,10 +1,11 @@
 """Finds signs that a recording has more GPUs than were read.
 
-An estimate that misses GPUs promises room which the rack does not have, so each sign is a warning.
+An estimate that misses GPUs promises room which the rack does not have, so a GPU that is
+known to exist counts as fully busy. A weaker sign is a warning.
 """
 
 import re
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 
 from esnode.inputs.errors import shortened, shortened_list
 from esnode.recordings._log_columns import SEVERAL_GPUS_ADVICE
@@ -68,34 +69,41 @@ def unread_columns_warning(read_names: Sequence[str], unread_names: Sequence[str
     )
 
 
-def stated_count_warning(stated_count: int, read_count: int) -> str:
-    """Compare a log's own count of GPUs with those read of the largest node; empty if it agrees."""
-    if stated_count <= read_count:
-        return ""
-    return (
-        f"A log says that its node has {stated_count} GPUs, but no node has readings of more than "
-        f"{read_count}. If GPUs are missing, or one reading is their sum, this estimate is wrong: "
-        "record each GPU's draw."
-    )
+def missing_gpus(
+    read: Mapping[str, Collection[str]],
+    unread: Mapping[str, Collection[str]],
+    stated_count: int,
+    parts: Collection[str],
+) -> dict[str, list[str]]:
+    """Return the positions of the GPUs that exist but have no reading, by node.
+
+    Those are the `unread` ones, any gap in the numbering that all nodes share, and as many more as
+    the largest nodes lack of a log's `stated_count`. `parts` are the positions of partitions and
+    dies whose draw another GPU reports.
+    """
+    known = {node: {*positions, *unread.get(node, ())} for node, positions in read.items()}
+    indexes = {
+        node: {int(key) for key in keys if re.fullmatch("[0-9]{1,2}", key)}
+        for node, keys in known.items()
+    }
+    seen = {index for own in indexes.values() for index in own}
+    first = 1 if 1 in seen else 0  # some tools count from 1
+    for node, own in indexes.items():
+        if (highest := max(own, default=0)) <= _INDEX_MAX:
+            known[node] |= {str(index) for index in range(first, highest) if index not in seen}
+    largest_count = max(map(len, known.values()))
+    for positions in known.values():
+        if len(positions) == largest_count:
+            unused = [str(index) for index in range(stated_count) if str(index) not in positions]
+            positions.update(unused[: max(0, stated_count - largest_count)])
+    missing = {node: sorted(known[node] - {*read[node], *parts}) for node in read}
+    return {node: positions for node, positions in missing.items() if positions}
 
 
-def missing_gpu_warnings(
-    read: Mapping[str, Collection[str]], unread: Mapping[str, Collection[str]]
-) -> Iterator[str]:
-    """Name the GPUs without a reading, and gaps in the numbering. Both arguments are by node."""
-    effect = "GPUs that share the budget but are not counted make this estimate too high."
-    names = [f"GPU {gpu} of {node}" for node, gpus in unread.items() for gpu in gpus]
-    if names:
-        yield f"Left out, for lack of a usable reading: {_listed(names)}. {effect}"
-    keys = (key for by_node in (read, unread) for gpus in by_node.values() for key in gpus)
-    indexes = {int(key) for key in keys if re.fullmatch("[0-9]{1,2}", key)}
-    highest = max(indexes, default=0)
-    first = 1 if 1 in indexes else 0  # some tools count from 1
-    if highest <= _INDEX_MAX and (skipped := sorted(set(range(first, highest)) - indexes)):
-        yield (
-            f"The recording has GPU {highest}, but no GPU {_listed(list(map(str, skipped)))}. "
-            f"{effect}"
-        )
+def missing_gpus_warning(missing: Mapping[str, Collection[str]]) -> str:
+    """Name the GPUs that `missing_gpus` has found."""
+    names = [f"GPU {gpu} of {node}" for node, gpus in missing.items() for gpu in gpus]
+    return f"Full load assumed for {_listed(names)}: no usable reading."
 
 
 def _listed(names: Sequence[str]) -> str:

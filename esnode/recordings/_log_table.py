@@ -35,7 +35,7 @@ from esnode.recordings._left_out import POWER_WORD, possible_gpu_columns, unread
 from esnode.recordings._line_index import IsWanted, LineIndex
 from esnode.recordings._log_files import LogFile
 from esnode.recordings._plausibility import names_gpu, names_other_load, other_loads_error
-from esnode.recordings._wandb import groups_warning, is_statistic
+from esnode.recordings._wandb import groups_warning, is_statistic, maximum_of
 from esnode.recordings._wide_columns import WideColumn, legend_columns, named_columns
 from esnode.recordings.csv_cells import _AmbiguousDate, parse_cell_time, parse_cell_watts
 from esnode.recordings.metrics import Labels, Quantity
@@ -254,6 +254,12 @@ class LogTable:
         has_repeated_name = len({self._header[column.at] for column in found}) < len(found)
         if has_repeated_name or any(counts[self._header[at]] > 1 for at in draws):
             raise BadDocument(f"has columns of the same name; set the legend to {columns.LEGEND}")
+        positions = {name: at for at, name in enumerate(self._header)}
+        found += [
+            column._replace(at=at, quantity=Quantity.HIGHEST_DRAW)
+            for column in found
+            if column.at in draws and (at := positions.get(maximum_of(self._header[column.at])))
+        ]
         for column in found:
             self._scales[column.at] = column.scale
         return [(column.at, _key(column.quantity, column.labels)) for column in found]
@@ -568,16 +574,17 @@ class LogTable:
     def readings(
         self, is_wanted: IsWanted, *, only_draws: bool = False
     ) -> Iterator[tuple[SeriesKey, int, float]]:
-        """Yield the series, time and watts of each cell at the wanted times."""
+        """Yield the series, time and watts of each cell at the wanted times.
+
+        `only_draws` leaves out the limits, and adds a chart's maxima.
+        """
+        draws = {Quantity.DRAW, Quantity.HIGHEST_DRAW}
+        quantities = draws if only_draws else {*Quantity} - {Quantity.HIGHEST_DRAW}
 
         @lru_cache(maxsize=1 << 14)
         def series(*identity: str) -> list[tuple[int, SeriesKey]]:
             found = self._series(*identity)
-            return [
-                (at, key)
-                for at, key in found
-                if not only_draws or quantity_of(key) is Quantity.DRAW
-            ]
+            return [(at, key) for at, key in found if quantity_of(key) in quantities]
 
         latest: dict[str, tuple[int, int]] = {}
         """By node: the time of its previous row, and the rows so far in the present round."""
@@ -597,7 +604,7 @@ class LogTable:
                         try:
                             if cells[column]:
                                 yield key, at_ms, _watts(cells[column], self._scales[column])
-                            elif only_draws:
+                            elif only_draws and quantity_of(key) is Quantity.DRAW:
                                 self.series_with_blanks.add(key)
                         except BadDocument as error:
                             self._skip(error)

@@ -7,7 +7,7 @@ the individual samples within those windows.
 """
 
 from bisect import bisect_right
-from collections import Counter, defaultdict
+from collections import defaultdict
 from collections.abc import Callable, Sequence
 from itertools import pairwise
 from pathlib import Path
@@ -17,7 +17,6 @@ from esnode.power.capacity._track import Track, windows_of
 from esnode.power.capacity.sampling import STEP_MS_MIN, window_ms_for
 from esnode.recordings import RecordingError, metrics
 from esnode.recordings._labels import origin_of, value_of
-from esnode.recordings._left_out import stated_count_warning
 from esnode.recordings._log_files import LogFile, node_names
 from esnode.recordings._log_table import LogOptions, LogTable, SeriesKey, quantity_of
 from esnode.recordings._plausibility import DrawCheck
@@ -35,6 +34,7 @@ class _Scanned:
 
     def __init__(self, key: SeriesKey, *, is_named_gpu: bool) -> None:
         self.track = Track()
+        self.maxima = Track()
         _, labels = key
         self.check = DrawCheck(metrics.model_of(dict(labels)), is_named_gpu=is_named_gpu)
         self.first_times: list[int] = []
@@ -92,6 +92,11 @@ class LogSource:
         for count, (key, at_ms, watts) in enumerate(readings):
             if count % _PROGRESS_READINGS == 0:
                 self._on_progress(f"reading {table.path}: {count:,} readings")
+            if quantity_of(key) is Quantity.HIGHEST_DRAW:
+                of_draw = scans.get((Quantity.DRAW, key[1]))
+                if of_draw and GPU_WATTS_MIN <= watts <= GPU_WATTS_MAX:
+                    of_draw.maxima.add(at_ms, watts)
+                continue
             scanned = scans.get(key)
             if scanned is None:
                 scanned = _Scanned(key, is_named_gpu=table.names_gpus)
@@ -163,12 +168,10 @@ class LogSource:
             self._add_unread(table, series, is_selected)
             for key, scanned in scan.items():
                 if is_selected(labels := self._labels(table, key)):
-                    scanned.check.require_plausible(
-                        table.path
-                    )  # the windows may miss such readings
-                    series.highest_watts = max(series.highest_watts, scanned.check.highest_watts)
+                    # The windows may miss the readings that are too high.
+                    series.whole_checks.append((table.path, scanned.check))
                     series.add(Quantity.DRAW, labels, ())
-                    series.add_track(labels, scanned.track)
+                    series.add_track(labels, scanned.track, scanned.maxima)
                     tables[table] = True
                     if scanned.track:
                         tracks.append(scanned.track)
@@ -181,10 +184,7 @@ class LogSource:
                     gpus.add((metrics.node_of(labels, series.node_labels), gpu))
         if not tracks:
             return
-        stated_count = max(table.stated_gpu_count for table in tables)
-        read_count = max(Counter(node for node, _ in gpus).values())
-        if warning := stated_count_warning(stated_count, read_count):
-            series.warnings[warning] = None
+        series.stated_gpu_count = max(table.stated_gpu_count for table in tables)
 
         # The sampling interval is the median gap, rounded to whole seconds.
         window_ms = window_ms_for(round(median_low(gaps or [0]), -3))
@@ -219,7 +219,7 @@ class LogSource:
     def _add_unread(
         self, table: LogTable, series: SeriesSet, is_selected: Callable[[Labels], bool]
     ) -> None:
-        """Add a log's GPUs that have no reading, so that they are reported as left out."""
+        """Add a log's GPUs that have no reading, so that the estimate counts them."""
         scan = self._scans[table]
         if not scan and is_selected(labels := self._labels(table, (Quantity.DRAW, frozenset()))):
             read_nodes = {self._nodes[other.path] for other, found in self._scans.items() if found}

@@ -9,7 +9,9 @@ promise too much. Only a rare glitch is dropped.
 """
 
 import re
+from collections import Counter
 from collections.abc import Collection
+from math import ceil
 
 from esnode.inputs.errors import BadDocument, shortened, shortened_list
 from esnode.readings._gpu_models import find_model
@@ -18,7 +20,7 @@ from esnode.recordings._log_columns import RECORD_COMMAND
 
 _GPU_WATTS_MAX = 3000
 _UNKNOWN_MODEL_WATTS_MAX = 1800
-"""Above the limit of any GPU that is sold, with room for brief peaks."""
+"""Above the limit of most GPUs, with room for brief peaks. A known limit can raise this bound."""
 _COMMON_GPU_WATTS_MAX = 800
 """Above the limit of the common GPUs. Higher readings may as well be those of a small server."""
 _ABOVE_LIMIT_RATIO = 1.25
@@ -69,7 +71,8 @@ class DrawCheck:
         elif not self.is_gpu:
             self._bound_watts = _COMMON_GPU_WATTS_MAX
         self._count = 0
-        self._high_count = 0
+        self._high_counts: Counter[int] = Counter()
+        """The readings above the bound, by their watts."""
         self.highest_watts = 0.0
 
     def add(self, watts: float) -> None:
@@ -77,15 +80,23 @@ class DrawCheck:
         if _is_reading(watts):
             self._count += 1
             if watts > self._bound_watts:
-                self._high_count += 1
+                self._high_counts[ceil(min(watts, _GPU_WATTS_MAX + 1))] += 1
             if watts > self.highest_watts:
                 self.highest_watts = watts
 
-    def require_plausible(self, origin: str) -> None:
-        """Raise `RecordingError` if the high readings are more than glitches."""
-        ratio = self._high_count / max(1, self._count)
+    def require_plausible(self, origin: str, limit_watts: float = 0.0) -> None:
+        """Raise `RecordingError` if the high readings are more than glitches.
+
+        `limit_watts` is the highest power limit that was recorded or given, if any.
+        """
+        bound_watts = self._bound_watts
+        if self.is_gpu and not self._model:
+            limit_bound_watts = min(_GPU_WATTS_MAX, round(_ABOVE_LIMIT_RATIO * limit_watts))
+            bound_watts = max(bound_watts, limit_bound_watts)
+        high_count = sum(count for watts, count in self._high_counts.items() if watts > bound_watts)
+        ratio = high_count / max(1, self._count)
         is_glitch = ratio <= _GLITCH_RATIO_MAX or (
-            self._high_count <= _GLITCH_COUNT_MAX and ratio <= _MANY_RATIO
+            high_count <= _GLITCH_COUNT_MAX and ratio <= _MANY_RATIO
         )
         if is_glitch:
             return
@@ -103,7 +114,7 @@ class DrawCheck:
             if self.highest_watts <= _UNKNOWN_MODEL_WATTS_MAX:
                 cause += ". Only if each reading is of a single GPU, put `gpu` in the column's name"
         raise RecordingError(
-            f"{origin}: {ratio:.0%} of {subject} are above {self._bound_watts:,} W, up to "
+            f"{origin}: {ratio:.0%} of {subject} are above {bound_watts:,} W, up to "
             f"{self.highest_watts:,.0f} W, {excess}. {cause}"
         )
 

@@ -26,8 +26,13 @@ class Metric(NamedTuple):
 
 
 def is_statistic(column: str) -> bool:
-    """Whether a column is one of the two copies that a chart adds to each series."""
+    """Whether a column has the minimum or maximum of each of a long chart's buckets."""
     return bool(_STATISTIC.search(column))
+
+
+def maximum_of(column: str) -> str:
+    """Return the name of the column that has the maxima of a chart's series."""
+    return f"{column}__MAX"
 
 
 def metric_of(column: str) -> Metric | None:

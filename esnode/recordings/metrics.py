@@ -19,6 +19,8 @@ class Quantity(Enum):
     __hash__ = object.__hash__  # that of `Enum` is slow, and every reading of a log needs it
 
     DRAW = auto()
+    HIGHEST_DRAW = auto()
+    """The maximum of the period that a chart's `DRAW` summarizes."""
     LIMIT = auto()
     LOWEST_LIMIT = auto()
     HIGHEST_LIMIT = auto()

@@ -10,8 +10,12 @@ only part of that, so the rest comes from options or from assumptions. The terms
 - A *meter* measures a whole node. Its *line* is a linear fit: inlet watts = base + slope * GPU
   watts.
 - A *flat top* is a draw that stays at one high value, which reveals a limit that was not recorded.
+- An *unread* GPU is known to exist, but has no reading.
 - *Instants* are the common times at which all GPUs are resampled.
 - A *superchip* is a module with GPUs and a CPU under one power limit, such as the GB200.
+
+The demand of an unread GPU, and of one that a limit held back, is unknown. It counts at the upper
+end of its range, and `least_steps` gives the lower end.
 """
 
 import math
@@ -24,8 +28,14 @@ from esnode.inputs.errors import shortened_list
 from esnode.power.admin.proposal import LOWEST_LIMIT_RATIO
 from esnode.power.capacity._calibration import OtherDraw, other_draw
 from esnode.power.capacity._track import NodeTracks, RackDraw, rack_draw
-from esnode.power.capacity.demand import BUSY_RATIO, GpuSample, _fit_settled_meter, typical_meter
-from esnode.power.capacity.model import GpuDemand, MeterLine, NodeDemand
+from esnode.power.capacity.demand import (
+    BUSY_RATIO,
+    GpuSample,
+    _fit_settled_meter,
+    is_too_short_to_fit,
+    typical_meter,
+)
+from esnode.power.capacity.model import DemandStep, GpuDemand, MeterLine, NodeDemand
 from esnode.power.capacity.sampling import choose_instants, nearest, resample
 from esnode.power.measure._reserve import default_reserve_watts
 from esnode.power.measure.compliance import _floor_share_watts
@@ -34,7 +44,7 @@ from esnode.power.report._held_demand import demand_steps
 from esnode.readings._gpu_models import GPUS_PER_MODULE, find_model, is_workstation_card
 from esnode.readings.limits import LimitRange
 from esnode.recordings import RecordingError
-from esnode.recordings._left_out import missing_gpu_warnings
+from esnode.recordings._left_out import missing_gpus, missing_gpus_warning
 from esnode.recordings._plausibility import require_within_limit
 from esnode.recordings.series import GPU_WATTS_MAX, RecordedGpu, RecordedNode, SeriesSet
 
@@ -48,6 +58,10 @@ _FLAT_RATIO = 0.015
 _SLOW_INTERVAL_MS = 60_000
 _COVERAGE_RATIO_MIN = 0.8
 _INSTANTS_MIN = 5
+_SECOND_DIES = {str(index) for index in range(1, 16, 2)}
+"""An MI250 appears as two GPUs, of which the first reports the draw of both."""
+_SAME_DRAW_RATIO = 1.002
+"""A short chart has no buckets, so its maxima repeat its readings."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -105,7 +119,8 @@ class RecordedRack:
     def __init__(self, series: SeriesSet, options: RackOptions) -> None:
         self._series = series
         self._options = options
-        self._nodes = series.rack_nodes()
+        given_limit_watts = max(options.gpu_highest_watts or 0, options.recorded_limit_watts or 0)
+        self._nodes = series.rack_nodes(given_limit_watts)
         if not self._nodes:
             raise RecordingError(
                 f"{series.origin} has no GPU reading between 2 W and 3,000 W. Check that the GPUs "
@@ -120,6 +135,16 @@ class RecordedRack:
         self._ranges = {model: self._range_of(model) for model in {gpu.model for gpu in self._gpus}}
         self._efficiency_ratio = options.efficiency_ratio or EFFICIENCY.points[0][1]
         self._metered = {name: self._metered_pairs(node) for name, node in self._nodes.items()}
+        read = {name: node.gpus for name, node in self._nodes.items()}
+        has_two_dies = any("MI250" in model.upper() for model in self._ranges)
+        parts = series.partition_indexes | (_SECOND_DIES if has_two_dies else set())
+        self.unread_gpus = missing_gpus(read, series.unread_gpus(), series.stated_gpu_count, parts)
+        """The positions of the unread GPUs, in each node that has any."""
+        for name, positions in self.unread_gpus.items():
+            gpus = self._nodes[name].gpus
+            largest = max(gpus.values(), key=lambda gpu: self._ranges[gpu.model].highest_watts)
+            gpus |= {position: RecordedGpu(model=largest.model) for position in positions}
+        self.unread_nodes = series.unread_nodes()
         self._meters = {name: self._fit_meter(name) for name in self._nodes}
         self.nodes = {name: self._history(name, node) for name, node in self._nodes.items()}
         self.flat_tops = {
@@ -166,25 +191,52 @@ class RecordedRack:
         )
         return replace(demand, gpus=gpus) if gpus != demand.gpus else None
 
+    def least_steps(self, name: str) -> list[Sequence[DemandStep]]:
+        """Return each GPU's lowest possible demand; empty if the node's demand is known."""
+        history = self.nodes[name]
+        if not (history.capped_ratio or name in self.flat_tops or name in self.unread_gpus):
+            return []
+        least = self._history(name, self._nodes[name], unknown_ratio=0.0)
+        return [gpu.steps for gpu in least.demand.gpus]
+
     def has_meter(self, name: str) -> bool:
         """Whether a node's whole draw was recorded."""
         return self._meters[name] is not None
 
     def other_draw(self, name: str) -> OtherDraw | None:
         """Return the non-GPU draw that a node's meter has recorded."""
+        if name in self.unread_gpus:
+            return None
         return other_draw(self._metered[name], sum(self._highest_watts(self._nodes[name])))
 
     def draw(self) -> RackDraw | None:
-        """Return the rack's draw over the whole period."""
-        tracks = {
-            name: NodeTracks(
-                node.meter_tracks if self._meters[name] else (),
-                list(node.tracks.values()),
-                self._meter_line(name),
-            )
-            for name, node in self._nodes.items()
-        }
-        return rack_draw(tracks, self.interval_ms)
+        """Return the rack's draw over the whole period, in which unread GPUs count as idle."""
+        draw = rack_draw(self._tracks(is_upper_end=False), self.interval_ms)
+        has_maxima = any(node.maxima for node in self._nodes.values())
+        if draw is None or not (has_maxima or self.unread_gpus or self.unread_nodes):
+            return draw
+        upper = rack_draw(self._tracks(is_upper_end=True), self.interval_ms)
+        if upper is None or max(upper.watts) < _SAME_DRAW_RATIO * max(draw.watts):
+            return draw
+        return draw._replace(highest_watts_max=max(upper.watts))
+
+    def _tracks(self, *, is_upper_end: bool) -> dict[str, NodeTracks]:
+        """Return the nodes' records. The upper end has a chart's maxima, and unread GPUs busy."""
+        tracks = {}
+        busy_watts = 0.0
+        for name, node in self._nodes.items():
+            base_watts, slope = self._meter_line(name)
+            highest = dict(zip(node.gpus, self._highest_watts(node), strict=True))
+            busy_watts = max(busy_watts, base_watts + slope * sum(highest.values()))
+            parts = list(node.tracks.values())
+            if is_upper_end:
+                parts = [[*own, *node.maxima.get(key, ())] for key, own in node.tracks.items()]
+                base_watts += slope * sum(highest[key] for key in self.unread_gpus.get(name, ()))
+            meters = node.meter_tracks if self._metered[name] else ()
+            tracks[name] = NodeTracks(meters, parts, MeterLine(base_watts, slope))
+        for name in self.unread_nodes if is_upper_end else ():
+            tracks[name] = NodeTracks((), (), MeterLine(0, 1), busy_watts)
+        return tracks
 
     def _meter_line(self, name: str) -> MeterLine:
         """Return the fitted line, or else a typical one that stays within the node's reserve."""
@@ -251,8 +303,12 @@ class RecordedRack:
 
     def _fit_meter(self, name: str) -> MeterLine | None:
         """Fit the node's metered draw to the sum of its GPUs' draws."""
-        if not (pairs := self._metered[name]):
+        # The draw of an unread GPU would pass for that of fans, and then count twice.
+        if not (pairs := self._metered[name]) or name in self.unread_gpus:
             return None
+        if is_too_short_to_fit(pairs):
+            rest_watts = self._options.rest_watts or self._default_rest_watts(name)
+            return MeterLine(rest_watts / self._efficiency_ratio, 1 / self._efficiency_ratio)
         return _fit_settled_meter(pairs, sum(self._highest_watts(self._nodes[name])))
 
     def _highest_watts(self, node: RecordedNode) -> list[int]:
@@ -272,6 +328,9 @@ class RecordedRack:
         """
         if self._options.rest_watts is not None:
             return self._options.rest_watts
+        return max(self._default_rest_watts(name), self._metered_rest_watts(name))
+
+    def _default_rest_watts(self, name: str) -> int:
         gpus = self._nodes[name].gpus
         devices = [
             LimitRange(
@@ -284,7 +343,7 @@ class RecordedRack:
             for key, gpu in gpus.items()
         ]
         superchips = {key for key, gpu in gpus.items() if _module_watts(gpu)}
-        return max(default_reserve_watts(devices, superchips), self._metered_rest_watts(name))
+        return default_reserve_watts(devices, superchips)
 
     def _inlet_watts(self, name: str, devices_watts: float) -> int:
         return math.ceil((self._rest_watts(name) + devices_watts) / self._efficiency_ratio)
@@ -306,19 +365,29 @@ class RecordedRack:
         cpus = MODULE_CPU_WATTS_PER_GPU * len(modules) if self._options.rest_watts is None else 0
         return self._inlet_watts(name, sum(modules) / GPUS_PER_MODULE - cpus)
 
-    def _history(self, name: str, node: RecordedNode, limit_watts: int = 0) -> NodeHistory:
-        """Resample a node's GPUs into its demand. `limit_watts`, if set, is the assumed
-        past limit.
+    def _history(
+        self, name: str, node: RecordedNode, limit_watts: int = 0, unknown_ratio: float = 1.0
+    ) -> NodeHistory:
+        """Resample a node's GPUs into its demand.
+
+        `limit_watts`, if set, is the assumed past limit. Unknown demand counts as `unknown_ratio`
+        of the GPU's maximum.
         """
         gpus = []
         capped = 0
         for gpu in node.gpus.values():
             lowest, highest, _ = self._ranges[gpu.model]
-            samples = resample(
-                self._samples(name, gpu, highest, limit_watts), self._instants, self.interval_ms
-            )
+            recorded = self._samples(name, gpu, highest, limit_watts)
+            unread = {0: GpuSample(unknown_ratio * highest, highest)}
+            samples = resample(recorded or unread, self._instants, self.interval_ms)
             capped += sum(sample.is_capped(highest) for sample in samples)
-            steps = demand_steps(samples, self._instants, highest, interval_ms=self.interval_ms)
+            steps = demand_steps(
+                samples,
+                self._instants,
+                highest,
+                interval_ms=self.interval_ms,
+                unknown_ratio=unknown_ratio,
+            )
             gpus.append(GpuDemand(lowest_watts=lowest, highest_watts=highest, steps=steps))
         lowest_watts = self._inlet_watts(name, sum(gpu.lowest_watts for gpu in gpus))
         highest_watts = self._inlet_watts(name, sum(gpu.highest_watts for gpu in gpus))
@@ -366,7 +435,9 @@ class RecordedRack:
         ]
         if options.rest_watts is None:
             non_gpu_text += ", as an uncalibrated agent reserves"
-        if metered_non_gpu_watts:
+        if metered_non_gpu_watts and not any(
+            is_too_short_to_fit(pairs) for pairs in self._metered.values() if pairs
+        ):
             non_gpu_text += f"; the meters suggest {_span(metered_non_gpu_watts)} W"
         meters_text = f"recorded for {len(metered_non_gpu_watts)}/{len(names)} nodes"
         if len(metered_non_gpu_watts) < len(names):
@@ -438,13 +509,10 @@ class RecordedRack:
                 f"The estimate uses only {len(self._instants)} reading(s) of each GPU; "
                 "record a typical day."
             )
-        if unread := self._series.unread_nodes():
-            yield (
-                f"Left out, for lack of a usable reading: {shortened_list(unread)}. Nodes that "
-                "share the budget but are not counted make this estimate too high."
-            )
-        read = {name: node.gpus for name, node in self._nodes.items()}
-        yield from missing_gpu_warnings(read, self._series.unread_gpus())
+        if self.unread_nodes:
+            yield f"Full load assumed for {shortened_list(self.unread_nodes)}: no usable reading."
+        if self.unread_gpus:
+            yield missing_gpus_warning(self.unread_gpus)
         if count := self._series.dropped_count:
             yield f"{count:,} missing or implausible GPU reading(s) were ignored."
         if (highest_reading := self._series.highest_watts) > GPU_WATTS_MAX:
@@ -456,7 +524,7 @@ class RecordedRack:
         sparse = [
             name
             for name, node in self._nodes.items()
-            if min(len(gpu.draws) for gpu in node.gpus.values()) < readings_min
+            if min(len(gpu.draws) for gpu in node.gpus.values() if gpu.draws) < readings_min
         ]
         if sparse:
             names = shortened_list(sparse)

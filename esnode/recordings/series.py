@@ -71,6 +71,8 @@ class RecordedNode:
     tracks: dict[str, list[Track]] = field(default_factory=dict)
     """The whole period, by the GPU's position. The total of all GPUs has an empty key."""
     meter_tracks: list[Track] = field(default_factory=list)
+    maxima: dict[str, list[Track]] = field(default_factory=dict)
+    """Like `tracks`, for the maxima of a chart whose readings summarize periods."""
 
 
 @dataclass(slots=True, kw_only=True)
@@ -103,6 +105,13 @@ class SeriesSet:
         """The highest reading of a GPU, even if it was dropped."""
         self.round_sizes: set[int] = set()
         """The GPUs per node, where only the order of a log's rows told them apart."""
+        self.stated_gpu_count = 0
+        """The GPUs of a node, if a log states that."""
+        self.partition_indexes: set[str] = set()
+        """The indexes that belong to a part of another GPU, which reports the draw of both."""
+        self.whole_checks: list[tuple[str, DrawCheck]] = []
+        """The checks that have seen all readings of a series, each with its file."""
+        self._maxima: defaultdict[tuple[Origin, str], list[Track]] = defaultdict(list)
         self._tracks: defaultdict[tuple[Origin, str], list[Track]] = defaultdict(list)
         self._meter_tracks: defaultdict[str, list[Track]] = defaultdict(list)
         self._sources: defaultdict[tuple[Origin, str], _Source] = defaultdict(_Source)
@@ -133,10 +142,12 @@ class SeriesSet:
         names = self._short_names(labels)
         return names | {_BMC_AFFIX.sub("", name) for name in names}
 
-    def add_track(self, labels: Labels, track: Track) -> None:
+    def add_track(self, labels: Labels, track: Track, maxima: Track | None = None) -> None:
         """Add the whole period of one GPU, or of a node's GPUs together if no label names one."""
         if not metrics.is_secondary_partition(labels):
             self._tracks[self._identity(labels)].append(track)
+            if maxima:
+                self._maxima[self._identity(labels)].append(maxima)
 
     def add_meter_track(self, labels: Labels, track: Track) -> None:
         """Add the whole period of a node's meter."""
@@ -150,6 +161,7 @@ class SeriesSet:
         label is an error if it holds draws, and is ignored otherwise.
         """
         if metrics.is_secondary_partition(labels):
+            self.partition_indexes.add(metrics.index_of(labels))
             return
         node, key = self._identity(labels)
         index = metrics.index_of(labels)
@@ -247,16 +259,26 @@ class SeriesSet:
         for (origin, key), tracks in self._tracks.items():
             if origin:
                 nodes[names[origin]].tracks.setdefault(indexes.get(key, key), []).extend(tracks)
+        for (origin, key), tracks in self._maxima.items():
+            if origin:
+                nodes[names[origin]].maxima.setdefault(indexes.get(key, key), []).extend(tracks)
         for node in nodes.values():
             node.gpus = {index: gpu for index, gpu in sorted(node.gpus.items()) if gpu.draws}
         return {name: node for name, node in sorted(nodes.items()) if node.gpus}
 
-    def rack_nodes(self) -> dict[str, RecordedNode]:
+    def rack_nodes(self, given_limit_watts: int = 0) -> dict[str, RecordedNode]:
         """Return `nodes`, unless they are too many for one budget, or are not GPUs' draws."""
-        checks = [source.check for source in self._sources.values() if source.check]
-        for check in checks:
-            check.require_plausible(self.origin)
-        self.highest_watts = max([self.highest_watts, *(check.highest_watts for check in checks)])
+        sources = self._sources.values()
+        recorded_limits = (
+            watts
+            for source in sources
+            for watts in (source.gpu.highest_watts or 0, *source.gpu.limits.values())
+        )
+        limit_watts = max([given_limit_watts, *recorded_limits])
+        sampled_checks = [(self.origin, source.check) for source in sources if source.check]
+        for origin, check in (*self.whole_checks, *sampled_checks):
+            check.require_plausible(origin, limit_watts)
+            self.highest_watts = max(self.highest_watts, check.highest_watts)
         if not any(source.gpu.model for source in self._sources.values()):
             require_watts(self.origin, self.highest_watts)
         if len(nodes := self.nodes()) > SLOTS_MAX:

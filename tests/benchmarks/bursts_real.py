@@ -16,7 +16,7 @@ from statistics import linear_regression
 from esnode.drivers.simulated.demand_traces import write_demand_trace
 from esnode.drivers.simulated.physics import chassis_power_watts, operate
 from esnode.power.capacity.model import MeterLine
-from tests.benchmarks.fixed_limits import best_fixed_limit
+from tests.benchmarks.fixed_limits import reserved_fixed_limit
 from tests.benchmarks.more_nodes import make_trace, name_of
 from tests.benchmarks.scoring import scores
 from tests.benchmarks.single_failures_real import breaker_ratios, draws_of, machines_between
@@ -82,7 +82,7 @@ def play(trace, folder, is_simulated):
         rack.run("power", "site", "apply", str(folder / "site.toml"), "--yes")
         limits, meter, draws = play_simulated(rack) if is_simulated else play_nvml(rack)
     site = physical_site("a-and-b", rack.names, AMPERES).with_failed_feed("b")
-    return limits, best_fixed_limit(trace, BUDGET_WATTS, meter), *breaker_ratios(site, draws)
+    return limits, reserved_fixed_limit(trace, BUDGET_WATTS, meter), *breaker_ratios(site, draws)
 
 
 def main():

@@ -1,51 +1,37 @@
 """Computes the baseline of the benchmarks: the best fixed GPU limit, chosen with hindsight.
 
 That limit keeps a fully busy rack within the peak. For one known workload, it also keeps every
-minute's mean within the budget. It leaves the same safety margin as esnode, and sets aside the same
-reserve for fans and CPUs.
+minute's mean within the budget. It leaves the same safety margin as esnode. Like tuned caps, it is set
+by a meter, and so needs no reserve for fans and CPUs.
 """
 
 from bisect import bisect_left
 
-from cluster.base.structs import replace
 from cluster.rack.ledger.commands import Slot
 from cluster.rack.ledger.layout import Layout
 from esnode.drivers.simulated.parts import H100
 from esnode.power.admin.genesis_file import MARGIN_PPM_DEFAULT
 from esnode.power.capacity.model import DemandStep, GpuDemand, MeterLine, NodeDemand, _fixed_limits
-from esnode.power.capacity.rack import _shared_and_metered_watts
+from esnode.power.capacity.rack import _shared_and_metered_watts, without_reserves
 from simulations.power.runs import PEAK_RATIO
 from simulations.power.trace_node import inlet_watts
 from simulations.power.trace_rack import node_watts
 
 
-def best_fixed_limit(trace, budget_watts, meter=None):
-    """Return the best fixed limit for all GPUs of a recorded workload, under a budget with the
-    usual peak.
-    """
+def best_fixed_limit(trace, budget_watts):
+    """Return the best fixed limit for all GPUs of a workload, with the usual peak."""
+    nodes = true_demands(trace)
+    _, metered = without_reserves(layout_of(nodes), nodes)
+    return _best_limit(metered, budget_watts)
+
+
+def reserved_fixed_limit(trace, budget_watts, meter=None):
+    """Return the lower limit that also keeps esnode's reserve for fans and CPUs within the peak."""
     return _best_limit(true_demands(trace, meter), budget_watts)
 
 
-def metered_fixed_limit(trace, budget_watts):
-    """Return the best limit for every GPU if, as for tuned caps, a meter replaces the reserve."""
-    nodes = {name: _without_reserve(node) for name, node in true_demands(trace).items()}
-    return _best_limit(nodes, budget_watts)
-
-
-def _without_reserve(node):
-    base_watts, slope = node.meter
-    lowest_watts = base_watts + slope * sum(gpu.lowest_watts for gpu in node.gpus)
-    highest_watts = base_watts + slope * sum(gpu.highest_watts for gpu in node.gpus)
-    return replace(
-        node,
-        floor_watts=round(lowest_watts),
-        lowest_watts=lowest_watts,
-        highest_watts=highest_watts,
-    )
-
-
 def fixed_limit_budget(trace, limit_watts):
-    """Return the lowest budget whose best fixed limit reaches `limit_watts`."""
+    """Return the lowest budget whose `reserved_fixed_limit` reaches `limit_watts`."""
     nodes = true_demands(trace)
     budgets = range(round(2 * sum(node.highest_watts for node in nodes.values())))
     return bisect_left(budgets, limit_watts, key=lambda watts: _best_limit(nodes, watts))

@@ -11,7 +11,6 @@ from typing import TYPE_CHECKING
 from esnode.cli.power import _capacity_verdict as verdict
 from esnode.cli.power.capacity_screen import _fallback_lines
 from esnode.cli.shared.text import UNKNOWN, fitted, table
-from esnode.display._gain import estimated_demand_warning
 from esnode.inputs.errors import shortened_list
 from esnode.power.capacity._outlook import GROWTH_SPEED_RATIO
 from esnode.readings.schemas._capacity import (
@@ -133,12 +132,11 @@ def _notes(document: CapacityRanking) -> Iterator[str]:
     for rack in document["racks"]:
         yield from (f"{_name(rack)}: {line}" for line in _fallback_lines(rack))
         yield from (f"! {_name(rack)}: {warning}" for warning in rack.get("warnings", ()))
-    if capped := [
-        _name(rack)
-        for rack in document["racks"]
-        if any(node["estimated_ratio"] for node in rack["demand"])
-    ]:
-        yield f"! {estimated_demand_warning(shortened_list(sorted(capped)))}"
+    if unknown := [_name(rack) for rack in document["racks"] if verdict.unknown_demand(rack)]:
+        yield (
+            f"Demand is partly unknown in {shortened_list(sorted(unknown))}, so the figures there "
+            "are for the highest possible demand."
+        )
     for skipped in document["skipped"]:
         yield f"! {_name(skipped)} is left out: {skipped['reason']}"
 
@@ -154,16 +152,18 @@ def _row(rack: RackCapacity) -> list[str]:
         verdict.percent(recording["coverage_ratio"] if recording else None),
         verdict.kilowatts(rack["budget_watts"]),
         verdict.kilowatts(recording["highest_watts"]) if recording else UNKNOWN,
-        _time_above_budget(recording) if recording else UNKNOWN,
+        _time_above_budget(rack, recording) if recording else UNKNOWN,
         verdict.gain_range(gain) if gain else UNKNOWN,
         UNKNOWN if more_nodes is None else str(more_nodes),
         _setup(rack),
     ]
 
 
-def _time_above_budget(recording: RecordedPeriod) -> str:
+def _time_above_budget(rack: RackCapacity, recording: RecordedPeriod) -> str:
     seconds = recording["above_budget_seconds"]
-    return verdict.duration(seconds) if seconds else "never"
+    if seconds:
+        return verdict.duration(seconds)
+    return "possibly" if verdict.may_have_exceeded(rack) else "never"
 
 
 def _setup(rack: RackCapacity) -> str:

@@ -40,12 +40,13 @@ _CASES = {
     "metered": "With a rack or node meters, if the nodes' other parts draw typical power",
     "unmetered": "Without a rack or node meters",
     "limits_kept": "With the present GPU limits kept",
-    "never_capped": "If the GPUs with a flat draw were not capped",
+    "least_demand": "At the lowest demand that the readings allow",
 }
 """The words for the premises in `outlook["alternatives"]` that are shown.
 
 `calibrated` is not among them. It extends the meters' lines to full load, which can miss either
-way, so the advice on a strict budget states only a bound for that gain.
+way, so the advice on a strict budget states only a bound for that gain. `least_demand` covers
+`never_capped`.
 """
 
 
@@ -88,6 +89,46 @@ def _was_overloaded(document: RackCapacity) -> bool:
     return bool(document["recording"] and document["recording"]["above_budget_seconds"])
 
 
+def speed_range(outlook: CapacityOutlook, method: Method) -> str:
+    """Format the present nodes' speed, as a range if their demand is partly unknown."""
+    ends = [outlook["rows"][0], *_least_demand(outlook)]
+    speeds = sorted(speed for end in ends if (speed := speed_of(end, method)) is not None)
+    return " to ".join(dict.fromkeys(map(percent, speeds))) or UNKNOWN
+
+
+def _least_demand(outlook: CapacityOutlook) -> list[Alternative]:
+    return [case for case in outlook.get("alternatives", ()) if case["case"] == "least_demand"]
+
+
+def unknown_demand(document: RackCapacity) -> str:
+    """Say which demand is unknown, if that changes a speed or the nodes that fit."""
+    outlook = document["outlook"]
+    if not any(
+        case["added_nodes"] != outlook["added_nodes"]
+        or any(" to " in speed_range(outlook, method) for method in NAMES)
+        for case in _least_demand(outlook)
+    ):
+        return ""
+    nodes = document["demand"]
+    unread_gpus_count = sum(node.get("unread_gpus", 0) for node in nodes)
+    unread_nodes_count = sum(node["source"] == "assumed" for node in nodes)
+    counts = ((unread_nodes_count, "node"), (unread_gpus_count, "GPU"))
+    unread = " and ".join(_counted(count, noun) for count, noun in counts if count)
+    causes = [f"readings of {unread} are missing"] if unread else []
+    if not unread or outlook["are_limits_lifted"] or any(node["estimated_ratio"] for node in nodes):
+        causes.append("power limits held GPUs back")
+    return (
+        f"Demand is partly unknown, because {' and '.join(causes)}. "
+        "The advice is for the highest possible demand."
+    )
+
+
+def may_have_exceeded(document: RackCapacity) -> bool:
+    """Whether the draw may have been above the budget at times that the readings do not show."""
+    recording = document["recording"]
+    return bool(recording and (recording.get("highest_watts_max") or 0) > document["budget_watts"])
+
+
 def what_was_read(document: RackCapacity) -> Iterator[str]:
     """Yield the nodes, GPUs, period and coverage, if anything was recorded."""
     if recording := document.get("recording"):
@@ -114,13 +155,22 @@ def recorded_draw(document: RackCapacity) -> Iterator[str]:
     bound = "its assumed part" if document.get("is_part_assumed") else "the budget"
     verdict = f"above {bound} for {duration(above)}" if above else f"never above {bound}"
     noun = domain_kind(domain_id_of(document["rack"])) if document["rack"] else "rack"
+    highest = kilowatts(recording["highest_watts"])
     gaps = ""
     if recording["coverage_ratio"] < 0.99:
         verdict = verdict if above else f"not seen above {bound}"
         gaps = " The draw during gaps is unknown; a missing GPU or node counts at its mean."
+    verdict = f"was {verdict}"
+    if highest_watts_max := recording.get("highest_watts_max"):
+        highest = f"{highest} to {kilowatts(highest_watts_max)}"
+        gaps = ""
+        if above:
+            verdict = f"was above {bound} for at least {duration(above)}"
+        elif may_have_exceeded(document):
+            verdict = f"may have been above {bound}"
     yield (
-        f"The highest draw was {kilowatts(recording['highest_watts'])} ({basis}), at "
-        f"{_minute(recording['highest_at'])} UTC. The {noun} was {verdict}.{gaps}"
+        f"The highest draw was {highest} ({basis}), at "
+        f"{_minute(recording['highest_at'])} UTC. The {noun} {verdict}.{gaps}"
     )
 
 

@@ -233,8 +233,15 @@ def _describe(
             is_limit_guessed=name in recorded.flat_tops,
             interval_ms=recorded.interval_ms,
             other_draw=recorded.other_draw(name),
+            least_steps=recorded.least_steps(name),
+            unread_gpu_count=len(recorded.unread_gpus.get(name, ())),
             **node._asdict(),
         )
+    floor_watts = max(slot.floor_watts for slot in slots)
+    for name in recorded.unread_nodes:
+        node_id = NodeId(len(slots).to_bytes(16, "big"))
+        slots.append(Slot(name=name, floor_watts=floor_watts, node_id=node_id))
+        readings[node_id] = NodeReading(name=name, reason="no usable reading")
     layout = Layout(margin_ppm=margin_ppm, slots=tuple(slots))
     document = describe_capacity(
         rack,

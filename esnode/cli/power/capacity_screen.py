@@ -15,7 +15,6 @@ from esnode.cli.power.text import sentence_list, whole_watts
 from esnode.cli.shared.since import parse_since
 from esnode.cli.shared.text import UNKNOWN, fitted, labelled, table
 from esnode.display._bars import ratio_bars
-from esnode.display._gain import estimated_demand_warning
 from esnode.readings.schemas._capacity import CapacityRow, DrawPoint, Method, RackCapacity, speed_of
 
 if TYPE_CHECKING:
@@ -38,8 +37,8 @@ _MEANINGS: dict[Method, str] = {
     "strict": "The same guarantee (a strict budget), but unused watts move to busy GPUs",
     "tuned_static": "Equal, fixed GPU limits, raised until a fully busy rack draws the budget",
     "best_fixed": (
-        "Fixed limits that use the peak, less a reserve for fans and CPUs; they keep the budget "
-        "only for this demand"
+        "Fixed limits, raised until a fully busy rack draws the peak; they keep the budget only "
+        "for this demand"
     ),
     "peak": "The draw may briefly reach {peak}; each minute's mean stays within the budget",
 }
@@ -143,7 +142,7 @@ def capacity_page(document: RackCapacity) -> "Page":
     legend = _legend(document)
     rows = document["outlook"]["rows"]
     setups = [
-        [_HEADINGS[column], percent(speed_of(rows[0], name)), text]
+        [_HEADINGS[column], verdict.speed_range(document["outlook"], name), text]
         for name, (column, text) in zip(methods, legend, strict=False)
     ]
     page.add(
@@ -208,8 +207,9 @@ def _answer_first(document: RackCapacity, *, with_steps: bool = True) -> list[st
     is_feasible = bool(outlook.get("recommendation", {}).get("command"))
     if added and not any(added.values()) and is_feasible and lines[1:]:
         no_room, gain, *steps = lines
-        return [gain, no_room, *steps]
-    return lines or [""]
+        lines = [gain, no_room, *steps]
+    answer, *advice = lines or [""]
+    return [f"{verdict.unknown_demand(document)} {answer}".strip(), *advice]
 
 
 def _strict_advice(document: RackCapacity) -> list[str]:
@@ -217,7 +217,8 @@ def _strict_advice(document: RackCapacity) -> list[str]:
 
 
 def _speed_chart(document: RackCapacity, methods: list[Method]) -> str:
-    bars = [(name, speed, percent(speed)) for name, speed in _present_speeds(document, methods)]
+    labels = {NAMES[method]: verdict.speed_range(document["outlook"], method) for method in methods}
+    bars = [(name, speed, labels[name]) for name, speed in _present_speeds(document, methods)]
     return f"{_speed_heading(document)}:\n{ratio_bars(bars)}" if bars else ""
 
 
@@ -410,11 +411,11 @@ def _demand_lines(document: RackCapacity) -> list[str]:
 
     # Nodes without a recording share a line if they have the same source and reason.
     groups: dict[tuple[str, str | None], list[str]] = {}
-    for node in nodes:
+    for node in nodes if "origin" not in document else ():  # a recording's warnings name them
         if node["source"] != "history":
             groups.setdefault((node["source"], node["reason"]), []).append(node["node"])
     for (source, reason), names in groups.items():
-        basis = "! Average demand assumed for"
+        basis = "! Full load assumed for"
         if source == "present":  # without any record, the first line has warned already
             basis = "! Present demand of" if recorded else "Present demand of"
         lines.append(f"{basis} {sentence_list(names)}: {reason}.")
@@ -442,5 +443,5 @@ def _demand_lines(document: RackCapacity) -> list[str]:
         if node["estimated_ratio"]
     ]
     if capped:
-        lines.append(f"! {estimated_demand_warning(sentence_list(capped))}")
+        lines.append(f"Demand is estimated where the draw was capped: {sentence_list(capped)}.")
     return lines

@@ -20,6 +20,7 @@ from esnode.power.capacity.rack import (
     node_slots,
     predict_rack,
     predict_rack_caps,
+    without_reserves,
 )
 
 UNKNOWN = Prediction(speed_ratio=None, gpu_watts=None)
@@ -95,15 +96,16 @@ class Forecast:
     def best_fixed(self) -> Prediction:
         """With the best fixed limits that the site could set by hand, in place of its own.
 
-        Under a peak, they keep a fully busy rack within the peak, and every minute of this demand
-        within the budget. They exceed the budget if demand grows. Without a peak, they are `tuned`.
+        Like `tuned`, they are set by the meters and keep no reserve. Under a peak, they keep a
+        fully busy rack within the peak, and every minute of this demand within the budget. They
+        exceed the budget if demand grows. Without a peak, they are `tuned`.
         """
         if self._has_site_limits:
             return replace(self, demands=lifted(self.demands)).best_fixed
         layout, budget_watts, peak_watts, _ = self.fixed_setting
         if peak_watts is None or not self.has_gpus:
             return self.tuned
-        demands = with_meters(self.demands)
+        layout, demands = without_reserves(layout, with_meters(self.demands), self.added)
         with_peak = predict_rack(
             layout,
             budget_watts,

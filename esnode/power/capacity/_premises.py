@@ -1,11 +1,12 @@
 """The same nodes under another premise: without the site's limits, with meters, or other jobs."""
 
+from collections.abc import Sequence
 from math import inf
 from statistics import fmean
 
 from cluster.base.structs import replace
 from esnode.power.capacity.demand import typical_meter
-from esnode.power.capacity.model import GpuDemand, MeterLine, NodeDemand
+from esnode.power.capacity.model import DemandStep, GpuDemand, MeterLine, NodeDemand
 from esnode.power.capacity.rack import Demands
 
 
@@ -37,6 +38,19 @@ def with_load(demands: Demands, load: str) -> Demands:
         node_id: replace(node, gpus=tuple(map(declared, node.gpus)))
         for node_id, node in demands.items()
     }
+
+
+def with_steps(node: NodeDemand, steps: Sequence[Sequence[DemandStep]]) -> NodeDemand:
+    """Return the same node with these steps of demand, in the order of its GPUs."""
+    pairs = zip(node.gpus, steps, strict=True)
+    return replace(node, gpus=tuple(replace(gpu, steps=own) for gpu, own in pairs))
+
+
+def steady_steps(gpu: GpuDemand, watts: float) -> list[DemandStep]:
+    """Return a constant demand at the times of a GPU's steps."""
+    return [
+        DemandStep(watts, watts, has_process=watts > 0, seconds=step.seconds) for step in gpu.steps
+    ]
 
 
 def with_meter_slope(demands: Demands, slope: float) -> Demands:

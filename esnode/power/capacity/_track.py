@@ -149,6 +149,8 @@ class RackDraw(NamedTuple):
     """The part of the period that each node's readings cover."""
     metered_ratio: float
     """The part of the readings that come from node meters, and not from estimates."""
+    highest_watts_max: float | None = None
+    """What the highest draw may have been, if the readings omit GPUs or their maxima."""
 
 
 def rack_draw(nodes: Mapping[str, NodeTracks], interval_ms: int = 0) -> RackDraw | None:

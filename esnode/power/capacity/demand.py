@@ -37,6 +37,7 @@ _SPREAD_RATIO_MIN = 0.1
 _RAMP_MS = 150_000
 _RECENT_MS = 30_000
 _SETTLED_MS_MIN = 45_000
+_SHORT_RECORD_MS = 300_000
 _CHANGE_RATIO = 0.08
 """A smaller change of the GPUs' draw, as a part of their maximum, hardly moves the fans."""
 
@@ -59,15 +60,19 @@ class GpuSample(NamedTuple):
 
 
 def estimate_demand(
-    samples: Sequence[GpuSample], highest_watts: float, assumed_watts: float | None = None
+    samples: Sequence[GpuSample],
+    highest_watts: float,
+    assumed_watts: float | None = None,
+    unknown_ratio: float = BUSY_RATIO,
 ) -> list[float]:
     """Return the demand at each sample.
 
     A capped sample gets the mean demand of the samples with a higher draw, which is the
-    Kaplan-Meier estimate for censored data. It starts from `assumed_watts`, if that is known.
+    Kaplan-Meier estimate for censored data. It starts from `assumed_watts`, if that is known, and
+    otherwise from `unknown_ratio` of the maximum. The ratios 0 and 1 give the ends of its range.
     """
     demand = [sample.draw_watts for sample in samples]
-    mean = min(highest_watts, assumed_watts or BUSY_RATIO * highest_watts)
+    mean = min(highest_watts, assumed_watts or unknown_ratio * highest_watts)
     count = _ASSUMPTION_WEIGHT
     # From the highest draw down, so that `mean` covers the samples above the present one.
     for index in sorted(range(len(samples)), key=lambda index: -samples[index].draw_watts):
@@ -104,6 +109,11 @@ def fit_meter(gpu_watts: Sequence[float], node_watts: Sequence[float]) -> "Meter
     if pstdev(gpu_watts) > _SPREAD_RATIO_MIN * fmean(gpu_watts):
         slope = min(_SLOPE_MAX, max(_SLOPE_MIN, linear_regression(gpu_watts, node_watts).slope))
     return MeterLine(fmean(node_watts) - slope * fmean(gpu_watts), slope)
+
+
+def is_too_short_to_fit(readings: Mapping[int, object]) -> bool:
+    """Whether all these readings of a meter, by time in milliseconds, may trail the load."""
+    return not readings or max(readings) - min(readings) < _SHORT_RECORD_MS
 
 
 def _fit_settled_meter(

@@ -68,6 +68,39 @@ def at_full_load(demands: Demands) -> Demands:
     }
 
 
+def without_reserves(layout: Layout, demands: Demands, added: int = 0) -> tuple[Layout, Demands]:
+    """Return the rack in which each node counts what its meter shows, in place of its reserve.
+
+    Unknown and added nodes free as much of their floors as the average known node.
+    """
+    nodes = {node_id: _as_metered(node) for node_id, node in demands.items()}
+    floors = {
+        slot.name: round(nodes[slot.node_id].floor_watts)
+        for slot in node_slots(layout)
+        if slot.node_id is not None and slot.node_id in nodes
+    }
+    freed = [slot.floor_watts - floors[slot.name] for slot in layout.slots if slot.name in floors]
+    empty = [slot for slot in layout.slots if slot.node_id is None and not slot.is_static]
+    for slot in (*node_slots(layout), *empty[: max(0, added)]):
+        floors.setdefault(slot.name, max(0, slot.floor_watts - round(fmean(freed or [0]))))
+    slots = (
+        replace(slot, floor_watts=floors.get(slot.name, slot.floor_watts)) for slot in layout.slots
+    )
+    return replace(layout, slots=tuple(slots)), nodes
+
+
+def _as_metered(node: NodeDemand) -> NodeDemand:
+    """Narrow a node's caps to its meter's line. Beyond the readings, that line can be too high."""
+    base_watts, slope = node.feedback_line
+    lowest_watts = base_watts + slope * sum(gpu.lowest_watts for gpu in node.gpus)
+    highest_watts = base_watts + slope * sum(gpu.highest_watts for gpu in node.gpus)
+    lowest_watts = min(lowest_watts, node.lowest_watts)
+    highest_watts = min(highest_watts, node.highest_watts)
+    return replace(
+        node, floor_watts=lowest_watts, lowest_watts=lowest_watts, highest_watts=highest_watts
+    )
+
+
 def thinned(demands: Demands, gpu_steps_max: int = _GPU_STEPS_MAX) -> Demands:
     """Return evenly spaced steps of a large rack's demand, to bound the time of a prediction."""
     gpu_count = sum(len(node.gpus) for node in demands.values())

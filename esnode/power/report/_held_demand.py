@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 from esnode.power.capacity._assumptions import IDLE_RATIO
 from esnode.power.capacity._hold_rule import RAISE_SECONDS
-from esnode.power.capacity.demand import GpuSample, estimate_demand
+from esnode.power.capacity.demand import BUSY_RATIO, GpuSample, estimate_demand
 from esnode.power.capacity.model import DemandStep
 from esnode.power.measure.demand._gpu_uses import GpuUse
 from esnode.power.measure.demand._hold import HOLD_SECONDS, START_SECONDS, DemandHold
@@ -42,12 +42,14 @@ def demand_steps(
     *,
     followed_ratio: float = 0.0,
     is_reserve_off: bool = False,
+    unknown_ratio: float = BUSY_RATIO,
 ) -> list[DemandStep]:
     """Turn a GPU's samples, at ascending times and `interval_ms` apart, into model input.
 
     A limit follows a rise after `RAISE_SECONDS`, and for at least `followed_ratio` of each step.
+    `estimate_demand` explains `assumed_watts` and `unknown_ratio`.
     """
-    demand = estimate_demand(samples, highest_watts, assumed_watts)
+    demand = estimate_demand(samples, highest_watts, assumed_watts, unknown_ratio)
     readings = [
         Reading(at_ms / 1000, watts, sample.job)
         for at_ms, watts, sample in zip(times_ms, demand, samples, strict=False)

@@ -117,6 +117,8 @@ class DemandSource(_OptionalPeriod):
     reason: str | None
     estimated_ratio: float | None
     gpus: int | None
+    unread_gpus: NotRequired[int]
+    """Those of `gpus` that have no reading, and count as fully busy."""
     coverage_ratio: float | None
     serving_gpus: int
 
@@ -137,6 +139,8 @@ class RecordedPeriod(_Period):
     metered_ratio: float
     step_seconds: int
     highest_watts: int
+    highest_watts_max: NotRequired[int | None]
+    """If GPUs have no reading, or a chart has maxima: what the highest draw may have been."""
     highest_at: str
     above_budget_seconds: int
     highest_draws: list[DrawPoint]

@@ -135,7 +135,7 @@ def read_capacity(
         slot_node_ids = {slot.node_id for slot in node_slots(layout)}
         members = [node for node in machines if node.node_id in slot_node_ids]
         on_progress(f"reading the demand of {rack}")
-        readings = read_demand(endpoint, socket, members, period_ms)
+        readings = read_demand(endpoint, socket, members, period_ms, as_range=True)
         parts = parts or DomainParts(endpoint, socket, period_ms)
         inner = parts.inner_settings(rack, domains)
         readings = _with_budgets(readings, inner, may_burst=may_burst)
@@ -368,7 +368,9 @@ class DomainParts:
             if self._period_ms is None:
                 readings = read_present_load(self._endpoint, self._socket, members)
             else:
-                readings = read_demand(self._endpoint, self._socket, members, self._period_ms)
+                readings = read_demand(
+                    self._endpoint, self._socket, members, self._period_ms, as_range=True
+                )
             self._demands[domain["id"]] = thinned(known_demands(readings))
         demands = self._demands[domain["id"]]
         demands = at_full_load(demands) if is_full else demands

@@ -5,7 +5,8 @@ ones, under each method of `Outlook`.
 
 Speeds are ratios to the speed without caps, and a gain is their difference in percentage *points*.
 The top level of the document describes the rack as it is. The `outlook` describes the recommended
-set-up, and lists alternatives to it.
+set-up, and lists alternatives to it. Where demand is unknown, all figures are for the upper end of
+its range, and the alternative `least_demand` is for the lower end.
 """
 
 import math
@@ -56,6 +57,7 @@ from esnode.readings.schemas.power import DomainStatus
 from esnode.runtime.times import utc_text
 from esnode.sdk._forecast.capacity_feeds import compare_forms
 from esnode.sdk._forecast.demand import NodeReading, known_demands
+from esnode.sdk._forecast.demand_range import least_demands, with_unread_nodes_busy
 from esnode.sdk._forecast.lost_feed import LostFeed, fitting_counts, under_budgets
 from esnode.sdk._forecast.strict_budget import (
     after_calibration,
@@ -97,22 +99,20 @@ def describe_capacity(
     status, if it has a budget now.
     """
     setting = lost_feed.before(layout, budget_watts, peak_watts)
-    demands = {node_id: reading.demand for node_id, reading in readings.items() if reading.demand}
-    instants_ms = max((reading.instants_ms for reading in readings.values()), key=len)
-    draws = list(zip(instants_ms, uncapped_watts(layout, demands), strict=False))
-    demands = dict(thinned(demands))
-    cache = PredictionCache()
-
-    # An idle rack shows nothing about its demand, so assume that every GPU is busy.
-    strict = forecast(Setting(layout, budget_watts), demands, cache=cache)
-    is_idle = strict.planned.speed_ratio is None
-    if is_idle:
-        demands = dict(at_full_load(demands))
     nodes = [
         readings.get(slot.node_id) or NodeReading(name=slot.name, reason="not in the cluster")
         for slot in node_slots(layout)
         if slot.node_id is not None
     ]
+    cache = PredictionCache()
+
+    # An idle rack shows nothing about its demand, so assume that every GPU is busy.
+    strict = forecast(Setting(layout, budget_watts), thinned(_as_read(readings)), cache=cache)
+    is_idle = strict.planned.speed_ratio is None
+    readings = with_unread_nodes_busy(layout, readings)
+    instants_ms = max((reading.instants_ms for reading in readings.values()), key=len)
+    draws = list(zip(instants_ms, uncapped_watts(layout, _as_read(readings)), strict=False))
+    demands = (at_full_load if is_idle else thinned)(_as_read(readings))
 
     # Predict the rack as it is configured, under its demand and under full load.
     expected = Comparison(
@@ -180,6 +180,7 @@ def describe_capacity(
         peak_step=peak_command(name, budget_watts, has_breaker=bool(rating_watts)),
         is_in_force=present is not None,
         load="recorded",
+        lifts_limits=outlook["are_limits_lifted"],
         cache=cache,
     )
     if lost_feed.rating is not None:
@@ -190,6 +191,11 @@ def describe_capacity(
             lambda count: on_progress(f"predicting {count} nodes"),
         )
     return document
+
+
+def _as_read(readings: Mapping[NodeId, NodeReading]) -> Demands:
+    """Return the nodes' demand, without an estimate of what the site's own limits hid."""
+    return {key: reading.demand for key, reading in readings.items() if reading.demand}
 
 
 def _describe_fallback(
@@ -263,7 +269,6 @@ def _describe_outlook(
     """
     layout, budget_watts, peak_watts, burst_peak_watts = setting
     prepare = at_full_load if is_idle else thinned
-    as_recorded = {key: reading.demand for key, reading in readings.items() if reading.demand}
     demands = prepare(known_demands(readings))
     uncalibrated = {
         key: node
@@ -302,7 +307,9 @@ def _describe_outlook(
     if any(is_held_by_site_limits(node) for node in demands.values()):
         alternatives["limits_kept"] = outlook(demands, best.peak_watts)
     if any(reading.is_limit_guessed for reading in readings.values()):
-        alternatives["never_capped"] = outlook(prepare(as_recorded), best.peak_watts)
+        alternatives["never_capped"] = outlook(prepare(_as_read(readings)), best.peak_watts)
+    if not is_idle and (least := least_demands(readings)):
+        alternatives["least_demand"] = outlook(lifted(thinned(least)), best.peak_watts)
     if not is_metered(demands):
         alternatives["metered"] = outlook(with_meters(lifted(demands)), peak_watts)
     unmetered = {
@@ -438,22 +445,28 @@ def _describe_recording(
     static = sum(slot.floor_watts for slot in layout.slots if slot.is_static)
     watts = draw.watts
     stride = math.ceil(len(watts) / _DRAWS_MAX)
-    recorded = [node.demand for node in nodes if node.demand and node.period_ms]
+    read_counts = [
+        len(node.demand.gpus) - node.unread_gpu_count
+        for node in nodes
+        if node.demand and node.period_ms
+    ]
     maxima = ((step, max(watts[step : step + stride])) for step in range(0, len(watts), stride))
     steps_above_budget = sum(value > max(0, budget_watts - static) for value in watts)
 
     def time(step: int) -> str:
         return utc_text((draw.start_ms + step * draw.step_ms) / 1000)
 
+    highest_watts_max = draw.highest_watts_max
     return {
-        "nodes": len(recorded),
-        "gpus": sum(len(node.gpus) for node in recorded),
+        "nodes": len(read_counts),
+        "gpus": sum(read_counts),
         "from": time(0),
         "to": time(len(watts)),
         "coverage_ratio": round(sum(draw.coverage.values()) / len(nodes), 4),
         "metered_ratio": round(draw.metered_ratio, 4),
         "step_seconds": draw.step_ms // 1000,
         "highest_watts": round(static + max(watts)),
+        "highest_watts_max": round(static + highest_watts_max) if highest_watts_max else None,
         "highest_at": time(watts.index(max(watts))),
         "above_budget_seconds": steps_above_budget * draw.step_ms // 1000,
         "highest_draws": [
@@ -476,6 +489,7 @@ def _describe_node(reading: NodeReading, draw: RackDraw | None) -> DemandSource:
         "to": end,
         "estimated_ratio": _rounded(reading.capped_ratio),
         "gpus": len(gpus) if reading.demand else None,
+        "unread_gpus": reading.unread_gpu_count,
         "coverage_ratio": _rounded(draw.coverage.get(reading.name) if draw else None),
         "serving_gpus": sum(gpu.reserve_watts > 0 for gpu in gpus),
     }

@@ -32,8 +32,14 @@ from esnode.power.capacity._track import (
     step_ms_for,
     window_count_for,
 )
-from esnode.power.capacity.demand import GpuSample, _fit_settled_meter, fit_meter
-from esnode.power.capacity.model import GpuDemand, MeterLine, NodeDemand
+from esnode.power.capacity.demand import (
+    BUSY_RATIO,
+    GpuSample,
+    _fit_settled_meter,
+    fit_meter,
+    is_too_short_to_fit,
+)
+from esnode.power.capacity.model import DemandStep, GpuDemand, MeterLine, NodeDemand
 from esnode.power.capacity.record import (
     DRAW,
     JOB,
@@ -122,13 +128,17 @@ class NodeReading:
     """The usual time between a GPU's recorded readings."""
     other_draw: OtherDraw | None = None
     """The non-GPU draw that the node's own meter has recorded."""
+    least_steps: Sequence[Sequence[DemandStep]] = ()
+    """If `demand` is the upper end of a range: each GPU's demand at the lower end."""
+    unread_gpu_count: int = 0
+    """The GPUs of `demand` that have no reading, and count as fully busy."""
 
     @property
     def is_error_known(self) -> bool:
         """Whether the forecast's error was measured on such a record: uncapped, and dense."""
         return (
             self.source == "history"
-            and not self.capped_ratio
+            and not (self.capped_ratio or self.unread_gpu_count)
             and not (self.limited and is_held_by_site_limits(self.limited))
             and self.interval_ms <= _MEASURED_INTERVAL_MS_MAX
         )
@@ -211,11 +221,14 @@ def read_demand(
     socket: AgentEndpoint | None,
     machines: Iterable[InventoryNode],
     period_ms: tuple[int, int] | None = None,
+    *,
+    as_range: bool = False,
 ) -> dict[NodeId, NodeReading]:
     """Read the nodes' demand. The control socket relays requests to other nodes.
 
     With `period_ms`, each node first reports the times that its history covers. The same windows
-    are then read from all nodes, so that their samples are simultaneous.
+    are then read from all nodes, so that their samples are simultaneous. With `as_range`, demand
+    that a limit hid counts at its upper end, and `least_steps` has the lower end.
     """
     nodes = [
         _Node(machine=machine, get=NodeReader(endpoint, socket, machine)) for machine in machines
@@ -233,7 +246,7 @@ def read_demand(
             recorders = [node for node in readable if times[id(node)]]
             list(pool.map(lambda node: _read_windows(node, windows, period_ms[1]), recorders))
     instants = choose_instants(node.recording for node in nodes) or [0]
-    return {node.machine.node_id: _reading(node, instants) for node in nodes}
+    return {node.machine.node_id: _reading(node, instants, as_range=as_range) for node in nodes}
 
 
 def read_present_load(
@@ -505,20 +518,19 @@ def _meter_line(node: _Node) -> MeterLine | None:
             slope = max(1.0, min(slope, room_watts / rise_watts))
         return MeterLine(present_watts - slope * gpu_watts, slope)
 
-    # In a preview's few minutes, a late meter and the GPUs describe different loads. Only the agent
-    # knows that delay. An older one publishes no fit, but corrects its present draw with it.
-    if node.work:
+    # In a few minutes, a late meter and the GPUs describe different loads. Only the agent knows
+    # that delay. An older one publishes no fit, but corrects its present draw with it.
+    if node.work or is_too_short_to_fit(pairs := node.metered_pairs):
         if meter and "slope" in meter:
             return MeterLine(meter["base_watts"], meter["slope"])
         return fit_meter([gpu_watts], [present_watts])
 
     # An estimate of a long period fits the recorded (GPU draw, node draw) pairs.
-    pairs = node.metered_pairs or {0: (gpu_watts, present_watts)}
     return _fit_settled_meter(pairs, node.highest_gpu_watts)
 
 
 def _gpu_demand(
-    node: _Node, gpu: _Gpu, highest: float, instants: Sequence[int]
+    node: _Node, gpu: _Gpu, highest: float, instants: Sequence[int], unknown_ratio: float
 ) -> tuple[GpuDemand, int]:
     """Return a GPU's demand up to a limit, and how many of its samples were capped below that."""
     status = gpu.status
@@ -529,7 +541,14 @@ def _gpu_demand(
         samples = resample(recorded or {0: gpu.present_sample(highest)}, instants)
     uncapped_watts = status.get("uncapped_draw_watts") or status.get("expected_watts")
     is_reserve_off = status.get("is_reserve_off", False)
-    steps = demand_steps(samples, instants, highest, uncapped_watts, is_reserve_off=is_reserve_off)
+    steps = demand_steps(
+        samples,
+        instants,
+        highest,
+        uncapped_watts,
+        is_reserve_off=is_reserve_off,
+        unknown_ratio=unknown_ratio,
+    )
 
     # No record has a job's `load`, so it is known only for the job that runs now.
     load = status.get("load")
@@ -570,30 +589,37 @@ def _node_demand(node: _Node, gpus: Sequence[GpuDemand]) -> NodeDemand:
     )
 
 
-def _reading(node: _Node, instants: Sequence[int]) -> NodeReading:
+def _reading(node: _Node, instants: Sequence[int], *, as_range: bool = False) -> NodeReading:
     """Convert what was read from a node into the model's input, at these instants."""
     if node.error:
         return NodeReading(name=node.machine.name, reason=node.error, document=node.document)
     gpus = []
     limited = []
+    least_steps = []
     capped_count = 0
+    unknown_ratio = 1.0 if as_range else BUSY_RATIO
     for gpu in node.gpus:
-        demand, count = _gpu_demand(node, gpu, gpu.reachable_watts, instants)
+        demand, count = _gpu_demand(node, gpu, gpu.reachable_watts, instants, unknown_ratio)
         gpus.append(demand)
         capped_count += count
         # If the site's limit holds a GPU below its maximum, also estimate the demand up to that
         # maximum, with the limit as a ceiling.
         highest = gpu.status["maximum_watts"]
         if gpu.reachable_watts < highest and gpu.status["held_by"] not in _HARDWARE_LIMITS:
-            demand, _ = _gpu_demand(node, gpu, highest, instants)
+            demand, count = _gpu_demand(node, gpu, highest, instants, unknown_ratio)
             demand = replace(demand, ceiling_watts=gpu.reachable_watts)
         limited.append(demand)
+        if as_range and count:
+            demand, _ = _gpu_demand(node, gpu, demand.highest_watts, instants, 0.0)
+        least_steps.append(demand.steps)
+    is_range = least_steps != [gpu.steps for gpu in limited]
     times = [time_ms for samples in node.recording.values() for time_ms in samples]
     cap = node.power["cap"]
     return NodeReading(
         name=node.machine.name,
         demand=_node_demand(node, gpus),
         limited=_node_demand(node, limited) if limited != gpus else None,
+        least_steps=least_steps if is_range else (),
         route=node.route.target() if times else "",
         is_calibrated=cap.get("is_calibrated"),
         document=node.document,

@@ -22,11 +22,12 @@ from esnode.power.capacity._domain_part import Setting
 from esnode.power.capacity._forecast import Forecast, forecast, gain_over
 from esnode.power.capacity._outlook import with_lower_reserves
 from esnode.power.capacity._prediction_cache import PredictionCache
-from esnode.power.capacity._premises import with_meter_slope
+from esnode.power.capacity._premises import lifted, with_meter_slope
 from esnode.power.capacity.demand import _SLOPE_MAX, _SLOPE_MIN
 from esnode.power.capacity.model import _work_watts
 from esnode.power.capacity.rack import Demands, is_metered, node_slots, thinned
 from esnode.sdk._forecast.demand import NodeReading, known_demands
+from esnode.sdk._forecast.demand_range import least_demands
 
 NOTABLE_RATIO = 0.02
 """A strict budget that slows a fully busy rack by less than this gets no advice."""
@@ -41,7 +42,8 @@ _LEAST_RECOVERED_RATIO = 0.5
 class StatedGain(NamedTuple):
     """A gain of speed, in whole points. A figure is None if it is not known.
 
-    Without `points`, the gain is only an upper bound. Without `high_points`, its error is unknown.
+    Without `points`, the gain is only a range or an upper bound. Without `high_points`, its error
+    is unknown.
     """
 
     points: int | None
@@ -49,6 +51,8 @@ class StatedGain(NamedTuple):
     high_points: int | None
 
     def __str__(self) -> str:
+        if self.points is None and self.low_points is not None:
+            return f"{self.low_points} to {self.high_points} points of speed"
         count = self.high_points if self.points is None else self.points
         bound = "at most" if self.points is None else "about"
         plural = "" if count == 1 else "s"
@@ -74,14 +78,21 @@ def strict_cost(
     readings: Mapping[NodeId, NodeReading],
     rating_watts: int | None = None,
     cache: PredictionCache | None = None,
+    *,
+    lifts_limits: bool = False,
 ) -> StrictCost | None:
     """Return None for a budget that has a peak, costs next to nothing, or is below the floors.
 
-    Without the breakers' full rating, the peak is the usual 1.25 times the budget.
+    Without the breakers' full rating, the peak is the usual 1.25 times the budget. With
+    `lifts_limits`, the site's own GPU limits no longer apply.
     """
+
+    def prepared(nodes: Demands) -> Demands:
+        return thinned(lifted(nodes) if lifts_limits else nodes)
+
     if setting.peak_watts or setting.budget_watts < setting.layout.lowest_budget_watts:
         return None
-    demands = thinned(known_demands(readings))
+    demands = prepared(known_demands(readings))
     strict = forecast(setting, demands, cache=cache)
     slowdown_ratio = strict.at_full_load().slowdown_ratio() or 0.0
     if slowdown_ratio < NOTABLE_RATIO:
@@ -101,6 +112,9 @@ def strict_cost(
     if has_work and has_room:
         peaked = forecast(setting._replace(peak_watts=peak_watts), demands, cache=cache)
         peak_gain = _peak_gain(peaked, strict, is_error_known=is_error_known)
+        if peak_gain and (least := least_demands(readings)):
+            after, before = (replace(end, demands=prepared(least)) for end in (peaked, strict))
+            peak_gain = _between(peak_gain, _stated_gain(after, before))
     return StrictCost(
         full_load_slowdown_ratio=slowdown_ratio,
         has_work=has_work,
@@ -120,6 +134,7 @@ def strict_advice(
     peak_step: str,
     is_in_force: bool,
     load: Literal["present", "recorded"] = "present",
+    lifts_limits: bool = False,
     cache: PredictionCache | None = None,
 ) -> list[str]:
     """Return the cost of a strict budget and its ways out, a line each; empty if there is no cost.
@@ -130,9 +145,10 @@ def strict_advice(
     """
 
     def sentence(gain: StatedGain | None) -> str:
-        return f"The {load} load would gain {gain}." if gain else ""
+        subject = "With the present GPU limits lifted, the" if lifts_limits else "The"
+        return f"{subject} {load} load would gain {gain}." if gain else ""
 
-    cost = strict_cost(setting, readings, rating_watts, cache)
+    cost = strict_cost(setting, readings, rating_watts, cache, lifts_limits=lifts_limits)
     if cost is None:
         return []
     lines = [
@@ -210,6 +226,12 @@ def _peak_gain(peaked: Forecast, strict: Forecast, *, is_error_known: bool) -> S
         low_points=min(other.low_points or 0 for other in gains),
         high_points=max(other.high_points or 0 for other in gains),
     )
+
+
+def _between(most: StatedGain, least: StatedGain | None) -> StatedGain:
+    """Join the gains at both ends of a demand that is partly unknown."""
+    low, high = sorted((most.points or 0, (least and least.points) or 0))
+    return most if low == high else StatedGain(None, low, high)
 
 
 def _calibration_gain(

@@ -27,7 +27,7 @@ from esnode.readings._speed_curves import DEFAULT
 from simulations.driver import run_all
 from simulations.power.trace_node import inlet_watts
 from simulations.replay import demand_score
-from tests.benchmarks.fixed_limits import best_fixed_limit, metered_fixed_limit
+from tests.benchmarks.fixed_limits import best_fixed_limit, reserved_fixed_limit
 from tests.benchmarks.measured.cases import SET_UPS, USES, build_cases, replay
 from tests.benchmarks.measured.predictions import Predicted, predict
 from tests.benchmarks.measured.racks import GPUS
@@ -67,8 +67,8 @@ def run_case(case, cache):
     trace, budget_watts = case.trace, case.budget_watts
     limits = {set_up: replay(case, set_up, cache) for set_up in SET_UPS}
     limits["tuned"] = list(demand_score.tuned_static_limits(trace, budget_watts))
-    limits["fixed"] = case.fixed(metered_fixed_limit(trace, budget_watts))
-    limits["reserved"] = case.fixed(best_fixed_limit(trace, budget_watts))
+    limits["fixed"] = case.fixed(best_fixed_limit(trace, budget_watts))
+    limits["reserved"] = case.fixed(reserved_fixed_limit(trace, budget_watts))
     tallies = {name: tally_work(trace, rows) for name, rows in limits.items()}
 
     def behind_points(set_up, baseline):

@@ -38,7 +38,7 @@ HIDDEN_DEMAND_POINTS = 6
 The agent first assumes that a capped GPU would draw 630 W, and later sees that it would draw 690 W.
 """
 TUTORIAL = (
-    ("power capacity", "0", "The gain over the best fixed limits is 4 points"),
+    ("power capacity", "0", "The gain over the best fixed limits is 8 points"),
     ("cluster status", "0", r"shadow mode: nothing is enforced; predicted node caps are 1,6\d\d"),
     ("report", "0", PREDICTED),
     ("power gate", "0", ""),

@@ -4,7 +4,7 @@ import pytest
 
 from simulations.power.runs import PEAK_RATIO
 from simulations.power.trace_node import inlet_watts
-from tests.benchmarks.fixed_limits import best_fixed_limit, metered_fixed_limit
+from tests.benchmarks.fixed_limits import best_fixed_limit, reserved_fixed_limit
 from tests.benchmarks.measured.cases import USES, VARYING
 from tests.benchmarks.measured.racks import GPUS, UNUSED_WATTS, Workload, build_demand
 from tests.benchmarks.measured.recordings import Recording
@@ -23,12 +23,12 @@ def test_use_follows_its_phases_although_no_job_ends_by_itself(places):
         assert gpus_count - 4 < sum(watts != UNUSED_WATTS for watts in row) <= gpus_count
 
 
-def test_metered_fixed_limit_is_higher_and_keeps_a_full_rack_within_the_peak():
+def test_best_fixed_limit_is_higher_and_keeps_a_full_rack_within_the_peak():
     trace = build_demand(Workload([BUSY]), (50,), ENDLESS_JOBS, seed=1)
 
-    limit_watts = metered_fixed_limit(trace, 22_000)
+    limit_watts = best_fixed_limit(trace, 22_000)
 
-    assert limit_watts > best_fixed_limit(trace, 22_000)
+    assert limit_watts > reserved_fixed_limit(trace, 22_000)
     assert inlet_watts(GPUS * limit_watts, GPUS) == pytest.approx(
         0.97 * PEAK_RATIO * 22_000, rel=0.001
     )

@@ -246,7 +246,7 @@ def test_page_replaces_an_earlier_page_but_no_recording(tmp_path):
 def test_node_without_a_usable_reading_is_named(tmp_path):
     files = {"n1.csv": smi("n1"), "n2.csv": smi("n2").replace("70.5 W", "[N/A]")}
 
-    assert "Left out, for lack of a usable reading: n2." in run(tmp_path, files).stdout
+    assert "Full load assumed for n2: no usable reading." in run(tmp_path, files).stdout
 
 
 def test_one_job_on_all_nodes_is_no_faster_than_independent_gpus(tmp_path):

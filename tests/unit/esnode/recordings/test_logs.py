@@ -88,7 +88,7 @@ def test_flat_draw_is_predicted_with_its_cap_kept_and_lifted(tmp_path):
 
     assert "flat at 400 W" in guessed["warnings"][0]
     assert guessed["outlook"]["rows"] == given["rows"]
-    kept, uncapped, _ = guessed["outlook"]["alternatives"]
+    kept, uncapped, *_ = guessed["outlook"]["alternatives"]
     assert kept["strict_speed_ratio"] == kept["static_speed_ratio"] < 0.8
     assert given["rows"][0]["strict_speed_ratio"] > 0.95
     assert uncapped["static_speed_ratio"] == 1
@@ -150,8 +150,9 @@ def test_verdict_leads_with_the_nodes_that_can_be_added(tmp_path):
         speeds = [round(row[f"{method}_speed_ratio"], 2) for row in outlook["rows"]]
         assert speeds[count] >= 0.98 > speeds[count + 1]
     verdict = " ".join(render_capacity(document).split("\n\n")[1].split())
-    assert verdict.startswith("3 more nodes fit at 98% speed with a peak of 87.5 kW")
-    assert "the best fixed limits fit 2 more at that speed" in verdict
+    assert verdict.startswith(
+        "3 more nodes fit at 98% speed, both with the best fixed limits and with a peak of 87.5 kW"
+    )
     command = "esnode power budget set RACK 70000W"
     assert f"`{command} --breaker AMPS --volts V --phases N --peak breaker`" in verdict
     assert outlook["recommendation"]["command"] == f"{command} --peak 87500W"
@@ -190,7 +191,7 @@ def test_only_a_record_below_a_day_gets_a_warning(end, count):
 
 def test_node_with_an_empty_log_is_named(tmp_path):
     files = History(1).per_node(*SMI) | {"gpu-09.csv": SMI[0].encode()}
-    assert "for lack of a usable reading: gpu-09" in run_on(tmp_path, files)
+    assert "Full load assumed for gpu-09: no usable reading." in run_on(tmp_path, files)
 
 
 def test_nodes_in_an_unknown_column_are_not_merged_silently(tmp_path):

@@ -174,3 +174,44 @@ def test_value_of_an_info_series_is_not_taken_for_a_limit_in_kilowatts(quantity,
     series.add(quantity, {"Hostname": "n1", "gpu": "0"}, [(1000 * START, 1.0)])
 
     assert bool(series.warnings) is warns
+
+
+def tray_estimate(folder, watts, limit_cell, *options):
+    """Run the estimate on four GPUs of a model that the catalogue lacks."""
+    rows = (
+        f"{START + 15 * step},{gpu},NVIDIA Graphics Device,{watts - step % 7 * 40},{limit_cell}\n"
+        for step in range(40)
+        for gpu in range(4)
+    )
+    (folder / "n1.csv").write_text("timestamp,index,name,power.draw,power.limit\n" + "".join(rows))
+    words = ["power", "capacity", f"--file={folder}/n1.csv", "--budget=16kW", "--add=0"]
+    return CliRunner().invoke(cli, [*words, *options])
+
+
+@pytest.mark.parametrize(
+    ("limit_cell", "options"),
+    [("2300", ()), ("", ("--gpu-max=2300",)), ("", ("--recorded-limit=2300",))],
+)
+def test_recorded_or_given_limit_admits_the_readings_of_a_large_gpu(tmp_path, limit_cell, options):
+    result = tray_estimate(tmp_path, 2280, limit_cell, *options)
+
+    assert result.exit_code == 0, result.stderr
+    assert "Read 1 node with 4 GPUs" in result.stdout
+
+
+@pytest.mark.parametrize(("watts", "limit_cell"), [(2280, ""), (2280, "700"), (6000, "2300")])
+def test_readings_far_above_any_known_limit_are_still_refused(tmp_path, watts, limit_cell):
+    assert "look like whole nodes" in tray_estimate(tmp_path, watts, limit_cell).stderr
+
+
+@pytest.mark.parametrize(("seconds", "inlet_watts"), [(30, (500 + 522) / 0.92), (900, 875)])
+def test_meter_is_fitted_only_to_a_record_that_outlasts_its_delay(seconds, inlet_watts):
+    times = range(0, seconds, 5)
+    series = SeriesSet()
+    labels = {"host": "n1", "gpu": "0", "modelName": "NVIDIA H100 80GB HBM3"}
+    series.add(Quantity.DRAW, labels, [(1000 * (START + at), 522) for at in times])
+    series.add_meter(labels, [(1000 * (START + at), 560 if at < 25 else 875) for at in times])
+
+    base_watts, slope = RecordedRack(series, RackOptions()).nodes["n1"].demand.meter
+
+    assert base_watts + slope * 522 == pytest.approx(inlet_watts, rel=0.01)

@@ -114,13 +114,13 @@ def test_columns_that_may_be_more_gpus_are_read_or_named(tmp_path, files, option
     ],
 )
 def test_gpu_without_readings_is_named(tmp_path, files):
-    assert "usable reading: GPU 1 of log." in warnings_of(tmp_path, files)
+    assert "Full load assumed for GPU 1 of log:" in warnings_of(tmp_path, files)
 
 
 def test_gap_in_the_numbering_is_named(tmp_path):
     files = table("time,gpu,power", ["0,400", "3,400"])
 
-    assert "has GPU 3, but no GPU 1, 2." in warnings_of(tmp_path, files)
+    assert "Full load assumed for GPU 1 of log, GPU 2 of log:" in warnings_of(tmp_path, files)
 
 
 @pytest.mark.parametrize(
@@ -185,7 +185,9 @@ def test_line_break_in_a_cell_is_located(tmp_path):
 
 
 def test_gap_before_the_first_gpu_includes_gpu_0(tmp_path):
-    assert "but no GPU 0, 1." in warnings_of(tmp_path, table("time,gpu,power", ["2,400"]))
+    assert "for GPU 0 of log, GPU 1 of log:" in warnings_of(
+        tmp_path, table("time,gpu,power", ["2,400"])
+    )
 
 
 def test_chosen_column_of_the_only_gpu_gets_no_warning(tmp_path):
@@ -202,15 +204,15 @@ def test_chosen_column_of_the_only_gpu_gets_no_warning(tmp_path):
     ],
     ids=["codecarbon", "nvidia-smi"],
 )
-def test_count_above_the_gpus_read_is_named(tmp_path, files):
-    assert "its node has 4 GPUs" in warnings_of(tmp_path, files)
+def test_stated_count_adds_the_gpus_that_were_not_read(tmp_path, files):
+    assert gpus_of(estimate_of(tmp_path, files)) == {"log": 4}
 
 
 @pytest.mark.parametrize("line", ["No devices were found", "2026/03/14 10:0"])
-def test_log_without_rows_is_left_out_beside_a_usable_log(tmp_path, line):
+def test_log_without_rows_is_named_beside_a_usable_log(tmp_path, line):
     files = table("time,gpu,power", ["0,400"]) | {"dead.csv": f"time,gpu,power\n{line}".encode()}
 
-    assert "usable reading: dead." in warnings_of(tmp_path, files)
+    assert "Full load assumed for dead:" in warnings_of(tmp_path, files)
 
 
 def test_rotated_log_before_the_period_is_not_a_missing_gpu(tmp_path):

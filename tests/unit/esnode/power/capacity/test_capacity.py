@@ -354,7 +354,7 @@ def test_error_is_stated_only_for_an_uncapped_record(source, capped_ratio, state
     document = describe_capacity("r01", layout(node_id(1)), 3000, None, readings, 0, None)
     text = " ".join(render_capacity(document).split())
     assert ("±3 points" in text) == states_error
-    assert ("real speeds can be much lower" in text) == bool(capped_ratio)
+    assert ("Demand is estimated where the draw was capped" in text) == bool(capped_ratio)
 
 
 @pytest.mark.parametrize("capped_count", [0, 1, 500])
@@ -366,15 +366,20 @@ def test_ranking_warns_once_of_the_racks_whose_record_was_capped(capped_count):
     documents = {}
     for ratio in (0, 0.99):
         reading = NodeReading(
-            name="n1", source="history", demand=node(500), capped_ratio=ratio, period_ms=(0, 1000)
+            name="n1",
+            source="history",
+            demand=node(700),
+            least_steps=[gpu.steps for gpu in node(300).gpus] if ratio else (),
+            capped_ratio=ratio,
+            period_ms=(0, 1000),
         )
         readings = {node_id(1): reading}
-        documents[ratio] = describe_capacity("r", layout(node_id(1)), 3000, None, readings, 0, None)
+        documents[ratio] = describe_capacity("r", layout(node_id(1)), 1300, None, readings, 0, None)
     ranking = rank_racks("rack", (f"r{number:03}" for number in range(500)), describe)
     text = " ".join(render_ranking(ranking).split())
-    assert text.count("real speeds can be much lower") == min(capped_count, 1)
+    assert text.count("Demand is partly unknown in") == min(capped_count, 1)
     racks = {0: None, 1: "r000", 500: "r[000-499]"}[capped_count]
-    assert (f"where the draw was capped: {racks}." in text) == bool(capped_count)
+    assert (f"partly unknown in {racks}," in text) == bool(capped_count)
 
 
 def test_static_caps_give_an_idle_nodes_power_to_nobody():

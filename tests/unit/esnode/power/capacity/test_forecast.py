@@ -5,11 +5,19 @@ from math import inf
 import pytest
 
 from cluster.base.structs import replace
+from cluster.rack.ledger.commands import Slot
+from cluster.rack.ledger.layout import Layout
 from esnode.cli.power._capacity_verdict import recommendation
 from esnode.power.capacity._domain_part import Setting
 from esnode.power.capacity._forecast import forecast
 from esnode.power.capacity.demand import GpuSample
-from esnode.power.capacity.model import MeterLine, _limits_by_step
+from esnode.power.capacity.model import (
+    DemandStep,
+    GpuDemand,
+    MeterLine,
+    NodeDemand,
+    _limits_by_step,
+)
 from esnode.power.capacity.rack import thinned
 from esnode.power.report._held_demand import demand_steps
 from esnode.sdk._forecast.capacity_document import describe_capacity
@@ -126,3 +134,28 @@ def test_pausing_job_without_a_reserve_gives_its_watts_to_a_busy_one(metered_wat
 
     assert limits(is_reserve_off=False) == pytest.approx((450, 450), abs=11)
     assert limits(is_reserve_off=True) == pytest.approx((700, 200))
+
+
+def test_best_fixed_limits_are_set_by_the_meter_and_keep_no_reserve():
+    def rack_with(reserve_watts):
+        gpus = [
+            GpuDemand(lowest_watts=200, highest_watts=700, steps=[DemandStep(watts, watts)])
+            for watts in (700, 70)
+        ]
+        nodes = {
+            node_id(number): NodeDemand(
+                floor_watts=reserve_watts + 200,
+                lowest_watts=reserve_watts + 200,
+                highest_watts=reserve_watts + 700,
+                gpus=(gpu,),
+                meter=MeterLine(300, 1.0),
+            )
+            for number, gpu in enumerate(gpus, 1)
+        }
+        slots = (Slot(name=str(key), node_id=key, floor_watts=reserve_watts + 200) for key in nodes)
+        return forecast(Setting(Layout(margin_ppm=0, slots=tuple(slots)), 1500, 1800), nodes)
+
+    # The peak leaves each GPU (1,800 W - 2 x 300 W) / 2, whatever esnode would reserve.
+    assert [rack_with(watts).best_fixed.gpu_watts for watts in (300, 500)] == pytest.approx(
+        [600] * 2
+    )

@@ -8,7 +8,7 @@ import pytest
 
 from esnode.power.measure.node_estimate.estimator import DevicesDraw
 from esnode.power.measure.node_meter_check import NodeMeterCheck
-from esnode.readings.snapshot import NodePower
+from esnode.readings.snapshot import NodePower, PowerState
 
 HIGHEST_WATTS = 9000
 
@@ -90,3 +90,17 @@ def test_stuck_meter_is_distrusted_for_a_minute():
     assert "does not follow" in check.verdict.problem
     assert [read(check, 7000 + now, 4000, now) for now in range(36, 95)] == [None] * 59
     assert read(check, 7096, 4000, 96) == pytest.approx(7096, rel=0.005)
+
+
+def test_lagging_meter_is_followed_unless_it_has_proved_to_cover_only_part_of_the_node():
+    def meter(source, watts):
+        return NodePower(power_watts=watts, source=source, is_estimated=False, age_seconds=0.0)
+
+    power = PowerState(node=meter("hwmon", 5000), lagging=meter("dcmi", 1500))
+    check = NodeMeterCheck()
+    assert check.select(power) is power.lagging
+
+    for now in range(10):
+        read(check, 1500, 3000, now)
+
+    assert check.select(power) is power.node

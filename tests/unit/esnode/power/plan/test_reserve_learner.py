@@ -259,3 +259,26 @@ def test_load_that_returns_after_a_withdrawal_stays_reserved():
 
     assert reserves[0] < 1.05 * TRUE_WATTS
     assert min(reserves[1:]) > 1600
+
+
+def test_jump_is_withdrawn_although_the_idle_draw_varies():
+    server = settled_server(IDLE_WATTS + 15)
+    misread(server, IDLE_WATTS + 15)
+
+    server.run(60, IDLE_WATTS)
+
+    assert server.reserve_watts == TRUE_WATTS
+
+
+def test_load_that_keeps_returning_is_never_withdrawn_again():
+    server = settled_server(LIMIT_WATTS)
+    reserves = []
+    for _ in range(5):
+        server.other_watts = 2400
+        server.run(60)
+        server.other_watts = TRUE_WATTS
+        server.run(60)
+        reserves.append(server.reserve_watts)
+        server.run(300)
+
+    assert min(reserves[1:]) > 2100

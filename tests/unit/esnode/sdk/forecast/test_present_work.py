@@ -94,6 +94,23 @@ def test_late_meter_does_not_misjudge_the_node_under_a_young_job(job, delay, win
     assert line.base_watts + line.slope * 450 == pytest.approx(400 + 1.2 * 450, rel=0.04)
 
 
+@pytest.mark.parametrize(("seconds", "inlet_watts"), [(30, 870), (900, 875)])
+def test_short_record_uses_the_agents_own_fit_of_its_meter(seconds, inlet_watts):
+    node = SimpleNamespace(
+        machine=SimpleNamespace(draw_watts=875, has_meter=True),
+        has_unknown_draw=False,
+        power={"cap": {}, "node_meter": {"base_watts": 348, "slope": 1.0}},
+        gpus=[GpuSample(522, 700)],
+        work={},
+        highest_gpu_watts=700,
+        metered_pairs={1000 * at: (522, 392 if at < 25 else 875) for at in range(0, seconds, 5)},
+    )
+
+    line = demand._meter_line(node)
+
+    assert line.base_watts + line.slope * 522 == pytest.approx(inlet_watts, abs=0.5)
+
+
 def previewed(monkeypatch, draws, **device):
     """Return the slowdown that the preview predicts for a budget of 400 W per GPU.
 
