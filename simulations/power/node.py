@@ -413,7 +413,7 @@ class PowerNode:
             watts=_SUPPLY_RATIO * work_watts,
             range_watts=(0.0, _SUPPLY_RATIO * machine.maximum_watts),
         )
-        estimate = self._meter.judge(
+        estimate = self._meter.evaluate(
             meter, devices, highest_watts=FLOOR_WATTS + machine.maximum_watts, now=self.now
         ).draw
         return None if estimate is None else estimate.within(FLOOR_WATTS + work_watts).high_watts

@@ -1,8 +1,8 @@
 """Computes the baseline of the benchmarks: the best fixed GPU limit, chosen with hindsight.
 
 That limit keeps a fully busy rack within the peak. For one known workload, it also keeps every
-minute's mean within the budget. It leaves the same safety margin as esnode. Like tuned caps, it is set
-by a meter, and so needs no reserve for fans and CPUs.
+minute's mean within the budget. It leaves the same safety margin as esnode. Like tuned caps, it
+is set by a meter, and so needs no reserve for fans and CPUs.
 """
 
 from bisect import bisect_left

@@ -63,7 +63,7 @@ class RackShare:
             self.problem = _NO_METER if sample is None else sample.problem
             return None
         members = sample.members
-        verdict = self._judge(sample, now)
+        verdict = self._evaluate(sample, now)
         estimate = verdict.draw
 
         # A total that is implausible, or below the least that the members can draw, discredits the
@@ -94,7 +94,7 @@ class RackShare:
         """Inlet watts for each watt of the GPUs, as far as the readings have shown it."""
         return self.meter.estimator.preview_slope
 
-    def _judge(self, sample: RackSample, now: float) -> MeterVerdict:
+    def _evaluate(self, sample: RackSample, now: float) -> MeterVerdict:
         """Judge the rack's meter, treating the whole rack as one node with one meter."""
         members = sample.members.values()
         maximum_watts = sum(member.gpu_maximum_watts for member in members)
@@ -103,7 +103,7 @@ class RackShare:
             age_seconds=_READING_AGE_SECONDS + fmean(member.age_seconds for member in members),
             range_watts=(_LOWEST_LIMIT_RATIO * maximum_watts, maximum_watts),
         )
-        return self.meter.judge(
+        return self.meter.evaluate(
             sample.reading,
             devices,
             names=tuple(sorted(map(str, sample.members))),

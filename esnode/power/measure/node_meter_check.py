@@ -42,7 +42,7 @@ _FAULTS = (MeterState.TOO_HIGH, MeterState.BELOW_DEVICES, MeterState.STUCK)
 
 
 class MeterInput(NamedTuple):
-    """The arguments of one call of `judge`."""
+    """The arguments of one call of `evaluate`."""
 
     now: float
     meter: NodePower
@@ -114,7 +114,7 @@ class NodeMeterCheck:
             return node
         return lagging
 
-    def judge(
+    def evaluate(
         self,
         meter: NodePower | None,
         devices: DevicesDraw | None,
@@ -138,14 +138,14 @@ class NodeMeterCheck:
         elif devices is None:
             state = MeterState.UNCHECKED
         else:
-            state = self._judge_value(meter, devices.watts, highest_watts, now)
+            state = self._evaluate_value(meter, devices.watts, highest_watts, now)
         self.verdict = self._verdict_of(state, now)
         return self.verdict
 
     def replay(self, inputs: Iterable[MeterInput]) -> None:
         """Process earlier inputs, oldest first."""
         for now, meter, devices, names, highest_watts in inputs:
-            self.judge(meter, devices, names=names, highest_watts=highest_watts, now=now)
+            self.evaluate(meter, devices, names=names, highest_watts=highest_watts, now=now)
 
     def reserve_watts(
         self, draw_watts: float | None, devices_watts: float | None, chassis: Chassis
@@ -184,7 +184,7 @@ class NodeMeterCheck:
             period_seconds=estimator.reach_seconds,
         )
 
-    def _judge_value(
+    def _evaluate_value(
         self, meter: NodePower, devices_watts: float, highest_watts: int, now: float
     ) -> MeterState:
         """Record a fresh reading, and combine the detectors with what is known about its value."""

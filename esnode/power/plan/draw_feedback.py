@@ -99,7 +99,7 @@ class NodeDrawTracker:
         reading = self.meter.select(snapshot.power)
         is_measured = reading is not None and not reading.is_estimated
         self._reading_watts = round(reading.power_watts) if reading and is_measured else None
-        verdict = self.meter.judge(
+        verdict = self.meter.evaluate(
             reading,
             total,
             names=tuple(name for name in devices.names if name in draws),

@@ -21,7 +21,7 @@ def feed(tracker, second):
         age_seconds=0.0,
     )
     devices = DevicesDraw(watts=devices_watts, range_watts=(1600, 5600))
-    return tracker.meter.judge(meter, devices, names=("gpu",), highest_watts=9000, now=second)
+    return tracker.meter.evaluate(meter, devices, names=("gpu",), highest_watts=9000, now=second)
 
 
 async def run_agent(folder, boot_id, now, seconds=()):

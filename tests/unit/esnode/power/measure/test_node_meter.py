@@ -18,7 +18,7 @@ def read(check, watts, devices_watts, now, *, age_seconds=0.5, is_estimated=Fals
         power_watts=watts, source="dcmi", is_estimated=is_estimated, age_seconds=age_seconds
     )
     devices = None if devices_watts is None else DevicesDraw(watts=devices_watts)
-    draw = check.judge(meter, devices, highest_watts=HIGHEST_WATTS, now=now).draw
+    draw = check.evaluate(meter, devices, highest_watts=HIGHEST_WATTS, now=now).draw
     return None if draw is None else draw.watts
 
 
