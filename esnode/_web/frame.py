@@ -7,6 +7,7 @@ from esnode import __version__
 from esnode._web.scene import Scene
 from esnode.display.freeze import freeze_line
 from esnode.display.text import duration
+from esnode.readings.hidden_names import NOTICE_KEY
 from esnode.runtime.clock import unix_seconds
 
 _LATE_SECONDS = 10.0
@@ -44,6 +45,8 @@ def _banners(scene: Scene, refresh_seconds: float) -> Iterator[tuple[str, str, s
         age_seconds = unix_seconds() - tick_ms / 1000
         if age_seconds > refresh_seconds + _LATE_SECONDS:
             yield "warning", f"The readings of {name} are {duration(age_seconds)} old.", ""
+    if notice := scene.document("status").get(NOTICE_KEY):
+        yield "info", "", notice
     if cluster:
         for freeze in cluster["cluster"].get("freezes") or ():
             yield "info", "", freeze_line(freeze)

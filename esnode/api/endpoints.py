@@ -35,6 +35,8 @@ from esnode.api.guardrails import add_guardrail_controls, add_guardrail_views
 from esnode.api.listener import ListenError
 from esnode.api.metrics import with_metrics
 from esnode.api.migrations import add_migration_controls, add_migration_views
+from esnode.api.names.audience import Audience
+from esnode.api.names.middleware import with_name_rules
 from esnode.api.node import add_status_routes, make_app
 from esnode.api.peer_reads import READ, add_peer_reads, answer_read
 from esnode.api.policy import add_policy_controls, add_policy_views
@@ -86,6 +88,7 @@ class Endpoints:
     migration: MigrationService
     events: EventWatch
     releasing: GpuReleaseManager
+    audience: Audience
     settings: Callable[[], LoadedConfig] | None = None
     policies: PolicyService | None = None
     calibrator: Calibrator | None = None
@@ -156,7 +159,8 @@ class Endpoints:
         self._add_scheduler_routes(app, with_controls=False)
         protect(app, Interface.TCP, self._recorder, self.cluster_service._wait_for_start)
         self.cluster_service.rpc_handlers[READ] = partial(answer_read, app, recorder=self._recorder)
-        return Server(with_metrics(self.snapshots, app), certificate=_certificate(config))
+        served = with_name_rules(with_metrics(self.snapshots, app), self.audience.on_port)
+        return Server(served, certificate=_certificate(config))
 
     def _add_scheduler_routes(self, app: App, *, with_controls: bool) -> None:
         if self.scheduler is None:
@@ -191,7 +195,9 @@ class Endpoints:
             nursery.start_soon(report_started)
             sock = await _control_socket(state, attempted)
         server = Server(
-            with_metrics(self.snapshots, self._control_app),
+            with_name_rules(
+                with_metrics(self.snapshots, self._control_app), self.audience.on_socket
+            ),
             places=CONTROL_CONNECTIONS_MAX,
             is_allowed=self._admit,
             caller_of=caller_of,

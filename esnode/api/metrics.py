@@ -11,7 +11,7 @@ def with_metrics(snapshots: SnapshotCache, rest: ASGIApp) -> ASGIApp:
 
     async def application(scope: Scope, receive: Receive, send: Send) -> None:
         if "path" in scope:
-            scope = {**scope, "path": _path(scope["path"])}
+            scope = {**scope, "path": request_path(scope["path"])}
         if scope["type"] == "http" and scope["path"] == "/metrics":
             await answer_metrics(snapshots, scope, send)
         else:
@@ -53,7 +53,7 @@ async def answer_metrics(snapshots: SnapshotCache, scope: Scope, send: Send) -> 
     await send({"type": "http.response.body", "body": sent})
 
 
-def _path(target: str) -> str:
+def request_path(target: str) -> str:
     """Return the path of a request target, which may be an absolute URL (RFC 9112, 3.2.2)."""
     if target.startswith("/"):
         return target

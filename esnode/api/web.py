@@ -31,6 +31,8 @@ log = structlog.get_logger("esnode.api")
 BODY_BYTES_MAX = 256 * 1024
 BODY_TIMEOUT = "esnode.body_timeout"
 """ASGI scope key: seconds to wait for the request body."""
+HIDES_NAMES = "esnode.hides_names"
+"""ASGI scope key: set if the caller may not see the names of users and jobs."""
 
 Scope = MutableMapping[str, Any]
 Receive = Callable[[], Awaitable[Scope]]

@@ -16,6 +16,7 @@ from esnode.config import values
 from esnode.config._cluster_port import CLUSTER_PORT, parse_seed_setting
 from esnode.config._ignored_conditions import parse_ignored_conditions
 from esnode.config._speed_curve import parse_curve
+from esnode.config.name_access import parse_viewer
 from esnode.config.schema import (
     ADDRESS,
     ALIAS_SETS,
@@ -50,6 +51,15 @@ class Config(WorkKeys):
         ADDRESS,
         "Listen address for /metrics, /status and /events. Use 127.0.0.1:PORT for local access "
         "only; port 0 picks a free port.",
+    )
+    names_visible_to: tuple[str, ...] = key(
+        (),
+        ("LIST", values.list_of(parse_viewer)),
+        "Further networks whose clients see the names of users and jobs over HTTP, and further "
+        "host names under which this agent is reached, such as a proxy's. Loopback and private "
+        "addresses need no entry, unless Slurm sets PrivateData. "
+        "0.0.0.0/0,::/0 admits any address.",
+        is_reloadable=True,
     )
     tls_certificate_path: str | None = key(
         None,

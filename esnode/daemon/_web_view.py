@@ -4,7 +4,9 @@ from typing import TYPE_CHECKING
 
 import trio
 
-from esnode.api.web import App, Request, Response
+from esnode.api.names.audience import Restriction
+from esnode.api.names.middleware import hiding_names
+from esnode.api.web import HIDES_NAMES, App, Request, Response
 from esnode.runtime._thread_pools import thread_pool
 
 if TYPE_CHECKING:
@@ -16,20 +18,22 @@ class LazyWebView:
 
     def __init__(self, app: App) -> None:
         self._app = app
-        self._view: WebView | None = None
+        self._views: dict[bool, WebView] = {}
+        """By whether names are hidden, because a view caches its documents and pages."""
         self._loading = trio.Lock()
 
     async def __call__(self, request: Request) -> Response:
         """Serve a page or an asset."""
+        hides_names = HIDES_NAMES in request.scope
         async with self._loading:
-            if self._view is None:
+            if hides_names not in self._views:
                 # Importing takes a while and reads the disk, and the loop must stay free.
-                self._view = await trio.to_thread.run_sync(
-                    self._load, abandon_on_cancel=True, limiter=thread_pool(__name__)
+                self._views[hides_names] = await trio.to_thread.run_sync(
+                    self._load, hides_names, abandon_on_cancel=True, limiter=thread_pool(__name__)
                 )
-        return await self._view.respond(request)
+        return await self._views[hides_names].respond(request)
 
-    def _load(self) -> "WebView":
+    def _load(self, hides_names: bool) -> "WebView":
         from esnode._web.view import WebView
 
-        return WebView(self._app)
+        return WebView(hiding_names(self._app, Restriction()) if hides_names else self._app)

@@ -21,8 +21,8 @@ from esnode.readings.limits import EnforcedLimit
 from esnode.runtime.clock import monotonic_seconds
 
 _UNKNOWN_USER = "an operator"
-_RELEASED_BY = "the GPUs were released by {user}; run `esnode release --resume` to reopen them"
-RELEASED = _RELEASED_BY.format(user=_UNKNOWN_USER)
+RELEASED = "the GPUs were released by an operator; run `esnode release --resume` to reopen them"
+"""This reaches many public documents, so only the condition `gpus_released` names the user."""
 OFF = "enable_gpu is off: no GPU is opened"
 
 
@@ -63,8 +63,7 @@ class GpuAccess:
         """Why GPU access is blocked, or None."""
         if not self.is_wanted:
             return OFF
-        user = self.released_by
-        return None if user is None else _RELEASED_BY.format(user=user)
+        return None if self.released_by is None else RELEASED
 
     def block(self, seconds: float, *, by: str = _UNKNOWN_USER) -> None:
         """Block GPU access for this long. Call `close` to close open sessions."""

@@ -51,6 +51,7 @@ from esnode.workloads._model.job import Job
 if TYPE_CHECKING:
     from esnode.accounting.recorder import UsageRecorder
     from esnode.schedulers.service import SchedulerService
+    from esnode.schedulers.slurm.privacy import SlurmPrivacy
 
 
 class Components:
@@ -81,6 +82,11 @@ class Components:
         self._build_jobs(config)
         self._build_insights_and_policies(config)
         self._build_accounting(config)
+        self.slurm_privacy = _make_slurm_privacy(config, environment)
+
+    def is_site_private(self) -> bool:
+        """Whether the site's scheduler keeps users' jobs from each other."""
+        return self.slurm_privacy is not None and self.slurm_privacy.is_private
 
     def _build_guardrails(self, config: Config) -> None:
         self.executor = make_executor(
@@ -281,3 +287,12 @@ class Components:
 
     def _is_own_limit_binding(self, gpu: str) -> bool:
         return self.job_limits.is_binding(gpu)
+
+
+def _make_slurm_privacy(config: Config, environment: Mapping[str, str]) -> "SlurmPrivacy | None":
+    if config.scheduler != "slurm":
+        return None
+    from esnode.schedulers.slurm.client import SlurmClient
+    from esnode.schedulers.slurm.privacy import SlurmPrivacy
+
+    return SlurmPrivacy(SlurmClient(config.slurm_bin_path, environment))

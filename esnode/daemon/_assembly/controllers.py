@@ -157,6 +157,8 @@ def _optional_controllers(components: Components) -> dict[str, Controller]:
     controllers = components.insights.controllers()
     if scheduler := components.scheduler:
         controllers["scheduler"] = advisory(run=scheduler.run, observe=scheduler.observe)
+    if privacy := components.slurm_privacy:
+        controllers["slurm-privacy"] = advisory(run=privacy.run)
     if usage := components.usage_recorder:
         controllers["accounting"] = advisory(run=usage.run, observe=usage.observe)
     if config.control_overdraw != "off":

@@ -4,6 +4,7 @@ from collections.abc import Callable, Mapping
 from typing import Any
 
 from esnode.api.endpoints import Endpoints
+from esnode.api.names.audience import Audience
 from esnode.api.power_limits import add_limit_routes
 from esnode.api.publisher import SnapshotPublisher
 from esnode.api.web import App
@@ -31,6 +32,7 @@ def make_endpoints(components: Components, settings: Callable[[], LoadedConfig])
         executor=components.executor,
         migration=components.migration,
         events=components.hardware_events,
+        audience=Audience(components.current_config, components.is_site_private),
         settings=settings,
         policies=components.policies,
         scheduler=components.scheduler,

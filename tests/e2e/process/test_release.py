@@ -12,7 +12,6 @@ from pathlib import Path
 
 import pytest
 
-from cluster.base.system import user_name
 from tests.support.fakes.nvml_library.library import NvmlLibrary
 from tests.support.harness.agents import (
     AgentProcess,
@@ -100,9 +99,9 @@ def test_release_closes_all_gpus_until_resume(agent: AgentProcess) -> None:
     assert open_files(agent) == set()
     wait_for_ups(agent, False, False)
     wait_until(lambda: source(agent)["state"] == "failed", seconds=30, why="the next discovery")
-    assert f"released by {user_name()};" in str(source(agent)["reason"])
+    assert "released by an operator;" in str(source(agent)["reason"])
     wait_until(
-        lambda: f"released by {user_name()};" in str(gpus(agent)["0"]["reason"]),
+        lambda: "released by an operator;" in str(gpus(agent)["0"]["reason"]),
         seconds=30,
         why="the GPU's reason",
     )
@@ -133,7 +132,7 @@ def test_release_survives_an_agent_restart(library: NvmlLibrary, tmp_path: Path)
 
     with agent_over(library, tmp_path) as agent:
         wait_until(lambda: source(agent)["state"] == "failed", seconds=30, why="it says why")
-        assert f"released by {user_name()};" in str(source(agent)["reason"])
+        assert "released by an operator;" in str(source(agent)["reason"])
         assert "libnvidia-ml" not in Path(f"/proc/{agent.pid}/maps").read_text()
 
         assert release(agent, "--resume").returncode == 0
