@@ -33,14 +33,14 @@ def restart_if_unseeded() -> None:
 
 def _is_interpreter_starting() -> bool:
     """Rule out a program that embeds Python, or that imports `site` after it has begun."""
-    frame = sys._getframe()
+    frame = sys._getframe()  # at the start, the outermost frame is that of Python's import system
     while frame.f_back is not None:
         frame = frame.f_back
     try:
         is_interpreter = os.path.samefile("/proc/self/exe", sys.executable)
     except OSError:
         return False
-    return is_interpreter and frame.f_code.co_filename.startswith("<frozen importlib")
+    return is_interpreter and frame.f_globals is vars(sys.modules["_frozen_importlib"])
 
 
 def _restart() -> None:
