@@ -3,7 +3,7 @@
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 
-from esnode.display.cluster_text import count, figure
+from esnode.display.cluster_text import count, figure, find
 from esnode.inputs._ranges import range_list
 from esnode.readings._job_states import GpuAvailability, GpuUse
 from esnode.readings.schemas.gpus import GpuRow
@@ -30,15 +30,22 @@ def state_word(gpu: GpuRow) -> str:
 
 def counts_text(gpus: Mapping[str, int | None], users: str = "", *, with_free: bool = True) -> str:
     """Format the counts of a rack or the cluster. `users` follows the count of those in use."""
+    coverage = ""
+    if is_partial_sum(gpus):
+        coverage = f"; {count(gpus['known_count'])}/{count(gpus.get('node_count'))} nodes reporting"
     if figure(gpus.get("free")) is None:  # an agent before 0.8.0 reports only the load
-        return ", ".join(
-            f"{count(gpus.get(name))} {name}" for name in ("busy", "idle", "unhealthy")
-        )
+        loads = (f"{count(gpus.get(name))} {name}" for name in ("busy", "idle", "unhealthy"))
+        return ", ".join(loads) + coverage
     parts = [f"{count(gpus['free'])} free"] if with_free else []
     parts.append(f"{count(gpus.get('in_use'))} in use{users}")
     parts += [f"{count(gpus[key])} {words}" for key, words in _IDLE_WORDS.items() if gpus.get(key)]
     unhealthy = f"; {count(gpus['unhealthy'])} unhealthy" if gpus.get("unhealthy") else ""
-    return ", ".join(parts) + unhealthy
+    return ", ".join(parts) + unhealthy + coverage
+
+
+def is_partial_sum(gpus: object) -> bool:
+    """Whether the GPU counts of a rack or the cluster leave out a node that does not report."""
+    return figure(find(gpus, "known_count")) is not None
 
 
 def availability_lines(gpus: Sequence[GpuRow]) -> Iterator[str]:

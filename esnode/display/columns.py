@@ -12,6 +12,7 @@ from typing import Any, Generic, TypeAlias
 
 from cluster.base._members import CURRENT_MEMBER_STATES, RESPONDING_STATES, UNREACHABLE_STATES
 from cluster.base.structs import dataclass, replace
+from esnode.display._free_gpus import is_partial_sum
 from esnode.display._rows import RowT_contra
 from esnode.display._verdict import protection_text
 from esnode.display.cluster_text import (
@@ -263,6 +264,11 @@ def _healthy_gpu_count(row: RackStatus) -> float | None:
     return None if total is None or unhealthy is None else total - unhealthy
 
 
+def _rack_gpus(row: RackStatus) -> str:
+    text = of_total(_healthy_gpu_count(row), find(row, "gpus", "total"))
+    return f"~{text}" if text != UNKNOWN and is_partial_sum(row.get("gpus")) else text
+
+
 def _source(row: RackStatus) -> str:
     source = row.get("source")
     if source in (None, "none"):
@@ -381,7 +387,7 @@ RACK_COLUMNS: tuple[Column[RackStatus], ...] = (
     _text("STATE", "state", keeps=ALWAYS),
     Column(
         name="GPUS",
-        write=lambda row, _: of_total(_healthy_gpu_count(row), find(row, "gpus", "total")),
+        write=lambda row, _: _rack_gpus(row),
         read=_healthy_gpu_count,
         is_right=True,
         measure=PART,

@@ -42,6 +42,7 @@ from esnode.federation.status_rows import (
     _describe_availability,
     build_rack_row,
     describe_counts,
+    describe_coverage,
     describe_gpus,
     describe_jobs,
     describe_node,
@@ -214,7 +215,8 @@ def _cluster_steps(
                 _sum_counts([rack.state.gpu_busy_count for rack in racks]),
                 _sum_counts([rack.state.gpu_healthy_count for rack in racks]),
             )
-            | _describe_availability([rack.state for rack in racks]),
+            | _describe_availability([rack.state for rack in racks])
+            | describe_coverage(racks),
             "jobs": describe_jobs(add_jobs([rack.state.jobs for rack in racks])),
         },
         "racks": (yield from mapped(describe_rack, racks)),

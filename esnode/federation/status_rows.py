@@ -111,6 +111,8 @@ class RackRow:
     """
     speaker: str | None = None
     age_seconds: float | None = None
+    reporting_count: int = 0
+    """The nodes whose GPUs `state` counts."""
     away_count: int = 0
     """Nodes that left the cluster but may still draw power from the rack's budget."""
     unmetered_watts: int = 0
@@ -284,11 +286,8 @@ def build_rack_row(
         power = RackBudgetSummary() if summary is None else summary.power
     computed = summarise(rack, reporting, power=power)
 
-    ages = [
-        row.state_age_seconds
-        for row in rows
-        if row.status in PRESUMED_UP_STATES and row.state_age_seconds is not None
-    ]
+    live_rows = [row for row in rows if row.status in PRESUMED_UP_STATES]
+    ages = [row.state_age_seconds for row in live_rows if row.state_age_seconds is not None]
     latest_seconds = min(ages, default=math.inf)
     is_summary_newer = (
         summary_age_seconds is not None and summary_age_seconds + STALE_SECONDS < latest_seconds
@@ -301,6 +300,7 @@ def build_rack_row(
             source=source,
             speaker=speaker,
             age_seconds=max(ages, default=None),
+            reporting_count=sum(row.state is not None for row in live_rows),
         )
     if summary is None:
         return RackRow(rack=rack, state=computed, source="none")
@@ -317,6 +317,7 @@ def build_rack_row(
         source="summary",
         speaker=speaker,
         age_seconds=summary_age_seconds,
+        reporting_count=len(live_rows),
     )
 
 
@@ -341,7 +342,8 @@ def describe_rack(row: RackRow) -> RackStatus:
             total_draw=row.total_draw,
         ),
         "gpus": describe_gpus(state.gpu_count, state.gpu_busy_count, state.gpu_healthy_count)
-        | _describe_availability([state]),
+        | _describe_availability([state])
+        | describe_coverage([row]),
         "temperature_max_celsius": quantity(
             state.temperature_max_celsius, age_seconds=row.age_seconds, source="gpus"
         ),
@@ -437,6 +439,15 @@ def describe_gpus(
         "idle": None if busy is None or healthy is None else max(0, healthy - busy),
         "unhealthy": None if total is None or healthy is None else max(0, total - healthy),
     }
+
+
+def describe_coverage(racks: Sequence[RackRow]) -> dict[str, int | None]:
+    """Return the keys that mark GPU counts as a sum over only some nodes, if they are."""
+    known_count = sum(rack.reporting_count for rack in racks)
+    nodes_count = sum(_node_count(rack.state.counts) for rack in racks)
+    if known_count >= nodes_count:
+        return {}
+    return {"known_count": known_count, "node_count": nodes_count}
 
 
 def _describe_availability(racks: Sequence[RackState]) -> dict[str, int | None]:

@@ -13,6 +13,7 @@ from cluster.base.ids import NodeId, NodeName
 from cluster.base.structs import dataclass
 from cluster.identity.chains import NodeIdentity, OperatorIdentity
 from cluster.identity.validity import Validity, certificate_status
+from cluster.rack._unmet import UnmetKind, UnmetSummary
 from cluster.rack.conditions import KIND_TRAITS, Condition, ConditionKind, Severity
 from cluster.rack.domain_ids import rack_domain_id
 from cluster.rack.freeze import Freeze
@@ -236,6 +237,8 @@ def _rack_warnings(
                 WarningCode.RACK_CAPS_OVER_BUDGET, severity, rack.rack, text, uncapped_age
             )
         for unmet in power.unmet:
+            if _is_reported_by_nodes(unmet, rows):
+                continue
             severity = severity_of(is_fault=unmet.is_fault)
             text = summary_text(unmet, rack.rack)
             yield _warning(WarningCode.RACK_CONDITION_UNMET, severity, rack.rack, text)
@@ -252,6 +255,15 @@ def _rack_warnings(
             if count := observing[rack.rack]:
                 text = f"power budget not enforced: shadow mode on {count} node(s); see {where}"
             yield _warning(WarningCode.RACK_UNPROTECTED, "warning", rack.rack, text, uncapped_age)
+
+
+def _is_reported_by_nodes(unmet: UnmetSummary, rows: Sequence[NodeRow]) -> bool:
+    """A lost GPU has its node's warning, unless `ignore_conditions` hides that."""
+    if unmet.kind != UnmetKind.GPU_LOST:
+        return False
+    kinds = {ConditionKind.GPU_FAULT, ConditionKind.FAILED_SOURCE, ConditionKind.STALLED_SOURCE}
+    faulty = {row.name for row in rows if row.state and kinds.intersection(row.state.flags)}
+    return faulty.issuperset(unmet.nodes) and len(unmet.nodes) == unmet.node_count
 
 
 def _pending_cap_watts(row: NodeRow) -> float:

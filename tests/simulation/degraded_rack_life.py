@@ -13,6 +13,7 @@ from statistics import fmean
 
 from esnode.drivers.simulated.machine import CLEAR, LimitSet
 from esnode.power._departure import Stop
+from simulations.life._ignore_operations import _reload
 from simulations.life.hardware import Hardware
 from simulations.life.invariants import limit_watts, wall_watts
 from simulations.life.sandbox import patch
@@ -22,6 +23,11 @@ from tests.simulation.single_failure_life import BusyRack, site_lines
 
 def grade(rack):
     return rack.run("n1", "power status --json").document["currencies"][0]["grade"]
+
+
+def warning_codes(rack):
+    warnings = rack.run("n1", "cluster status --json").document["warnings"]
+    return {warning["code"] for warning in warnings}
 
 
 def lost_gpu(folder):
@@ -42,6 +48,12 @@ def lost_gpu(folder):
     assert list(rack.unmet()) == ["gpu_lost"]
     status = rack.run("n1", "power status")
     assert (status.exit_code, "partly enforced" in status.output) == (1, False)
+    assert "rack-condition-unmet" not in warning_codes(rack)  # the node has its own warning
+
+    # Ignoring the node's conditions cannot hide a fault of the rack.
+    _reload(rack.victim.agent, "gpu_fault,failed_source,stalled_source")
+    rack.wait(20)
+    assert "rack-condition-unmet" in warning_codes(rack)
 
     rack.load(1.0, "n2")
     rack.victim.kill()

@@ -60,7 +60,8 @@ def drain(
       esnode cluster drain gpu-07 --reason "new power supply"
       esnode cluster drain 'gpu-[01-04]'
 
-    Exit codes: 0 the node is empty (or would be, or --wait 0s), 1 jobs remain, 2 usage error.
+    Exit codes: 0 the node is empty (or would be, or --wait 0s), 1 jobs or other GPU processes
+    remain, 2 usage error.
     """
     if dry_run:
         from esnode.cli.cluster.drain_plan import preview_drain

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 from cluster.base._members import DEPARTED_STATES, DOWN_STATES
 from esnode._fetch import fetch
+from esnode.cli.cluster.discovery import read_all_members
 from esnode.cli.shared.node_lookup import find_node
 from esnode.cli.shared.text import echo, fitted, one_line
 from esnode.client import AgentEndpoint, AgentRefused
@@ -39,7 +40,7 @@ _VERDICTS_WITH_STOPPED_JOBS = _VERDICTS | {
 
 def preview_drain(endpoint: AgentEndpoint, node: str | None, *, as_json: bool) -> bool:
     """Print the drain plan of a host list or of each node; True if all of them can be emptied."""
-    cluster = fetch(endpoint, CLUSTER_STATUS)
+    cluster = read_all_members(partial(fetch, endpoint, CLUSTER_STATUS))
     if node is None:
         nodes: Sequence[Mapping[str, Any]] = [
             row for row in cluster["nodes"] if row["state"] not in DEPARTED_STATES

@@ -11,6 +11,7 @@ import difflib
 from collections.abc import Sequence
 
 from cluster.base._members import PRESUMED_UP_STATES, UNHEALTHY_STATES
+from esnode.cli.cluster.discovery import is_discovering
 from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_ISOLATED
 from esnode.display.cluster_text import STALE_AFTER_SECONDS, figure, find, whole_figure
 from esnode.display.filter import BadExpression
@@ -54,6 +55,8 @@ def exit_code(document: ClusterStatus, conditions: Sequence[str] | None) -> int:
     state = document["cluster"]["state"]
     if state == "isolated":
         return EXIT_ISOLATED
+    if is_discovering(document) and NONE not in (conditions or ()):
+        return EXIT_DEGRADED  # an unlisted member may meet any condition
     if conditions is None:
         return 0 if state == "healthy" else EXIT_DEGRADED
     return EXIT_DEGRADED if any(_is_met(document, condition) for condition in conditions) else 0

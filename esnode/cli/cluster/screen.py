@@ -27,7 +27,7 @@ from esnode.display._folding import (
     names_line,
     summaries_note,
 )
-from esnode.display._free_gpus import counts_text
+from esnode.display._free_gpus import counts_text, is_partial_sum
 from esnode.display._rows import RowT
 from esnode.display._verdict import protection_counts, verdict_lines, work_lines, worst_work
 from esnode.display.cluster_text import (
@@ -408,7 +408,8 @@ def _gpus(cluster: ClusterSummary) -> str:
     gpus = cluster.get("gpus") or {}
     if figure(gpus.get("total")) is None:
         return UNKNOWN
-    return f"{count(gpus['total'])}: {counts_text(gpus)}"
+    prefix = "at least " if is_partial_sum(gpus) else ""
+    return f"{prefix}{count(gpus['total'])}: {counts_text(gpus)}"
 
 
 def _work(cluster: ClusterSummary) -> str:

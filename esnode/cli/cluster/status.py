@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from esnode.cli.cluster.discovery import read_all_members
 from esnode.cli.cluster.health import exit_code, parse_conditions
 from esnode.cli.cluster.node import render_node
 from esnode.cli.cluster.screen import StatusOptions, render, selected_rows
@@ -84,7 +85,8 @@ def status(
     """Show the cluster, its racks and its nodes, as this agent sees them.
 
     `-` means not reported, `~` an estimate, and `?` a stale value. Unknown is never shown as 0.
-    Above 40 nodes, healthy racks are folded.
+    Above 40 nodes, healthy racks are folded. Just after the agent's start, the command waits up to
+    20 s until it can list every member.
 
     \b
     esnode cluster status
@@ -125,7 +127,7 @@ def status(
         interval = max(WATCH_SECONDS_MIN, seconds_of("--watch", watch))
         refresh(read, show, interval, as_json=as_json)
         return
-    document = read()
+    document = read_all_members(read)
     if as_json:
         echo(json.dumps(document, indent=2))
     else:

@@ -83,7 +83,6 @@ TRAITS: dict[str, Traits] = {
         Effect.NEEDS_REPAIR,
         "a GPU does not answer, so it counts at its maximum, and no cut can lower it",
         "Reset or repair the GPU; `esnode gpus` there names the fault.",
-        has_own_alert=True,
     ),
     UnmetKind.PERSISTENCE_OFF: Traits(
         Effect.VOIDS_GUARANTEE,

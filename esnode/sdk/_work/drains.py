@@ -106,7 +106,7 @@ def _statement(node: MemberStatus, *, is_on: bool, reason: str) -> OpaqueCommand
 
 
 def _follow(run: Run, node: MemberStatus, deadline: float) -> bool:
-    """Wait until the node reports that it is drained; return False on timeout."""
+    """Wait until the node is drained, and no other work uses its GPUs. False on a timeout."""
     session = run.session
     report = partial(session.report, "status")
     reported_progress = ""
@@ -120,19 +120,18 @@ def _follow(run: Run, node: MemberStatus, deadline: float) -> bool:
         is_rest_external = DRAINED in flags or (
             DRAINING in flags and not any(row["jobs"][key] for key, _ in COUNTED)
         )
-        if is_rest_external and not has_named_other_work:
+        other_work = _unmovable_work(session.endpoint, row) if is_rest_external else []
+        if other_work and not has_named_other_work:
             has_named_other_work = True
-            for step in _unmovable_work(session.endpoint, row):
+            for step in other_work:
                 report(
                     f"{name} has work that a drain cannot move: {step['name']} is {step['detail']}"
                 )
-        if DRAINED in flags:
+        if DRAINED in flags and other_work == []:
             # The flag is gossiped, so it can predate a job that was just submitted or resumed.
             jobs = fetch_node_jobs(session.endpoint, row)
             if not any(job["phase"] in OPEN_PHASES for job in jobs or ()):
-                # The other work may have ended or begun since it was named.
-                in_use = [step["name"] for step in _unmovable_work(session.endpoint, row)]
-                _report_drained(session, name, stopped_jobs(jobs), in_use)
+                _report_drained(session, name, stopped_jobs(jobs))
                 return True
         is_acknowledged = DRAINING in flags or DRAINED in flags
         progress = (
@@ -146,24 +145,27 @@ def _follow(run: Run, node: MemberStatus, deadline: float) -> bool:
         if is_acknowledged:
             _report_obstacles(session, row, reported_by_job)
         if monotonic_seconds() >= deadline:
+            if other_work != []:
+                report(_why_not_empty(name, other_work))
             return False
         time.sleep(run.poll_seconds)
 
 
-def _report_drained(
-    session: Session, name: str, stopped: list[StoppedJob] | None, gpus_in_use: list[str]
-) -> None:
+def _why_not_empty(name: str, other_work: list[DrainStepRow] | None) -> str:
+    if other_work is None:
+        return f"{name} may NOT be empty: it does not say whether other processes use its GPUs."
+    gpus = ", ".join(step["name"] for step in other_work)
+    return (
+        f"{name} is NOT empty: other processes still use {gpus}. "
+        "Stop them before you unplug the node."
+    )
+
+
+def _report_drained(session: Session, name: str, stopped: list[StoppedJob] | None) -> None:
     """Report the end of a drain, with the stopped jobs that remain on the node."""
     report = partial(session.report, "status")
     jobs = "jobs" if stopped == [] else "queued or running jobs"
-    if gpus_in_use:
-        report(
-            f"{name} is NOT empty: no {jobs} or migrations remain, but other processes still use "
-            f" {', '.join(gpus_in_use)}. "
-            "Stop them before you unplug the node."
-        )
-    else:
-        report(f"{name} is drained: no {jobs} or migrations remain")
+    report(f"{name} is drained: no {jobs} or migrations remain")
     for line in stopped_job_lines(name, stopped):
         report(f"  {line}")
 
@@ -281,12 +283,12 @@ def _job_counts(node: MemberStatus) -> str:
     return f"jobs: {', '.join(parts)}" if parts else "not finished draining"
 
 
-def _unmovable_work(endpoint: AgentEndpoint, node: MemberStatus) -> list[DrainStepRow]:
-    """Return the GPUs that work outside esnode uses; empty if the request fails."""
+def _unmovable_work(endpoint: AgentEndpoint, node: MemberStatus) -> list[DrainStepRow] | None:
+    """Return the GPUs that work outside esnode uses; None if the request fails."""
     try:
         plan = fetch(endpoint, DRAIN_PLAN, node["id"])
     except (AgentRefused, AgentUnreachable):
-        return []
+        return None
     return [step for step in plan["jobs"] if _is_external(step)]
 
 

@@ -35,6 +35,7 @@ def test_drain_prints_each_blocking_reason_promptly_and_once(
     answers: dict[str, Any] = {
         "/v1/cluster": status,
         f"/v1/migrations/held/{ID}": (200, held),
+        f"/v1/cluster/drain-plan/{ID}": (200, {"schema": "esnode.drain_plan/1", "jobs": []}),
         f"/v1/control/nodes/{ID}?path=/v1/jobs": (200, {"schema": "esnode.jobs/1", "jobs": []}),
     }
     with fake_agent(machine.state, answers=answers, authority=keys.authority):
@@ -51,25 +52,40 @@ def test_drain_prints_each_blocking_reason_promptly_and_once(
     ]
 
 
-def test_a_node_whose_gpu_is_still_in_use_is_not_called_drained(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+IN_USE = {"job": "", "name": "GPU 1", "destination": "", "detail": "in use", "is_external": True}
+BUSY = 200, {"schema": "esnode.drain_plan/1", "jobs": [IN_USE]}
+EMPTY = 200, {"schema": "esnode.drain_plan/1", "jobs": []}
+SILENT = 502, {"schema": "esnode.error/1", "error": "no answer", "code": "no-answer"}
+
+
+@pytest.mark.parametrize(
+    ("plans", "wait", "code", "verdict"),
+    [
+        ([BUSY], "100ms", 1, "n3 is NOT empty: other processes still use GPU 1. Stop them"),
+        ([SILENT], "100ms", 1, "n3 may NOT be empty"),
+        ([BUSY, SILENT, BUSY, EMPTY], "10m", 0, "n3 is drained"),
+    ],
+)
+def test_drain_waits_until_no_other_process_uses_a_gpu(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, plans, wait: str, code: int, verdict: str
 ) -> None:
+    monkeypatch.setattr(drain, "FOLLOW_SECONDS", 0.01)
     machine = new_machine(tmp_path, monkeypatch)
     assert machine.run("init", "lab", "--keys-only").exit_code == 0
     keys = load_operator(machine.keys).authority_keys
     assert keys is not None
-    status = of_cluster(keys, status_document(node("n3", id=ID) | {"flags": ["drained"]}))
-    step = {"job": "", "name": "GPU 1", "destination": "", "detail": "in use", "is_external": True}
+    drained = node("n3", id=ID) | {"flags": ["drained"], "jobs": dict.fromkeys(ONE_RUNS, 0)}
+    status = of_cluster(keys, status_document(drained))
+    remaining = iter(plans)
     answers: dict[str, Any] = {
         "/v1/cluster": (200, status),
-        f"/v1/cluster/drain-plan/{ID}": (200, {"schema": "esnode.drain_plan/1", "jobs": [step]}),
+        f"/v1/cluster/drain-plan/{ID}": lambda: next(remaining, plans[-1]),
         f"/v1/control/nodes/{ID}?path=/v1/jobs": (200, {"schema": "esnode.jobs/1", "jobs": []}),
     }
     with fake_agent(machine.state, answers=answers, authority=keys.authority):
-        result = machine.run("drain", "n3")
+        result = machine.run("drain", "n3", "--wait", wait)
 
     printed = " ".join(result.stderr.split())
-    assert result.exit_code == 0, result.output
-    assert "n3 is NOT empty: no jobs or migrations remain, but" in printed
-    assert "other processes still use GPU 1. Stop them" in printed
-    assert "is drained" not in printed
+    assert (result.exit_code, verdict in printed) == (code, True), result.output
+    assert ("is drained" in printed) == (code == 0)
+    assert next(remaining, None) is None
