@@ -108,7 +108,7 @@ def add(
     esnode power limit add r01 --lost-feed --for 2m --reason "feed drill"
     esnode power limit add --all --reduce 30% --from +15m --for 3h --ramp 5m --reason "grid event"
     esnode power limit add --all --reduce 20% --from "17:00 Europe/Berlin" --until 20:00 \\
-      --daily --reason "peak tariff"
+      --daily --mean --reason "peak tariff"
     """
     from esnode.cli.power.limit_preview import preview_limit
     from esnode.power.curtailment.periods import plan_periods

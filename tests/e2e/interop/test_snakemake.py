@@ -136,10 +136,51 @@ rule prepare:
         for job in (jobs[0], jobs[-1])
     )
     assert not first.get("memory")
+    assert (first["cpus"], last.get("cpus", 0)) == (1, 0)
     assert last["name"].endswith("-evaluate-both")
     assert (last["time_limit"], last["devices"]["gpu_model"]) == ("7200s", ["h100"])
     assert str(last["memory"]).startswith("2000000000")
     assert "warning" not in workflow.log.replace("warning: memory is reserved", "")
+
+
+def test_other_default_resources_set_no_memory_limit(rack, workflow):
+    with (workflow.folder / "large").open("wb") as file:
+        file.truncate(1234 * 2**20)
+    snakefile = """
+rule stated:
+    input: "estimated", "small"
+    output: "stated"
+    resources: mem_mb=1500
+    shell: "touch {output}"
+
+rule estimated:
+    input: "large"
+    output: "estimated"
+    resources: gpu=1, gpu_manufacturer="nvidia"
+    shell: "touch {output}"
+
+rule small:
+    output: "small"
+    resources: gpu=1
+    shell: "touch {output}"
+"""
+
+    workflow.start(snakefile, "--default-resources", "runtime=120")
+
+    assert workflow.exit_code() == 0, workflow.log
+    shown = (rack.run("job", "show", "--json", job["id"], on=HERE) for job in workflow.jobs())
+    specs = [json.loads(text)["spec"] for text in shown]
+    limited = [spec["name"].rpartition("-")[2] for spec in specs if spec.get("memory")]
+    assert (len(specs), limited) == (3, ["stated"])
+
+
+def test_rule_for_another_manufacturer_is_refused(workflow):
+    resources = 'resources: gpu=1, gpu_manufacturer="amd"'
+    workflow.start(f'rule train:\n    output: "model"\n    {resources}\n    shell: "true"\n')
+
+    assert workflow.exit_code() == 1
+    assert workflow.jobs() == []
+    assert "The job was not submitted" in workflow.log
 
 
 def test_failing_rule_fails_the_workflow_and_names_its_log(workflow):
