@@ -27,7 +27,7 @@ from esnode.readings.snapshot import Snapshot
 from esnode.runtime.clock import unix_seconds
 from esnode.runtime.documents import Document
 from esnode.telemetry.event_watch import EventWatch
-from esnode.workloads._model.job import LIVE, Job
+from esnode.workloads._model.job import Job
 from esnode.workloads.manager import WorkloadManager
 
 if TYPE_CHECKING:
@@ -158,7 +158,7 @@ class AiopsService:
 
     def _context(self, snapshot: Snapshot) -> Context:
         deps = self._deps
-        jobs = deps.work.job_table.held(*LIVE)
+        jobs = deps.work.live_jobs()
         stopped = self._stopped_jobs
         self._stopped_jobs = {}
         return Context(

@@ -10,7 +10,6 @@ from esnode.daemon._assembly.components import Components
 from esnode.telemetry.registry import make_plan, with_job_urls
 from esnode.telemetry.scheduler import CollectorScheduler
 from esnode.workloads._inventory.metering import metrics_urls_of
-from esnode.workloads._model.job import LIVE
 
 QUICK_SECONDS = 60.0
 """Fast power and GPU polling continues this long after it was last needed."""
@@ -77,7 +76,7 @@ class CollectionLoop:
         needs = _Needs(
             is_quick=now < self._quick_until,
             is_capping=is_capping,
-            job_urls=metrics_urls_of(components.work.job_table.held(*LIVE)),
+            job_urls=metrics_urls_of(components.work.live_jobs()),
         )
         if needs != self._needs:
             self._needs = needs

@@ -510,8 +510,8 @@ class Operator:
         """Wait until a job ends, on any node, and return it. Check its ``result``.
 
         A name or a pattern covers the same jobs as in `esnode job wait`. Of several jobs, the first
-        that did not succeed is returned, or else the latest. Failed jobs that the selection leaves
-        out are reported as notes.
+        that did not succeed is returned, or else the latest. Corrected and old failures are
+        left out, and reported as notes.
 
         Raises:
             TimedOut: a job has not ended; it continues.

@@ -12,7 +12,9 @@ why a job is pending, `line` is a name for display, `epoch` counts the job's cha
 `promised_by` is the target time for restarting a preempted job.
 """
 
+import socket
 from collections.abc import Sequence
+from urllib.parse import urlsplit
 
 from cluster.base.structs import dataclass
 from esnode.readings._job_states import JobState
@@ -144,6 +146,8 @@ def summarize(view: JobView) -> JobSummary:
         "submitted_at": optional_utc_text(job.first_submitted_unix_seconds),
         "started_at": optional_utc_text(job.started_unix_seconds),
         "ended_at": optional_utc_text(job.shown_end_unix_seconds),
+        "submitted_unix_seconds": job.first_submitted_unix_seconds,
+        "decided_unix_seconds": _decided_unix_seconds(job),
         "promised_by": optional_utc_text(job.promised_by_unix_seconds or None),
         "attempt": job.history.attempts,
         "restarts": None if status is None else status.restarts,
@@ -174,6 +178,15 @@ def summarize(view: JobView) -> JobSummary:
     }
 
 
+def _decided_unix_seconds(job: Job) -> float | None:
+    """A user who cancels a job may submit its correction before the job has exited."""
+    times = [
+        job.ended_unix_seconds if job.phase is Phase.ENDED else None,
+        job.stop.at_unix_seconds if job.stop and job.is_cancelled else None,
+    ]
+    return min(filter(None, times), default=None)
+
+
 def _describe_steps(training: Training) -> TrainingProgress:
     """Return a job's `training` key."""
     return {
@@ -198,6 +211,7 @@ def describe_job(view: JobView) -> JobDocument:
         "checkpoint": _describe_checkpoint(view),
         "memory_limit_warning": _memory_limit_warning(view),
         "stop_warning": None,
+        "address": _address(view),
         "spec": None if spec is None else document_of(spec),
         "are_files_deleted": None,
         "held_gpus": _describe_held_gpus(view.standing),
@@ -206,6 +220,16 @@ def describe_job(view: JobView) -> JobDocument:
         "changed_files": None,
         "conflicts": None,
     }
+
+
+def _address(view: JobView) -> str | None:
+    """Return this host and the port of a running job: that of its server's URL, or its own."""
+    own_port = view.seen.port if view.seen and view.job.is_live else None
+    spec = view.job.with_port(own_port).spec
+    if own_port is None or spec is None:
+        return None
+    port = urlsplit(spec.engine_url).port if spec.engine_url else own_port
+    return f"{socket.gethostname()}:{port}" if port else None
 
 
 def _describe_held_gpus(standing: QueueStanding | None) -> list[UserGpus] | None:

@@ -14,6 +14,7 @@ from cluster.base.structs import dataclass
 from esnode.telemetry.collectors.app_http import Scraper
 from esnode.telemetry.collectors.base import CollectFailed
 from esnode.workloads._model.ids import JobId
+from esnode.workloads._model.own_port import url_with_port
 from esnode.workloads.document import JobView
 
 HEALTH_SECONDS = 2.0
@@ -47,6 +48,7 @@ class EngineHealth:
             return "the job is not running yet" if job.is_held else f"the job is {job.phase}"
         if job.spec is None or job.spec.engine_url is None:
             return ""
+        url = url_with_port(job.spec.engine_url, status.port or 0)
         main = () if status.main_pid is None else (status.main_pid,)
         now = self.clock()
 
@@ -66,7 +68,7 @@ class EngineHealth:
         try:
             with trio.move_on_after(timeout_seconds + HEALTH_SECONDS):
                 result = await trio.to_thread.run_sync(
-                    partial(self._ask, job.spec.engine_url, (*status.pids, *main), timeout_seconds),
+                    partial(self._ask, url, (*status.pids, *main), timeout_seconds),
                     abandon_on_cancel=True,
                     limiter=self._limiter,
                 )

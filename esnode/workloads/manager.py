@@ -119,7 +119,7 @@ class WorkloadManager:
         self.waits: dict[JobId, tuple[str, ...]] = {}
         """The reasons why each queued job is pending."""
         self.runners: dict[JobId, JobRunner] = {}
-        self.inventory = Inventory(self._live, self.pids_of)
+        self.inventory = Inventory(self.live_jobs, self.pids_of)
         self.others = ExternalWorkloads()
         """The GPU workloads that esnode does not manage."""
         self.snapshot: Snapshot | None = None
@@ -215,7 +215,7 @@ class WorkloadManager:
 
     async def drain(self, job: Job) -> None:
         """Wait until an inference server is idle. The caller must apply a timeout."""
-        await self.deps.drain(job)
+        await self.deps.drain(self._with_port(job))
 
     async def wait_for_backup(self, job: Job) -> None:
         """Wait until a peer holds the job's spec, or the first attempt to find one has failed."""
@@ -227,13 +227,13 @@ class WorkloadManager:
         await self._load_journal()
         async with trio.open_nursery() as nursery:
             self._nursery = nursery
-            for job in self._live():
+            for job in self.live_jobs():
                 log.info("job_adopted", job=job.id, name=job.name)
                 self._start_runner(job, None, await load_usage(self.folder_of(job.id)))
             self.error = self.start_problem = ""
             self.started.set()
             nursery.start_soon(run_retention, deps.journal, deps.unix_clock, self.runners)
-            nursery.start_soon(persist_usage, deps.meter, self._live, self.folder_of)
+            nursery.start_soon(persist_usage, deps.meter, self.live_jobs, self.folder_of)
             while True:
                 self._woken = trio.Event()
                 try:
@@ -330,7 +330,7 @@ class WorkloadManager:
         """Update usage accounting from a telemetry snapshot."""
         self.snapshot = snapshot
         earlier = {job for job, runner in self.runners.items() if runner.is_of_earlier_boot}
-        self.deps.meter.take(snapshot, [job for job in self._live() if job.id not in earlier])
+        self.deps.meter.take(snapshot, [job for job in self.live_jobs() if job.id not in earlier])
         self.others.update(snapshot, self.inventory.workloads(snapshot))
 
     def wake(self) -> None:
@@ -400,8 +400,13 @@ class WorkloadManager:
         """Return the job's state directory."""
         return self.deps.journal.folder / job_id
 
-    def _live(self) -> tuple[Job, ...]:
-        return self.job_table.held(Phase.RUNNING, Phase.STOPPING)
+    def live_jobs(self) -> tuple[Job, ...]:
+        """Return the jobs that may have processes, with their own ports in their URLs."""
+        return tuple(map(self._with_port, self.job_table.held(Phase.RUNNING, Phase.STOPPING)))
+
+    def _with_port(self, job: Job) -> Job:
+        runner = self.runners.get(job.id)
+        return job if runner is None else job.with_port(runner.port)
 
     async def submit(self, spec: JobSpec, owner: Owner, job_id: JobId | None = None) -> Job:
         """Persist and queue a job; idempotent per job id. Raises `JobRefused`."""

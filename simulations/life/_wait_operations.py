@@ -63,7 +63,7 @@ def sweep(life: Cluster, node: str, selection: str, failure: str, fault: str) ->
         "recover": [runs.destroy_a_node, partial(operations.recover, life, login.name)],
     }
     outcome = runs.wait_during(selection, faults.get(fault, []), is_last_failure=failure == "last")
-    runs.check(outcome, may_leave_out=failure == "early" and selection != "ids")
+    runs.check(outcome)
     runs.clear()
 
 
@@ -165,8 +165,8 @@ class _Sweep:
         finally:
             patch("time:sleep", real_sleep)
 
-    def check(self, outcome: Outcome | None, *, may_leave_out: bool) -> None:
-        """`may_leave_out`: the failed run ended before the wait, so a warning is enough."""
+    def check(self, outcome: Outcome | None) -> None:
+        """Compare the wait's outcome with the true results. The runs overlap, so all count."""
         life = self._life
         unfinished = self._unfinished()
         failed = [label for label in self._ids if life.expected.jobs[label].has_failed]
@@ -176,7 +176,7 @@ class _Sweep:
             life.fail("late-wait", f"the wait for {self._name} outlasts its jobs")
         elif outcome.exit_code == 0 and unfinished:
             life.fail("true-wait", f"the wait exits with 0 before the end of {unfinished}")
-        elif outcome.exit_code == 0 and failed and not may_leave_out:
+        elif outcome.exit_code == 0 and failed:
             life.fail("true-wait", f"the wait exits with 0, but {failed} failed")
         elif hidden := [label for label in failed if self._ids[label] not in outcome.output]:
             life.fail("true-wait", f"the wait does not name the failure of {hidden}")

@@ -72,28 +72,50 @@ class Lab:
 
 
 def corrected_job(lab):
-    """If several jobs had one name, the latest decides the result of `job wait`.
-
-    An earlier failure only gets a warning.
-    """
+    """A failure no longer counts once a later job has its name. Its ID still selects it."""
     failed = lab.submit("n2", "train")
     lab.end(failed, is_failure=True)
     corrected = lab.submit("n1", "train")
     lab.end(corrected)
 
-    for selection in ("train", "tr*"):
+    for selection in ("train", "tr*", "--me"):
         done = lab.run("n1", f"job wait {selection}")
         assert done.exit_code == 0
         assert done.stdout == f"train ({corrected}): succeeded, ended with code 0\n"
-        assert f"warning: train ({failed}) failed at 2027-" in done.output
+        assert f"train ({failed}) is left out: it was submitted again as {corrected}" in done.output
         assert f"note: train ({corrected}) ended at 2027-" in done.output
-    mine = lab.run("n1", "job wait --me")
-    assert (mine.exit_code, mine.stdout, failed in mine.output) == (0, "", True)
     assert lab.run("n1", f"job wait {failed}").exit_code == 1
     assert lab.run("n1", f"job wait {failed[-8:]}").exit_code == 1
     assert failed not in lab.run("n1", f"job wait {corrected}").output
     assert lab.run("n1", "job wait absent").exit_code == 1
     assert lab.run("n1", "job wait absent*").exit_code == 1
+
+
+def failure_before_the_wait(lab):
+    """One of two runs fails before the wait starts. A cancelled run counts only by its name."""
+    failed, other = lab.submit("n2", "fold"), lab.submit("n1", "fold")
+    lab.end(failed, is_failure=True)
+    lab.end_later(5, other)
+    for selection in ("--me", "fold", "fo*"):
+        done = lab.run("n1", f"job wait {selection}")
+        assert (done.exit_code, f"fold ({failed}): failed" in done.stdout) == (1, True)
+
+    lab.run("n1", f"job cancel {lab.submit('n1', 'trial-1')}")
+    assert lab.run("n1", "job wait trial*").exit_code == 1
+    lab.end(lab.submit("n1", "trial-2"))
+    assert lab.run("n1", "job wait trial*").exit_code == 0
+    assert lab.run("n1", "job wait trial-1").exit_code == 1
+
+
+def default_names(lab):
+    """Two commands of one program have one name by default, but do not correct each other."""
+    lab.run("n1", "job submit -- true first")
+    lab.life.loop.sleep(3)
+    lab.fail_label("first")
+    lab.life.loop.sleep(10)
+    lab.end(lab.submit("n1", "true"))
+
+    assert lab.run("n1", "job wait --me").exit_code == 1
 
 
 def earlier_sweep(lab):
@@ -203,6 +225,26 @@ def own_agent_has_just_started(lab):
     assert lab.run("n1", "job wait --me").exit_code == 3
 
 
+def status_with_a_silent_member(lab):
+    """`cluster status` lists a silent node even just after a restart, and marks its sums."""
+    lab.life.loop.sleep(60)
+    operations.down(lab.life, "n2", "kill")
+    operations.down(lab.life, "n3", "kill")
+    lab.life.loop.sleep(60)
+    operations.restart(lab.life, "n1", "kill")
+    lab.life.start(lab.life.servers["n3"])
+
+    done = lab.run("n1", "cluster status --json")
+
+    states = {node["name"]: node["state"] for node in done.document["nodes"]}
+    assert (done.exit_code, states["n2"], len(states)) == (1, "failed", 3), done.output
+    gpus = done.document["cluster"]["gpus"]
+    assert (gpus["known_count"], gpus["node_count"]) == (2, 3)
+    printed = lab.run("n1", "cluster status").stdout
+    assert f" gpus   at least {gpus['total']}: " in printed
+    assert "in use; 2/3 nodes reporting" in printed
+
+
 def result_from_another_node(lab):
     """A job was submitted on this node but ran on another, so the local copy of its state is
     outdated.
@@ -233,7 +275,7 @@ def wait_inside_a_job(lab):
         train = lab.submit("n2", "train")
         lab.end_later(5, train)
         done = lab.run("n1", f"job wait {selection}")
-        assert (done.exit_code, done.stdout.split()[:2]) == (0, ["train", f"({train}):"])
+        assert (done.exit_code, train in done.stdout, own in done.stdout) == (0, True, False)
     for selection in (own, own[-8:], "train-then*"):
         done = lab.run("n1", f"job wait {selection}")
         assert (done.exit_code, "cannot wait for itself" in done.output) == (1, True)
@@ -265,18 +307,20 @@ def sweep_with_failures(lab):
     done = lab.run("n1", "job wait sweep*")
     assert (done.exit_code, len(done.output.splitlines())) == (1, 9), done.output
     assert "waited for 7 jobs: 4 succeeded, 3 failed" in done.output
-    assert "not counted: 3 jobs" in lab.run("n1", "job wait --me").output
+    assert "4 succeeded, 3 failed" in lab.run("n1", "job wait --me").output
 
-    # Run 2 is repeated by hand. Another command under run 1's name is a different run.
+    # Run 2 is repeated by hand. Run 1 is corrected: it has another command under its name.
     again = lab.run("n1", "job submit --parsable --name sweep-2 --preemptible -- true run3")
     lab.end(lab.submit("n2", "sweep-1"))
-    assert lab.run("n1", "job resume --dry-run sweep*").stdout.count("would be resumed") == 2
+    assert lab.run("n1", "job resume --dry-run sweep*").stdout.count("would be resumed") == 1
     done = lab.run("n1", "job resume --restart --json sweep*")
 
     resumed = [json.loads(line)["id"] for line in done.stdout.splitlines()]
-    assert (done.exit_code, resumed) == (0, ids[:2]), done.output
+    assert (done.exit_code, resumed) == (0, ids[:1]), done.output
     assert f"({ids[2]}) is left out: it was submitted again as {again.stdout}" in done.output
+    assert f"({ids[1]}) is left out" in done.output
     assert lab.run("n1", "job resume --restart sweep*").exit_code == 1
+    assert lab.run("n1", f"job resume --restart {ids[1]}").exit_code == 0
 
 
 def parsable_submission(lab):
@@ -292,6 +336,8 @@ def parsable_submission(lab):
 
 SCENARIOS = (
     corrected_job,
+    failure_before_the_wait,
+    default_names,
     earlier_sweep,
     library_and_changes,
     many_of_one_name,
@@ -299,6 +345,7 @@ SCENARIOS = (
     node_goes_after_its_job,
     job_lost_with_its_node,
     own_agent_has_just_started,
+    status_with_a_silent_member,
     result_from_another_node,
     wait_inside_a_job,
     library_limits,

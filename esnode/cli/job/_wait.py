@@ -24,7 +24,7 @@ from esnode.sdk._work.waiting import JobWatch, ended_jobs
 
 @click.command()
 @click.argument("jobs", nargs=-1, metavar="[JOB]...")
-@click.option("--me", "is_own", is_flag=True, help="Without JOB: all your unfinished jobs.")
+@click.option("--me", "is_own", is_flag=True, help="Without JOB: select among all your jobs.")
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON document per job.")
 @with_routing
 @click.pass_context
@@ -39,11 +39,12 @@ def wait(
 ) -> None:
     """Wait until jobs end, on any node. Exits with 0 only if all of them have succeeded.
 
-    A name covers all your unfinished jobs of that name, or else the latest one that has ended. A
-    pattern covers every name of yours that it matches. A job that failed earlier and is left out
-    gets a warning, but does not change the exit code: to judge exactly one sweep, give its IDs.
-    The wait follows a job through migrations, recoveries and restarts of an agent. Inside a job, it
-    leaves out that job. After several jobs, a last line on standard error counts the results.
+    A name, a pattern or --me covers your unfinished jobs, and those that have ended. It leaves out
+    a failure that you have corrected by a later job, and jobs that ended over an hour before the
+    first awaited job was submitted. A pattern and --me also leave out cancelled jobs. An ID always
+    counts. The wait follows a job through migrations, recoveries and restarts of an agent. Inside a
+    job, it leaves out that job. After several jobs, a last line on standard error counts the
+    results.
 
     \b
       esnode job wait train && esnode job submit --gpus 1 -- python eval.py
@@ -73,20 +74,18 @@ def wait(
             line = f"{document['name']} ({document['id']}): {_format_state(document, '{}, {}')}"
             echo(json.dumps(without_values(document)) if as_json else one_line(line))
             ended.append(document)
-    if len(ended) > 1 or selection.left_out_count:
-        note(_count_line(ended, selection.left_out_count))
+    if len(ended) > 1:
+        note(_count_line(ended))
     ctx.exit(0 if all(job["result"] == JobState.SUCCEEDED for job in ended) else EXIT_DEGRADED)
 
 
-def _count_line(jobs: Sequence[JobDocument], left_out_count: int) -> str:
+def _count_line(jobs: Sequence[JobDocument]) -> str:
     counts = Counter(map(job_state, jobs))
     results = [f"{counts.pop(JobState.SUCCEEDED, 0):,} succeeded"]
     results += [f"{count:,} {state}" for state, count in counts.most_common()]
     parts = [f"waited for {_jobs_text(len(jobs))}: {', '.join(results)}"]
     if killed_count := sum(bool(job.get("oom_warning")) for job in jobs):
         parts.append(f"the kernel killed a process in {_jobs_text(killed_count)} (out of memory)")
-    if left_out_count:
-        parts.append(f"not counted: {_jobs_text(left_out_count)} that had ended without success")
     return "; ".join(parts)
 
 

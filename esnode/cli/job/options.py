@@ -33,6 +33,7 @@ from esnode.workloads._model.gpu_options import (
     container_choice_in_script,
     uncorrectable_choice,
 )
+from esnode.workloads._model.program import default_name
 from esnode.workloads._model.spec_values import RESERVED, VARIABLE_NAME
 from esnode.workloads._model.variable_names import with_encoded_names
 from esnode.workloads.supervisor._scripts import (
@@ -48,9 +49,7 @@ _UNEXPANDED_PATTERN = re.compile(r"%(?:\d*[AaJNnstu]|\d+j)(?![A-Za-z])")
 
 def command_document(command: Sequence[str], options: SubmitOptions) -> SpecDocument:
     """Return the spec document of a command given after ``--``."""
-    program = command[0]
-    name = re.sub(r"[^a-z0-9._-]+", "-", os.path.basename(program).partition(" ")[0].lower())
-    return {"name": name[:63].strip("._-") or "job", "command": list(command)}
+    return {"name": default_name(command[0]), "command": list(command)}
 
 
 def apply_options(

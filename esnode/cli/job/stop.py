@@ -155,8 +155,8 @@ def resume(
     checkpoints can be resumed even if it has succeeded. A stopped job is kept until it is
     cancelled.
 
-    A pattern selects your jobs that failed, were stopped or were interrupted. It leaves out those
-    that succeeded or were cancelled, and those that you have submitted again unchanged.
+    A pattern selects your jobs that failed, were stopped or were interrupted. It leaves out the
+    same jobs as `esnode job wait`: those that you have cancelled or corrected, and old ones.
 
     \b
       esnode job resume train

@@ -264,7 +264,7 @@ class Replacer:
         try:
             await self.work.stop(
                 original.id,
-                StopPurpose.END,
+                StopPurpose.CANCEL,  # a resume would start a second server
                 by=BY,
                 reason=f"replaced by job {replacement.heir or replacement.copy} "
                 f"on {replacement.to_name}",

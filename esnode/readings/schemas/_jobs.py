@@ -49,7 +49,11 @@ class _JobFields(JobIdentity):
     time_left_seconds: NotRequired[int | None]
     """The run time until the job's limit; null without a limit, and once the job has ended."""
     oom_warning: NotRequired[str | None]
-    """Set if the kernel killed a process for lack of memory, even if the job has succeeded."""
+    """Set if the kernel killed a process for lack of memory."""
+    submitted_unix_seconds: NotRequired[float | None]
+    """The same as `submitted_at`, with fractions of a second. Only the job's node gives it."""
+    decided_unix_seconds: NotRequired[float | None]
+    """When the job's end was recorded, or its cancellation was requested; null until then."""
 
 
 class JobSummary(_JobFields):
@@ -144,6 +148,8 @@ class JobDocument(JobSummary):
     memory_limit_warning: NotRequired[str | None]
     stop_warning: NotRequired[str | None]
     """Set in the response to a stop or cancellation that no peer has stored yet."""
+    address: NotRequired[str | None]
+    """`HOST:PORT` of a running job: the port of its `engine.url`, or else `ESNODE_JOB_PORT`."""
     spec: SpecDocument | None
     are_files_deleted: NotRequired[bool | None]
     """Whether the private directory and the logs were deleted; null except in answer to `GET`."""

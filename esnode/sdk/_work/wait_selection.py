@@ -1,9 +1,8 @@
 """Selects the jobs that a wait covers, on all nodes.
 
-A name stands for all of the caller's unfinished jobs of that name, or else for the latest one that
-has ended. A pattern stands for every name that it matches. An ID, and a name that only other users'
-jobs have, resolve as in the commands that change a job. A wait that runs inside a job never covers
-that job, which could then never end.
+A name or a pattern stands for the caller's runs that `run_selection` selects. An ID, and a name
+that only other users' jobs have, resolve as in the commands that change a job. A wait that runs
+inside a job never covers that job, which could then never end.
 
 The jobs of a node that does not answer are known from their backups, and from the records of the
 nodes that sent them there. Such a node matters only if one of those jobs is selected.
@@ -12,8 +11,8 @@ nodes that sent them there. Such a node matters only if one of those jobs is sel
 import math
 import os
 import time
-from collections.abc import Collection, Iterable, Sequence
-from datetime import datetime
+from collections.abc import Collection, Sequence
+from functools import cache
 from typing import NamedTuple
 
 from cluster.base import system
@@ -32,6 +31,7 @@ from esnode.readings.schemas._jobs import AnyJob, ClusterJobList, JobIdentity, J
 from esnode.runtime.clock import monotonic_seconds
 from esnode.sdk._base.errors import Rejected, TimedOut, Unreachable
 from esnode.sdk._base.session import Session
+from esnode.sdk._work.job_runs import fetch_recipe, run_of, selection_notes
 from esnode.sdk._work.job_search import (
     LOCATE_SECONDS,
     JobNode,
@@ -42,11 +42,10 @@ from esnode.sdk._work.job_search import (
 )
 from esnode.sdk._work.job_selection import is_pattern
 from esnode.sdk._work.jobs import fetch_cluster_jobs, fetch_jobs, only_job
+from esnode.sdk._work.run_selection import Recipe, Run, RunSelection, select_runs
 from esnode.workloads._model.ids import is_job_id
 from esnode.workloads._model.references import is_in_selection
 
-_RELATED_SECONDS = 3600.0
-"""A job that failed this long before the first selected job's submission is still reported."""
 _DISCOVERY_POLL_SECONDS = 0.5
 _ENDED_NOTES_MAX = 5
 
@@ -57,8 +56,6 @@ class WaitSelection(NamedTuple):
     jobs: list[LocatedJob]
     """Oldest first."""
     notes: list[str]
-    left_out_count: int
-    """The matching jobs that did not succeed, and are not selected."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -73,13 +70,6 @@ class _OwnJob:
     """The job's node, if that does not answer."""
 
     @property
-    def state(self) -> str:
-        """The job's state; on a silent node, the state in its backup."""
-        if self.row.get("is_cancelled"):
-            return "cancelled"
-        return str(self.row.get("stopped_state") or self.row["state"])
-
-    @property
     def label(self) -> str:
         return f"{self.row['name']} ({self.row['id']})"
 
@@ -87,7 +77,7 @@ class _OwnJob:
 def select_for_wait(
     session: Session, texts: Sequence[str], *, deadline_seconds: float = math.inf
 ) -> WaitSelection:
-    """Resolve names, patterns and IDs. No text selects all of the caller's unfinished jobs.
+    """Resolve names, patterns and IDs. No text selects among all of the caller's jobs.
 
     Raises:
         Rejected: a text matches no job, or only the job in which this process runs.
@@ -100,30 +90,45 @@ def select_for_wait(
     )
     enclosing = next((job for job in own if job.is_unfinished and _runs_here(job.row)), None)
     own = [job for job in own if job is not enclosing]
-    matching = [] if texts else list(own)
-    selected = [] if texts else [job for job in own if job.is_unfinished]
+    related = [job for job in own if not (enclosing and _is_earlier_run(job, enclosing))]
+    selections = [] if texts else [_select(related, skips_cancelled=True)]
     others: list[LocatedJob] = []
     for text in texts:
-        named = [job for job in own if text in names and _has_name(job.row, text)]
-        if enclosing and is_pattern(text) and _has_name(enclosing.row, text):
-            named = [job for job in named if not _is_earlier_run(job, enclosing)]
-            if not named and not silent_nodes:
-                raise _own_job_refusal(text)
-        matching += named
-        selected += _meant_jobs(named)
-        if not named:
+        candidates = related if is_pattern(text) else own
+        named = [job for job in candidates if text in names and _has_name(job.row, text)]
+        # A pattern whose jobs were all cancelled must not count as a success.
+        has_other_jobs = not all(job.row.get("is_cancelled") for job in named)
+        selection = _select(named, skips_cancelled=is_pattern(text) and has_other_jobs)
+        if selection.runs:
+            selections.append(selection)
+        elif enclosing and is_pattern(text) and _has_name(enclosing.row, text) and not silent_nodes:
+            raise _own_job_refusal(text)
+        else:
             others += _resolve_otherwise(session, text, silent_nodes)
+    selected_ids = {run.id for selection in selections for run in selection.runs}
+    selected = [job for job in own if job.row["id"] in selected_ids]
     for job in selected:
         _check_answers(session, job)
 
     jobs = {job.id: job for job in (*others, *(job.located for job in selected))}
-    left_out = list({job.row["id"]: job for job in _failures_left_out(matching, jobs)}.values())
     notes = [
-        *(_silence_note(node) for node in silent_nodes if matching or not texts),
+        *(_silence_note(node) for node in silent_nodes if selections),
         *_ended_notes(selected),
-        *map(_left_out_note, left_out),
+        *dict.fromkeys(note for selection in selections for note in selection_notes(selection)),
     ]
-    return WaitSelection([jobs[job_id] for job_id in sorted(jobs)], notes, len(left_out))
+    return WaitSelection([jobs[job_id] for job_id in sorted(jobs)], notes)
+
+
+def _select(jobs: Sequence[_OwnJob], *, skips_cancelled: bool) -> RunSelection:
+    by_id = {job.row["id"]: job for job in jobs}
+
+    @cache
+    def recipe_of(run: Run) -> Recipe | None:
+        job = by_id[run.id]
+        return None if job.silent_node else fetch_recipe(job.located)
+
+    runs = [run_of(job.row, is_unfinished=job.is_unfinished) for job in jobs]
+    return select_runs(runs, recipe_of, skips_cancelled=skips_cancelled)
 
 
 def _runs_here(record: JobIdentity) -> bool:
@@ -154,18 +159,6 @@ def _has_name(row: JobIdentity, text: str) -> bool:
     return is_in_selection(row["name"], row["phase"], [text], None)
 
 
-def _meant_jobs(jobs: Iterable[_OwnJob]) -> list[_OwnJob]:
-    """Return each name's unfinished jobs, or else its latest job."""
-    by_name: dict[str, list[_OwnJob]] = {}
-    for job in jobs:
-        by_name.setdefault(job.row["name"], []).append(job)
-    meant = []
-    for alike in by_name.values():
-        unfinished = [job for job in alike if job.is_unfinished]
-        meant += unfinished or [max(alike, key=lambda job: job.row["id"])]  # IDs sort by time
-    return meant
-
-
 def _resolve_otherwise(session: Session, text: str, silent_nodes: list[str]) -> list[LocatedJob]:
     """Resolve a text that is not the name of any of the caller's jobs."""
     if not is_pattern(text):
@@ -188,27 +181,6 @@ def _check_answers(session: Session, job: _OwnJob) -> None:
         raise Unreachable(f"the result of {job.label} is unknown: {job.silent_node} is unreachable")
 
 
-def _failures_left_out(matching: Sequence[_OwnJob], selected_ids: Collection[str]) -> list[_OwnJob]:
-    """Return the unsuccessful jobs that may belong to the same sweep as the selected ones."""
-    submissions = {job.row["id"]: _seconds(job.row.get("submitted_at")) or 0.0 for job in matching}
-    first_submission = min(
-        (at for job_id, at in submissions.items() if job_id in selected_ids),
-        default=max(submissions.values(), default=0.0),
-    )
-
-    def is_related(job: _OwnJob) -> bool:
-        ended = _seconds(job.row.get("ended_at"))
-        return ended is None or ended >= first_submission - _RELATED_SECONDS
-
-    return [
-        job
-        for job in matching
-        if job.row["id"] not in selected_ids
-        and job.state in UNSUCCESSFUL_JOB_STATES
-        and is_related(job)
-    ]
-
-
 def _silence_note(node: str) -> str:
     return f"note: no answer from {node}; no job of this wait is known to be there"
 
@@ -221,16 +193,8 @@ def _ended_notes(selected: Sequence[_OwnJob]) -> list[str]:
     return [f"note: {len(ended):,} jobs ended before this wait began, the first{_end_time(first)}"]
 
 
-def _left_out_note(job: _OwnJob) -> str:
-    return f"warning: {job.label} {job.state}{_end_time(job)}, and is not part of this wait"
-
-
 def _end_time(job: _OwnJob) -> str:
     return f" at {ended}" if (ended := job.row.get("ended_at")) else ""
-
-
-def _seconds(timestamp: str | None) -> float | None:
-    return datetime.fromisoformat(timestamp).timestamp() if timestamp else None
 
 
 def _own_jobs(

@@ -14,6 +14,7 @@ from cluster.base.structs import dataclass
 from esnode.readings.app import AppReading, display_url
 from esnode.readings.snapshot import GpuState, Snapshot
 from esnode.workloads._model.job import Job
+from esnode.workloads._model.own_port import lacks_port
 from esnode.workloads._model.spec import JobSpec
 
 
@@ -181,10 +182,14 @@ def _served_of(stored: Mapping[str, Any] | None) -> ServedModels | None:
 
 
 def metrics_url_of(spec: JobSpec) -> str | None:
-    """Return the job's metrics URL; an engine defaults to its `/metrics`."""
-    if spec.metrics_url is not None:
-        return spec.metrics_url
-    return None if spec.engine_url is None else f"{spec.engine_url.rstrip('/')}/metrics"
+    """Return the job's metrics URL; an engine defaults to its `/metrics`.
+
+    A URL that stands for the job's own port counts only after `Job.with_port`.
+    """
+    url = spec.metrics_url
+    if url is None and spec.engine_url is not None:
+        url = f"{spec.engine_url.rstrip('/')}/metrics"
+    return None if lacks_port(url) else url
 
 
 def metrics_urls_of(jobs: Iterable[Job]) -> tuple[str, ...]:

@@ -8,12 +8,13 @@ destination an *ownership token*, its signed grant of the next epoch.
 import re
 from dataclasses import field
 
-from cluster.base.structs import dataclass
+from cluster.base.structs import dataclass, replace
 from esnode.readings._job_states import LIVE_PHASES, OWNED_PHASES
 from esnode.readings._job_states import Phase as Phase
 from esnode.readings.older_agents import start_error
 from esnode.workloads._model.checkpoint_evidence import CheckpointEvidence
 from esnode.workloads._model.ids import JobId
+from esnode.workloads._model.own_port import lacks_port, url_with_port
 from esnode.workloads._model.records import JobHistory, Result, StopPurpose, StopRequested
 from esnode.workloads._model.spec import JobSpec
 
@@ -133,6 +134,18 @@ class Job:
             crashes=self.crashes_count,
             has_oom_kill=self.has_oom_kill,
         )
+
+    def with_port(self, port: int | None) -> "Job":
+        """Return the job with its attempt's port in the URLs that stand for that port."""
+        spec = self.spec
+        if not (port and spec and (lacks_port(spec.engine_url) or lacks_port(spec.metrics_url))):
+            return self
+        spec = replace(
+            spec,
+            engine_url=spec.engine_url and url_with_port(spec.engine_url, port),
+            metrics_url=spec.metrics_url and url_with_port(spec.metrics_url, port),
+        )
+        return replace(self, spec=spec)
 
     def run_seconds(self, now_unix_seconds: float) -> float:
         """Return the run time by the wall clock, for an attempt whose run time was not measured."""

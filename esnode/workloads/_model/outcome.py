@@ -3,8 +3,9 @@
 An *attempt* is one run of a job on one node. An exit is the job's *own* if no stop signal,
 checkpoint signal or reboot caused it.
 
-Invariant: only the job's own exit with code 0 is a success. An attempt that has run is repeated
-only after a stop that asked for that, or if the spec allows a restart after an interruption.
+Invariant: only the job's own exit with code 0 is a success, and only if the kernel has killed none
+of its processes for lack of memory. An attempt that has run is repeated only after a stop that
+asked for that, or if the spec allows a restart after an interruption.
 """
 
 from cluster.base.structs import dataclass, replace
@@ -94,6 +95,10 @@ class AttemptEnd:
     """The kernel's OOM killer ended one of the attempt's processes."""
     is_oom_cause: bool = False
     """`reason` names that kill as the cause of the exit."""
+    may_survive_oom_kill: bool = False
+    """An agent before 0.12.0 started the attempt, so its exit code 0 is a success all the same."""
+    abandoned: str = ""
+    """Describes the processes that were stopped because the command had exited."""
 
 
 def is_requeued(job: Job, end: AttemptEnd) -> bool:
@@ -138,7 +143,7 @@ def attempt_end_record(job: Job, end: AttemptEnd, *, now_unix_seconds: float) ->
         epoch=job.epoch,
         at_unix_seconds=now_unix_seconds,
         result=result,
-        reason=_joined(reason, end.warning),
+        reason=_joined(_joined(reason, end.abandoned), end.warning),
         has_oom_kill=has_oom_kill,
         progress_lost=loss,
         checkpoint=evidence,
@@ -201,7 +206,8 @@ def _result(job: Job, end: AttemptEnd) -> Result | None:
     if end.is_refused:
         return Result.STOPPED if HELD_FOR_CHANGE in end.reason else Result.FAILED
     if end.is_own and end.exit_code == 0:
-        return Result.SUCCEEDED  # even if a stop was requested
+        has_lost_work = (end.has_oom_kill or job.has_oom_kill) and not end.may_survive_oom_kill
+        return Result.FAILED if has_lost_work else Result.SUCCEEDED  # even if a stop was requested
     if stop is not None and stop.purpose in (StopPurpose.REQUEUE, StopPurpose.MOVE):
         return None
     if stop is not None or end.is_time_up:

@@ -8,6 +8,7 @@ from cluster.base.structs import dataclass
 from esnode.config.values import one_of, parse_duration_seconds
 from esnode.inputs.reserve import RESERVE_FORM, Reserve, parse_reserve
 from esnode.workloads._model import spec_values as values
+from esnode.workloads._model.own_port import lacks_port
 from esnode.workloads._model.time_limits import parse_time_limit
 
 GPUS_MAX = 16
@@ -38,7 +39,7 @@ class SpecKey:
     """The first release with this field. Older agents refuse a job that sets the field."""
     stored_as: str = ""
     """The environment variable that holds a later field in the journal, which older agents would
-    reject for an unknown field after a rollback."""
+    reject for an unknown field after a rollback. Empty if they can read the value."""
     stored_unit: str = ""
     """The unit that follows the value in that variable."""
     is_later_value: Callable[[Any], bool] | None = None
@@ -290,8 +291,11 @@ class JobSpec:
         "engine.url",
         "URL",
         values.parse_site,
-        "Base URL of the model server, e.g. http://127.0.0.1:8000.",
+        "Base URL of the model server, e.g. http://127.0.0.1:8000. The port $ESNODE_JOB_PORT, or "
+        "0, is the free port that the job gets in that variable.",
         None,
+        since=(0, 12),
+        is_later_value=lacks_port,
     )
     drain_timeout_seconds: float = _key(
         "engine.drain_timeout",
@@ -312,8 +316,10 @@ class JobSpec:
         "metrics_url",
         "URL",
         values.parse_site,
-        "The job's Prometheus endpoint, scraped for token counts.",
+        "The job's Prometheus endpoint, scraped for token counts. Its port is as in `engine.url`.",
         None,
+        since=(0, 12),
+        is_later_value=lacks_port,
     )
     log_bytes_max: int = _key(
         "logs.size", "SIZE", values.parse_size_bytes, "Maximum size of one log file.", 10 * 1024**2

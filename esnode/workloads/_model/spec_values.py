@@ -9,6 +9,7 @@ from esnode.inputs import quantities
 from esnode.inputs.errors import shortened
 from esnode.inputs.names import fold_name
 from esnode.inputs.scalars import scalar_text
+from esnode.workloads._model.own_port import stored_url
 
 _NAME = re.compile(r"[a-z0-9]([a-z0-9._-]{0,61}[a-z0-9])?", re.ASCII)
 VARIABLE_NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_]*", re.ASCII)
@@ -98,8 +99,8 @@ def parse_path(value: object) -> str:
 
 
 def parse_site(value: object) -> str:
-    """An http or https URL without blanks and control characters."""
-    url = parse_url(value)
+    """An http or https URL without blanks and control characters. Its port may be the job's."""
+    url = parse_url(stored_url(value) if isinstance(value, str) else value)
     if not url.isprintable() or " " in url:
         raise BadValue(f"contains characters not allowed in a URL: {shortened(url)!r}")
     return url

@@ -435,7 +435,7 @@ def _stored_document(spec: JobSpec) -> SpecDocument:
     """Serialize a spec, with the fields of later releases as environment variables."""
     for key in KEYS.values():
         value = getattr(spec, key.attribute)
-        if key.needs_later_release(value):
+        if key.stored_as and key.needs_later_release(value):
             environment = (*spec.environment, (key.stored_as, _stored_text(key, value)))
             changes: dict[str, Any] = {key.attribute: key.default, "environment": environment}
             spec = replace(spec, **changes)

@@ -61,6 +61,8 @@ class AttemptStatus:
     supervisor_pid: int | None = None
     main_pid: int | None = None
     pids: tuple[int, ...] = ()
+    port: int | None = None
+    """The value of `ESNODE_JOB_PORT` in the attempt's environment."""
     restarts: int = 0
     exit_code: int | None = None
     exit_signal: int | None = None
@@ -78,6 +80,10 @@ class AttemptStatus:
     """The supervisor stopped the job at its time limit."""
     is_out_of_memory: bool = False
     """The kernel's OOM killer ended one of the job's processes; set once the attempt has ended."""
+    may_survive_oom_kill: bool = False
+    """An agent before 0.12.0 started the attempt, so its exit code 0 is a success all the same."""
+    abandoned: str = ""
+    """Describes the processes that were stopped because the command had exited."""
     training: TrainingProgress | None = None
     """The training hook's latest report on this attempt."""
     saves_on_request: bool | None = None

@@ -27,7 +27,8 @@ async def drain(job: Job) -> None:
 
     assert job.spec is not None
     url = metrics_url_of(job.spec)
-    assert url is not None  # an engine's spec has its URL
+    if url is None:  # the server has not started, and so has no port yet
+        return
     collector = AppCollector([url], clock=monotonic_seconds)
     limiter = trio.CapacityLimiter(1)
     (target,) = collector.discover().targets.values()

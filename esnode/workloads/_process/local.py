@@ -48,7 +48,7 @@ from esnode.workloads._process.leftovers import (
 )
 from esnode.workloads._process.multiplexers import create_socket_directory, remove_socket_directory
 from esnode.workloads._process.output import mark_epoch, output_size
-from esnode.workloads._process.ports import JobPorts
+from esnode.workloads._process.ports import PORT_VARIABLE, JobPorts
 from esnode.workloads._process.resume_arguments import added_arguments
 from esnode.workloads._process.signal_handlers import flatten, process_tree
 
@@ -94,6 +94,7 @@ class LocalProcesses:
         self._cgroup_root = root
         self._containers: dict[str, Container] = {}
         self._ports = JobPorts()
+        self._launched_ports: dict[JobId, int | None] = {}
         self._use(groups or cgroups.Cgroups(kind="none", reason="cgroups not probed yet"))
         self._has_fixed_groups = groups is not None
         self._checkpointers: dict[tuple[JobId, int, float | None], Checkpointer] = {}
@@ -120,6 +121,7 @@ class LocalProcesses:
             time.sleep(POLL_SECONDS)
         if remaining:
             raise AdapterFailed(f"a previous attempt still runs: {remaining}")
+        self._launched_ports.pop(job.id, None)
         _prepare_reserve(folder, job)
         try:
             self._prepare(folder, job)
@@ -302,6 +304,7 @@ class LocalProcesses:
             supervisor_pid=state.supervisor.pid if is_supervised else None,
             main_pid=None if main is None else main.pid,
             pids=pids,
+            port=self._port_of(job),
             restarts=state.restarts,
             exit_code=state.exit_code,
             exit_signal=state.exit_signal,
@@ -326,6 +329,14 @@ class LocalProcesses:
             added_arguments=added_arguments(folder) if has_resume_arguments else None,
             has_ever_saved=is_over and checkpointer is not None and checkpointer.has_saved(state),
         )
+
+    def _port_of(self, job: Job) -> int | None:
+        """Read an attempt's port from its launch file, which outlives the agent."""
+        if job.id not in self._launched_ports:
+            environment = launch._launched_environment(self._folder / job.id, job) or {}
+            port = str(environment.get(PORT_VARIABLE, ""))
+            self._launched_ports[job.id] = int(port) if port.isdecimal() else None
+        return self._launched_ports[job.id]
 
     def groups_of(self, job: Job) -> tuple[Path, ...]:
         """Return the job's existing cgroups."""
@@ -415,6 +426,7 @@ class LocalProcesses:
             if key[0] == job.id:
                 self._checkpointers.pop(key, None)
         self._ports.release(job.id)
+        self._launched_ports.pop(job.id, None)
         remove_socket_directory(self._folder / job.id, job.owner)
         self._leftovers.clean(_runs(job))
         spec = job.spec

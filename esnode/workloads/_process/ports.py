@@ -11,8 +11,8 @@ from collections.abc import Mapping, Sequence
 
 from esnode.workloads._model.gpu_options import _after
 from esnode.workloads._model.ids import JobId
+from esnode.workloads._model.own_port import PORT_VARIABLE as PORT_VARIABLE
 
-PORT_VARIABLE = "ESNODE_JOB_PORT"
 MASTER_VARIABLES = ("MASTER_PORT", "PET_MASTER_PORT")
 _PORTS = range(20000, 29000)
 """Below the kernel's ephemeral ports, which an outgoing connection could take before the job."""

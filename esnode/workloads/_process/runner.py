@@ -175,6 +175,11 @@ class JobRunner:
         return max(0.0, self._deps.unix_clock() - started) if is_running and started else 0.0
 
     @property
+    def port(self) -> int | None:
+        """The attempt's own port; None until it has been polled."""
+        return None if self.seen is None else self.seen.port
+
+    @property
     def has_exited(self) -> bool:
         """Whether the attempt is over, although its end may not be confirmed yet."""
         return self.is_of_earlier_boot or (self.seen is not None and bool(self.seen.end))
@@ -395,7 +400,7 @@ class JobRunner:
                 if job.spec.adapter == "engine":
                     self.stage = "draining"
                     with self._waiting_for(job.spec.drain_timeout_seconds, _SHUTDOWN_DRAIN_SECONDS):
-                        await deps.drain(job)
+                        await deps.drain(job.with_port(self.port))
                 age_seconds = trio.current_time() - self._saved_at_seconds
                 if job.spec.checkpoint == "app" and age_seconds > SAVED_JUST_NOW_SECONDS:
                     self.stage = "saving"
@@ -555,6 +560,8 @@ def _end_of(status: AttemptStatus, job: Job, *, is_new_boot: bool = False) -> At
         is_time_up=status.is_time_up,
         has_oom_kill=status.is_out_of_memory,
         is_oom_cause=is_oom_cause,
+        may_survive_oom_kill=status.may_survive_oom_kill,
+        abandoned=status.abandoned,
         training=status.training,
         has_unfinished_training=status.has_unfinished_training,
         exited_monotonic_seconds=status.exited_monotonic_seconds,

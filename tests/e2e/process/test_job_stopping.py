@@ -2,6 +2,7 @@
 
 import json
 import signal
+import socket
 import time
 
 import pytest
@@ -30,6 +31,7 @@ class Handler(http.server.BaseHTTPRequestHandler):
     def do_GET(self):
         count = pathlib.Path(sys.argv[2]).read_text()
         running = f'vllm:num_requests_running{{model_name="m"}} {count}\\n'
+        running += 'vllm:generation_tokens_total{model_name="m"} 7\\n'
         body = (running + 'vllm:num_requests_waiting{model_name="m"} 0\\n').encode()
         self.send_response(200)
         self.send_header("Content-Length", str(len(body)))
@@ -79,6 +81,31 @@ def test_model_server_stops_only_after_requests_drain(place):
         (place / "running").write_text("0")
 
         wait_for(agent, job, "stopped", seconds=30)
+
+
+def test_model_server_on_its_own_port_is_probed_scraped_and_drained(place):
+    (place / "server.py").write_text(SERVER)
+    (place / "running").write_text("3")
+    line = f"exec python3 {place}/server.py $ESNODE_JOB_PORT {place}/running"
+    (place / "engine.yaml").write_text(
+        f"name: engine\ncommand: [sh, -c, '{line}']\nadapter: engine\n"
+        "engine:\n  kind: vllm\n  url: http://127.0.0.1:$ESNODE_JOB_PORT\n"
+    )
+    with running_agent(place, HARDWARE) as agent:
+        job = json.loads(order(agent, "submit", "--json", str(place / "engine.yaml")))["id"]
+        wait_until(
+            lambda: agent.get("/v1/jobs/engine/ready").status == 200, seconds=30, why="it answers"
+        )
+        wait_until(lambda: jobs(agent)[job]["models"] == ["m"], seconds=60, why="it is scraped")
+        address = json.loads(order(agent, "show", "--json", job))["address"]
+        socket.create_connection(("127.0.0.1", int(address.rpartition(":")[2]))).close()
+
+        order(agent, "stop", job)
+        wait_for(agent, job, "draining")
+        (place / "running").write_text("0")
+
+        wait_for(agent, job, "stopped", seconds=30)
+        assert json.loads(order(agent, "show", "--json", job))["address"] is None
 
 
 def test_job_is_stopped_after_checkpoint_and_resumes_from_it(place):

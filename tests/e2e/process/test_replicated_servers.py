@@ -48,7 +48,7 @@ def test_replicable_server_keeps_serving_until_its_replacement_is_ready(
         why="it is told",
     )
     (old,) = [one for one in pair.jobs("n1") if one["id"] == first]
-    assert old["state"] == "stopped"
+    assert (old["state"], old["is_resumable"], old["awaits_resume"]) == ("stopped", False, False)
     assert old["reason"].startswith("replaced by job ")
     assert " on n2" in old["reason"]
     assert any(len(who) == 2 for who in pair.rounds())

@@ -71,7 +71,7 @@ async def test_health_check_of_a_hung_server_times_out(
 
     monkeypatch.setattr(trio.to_thread, "run_sync", hang)
     job = SimpleNamespace(id="", spec=SimpleNamespace(name="llm", engine=engine, engine_url="x"))
-    seen = SimpleNamespace(is_running=True, main_pid=None, pids=())
+    seen = SimpleNamespace(is_running=True, main_pid=None, pids=(), port=None)
     health = engine_health.EngineHealth(clock=trio.current_time)
 
     assert "timed out" in await health.why_not_ready(SimpleNamespace(job=job, seen=seen, stage=""))

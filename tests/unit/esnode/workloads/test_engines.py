@@ -45,7 +45,7 @@ async def test_a_busy_sglang_stays_ready_during_a_slow_probe(monkeypatch):
     health, tokens = engine_health.EngineHealth(clock=lambda: 0.0), threading.Semaphore(1)
 
     async def assert_ready():
-        seen = SimpleNamespace(is_running=True, main_pid=None, pids=())
+        seen = SimpleNamespace(is_running=True, main_pid=None, pids=(), port=None)
         assert not await health.why_not_ready(
             SimpleNamespace(job=server_job(url), seen=seen, stage="")
         )

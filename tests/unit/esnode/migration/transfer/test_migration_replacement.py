@@ -116,7 +116,7 @@ class Pair:
         starting = Starting(job=first.id, epoch=1, attempt=1, boot_id="b", at_unix_seconds=NOW)
         await self.work.deps.journal.add(starting)
         first = self.work.find(first.id)
-        runner: Any = SimpleNamespace(stage="", job=first, wake=lambda: None, seen=None)
+        runner: Any = SimpleNamespace(stage="", job=first, wake=lambda: None, seen=None, port=None)
         self.work.runners[first.id] = runner
         return first
 

@@ -55,14 +55,17 @@ def migrated_history(table):
     return decode_job(encode_job(table.get(JOB), NOW)).history
 
 
-@pytest.mark.parametrize("is_killed", [False, True])
-def test_job_that_survives_a_killed_process_succeeds_with_a_warning(is_killed):
-    table = after_attempt(is_out_of_memory=is_killed)
+@pytest.mark.parametrize(
+    ("is_killed", "is_of_0_11_0", "state"),
+    [(False, False, "succeeded"), (True, False, "failed"), (True, True, "succeeded")],
+)
+def test_job_that_lost_a_process_fails_despite_its_exit_code(is_killed, is_of_0_11_0, state):
+    table = after_attempt(is_out_of_memory=is_killed, may_survive_oom_kill=is_of_0_11_0)
 
     job = shown(table)
     (from_peer,), _ = decode_job_list(encode_job_list([listed(JobView(job=table.get(JOB)))], 0))
     row = describe_listed(from_peer) | {"node_name": "n1"}
-    assert (job["state"], job["exit_code"]) == ("succeeded", 0)
+    assert (job["state"], job["exit_code"]) == (state, 0)
     texts = (job["reason"], job["oom_warning"] or "", row["why"], _job_line(row))
     assert [KILLED in text for text in texts] == [is_killed] * 4
     assert _needs_reason(row) is is_killed
@@ -77,13 +80,13 @@ def test_unsuccessful_job_names_the_kill_once_until_it_is_resumed(stop):
     assert shown(table)["oom_warning"] is None
 
 
-@pytest.mark.parametrize(("spec", "is_warned"), [(SAVING, True), (SPEC, False)])
-def test_kill_before_a_migration_counts_unless_the_job_starts_over(spec, is_warned):
+@pytest.mark.parametrize(("spec", "state"), [(SAVING, "failed"), (SPEC, "succeeded")])
+def test_kill_before_a_migration_counts_unless_the_job_starts_over(spec, state):
     first = after_attempt(spec, stop=StopPurpose.MOVE, is_out_of_memory=True)
 
     job = shown(after_attempt(spec, history=migrated_history(first)))
 
-    assert (job["state"], KILLED in job["reason"]) == ("succeeded", is_warned)
+    assert (job["state"], KILLED in job["reason"]) == (state, state == "failed")
 
 
 @pytest.mark.parametrize(
