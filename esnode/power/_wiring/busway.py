@@ -111,7 +111,10 @@ def busway_of(
     # Pairs are exact for racks that use only pairs. With others, each line needs its own bound.
     is_delta = bool(uneven) and all(_connected_phases(rack)[0] in PAIRS for rack in uneven)
     feeds = wiring.pdus or ("",)
-    line_rating = phase_rating(_derated(wiring.breaker, racks.values()))
+    breaker = derated(wiring.breaker, racks.values())
+    if breaker.phases == 1:  # no line has a budget of its own, so the total must bound the current
+        rating = rating_of(breaker)
+    line_rating = phase_rating(breaker)
     lines = tuple(
         Circuit(kind=CircuitKind.LINE, feed=feed, name=name)
         for feed in feeds
@@ -131,7 +134,7 @@ def busway_of(
     )
 
 
-def _derated(breaker: Breaker, racks: Iterable[Wiring]) -> Breaker:
+def derated(breaker: Breaker, racks: Iterable[Wiring]) -> Breaker:
     """Take what a busway's breaker omits from its racks, whose currents it carries."""
     breakers = [rack.breaker for rack in racks if rack.breaker]
     factors = (rack.power_factor for rack in breakers if rack.power_factor)

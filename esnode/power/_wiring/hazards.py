@@ -30,14 +30,5 @@ def probable_rack_mistakes(wiring: Wiring, equipment: Collection[str]) -> Iterat
 
 def probable_busway_mistakes(busway: Busway) -> Iterator[str]:
     """Yield the probable mistakes in a busway's breaker."""
-    breaker = busway.breaker
-    if warning := breaker._voltage_warning:
+    if warning := busway.breaker._voltage_warning:
         yield warning
-    racks = [wiring.breaker for wiring in busway.racks.values() if wiring.breaker]
-    if (breaker.power_factor is None and any(rack.power_factor for rack in racks)) or (
-        breaker.low_voltage_ratio is None and any(rack.low_voltage_ratio for rack in racks)
-    ):
-        yield (
-            "a rack's breaker states `power_factor` or `low_voltage`, but this budget assumes "
-            "ideal power; state them for its breaker too"
-        )

@@ -20,7 +20,7 @@ from esnode.inputs.errors import BadDocument, BadValue, first_errors, shortened
 from esnode.inputs.files import parse_document, read_file
 from esnode.inputs.names import fold_name, parse_name
 from esnode.inputs.scalars import scalar_text
-from esnode.power._wiring.busway import busway_rating
+from esnode.power._wiring.busway import busway_rating, derated
 from esnode.power._wiring.electrical import rack_rating
 from esnode.power._wiring.ratings import Allowance, raised_rating, resolve_budget
 from esnode.power._wiring.second_feed import (
@@ -168,7 +168,25 @@ def parse_site(text: str, path: str | Path) -> Site:
         except BadValue as error:
             errors.append(f"{place}: {shortened(name)}: {error}")
     raise_if_any(first_errors(errors), is_usage=True)
-    return _link(domains, contents)
+    site = _link(domains, contents)
+    raise_if_any(first_errors(_overrated_breakers(site)), is_usage=True)
+    return site
+
+
+def _overrated_breakers(site: Site) -> Iterator[str]:
+    """Refuse a single-phase breaker above racks that assumes better power than those racks do."""
+    for domain in site.values():
+        breaker = domain.wiring.breaker
+        if breaker is None or breaker.phases != 1:
+            continue
+        racks = (
+            site[key].wiring.wiring for key in map(rack_domain_id, domain.racks) if key in site
+        )
+        if derated(breaker, racks).rating_watts < breaker.rating_watts:
+            yield domain.problem(
+                "a rack's breaker states `power_factor` or `low_voltage`, and this breaker carries "
+                "the same current; state them for it too"
+            )
 
 
 def declared_racks(site: Site) -> tuple[DeclaredRack, ...]:

@@ -15,6 +15,8 @@ from esnode.power._wiring.busway import busway_of
 from esnode.power._wiring.conditions import WiredNode, WiringFacts, wiring_conditions
 from esnode.power._wiring.coverage import coverage_text, reliance_text
 from esnode.power._wiring.signed import NO_WIRING, SignedBusway, SignedWiring
+from esnode.power.admin.errors import PowerCommandError
+from esnode.power.site.file import parse_site
 from tests.unit.esnode.power.wiring.test_cords import planned_site
 from tests.unit.esnode.power.wiring.test_wiring import wiring_of
 
@@ -22,7 +24,7 @@ NODE = NodeId(bytes(16))
 BREAKER = "breaker = { amps = 20, volts = 208, phases = 3 }"
 
 
-def notices(signed, *, is_planned=False):
+def notices(signed, *, is_planned=False, are_faults=False):
     slots = (Slot(name="u01", floor_watts=500, node_id=NODE),)
     facts = WiringFacts(
         rack="r01",
@@ -33,7 +35,7 @@ def notices(signed, *, is_planned=False):
         nodes={NODE: WiredNode("n1", 900)},
         is_planned=is_planned,
     )
-    return [one.kind for one in wiring_conditions(facts) if not one.is_fault]
+    return [one.kind for one in wiring_conditions(facts) if one.is_fault == are_faults]
 
 
 @pytest.mark.parametrize(
@@ -74,12 +76,18 @@ def test_signed_spares_allow_for_the_loss_of_one_pdu(stated, spare_count):
     assert (wiring.plugged_cords(["n1"]) or wiring.cords).spare_count == spare_count
 
 
-def test_busway_that_assumes_ideal_power_is_a_notice_of_its_racks():
-    rack = wiring_of(BREAKER.replace(" }", ", power_factor = 0.9 }"), "cords = 3")
-    busway = busway_of("row:a", wiring_of(BREAKER), {"r01": rack}, 0, [])
-    signed = SignedWiring(wiring=rack, busways=(SignedBusway(busway, 1000, None, {}),))
+def test_single_phase_busway_never_assumes_better_power_than_its_racks():
+    ideal = "breaker = { amps = 30, volts = 230, phases = 1 }"
+    stated = ideal.replace(" }", ", power_factor = 0.9 }")
+    site = f'[racks.r01]\n{stated}\n[domains.row-a]\ncontains = ["r01"]\n'
+    with pytest.raises(PowerCommandError, match="state them for it too"):
+        parse_site(site + ideal, "site.toml")
+    assert parse_site(site + stated, "site.toml")["row:a"].budget_watts == 4968
 
-    assert notices(signed) == ["wiring_unusual"]
+    # An earlier release has signed the ideal rating.
+    busway = busway_of("row:a", wiring_of(ideal), {"r01": wiring_of(stated)}, 0, [])
+    signed = SignedWiring(wiring=wiring_of(stated), busways=(SignedBusway(busway, 5520, None, {}),))
+    assert "above_rating" in notices(signed, are_faults=True)
 
 
 def test_stated_fallback_far_below_the_budget_relies_on_the_reaction():
