@@ -16,10 +16,12 @@ from esnode.workloads._model.caller import caller_process
 from esnode.workloads._model.ids import JobId
 from esnode.workloads._model.job import Job
 from esnode.workloads._process import launch, output
+from esnode.workloads._process.adapters import AdapterFailed
 from esnode.workloads._process.start_records import read_start_record
 from esnode.workloads.dependencies import JobRefused
 from esnode.workloads.manager import WorkloadManager
 from esnode.workloads.supervisor._interactive import END_FILE
+from esnode.workloads.supervisor._output_record import RECORD_FILE
 from esnode.workloads.supervisor._submitted_files import CHANGED_FILE
 
 SCHEMA = "esnode.job_files/1"
@@ -40,6 +42,9 @@ class JobFiles:
     async def delete(self, job_id: JobId) -> bool:
         """Return whether the files are gone; if not, call again. Raises `JobRefused`."""
         self._check_ended(job_id)
+        # Files that arrived with the job and are still staged would otherwise appear afterwards.
+        with contextlib.suppress(AdapterFailed):
+            await self._workloads.deps.lay_out(self._workloads.find(job_id))
         with trio.move_on_after(WAIT_SECONDS):
             await trio.to_thread.run_sync(
                 self._delete, job_id, abandon_on_cancel=True, limiter=self._limiter
@@ -115,9 +120,10 @@ class JobFiles:
             if reserve := reserve_of(folder):
                 reserve.make_room(_TRASH_BYTES, 1)
             self._check_ended(job_id)  # it may have been resumed while this call waited
-            for path in (*folder.glob(f"{output.NAME}*"), folder / END_FILE):
+            for path in (*folder.glob(f"{output.NAME}*"), folder / END_FILE, folder / RECORD_FILE):
                 path.unlink(missing_ok=True)
-            remove_tree(folder / launch.WORK)
+            for name in (*launch.USER_FOLDERS, launch.SENT_WORK):
+                remove_tree(folder / name)
         except OSError as error:
             raise JobRefused(
                 f"Not all files of job {job_id} were deleted: {error.strerror}. Retry, or remove "

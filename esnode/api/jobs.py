@@ -26,6 +26,7 @@ from esnode.api.responses import error_response, json_response
 from esnode.api.web import App, Request, Response
 from esnode.readings.schemas._jobs import JobFileDeletion, JobLogs, JobPowerCap, JobReadiness
 from esnode.runtime._service_script import allow_jobs_command
+from esnode.runtime._user_folders import check_user_files
 from esnode.runtime.user_directory import UserLookupTimeout, name_of, run_user_lookup
 from esnode.workloads._model.conflicts import conflicts_of
 from esnode.workloads._model.ids import BadJobId, JobId, is_job_id, make_job_id, parse_job_id
@@ -210,10 +211,9 @@ def _add_file_and_log_routes(
         if not (tail.isdecimal() and len(tail) <= _DIGITS_MAX):
             raise BadRequest("tail: must be a number of bytes")
         folder = workloads.folder_of(job.id)
+        read = partial(read_output, tail_bytes=int(tail), is_growing=job.is_live, owner=job.owner)
         try:
-            output = await trio.to_thread.run_sync(
-                lambda: read_output(folder, cursor, tail_bytes=int(tail), is_growing=job.is_live)
-            )
+            output = await check_user_files(read, folder, cursor)
         except OSError as error:
             return error_response(f"cannot read the job's log: {error.strerror}", 500, "unreadable")
         document: JobLogs = {

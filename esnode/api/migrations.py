@@ -25,6 +25,7 @@ from esnode._cluster_jobs.queries.document import (
     describe_whereabouts,
 )
 from esnode._cluster_jobs.queries.tracing import trace
+from esnode._cluster_jobs.queue.folder_check import why_tied_to_node
 from esnode._cluster_jobs.service import MigrationRefused, MigrationService
 from esnode.api._access.requests import set_unchanged
 from esnode.api.jobs import _set_job_subject, authorize, id_of, owner_of, request_caller
@@ -125,6 +126,9 @@ def add_migration_controls(
             spec, owner, is_fresh=True, needs_backup=True
         )
         own_name = migration_service.scheduler.local_scheduler.node().name
+        folder_warning = ""
+        if own_name in result.able:
+            folder_warning = await why_tied_to_node(spec, owner, migration_service.outbound)
         document: JobCheck = {
             "schema": CHECK_JOB.schema,
             "is_impossible": result.is_impossible,
@@ -136,6 +140,7 @@ def add_migration_controls(
             "unknown": result.unknown,
             "answered": result.answered,
             "placement_error": result.placement_error,
+            "folder_warning": folder_warning,
         }
         return json_response(document)
 

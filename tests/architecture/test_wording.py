@@ -20,7 +20,7 @@ FOREIGN_TEXT = (
 )  # fmt: skip
 """Files that parse the output of the kernel, of libraries and of other programs."""
 FORMATS = {
-    ("esnode/workloads/_process/output.py", "--- esnode: end of epoch"),  # a stored format
+    ("esnode/workloads/_model/log_epochs.py", "--- esnode: end of epoch"),  # a stored format
     ("esnode/_instrument/esnode_hook/guards.py", "n (!="),  # Python's `is not None`
 }
 _TESTS = ("startswith", "endswith", "find", "index", "match", "search", "fullmatch", "compile")

@@ -11,6 +11,7 @@ from collections.abc import Mapping, Sequence
 from fnmatch import fnmatchcase
 from typing import NamedTuple
 
+from cluster.base import system
 from esnode.cli.job._secrets import is_secret
 from esnode.workloads._model.container_command import container_command, is_client_variable
 from esnode.workloads._model.gpu_options import GPU_VARIABLES
@@ -70,6 +71,8 @@ def caller_environment(
         variables |= {name: os.environ[name] for name in asked_for if name in os.environ}
     if fills_container or not container:
         variables |= {name: os.environ[name] for name in _READ_BY_AGENT if name in os.environ}
+    if not container and _has_changed_home():
+        variables["HOME"] = os.environ["HOME"]
 
     passed, secrets = {}, []
     for name, value in sorted(variables.items()):
@@ -99,6 +102,17 @@ def whole_environment() -> dict[str, str]:
         for name, value in os.environ.items()
         if not any(fnmatchcase(name, pattern) for pattern in left_out)
     }
+
+
+def _has_changed_home() -> bool:
+    """Whether the user has set `HOME`. An account's own home may have another path on each node."""
+    if not (system.IS_LINUX and (home := os.environ.get("HOME"))):
+        return False
+    try:
+        account = system.find_user(os.geteuid()).pw_dir
+    except KeyError:
+        return True
+    return os.path.realpath(home) != os.path.realpath(account)
 
 
 def _oversized(variables: Mapping[str, str]) -> list[str]:

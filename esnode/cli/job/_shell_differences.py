@@ -90,8 +90,6 @@ def shell_differences(spec: JobSpec) -> Iterator[str]:
         yield from _without_terminal(spec, line, text)
     if path := next((word for word in words if re.search(r"(^|=)/dev/fd/\d\d", word)), ""):
         yield f"{path} exists only in your shell. Write the data to a file, and pass that."
-    if (home := _changed_home()) and "HOME" not in dict(spec.environment):
-        yield f"the job's HOME is your account's, and not {home}. To keep it, add `--env HOME`."
     if os.geteuid() != 0 and (code := _find(_PRIVILEGED, text)):
         yield f"`{code}` will fail, because a job cannot gain privileges."
     if "SSH_AUTH_SOCK" in os.environ and (code := _find(_USES_SSH, text)):
@@ -142,16 +140,6 @@ def _without_terminal(spec: JobSpec, line: str, text: str) -> Iterator[str]:
             f"the job ends when its command exits, and then stops what `{code}` has started. "
             "Run the program in the foreground, or `wait` for it."
         )
-
-
-def _changed_home() -> str:
-    """Return `HOME` if it is not the directory in the user database."""
-    home = os.environ.get("HOME", "")
-    try:
-        account = system.find_user(os.geteuid()).pw_dir
-    except KeyError:
-        return ""
-    return home if home and os.path.realpath(home) != os.path.realpath(account) else ""
 
 
 def _left_in_background(text: str) -> str:

@@ -7,7 +7,7 @@ the job now, and a job is in phase ``gone`` on a node that it has left.
 
 import sys
 import time
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING
 
 import click
@@ -22,7 +22,7 @@ from esnode.readings._job_states import JobState, Phase
 from esnode.readings._routes.jobs import JOB_LOGS
 from esnode.sdk._work.job_search import JobNode
 from esnode.sdk._work.jobs import fetch_job, fetch_trace, location_hint
-from esnode.workloads._process.output import split_epochs
+from esnode.workloads._model.log_epochs import split_epochs
 
 if TYPE_CHECKING:
     from esnode.readings._routes.route import Query
@@ -86,7 +86,7 @@ def logs(
       esnode job logs train --tail 20 --follow
       esnode job logs train --tail all > train.log
 
-    Each node keeps `logs.files` files of `logs.size`; older output is deleted.
+    A line marks each place where output was deleted.
     """
     if count is not None and tail_lines is None:
         option = next(param for param in ctx.command.params if param.name == "count")
@@ -102,6 +102,10 @@ def logs(
             if len(data) >= tail_bytes == TAIL_BYTES:
                 note("note: showing the last 64 KiB; `--tail all` prints everything")
             _print(data[max(0, len(data) - tail_bytes) :].decode(errors="replace"))
+        elif tail_lines == _EVERYTHING and located.owner.record["epoch"] == 1:
+            # One node has the whole log, which may be larger than this machine's memory.
+            for text in reader.chunks(located.owner, _EVERYTHING):
+                _print(text)
         else:
             _print(reader.last_lines(located.nodes, tail_lines))
         if located.lost_nodes:
@@ -182,10 +186,14 @@ class _Reader:
 
     def _read_node(self, node: JobNode, tail_bytes: int) -> list[tuple[int, str]]:
         """Return a node's unread output as (epoch, text) sections."""
+        text = "".join(self.chunks(node, tail_bytes))
+        return split_epochs(text, self.last.get("epoch", 0))
+
+    def chunks(self, node: JobNode, tail_bytes: int) -> Iterator[str]:
+        """Yield a node's unread output."""
         from esnode._fetch import fetch
 
         key = node.location["node"] if node.is_remote and node.location else "local"
-        texts = []
         while True:
             cursor = self.cursors.get(key)
             query: Query = {"cursor": cursor} if cursor else {"tail": tail_bytes}
@@ -195,11 +203,11 @@ class _Reader:
                 place = f" on {node.name}" if node.name else ""
                 note(f"note: the job's logs{place} were deleted")
             self.cursors[key] = self.last["cursor"]
-            texts.append(self.last["text"])
             if self.last["has_gap"]:  # the job writes faster than its log is read
                 note("--- some output is gone: it was rotated away ---")
+            yield self.last["text"]
             if self.last["has_gap"] or not self.last["is_more"]:
-                return split_epochs("".join(texts), self.last.get("epoch", 0))
+                return
 
 
 def _print(text: str) -> None:

@@ -490,13 +490,10 @@ def _directory_text(job: ShownJob) -> str:
         return directory["path"]
     if job.get("are_files_deleted"):
         return "deleted, with the logs"
-    deleted = "private, deleted 7 days after the job ends"
-    if job["state"] in ("stopped", "interrupted"):
-        deleted = "private, kept while the job can be resumed"
     if not directory:  # an older agent
-        return f"jobs/{job['id']}/work in the agent's state directory ({deleted})"
+        return f"jobs/{job['id']}/work in the agent's state directory (private)"
     names = ", ".join(directory["names"]) + (" and more" if directory["has_more"] else "")
-    return f"{directory['path']} ({deleted}{f', with {names}' if names else ''})"
+    return f"{directory['path']} (private{f', with {names}' if names else ''})"
 
 
 def _state_with_reason(job: JobSummary) -> str:

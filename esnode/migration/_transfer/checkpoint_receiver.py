@@ -3,9 +3,11 @@
 A checkpoint is a directory tree. Its *manifest* lists the files with their hashes, and the
 manifest's hash is the checkpoint's *digest*. A copied checkpoint is first *staged*, that is,
 downloaded into the agent's state directory, and later *restored* into the job's working directory.
-A *shared* checkpoint is on storage that both nodes mount, and is not copied.
+A *shared* checkpoint is on storage that both nodes mount, and is not copied. A job's private
+directory is copied as a whole, in the same way as a checkpoint.
 """
 
+import contextlib
 import os
 import random
 from collections.abc import Callable, Mapping
@@ -14,6 +16,7 @@ from functools import partial
 from math import inf
 from pathlib import Path
 from typing import TYPE_CHECKING
+from weakref import WeakValueDictionary
 
 import structlog
 import trio
@@ -35,15 +38,15 @@ from esnode.migration.checkpoints.safe_open import TreeLocation
 from esnode.migration.checkpoints.shared_storage import verify_shared
 from esnode.migration.checkpoints.staging import DeclaredSize, StagingArea
 from esnode.migration.checkpoints.transport import TransferFailed, TransferRefused
-from esnode.migration.checkpoints.workdir import WorkdirSwap, restore_times
+from esnode.migration.checkpoints.workdir import WorkdirSwap, restore_times, take_back
 from esnode.runtime.expiry_file import StoredExpiryClock
 from esnode.workloads._model.ids import JobId, is_job_id
-from esnode.workloads._model.job import Job
+from esnode.workloads._model.job import Job, Phase
 from esnode.workloads._model.job import Owner as JobOwner
 from esnode.workloads._model.retention import ENDED_KEPT_SECONDS
 from esnode.workloads._model.spec import JobSpec
 from esnode.workloads._process.adapters import AdapterFailed
-from esnode.workloads._process.launch import WORK
+from esnode.workloads._process.launch import SENT_WORK, USER_FOLDERS, WORK
 from esnode.workloads.manager import WorkloadManager
 
 if TYPE_CHECKING:
@@ -73,6 +76,8 @@ def why_not_transferable(spec: JobSpec) -> str:
 
     Both nodes check this: the agent never copies from or to a path chosen by a job or a peer.
     """
+    if spec.checkpoint != "app" and spec.workdir is None:
+        return ""  # only the private directory is copied
     if spec.checkpoint_path.startswith("/"):
         if spec.checkpoint_is_shared:
             return ""
@@ -160,6 +165,7 @@ class CheckpointReceiver:
     """Time of each checkpoint's last reference, on the agent's clock."""
     _needed: set[bytes] = field(default_factory=set)
     """Digests to retain. Mutate in place: cleanup threads, even abandoned ones, read this set."""
+    _restoring: WeakValueDictionary[JobId, trio.Lock] = field(default_factory=WeakValueDictionary)
     _verified: VerifiedCheckpoints = field(init=False)
     _expiry: StoredExpiryClock | None = None
     """A persisted clock that decides when files on disk are old enough to delete."""
@@ -267,7 +273,8 @@ class CheckpointReceiver:
         if job is None or job.spec is None:
             raise CheckpointRefused("the job no longer has a reservation on the destination")
         fault = why_not_transferable(job.spec)
-        if not fault and stage.is_shared != job.spec.checkpoint_is_shared:
+        is_expected = job.spec.checkpoint_is_shared if stage.is_shared else not job.spec.workdir
+        if not fault and not is_expected:
             fault = "the transfer does not match the job's checkpoint.shared setting"
         if fault:
             raise CheckpointRefused(fault)
@@ -283,18 +290,30 @@ class CheckpointReceiver:
         await self._verified.add(stage.digest)
 
     async def lay_out(self, job: Job) -> None:
-        """Restore a migrated checkpoint into the job's workdir, once. Raises `AdapterFailed`."""
+        """Restore a migrated or reclaimed job's files, once. Raises `AdapterFailed`."""
+        if _is_reclaimed(job):
+            folder = self.work.folder_of(job.id)
+            try:
+                await self.threads.run(
+                    folder, partial(take_back, folder / WORK, folder / SENT_WORK)
+                )
+            except CheckpointRefused as refused:
+                raise AdapterFailed(str(refused)) from None
         if job.spec is None or not _has_copied_checkpoint(job):
             return
+        async with self._restoring.setdefault(job.id, trio.Lock()):
+            await self._restore(job, job.spec)
+
+    async def _restore(self, job: Job, spec: JobSpec) -> None:
         swap = self._workdir_swap(job)
         run = partial(self.threads.run, seconds=REMOVE_SECONDS)
         try:
             if await run(swap.folder, swap.laid_unix_seconds) is not None:
                 return
-            if fault := why_not_transferable(job.spec):
+            if fault := why_not_transferable(spec):
                 raise AdapterFailed(fault)
             if not await run(swap.folder, swap.is_built):
-                await self._build(job, job.spec, swap)
+                await self._build(job, spec, swap)
             await run(swap.folder, swap.move_in)
         except CheckpointRefused as refused:
             raise AdapterFailed(str(refused)) from None
@@ -336,14 +355,23 @@ class CheckpointReceiver:
             restored_at = await run(self.staging.folder, partial(restore_times, swaps))
             self._expire_unused(restored_at, expiry.cutoff_unix_seconds(RETENTION_SECONDS))
             await run(self.staging.folder, partial(self.staging.collect, self._needed))
+            await self._restore_ended(restored_at)
         except CheckpointRefused as refused:
             log.warning("checkpoint_not_removed", detail=str(refused))
         since = expiry.cutoff_unix_seconds(ENDED_KEPT_SECONDS)
-        remove = partial(remove_folders, folder, self._is_forgotten)
+        remove = partial(remove_folders, folder, self._is_forgotten, spared=USER_FOLDERS)
         try:
             await run(folder, partial(remove, unchanged_since_unix_seconds=since))
         except CheckpointRefused as refused:
             log.warning("job_folder_not_removed", detail=str(refused))
+
+    async def _restore_ended(self, restored_at: Mapping[JobId, float | None]) -> None:
+        """Restore the files of jobs that ended before a start could, because they would expire."""
+        for job in self.work.job_table.held(Phase.ENDED):
+            is_staged = job.id in restored_at and restored_at[job.id] is None
+            if _is_reclaimed(job) or (job.is_cancelled and is_staged):
+                with contextlib.suppress(AdapterFailed):  # retried at the next pass
+                    await self.lay_out(job)
 
     def _advance_expiry(self, folder: Path, now: float, unix_seconds: float) -> StoredExpiryClock:
         self._expiry = self._expiry or StoredExpiryClock(folder / "clock.json")
@@ -368,7 +396,7 @@ class CheckpointReceiver:
         held = [
             job
             for job in self.work.job_table
-            if (job.is_held or job.is_unfinished) and _has_copied_checkpoint(job)
+            if (job.is_held or job.phase is Phase.ENDED) and _has_copied_checkpoint(job)
         ]
 
         # `inf` stands for a checkpoint that has not been restored yet, and so never expires.
@@ -387,6 +415,14 @@ class CheckpointReceiver:
         return is_job_id(name) and self.work.job_table.get(JobId(name)) is None
 
 
+def _is_reclaimed(job: Job) -> bool:
+    """Return whether the job came from a dead node, and has a private directory."""
+    is_private = job.spec is not None and job.spec.workdir is None
+    return is_private and job.came_epoch > 1 and not job.from_node
+
+
 def _has_copied_checkpoint(job: Job) -> bool:
-    """Return whether the job arrived with a copied checkpoint."""
-    return bool(job.data_digest) and job.spec is not None and not job.spec.checkpoint_is_shared
+    """Return whether the job arrived with a copied checkpoint or private directory."""
+    if not job.data_digest or job.spec is None:
+        return False
+    return job.spec.workdir is None or not job.spec.checkpoint_is_shared

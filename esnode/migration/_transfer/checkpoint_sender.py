@@ -1,16 +1,20 @@
 """Source side of checkpoint migration: check the directory, then offer it to one destination.
 
 A checkpoint on shared storage is not copied; the destination only has to prove that it sees the
-files (see `preflight`). Any other checkpoint is hashed after the job has stopped, and the
-destination then downloads it. A parameter named `trip` is the outbound migration.
+files (see `preflight`). A job's private directory is hashed after the job has stopped, and the
+destination then downloads it. An agent before 0.12.0 takes only the checkpoint from that directory.
+A parameter named `trip` is the outbound migration.
 """
 
 import contextlib
 from functools import partial
 
+import structlog
+
 from cluster.base.ids import NodeId
-from cluster.rack.migration.effects import Checkpoint
+from cluster.rack.migration.effects import Checkpoint, MigrationStep
 from esnode.migration._transfer.checkpoint_receiver import (
+    REMOVE_SECONDS,
     CheckpointReceiver,
     checkpoint_location,
     needs_checkpoint_transfer,
@@ -20,16 +24,21 @@ from esnode.migration._transfer.checkpoint_receiver import (
 from esnode.migration._transfer.outbound import CheckpointProvider, NoCheckpoint, OutboundMigration
 from esnode.migration._transfer.preflight import PreflightClient, PreflightUnsupported
 from esnode.migration.checkpoints.blocking import DiskThreadPool, DiskTimeout
+from esnode.migration.checkpoints.cleanup import has_entries
 from esnode.migration.checkpoints.errors import CheckpointRefused, translate_os_errors
 from esnode.migration.checkpoints.requests import TransferId
 from esnode.migration.checkpoints.safe_open import TreeLocation, opened_folder
 from esnode.migration.checkpoints.server import CheckpointOffer, CheckpointServer
 from esnode.migration.checkpoints.shared_storage import sync_checkpoint
 from esnode.migration.checkpoints.tree import SURVEY_SECONDS, hash_tree, scan_tree
+from esnode.migration.checkpoints.workdir import set_aside
 from esnode.workloads._model.ids import JobId
-from esnode.workloads._model.job import Job
+from esnode.workloads._model.job import Job, Phase
 from esnode.workloads._process.adapters import AdapterFailed
+from esnode.workloads._process.launch import SENT_WORK, WORK
 from esnode.workloads.manager import WorkloadManager
+
+log = structlog.get_logger("esnode.jobs")
 
 ESTIMATE_SECONDS = 5.0
 """Timeout for estimating checkpoint size; enough for about 100,000 files."""
@@ -40,7 +49,7 @@ class CheckpointSender(CheckpointProvider):
     """Offers the checkpoints of this node's jobs for transfer.
 
     A migration uses it in this order: `refusal_reason` and `expected_bytes` while the job runs,
-    `prepare` just before the stop, a call of the object after the stop, and `forget` at the end.
+    `prepare` just before the stop, a call of the object after the stop, and `finish` at the end.
     """
 
     def __init__(
@@ -55,13 +64,13 @@ class CheckpointSender(CheckpointProvider):
         self._server = serving
         self._threads = threads
         self._checkpoints = receiver
-        self._transfer_ids = dict[JobId, TransferId]()
+        self._offers = dict[JobId, tuple[TransferId, TreeLocation]]()
 
     async def refusal_reason(self, job: Job, to: NodeId) -> str:
         """Return why a migration to the node would fail, without disturbing the job."""
         try:
             saved_bytes = await self._check(job, to, is_stop_next=False)
-            if not _is_shared(job):  # the check of shared storage includes admission
+            if saved_bytes or not _is_shared(job):  # the check of shared storage admits too
                 with contextlib.suppress(PreflightUnsupported):
                     await self._preflight.check_admission(job, to, saved_bytes)
         except CheckpointRefused as refused:
@@ -81,31 +90,57 @@ class CheckpointSender(CheckpointProvider):
 
     async def _check(self, job: Job, to: NodeId, *, is_stop_next: bool) -> int | None:
         """Return the bytes to copy; None if unknown. Raises `CheckpointRefused`."""
-        if job.spec is None or not needs_checkpoint_transfer(job):
+        if job.spec is None:
             return 0
-        if fault := why_not_transferable(job.spec):
+        if needs_checkpoint_transfer(job) and (fault := why_not_transferable(job.spec)):
             raise CheckpointRefused(fault)
         seconds = SURVEY_SECONDS if is_stop_next else ESTIMATE_SECONDS
-        if not job.spec.checkpoint_is_shared:
-            # A job that has not started here still has its files in the staging area.
-            return await self._scan(job, seconds) if job.attempt else None
-        try:
-            await self._preflight.check_shared(job, to, should_flush=is_stop_next)
-        except PreflightUnsupported:
-            await self._check_for_older_agent(job, seconds)
-        return 0
+        if _is_shared(job):
+            try:
+                await self._preflight.check_shared(job, to, should_flush=is_stop_next)
+            except PreflightUnsupported:
+                await self._check_for_older_agent(job, seconds)
+        if (location := await self._private_files(job, to)) is None:
+            return 0
+        # A job that has not started here still has its files in the staging area.
+        return await self._scan(job, location, seconds) if job.attempt else None
+
+    async def _private_files(self, job: Job, to: NodeId) -> TreeLocation | None:
+        """Return the part of the job's private directory that the node gets; None if none."""
+        assert job.spec is not None
+        if not await self._has_private_files(job):
+            return None
+        if await self._preflight.takes_workdir(to):
+            return self._workdir_of(job)
+        if job.spec.checkpoint != "app" or job.spec.checkpoint_is_shared:
+            return None
+        return checkpoint_location(job.spec, self._work.folder_of(job.id))
+
+    async def _has_private_files(self, job: Job) -> bool:
+        if job.spec is None or job.spec.workdir is not None:
+            return False
+        if job.data_digest or not job.attempt:
+            return bool(job.data_digest)
+        # A private checkpoint is sent even if it is empty, to replace an earlier stay's files.
+        if job.spec.checkpoint == "app" and not job.spec.checkpoint_is_shared:
+            return True
+        folder = self._work.folder_of(job.id)
+        return await self._threads.run(folder, partial(has_entries, folder / WORK))
+
+    def _workdir_of(self, job: Job) -> TreeLocation:
+        return TreeLocation(base=self._work.folder_of(job.id), within=WORK, is_workdir=True)
 
     async def _check_for_older_agent(self, job: Job, seconds: float) -> None:
         """An agent before 0.6.0 applies the rules for copying to shared storage too."""
+        assert job.spec is not None
+        location = checkpoint_location(job.spec, self._work.folder_of(job.id))
         try:
-            await self._scan(job, seconds)
+            await self._scan(job, location, seconds)
         except CheckpointRefused as refused:
             raise CheckpointRefused(f"{refused}, or upgrade the destination's agent") from None
 
-    async def _scan(self, job: Job, seconds: float) -> int | None:
-        """Return the checkpoint's size; None if unknown. Raises `CheckpointRefused`."""
-        assert job.spec is not None
-        location = checkpoint_location(job.spec, self._work.folder_of(job.id))
+    async def _scan(self, job: Job, location: TreeLocation, seconds: float) -> int | None:
+        """Return the size of the files; None if unknown. Raises `CheckpointRefused`."""
         scan = partial(_size_bytes, location, owner_id_of(job.owner))
         try:
             return await self._threads.run(location, scan, seconds=seconds)
@@ -123,21 +158,21 @@ class CheckpointSender(CheckpointProvider):
             NoCheckpoint: the checkpoint cannot be transferred.
         """
         job = self._work.job_table.get(trip.job)
-        if job is None or job.spec is None or not needs_checkpoint_transfer(job):
+        if job is None or job.spec is None:
             return None
-        if fault := why_not_transferable(job.spec):
+        if needs_checkpoint_transfer(job) and (fault := why_not_transferable(job.spec)):
             raise NoCheckpoint(fault)
-        location = checkpoint_location(job.spec, self._work.folder_of(job.id))
         owner_id = owner_id_of(job.owner)
         plan = trip.departure.plan
         try:
-            if job.spec.checkpoint_is_shared:
-                with contextlib.suppress(PreflightUnsupported):
-                    await self._preflight.check_shared(
-                        job, plan.to, should_flush=True, is_final=True
-                    )
-                    return None
             await self._checkpoints.lay_out(job)  # the job may have arrived but never started
+            is_shared = _is_shared(job) and not await self._is_seen_by(job, plan.to)
+            if is_shared:  # an agent before 0.6.0 compares hashes
+                location = checkpoint_location(job.spec, self._work.folder_of(job.id))
+            elif private_files := await self._private_files(job, plan.to):
+                location = private_files
+            else:
+                return None
             if await self._threads.run(location, partial(_is_missing, location)):
                 return None
             await sync_checkpoint(location, self._threads, owner_id=owner_id)
@@ -153,33 +188,58 @@ class CheckpointSender(CheckpointProvider):
                 manifest=hashed.manifest,
                 encoded=hashed.encoded,
                 marks=hashed.marks,
-                is_shared=job.spec.checkpoint_is_shared,
+                is_shared=is_shared,
             )
         )
-        self._transfer_ids[trip.job] = transfer_id
+        self._offers[trip.job] = transfer_id, location
         return Checkpoint(
             digest=hashed.digest,
             manifest_bytes=len(hashed.encoded),
             data_bytes=hashed.manifest.content_bytes,
             entries_count=len(hashed.manifest.entries),
             token=token,
-            is_shared=job.spec.checkpoint_is_shared,
+            is_shared=is_shared,
         )
 
-    async def expected_bytes(self, job: Job) -> int | None:
-        """Estimate the size of the checkpoint to transfer; None if unknown."""
-        if job.spec is None or not needs_checkpoint_transfer(job) or job.spec.checkpoint_is_shared:
-            return 0
+    async def _is_seen_by(self, job: Job, to: NodeId) -> bool:
+        """Verify a stopped job's shared checkpoint; return False if the node has no such check."""
         try:
-            return await self._scan(job, ESTIMATE_SECONDS)
+            await self._preflight.check_shared(job, to, should_flush=True, is_final=True)
+        except PreflightUnsupported:
+            return False
+        return True
+
+    async def expected_bytes(self, job: Job) -> int | None:
+        """Estimate the size of the files to transfer; None if unknown."""
+        try:
+            if not await self._has_private_files(job):
+                return 0
+            return await self._scan(job, self._workdir_of(job), ESTIMATE_SECONDS)
         except CheckpointRefused:  # `prepare` reports it
             return None
 
-    def forget(self, trip: OutboundMigration) -> None:
-        """Withdraw the checkpoint offer of a finished migration."""
-        transfer_id = self._transfer_ids.pop(trip.job, None)
-        if transfer_id is not None:
-            self._server.withdraw(transfer_id)
+    async def finish(self, trip: OutboundMigration) -> None:
+        """Withdraw the offer of a finished migration, and let a copied private directory expire.
+
+        After a crash at this point, the copy stays, like the last copy of any job.
+        """
+        if (offer := self._offers.pop(trip.job, None)) is None:
+            return
+        transfer_id, location = offer
+        self._server.withdraw(transfer_id)
+        if location.is_workdir and trip.departure.outcome is MigrationStep.RELEASED:
+            try:
+                await self._threads.run(
+                    location, partial(self._set_aside, trip.job), seconds=REMOVE_SECONDS
+                )
+            except CheckpointRefused as refused:
+                log.warning("job_folder_not_removed", detail=str(refused))
+
+    def _set_aside(self, job_id: JobId) -> None:
+        job = self._work.job_table.get(job_id)
+        if job is not None and job.phase is Phase.GONE:
+            folder = self._work.folder_of(job_id)
+            set_aside(folder / WORK, folder / SENT_WORK)
 
 
 def _is_shared(job: Job) -> bool:

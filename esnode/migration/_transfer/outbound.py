@@ -107,8 +107,8 @@ class CheckpointProvider:
         """Estimate the size of the checkpoint to transfer; None if unknown."""
         return 0
 
-    def forget(self, trip: "OutboundMigration") -> None:
-        """Withdraw the checkpoint offer of a finished migration."""
+    async def finish(self, trip: "OutboundMigration") -> None:
+        """Withdraw the offer of a finished migration, and release the copied files."""
 
 
 @dataclass(slots=True, eq=False)
@@ -227,7 +227,7 @@ class OutboundMigration:
                 effects = await self._next_effects()
             nursery.cancel_scope.cancel()
         self.ended_unix_seconds = deps.unix_clock()
-        deps.checkpoint_of.forget(self)
+        await deps.checkpoint_of.finish(self)
 
     async def _next_effects(self) -> list[Effect]:
         departure = self.departure

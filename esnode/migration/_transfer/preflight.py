@@ -51,7 +51,7 @@ class Request(msgspec.Struct, frozen=True):
     """A preflight request. Without a marker, shared storage is not checked."""
 
     work: str
-    """The encoded job."""
+    """The encoded job; empty to ask only for `takes_workdir`."""
     marker: Annotated[str, msgspec.Meta(pattern=r"\A([0-9a-f]{32})?\Z")] = ""
     sizes: dict[str, int | None] = {}
     """Files that must exist, with their size if it is final."""
@@ -63,6 +63,8 @@ class Response(msgspec.Struct, frozen=True):
     refusal: str = ""
     differing: tuple[str, ...] = ()
     """The names of the requested files that are missing or have another size."""
+    takes_workdir: bool = False
+    """The destination can restore a whole private directory. Set in answer to an empty `work`."""
 
 
 class PreflightClient:
@@ -81,6 +83,13 @@ class PreflightClient:
             if reason := why_newer_agent_is_needed(job.spec, since=_FIRST_RELEASE):
                 raise CheckpointRefused(reason) from None
             raise
+
+    async def takes_workdir(self, to: NodeId) -> bool:
+        """Return whether the node can restore a whole private directory."""
+        try:
+            return (await self._response(to, Request(""))).takes_workdir
+        except PreflightUnsupported:
+            return False
 
     async def check_shared(
         self, job: Job, to: NodeId, *, should_flush: bool, is_final: bool = False
@@ -128,18 +137,21 @@ class PreflightClient:
         return {file for file in files if file.name in response.differing}
 
     async def _ask(self, to: NodeId, request: Request) -> Response:
+        response = await self._response(to, request)
+        if response.refusal:
+            raise CheckpointRefused(printable(response.refusal[:REASON_CHARACTERS_MAX]))
+        return response
+
+    async def _response(self, to: NodeId, request: Request) -> Response:
         try:
             answer = await self._send(to, msgspec.json.encode(request))
-            response = msgspec.json.decode(answer, type=Response)
+            return msgspec.json.decode(answer, type=Response)
         except PeerRequestFailed as failed:
             if failed.is_refused:
                 raise PreflightUnsupported from None
             raise CheckpointRefused(str(failed)) from None
         except (msgspec.DecodeError, ValueError, RecursionError):
             raise CheckpointRefused("invalid response from the destination") from None
-        if response.refusal:
-            raise CheckpointRefused(printable(response.refusal[:REASON_CHARACTERS_MAX]))
-        return response
 
     async def _send(self, to: NodeId, body: bytes) -> bytes:
         """Retry once, so that one broken connection does not abort a stopped job's migration."""
@@ -180,6 +192,8 @@ class PreflightServer:
         return [msgspec.json.encode(await self._respond(peer.node_id, request))]
 
     async def _respond(self, source: NodeId, request: Request) -> Response:
+        if not request.work:
+            return Response(takes_workdir=True)
         work = request.work.encode()
         # Admission first: the probe runs only as a user whose jobs this node accepts from peers.
         refusal = await self._admission.preflight(source, work)

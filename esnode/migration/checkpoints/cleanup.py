@@ -8,7 +8,7 @@ import contextlib
 import os
 import secrets
 import stat
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from pathlib import Path
 
 from esnode.migration.checkpoints.errors import translate_os_errors
@@ -28,12 +28,28 @@ def remove_tree(path: Path) -> None:
     _empty(path.with_name(TRASH))
 
 
+def has_entries(path: Path) -> bool:
+    """Whether a directory exists and is not empty. One that cannot be read counts as filled."""
+    try:
+        with os.scandir(path) as entries:
+            return any(entries)
+    except (FileNotFoundError, NotADirectoryError):
+        return False
+    except OSError:
+        return True
+
+
 def remove_folders(
-    folder: Path, is_forgotten: Callable[[str], bool], *, unchanged_since_unix_seconds: float
+    folder: Path,
+    is_forgotten: Callable[[str], bool],
+    *,
+    unchanged_since_unix_seconds: float,
+    spared: Collection[str] = (),
 ) -> tuple[str, ...]:
     """Remove the directories of expired jobs and return their names.
 
-    Recently modified directories are kept, in case the journal was moved away.
+    Recently modified directories are kept, in case the journal was moved away. A subdirectory in
+    `spared` stays until it is empty, because it holds the only copy of a job's results.
 
     Raises:
         CheckpointRefused: an entry could not be removed; the others were.
@@ -45,7 +61,12 @@ def remove_folders(
                 continue
             status = os.stat(folder / name, follow_symlinks=False)
             is_old = status.st_mtime < unchanged_since_unix_seconds
-            if stat.S_ISDIR(status.st_mode) and is_old:
+            if not (stat.S_ISDIR(status.st_mode) and is_old):
+                continue
+            if filled := {inner for inner in spared if has_entries(folder / name / inner)}:
+                for inner in set(os.listdir(folder / name)) - filled - {TRASH}:
+                    remove_tree(folder / name / inner)
+            else:
                 _move_to_trash(folder / name)
                 removed.append(name)
         _empty(folder / TRASH)

@@ -5,7 +5,8 @@ are checked here.
 
 The encoding is a sequence of documents with u32 length prefixes: `[1, "checkpoint", chunk bytes,
 entries, content bytes]`, then the entries sorted bytewise by path. Files have one SHA-256 per 16
-MiB chunk. Ownership and setuid bits are not stored.
+MiB chunk. Ownership and setuid bits are not stored. A job's whole private directory has "workdir"
+in place of "checkpoint".
 """
 
 import hashlib
@@ -19,7 +20,12 @@ from cluster.base.errors import Malformed
 from cluster.base.fields import read_bytes, read_number, read_text
 from cluster.base.structs import dataclass
 from esnode.migration.checkpoints.errors import escape_name
-from esnode.migration.checkpoints.paths import fault_of_link, fault_of_path, parent_of
+from esnode.migration.checkpoints.paths import (
+    fault_of_any_link,
+    fault_of_link,
+    fault_of_path,
+    parent_of,
+)
 
 Digest = NewType("Digest", bytes)
 """The SHA-256 of an encoded manifest; identifies a checkpoint."""
@@ -71,7 +77,7 @@ class FileEntry:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LinkEntry:
-    """A symbolic link that stays within the checkpoint."""
+    """A symbolic link. It stays within the tree, unless that is a whole working directory."""
 
     path: str
     target: str
@@ -85,6 +91,8 @@ class Manifest:
     """A checkpoint's entries; directories precede their contents."""
 
     entries: tuple[Entry, ...]
+    is_workdir: bool = False
+    """The entries are a job's whole private directory. Agents before 0.12.0 refuse that."""
 
     @property
     def content_bytes(self) -> int:
@@ -117,8 +125,9 @@ def digest_of(encoded: bytes) -> Digest:
 
 def encode_manifest(manifest: Manifest) -> bytes:
     """Validate a manifest and return its canonical encoding. Raises `Malformed`."""
-    check_entries(manifest.entries)
-    head = (FORMAT, "checkpoint", CHUNK_BYTES, len(manifest.entries), manifest.content_bytes)
+    check_entries(manifest.entries, is_workdir=manifest.is_workdir)
+    kind = "workdir" if manifest.is_workdir else "checkpoint"
+    head = (FORMAT, kind, CHUNK_BYTES, len(manifest.entries), manifest.content_bytes)
     encoded = bytearray()
     for document in (head, *_documents(manifest.entries)):
         data = encode_document(document)
@@ -134,11 +143,12 @@ def decode_manifest(data: bytes) -> Manifest:
         raise Malformed(f"manifest has {len(data)} bytes; the limit is {MANIFEST_BYTES_MAX}")
     documents = _split_documents(data)
     head = next(documents, ())
-    if len(head) != 5 or head[:3] != (FORMAT, "checkpoint", CHUNK_BYTES):
+    is_workdir = head[:3] == (FORMAT, "workdir", CHUNK_BYTES)
+    if len(head) != 5 or not (is_workdir or head[:3] == (FORMAT, "checkpoint", CHUNK_BYTES)):
         raise Malformed("manifest has an unknown format")
     entries = tuple(_read_entries(documents))
-    check_entries(entries)
-    manifest = Manifest(entries=entries)
+    check_entries(entries, is_workdir=is_workdir)
+    manifest = Manifest(entries=entries, is_workdir=is_workdir)
     if head[3:] != (len(entries), manifest.content_bytes):
         raise Malformed("manifest entries do not match the header")
     if encode_manifest(manifest) != data:
@@ -146,7 +156,7 @@ def decode_manifest(data: bytes) -> Manifest:
     return manifest
 
 
-def check_entries(entries: Sequence[Entry]) -> None:
+def check_entries(entries: Sequence[Entry], *, is_workdir: bool = False) -> None:
     """Validate the paths, order and sizes of manifest entries. Raises `Malformed`."""
     if len(entries) > ENTRIES_MAX:
         raise Malformed(f"{len(entries)} files and folders; the limit is {ENTRIES_MAX}")
@@ -154,7 +164,7 @@ def check_entries(entries: Sequence[Entry]) -> None:
     previous_path = b""
     total_bytes = 0
     for entry in entries:
-        fault = _fault_of(entry)
+        fault = _fault_of(entry, is_workdir=is_workdir)
         if fault is not None:
             raise Malformed(f"{escape_name(entry.path)}: {fault}")
         if parent_of(entry.path) not in folders:
@@ -171,12 +181,13 @@ def check_entries(entries: Sequence[Entry]) -> None:
         raise Malformed(f"{total_bytes} bytes of content; the limit is {CONTENT_BYTES_MAX}")
 
 
-def _fault_of(entry: Entry) -> str | None:
+def _fault_of(entry: Entry, *, is_workdir: bool) -> str | None:
     fault = fault_of_path(entry.path)
     if fault is not None:
         return fault
     if isinstance(entry, LinkEntry):
-        return fault_of_link(entry.path, entry.target)
+        target = entry.target
+        return fault_of_any_link(target) if is_workdir else fault_of_link(entry.path, target)
     if not 0 <= entry.mode <= MODE_MAX:
         return "unsupported file mode"
     if isinstance(entry, FolderEntry):

@@ -10,6 +10,7 @@ PATH_BYTES_MAX = 1024
 NAME_BYTES_MAX = 255
 """NAME_MAX from limits.h."""
 DEPTH_MAX = 64
+_TARGET_BYTES_MAX = 4095
 
 
 def parent_of(path: str) -> str:
@@ -37,6 +38,17 @@ def fault_of_path(path: str) -> str | None:
             return f"a name in its path is longer than {NAME_BYTES_MAX} bytes; shorten it"
         if any(ord(char) < 32 or ord(char) == 127 for char in name):
             return "its name contains a newline or another control character; rename it"
+    return None
+
+
+def fault_of_any_link(target: str) -> str | None:
+    """Return why a symlink in a working directory cannot be copied. The agent follows none."""
+    try:
+        size_bytes = len(target.encode())
+    except UnicodeEncodeError:
+        return "the link's target is not UTF-8; remove the link"
+    if not 0 < size_bytes <= _TARGET_BYTES_MAX or "\0" in target:
+        return f"the link leads to {escape_name(target)}, which is not a valid path"
     return None
 
 

@@ -73,7 +73,7 @@ async def restore_checkpoint(
     *,
     within: str = "",
 ) -> None:
-    """Copy a complete checkpoint to `folder/within`.
+    """Copy a complete checkpoint to `folder/within`, or a whole working directory to `folder`.
 
     `folder` must not exist, and its parent must belong to the agent. Without `owner`, files belong
     to the agent's user.
@@ -83,6 +83,7 @@ async def restore_checkpoint(
         ManifestMismatch: the staged files are corrupt.
     """
     manifest = await threads.run(staged.folder, partial(manifest_of, staged))
+    within = "" if manifest.is_workdir else within
     temporary = TreeLocation(base=folder.with_name(f".{folder.name}.new"), within=within)
     run_tree = partial(threads.run, folder, seconds=WHOLE_TREE_SECONDS)
     await run_tree(partial(_create_empty_tree, folder, temporary, manifest))

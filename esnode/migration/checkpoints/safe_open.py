@@ -30,6 +30,8 @@ class TreeLocation:
     """Trusted path, chosen by the operator or the agent."""
     within: str = ""
     """Untrusted path below `base`, resolved without following symlinks."""
+    is_workdir: bool = False
+    """The tree is a job's whole private directory, for which `scan_tree` has wider rules."""
 
     def __str__(self) -> str:
         return str(self.base / self.within) if self.within else str(self.base)

@@ -1,7 +1,8 @@
 """Scans and hashes a checkpoint directory to build its manifest.
 
 Rejects special files, unsafe symlinks, files that change during the read, and files with hard links
-outside the tree, which may be another user's.
+outside the tree, which may be another user's. A job's whole private directory must move as it is.
+There, special files are left out, links may lead anywhere, and only a file's owner is checked.
 
 The *manifest* lists every entry of the directory, with one SHA-256 for each fixed-size *chunk* of a
 file. A *mark* is a file's fingerprint (device, inode, size and modification time), which shows
@@ -32,7 +33,7 @@ from esnode.migration.checkpoints.manifest import (
     digest_of,
     encode_manifest,
 )
-from esnode.migration.checkpoints.paths import fault_of_link, fault_of_path
+from esnode.migration.checkpoints.paths import fault_of_any_link, fault_of_link, fault_of_path
 from esnode.migration.checkpoints.safe_open import (
     FileFingerprint,
     TreeLocation,
@@ -106,7 +107,7 @@ def scan_tree(place: TreeLocation, owner_id: int | None = None) -> TreeScan:
             if len(entries) > ENTRIES_MAX:
                 line = f"{place}: holds more than {ENTRIES_MAX} files and folders; pack them first"
                 raise CheckpointRefused(line)
-            if isinstance(entry, FoundFile) and status.st_nlink > 1:
+            if isinstance(entry, FoundFile) and status.st_nlink > 1 and not place.is_workdir:
                 key = (status.st_dev, status.st_ino)
                 _, count, _ = names_seen.get(key, ("", 0, 0))
                 names_seen[key] = (entry.path, count + 1, status.st_nlink)
@@ -139,7 +140,10 @@ def _walk(
         mode = stat.S_IMODE(status.st_mode) & 0o777
         if stat.S_ISLNK(status.st_mode):
             target = os.readlink(name, dir_fd=folder)
-            if (fault := fault_of_link(path, target)) is not None:
+            fault = (
+                fault_of_any_link(target) if location.is_workdir else fault_of_link(path, target)
+            )
+            if fault is not None:
                 raise _refused(location, path, fault)
             yield LinkEntry(path=path, target=target), status
         elif stat.S_ISREG(status.st_mode):
@@ -156,7 +160,7 @@ def _walk(
                 yield from _walk(location, deeper, f"{path}/", device)
             finally:
                 os.close(deeper)
-        else:
+        elif not location.is_workdir:
             raise _refused(location, path, "is neither file, folder nor link; remove it")
 
 
@@ -269,7 +273,7 @@ def _finish(
     marks: Mapping[str, FileFingerprint],
     scan: Callable[[], TreeScan],
 ) -> HashedTree:
-    manifest = Manifest(entries=entries)
+    manifest = Manifest(entries=entries, is_workdir=location.is_workdir)
     try:
         encoded = encode_manifest(manifest)
     except Malformed as error:

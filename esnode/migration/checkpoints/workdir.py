@@ -18,9 +18,9 @@ from typing import TypeVar
 from cluster.base import system
 from cluster.base.files import CredentialsError, replace_file, sync_folder
 from cluster.base.structs import dataclass
-from esnode.migration.checkpoints.cleanup import remove_tree
+from esnode.migration.checkpoints.cleanup import has_entries, remove_tree
 from esnode.migration.checkpoints.errors import CheckpointRefused, translate_os_errors
-from esnode.migration.checkpoints.safe_open import TreeLocation, opened_folder
+from esnode.migration.checkpoints.safe_open import FOLDER_MODE, TreeLocation, opened_folder
 
 Key = TypeVar("Key")
 
@@ -108,6 +108,22 @@ class WorkdirSwap:
             replace_file(self.folder / name, self.mark.encode())
         except CredentialsError as error:
             raise CheckpointRefused(str(error)) from None
+
+
+def set_aside(work: Path, sent: Path) -> None:
+    """Empty a working directory that another node has taken, and keep its content as `sent`."""
+    with translate_os_errors(work):
+        remove_tree(sent)
+        work.rename(sent)
+        # A missing directory would mean that the user has deleted the job's files.
+        work.mkdir(mode=FOLDER_MODE)
+
+
+def take_back(work: Path, sent: Path) -> None:
+    """Undo `set_aside`, unless the job has other files by now."""
+    with translate_os_errors(work):
+        if sent.exists() and not has_entries(work):
+            sent.rename(work)
 
 
 def restore_times(homes: Mapping[Key, WorkdirSwap]) -> dict[Key, float | None]:

@@ -14,6 +14,7 @@ from collections import deque
 from collections.abc import Iterator, Sequence
 
 from cluster.base.files import CredentialsError, replace_file
+from cluster.base.structs import replace
 from esnode.migration.checkpoints.disks import sync_file_system
 from esnode.migration.checkpoints.errors import (
     CheckpointRefused,
@@ -183,6 +184,7 @@ def check_same_names(place: TreeLocation, manifest: Manifest, owner_id: int | No
     Raises:
         ManifestMismatch: an entry differs.
     """
+    place = replace(place, is_workdir=manifest.is_workdir)
     expected = {entry.path: _shape(entry) for entry in manifest.entries}
     actual = {entry.path: _shape(entry) for entry in scan_tree(place, owner_id).found}
     for path in (*expected, *actual):

@@ -463,6 +463,8 @@ class JobCheck(TypedDict):
     unknown: dict[str, str]
     answered: list[str]
     placement_error: str
+    folder_warning: NotRequired[str]
+    """Why the job's directory keeps it from moving to other nodes; empty if it does not."""
 
 
 class JobLocation(JobIdentity):

@@ -1,5 +1,6 @@
 """Submits, stops and resumes jobs. A job's ID is made when it is planned, so retries are safe."""
 
+import json
 import random
 import secrets
 import time
@@ -39,11 +40,13 @@ from esnode.sdk._work.job_search import (
 )
 from esnode.sdk._work.jobs import explain_if_migrated, fetch_job, only_job
 from esnode.workloads._model.program import NO_PROGRAM
-from esnode.workloads._model.spec import JobSpec, newest_field
+from esnode.workloads._model.spec import KEYS, JobSpec, newest_field
 from esnode.workloads._model.spec_parser import SpecRefused, document_of, spec_notes, submitted_spec
 
 TRIES = 3
 _CHECK_SECONDS = 30.0
+_SPEC_BYTES_MAX = 255 * 1024
+"""The agent's limit for a request, less the rest of a submission."""
 
 
 @dataclass(frozen=True, kw_only=True, eq=False, repr=False)
@@ -210,6 +213,7 @@ def plan_job(session: Session, spec: Mapping[str, Any] | JobSpec, *, force: bool
         job = spec if isinstance(spec, JobSpec) else submitted_spec(dict(spec))
     except SpecRefused as refused:
         raise InvalidRequest(*refused.lines) from None
+    _check_size(job)
     job_id = make_job_id(unix_seconds(), random.Random(secrets.randbits(128)))
     notes = spec_notes(job)
     check = None if force else _fetch_check(session.endpoint, job)
@@ -309,6 +313,21 @@ def _wait_until_stopped(
     return document
 
 
+def _check_size(spec: JobSpec) -> None:
+    """Name the field that makes a request too large; the agent could only answer with 413."""
+    if (size_bytes := len(json.dumps(document_of(spec)))) <= _SPEC_BYTES_MAX:
+        return
+    largest = max(KEYS.values(), key=lambda key: len(str(getattr(spec, key.attribute))))
+    problem = f"the job takes {size_bytes // 1024:,} KiB, and at most {_SPEC_BYTES_MAX // 1024} fit"
+    advice = f"Shorten its largest field, {largest.path}"
+    if largest.path == "placement.nodes":
+        advice = (
+            f"--node or placement.nodes lists {len(spec.nodes):,} names. Name only nodes that "
+            "exist, or leave the list out to allow every node"
+        )
+    raise InvalidRequest(f"{problem}. {advice}.")
+
+
 def _fetch_check(endpoint: AgentEndpoint, spec: JobSpec) -> JobCheck | None:
     try:
         return fetch(
@@ -349,4 +368,6 @@ def _check_feasible(result: JobCheck, spec: JobSpec) -> list[str]:
     if is_program_missing(result):
         choice = f"--node {result['able'][0]}"
         warnings.append(f"on this node, {no_program}; add {choice} so that it cannot start here")
+    if warning := result.get("folder_warning"):
+        warnings.append(warning)
     return warnings

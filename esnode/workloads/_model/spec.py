@@ -104,7 +104,7 @@ class JobSpec:
         "workdir",
         "PATH",
         values.parse_path,
-        "Working directory. Default: a new directory for the job.",
+        "Working directory. Default: a private directory, which migrates with the job.",
         None,
     )
     environment: tuple[tuple[str, str], ...] = _key(
@@ -322,7 +322,12 @@ class JobSpec:
         is_later_value=lacks_port,
     )
     log_bytes_max: int = _key(
-        "logs.size", "SIZE", values.parse_size_bytes, "Maximum size of one log file.", 10 * 1024**2
+        "logs.size",
+        "SIZE",
+        values.parse_size_bytes,
+        "Size of one log file. Older output goes to a file of the user's, or is deleted if this or "
+        "`logs.files` differs from its default.",
+        10 * 1024**2,
     )
     log_files_count: int = _key(
         "logs.files", "N", values.whole_between(1, 100), "Number of log files to retain.", 3

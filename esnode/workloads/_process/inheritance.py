@@ -40,7 +40,7 @@ def inherit(job: Job, private_directory: Path) -> Inheritance:
     if directory and not _is_writable(directory, job.owner):
         notes.append(
             f"{directory} is missing or read-only on this node, so the job runs in "
-            f"{private_directory}, which is deleted with the job"
+            f"{private_directory}"
         )
         directory = None
     dropped = []

@@ -9,6 +9,7 @@ directory. The *epoch* increases whenever the job changes its node.
 Besides these two files and those that the constants below name, a job's directory holds:
 
 - `output.log`, and its rotated copies.
+- `long-output.json`, `long-output/`: where the output before those is kept.
 - `.state.exit`: space that is reserved for the last state, in case the disk is full by then.
 - `use.json`: the job's energy, tokens and served models.
 - `checkpoint-request.json`: the last checkpoint request.
@@ -42,7 +43,7 @@ from esnode.workloads._model.program import PATH
 from esnode.workloads._model.references import expanded_path
 from esnode.workloads._model.script_arguments import code_with_arguments
 from esnode.workloads._model.several_nodes import spans_several_nodes
-from esnode.workloads._model.spec import JobSpec, saving_seconds
+from esnode.workloads._model.spec import KEYS, JobSpec, saving_seconds
 from esnode.workloads._model.variable_names import with_real_names
 from esnode.workloads._process.adapters import JobAllocation, StartRefused
 from esnode.workloads._process.containers.arguments import run_arguments
@@ -52,6 +53,7 @@ from esnode.workloads._process.inheritance import Inheritance
 from esnode.workloads._process.ports import MASTER_VARIABLES, on_own_port
 from esnode.workloads._process.resume_arguments import resume_launch
 from esnode.workloads._process.terminal import SUPERVISOR_SILENCE_SECONDS
+from esnode.workloads.supervisor._output_record import FALLBACK_FOLDER
 from esnode.workloads.supervisor._requests import TIME_LIMIT_FILE
 
 if TYPE_CHECKING:
@@ -68,6 +70,10 @@ STOP_REQUEST = "stop-request"
 """Tells the supervisor that its SIGTERM comes from the agent, and not from a shutdown."""
 WORK = "work"
 """The job's default working directory."""
+SENT_WORK = f"{WORK}.sent"
+"""The private directory that another node has taken. It serves `job reclaim`, and expires."""
+USER_FOLDERS = (WORK, f"{WORK}.old", FALLBACK_FOLDER)
+"""These hold what the job wrote, and do not expire with it."""
 _OUTPUT_VARIABLES = {"PYTHONUNBUFFERED": "1", "TERM": "dumb", "PAGER": "cat", "GIT_PAGER": "cat"}
 """Unbuffers the job's output, and keeps pagers from waiting for a keyboard that it lacks."""
 RESTART_BACKOFF_SECONDS_MAX = 60.0
@@ -242,8 +248,25 @@ def launch_document(
             "maximum": spec.restarts_max,
             "reset_after_seconds": RESTART_RESET_SECONDS,
         },
-        "logs": {"bytes_max": spec.log_bytes_max, "files": spec.log_files_count},
+        "logs": {
+            "bytes_max": spec.log_bytes_max,
+            "files": spec.log_files_count,
+            "kept_name": _kept_output_name(job, spec),
+        },
     }
+
+
+def _kept_output_name(job: Job, spec: JobSpec) -> str:
+    """Name the user's file for output that outgrows the store; empty if such output is deleted."""
+    limits = (spec.log_bytes_max, spec.log_files_count)
+    if spec.adapter == "engine" or limits != (
+        KEYS["logs.size"].default,
+        KEYS["logs.files"].default,
+    ):
+        return ""
+    # Each node that runs the job has its own part of the log.
+    suffix = f"-{job.epoch}" if job.epoch > 1 else ""
+    return f"{spec.name}-{job.id}{suffix}.log"
 
 
 def training_hook(job: Job, folder: Path) -> "TrainingHook":

@@ -554,6 +554,7 @@ class JobSupervisor:
         """Record that the job has ended and no process remains."""
         if has_oom_kill(self.cgroup.paths):
             self.output.write(f"esnode: {OOM_WARNING}\n".encode())
+        self.output.finish()
         self._note_time()
         self.state.update(
             phase="ended",

@@ -1,7 +1,10 @@
 """Writes job logs. A full disk never blocks or kills the job."""
 
 import os
-from typing import Any
+from typing import TYPE_CHECKING, Any
+
+if TYPE_CHECKING:
+    from esnode.workloads.supervisor._long_output import LongOutput
 
 
 class RotatingLog:
@@ -17,6 +20,8 @@ class RotatingLog:
         """The last write error."""
         self.file = -1
         self.size = 0
+        self._launch = launch
+        self._long_output: LongOutput | None = None
 
     def write(self, data: bytes) -> None:
         """Append output, rotating as needed."""
@@ -34,14 +39,31 @@ class RotatingLog:
             self.written_total += count
             view = view[count:]
 
+    def finish(self) -> None:
+        """Complete the user's file, if the job's output has needed one."""
+        names = [name for name in map(_name, reversed(range(self.files))) if os.path.exists(name)]
+        if len(names) == self.files and (long_output := self._load_long_output()):
+            long_output.complete(names)
+
+    def _load_long_output(self) -> "LongOutput | None":
+        """Most jobs never fill the store, so their supervisors save this module's memory."""
+        try:
+            from esnode.workloads.supervisor._long_output import LongOutput
+        except ImportError:  # a rollback has removed it, which must not end the job
+            return None
+        self._long_output = self._long_output or LongOutput(self._launch)
+        return self._long_output
+
     def _rotate(self) -> None:
         if self.file >= 0:
             os.close(self.file)
             self.file = -1
+            oldest = _name(self.files - 1)
+            if os.path.exists(oldest) and (long_output := self._load_long_output()):
+                long_output.save(oldest, _name(self.files - 2))
             for number in range(self.files - 1, 0, -1):
-                source = "output.log" if number == 1 else f"output.log.{number - 1}"
-                if os.path.exists(source):
-                    os.replace(source, f"output.log.{number}")
+                if os.path.exists(_name(number - 1)):
+                    os.replace(_name(number - 1), _name(number))
             if self.files == 1:
                 os.unlink("output.log")
         flags = os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC | os.O_NOFOLLOW
@@ -49,3 +71,7 @@ class RotatingLog:
         if os.geteuid() == 0:
             os.fchown(self.file, *self.owner)
         self.size = os.fstat(self.file).st_size
+
+
+def _name(number: int) -> str:
+    return f"output.log.{number}" if number else "output.log"

@@ -192,6 +192,52 @@ def test_a_changed_configuration_is_named_after_a_migration(rack, user, tmp_path
     assert json.loads(user.job("show", "--json", job).stdout)["changed_files"] == [str(config)]
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("options", [(), ("--private-workdir",)], ids=["default", "private"])
+def test_a_migrated_job_keeps_all_its_results(rack, user, tmp_path, options):
+    code = "mkdir -p ckpt; trap 'touch ckpt/checkpoint_ready; exit' USR1; "
+    code += f"echo $ESNODE_JOB_ATTEMPT >> rows.csv; echo started; {user.wait_for_go}; cat rows.csv"
+    words = ("--gpus=1", "--checkpoint=ckpt", *options, "--", "bash", "-c", code)
+    job, warnings = user.submit(*words, node=f"{HERE},{THERE}")
+    wait_until(lambda: "started" in user.job("logs", job).stdout, seconds=60, why="the start")
+    source, target = sorted(
+        (HERE, THERE), key=lambda name: rack.job(name, job).get("state") != "running"
+    )
+
+    eventually(lambda: user.job("migrate", job, "--to", target))
+    (tmp_path / "go").touch()
+
+    assert user.final_log(job, target).splitlines()[-2:] == ["1", "2"]
+    assert (tmp_path / "rows.csv").exists() is not bool(options)
+    assert not warnings
+    left = rack.state_dir(source) / "jobs" / job / "work"
+    wait_until(lambda: not os.listdir(left), seconds=30, why="the source's directory is empty")
+
+
+@pytest.mark.slow
+def test_long_output_is_kept_in_a_file_and_returned_whole(user, tmp_path):
+    expected = "".join(f"{number:01000}\n" for number in range(1, 45_001))
+    short, _ = user.submit("--name=short", "--", "echo")
+    job, _ = user.submit("--name=long", "--", "seq", "-f", "%01000g", "45000")
+    user.wait_for(short, "succeeded")
+    user.wait_for(job, "succeeded")
+
+    is_whole = user.job("logs", "--tail=all", job).stdout == expected
+
+    (kept,) = tmp_path.glob("*.log")
+    assert (kept.name, kept.stat().st_mode & 0o777) == (f"long-{job}.log", 0o600)
+    assert (is_whole, kept.read_text() == expected) == (True, True)
+
+
+def test_too_many_names_of_nodes_are_refused_with_their_cause(rack, tmp_path):
+    state = f"--state-dir={rack.state_dir(HERE)}"
+
+    done = run_esnode(tmp_path, state, "job", "submit", "--node=n[1-99999]", "--", "true")
+
+    assert done.returncode == 2
+    assert "--node or placement.nodes lists 99,999 names" in done.stderr
+
+
 def test_conda_activate_is_named_and_its_remedy_works(user, tmp_path):
     conda = tmp_path / "conda"
     conda.write_text("#!/bin/sh\n[ $2 = hook ] && echo 'conda() { active=$2; }'")

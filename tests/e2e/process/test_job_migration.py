@@ -178,10 +178,14 @@ def test_a_node_with_its_own_home_takes_a_job_only_if_it_has_the_same_files(
         why="the refusal",
     )
     assert "workdir is missing" in run("absent", "submit", f"--node={TWO}", "--", "touch", "model")
+    tied = f"the job's directory keeps it from moving to {TWO}"
+    nodes = f"--node={ONE},{TWO}"
+    assert tied in run("absent", "submit", nodes, "--", "true")
+    assert tied in run("same", "submit", nodes, "--checkpoint=out", "--", "true")
+    assert tied not in run("same", "submit", nodes, "--", "true")
     copy = run("same", "submit", "--parsable", f"--node={TWO}", *script).split()[0]
     rack.wait_for(copy, TWO)
 
-    nodes = f"--node={ONE},{TWO}"
     job = run("older", "submit", "--parsable", "--preemptible", nodes, *script).split()[0]
     rack.wait_for(job, ONE)
     assert "run.sh is missing or has other content" in run("older", "migrate", job, "--to", TWO)

@@ -24,7 +24,14 @@ from tests.support.harness.peer_processes import free_port
 pytestmark = [pytest.mark.process, pytest.mark.xdist_group("shell-differential")]
 
 CASES = DEVELOPED_WITH | CHOSEN_AFTERWARDS
-QUICK = ("umask", "open files", "torchrun twice", "variable of a module", "exported function")
+QUICK = (
+    "umask",
+    "open files",
+    "torchrun twice",
+    "variable of a module",
+    "exported function",
+    "other home",
+)
 NO_DIFFERENCE = ("the job is unprotected",)
 JOB_ID = re.compile(r"\((\w{26})\): ")
 AS_A_SERVICE = ("sh", "-c", 'umask 077; ulimit -Sn 512; ulimit -Ss 8192; exec "$@"', "sh")

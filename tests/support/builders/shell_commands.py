@@ -139,7 +139,7 @@ DEVELOPED_WITH = {
     "variable of a script": Case("SEED=3 RUN bash sourced.sh"),
     "script by its absolute path": Case("SEED=3 RUN bash $PWD/sourced.sh"),
     "exported function": Case("prepare() { echo ready; }; export -f prepare; RUN bash function.sh"),
-    "other home": Case("HOME=$PWD RUN sh -c 'echo ~'", "--env HOME"),
+    "other home": Case("HOME=$PWD RUN sh -c 'echo ~'"),
     "redirected input": Case("RUN wc -l < prompts.txt", "no standard input"),
     "process substitution": Case("RUN cat <(echo a)", "only in your shell"),
     "prompt": Case("yes | RUN python3 confirm.py", "no standard input"),

@@ -17,7 +17,7 @@ import trio
 from cluster.base.errors import PeerFault
 from cluster.base.ids import NodeId
 from cluster.rack.migration.destination import FetchCheckpoint
-from cluster.rack.migration.effects import Checkpoint
+from cluster.rack.migration.effects import Checkpoint, MigrationStep
 from cluster.rack.migration.messages import Stage
 from esnode.federation.peers import PeerRequestFailed
 from esnode.migration._transfer.checkpoint_receiver import CheckpointReceiver
@@ -144,9 +144,7 @@ class Node:
         return self.work.folder_of(job.id)
 
     async def offer(self, job: Job) -> Checkpoint | None:
-        plan = SimpleNamespace(job=job.id, epoch=job.epoch, to=DESTINATION)
-        migration: Any = SimpleNamespace(job=job.id, departure=SimpleNamespace(plan=plan))
-        return await self.sender(migration)
+        return await self.sender(migration_of(job))
 
     async def fetch(self, job: Job, checkpoint: Checkpoint) -> str:
         """Fetch the checkpoint; return the error, or an empty string."""
@@ -171,6 +169,11 @@ class Node:
         except PeerFault:
             return False
         return True
+
+
+def migration_of(job: Job, outcome: MigrationStep | None = None) -> Any:
+    plan = SimpleNamespace(job=job.id, epoch=job.epoch, to=DESTINATION)
+    return SimpleNamespace(job=job.id, departure=SimpleNamespace(plan=plan, outcome=outcome))
 
 
 def read(spec: dict[str, Any]) -> JobSpec:

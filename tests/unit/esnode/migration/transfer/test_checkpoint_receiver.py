@@ -291,7 +291,7 @@ async def test_error_does_not_leak_contents_of_another_users_directory(
         assert await destination.fetch(job, checkpoint) == ""
 
 
-async def test_job_directory_is_removed_after_the_job_is_forgotten(
+async def test_an_expired_job_leaves_only_its_results_until_its_user_deletes_them(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(receiver_module, "COLLECT_SECONDS", 0.01)
@@ -300,6 +300,7 @@ async def test_job_directory_is_removed_after_the_job_is_forgotten(
     forgotten = node.take_in({}, number=2)
     for job in (known, forgotten):
         saved(node, job, {"counter": "41"})
+    (node.folder(forgotten) / "output.log").touch()
     node.ahead_seconds += 8 * 86_400.0
 
     async with node.running():
@@ -308,6 +309,9 @@ async def test_job_directory_is_removed_after_the_job_is_forgotten(
         ended = {"job": forgotten.id, "epoch": 1, "at_unix_seconds": node.unix()}
         node.journal.table.apply(Ended(**ended, result=Result.STOPPED, reason="asked"))
         node.journal.table.apply(JobExpired(**ended))
+        await until(lambda: os.listdir(node.folder(forgotten)) == ["work"])
+        assert (node.folder(forgotten) / "work/counter").read_text() == "41"
+        (node.folder(forgotten) / "work/counter").unlink()
         await until(lambda: not node.folder(forgotten).exists())
 
     assert (node.folder(known) / "work/counter").read_text() == "41"

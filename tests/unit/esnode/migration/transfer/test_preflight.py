@@ -183,7 +183,10 @@ async def test_marker_is_written_with_the_permissions_of_the_job(source, destina
         assert owners == [NOBODY.uid]
 
 
-async def test_private_directory_may_be_missing_but_not_link_outside(source, tmp_path):
+async def test_a_checkpoint_for_an_older_agent_may_be_missing_but_not_link_outside(
+    source, tmp_path
+):
+    source.wire.preflight = None
     job = source.start(source.take_in({"checkpoint": {"class": "app", "path": "out"}}))
     work = source.folder(job) / "work"
     work.mkdir(parents=True)
